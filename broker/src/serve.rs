@@ -325,6 +325,10 @@ fn open_logs(
         if let Some(Ok((opened, report))) = &log.opened {
             is_intact &=
                 !report.lost_below_recovery_point && opened.end_offset() >= log.hint.high_watermark;
+            // An epoch that has not begun yet comes from a damaged batch header.
+            let known = image.partition(log.of.topic, log.of.index);
+            let epochs = opened.epochs().latest().zip(known);
+            is_intact &= epochs.is_none_or(|(latest, known)| latest.epoch <= known.leader_epoch);
         }
         homes[placement::shard_of(log.of.topic, log.of.index, config.shards)].push(log);
     }

@@ -44,6 +44,15 @@ fn partition_of(end: &LogEnd) -> TopicPartition {
     TopicPartition { topic: end.topic_id, index: end.partition_index }
 }
 
+/// A log whose last record has a leader epoch that has not begun yet counts as lost. No checksum
+/// covers that epoch, and the other replicas would drop the record as diverged.
+fn believed(end: &LogEnd) -> LogEnd {
+    match end.last_epoch < end.leader_epoch {
+        true => end.clone(),
+        false => LogEnd { last_epoch: -1, end_offset: 0, is_damaged: true, ..end.clone() },
+    }
+}
+
 /// Whether `other` has records that the last leader has lost. A longer log from an older epoch
 /// ends with records that were never committed. So may one from a newer epoch, unless the last
 /// leader is known to have lost records, or has none that the election could cost.
@@ -66,7 +75,7 @@ impl Controller {
         if request.log_ends.is_empty() {
             return;
         }
-        let ends = request.log_ends.iter().map(|end| (partition_of(end), end.clone())).collect();
+        let ends = request.log_ends.iter().map(|end| (partition_of(end), believed(end))).collect();
         let since_ms = before.map_or(now_ms, |it| it.since_ms);
         self.sessions.log_ends.insert(id, Report { broker_epoch, since_ms, ends });
 

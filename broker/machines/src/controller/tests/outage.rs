@@ -1,15 +1,23 @@
 //! Elections after all in-sync replicas have crashed.
 
 use ringlog_wire::api::broker_heartbeat::LogEnd;
+use ringlog_wire::records::PartitionChangeRecord;
 
 use super::*;
 
 /// The last epoch, the end offset, and whether the log is damaged.
 type End = (i32, i64, bool);
 
-/// A cluster whose three replicas have crashed. Broker 1 was the last leader.
+/// A cluster whose three replicas have crashed. Broker 1 was the last leader, in epoch 3.
 fn crashed() -> Cluster {
     let mut cluster = Cluster::new(30);
+    for leader_epoch in 0..3 {
+        let (topic_id, leader) = (id(900), 1);
+        let change =
+            PartitionChangeRecord { topic_id, partition_id: 0, leader, ..Default::default() };
+        assert_eq!(cluster.latest().leader_epoch, leader_epoch);
+        cluster.controller.change_partition(0, change, &mut cluster.out);
+    }
     [3, 2, 1].into_iter().for_each(|id| cluster.kill(id));
     for id in 1..=3 {
         let name = features::log_ends().name;
@@ -43,13 +51,15 @@ fn report(cluster: &mut Cluster, broker_id: i32, (last_epoch, end_offset, is_dam
 
 #[test]
 fn a_log_that_continues_the_last_leaders_log_is_elected() {
-    let cases: [([End; 3], i32); 7] = [
+    let cases: [([End; 3], i32); 8] = [
         ([(2, 50, false), (2, 50, false), (2, 40, false)], 1),
         ([(2, 50, false), (2, 60, false), (2, 70, false)], 3),
         ([(2, 10, true), (2, 50, false), (2, 40, false)], 2),
         ([(1, 10, true), (1, 90, false), (2, 50, false)], 3),
         // The last leader's files were deleted, which leaves no sign of damage.
         ([(-1, 0, false), (0, 12, false), (0, 8, false)], 2),
+        // A flipped bit has raised the epoch of the last leader's last batch.
+        ([(64, 50, false), (2, 50, false), (2, 40, false)], 2),
         // These longer logs end with records that were never committed.
         ([(2, 50, true), (1, 90, false), (2, 50, false)], 1),
         ([(1, 50, false), (2, 90, false), (1, 50, false)], 1),
