@@ -20,6 +20,7 @@ mod settings;
 #[cfg(test)]
 mod source_tests;
 mod sources;
+mod tier;
 pub mod tls;
 
 use std::collections::BTreeMap;
@@ -45,6 +46,7 @@ use self::origin::Report;
 use self::role::{ControllerRole, Role};
 pub use self::sasl::{KeySource, LoginConfig};
 pub use self::sources::{Network, Sources, canonical_host_name};
+pub use self::tier::TierConfig;
 
 /// The most shards that one process may run.
 pub const SHARDS_MAX: usize = 256;
@@ -56,6 +58,10 @@ const PRODUCER_MEMORY_SHARE: u64 = 8;
 /// Segment indexes may use 1/16 of a shard's memory. At Kafka's default index interval, indexes are
 /// at most about 1 % of the size of their records, so this covers far more than the cached records.
 const INDEX_MEMORY_SHARE: u64 = 16;
+/// The parts of uploads to the bucket may use 1/8 of a shard's memory.
+const UPLOAD_MEMORY_SHARE: u64 = 8;
+/// The most parts that a shard uploads at a time. One connection to S3 carries about 80 MB/s.
+const UPLOAD_PARTS_MAX: usize = 8;
 /// The default time that an idle shard spins before it sleeps, in microseconds. A client on the
 /// same machine needs about this long to send its next request after a response.
 const SPIN_MICROS: u64 = 30;
@@ -111,6 +117,8 @@ pub struct Config {
     pub console: ConsoleConfig,
     /// The most series in /metrics that name a group. With 0, groups have no metrics.
     pub group_series: usize,
+    /// Tiered storage.
+    pub tier: TierConfig,
     /// Broker defaults under Kafka's names.
     pub defaults: BrokerDefaults,
     /// Present if this node enforces ACLs.
@@ -430,6 +438,7 @@ impl Config {
             authorizer: Authorizer::configured(&defaults).map(Arc::new),
             defaults,
             statics,
+            tier: TierConfig::default(),
             has_kafka_configuration,
             origins,
             warnings: report.warnings,
@@ -461,6 +470,19 @@ impl Config {
     pub fn pool_memory_per_shard(&self) -> usize {
         (self.memory_per_shard - self.memory_per_shard / PRODUCER_MEMORY_SHARE) as usize
             - self.index_memory_per_shard()
+            - if self.has_bucket() { self.upload_parts().0 * self.upload_parts().1 } else { 0 }
+    }
+
+    /// Whether the broker has `--remote-storage`.
+    pub fn has_bucket(&self) -> bool {
+        self.tier.store.is_some()
+    }
+
+    /// The size in bytes of an upload's parts, and how many of them a shard may hold.
+    pub fn upload_parts(&self) -> (usize, usize) {
+        let bytes_max = (self.memory_per_shard / UPLOAD_MEMORY_SHARE) as usize;
+        let part_bytes = self.tier.part_bytes.min(bytes_max / 2);
+        (part_bytes, (bytes_max / part_bytes).min(UPLOAD_PARTS_MAX))
     }
 
     /// Bytes of a shard's memory for the indexes of segments.

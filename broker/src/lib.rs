@@ -10,6 +10,7 @@
 
 pub mod admin;
 pub mod api;
+pub mod bucket;
 pub mod check;
 pub mod cli;
 mod clocks;

@@ -77,9 +77,11 @@ impl Cause {
                  broker"
             }
             Cause::Tiered => {
-                "the topic uses tiered storage, which Ringlog does not support, so this replica \
-                 stays offline and untouched: move it to an Apache broker, or give the remote \
-                 segments up with remote.storage.enable=false and remote.log.delete.on.disable=true"
+                "the topic uses tiered storage, and this broker cannot read its remote segments, \
+                 so this replica stays offline and untouched: give the broker its cluster's \
+                 --remote-storage. If Apache Kafka has tiered the topic, move the replica to an \
+                 Apache broker, or give the remote segments up with remote.storage.enable=false \
+                 and remote.log.delete.on.disable=true"
             }
         }
     }

@@ -156,7 +156,9 @@ impl Starting {
         // The listeners begin with the stores that dynamic settings name.
         config.tls.reconfigure(image, config.node_id);
         self.watcher.iter().try_for_each(Watcher::refresh)?;
-        admission::warnings(image, config.node_id).iter().for_each(|line| tracing::warn!("{line}"));
+        admission::warnings(image, config.node_id, config.has_bucket())
+            .iter()
+            .for_each(|line| tracing::warn!("{line}"));
         let progress = Progress::new(&status, clocks);
         let deleted_dirs = Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space)));
         let (logs, is_intact) =
@@ -184,6 +186,7 @@ impl Starting {
             offline: Default::default(),
             space,
             deleted_dirs,
+            tier: Default::default(),
             closed: Default::default(),
         });
         let mut startups: Vec<_> =
@@ -314,7 +317,7 @@ fn open_logs(
     let one = LookBack::default();
     let look_back = LookBack { bytes_max: one.bytes_max.min(bytes_max), ..one };
     let known = (&histories, look_back);
-    let tiered = inspect::tiered_replicas(data, image, &placed.live)?;
+    let tiered = inspect::tiered_replicas(data, image, &placed.live, config.has_bucket())?;
     let open = |disk: &mut CountingDisk<'_>, live: datadir::LivePartition| {
         open_log(config, disk, root, image, known, &live, tiered.contains(&live.dir))
     };
@@ -355,7 +358,7 @@ fn write_recovery_points(
             high_watermark: opened.hint.high_watermark.min(log.end_offset()),
             flushed: log.recovery_point(),
             log_start: log.log_start_offset(),
-            first_segment: log.first_segment_offset(),
+            implied_start: log.implied_start_offset(),
             cleaner_offset: log.cleaner_offset(),
         };
         Some((opened.of, end))

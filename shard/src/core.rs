@@ -389,6 +389,17 @@ impl<M: Send + 'static> Core<M> {
         self.helpers.ordered.give(&self.mailbox, job);
     }
 
+    /// Returns a function with which any thread can send this shard one message. The message arrives
+    /// as one from this shard itself. If the shard has stopped by then, the message is dropped.
+    pub fn return_address(&self) -> impl FnOnce(M) + Send + use<M> {
+        let mailbox = Arc::clone(&self.mailbox);
+        move |message| {
+            if !mailbox.is_stopped() {
+                mailbox.post(message);
+            }
+        }
+    }
+
     /// Like [`Core::blocking`], but on the shared thread pool: jobs run concurrently, in any order.
     pub fn blocking_unordered(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
         self.helpers.unordered.give(&self.mailbox, job);

@@ -34,6 +34,18 @@ pub struct Retention {
     pub file_delete_delay_ms: i64,
 }
 
+/// The settings of a log whose older records are in a bucket (`remote.storage.enable`, KIP-405).
+/// Its [`Retention`] then covers both tiers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tiering {
+    /// `local.retention.ms`, or `None` for no limit.
+    pub local_ms: Option<i64>,
+    /// `local.retention.bytes`, or `None` for no limit.
+    pub local_bytes: Option<u64>,
+    /// `remote.log.copy.disable`: the bucket keeps what it has, and gets nothing new.
+    pub is_paused: bool,
+}
+
 /// When and how far a log is cleaned if its [`CleanupPolicy`] compacts. A round is one pass of the
 /// cleaner over the log.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -106,6 +118,8 @@ pub struct LogConfig {
     pub cleanup: CleanupPolicy,
     /// The limits of age and size.
     pub retention: Retention,
+    /// Present if the topic uses tiered storage.
+    pub tiering: Option<Tiering>,
     /// The settings of compaction.
     pub compaction: Compaction,
     /// `flush.messages` and `flush.ms`.
@@ -141,6 +155,7 @@ impl Default for LogConfig {
             producers_max: 100_000,
             cleanup: CleanupPolicy { delete: true, compact: false },
             retention: Retention::default(),
+            tiering: None,
             compaction: Compaction::default(),
             flush: FlushPolicy::default(),
             #[cfg(test)]
@@ -163,6 +178,7 @@ impl LogConfig {
             segment_jitter_ms: new.segment_jitter_ms,
             cleanup: new.cleanup,
             retention: new.retention,
+            tiering: new.tiering,
             compaction: new.compaction,
             flush: new.flush,
             ..self.clone()

@@ -19,7 +19,7 @@
 //! - The crate has no I/O, no clock and no lock. The log requests disk work as a [`DiskOp`]. Time
 //!   is an argument, and functions that may block take a [`Disk`].
 //! - The order of batches is fixed when they are appended, not when their writes complete.
-//! - `log_start <= flushed <= written <= end`, and each only grows between truncations.
+//! - `log_start <= local_start <= flushed <= written <= end`, and each only grows between truncations.
 //! - After the first failed operation, the log neither accepts nor writes anything until it is
 //!   reopened.
 #![forbid(unsafe_code)]
@@ -32,6 +32,7 @@ pub mod index;
 mod log;
 mod ops;
 pub mod producer;
+pub mod remote_index;
 mod segment;
 pub mod sim;
 mod tail;
@@ -41,12 +42,13 @@ pub mod transaction;
 pub use config::Planted;
 pub use config::{
     CleanupPolicy, Compaction, Durability, FlushPolicy, LogConfig, Retention,
-    SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX,
+    SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, Tiering,
 };
 pub use log::{
     AbortedPlan, AbortedSearch, AppendError, Appended, Batches, CHECK_STEP_BYTES, Checked, Cut,
     CutReason, DiskPlan, Expired, FailedOperation, Failure, IndexPlan, Log, LookBack, OpenBatch,
-    OpenError, ReadError, ReadPlan, RecoveryHint, RecoveryReport, SEALED_INDEXES_MAX, SegmentCheck,
-    TimeAnswer, TimePlan, TimeStep, Truncation,
+    OpenError, Piece, ReadError, ReadPlan, RecoveryHint, RecoveryReport, Resume,
+    SEALED_INDEXES_MAX, SegmentCheck, TimeAnswer, TimePlan, TimeStep, Truncation, Upload,
+    UploadEnd, UploadError,
 };
 pub use ops::*;

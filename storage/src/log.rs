@@ -9,7 +9,7 @@
 //! commit), `settle` (completed disk operations), `read`, `time`,
 //! `transactions`, `open` and `scan` (recovery), `close`,
 //! `truncate` (cutting the end), `retire` (deleting from the start),
-//! `follow`, `retention`, `compact`, `repair`, `flush`.
+//! `follow`, `retention`, `compact`, `repair`, `flush`, `upload` (for tiered storage).
 //!
 //! Invariants: there is always a last segment, the active one, and only it is appended to. Each
 //! segment ends where the next begins, although a compacted log may have gaps. The segments with a
@@ -37,6 +37,7 @@ mod settle;
 mod time;
 mod transactions;
 mod truncate;
+mod upload;
 mod walk;
 mod write;
 
@@ -55,7 +56,8 @@ pub use repair::{CHECK_STEP_BYTES, Checked, SegmentCheck};
 pub use retention::Expired;
 pub use time::{OpenBatch, TimeAnswer, TimePlan, TimeStep};
 pub use transactions::{AbortedPlan, AbortedSearch};
-pub use truncate::Truncation;
+pub use truncate::{Resume, Truncation};
+pub use upload::{Piece, Upload, UploadEnd, UploadError};
 
 use crate::config::{Durability, LogConfig};
 use crate::epochs::{EpochCache, EpochEnd};
@@ -108,6 +110,8 @@ pub struct Log<M: Memory> {
     /// Transactions whose marker is appended but may not be replicated yet, in marker order.
     decided: VecDeque<Decided>,
     log_start: i64,
+    /// The first offset that is read from this disk. Only a tiered log has records below it.
+    local_start: i64,
     end: i64,
     written: i64,
     flushed: i64,
@@ -154,6 +158,12 @@ impl<M: Memory> Log<M> {
     /// The first offset that can be read.
     pub fn log_start_offset(&self) -> i64 {
         self.log_start
+    }
+
+    /// The first offset that can be read from the local segments. The records between the log start
+    /// offset and this offset are in the bucket.
+    pub fn local_start_offset(&self) -> i64 {
+        self.local_start
     }
 
     /// The offset that the next record gets.
@@ -221,7 +231,19 @@ impl<M: Memory> Log<M> {
 
     /// The base offset of the first segment: at or before the log's start.
     pub fn first_segment_offset(&self) -> i64 {
-        self.segments.front().map_or(self.log_start, |first| first.base_offset)
+        self.segments.front().map_or(self.local_start, |first| first.base_offset)
+    }
+
+    /// The log start offset that this log would have if it were opened without a checkpoint.
+    pub fn implied_start_offset(&self) -> i64 {
+        if self.config.tiering.is_some() { 0 } else { self.first_segment_offset() }
+    }
+
+    /// Whether the leader epochs prove that the log has had records before its first segment, and
+    /// has left them to the bucket.
+    pub fn starts_remotely(&self) -> bool {
+        let first = self.epochs.entries().first();
+        first.is_some_and(|it| it.start_offset.max(self.log_start) < self.first_segment_offset())
     }
 
     /// Applies new settings to future appends, rolls, flushes and index entries. Settings that
@@ -231,6 +253,10 @@ impl<M: Memory> Log<M> {
         let config = self.config.taking(config);
         config.assert_valid();
         self.config = config;
+        if self.config.tiering.is_none() {
+            // An operator can switch tiering off only by giving up the records in the bucket.
+            self.advance_log_start(self.local_start);
+        }
     }
 
     /// Bytes of all batches, on disk and in memory.

@@ -11,6 +11,7 @@
 //! - [`quota`]: how much a client may do.
 //! - [`cluster`]: a broker's side of a cluster.
 //! - [`group`], [`txn`]: the two kinds of [`coordinator`].
+//! - [`tier`]: how segments go to a bucket and leave the disk.
 //! - [`validate`], [`rules`], [`defaults`]: what a batch must satisfy, and the settings behind it.
 //! - [`fetch_session`], [`topics`], [`datadir`]: fetch sessions, where partitions are, and the
 //!   steps that open and close a data directory.
@@ -35,6 +36,7 @@ pub mod quota;
 pub mod rules;
 pub mod slab;
 pub mod space;
+pub mod tier;
 pub mod topics;
 pub mod txn;
 pub mod validate;

@@ -21,6 +21,7 @@ pub mod schedule;
 pub mod session;
 #[cfg(test)]
 mod tests;
+mod tiered;
 mod verification;
 
 use std::collections::VecDeque;
@@ -41,6 +42,7 @@ use crate::metadata::PartitionImage;
 use crate::metadata::image::NO_LEADER;
 use crate::rules::TopicRules;
 use crate::slab::Key;
+use crate::tier::replica::Tier;
 use follower::Follower;
 
 pub use follower::{FetchPosition, FollowerError, WRITE_WAIT_MAX};
@@ -208,6 +210,12 @@ pub struct Partition<M: Memory> {
     pub rules: TopicRules,
     /// The replica's log.
     pub log: Log<M>,
+    /// Present if the topic uses tiered storage, once the replica has a role.
+    pub tier: Option<Box<Tier>>,
+    /// Whether the log was recovered after a crash, and was not compared with a leader's since.
+    pub is_recovered: bool,
+    /// How often tiering was switched on while this log was open.
+    tiers_made: u32,
     state: State,
     high_watermark: i64,
     /// The durable offset at the last `advance`. Waiting followers are woken when it grows.
@@ -232,13 +240,16 @@ impl<M: Memory> Partition<M> {
         log: Log<M>,
         high_watermark: i64,
     ) -> Partition<M> {
-        let high_watermark = high_watermark.min(log.durable_offset()).max(log.log_start_offset());
+        let high_watermark = high_watermark.min(log.durable_offset()).max(log.local_start_offset());
         Partition {
             topic,
             index,
             leader_epoch: -1,
             rules,
             log,
+            tier: None,
+            is_recovered: false,
+            tiers_made: 0,
             state: State::Follower(Follower::new(NO_LEADER)),
             high_watermark,
             announced: 0,
@@ -252,7 +263,8 @@ impl<M: Memory> Partition<M> {
 
     /// Takes role, leader epoch, replicas and ISR from the metadata. Returns whether the role or
     /// the leader epoch has changed. A deposed leader fails its waiting writes with
-    /// NOT_LEADER_OR_FOLLOWER: the next leader may or may not have them.
+    /// NOT_LEADER_OR_FOLLOWER: the next leader may or may not have them. A leader that waits at its
+    /// [gate](crate::tier::replica::Gate) behaves like a follower without a leader.
     pub fn apply_metadata(
         &mut self,
         node_id: i32,
@@ -260,7 +272,7 @@ impl<M: Memory> Partition<M> {
         out: &mut Advanced,
     ) -> bool {
         let role = Role::of(node_id, metadata);
-        let leads = role == Role::Leader;
+        let leads = self.stand_in_tier(node_id, metadata) && role == Role::Leader;
         let has_changed = leads != self.is_leader() || metadata.leader_epoch != self.leader_epoch;
         self.leader_epoch = metadata.leader_epoch;
         let leader_id = if role == Role::Follower { metadata.leader } else { NO_LEADER };

@@ -5,17 +5,21 @@
 //! foreign log holds a value that cannot be parsed, the default is used.
 
 use ringlog_storage::cleaner::Limits;
-use ringlog_storage::{CleanupPolicy, Compaction, Durability, FlushPolicy, LogConfig, Retention};
+use ringlog_storage::{
+    CleanupPolicy, Compaction, Durability, FlushPolicy, LogConfig, Retention, Tiering,
+};
 use ringlog_wire::batch::{Compression, TimestampType};
 
 use crate::coordinator::Kind;
 use crate::defaults::BrokerDefaults;
-use crate::metadata::broker_config;
-use crate::metadata::config_value::trim;
+use crate::metadata::config_value::{is_true, trim};
 use crate::metadata::image::RESOURCE_TOPIC;
 use crate::metadata::topic_config::{self, ConfigSources};
+use crate::metadata::{broker_config, tiering};
 
 const FLUSH_MESSAGES: &str = "flush.messages";
+/// The value of a `local.retention.*` setting that stands for the topic's `retention.*` setting.
+const AS_TOTAL: i64 = -2;
 
 /// Whether a produced batch is recompressed before it is stored (`compression.type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,6 +128,18 @@ impl Values<'_> {
         Some(self.number(name)).filter(|limit| (0..i64::MAX).contains(limit))
     }
 
+    /// A coordinator reads its log only from the disk, so that log is never tiered.
+    fn tiering(&self) -> Option<Tiering> {
+        let local =
+            |name, total| self.limit(if self.number(name) == AS_TOTAL { total } else { name });
+        let is_tiered = tiering::is_enabled(self.sources.image, self.topic);
+        (is_tiered && Kind::of_topic(self.topic).is_none()).then(|| Tiering {
+            local_ms: local("local.retention.ms", "retention.ms"),
+            local_bytes: local("local.retention.bytes", "retention.bytes").map(|it| it as u64),
+            is_paused: is_true(&self.text("remote.log.copy.disable")),
+        })
+    }
+
     /// The durability that the topic requests, through Ringlog's setting or Kafka's
     /// `flush.messages=1`.
     fn own_durability(&self) -> Durability {
@@ -206,6 +222,7 @@ pub fn log_config(sources: ConfigSources<'_>, defaults: &BrokerDefaults, topic: 
             bytes: values.limit("retention.bytes").map(|bytes| bytes as u64),
             file_delete_delay_ms: values.number("file.delete.delay.ms"),
         },
+        tiering: values.tiering(),
         compaction: Compaction {
             dirty_ratio_min: double(&values.text("min.cleanable.dirty.ratio"))
                 .unwrap_or(Compaction::default().dirty_ratio_min),

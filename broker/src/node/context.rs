@@ -9,6 +9,7 @@ use ringlog_machines::cluster::holds::Holds;
 use ringlog_machines::coordinator::{CoordinatorRequest, Kind};
 use ringlog_machines::metadata::Image;
 use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::tier::bucket::{Answer, Request};
 use ringlog_machines::topics::{Place, Topics};
 use ringlog_machines::txn;
 use ringlog_shard::ConnId;
@@ -155,6 +156,18 @@ impl Context<'_> {
     ) {
         let job = Queued::Background(bytes, Box::new(job));
         self.disk.scheduler.push(self.core.now(), Class::Background, job);
+    }
+
+    /// Sends a request to the bucket, which the broker must have. `then` runs on another thread, and
+    /// must not block.
+    pub fn ask_bucket(
+        &mut self,
+        request: Request,
+        then: impl FnOnce(Answer) -> Completion + Send + 'static,
+    ) {
+        let store = self.shared.config.tier.store.as_ref().expect("the broker has a bucket");
+        let post = self.core.return_address();
+        store.send(request, Box::new(|answer| post(Message::Completed(Box::new(then(answer))))));
     }
 
     /// Sends a verification to the transaction's coordinator, on this broker or another.

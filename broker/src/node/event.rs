@@ -42,6 +42,10 @@ pub enum Event {
     /// This node follows the partition from the given leader, in a new epoch or with a newly opened
     /// log.
     Follow(TopicPartition, i32),
+    /// The tiered replica in this slot has been given its role.
+    TierRole(Key),
+    /// The leader of a tiered partition has compared its log with the bucket, and may serve now.
+    GateOpened(TopicPartition),
     /// A follower cannot append its leader's records, because the disk is nearly full.
     NoSpaceToFollow(TopicPartition),
     /// Markers must be sent to the broker with this id.

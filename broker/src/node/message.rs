@@ -19,12 +19,14 @@ use ringlog_machines::metadata::Delta;
 use ringlog_machines::partition::pusher::LinkId;
 use ringlog_machines::partition::{Acks, Isolation, IsrChange, TopicPartition};
 use ringlog_machines::slab::Key;
+use ringlog_machines::tier::{bucket, replica};
 use ringlog_machines::validate::ProduceError;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::cleaner::{CleanError, Cleaner, Swap, Traffic};
 use ringlog_storage::{
-    AbortedPlan, AbortedSearch, Checked, DiskError, Log, OpenError, RecoveryReport, SegmentCheck,
+    AbortedPlan, AbortedSearch, Checked, DiskError, Log, OpenError, Piece, RecoveryReport,
+    SegmentCheck, Upload, UploadError,
 };
 use ringlog_wire::api::envelope::EnvelopeRequest;
 use ringlog_wire::error::ErrorCode;
@@ -305,6 +307,8 @@ pub enum Completion {
     Cleaner(CleanerJob),
     /// A job of a repair, with the check as the job has left it.
     Repair(SegmentCheck, RepairJob),
+    /// A job of the tiered replica in this slot.
+    Tier(Key, TierJob),
     /// An attempt to open a partition's log.
     LogOpened(TopicPartition, Box<Opened>),
     /// A step in removing the files of deleted segments has ended. The paths are the files that
@@ -340,4 +344,12 @@ pub enum RepairJob {
     Checked(Result<Checked, DiskError>),
     /// Whether the damage was overwritten.
     Patched(Result<bool, DiskError>),
+}
+
+/// The result of a job of a tiered replica.
+pub enum TierJob {
+    /// The bucket has answered a request, which may have been the put of a part.
+    Answered { ticket: replica::Ticket, is_part: bool, answer: bucket::Answer },
+    /// A step of an upload has read from the disk.
+    Read { ticket: replica::Ticket, upload: Box<Upload>, piece: Result<Piece, UploadError> },
 }

@@ -12,6 +12,7 @@
 //! | `publish` | changes of metadata, applied to this shard |
 //! | `change_log` | the log lines about changes of brokers, leaders and in-sync replicas |
 //! | `logs` | opening, checkpointing and closing logs; retention |
+//! | `tier` | uploads to the bucket, and reads from it |
 //! | `disk` | their reads and writes |
 //!
 //! `context.rs` has the state that all parts share, and `parts.rs` routes between them.
@@ -41,6 +42,7 @@ mod replication;
 mod shared;
 mod shutdown;
 mod snapshot;
+mod tier;
 
 use std::io;
 use std::net::SocketAddr;
@@ -138,7 +140,7 @@ impl NodeShard {
             || parts.produces.has_backlog()
             || parts.writer.has_waiting_segments()
             || (is_serving && clients.waits_for_memory());
-        let is_busy = is_serving && clients.has_backlog();
+        let is_busy = is_serving && (clients.has_backlog() || parts.tiered.has_work());
         let soon = [is_busy.then_some(now), polls.then(|| now + POLL_INTERVAL)];
         let upkeep = parts.producers.deadline(now).filter(|_| is_serving);
         let logs = parts.log_timers_deadline(&cx).filter(|_| is_serving);
@@ -269,6 +271,7 @@ impl Service for NodeShard {
             if !cx.world.stopping {
                 parts.retention.step(cx);
                 parts.flushes.step(cx);
+                parts.tiered.step(cx);
             }
             parts.replication.repairs.poll(cx);
             parts.commit(cx);

@@ -43,6 +43,7 @@ use crate::node::message::{Answered, Completion, CoordinatorCaller, LinkMessage,
 use crate::node::peers::Peers;
 use crate::node::publish::Publisher;
 use crate::node::replication::{Replication, upkeep};
+use crate::node::tier::replicas::TieredReplicas;
 use crate::offline::Cause;
 use crate::planted::Bug;
 
@@ -62,6 +63,7 @@ pub struct Parts {
     pub replication: Replication,
     pub lifecycle: Lifecycle,
     pub retention: RetentionChecks,
+    pub tiered: TieredReplicas,
     pub cleaner: LogCleaner,
     pub flushes: FlushTimers,
     pub checkpoints: Checkpoints,
@@ -337,6 +339,7 @@ impl Parts {
                 self.fetches.on_index_read(cx, entry_ref, slot, step, bytes);
             }
             Completion::Cleaner(job) => self.cleaner.job_done(cx, job),
+            Completion::Tier(slot, job) => self.tiered.job_done(cx, slot, job),
             Completion::Repair(check, job) => self.replication.repairs.job_done(cx, check, job),
             Completion::LogOpened(of, opened) => self.lifecycle.log_opened(cx, of, *opened),
             Completion::FilesRemoved(paths, result) => self.retention.removed(cx, paths, result),
@@ -382,6 +385,8 @@ impl Parts {
                 Event::Elected(slot) => self.coordinators.schedule_load(slot),
                 Event::Resigned(slot) => self.coordinators.unload(cx, slot),
                 Event::Follow(of, leader) => self.peers.follow(cx, of, leader),
+                Event::TierRole(slot) => self.tiered.role_applied(cx, slot),
+                Event::GateOpened(of) => self.lifecycle.apply_role(cx, of),
                 Event::NoSpaceToFollow(of) => {
                     let why = "there is no disk space to replicate the leader's records";
                     self.lifecycle.outages.went_offline(cx, of, Cause::DiskFull, &why);
@@ -507,6 +512,7 @@ impl Parts {
         self.coordinators.tick(cx);
         self.coordinators.producer_ids.tick(cx);
         self.cleaner.tick(cx);
+        self.tiered.tick(cx);
         self.lifecycle.reopen_failed_logs(cx);
         self.lifecycle.outages.tick(cx);
         caches::limit_indexes(cx);

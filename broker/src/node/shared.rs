@@ -1,8 +1,9 @@
 //! What all shards of a process share. Nothing in it is locked on the data path.
 
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use ringlog_machines::cluster::throttle::Throttle;
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::quota::Buckets;
@@ -52,6 +53,8 @@ pub struct Shared {
     pub space: Arc<DiskSpace>,
     /// Removes the directories of deleted partitions.
     pub deleted_dirs: Arc<DeletedDirs>,
+    /// The state of tiered storage.
+    pub tier: SharedTier,
     /// The closed logs that each shard hands over when it stops.
     pub closed: Mutex<Vec<Vec<ClosedLog>>>,
 }
@@ -60,6 +63,28 @@ impl Shared {
     /// Locks the table of quota buckets.
     pub fn buckets(&self) -> MutexGuard<'_, Buckets> {
         self.quota_buckets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What the shards share for tiered storage.
+#[derive(Debug, Default)]
+pub struct SharedTier {
+    /// 0 stands for a generation that is not known.
+    generation: AtomicU32,
+    /// Enforces `remote.log.manager.copy.max.bytes.per.second`.
+    pub upload_throttle: Throttle,
+}
+
+impl SharedTier {
+    /// The generation with which this cluster owns the bucket, from 1. Until it is known, the broker
+    /// neither reads nor writes any partition's objects.
+    pub fn generation(&self) -> Option<u32> {
+        Some(self.generation.load(Ordering::Relaxed)).filter(|generation| *generation > 0)
+    }
+
+    /// Lets the shards use the bucket.
+    pub fn set_generation(&self, generation: u32) {
+        self.generation.store(generation, Ordering::Relaxed);
     }
 }
 

@@ -101,25 +101,29 @@ pub(super) fn read_root(data: &DataDir, config: &Config) -> Result<Root, String>
 }
 
 /// The directories of the replicas that have to stay closed, because a part of their log is or may
-/// be in Apache Kafka's remote store.
+/// be in a remote store that this broker cannot read.
 pub(super) fn tiered_replicas(
     data: &DataDir,
     image: &Image,
     replicas: &[datadir::LivePartition],
+    has_bucket: bool,
 ) -> Result<BTreeSet<String>, String> {
     let mut tiered = BTreeSet::new();
     for replica in replicas {
-        if is_tiered(data, image, replica)? {
+        if tiering::is_withheld(image, &replica.topic, has_bucket)
+            || has_remains(data, image, replica)?
+        {
             tiered.insert(replica.dir.clone());
         }
     }
     Ok(tiered)
 }
 
-fn is_tiered(data: &DataDir, image: &Image, live: &datadir::LivePartition) -> Result<bool, String> {
-    if tiering::is_enabled(image, &live.topic) {
-        return Ok(true);
-    }
+fn has_remains(
+    data: &DataDir,
+    image: &Image,
+    live: &datadir::LivePartition,
+) -> Result<bool, String> {
     if !live.exists || !tiering::may_have_remains(image, &live.topic) {
         return Ok(false);
     }

@@ -147,7 +147,9 @@ pub(super) fn rehearse(
     let control = start_control(config, data, contents, &status, None)?;
     loop {
         match control.reports.recv_timeout(REHEARSAL_WAIT) {
-            Ok(image) => return Ok(admission::warnings(&image?, config.node_id)),
+            Ok(image) => {
+                return Ok(admission::warnings(&image?, config.node_id, config.has_bucket()));
+            }
             Err(RecvTimeoutError::Disconnected) => return Err(ENDED.into()),
             Err(RecvTimeoutError::Timeout) => {}
         }
@@ -196,6 +198,7 @@ fn start_control(
         is_rehearsal,
         answers: contents.map(|it| it.answers.clone()).unwrap_or_default(),
         is_controller: config.controller.is_some(),
+        has_bucket: config.has_bucket(),
         reports: report,
     };
     let make = move |_| {

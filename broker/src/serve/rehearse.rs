@@ -49,7 +49,11 @@ fn run_checks(config: &Config, rehearsal: &mut Rehearsal) -> Result<(), String> 
         rehearsal.warnings.extend(loaded.repairs.damaged.iter().map(warning));
         if config.is_single_node() {
             let image = Arc::new(loaded.final_image().map_err(in_dir(config))?);
-            rehearsal.warnings.extend(admission::warnings(&image, config.node_id));
+            rehearsal.warnings.extend(admission::warnings(
+                &image,
+                config.node_id,
+                config.has_bucket(),
+            ));
         }
     }
     if config.is_broker && !config.is_single_node() {

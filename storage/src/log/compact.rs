@@ -40,7 +40,7 @@ impl<M: Memory> Log<M> {
     /// The offsets that a round could map now: whole sealed segments, below the last stable offset
     /// and older than `min.compaction.lag.ms`.
     fn cleanable(&self, now_ms: i64, high_watermark: i64) -> Range<i64> {
-        let start = self.cleaning.offset.max(self.log_start);
+        let start = self.cleaning.offset.max(self.local_start);
         let stable = self.last_stable_offset(high_watermark);
         #[cfg(test)]
         let stable = if self.config.planted(crate::Planted::CleanOpenTransactions) {

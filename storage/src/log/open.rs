@@ -343,6 +343,10 @@ impl<M: Memory> Log<M> {
         outcome: Outcome<M::Chunk>,
     ) -> Result<(Log<M>, RecoveryReport), OpenError> {
         let first_base = outcome.segments.front().map_or(0, |first| first.base_offset);
+        let local_start = hint.log_start.max(first_base);
+        // The start of a tiered log decides what is deleted from the bucket, so it is never taken
+        // from the files (KAFKA-15351). If it is too low, the manifest corrects it.
+        let log_start = if config.tiering.is_some() { hint.log_start } else { local_start };
         let mut log = Log {
             config,
             dir,
@@ -351,7 +355,8 @@ impl<M: Memory> Log<M> {
             epochs: outcome.epochs,
             producers: outcome.producers,
             decided: VecDeque::new(),
-            log_start: hint.log_start.max(first_base),
+            log_start,
+            local_start,
             end: outcome.end,
             written: outcome.end,
             flushed: outcome.end,
@@ -421,8 +426,8 @@ impl<M: Memory> Log<M> {
     /// were deleted up to that offset and a crash then lost its tail. Such a log restarts empty
     /// there.
     fn begin_active(&mut self, disk: &mut dyn Disk, snapshots: &[i64]) -> Result<(), OpenError> {
-        if self.segments.is_empty() || self.end < self.log_start {
-            self.end = self.log_start;
+        if self.segments.is_empty() || self.end < self.local_start {
+            self.end = self.local_start;
             self.producers.clear();
             self.checkpoints.mid_snapshots.clear();
             for &offset in snapshots {

@@ -118,7 +118,7 @@ pub enum ReadError {
         /// What is wrong with it.
         what: &'static str,
     },
-    /// The segment was removed, cut or cleaned since the plan was made: ask again.
+    /// The segment was removed, cut, cleaned or left to the bucket since the plan was made: ask again.
     Stale,
 }
 
@@ -181,9 +181,7 @@ impl<M: Memory> Log<M> {
         bytes_max: usize,
         min_one: bool,
     ) -> Result<ReadPlan<<M::Chunk as Chunk>::Slice>, ReadError> {
-        if from < self.log_start || from > self.end {
-            return Err(ReadError::OutOfRange { log_start: self.log_start, end: self.end });
-        }
+        self.check_local(from)?;
         let upto = upto.min(self.end);
         if from >= upto {
             return Ok(ReadPlan::Empty);
@@ -312,6 +310,15 @@ impl<M: Memory> Log<M> {
                 count -= 1;
             }
         }
+    }
+
+    /// Checks that `offset` lies in the local segments, or at their end.
+    pub(super) fn check_local(&self, offset: i64) -> Result<(), ReadError> {
+        if offset < self.log_start || offset > self.end {
+            return Err(ReadError::OutOfRange { log_start: self.log_start, end: self.end });
+        }
+        // A reader that asks again is sent to the bucket. It must never skip these records.
+        if offset < self.local_start { Err(ReadError::Stale) } else { Ok(()) }
     }
 
     /// The segment that holds an offset at or after the first base.

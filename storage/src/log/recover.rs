@@ -187,7 +187,8 @@ impl<'a> Attempt<'a> {
             scan_from = first_base;
         }
         if !clean {
-            attempt.epochs.truncate_from_end(scan_from);
+            // The scan cannot rebuild the epochs of the records that are only in the bucket.
+            attempt.epochs.truncate_from_end(scan_from.max(first_base));
         }
         let (segments, end) = attempt.segments(scan_from)?;
         attempt.epochs.truncate_from_end(end);

@@ -172,7 +172,7 @@ impl<M: Memory> Log<M> {
     /// begins shortly before that offset if the segment's index is in memory, and otherwise at the
     /// segment's start. Returns `None` if there is no such segment.
     pub fn check_from(&self, offset: i64) -> Option<SegmentCheck> {
-        let offset = offset.max(self.log_start);
+        let offset = offset.max(self.local_start);
         (self.segment_for(offset)..self.segments.len()).find_map(|index| {
             let (segment, written) = (&self.segments[index], self.disk_plan(index, 0, 0));
             let position = segment.loaded().map_or(0, |indexes| {

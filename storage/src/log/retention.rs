@@ -7,6 +7,7 @@
 
 use super::Log;
 use crate::ops::Memory;
+use crate::segment::Segment;
 
 /// What retention has deleted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,38 +24,92 @@ impl<M: Memory> Log<M> {
     /// Moves the log start offset past the segments that have expired at wall clock time `now_ms`,
     /// first by size and then by time. If the active segment is among them, the log rolls. Returns
     /// `None` if nothing has expired.
+    ///
+    /// A tiered log expires through its manifest. It expires here only if its uploads are paused
+    /// and it has no records left in the bucket.
     pub fn apply_retention(&mut self, now_ms: i64, high_watermark: i64) -> Option<Expired> {
-        if !self.config.cleanup.delete || self.failure.is_some() {
+        let is_local = self.log_start == self.local_start
+            && self.config.tiering.is_none_or(|tiering| tiering.is_paused);
+        if !self.config.cleanup.delete || self.failure.is_some() || !is_local {
             return None;
         }
-        // Segments below the log start offset are being deleted already, and do not count.
-        let first = self.segment_for(self.log_start);
+        let limits = (self.config.retention.bytes, self.config.retention.ms);
+        let age_ms = |segment: &Segment<M::Chunk>| self.age_ms(segment, now_ms);
+        let (start, expired) = self.find_expired(limits, high_watermark, age_ms)?;
+        self.roll_if_at_end(start);
+        self.advance_log_start(start);
+        Some(expired)
+    }
+
+    /// The offset below which `local.retention.*` would delete the local segments of a tiered log,
+    /// if it may delete up to `bound`. Returns `None` if it would delete nothing.
+    pub fn local_excess(&self, now_ms: i64, bound: i64) -> Option<i64> {
+        let tiering = self.config.tiering.filter(|_| self.failure.is_none())?;
+        // A timestamp in the future must not keep a segment on the disk (KAFKA-20609).
+        let age_ms = |segment: &Segment<M::Chunk>| match self.age_ms(segment, now_ms) {
+            ..0 => now_ms.saturating_sub(segment.modified_ms),
+            age_ms => age_ms,
+        };
+        let limits = (tiering.local_bytes, tiering.local_ms);
+        self.find_expired(limits, bound, age_ms).map(|(start, _)| start)
+    }
+
+    /// Deletes the local segments that have passed `local.retention.*` and end at or below
+    /// `uploaded`. The caller must know that the bucket has this log's records below that offset.
+    /// Returns whether the local start offset has moved.
+    pub fn free_local(&mut self, now_ms: i64, uploaded: i64) -> bool {
+        let Some(start) = self.local_excess(now_ms, uploaded) else { return false };
+        self.roll_if_at_end(start);
+        (self.local_start, self.as_closed) = (start, false);
+        true
+    }
+
+    /// Rolls a tiered log whose only segment has passed `local.retention.*`, so that the segment
+    /// can be uploaded. Returns whether the log has rolled.
+    pub fn roll_for_upload(&mut self, now_ms: i64, high_watermark: i64) -> bool {
+        let is_due = self.config.tiering.is_some_and(|tiering| !tiering.is_paused)
+            && self.active().base_offset <= self.local_start
+            && self.local_excess(now_ms, high_watermark).is_some();
+        if is_due {
+            self.roll_now();
+        }
+        is_due
+    }
+
+    fn roll_if_at_end(&mut self, start: i64) {
+        if start > self.active().base_offset {
+            self.roll_now();
+        }
+    }
+
+    /// Finds the oldest segments that exceed the limits of bytes and of milliseconds, and end at or
+    /// below `bound`. Also returns the offset after them.
+    fn find_expired(
+        &self,
+        (bytes_max, age_ms_max): (Option<u64>, Option<i64>),
+        bound: i64,
+        age_ms: impl Fn(&Segment<M::Chunk>) -> i64,
+    ) -> Option<(i64, Expired)> {
+        // Segments below the local start offset are being deleted already, and do not count.
+        let first = self.segment_for(self.local_start);
         let mut next = first;
         let mut expired = Expired::default();
-        if let Some(limit) = self.config.retention.bytes {
+        if let Some(limit) = bytes_max {
             let mut size: u64 = self.segments.range(first..).map(|segment| segment.size).sum();
-            while self.may_expire(next, high_watermark) && size - self.segments[next].size >= limit
-            {
+            while self.may_expire(next, bound) && size - self.segments[next].size >= limit {
                 size -= self.segments[next].size;
                 expired.by_size += 1;
                 next += 1;
             }
         }
-        if let Some(limit) = self.config.retention.ms {
-            while self.may_expire(next, high_watermark) && self.age_ms(next, now_ms) > limit {
+        if let Some(limit) = age_ms_max {
+            while self.may_expire(next, bound) && age_ms(&self.segments[next]) > limit {
                 expired.by_time += 1;
                 next += 1;
             }
         }
-        if next == first {
-            return None;
-        }
         expired.bytes = self.segments.range(first..next).map(|segment| segment.size).sum();
-        if next == self.segments.len() {
-            self.roll_now();
-        }
-        self.advance_log_start(self.segments[next].base_offset);
-        Some(expired)
+        (next > first).then(|| (self.segment_end(next - 1), expired))
     }
 
     /// Whether the segment at `index` exists and ends at or below the high watermark. An empty
@@ -68,11 +123,11 @@ impl<M: Memory> Log<M> {
         index < candidates && self.segment_end(index) <= high_watermark
     }
 
-    fn age_ms(&self, index: usize, now_ms: i64) -> i64 {
+    fn age_ms(&self, segment: &Segment<M::Chunk>, now_ms: i64) -> i64 {
         #[cfg(test)]
         if self.config.planted(crate::Planted::ExpireByFirstTimestamp) {
-            return now_ms - self.segments[index].first_timestamp;
+            return now_ms - segment.first_timestamp;
         }
-        now_ms.saturating_sub(self.segments[index].largest_timestamp())
+        now_ms.saturating_sub(segment.largest_timestamp())
     }
 }

@@ -1,5 +1,5 @@
 //! Retires (deletes) the segments that lie wholly below the log start offset, after DeleteRecords
-//! or retention has moved it. Their files are renamed to `.deleted`, which is quick. The log's
+//! or retention has moved it. For a tiered log, the local start offset decides. Their files are renamed to `.deleted`, which is quick. The log's
 //! owner removes them later in the background, and opening removes any that are left.
 //!
 //! Segments are retired one at a time, oldest first, and each rename is durable before the next
@@ -35,13 +35,15 @@ impl<M: Memory> Log<M> {
             return;
         }
         self.log_start = offset;
+        self.local_start = self.local_start.max(offset);
         self.as_closed = false;
+        self.trim_epochs();
     }
 
     /// Whether the segment of an earlier read plan is deleted or about to be. New plans avoid it.
     pub fn is_retired(&self, file: FileId) -> bool {
         match self.segment_index(file) {
-            Some(index) => self.segment_end(index) <= self.log_start,
+            Some(index) => self.segment_end(index) <= self.local_start,
             None => true,
         }
     }
@@ -81,12 +83,12 @@ impl<M: Memory> Log<M> {
         // So a later segment at or below the log start offset must have a snapshot.
         let later = self.segments.iter().skip(1);
         let is_known =
-            later.take_while(|it| it.base_offset <= self.log_start).any(|it| it.has_snapshot);
+            later.take_while(|it| it.base_offset <= self.local_start).any(|it| it.has_snapshot);
         #[cfg(test)]
         if self.config.planted(crate::Planted::RetireAtStart) {
-            return first.base_offset < self.log_start && first.writer.is_none() && !busy;
+            return first.base_offset < self.local_start && first.writer.is_none() && !busy;
         }
-        let is_below = second.base_offset <= self.log_start && first.writer.is_none();
+        let is_below = second.base_offset <= self.local_start && first.writer.is_none();
         is_below && is_there && is_known && !busy
     }
 
@@ -102,9 +104,10 @@ impl<M: Memory> Log<M> {
     }
 
     /// Forgets the leader epochs from before the first segment, and has their file written at once.
-    /// A file that begins before the first segment is the sign of a log with tiered storage.
+    /// A tiered log keeps those of its records in the bucket. So a file that begins before the first
+    /// segment is the sign of such a log.
     pub(super) fn trim_epochs(&mut self) {
-        if self.epochs.truncate_from_start(self.first_segment_offset()) {
+        if self.epochs.truncate_from_start(self.first_segment_offset().min(self.log_start)) {
             (self.checkpoints.epochs_dirty, self.checkpoints.epochs_trimmed) = (true, true);
         }
     }

@@ -107,9 +107,9 @@ pub enum TimeStep {
 
 impl<M: Memory> Log<M> {
     /// The first record with a timestamp of at least `target`, at or after `from` and below
-    /// `upto`. Begin with `from` = [`Log::log_start_offset`].
+    /// `upto`. Begin with `from` = [`Log::local_start_offset`].
     pub fn offset_for_timestamp(&self, target: i64, from: i64, upto: i64) -> TimePlan {
-        let from = from.max(self.log_start);
+        let from = from.max(self.local_start);
         let upto = upto.min(self.end);
         if from >= upto {
             return TimePlan::NotFound;

@@ -149,15 +149,13 @@ impl<M: Memory> Log<M> {
     /// complete. Otherwise, read the plan's file and pass it to [`Log::load_aborted`].
     ///
     /// # Errors
-    /// The log start offset has moved past the start of the range. The records that were read must
+    /// The local start offset has moved past the start of the range. The records that were read must
     /// not be sent, because their aborted transactions may no longer be known.
     pub fn find_aborted(
         &self,
         search: &mut AbortedSearch,
     ) -> Result<Option<AbortedPlan>, ReadError> {
-        if search.from < self.log_start {
-            return Err(ReadError::OutOfRange { log_start: self.log_start, end: self.end });
-        }
+        self.check_local(search.from)?;
         search.swaps.get_or_insert(self.cleaning.swaps);
         let first = match search.next {
             None => self.segment_for(search.from),

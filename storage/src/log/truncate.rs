@@ -8,22 +8,53 @@
 //! truncation therefore flushes only twice: the segment that was cut, and its directory.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use super::look_back::LookBack;
 use super::open::{Occasion, OpenError, RecoveryHint, RecoveryReport};
 use super::open::{at, flushed, remove_if_there};
 use super::scan::{ScanFrom, Scanner};
 use super::{EPOCHS_NAME, Log};
+use crate::epochs::EpochCache;
 use crate::ops::{Disk, Memory};
 use crate::segment::{SEGMENT_SUFFIXES, file_name};
 
 /// What a follower does to its log when the log has diverged from the leader's.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Truncation {
     /// Drop every batch that holds this offset or a later one.
     To(i64),
     /// Drop everything, and continue at this offset.
     RestartAt(i64),
+    /// Drop everything, and continue where the bucket's part of the log ends.
+    Resume(Arc<Resume>),
+}
+
+impl Truncation {
+    /// The offset to which the log's checkpoints have to be lowered first.
+    pub fn offset(&self) -> i64 {
+        match self {
+            Truncation::To(offset) | Truncation::RestartAt(offset) => *offset,
+            Truncation::Resume(resume) => resume.offsets.start,
+        }
+    }
+}
+
+/// What a log has to know about its records in the bucket, in order to continue after them.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Resume {
+    /// The offsets in the bucket.
+    pub offsets: std::ops::Range<i64>,
+    /// Their leader epochs.
+    pub epochs: EpochCache,
+    /// The producer snapshot at their end, if the bucket has one.
+    pub producers: Option<Vec<u8>>,
+}
+
+impl std::fmt::Debug for Resume {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.offsets.fmt(out)
+    }
 }
 
 impl<M: Memory> Log<M> {
@@ -38,24 +69,39 @@ impl<M: Memory> Log<M> {
         disk: &mut dyn Disk,
         truncation: Truncation,
     ) -> Result<(Log<M>, RecoveryReport), OpenError> {
-        let log_start = match truncation {
-            Truncation::To(offset) if offset >= self.log_start => {
+        let resume = match truncation {
+            Truncation::To(offset) if offset >= self.local_start => {
                 let report = self.cut_and_reopen(disk, offset.min(self.end))?;
                 return Ok((self, report));
             }
-            Truncation::To(offset) | Truncation::RestartAt(offset) => offset,
+            Truncation::To(offset) | Truncation::RestartAt(offset) => {
+                // The bucket keeps its records, whatever happens to those on this disk.
+                let start = self.config.tiering.map_or(offset, |_| self.log_start.min(offset));
+                Arc::new(Resume {
+                    offsets: start..offset,
+                    epochs: EpochCache::new(),
+                    producers: None,
+                })
+            }
+            Truncation::Resume(resume) => resume,
         };
         let Log { dir, config, topic_id, .. } = self;
         remove_segments(disk, &dir)?;
-        let hint = RecoveryHint { log_start, ..RecoveryHint::default() };
-        let name = dir.to_str().expect("it came as text");
-        let (log, report) = Log::open(disk, name, config, hint, topic_id)?;
-        // Only the name of its segment tells where an empty log begins.
-        if log.size_bytes() == 0 {
-            let path = dir.join(log.active().log_name());
-            at(&path, disk.replace(&path, &[]))?;
+        let mut write = |name: &Path, bytes: &[u8]| {
+            let path = dir.join(name);
+            at(&path, disk.replace(&path, bytes))
+        };
+        if resume.epochs.latest().is_some() {
+            write(EPOCHS_NAME.as_ref(), resume.epochs.render().as_bytes())?;
         }
-        Ok((log, report))
+        if let Some(producers) = &resume.producers {
+            write(&file_name(resume.offsets.end, "snapshot"), producers)?;
+        }
+        // Only the name of its segment tells where an empty log begins. It is written last, because
+        // a log without a segment discards the other files.
+        write(&file_name(resume.offsets.end, "log"), &[])?;
+        let hint = RecoveryHint { log_start: resume.offsets.start, ..RecoveryHint::default() };
+        Log::open(disk, dir.to_str().expect("it came as text"), config, hint, topic_id)
     }
 
     /// Drops every batch that holds `offset` or more. No op may be in flight. Slices handed out
@@ -66,7 +112,7 @@ impl<M: Memory> Log<M> {
         disk: &mut dyn Disk,
         offset: i64,
     ) -> Result<RecoveryReport, OpenError> {
-        assert!(offset >= self.log_start, "what is before the start is gone already");
+        assert!(offset >= self.local_start, "what is before the start is gone already");
         if offset >= self.end {
             // An epoch without batches goes too: the leader may send more of an older one.
             self.checkpoints.epochs_dirty |= self.epochs.truncate_from_end(self.end);

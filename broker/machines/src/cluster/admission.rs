@@ -141,17 +141,18 @@ fn replicas_in_other_directories(image: &Image, applicant: &Applicant) -> Option
 }
 
 /// What the cluster has that does not keep broker `node_id` out, but does not work on it either.
-pub fn warnings(image: &Arc<Image>, node_id: i32) -> Vec<String> {
+pub fn warnings(image: &Arc<Image>, node_id: i32, has_bucket: bool) -> Vec<String> {
     let mut lines = no_effect::warnings(&Delta::between(Arc::new(Image::new("")), image.clone()));
     let tiered = image.topics_by_name().filter(|topic| {
-        tiering::is_enabled(image, &topic.name)
+        tiering::is_withheld(image, &topic.name, has_bucket)
             && topic.partitions.values().any(|it| it.replicas.contains(&node_id))
     });
     let tiered: Vec<String> = tiered.map(|topic| topic.name.to_string()).collect();
     if !tiered.is_empty() {
         lines.push(format!(
             "this broker's replicas of these topics stay offline, because the topics use tiered \
-             storage: {}",
+             storage, and either this broker lacks --remote-storage or the cluster has Apache \
+             Kafka's kind of it: {}",
             some_of(&tiered)
         ));
     }

@@ -45,13 +45,15 @@ enum Watch {
 pub struct Directories {
     node_id: i32,
     directory: Uuid,
+    has_bucket: bool,
     watched: BTreeMap<TopicPartition, Watch>,
 }
 
 impl Directories {
-    /// For the broker `node_id`, whose only log directory is `directory`.
-    pub fn new(node_id: i32, directory: Uuid) -> Directories {
-        Directories { node_id, directory, watched: BTreeMap::new() }
+    /// For the broker `node_id`, whose only log directory is `directory`. `has_bucket` says whether
+    /// it has `--remote-storage`.
+    pub fn new(node_id: i32, directory: Uuid, has_bucket: bool) -> Directories {
+        Directories { node_id, directory, has_bucket, watched: BTreeMap::new() }
     }
 
     /// Notes a partition that has changed or is offline.
@@ -72,8 +74,8 @@ impl Directories {
             let Some(partition) = image.partition(of.topic, of.index) else { return false };
             let replica = partition.replicas.iter().position(|id| *id == self.node_id);
             let Some(recorded) = replica.map(|at| partition.directories[at]) else { return false };
-            let is_tiered =
-                || image.topic(of.topic).is_some_and(|it| tiering::is_enabled(image, &it.name));
+            let is_withheld = |name| tiering::is_withheld(image, name, self.has_bucket);
+            let is_tiered = || image.topic(of.topic).is_some_and(|it| is_withheld(&it.name));
             match (is_offline(of), *watch) {
                 // It will not come back, so it must not be elected from outside the ISR either. The
                 // last eligible replica stays, or nobody would be elected when it is usable again.

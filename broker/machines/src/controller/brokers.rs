@@ -12,10 +12,11 @@ use ringlog_wire::records::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::elections::{self, Leaving, RECOVERING};
+use super::elections::{self, Leaving};
 use super::machine::{Batches, Controller};
 use super::sessions::{Notice, Session};
 use crate::metadata::features::{self, CONTROLLERS_FROM, CORDONS_FROM, DIRECTORIES_FROM};
+use crate::metadata::image::RECOVERING;
 use crate::metadata::image::{ControllerImage, FeatureRange};
 use crate::metadata::{BrokerImage, Endpoint, Image, ids, snapshot};
 

@@ -14,6 +14,7 @@ use ringlog_wire::records::{MetadataRecord, PartitionChangeRecord};
 use super::outage;
 use crate::metadata::config_value::trim;
 use crate::metadata::features::{DIRECTORIES_FROM, ELR_VERSION};
+use crate::metadata::image::RECOVERING;
 use crate::metadata::image::{DIRECTORY_MIGRATING, NO_LEADER, RESOURCE_TOPIC};
 use crate::metadata::topic_config::{self, ConfigSources, MIN_INSYNC_REPLICAS};
 use crate::metadata::{Image, PartitionImage, TopicImage, ids};
@@ -23,8 +24,6 @@ use crate::planted::Bug;
 const DIRECTORY_UNASSIGNED: Uuid = Uuid(1u128.to_be_bytes());
 /// Below this metadata version, a smaller ISR begins a new leader epoch (KAFKA-15021).
 const SHRINKS_KEEP_EPOCH_FROM: i16 = 12;
-/// The leader recovery state after an unclean election.
-pub(super) const RECOVERING: i8 = 1;
 
 /// The directory that is recorded for a new replica on this broker.
 pub(super) fn default_directory(image: &Image, broker: i32) -> Uuid {

@@ -17,11 +17,12 @@ use ringlog_wire::api::elect_leaders::{
 use ringlog_wire::records::MetadataRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::elections::{Election, PartitionChange, RECOVERING};
+use super::elections::{Election, PartitionChange};
 use super::machine::{Batches, Controller};
 use super::sessions::Notice;
 use crate::metadata::features::DIRECTORIES_FROM;
 use crate::metadata::image::NO_LEADER;
+use crate::metadata::image::RECOVERING;
 use crate::metadata::{MetadataError, TopicImage, names};
 use crate::planted::Bug;
 

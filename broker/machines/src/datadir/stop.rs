@@ -36,8 +36,8 @@ pub struct PartitionEnd {
     pub flushed: i64,
     /// The log's first offset.
     pub log_start: i64,
-    /// The base offset of its first segment.
-    pub first_segment: i64,
+    /// The log start offset that the log would have without a checkpoint.
+    pub implied_start: i64,
     /// The log is compacted below this offset; 0 if it never was.
     pub cleaner_offset: i64,
 }
@@ -64,7 +64,7 @@ impl PartitionEnd {
             flushed: hint.recovery_point,
             log_start: hint.log_start,
             // The first segment is unknown, so always record the log start offset.
-            first_segment: 0,
+            implied_start: 0,
             cleaner_offset: hint.cleaner_offset,
         }
     }
@@ -101,7 +101,7 @@ pub fn checkpoint_steps(ends: &[PartitionEnd]) -> [Step; 4] {
         Step::Replace(name.into(), checkpoint.render().into_bytes())
     };
     let inside_segment =
-        |end: &PartitionEnd| (end.log_start > end.first_segment).then_some(end.log_start);
+        |end: &PartitionEnd| (end.log_start > end.implied_start).then_some(end.log_start);
     [
         step(HIGH_WATERMARK, &|end| Some(end.high_watermark)),
         step(RECOVERY_POINT, &|end| Some(end.flushed)),

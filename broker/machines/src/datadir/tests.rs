@@ -302,7 +302,7 @@ fn a_clean_stop_writes_the_marker_last() {
         high_watermark: 8,
         flushed: 9,
         log_start,
-        first_segment: 3,
+        implied_start: 3,
         cleaner_offset: 6 * i64::from(partition),
     };
     let replace = |path: &str, text: &str| Step::Replace(path.into(), text.into());

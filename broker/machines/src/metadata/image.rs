@@ -104,6 +104,9 @@ pub struct TopicImage {
     pub partitions: PersistentMap<i32, PartitionImage>,
 }
 
+/// The leader recovery state after an unclean election (KIP-704).
+pub const RECOVERING: i8 = 1;
+
 /// A partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionImage {
@@ -123,7 +126,7 @@ pub struct PartitionImage {
     pub leader_epoch: i32,
     /// The partition epoch, which increases with every change to the partition.
     pub partition_epoch: i32,
-    /// 1 after an unclean election, until the leader says it has recovered.
+    /// [`RECOVERING`] after an unclean election, until the leader says it has recovered.
     pub leader_recovery_state: i8,
     /// Eligible leader replicas.
     pub elr: Vec<i32>,

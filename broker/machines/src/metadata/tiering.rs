@@ -1,6 +1,7 @@
-//! Recognises the partitions that have segments in Apache Kafka's tiered storage (KIP-405).
+//! Recognises the partitions that have segments in a remote store which this broker cannot read:
+//! in that of Apache Kafka's tiered storage (KIP-405), or in a bucket that it was not given.
 //!
-//! Ringlog cannot read the remote store. If it opened such a replica, it would take the first local
+//! If the broker opened such a replica, it would take the first local
 //! segment for the start of the log. Once it had led, the other replicas would adopt that start,
 //! and the next Apache leader would delete the remote segments. So the replica stays closed.
 
@@ -16,6 +17,12 @@ const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 /// paused with `remote.log.copy.disable`.
 pub fn is_enabled(image: &Image, topic: &str) -> bool {
     image.topic_config(topic, "remote.storage.enable").is_some_and(is_true)
+}
+
+/// Whether this broker's replicas of the topic stay closed. `has_bucket` says whether the broker has
+/// `--remote-storage`. The two kinds of tiering never mix in one cluster.
+pub fn is_withheld(image: &Image, topic: &str, has_bucket: bool) -> bool {
+    is_enabled(image, topic) && (!has_bucket || image.topic_named(REMOTE_LOG_METADATA).is_some())
 }
 
 /// Whether the operator has switched tiered storage off and has asked Kafka to delete the remote

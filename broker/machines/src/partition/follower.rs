@@ -124,7 +124,7 @@ impl<M: Memory> Partition<M> {
     /// asked for an offset after its end: see [`FollowerError::StartsAt`].
     pub fn is_at(&self, position: FetchPosition) -> bool {
         let now = self.position();
-        let is_ahead = now.offset < position.offset && now.offset == now.log_start;
+        let is_ahead = now.offset < position.offset && now.offset == self.log.local_start_offset();
         self.followed().is_some()
             && (now.leader_epoch, now.last_epoch) == (position.leader_epoch, position.last_epoch)
             && (now.offset == position.offset || is_ahead)
@@ -143,6 +143,7 @@ impl<M: Memory> Partition<M> {
         {
             (follower.leader_high_watermark, follower.leader_log_start) =
                 (high_watermark, log_start);
+            self.is_recovered &= self.log.end_offset() < high_watermark;
         }
     }
 
@@ -163,7 +164,7 @@ impl<M: Memory> Partition<M> {
         for batch in checked_batches(batches, position.leader_epoch) {
             let batch = batch?;
             let base = batch.header().base_offset;
-            let is_empty = self.log.end_offset() == self.log.log_start_offset();
+            let is_empty = self.log.end_offset() == self.log.local_start_offset();
             self.log.append_as_follower(now_ms, memory, &batch).map_err(|error| match error {
                 AppendError::UnexpectedOffset { .. } if is_empty && base >= 0 => {
                     FollowerError::StartsAt(base)
@@ -235,7 +236,7 @@ impl<M: Memory> Partition<M> {
     }
 
     /// Stops following until the log is truncated. A new leader epoch withdraws the request.
-    fn request_truncation(&mut self, truncation: Truncation) {
+    pub(super) fn request_truncation(&mut self, truncation: Truncation) {
         if let State::Follower(follower) = &mut self.state {
             follower.truncation = Some(truncation);
         }
@@ -246,7 +247,7 @@ impl<M: Memory> Partition<M> {
     /// new `Partition`.
     pub fn requested_truncation(&self) -> Option<Truncation> {
         match &self.state {
-            State::Follower(follower) => follower.truncation,
+            State::Follower(follower) => follower.truncation.clone(),
             State::Leader(_) => None,
         }
     }

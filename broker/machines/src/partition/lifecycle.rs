@@ -180,7 +180,7 @@ impl<M: Memory> ClosedLogs<M> {
     ) {
         // The promise is checked if the truncation fails and the log is reopened. The leader relies
         // on everything that was durable here, which is more than this replica's high watermark.
-        let (Truncation::To(offset) | Truncation::RestartAt(offset)) = truncation;
+        let offset = truncation.offset();
         let keeps_committed =
             matches!(truncation, Truncation::To(_)) && offset >= checkpoints.high_watermark;
         let promised_offset = if keeps_committed { offset.min(log.durable_offset()) } else { 0 };

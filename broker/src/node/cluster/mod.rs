@@ -68,6 +68,8 @@ pub struct ControlStart {
     pub answers: Answers,
     /// Whether a controller has this broker's node id, because the node has both roles.
     pub is_controller: bool,
+    /// Whether the broker has `--remote-storage`.
+    pub has_bucket: bool,
     /// Gets the image by which the logs are to be opened, and why the broker has to stop.
     pub reports: Sender<Result<Arc<Image>, String>>,
 }
@@ -137,7 +139,7 @@ pub struct ControlThread {
 
 impl ControlThread {
     pub fn new(start: ControlStart, membership: Membership) -> ControlThread {
-        let ControlStart { node_id, directory, .. } = start;
+        let ControlStart { node_id, directory, has_bucket, .. } = start;
         let controllers = start.cluster.settings.controllers.clone();
         let (cluster_id, status) = (start.cluster_id.as_deref(), Arc::clone(&start.status));
         let identity = (node_id, directory);
@@ -153,7 +155,7 @@ impl ControlThread {
             last_refusal: ErrorCode::None,
             requests: Requests::new(node_id),
             forwarding: Forwarding::new(node_id),
-            directories: Directories::new(node_id, directory),
+            directories: Directories::new(node_id, directory, has_bucket),
             image: Arc::new(Image::new("")),
             deltas: None,
             unsent: None,

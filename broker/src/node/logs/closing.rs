@@ -138,7 +138,7 @@ pub fn close_logs(shared: &Shared, logs: Vec<Hosted>) -> Vec<ClosedLog> {
             high_watermark,
             flushed: log.end_offset(),
             log_start: log.log_start_offset(),
-            first_segment: log.first_segment_offset(),
+            implied_start: log.implied_start_offset(),
             cleaner_offset: log.cleaner_offset(),
         };
         let history = log.producer_history().map(|history| (hosted.of, history));

@@ -99,6 +99,7 @@ impl Lifecycle {
         let (rules, config) = cx.world.settings_of(&name.name);
         let mut partition = Partition::new(name, of.index, rules, log, high_watermark);
         partition.log.reconfigure(config);
+        partition.is_recovered = !report.clean && partition.log.end_offset() > 0;
         if let Some(leader) = self.closed.leader(of).filter(|_| !Bug::ReuseOffsets.is_planted()) {
             cx.make_room_for_records(leader.unwritten_bytes());
             let (now_ms, epoch) = (cx.core.wall_ms(), cx.world.leader_epoch(of.topic, of.index));
@@ -154,7 +155,7 @@ impl Lifecycle {
                 self.closed.forget(of);
                 continue;
             };
-            if let Some(hint) = self.closed.hint(of).filter(|_| tiered::is_tiered(cx, of)) {
+            if let Some(hint) = self.closed.hint(of).filter(|_| tiered::is_withheld(cx, of)) {
                 // A new replica has no files that would need recovery.
                 self.withhold(cx, of, RecoveryHint { clean: self.closed.is_new(of), ..hint });
                 continue;
@@ -191,7 +192,7 @@ impl Lifecycle {
         self.open_next(cx);
         // The replica may have been taken from this node meanwhile.
         let Some(hint) = self.closed.hint(of) else { return };
-        match tiered::is_tiered(cx, of) {
+        match tiered::is_withheld(cx, of) {
             true => self.withhold(cx, of, RecoveryHint { clean: false, ..hint }),
             false => self.place_opened(cx, of, hint, opened),
         }
@@ -228,10 +229,14 @@ impl Lifecycle {
     /// Takes a follower's log out of service to truncate it, and saves its lowered checkpoints.
     fn truncate(&mut self, cx: &mut Context<'_>, slot: Key, truncation: Truncation) {
         let Some(mut hosted) = take_out(cx, slot, ErrorCode::NotLeaderOrFollower) else { return };
-        let (Truncation::To(offset) | Truncation::RestartAt(offset)) = truncation;
+        let offset = truncation.offset();
         let ((of, mut end), log) = (hosted.report_offsets(), hosted.partition.log);
         let (partition, log_end) = (log.dir().display(), log.end_offset());
         match offset < end.high_watermark && log.size_bytes() > 0 {
+            _ if matches!(truncation, Truncation::Resume(_)) => {
+                let what = "replacing the log with one that continues after the bucket's records";
+                tracing::info!(%partition, log_end, ?truncation, "{what}")
+            }
             true => {
                 let why = "the leader lacks them (an unclean election) or has deleted them";
                 tracing::warn!(%partition, log_end, ?truncation, why, "dropping committed records")
@@ -441,9 +446,13 @@ fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
             is_damaged: hosted.is_damaged,
         }));
     }
+    let is_tiered = partition.tier.is_some();
     // A leader that resumes with a reopened log has lost its coordinator.
     let is_new = has_changed || cx.world.place(of) != Some(Place::Leader(slot));
     cx.world.set_place(of, if leads { Place::Leader(slot) } else { Place::Follower(slot) });
+    if is_tiered {
+        cx.emit(Event::TierRole(slot));
+    }
     if has_changed && led {
         cx.emit(Event::Resigned(slot));
     }

@@ -91,7 +91,7 @@ impl Hosted {
             high_watermark: self.partition.high_watermark(),
             flushed: log.recovery_point(),
             log_start: log.log_start_offset(),
-            first_segment: log.first_segment_offset(),
+            implied_start: log.implied_start_offset(),
             cleaner_offset: log.cleaner_offset(),
         };
         (self.reported_recovery_point, self.reported_log_start) = (end.flushed, end.log_start);

@@ -63,7 +63,7 @@ fn led_by(leader: i32, directory: Uuid, isr: &[i32]) -> Image {
 
 #[test]
 fn a_replaced_disk_and_a_lasting_failure_are_reported() {
-    let mut directories = Directories::new(NODE, DIRECTORY);
+    let mut directories = Directories::new(NODE, DIRECTORY, false);
     directories.watch(FIRST);
     let mut reported = |now_ms, image: &Image, is_offline| {
         directories.missing(now_ms, image, |_| is_offline).first().map(|it| it.id)
@@ -79,7 +79,7 @@ fn a_replaced_disk_and_a_lasting_failure_are_reported() {
 
 #[test]
 fn a_failed_follower_is_reported_while_it_is_in_sync() {
-    let mut directories = Directories::new(NODE, DIRECTORY);
+    let mut directories = Directories::new(NODE, DIRECTORY, false);
     directories.watch(FIRST);
     let mut reported = |now_ms, image: &Image, is_offline| {
         directories.missing(now_ms, image, |_| is_offline).first().map(|it| it.id)
@@ -108,7 +108,7 @@ fn a_tiered_replica_is_reported_at_once_if_another_one_is_eligible() {
         let topic =
             std::sync::Arc::make_mut(image.topics.get_mut(&FIRST.topic).expect("it is there"));
         topic.partitions.get_mut(&0).expect("it is there").elr = elr;
-        let mut directories = Directories::new(NODE, DIRECTORY);
+        let mut directories = Directories::new(NODE, DIRECTORY, false);
         directories.watch(FIRST);
         assert_eq!(directories.missing(0, &image, |_| true).first().map(|it| it.id), expected);
     }

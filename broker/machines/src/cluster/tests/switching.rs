@@ -102,7 +102,7 @@ fn what_does_not_work_is_warned_about() {
             .into(),
     ];
     let image = Arc::new(image_of(&[&replica(NODE, DIRECTORY)[..], &others].concat()));
-    let lines = admission::warnings(&image, NODE).join("\n");
+    let lines = admission::warnings(&image, NODE, false).join("\n");
     for words in ["tiered storage: t", "num.io.threads", "host names: db"] {
         assert!(lines.contains(words), "{lines}");
     }

@@ -1,4 +1,5 @@
-//! Keeps the replicas of tiered topics closed, for the reasons that [`tiering`] gives.
+//! Keeps a replica closed if its topic has segments in a remote store that this broker cannot read.
+//! [`tiering`] gives the reasons.
 //!
 //! Invariant: the files of such a replica and its lines in the checkpoint files stay as they are.
 //! Its directory is removed only when its topic is deleted or it is reassigned to another broker.
@@ -19,10 +20,12 @@ use crate::node::logs::table::Hosted;
 use crate::node::message::Completion;
 use crate::offline::Cause;
 
-/// Whether the partition's topic has tiered storage switched on.
-pub(super) fn is_tiered(cx: &Context<'_>, of: TopicPartition) -> bool {
+/// Whether the partition's topic has tiered storage that this broker cannot use.
+pub(super) fn is_withheld(cx: &Context<'_>, of: TopicPartition) -> bool {
     let image = &cx.world.image;
-    image.topic(of.topic).is_some_and(|topic| tiering::is_enabled(image, &topic.name))
+    image.topic(of.topic).is_some_and(|topic| {
+        tiering::is_withheld(image, &topic.name, cx.shared.config.has_bucket())
+    })
 }
 
 impl Lifecycle {
@@ -38,18 +41,20 @@ impl Lifecycle {
         cx.world.set_place(of, Place::Failed);
     }
 
-    /// Closes the logs of topics for which `delta` switches tiered storage on, and opens those of
-    /// topics that have given their remote segments up.
+    /// Follows the topics for which `delta` switches tiered storage on or off. A broker that cannot
+    /// read their remote segments closes their logs, and opens them when the segments are given up.
     pub fn apply_tiering(&mut self, cx: &mut Context<'_>, delta: &Delta) {
         for (_, name) in delta.changed_configs().iter().filter(|(kind, _)| *kind == RESOURCE_TOPIC)
         {
             let Some(topic) = cx.world.topics.named(name).map(Arc::clone) else { continue };
-            let is_enabled = tiering::is_enabled(&delta.new, name);
+            let is_withheld = tiering::is_withheld(&delta.new, name, cx.shared.config.has_bucket());
+            let is_switched =
+                tiering::is_enabled(&delta.old, name) != tiering::is_enabled(&delta.new, name);
             let is_given_up = tiering::is_given_up(&delta.new, name);
             for (index, &place) in (0..).zip(&topic.places) {
                 let of = TopicPartition { topic: topic.name.id, index };
                 match place {
-                    Place::Leader(slot) | Place::Follower(slot) if is_enabled => {
+                    Place::Leader(slot) | Place::Follower(slot) if is_withheld => {
                         let Some(hosted) = cx.logs.get_mut(slot) else { continue };
                         let hint = hosted.report_offsets().1.lower_to(i64::MAX);
                         self.drop_log(
@@ -61,6 +66,7 @@ impl Lifecycle {
                         );
                         self.withhold(cx, of, hint);
                     }
+                    Place::Leader(_) | Place::Follower(_) if is_switched => self.apply_role(cx, of),
                     Place::Failed if is_given_up && self.closed.release(of) => {
                         cx.world.set_place(of, Place::Opening);
                         self.open_next(cx);

@@ -1,0 +1,103 @@
+//! The requests that a bucket answers. Keys are relative to the prefix in `--remote-storage`.
+//!
+//! A request that has failed may have been applied, or may still be applied later.
+
+use std::fmt;
+use std::ops::Range;
+
+/// Identifies one content of an object: an ETag, or the generation number of GCS.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Version(pub String);
+
+/// When a put takes effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// In any case.
+    Always,
+    /// Only if the key has no object (If-None-Match).
+    Absent,
+    /// Only if the object still has this version (If-Match).
+    Unchanged(Version),
+}
+
+/// A request to the bucket.
+#[derive(Clone, PartialEq, Eq)]
+#[allow(missing_docs, reason = "each variant says what its fields are for")]
+pub enum Request {
+    /// Reads an object, or a range of its bytes. The response is [`Response::Object`].
+    Get { key: String, range: Option<Range<u64>> },
+    /// Writes an object, atomically and durably. The response is [`Response::Stored`].
+    Put { key: String, bytes: Vec<u8>, condition: Condition },
+    /// Lists what lies directly under a prefix, which is empty or ends with a slash. The response
+    /// is [`Response::Names`].
+    List { prefix: String },
+    /// Deletes the object with this key, which need not exist. The response is
+    /// [`Response::Deleted`].
+    Delete { key: String },
+    /// Deletes all objects whose keys begin with a prefix that ends with a slash, in any order. The
+    /// response is [`Response::Deleted`].
+    DeleteAll { prefix: String },
+}
+
+impl Request {
+    /// Reads a whole object.
+    pub fn get(key: String) -> Request {
+        Request::Get { key, range: None }
+    }
+
+    /// Writes an object without a condition.
+    pub fn put(key: String, bytes: Vec<u8>) -> Request {
+        Request::Put { key, bytes, condition: Condition::Always }
+    }
+}
+
+impl fmt::Debug for Request {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Request::Get { key, range } => write!(out, "get {key} {range:?}"),
+            Request::Put { key, condition, .. } => write!(out, "put {key} {condition:?}"),
+            Request::List { prefix } => write!(out, "list {prefix}"),
+            Request::Delete { key } => write!(out, "delete {key}"),
+            Request::DeleteAll { prefix } => write!(out, "delete {prefix}*"),
+        }
+    }
+}
+
+/// The result of a request that has succeeded.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Response {
+    /// The bytes that were read, and the object's version. A range that reaches beyond the end of
+    /// the object gives fewer bytes.
+    Object(Vec<u8>, Version),
+    /// The version of the object that was written.
+    Stored(Version),
+    /// The names under the prefix, without the prefix, in any order. A name that has objects under
+    /// it ends with a slash.
+    Names(Vec<String>),
+    /// The objects are gone.
+    Deleted,
+}
+
+/// Why a request has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BucketError {
+    /// The key of a get has no object.
+    NotFound,
+    /// The condition of a put does not hold. The cause may be an earlier attempt of the same put.
+    ConditionFailed,
+    /// Anything else, in words for the operator and without credentials.
+    Failed(String),
+}
+
+impl fmt::Display for BucketError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            BucketError::NotFound => "there is no such object",
+            BucketError::ConditionFailed => "the object has changed since it was read",
+            BucketError::Failed(why) => why,
+        })
+    }
+}
+
+/// The bucket's answer to a request.
+pub type Answer = Result<Response, BucketError>;

@@ -1,0 +1,68 @@
+//! A follower only reads the bucket: to delete local segments (rule 3), to skip ahead (rule 5), and
+//! for its consumers.
+
+use std::sync::Arc;
+
+use ringlog_storage::Memory;
+
+use super::problem::Problem;
+use super::state::{Relation, Replica, Task, producers_in};
+use crate::tier::bucket::Answer;
+use crate::tier::manifest::Manifest;
+use crate::tier::reader::Read;
+
+impl<M: Memory> Replica<'_, M> {
+    pub(super) fn poll_follower(&mut self) {
+        self.log.roll_for_upload(self.around.wall_ms, self.high_watermark);
+        if !self.is_free() {
+            return;
+        }
+        let has_excess = self.log.local_excess(self.around.wall_ms, self.high_watermark).is_some();
+        if has_excess || !self.tier.standing.is_in_sync || self.tier.wants_manifest {
+            self.begin_reading();
+        } else {
+            self.tier.note_progress();
+        }
+    }
+
+    pub(super) fn continue_follower(&mut self, task: Task, answer: Answer) -> Result<(), Problem> {
+        match task {
+            Task::ReadManifest(reader) => match self.read_on(reader, answer)? {
+                Read::More => return Ok(()),
+                Read::Missing if self.log.starts_remotely() => return Err(Problem::NoManifest),
+                Read::Missing => self.tier.problem = None,
+                Read::Found(manifest, _) => self.follow(&Arc::new(manifest)),
+            },
+            Task::ReadProducers => {
+                // Without the producers, this replica could not recognise duplicates as a leader.
+                let found = self.tier.manifest.clone().zip(producers_in(answer)?);
+                if let Some((manifest, producers)) = found.filter(|(it, _)| self.may_skip(it)) {
+                    self.resume_after(&manifest, Some(producers));
+                }
+            }
+            task => unreachable!("a follower never waits for {task:?}"),
+        }
+        self.tier.pause(self.around);
+        Ok(())
+    }
+
+    fn follow(&mut self, manifest: &Arc<Manifest>) {
+        let before = self.tier.manifest.replace(Arc::clone(manifest));
+        (self.tier.wants_manifest, self.tier.problem) = (false, None);
+        let has_freed = self.relation(manifest) == Relation::Agrees && self.free_local(manifest);
+        if has_freed || before.is_none_or(|before| before.counter != manifest.counter) {
+            self.tier.note_progress();
+        }
+        if self.may_skip(manifest) {
+            self.ask_for_producers(manifest);
+        }
+    }
+
+    /// Only the present leader's claim proves that its log continues the bucket's. Without that
+    /// proof, the leader might have the follower truncate again after each skip.
+    fn may_skip(&self, manifest: &Manifest) -> bool {
+        self.relation(manifest) == Relation::Behind
+            && !self.tier.standing.is_in_sync
+            && manifest.leader_epoch == self.tier.standing.leader_epoch
+    }
+}

@@ -1,0 +1,273 @@
+//! A leader claims the manifest, uploads segments, expires them, and deletes orphans.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ringlog_storage::Memory;
+use ringlog_storage::remote_index::RemoteIndex;
+use ringlog_storage::transaction::{AbortedTxn, Marker};
+
+use super::problem::Problem;
+use super::state::{Command, Gate, Relation, Replica, Task, Ticket, Uploading, producers_in};
+use crate::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use crate::tier::layout;
+use crate::tier::manifest::{self, Manifest, Page};
+use crate::tier::reader::Read;
+
+/// The task intervals between a claim and the second sweep, which finds the puts that arrived after
+/// their sender had given up or died. That is 10 minutes by default.
+const SECOND_SWEEP_INTERVALS: i64 = 20;
+/// The task intervals between later sweeps. That is a day by default.
+const SWEEP_INTERVALS: i64 = 2880;
+
+impl<M: Memory> Replica<'_, M> {
+    pub(super) fn poll_leader(&mut self) {
+        let claimed = self.tier.manifest.clone().zip(self.tier.claim.clone());
+        let claimed = claimed.filter(|_| self.tier.gate == Gate::Open);
+        if let Some((manifest, _)) = &claimed {
+            self.log.advance_log_start(manifest.log_start.min(self.high_watermark));
+            self.free_local(manifest);
+            self.log.roll_for_upload(self.around.wall_ms, self.high_watermark);
+        }
+        if !self.tier.deletions.is_in_flight
+            && let Some(name) = self.tier.deletions.names.pop_front()
+        {
+            self.tier.deletions.is_in_flight = true;
+            let ticket = Ticket { is_deletion: true, ..self.tier.ticket() };
+            let prefix = self.tier.keys.folder(&name);
+            self.out.push(Command::Ask(ticket, Request::DeleteAll { prefix }));
+        }
+        match claimed {
+            _ if !self.is_free() || matches!(self.tier.gate, Gate::Opening(_)) => {}
+            Some((manifest, version)) => self.begin_task(&manifest, version),
+            None => self.begin_reading(),
+        }
+    }
+
+    /// Begins the most urgent task of a leader that has claimed `manifest`.
+    fn begin_task(&mut self, manifest: &Manifest, version: Version) {
+        let (around, epoch) = (self.around, self.tier.standing.leader_epoch);
+        let log_start = self.log.log_start_offset().max(self.expired_below(manifest));
+        let stable = self.log.last_stable_offset(self.high_watermark);
+        let is_paused = self.log.config().tiering.is_none_or(|tiering| tiering.is_paused);
+        if self.tier.uploaded.is_some() || log_start > manifest.log_start {
+            self.write_changes(manifest.clone(), log_start, Condition::Unchanged(version));
+        } else if self.tier.deletions.next_sweep_ms <= around.now_ms {
+            self.ask(Task::ListOrphans, Request::List { prefix: self.tier.keys.prefix() });
+        } else if manifest.recent.len() > around.page_segments {
+            let segments = &manifest.recent[..around.page_segments];
+            let name = layout::new_name(segments[0].base_offset, epoch, around.random);
+            let request = Request::put(self.tier.keys.page(&name), manifest::encode(segments));
+            self.ask(Task::WritePage(Page { name, segments: segments.into() }), request);
+        } else if !is_paused && let Some(upload) = self.log.plan_upload(manifest.end_offset, stable)
+        {
+            let name = layout::new_name(manifest.end_offset, epoch, around.random);
+            let upload = Some(Box::new(upload));
+            let uploading = Uploading { name, upload, puts_in_flight: 0, segment: None };
+            self.tier.task = Task::Upload(Box::new(uploading));
+        } else {
+            self.tier.note_progress();
+        }
+    }
+
+    /// The offset below which `retention.*` lets the segments expire, once in each task interval.
+    fn expired_below(&mut self, manifest: &Manifest) -> i64 {
+        let config = self.log.config();
+        if self.around.now_ms < self.tier.next_expiry_ms || !config.cleanup.delete {
+            return manifest.log_start;
+        }
+        self.tier.next_expiry_ms = self.around.now_ms + self.around.interval_ms;
+        // A local segment that is partly uploaded does not count, so that no byte counts twice
+        // (KAFKA-20732).
+        let mut bytes = manifest.bytes() + self.log.bytes_from(manifest.end_offset);
+        let expired = manifest.segments().take_while(|segment| {
+            bytes -= segment.bytes;
+            let age_ms = self.around.wall_ms.saturating_sub(segment.age_timestamp);
+            config.retention.bytes.is_some_and(|limit| bytes >= limit)
+                || config.retention.ms.is_some_and(|limit| age_ms > limit)
+        });
+        expired.last().map_or(manifest.log_start, |last| last.end_offset)
+    }
+
+    /// Writes a manifest that agrees with the log, with the uploaded segment and `log_start`.
+    fn write_changes(&mut self, mut manifest: Manifest, log_start: i64, condition: Condition) {
+        // If the segment does not fit, an earlier put has added it already, or it is an orphan.
+        self.tier.uploaded.take_if(|segment| segment.base_offset != manifest.end_offset);
+        if let Some(segment) = self.tier.uploaded.clone() {
+            manifest.push(segment, self.log.epochs());
+        }
+        let gone = manifest.advance_log_start(log_start);
+        self.write(manifest, gone, condition);
+    }
+
+    pub(super) fn continue_leader(&mut self, task: Task, answer: Answer) -> Result<(), Problem> {
+        match (task, answer) {
+            (Task::ReadManifest(reader), answer) => match self.read_on(reader, answer)? {
+                Read::More => {}
+                Read::Missing if self.log.starts_remotely() => return Err(Problem::NoManifest),
+                Read::Missing => {
+                    self.ask(Task::ProveEmpty, Request::List { prefix: self.tier.keys.prefix() })
+                }
+                Read::Found(manifest, version) => self.claim(manifest, version)?,
+            },
+            (Task::ProveEmpty, Ok(Response::Names(names))) => {
+                if names.iter().any(|entry| layout::parse_folder(entry).is_some()) {
+                    return Err(Problem::NoManifest);
+                }
+                let manifest = Manifest::starting_at(self.log.local_start_offset());
+                self.write(manifest, Vec::new(), Condition::Absent);
+            }
+            (Task::WriteManifest(manifest, gone), Ok(Response::Stored(version))) => {
+                self.written(Arc::from(manifest), version, gone)
+            }
+            (Task::WritePage(page), Ok(_)) => {
+                if let Some((manifest, version)) =
+                    self.tier.manifest.clone().zip(self.tier.claim.clone())
+                {
+                    let mut manifest = Manifest::clone(&manifest);
+                    manifest.recent.drain(..page.segments.len());
+                    manifest.pages.push(page);
+                    self.write(manifest, Vec::new(), Condition::Unchanged(version));
+                }
+            }
+            (Task::ListOrphans, Ok(Response::Names(names))) => self.sweep(&names),
+            (Task::ListOrphans, Err(error)) => self.tier.postpone_deletions(self.around, error),
+            (Task::Upload(mut uploading), Ok(_)) => {
+                uploading.puts_in_flight -= 1;
+                match uploading.puts_in_flight == 0 && uploading.segment.is_some() {
+                    true => self.tier.uploaded = uploading.segment,
+                    false => self.tier.task = Task::Upload(uploading),
+                }
+            }
+            (Task::ReadProducers, answer) => {
+                // A partition without its producers is better than one that stays offline.
+                let (producers, manifest) = (producers_in(answer)?, self.tier.manifest.clone());
+                if let Some(manifest) = manifest.filter(|_| self.is_at_gate()) {
+                    self.resume_after(&manifest, producers);
+                } else {
+                    self.tier.claim = None;
+                }
+            }
+            (Task::ReadIndex, answer) => self.read_outcomes(answer)?,
+            (_, Err(error)) => return Err(error.into()),
+            (task, Ok(_)) => unreachable!("the bucket's response does not fit {task:?}"),
+        }
+        Ok(())
+    }
+
+    fn is_at_gate(&self) -> bool {
+        matches!(self.tier.gate, Gate::Closed | Gate::Ajar)
+    }
+
+    /// Rule 1: writes this leader's epoch into the manifest that it has just read.
+    fn claim(&mut self, manifest: Manifest, version: Version) -> Result<(), Problem> {
+        // Readers may use the manifest even if this leader may not change it.
+        self.tier.manifest = Some(Arc::new(manifest.clone()));
+        if manifest.leader_epoch > self.tier.standing.leader_epoch {
+            return Err(Problem::Superseded(manifest.leader_epoch));
+        }
+        let condition = Condition::Unchanged(version);
+        if self.relation(&manifest) != Relation::Agrees {
+            if !self.is_at_gate() {
+                return Err(Problem::Diverged(manifest.end_offset));
+            }
+            // The log is known to be wrong now, so it must not serve even if the bucket fails.
+            self.tier.gate = Gate::Closed;
+            self.write(manifest, Vec::new(), condition);
+            return Ok(());
+        }
+        let (mut log_start, local_start) =
+            (self.log.log_start_offset(), self.log.local_start_offset());
+        if manifest.end_offset.max(log_start) < local_start {
+            // Either the records in between are lost, or they were deleted while the topic was not
+            // tiered.
+            if self.log.starts_remotely() && !manifest.was_given_up {
+                return Err(Problem::Gap(manifest.end_offset));
+            }
+            log_start = local_start;
+        }
+        self.write_changes(manifest, log_start, condition);
+        Ok(())
+    }
+
+    fn written(&mut self, manifest: Arc<Manifest>, version: Version, gone: Vec<String>) {
+        if self.tier.claim.replace(version).is_none() {
+            (self.tier.deletions.next_sweep_ms, self.tier.deletions.sweeps) = (i64::MIN, 0);
+        }
+        if self.tier.uploaded.take().is_some() {
+            self.tier.note_progress();
+        }
+        self.tier.deletions.names.extend(gone);
+        self.tier.manifest = Some(Arc::clone(&manifest));
+        if self.is_at_gate() {
+            self.compare_at_gate(&manifest);
+        }
+    }
+
+    /// Rule 4. No earlier leader can change the claimed `manifest` any more.
+    fn compare_at_gate(&mut self, manifest: &Manifest) {
+        if self.relation(manifest) != Relation::Agrees {
+            if !self.ask_for_producers(manifest) {
+                self.resume_after(manifest, None);
+            }
+            return;
+        }
+        // All transactions in the bucket had ended before their upload. If one of them is open in
+        // this log, its marker is lost.
+        let open = self.log.producers().first_unstable_offset();
+        match manifest.segments().next_back() {
+            Some(last) if open.is_some_and(|first| first < manifest.end_offset) => {
+                self.ask(Task::ReadIndex, Request::get(self.tier.keys.index(&last.name)))
+            }
+            _ => self.tier.gate = Gate::Opening(Vec::new()),
+        }
+    }
+
+    fn read_outcomes(&mut self, answer: Answer) -> Result<(), Problem> {
+        let manifest = self.tier.manifest.clone().filter(|_| self.is_at_gate());
+        let Some(last) = manifest.as_ref().and_then(|it| it.segments().next_back()) else {
+            return Ok(());
+        };
+        let index = match answer {
+            Ok(Response::Object(bytes, _)) => {
+                RemoteIndex::decode(last.base_offset..last.end_offset, &bytes)
+            }
+            Ok(_) | Err(BucketError::NotFound) => None,
+            Err(error) => return Err(error.into()),
+        };
+        let index = index.ok_or_else(|| Problem::Unreadable(self.tier.keys.index(&last.name)))?;
+        let producers = self.log.producers();
+        let lost = producers.open_transactions().filter(|(first, _)| *first < last.end_offset);
+        let markers = lost.filter_map(|(first_offset, producer_id)| {
+            let entry = producers.get(producer_id)?;
+            let is_this = |it: &AbortedTxn| {
+                it.producer_id == producer_id && it.overlaps(first_offset, first_offset + 1)
+            };
+            Some(Marker {
+                producer_id,
+                producer_epoch: entry.epoch,
+                committed: !index.aborted.iter().any(is_this),
+                coordinator_epoch: entry.coordinator_epoch.max(0),
+            })
+        });
+        self.tier.gate = Gate::Opening(markers.collect());
+        Ok(())
+    }
+
+    /// Rule 6. This leader's last put has succeeded, so no put of an earlier task can name one of
+    /// the listed objects any more.
+    fn sweep(&mut self, entries: &[String]) {
+        let Some(manifest) = &self.tier.manifest else { return };
+        let (named, epoch) =
+            (BTreeSet::from_iter(manifest.names()), self.tier.standing.leader_epoch);
+        let folders = entries.iter().filter_map(|entry| layout::parse_folder(entry));
+        let orphans = folders.filter(|(name, of)| *of <= epoch && !named.contains(name));
+        let deletions = &mut self.tier.deletions;
+        deletions.names = orphans.map(|(name, _)| name.to_string()).collect();
+        deletions.problem.take_if(|_| deletions.names.is_empty());
+        let intervals =
+            if deletions.sweeps == 0 { SECOND_SWEEP_INTERVALS } else { SWEEP_INTERVALS };
+        deletions.next_sweep_ms = self.around.now_ms + intervals * self.around.interval_ms;
+        deletions.sweeps += 1;
+    }
+}

@@ -1,0 +1,57 @@
+//! One replica's dealings with the bucket, as a state machine. [`Tier::poll`] begins the next task,
+//! and [`Tier::answered`] continues it. `leader.rs` and `follower.rs` have the rules of each role.
+//!
+//! Invariants: a replica works on one task at a time. Only the deletion of objects that no manifest
+//! can name any more runs beside it. After any failure, a leader claims the manifest anew, because
+//! that is the only way to learn the outcome of a put and to keep a late put from taking effect.
+
+mod follower;
+mod leader;
+mod problem;
+mod state;
+
+pub use self::problem::Problem;
+pub use self::state::{Command, Gate, Standing, Surroundings, Ticket, Tier};
+
+use ringlog_storage::{Log, Memory};
+
+use self::state::{Replica, Task};
+use super::bucket::Answer;
+
+impl Tier {
+    /// Begins whatever is due. Call it about once a second, and after each answer.
+    pub fn poll<M: Memory>(
+        &mut self,
+        around: &Surroundings,
+        (log, high_watermark): (&mut Log<M>, i64),
+        out: &mut Vec<Command>,
+    ) {
+        let mut replica = Replica { tier: self, around, log, high_watermark, out };
+        if replica.tier.standing.leads { replica.poll_leader() } else { replica.poll_follower() }
+    }
+
+    /// Takes the bucket's answer to a [`Command::Ask`].
+    pub fn answered<M: Memory>(
+        &mut self,
+        around: &Surroundings,
+        (log, high_watermark): (&mut Log<M>, i64),
+        (ticket, answer): (Ticket, Answer),
+        out: &mut Vec<Command>,
+    ) {
+        if ticket.is_deletion {
+            return self.deleted(around, answer);
+        }
+        if ticket.serial != self.serial {
+            return;
+        }
+        let task = std::mem::replace(&mut self.task, Task::None);
+        let mut replica = Replica { tier: self, around, log, high_watermark, out };
+        let result = match replica.tier.standing.leads {
+            true => replica.continue_leader(task, answer),
+            false => replica.continue_follower(task, answer),
+        };
+        if let Err(problem) = result {
+            self.fail(around, problem);
+        }
+    }
+}

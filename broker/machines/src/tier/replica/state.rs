@@ -1,0 +1,441 @@
+//! The state of a [`Tier`], and the steps that leaders and followers share.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ringlog_storage::producer::ProducerTable;
+use ringlog_storage::transaction::Marker;
+use ringlog_storage::{Log, Memory, Piece, Resume, Upload, UploadError};
+
+use super::problem::Problem;
+use crate::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use crate::tier::layout::Keys;
+use crate::tier::manifest::{self, Manifest, Page, RemoteSegment};
+use crate::tier::reader::{ManifestReader, Read};
+
+/// The pause after the first failure, in milliseconds. It doubles up to the task interval.
+const PAUSE_MS_MIN: i64 = 250;
+/// The longest pause of a leader that does not serve yet, in milliseconds.
+const PAUSE_MS_MAX_AT_GATE: i64 = 1000;
+
+/// What a replica needs to know of its broker.
+#[derive(Clone, Copy, Debug)]
+pub struct Surroundings {
+    /// The steady clock, in milliseconds.
+    pub now_ms: i64,
+    /// The wall clock, in milliseconds since 1970.
+    pub wall_ms: i64,
+    /// The generation with which this cluster owns the bucket.
+    pub generation: u32,
+    /// The offset up to which the shard has applied the metadata log.
+    pub metadata_offset: i64,
+    /// `remote.log.manager.task.interval.ms`.
+    pub interval_ms: i64,
+    /// How many entries a page of a manifest has.
+    pub page_segments: usize,
+    /// A new random number, for the name of a segment or a page.
+    pub random: u64,
+}
+
+/// What the metadata says about a replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Standing {
+    /// The partition's leader epoch.
+    pub leader_epoch: i32,
+    /// Whether this replica is the leader.
+    pub leads: bool,
+    /// Whether this replica is in the ISR.
+    pub is_in_sync: bool,
+}
+
+/// Whether an elected leader may serve (rule 4).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Gate {
+    /// It may.
+    #[default]
+    Open,
+    /// It may lack records that the bucket has, so it must compare its log with the manifest first.
+    Closed,
+    /// Its log was recovered after a crash, which has probably cost no records. It compares first,
+    /// but serves anyway if the bucket does not answer.
+    Ajar,
+    /// It may serve once it has appended these markers. They end transactions whose outcome only
+    /// the bucket knows.
+    Opening(Vec<Marker>),
+}
+
+/// Connects an answer with its request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ticket {
+    pub(super) serial: u64,
+    pub(super) is_deletion: bool,
+}
+
+/// What the caller has to do for a [`Tier`].
+#[derive(Debug)]
+pub enum Command {
+    /// Send the request, and pass its answer to [`Tier::answered`].
+    Ask(Ticket, Request),
+    /// Replace the log with an empty one that continues where the bucket's records end.
+    Resume(Arc<Resume>),
+}
+
+/// The upload of one segment.
+#[derive(Debug)]
+pub(super) struct Uploading {
+    pub name: String,
+    /// `None` while a helper thread reads the next part, and after the last one.
+    pub upload: Option<Box<Upload>>,
+    pub puts_in_flight: usize,
+    /// The entry for the manifest, once all objects are on their way.
+    pub segment: Option<RemoteSegment>,
+}
+
+/// What a replica waits for.
+#[derive(Debug)]
+pub(super) enum Task {
+    None,
+    ReadManifest(ManifestReader),
+    /// A listing must show that the partition has no objects, before its manifest is created.
+    ProveEmpty,
+    /// The manifest is being written. The objects with these names may be deleted afterwards.
+    WriteManifest(Box<Manifest>, Vec<String>),
+    WritePage(Page),
+    ListOrphans,
+    Upload(Box<Uploading>),
+    /// The producer snapshot of the last segment, for a log that has to continue there.
+    ReadProducers,
+    /// The index of the last segment, for the outcome of open transactions.
+    ReadIndex,
+}
+
+/// The deletion of objects that no manifest can name any more.
+#[derive(Debug, Default)]
+pub(super) struct Deletions {
+    pub names: VecDeque<String>,
+    pub is_in_flight: bool,
+    /// When the leader next lists its prefix to find orphans.
+    pub next_sweep_ms: i64,
+    /// How many sweeps have begun since the claim.
+    pub sweeps: u32,
+    pub problem: Option<Problem>,
+}
+
+/// One replica's dealings with the bucket.
+#[derive(Debug)]
+pub struct Tier {
+    pub(super) keys: Keys,
+    pub(super) standing: Standing,
+    pub(super) gate: Gate,
+    pub(super) manifest: Option<Arc<Manifest>>,
+    /// The version of the manifest that this leader has written last, unless it must claim again.
+    pub(super) claim: Option<Version>,
+    pub(super) task: Task,
+    /// Answers with another serial number belong to a task that was abandoned.
+    pub(super) serial: u64,
+    /// No task begins before this time.
+    pub(super) resumes_ms: i64,
+    /// How many pauses there have been since the last progress.
+    pub(super) pauses: u32,
+    /// The last failure, and the time of the first since the last progress.
+    pub(super) problem: Option<(Problem, i64)>,
+    /// A segment whose objects are complete, and that the manifest may not name yet.
+    pub(super) uploaded: Option<RemoteSegment>,
+    pub(super) deletions: Deletions,
+    pub(super) next_expiry_ms: i64,
+    /// Whether a reader has found a follower's manifest outdated.
+    pub(super) wants_manifest: bool,
+}
+
+impl Tier {
+    /// The state of a replica that has not read its manifest yet. `number` must differ from that of
+    /// any earlier `Tier` whose answers may still arrive.
+    pub fn new(keys: Keys, number: u32) -> Tier {
+        Tier {
+            keys,
+            standing: Standing { leader_epoch: -1, ..Standing::default() },
+            gate: Gate::Open,
+            manifest: None,
+            claim: None,
+            task: Task::None,
+            serial: u64::from(number) << 32,
+            resumes_ms: i64::MIN,
+            pauses: 0,
+            problem: None,
+            uploaded: None,
+            deletions: Deletions::default(),
+            next_expiry_ms: i64::MIN,
+            wants_manifest: false,
+        }
+    }
+
+    /// The keys of the partition's objects.
+    pub fn keys(&self) -> &Keys {
+        &self.keys
+    }
+
+    /// The manifest as this replica has last seen it. It may be outdated on a follower.
+    pub fn manifest(&self) -> Option<&Arc<Manifest>> {
+        self.manifest.as_ref()
+    }
+
+    /// Asks a follower to read the manifest again, because a reader has missed a segment.
+    pub fn refresh_manifest(&mut self) {
+        self.wants_manifest = true;
+    }
+
+    /// Whether this leader has written the latest manifest, as far as it knows.
+    pub fn has_claim(&self) -> bool {
+        self.claim.is_some()
+    }
+
+    /// What has failed since the replica last made progress, with the steady time in milliseconds
+    /// at which the failures began.
+    pub fn problem(&self) -> Option<(&Problem, i64)> {
+        let deletion = self.deletions.problem.as_ref().map(|problem| (problem, i64::MIN));
+        self.problem.as_ref().map(|(problem, since_ms)| (problem, *since_ms)).or(deletion)
+    }
+
+    /// Whether an elected leader may serve.
+    pub fn gate(&self) -> &Gate {
+        &self.gate
+    }
+
+    /// Lets the leader serve. An [ajar](Gate::Ajar) gate may be opened at any time, and an
+    /// [opening](Gate::Opening) one when its markers are appended.
+    pub fn open_gate(&mut self) {
+        assert!(self.gate != Gate::Closed, "only the manifest opens a closed gate");
+        self.gate = Gate::Open;
+    }
+
+    /// Takes the replica's role from the metadata. A new role or epoch abandons the present task,
+    /// and gives a leader the gate that `gate` returns.
+    pub fn stand(&mut self, standing: Standing, gate: impl FnOnce() -> Gate) {
+        let before = std::mem::replace(&mut self.standing, standing);
+        if (before.leader_epoch, before.leads) != (standing.leader_epoch, standing.leads) {
+            self.abandon();
+            self.gate = if standing.leads { gate() } else { Gate::Open };
+            (self.resumes_ms, self.pauses, self.problem) = (i64::MIN, 0, None);
+            (self.uploaded, self.deletions.problem) = (None, None);
+            self.deletions.names.clear();
+        }
+    }
+
+    /// Whether the replica has a new role, and should be polled without delay.
+    pub fn is_new(&self) -> bool {
+        self.resumes_ms == i64::MIN
+    }
+
+    fn abandon(&mut self) {
+        (self.task, self.claim) = (Task::None, None);
+        self.serial += 1;
+    }
+
+    pub(super) fn ticket(&self) -> Ticket {
+        Ticket { serial: self.serial, is_deletion: false }
+    }
+
+    pub(super) fn pause(&mut self, around: &Surroundings) {
+        let longest = if self.gate == Gate::Open { i64::MAX } else { PAUSE_MS_MAX_AT_GATE };
+        let pause_ms = (PAUSE_MS_MIN << self.pauses.min(30)).min(around.interval_ms).min(longest);
+        (self.resumes_ms, self.pauses) = (around.now_ms + pause_ms, self.pauses.saturating_add(1));
+    }
+
+    pub(super) fn note_progress(&mut self) {
+        (self.pauses, self.problem) = (0, None);
+    }
+
+    pub(super) fn fail(&mut self, around: &Surroundings, problem: Problem) {
+        self.abandon();
+        self.pause(around);
+        if self.gate == Gate::Ajar && problem != Problem::Bucket(BucketError::ConditionFailed) {
+            self.gate = Gate::Opening(Vec::new());
+        }
+        let since_ms = self.problem.take().map_or(around.now_ms, |(_, since_ms)| since_ms);
+        self.problem = Some((problem, since_ms));
+    }
+
+    /// A listing or a deletion has failed. That stops no upload, and the next sweep catches up.
+    pub(super) fn postpone_deletions(&mut self, around: &Surroundings, error: BucketError) {
+        self.deletions.names.clear();
+        self.deletions.next_sweep_ms = around.now_ms + around.interval_ms;
+        self.deletions.problem = self.standing.leads.then(|| error.into());
+    }
+
+    pub(super) fn deleted(&mut self, around: &Surroundings, answer: Answer) {
+        self.deletions.is_in_flight = false;
+        match answer {
+            Ok(_) => self.deletions.problem = None,
+            Err(error) => self.postpone_deletions(around, error),
+        }
+    }
+
+    /// Whether a segment is being uploaded.
+    pub fn is_uploading(&self) -> bool {
+        matches!(self.task, Task::Upload(_))
+    }
+
+    /// Whether [`Tier::take_upload`] would return something.
+    pub fn has_part_to_read(&self) -> bool {
+        matches!(&self.task, Task::Upload(uploading) if uploading.upload.is_some())
+    }
+
+    /// Takes the upload whose next part can be read now. The caller runs [`Upload::step`] on a
+    /// helper thread, and passes the result to [`Tier::stepped`].
+    pub fn take_upload(&mut self) -> Option<(Ticket, Box<Upload>)> {
+        let ticket = self.ticket();
+        let Task::Upload(uploading) = &mut self.task else { return None };
+        Some((ticket, uploading.upload.take()?))
+    }
+
+    /// Takes the result of a step of the upload from [`Tier::take_upload`].
+    pub fn stepped(
+        &mut self,
+        around: &Surroundings,
+        (ticket, upload): (Ticket, Box<Upload>),
+        piece: Result<Piece, UploadError>,
+        out: &mut Vec<Command>,
+    ) {
+        let (Task::Upload(uploading), true) = (&mut self.task, ticket.serial == self.serial) else {
+            return;
+        };
+        let (keys, name) = (&self.keys, &uploading.name);
+        let mut put = |key, bytes| {
+            uploading.puts_in_flight += 1;
+            out.push(Command::Ask(ticket, Request::put(key, bytes)));
+        };
+        match piece {
+            Ok(Piece::Skipped) => uploading.upload = Some(upload),
+            Ok(Piece::Part(number, bytes)) => {
+                put(keys.part(name, number), bytes);
+                uploading.upload = Some(upload);
+            }
+            Ok(Piece::End(end)) => {
+                let chunks = || end.index.chunks.iter();
+                uploading.segment = Some(RemoteSegment {
+                    name: name.clone(),
+                    base_offset: end.index.offsets.start,
+                    end_offset: end.index.offsets.end,
+                    bytes: chunks().map(|chunk| u64::from(chunk.bytes)).sum(),
+                    max_timestamp: chunks().map(|chunk| chunk.max_timestamp).max().unwrap_or(-1),
+                    age_timestamp: end.age_timestamp,
+                    has_producers: end.producers.is_some(),
+                });
+                put(keys.index(name), end.index.encode());
+                end.producers.into_iter().for_each(|bytes| put(keys.producers(name), bytes));
+            }
+            Err(error) => self.fail(around, Problem::Local(error)),
+        }
+    }
+}
+
+/// How a replica's log relates to a manifest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Relation {
+    /// The log continues the records in the bucket.
+    Agrees,
+    /// The log ends before the manifest does.
+    Behind,
+    /// The log has another record at the manifest's last offset.
+    Diverged,
+}
+
+/// A [`Tier`] with all that it works on during one call.
+pub(super) struct Replica<'a, M: Memory> {
+    pub tier: &'a mut Tier,
+    pub around: &'a Surroundings,
+    pub log: &'a mut Log<M>,
+    pub high_watermark: i64,
+    pub out: &'a mut Vec<Command>,
+}
+
+impl<M: Memory> Replica<'_, M> {
+    /// Whether a new task may begin.
+    pub fn is_free(&mut self) -> bool {
+        self.tier.resumes_ms = self.tier.resumes_ms.max(i64::MIN + 1);
+        matches!(self.tier.task, Task::None)
+            && self.tier.resumes_ms <= self.around.now_ms
+            && !self.log.is_failed()
+    }
+
+    pub fn ask(&mut self, task: Task, request: Request) {
+        self.tier.task = task;
+        self.out.push(Command::Ask(self.tier.ticket(), request));
+    }
+
+    pub fn begin_reading(&mut self) {
+        let reader = ManifestReader::new(self.tier.keys.clone(), self.tier.manifest.as_deref());
+        let request = reader.request();
+        self.ask(Task::ReadManifest(reader), request);
+    }
+
+    /// Takes an answer for `reader`, and sends its next request if it needs one.
+    pub fn read_on(&mut self, mut reader: ManifestReader, answer: Answer) -> Result<Read, Problem> {
+        let read = reader.answered(answer)?;
+        match &read {
+            Read::More => {
+                let request = reader.request();
+                self.ask(Task::ReadManifest(reader), request);
+            }
+            Read::Found(found, _) if found.generation > self.around.generation => {
+                return Err(Problem::Restored);
+            }
+            Read::Found(..) | Read::Missing => {}
+        }
+        Ok(read)
+    }
+
+    /// Two logs that have the same leader epoch at an offset are equal up to that offset.
+    pub fn relation(&self, manifest: &Manifest) -> Relation {
+        let own = self.log.epochs().epoch_for_offset(manifest.end_offset - 1);
+        match own.zip(manifest.last_epoch()) {
+            _ if self.log.end_offset() < manifest.end_offset => Relation::Behind,
+            Some((own, last)) if own != last => Relation::Diverged,
+            _ => Relation::Agrees,
+        }
+    }
+
+    /// Deletes the local segments that a manifest which agrees with the log makes dispensable.
+    pub fn free_local(&mut self, manifest: &Manifest) -> bool {
+        self.log.free_local(self.around.wall_ms, manifest.end_offset.min(self.high_watermark))
+    }
+
+    /// Asks for the producer snapshot at the end of `manifest`. Returns false if it has none.
+    pub fn ask_for_producers(&mut self, manifest: &Manifest) -> bool {
+        let last = manifest.segments().next_back().filter(|last| last.has_producers);
+        let key = last.map(|last| self.tier.keys.producers(&last.name));
+        key.map(|key| self.ask(Task::ReadProducers, Request::get(key))).is_some()
+    }
+
+    /// Has the log replaced with one that continues `manifest`. This `Tier` ends with the old log.
+    pub fn resume_after(&mut self, manifest: &Manifest, producers: Option<Vec<u8>>) {
+        let offsets = manifest.log_start..manifest.end_offset;
+        let resume = Resume { offsets, epochs: manifest.epoch_cache(), producers };
+        self.out.push(Command::Resume(Arc::new(resume)));
+        self.tier.pause(self.around);
+    }
+
+    /// Writes `manifest` as the successor of the version in `condition`.
+    pub fn write(&mut self, mut manifest: Manifest, gone: Vec<String>, condition: Condition) {
+        manifest.generation = self.around.generation;
+        manifest.leader_epoch = self.tier.standing.leader_epoch;
+        manifest.counter = manifest.counter.wrapping_add(1);
+        manifest.metadata_offset = self.around.metadata_offset;
+        let (key, bytes) = (self.tier.keys.manifest(), manifest::encode(&manifest));
+        self.ask(
+            Task::WriteManifest(manifest.into(), gone),
+            Request::Put { key, bytes, condition },
+        );
+    }
+}
+
+/// The producer snapshot in `answer`, or `None` if the object is missing or damaged.
+pub(super) fn producers_in(answer: Answer) -> Result<Option<Vec<u8>>, Problem> {
+    match answer {
+        Ok(Response::Object(bytes, _)) if ProducerTable::decode_snapshot(&bytes, 1).is_ok() => {
+            Ok(Some(bytes))
+        }
+        Ok(_) | Err(BucketError::NotFound) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}

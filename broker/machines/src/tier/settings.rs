@@ -1,0 +1,35 @@
+//! The broker's settings for tiered storage.
+
+use crate::metadata::config_value::trim;
+use crate::metadata::topic_config::ConfigSources;
+
+/// The default of `remote.log.manager.task.interval.ms`, as in Kafka.
+const INTERVAL_MS_DEFAULT: i64 = 30_000;
+
+/// The broker's `remote.log.manager.*` settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TierSettings {
+    /// `remote.log.manager.task.interval.ms`: how often a leader looks for expired segments, and
+    /// the longest pause before a failed request is repeated.
+    pub interval_ms: i64,
+    /// `remote.log.manager.copy.max.bytes.per.second`, for the whole broker.
+    pub upload_rate: Option<i64>,
+    /// `remote.log.manager.fetch.max.bytes.per.second`, for the whole broker.
+    pub download_rate: Option<i64>,
+}
+
+impl TierSettings {
+    /// The settings that apply to this broker now.
+    pub fn of(sources: ConfigSources<'_>) -> TierSettings {
+        let number = |name| {
+            let value = trim(sources.broker_value(name)?).parse().ok();
+            value.filter(|value| (1..i64::MAX).contains(value))
+        };
+        let interval_ms = number("remote.log.manager.task.interval.ms");
+        TierSettings {
+            interval_ms: interval_ms.unwrap_or(INTERVAL_MS_DEFAULT).min(i32::MAX.into()),
+            upload_rate: number("remote.log.manager.copy.max.bytes.per.second"),
+            download_rate: number("remote.log.manager.fetch.max.bytes.per.second"),
+        }
+    }
+}

@@ -1,0 +1,3 @@
+//! Runs tiered storage on a shard. The rules are in [`ringlog_machines::tier`].
+
+pub mod replicas;

@@ -1,0 +1,232 @@
+//! Runs the [`Tier`] of each tiered replica of a shard: it sends their requests to the bucket, and
+//! reads the parts of their uploads in the background.
+//!
+//! Invariant: the requests in flight and the parts in memory are bounded, however many partitions
+//! the shard has. No client's write waits for any of them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ringlog_machines::partition::Advanced;
+use ringlog_machines::slab::Key;
+use ringlog_machines::tier::bucket::{Answer, Request};
+use ringlog_machines::tier::replica::{Command, Gate, Surroundings, Ticket, Tier};
+use ringlog_machines::tier::settings::TierSettings;
+use ringlog_storage::{Piece, UploadError};
+
+use crate::node::context::{Context, random_uuid};
+use crate::node::disk::blocking::BlockingDisk;
+use crate::node::event::Event;
+use crate::node::memory::PoolMemory;
+use crate::node::message::{Completion, TierJob};
+
+/// No replica begins a task while the shard's replicas have this many requests in flight.
+const REQUESTS_MAX: usize = 32;
+/// The most replicas that are polled in one turn. A poll that finds nothing takes about 100 ns.
+const POLLS_PER_TURN: usize = 256;
+/// How long a leader waits for the bucket behind a gate that is ajar, in milliseconds.
+const AJAR_MS_MAX: i64 = 3000;
+
+/// The tiered replicas of one shard.
+#[derive(Default)]
+pub struct TieredReplicas {
+    /// The replicas that wait to be polled.
+    due: VecDeque<Key>,
+    /// The leaders that upload a segment, in the order in which they began.
+    uploading: VecDeque<Key>,
+    /// Since when each leader has waited behind a gate that is ajar, in steady milliseconds.
+    ajar: BTreeMap<Key, i64>,
+    requests: usize,
+    /// The parts that are being read or sent.
+    parts: usize,
+}
+
+fn tier_in<'a>(cx: &'a mut Context<'_>, slot: Key) -> Option<&'a mut Tier> {
+    cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted)?.partition.tier.as_deref_mut()
+}
+
+/// Returns `None` until the broker knows that the bucket belongs to its cluster.
+fn surroundings(cx: &Context<'_>) -> Option<Surroundings> {
+    Some(Surroundings {
+        generation: cx.shared.tier.generation()?,
+        now_ms: cx.core.steady_ms(),
+        wall_ms: cx.core.wall_ms(),
+        metadata_offset: cx.world.image.applied.offset,
+        interval_ms: TierSettings::of(cx.world.config_sources()).interval_ms,
+        page_segments: cx.shared.config.tier.page_segments,
+        random: u128::from_be_bytes(random_uuid().0) as u64,
+    })
+}
+
+impl TieredReplicas {
+    /// Once a second, queues all replicas for a poll.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        if cx.shared.config.tier.store.is_none() {
+            return;
+        }
+        if self.due.is_empty() {
+            let is_tiered =
+                |slot: &Key| cx.logs.get(*slot).is_some_and(|it| it.partition.tier.is_some());
+            self.due = cx.logs.keys().filter(is_tiered).collect();
+        }
+        let now_ms = cx.core.steady_ms();
+        self.ajar.retain(|&slot, since_ms| {
+            let is_ajar = tier_in(cx, slot).is_some_and(|tier| *tier.gate() == Gate::Ajar);
+            if is_ajar && now_ms - *since_ms >= AJAR_MS_MAX {
+                open_gate(cx, slot);
+            }
+            is_ajar
+        });
+    }
+
+    /// A replica has got a role in the metadata. Clients may be waiting for its claim.
+    pub fn role_applied(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let now_ms = cx.core.steady_ms();
+        let Some(tier) = tier_in(cx, slot).filter(|tier| tier.is_new()) else { return };
+        match tier.gate() {
+            Gate::Open => return self.due.push_back(slot),
+            Gate::Ajar => _ = self.ajar.entry(slot).or_insert(now_ms),
+            Gate::Closed | Gate::Opening(_) => {}
+        }
+        self.due.push_front(slot);
+    }
+
+    /// Whether [`TieredReplicas::step`] has replicas to poll.
+    pub fn has_work(&self) -> bool {
+        !self.due.is_empty() && self.requests < REQUESTS_MAX
+    }
+
+    /// Once a turn, polls some of the queued replicas, and reads the next parts of the uploads.
+    pub fn step(&mut self, cx: &mut Context<'_>) {
+        if self.has_work() {
+            let Some(mut around) = surroundings(cx) else { return self.due.clear() };
+            for _ in 0..POLLS_PER_TURN {
+                let Some(slot) = self.due.pop_front() else { break };
+                around.random = around.random.wrapping_add(1);
+                self.run(cx, &around, slot, None);
+                if self.requests >= REQUESTS_MAX {
+                    break;
+                }
+            }
+        }
+        if !self.uploading.is_empty() {
+            self.read_parts(cx);
+        }
+    }
+
+    fn run(
+        &mut self,
+        cx: &mut Context<'_>,
+        around: &Surroundings,
+        slot: Key,
+        answer: Option<(Ticket, Answer)>,
+    ) {
+        let Some(was_uploading) = tier_in(cx, slot).map(|tier| tier.is_uploading()) else { return };
+        let Some(partition) = cx.logs.get_mut(slot).map(|it| &mut it.partition) else { return };
+        let marks = |log: &ringlog_storage::Log<_>| {
+            (log.log_start_offset(), log.local_start_offset(), log.segments_count())
+        };
+        let (before, has_answer) = (marks(&partition.log), answer.is_some());
+        let mut advanced = Advanced::default();
+        let requests = partition.run_tier(around, answer, &mut advanced);
+        if has_answer || marks(&partition.log) != before {
+            cx.emit(Event::Advanced(slot, advanced));
+            cx.logs.touch(slot);
+        }
+        requests.into_iter().for_each(|request| self.send(cx, slot, request, false));
+        let Some(tier) = tier_in(cx, slot) else { return };
+        if tier.is_uploading() && !was_uploading && !self.uploading.contains(&slot) {
+            self.uploading.push_back(slot);
+        }
+        if matches!(tier.gate(), Gate::Opening(_)) {
+            open_gate(cx, slot);
+        }
+    }
+
+    fn send(&mut self, cx: &mut Context<'_>, slot: Key, asked: (Ticket, Request), is_part: bool) {
+        let (ticket, request) = asked;
+        self.requests += 1;
+        cx.ask_bucket(request, move |answer| {
+            Completion::Tier(slot, TierJob::Answered { ticket, is_part, answer })
+        });
+    }
+
+    /// Lets the oldest uploads read their next parts, as far as memory and the throttle allow.
+    fn read_parts(&mut self, cx: &mut Context<'_>) {
+        let (part_bytes, parts_max) = cx.shared.config.upload_parts();
+        let mut at = 0;
+        while let Some(&slot) = self.uploading.get(at).filter(|_| self.parts < parts_max) {
+            let Some(tier) = tier_in(cx, slot).filter(|tier| tier.is_uploading()) else {
+                self.uploading.remove(at);
+                continue;
+            };
+            at += 1;
+            if !tier.has_part_to_read() {
+                continue;
+            }
+            let rate = TierSettings::of(cx.world.config_sources()).upload_rate;
+            let (throttle, now_ms) = (&cx.shared.tier.upload_throttle, cx.core.steady_ms());
+            if rate.is_some_and(|rate| throttle.is_exceeded(now_ms, rate)) {
+                return;
+            }
+            let Some((ticket, mut upload)) = tier_in(cx, slot).and_then(Tier::take_upload) else {
+                continue;
+            };
+            // The throttle forgives a debt after a few seconds, so a low rate needs small parts.
+            let part_bytes = rate.map_or(part_bytes, |it| part_bytes.min(it.max(4096) as usize));
+            let mut disk = BlockingDisk(cx.shared.data.clone());
+            self.parts += 1;
+            cx.run_background(part_bytes as u64, move || {
+                let piece = upload.step(&mut disk, part_bytes);
+                Completion::Tier(slot, TierJob::Read { ticket, upload, piece })
+            });
+        }
+    }
+
+    /// A request or a read of the replica in `slot` has ended. The replica may be gone.
+    pub fn job_done(&mut self, cx: &mut Context<'_>, slot: Key, job: TierJob) {
+        match &job {
+            TierJob::Answered { is_part, .. } => {
+                self.requests -= 1;
+                self.parts -= usize::from(*is_part);
+            }
+            TierJob::Read { .. } => self.parts -= 1,
+        }
+        let Some(around) = surroundings(cx).filter(|_| !cx.world.stopping) else { return };
+        let (ticket, upload, piece) = match job {
+            TierJob::Answered { ticket, answer, .. } => {
+                return self.run(cx, &around, slot, Some((ticket, answer)));
+            }
+            TierJob::Read { ticket, upload, piece } => (ticket, upload, piece),
+        };
+        let is_part = matches!(piece, Ok(Piece::Part(..)));
+        match (&piece, TierSettings::of(cx.world.config_sources()).upload_rate) {
+            (Ok(Piece::Part(_, bytes)), Some(rate)) => {
+                cx.shared.tier.upload_throttle.record(around.now_ms, bytes.len(), rate)
+            }
+            (Err(UploadError::Damaged(_)), _) => cx.emit(Event::Verify(slot)),
+            _ => {}
+        }
+        let Some(tier) = tier_in(cx, slot) else { return };
+        let mut commands = Vec::new();
+        tier.stepped(&around, (ticket, upload), piece, &mut commands);
+        for command in commands {
+            if let Command::Ask(ticket, request) = command {
+                self.parts += usize::from(is_part);
+                self.send(cx, slot, (ticket, request), is_part);
+            }
+        }
+    }
+}
+
+/// Lets the leader in `slot` serve. If it lacks the memory for its markers, the next poll tries
+/// again.
+fn open_gate(cx: &mut Context<'_>, slot: Key) {
+    cx.make_room_for_records(0);
+    let now_ms = cx.core.wall_ms();
+    let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    if hosted.partition.open_gate(now_ms, &mut PoolMemory(cx.core.pool())).is_ok() {
+        let of = hosted.of;
+        cx.emit(Event::GateOpened(of));
+    }
+    cx.logs.touch(slot);
+}
