@@ -7,8 +7,10 @@
 //! list that in [`HEALTH_CHECKS`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
 
 use ringlog_machines::cluster::availability::{PartitionList, Shortage};
+use ringlog_machines::tier::replica::Problem;
 use serde_json::{Value, json};
 
 use crate::metrics::Snapshot;
@@ -54,6 +56,7 @@ const HEALTH_CHECKS: &[Check] = &[
     fenced,
     offline_replicas,
     damaged_replicas,
+    stalled_tiers,
     full_disk,
     configuration_problems,
     tls_stores,
@@ -194,6 +197,26 @@ fn damaged_replicas(survey: &Survey) -> Vec<String> {
     problem_if(damaged.count() > 0, &text)
 }
 
+/// One problem for each kind of cause, in the words of the first replica that has it.
+fn stalled_tiers(survey: &Survey) -> Vec<String> {
+    let mut by_cause: Vec<(&Problem, PartitionList)> = Vec::new();
+    for (cause, partition) in survey.snapshots.iter().flat_map(|shard| &shard.stalled_tiers) {
+        let known = by_cause.iter().position(|(it, _)| discriminant(*it) == discriminant(cause));
+        let at = known.unwrap_or_else(|| {
+            by_cause.push((cause, PartitionList::default()));
+            by_cause.len() - 1
+        });
+        by_cause[at].1.push(partition);
+    }
+    let problem = |(cause, partitions): (&Problem, PartitionList)| {
+        format!(
+            "Tiered storage is stalled, so the disk may fill up ({} in all: {partitions}). {cause}.",
+            partitions.count()
+        )
+    };
+    by_cause.into_iter().map(problem).collect()
+}
+
 fn configuration_problems(survey: &Survey) -> Vec<String> {
     survey.snapshots.first().map(|shard| shard.configuration_problems.clone()).unwrap_or_default()
 }
@@ -286,6 +309,7 @@ mod tests {
             logs_open: 3,
             offline: Vec::new(),
             unrepaired: Vec::new(),
+            stalled_tiers: Vec::new(),
             unavailable: Default::default(),
             configuration_problems: Vec::new(),
             space: Default::default(),

@@ -221,6 +221,8 @@ pub struct Counters {
     pub faults: LogFaults,
     /// The replication metrics.
     pub replication: super::replication::ReplicationFigures,
+    /// The metrics of tiered replicas.
+    pub tier: super::tier::TierFigures,
     /// What retention and compaction have done.
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory.
@@ -275,6 +277,7 @@ impl Default for Counters {
             slowest_disk_operation: None,
             faults: LogFaults::default(),
             replication: Default::default(),
+            tier: Default::default(),
             cleanup: CleanupCounters::default(),
             producers_evicted: 0,
             apart: HashMap::new(),

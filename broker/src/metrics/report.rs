@@ -62,6 +62,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     quotas(&mut text, &shards);
     partitions(&mut text, &shards);
     replicas(&mut text, &shards);
+    super::tier::report(&mut text, &Vec::from_iter(shards.iter().map(|it| it.figures.tier)));
     standing(&mut text, snapshots, &info.status);
     if let Some(controller) = &info.status.controller {
         quorum(&mut text, controller);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ringlog_machines::cluster::availability::Unavailable;
 use ringlog_machines::partition::TopicName;
+use ringlog_machines::tier::replica::Problem;
 use ringlog_shard::CoreStats;
 use ringlog_wire::error::ErrorCode;
 
@@ -101,6 +102,8 @@ pub struct Figures {
     pub faults: super::counters::LogFaults,
     /// The replication metrics.
     pub replication: super::replication::ReplicationFigures,
+    /// The metrics of tiered replicas.
+    pub tier: super::tier::TierFigures,
     /// What retention and compaction have done since the start.
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory, since the start.
@@ -173,6 +176,8 @@ pub struct Snapshot {
     pub offline: Vec<(crate::offline::Cause, String)>,
     /// The directories of the logs with damage that could not be repaired.
     pub unrepaired: Vec<String>,
+    /// The tiered replicas whose work keeps failing, each with the cause and its directory name.
+    pub stalled_tiers: Vec<(Problem, String)>,
     /// The partitions that lack replicas. Only shard 0 looks for them.
     pub unavailable: Unavailable,
     /// Where the broker's configuration falls short of its cluster's. All shards say the same.

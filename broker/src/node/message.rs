@@ -348,8 +348,8 @@ pub enum RepairJob {
 
 /// The result of a job of a tiered replica.
 pub enum TierJob {
-    /// The bucket has answered a request, which may have been the put of a part.
-    Answered { ticket: replica::Ticket, is_part: bool, answer: bucket::Answer },
+    /// The bucket has answered a request, which has carried `part_bytes` of records.
+    Answered { ticket: replica::Ticket, part_bytes: usize, answer: bucket::Answer },
     /// A step of an upload has read from the disk.
     Read { ticket: replica::Ticket, upload: Box<Upload>, piece: Result<Piece, UploadError> },
 }

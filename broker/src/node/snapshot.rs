@@ -23,6 +23,7 @@ use crate::node::disk::read::READING_SHARE;
 use crate::node::logs::outages::Outages;
 use crate::node::logs::producers::ProducerUpkeep;
 use crate::node::parts::Parts;
+use crate::node::tier::replicas::stalled_tiers;
 
 /// The health of this shard, and its figures if `detail` asks for them.
 pub fn snapshot(
@@ -56,12 +57,16 @@ pub fn snapshot(
         0 => Unavailable::find(cx.world.config_sources()),
         _ => Unavailable::default(),
     };
+    let stalled_tiers: Vec<_> = stalled_tiers(cx)
+        .map(|(problem, dir)| (problem.clone(), dir.display().to_string()))
+        .collect();
     let figures = match detail {
         Detail::Health => None,
         Detail::All { partitions_max } => {
             let mut figures = figures(cx, clients, parts, partitions_max);
             figures.partitions_offline += logs_opening + logs_failed;
             figures.replication.leaderless = unavailable.leaderless.partitions.count() as u64;
+            figures.tier.stalled = stalled_tiers.len() as u64;
             Some(Box::new(figures))
         }
     };
@@ -79,6 +84,7 @@ pub fn snapshot(
         logs_open,
         offline: parts.lifecycle.outages.offline_partitions(cx),
         unrepaired: parts.replication.repairs.unrepaired(cx),
+        stalled_tiers,
         unavailable,
         configuration_problems: cx.world.configuration_problems(),
         space: cx.shared.space.figures(),
@@ -154,6 +160,7 @@ fn figures(
         cleanup: counters.cleanup,
         faults: counters.faults,
         replication: counters.replication,
+        tier: counters.tier,
         producers_evicted: counters.producers_evicted,
         partitions_online: 0,
         partitions_offline: 0,
@@ -190,6 +197,7 @@ fn walk_logs(
         }
         figures.partitions_online += 1;
         figures.replication.add(partition);
+        figures.tier.add(partition);
         if figures.partitions.len() < partitions_max {
             figures.partitions.push(PartitionFigures {
                 topic: partition.topic.clone(),

@@ -5,6 +5,7 @@
 mod isr;
 mod pushing;
 mod replication;
+mod tiered;
 
 use ringlog_storage::sim::{Fault, FaultPoint, SimDisk, SimMemory};
 use ringlog_storage::{DiskErrorKind, Durability, LogConfig, RecoveryHint};

@@ -234,6 +234,7 @@ impl Lifecycle {
         let (partition, log_end) = (log.dir().display(), log.end_offset());
         match offset < end.high_watermark && log.size_bytes() > 0 {
             _ if matches!(truncation, Truncation::Resume(_)) => {
+                cx.counters.tier.resumes += 1;
                 let what = "replacing the log with one that continues after the bucket's records";
                 tracing::info!(%partition, log_end, ?truncation, "{what}")
             }

@@ -5,11 +5,12 @@
 //! the shard has. No client's write waits for any of them.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
 
 use ringlog_machines::partition::Advanced;
 use ringlog_machines::slab::Key;
-use ringlog_machines::tier::bucket::{Answer, Request};
-use ringlog_machines::tier::replica::{Command, Gate, Surroundings, Ticket, Tier};
+use ringlog_machines::tier::bucket::{Answer, BucketError, Request};
+use ringlog_machines::tier::replica::{Command, Gate, Problem, Surroundings, Ticket, Tier};
 use ringlog_machines::tier::settings::TierSettings;
 use ringlog_storage::{Piece, UploadError};
 
@@ -25,6 +26,11 @@ const REQUESTS_MAX: usize = 32;
 const POLLS_PER_TURN: usize = 256;
 /// How long a leader waits for the bucket behind a gate that is ajar, in milliseconds.
 const AJAR_MS_MAX: i64 = 3000;
+/// Failures are reported when they have lasted for this many milliseconds. Shorter ones are normal
+/// during a change of leaders.
+const STALLED_AFTER_MS: i64 = 5000;
+/// The pause between two log lines about stalled replicas, in milliseconds.
+const REMINDER_MS: i64 = 60_000;
 
 /// The tiered replicas of one shard.
 #[derive(Default)]
@@ -38,6 +44,18 @@ pub struct TieredReplicas {
     requests: usize,
     /// The parts that are being read or sent.
     parts: usize,
+    /// When the log last said that replicas are stalled, if they still are.
+    warned_ms: Option<i64>,
+}
+
+/// The replicas whose work with the bucket keeps failing, each with the cause and its directory.
+pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a Problem, &'a Path)> {
+    cx.logs.keys().filter_map(|slot| {
+        let partition = &cx.logs.get(slot).filter(|hosted| !hosted.deleted)?.partition;
+        let (problem, since_ms) = partition.tier.as_ref()?.problem()?;
+        let has_lasted = cx.core.steady_ms().saturating_sub(since_ms) >= STALLED_AFTER_MS;
+        has_lasted.then(|| (problem, partition.log.dir()))
+    })
 }
 
 fn tier_in<'a>(cx: &'a mut Context<'_>, slot: Key) -> Option<&'a mut Tier> {
@@ -76,6 +94,21 @@ impl TieredReplicas {
             }
             is_ajar
         });
+        self.log_stalls(cx);
+    }
+
+    fn log_stalls(&mut self, cx: &Context<'_>) {
+        let (mut stalled, now_ms) = (stalled_tiers(cx), cx.core.steady_ms());
+        match stalled.next() {
+            Some(_) if self.warned_ms.is_some_and(|at_ms| now_ms - at_ms < REMINDER_MS) => {}
+            Some((problem, dir)) => {
+                let (partition, others) = (dir.display(), stalled.count());
+                tracing::warn!(%partition, others, "tiered storage is stalled. {problem}");
+                self.warned_ms = Some(now_ms);
+            }
+            None if self.warned_ms.take().is_some() => tracing::info!("tiered storage works again"),
+            None => {}
+        }
     }
 
     /// A replica has got a role in the metadata. Clients may be waiting for its claim.
@@ -132,7 +165,7 @@ impl TieredReplicas {
             cx.emit(Event::Advanced(slot, advanced));
             cx.logs.touch(slot);
         }
-        requests.into_iter().for_each(|request| self.send(cx, slot, request, false));
+        requests.into_iter().for_each(|request| self.send(cx, slot, request, 0));
         let Some(tier) = tier_in(cx, slot) else { return };
         if tier.is_uploading() && !was_uploading && !self.uploading.contains(&slot) {
             self.uploading.push_back(slot);
@@ -142,11 +175,17 @@ impl TieredReplicas {
         }
     }
 
-    fn send(&mut self, cx: &mut Context<'_>, slot: Key, asked: (Ticket, Request), is_part: bool) {
+    fn send(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        asked: (Ticket, Request),
+        part_bytes: usize,
+    ) {
         let (ticket, request) = asked;
         self.requests += 1;
         cx.ask_bucket(request, move |answer| {
-            Completion::Tier(slot, TierJob::Answered { ticket, is_part, answer })
+            Completion::Tier(slot, TierJob::Answered { ticket, part_bytes, answer })
         });
     }
 
@@ -185,11 +224,19 @@ impl TieredReplicas {
     /// A request or a read of the replica in `slot` has ended. The replica may be gone.
     pub fn job_done(&mut self, cx: &mut Context<'_>, slot: Key, job: TierJob) {
         match &job {
-            TierJob::Answered { is_part, .. } => {
+            TierJob::Answered { part_bytes, answer, .. } => {
                 self.requests -= 1;
-                self.parts -= usize::from(*is_part);
+                self.parts -= usize::from(*part_bytes > 0);
+                match answer {
+                    Ok(_) => cx.counters.tier.uploaded_bytes += *part_bytes as u64,
+                    Err(BucketError::Failed(_)) => cx.counters.tier.errors += 1,
+                    Err(BucketError::NotFound | BucketError::ConditionFailed) => {}
+                }
             }
-            TierJob::Read { .. } => self.parts -= 1,
+            TierJob::Read { piece, .. } => {
+                self.parts -= 1;
+                cx.counters.tier.errors += u64::from(piece.is_err());
+            }
         }
         let Some(around) = surroundings(cx).filter(|_| !cx.world.stopping) else { return };
         let (ticket, upload, piece) = match job {
@@ -198,21 +245,20 @@ impl TieredReplicas {
             }
             TierJob::Read { ticket, upload, piece } => (ticket, upload, piece),
         };
-        let is_part = matches!(piece, Ok(Piece::Part(..)));
-        match (&piece, TierSettings::of(cx.world.config_sources()).upload_rate) {
-            (Ok(Piece::Part(_, bytes)), Some(rate)) => {
-                cx.shared.tier.upload_throttle.record(around.now_ms, bytes.len(), rate)
-            }
-            (Err(UploadError::Damaged(_)), _) => cx.emit(Event::Verify(slot)),
-            _ => {}
+        let part_bytes = if let Ok(Piece::Part(_, bytes)) = &piece { bytes.len() } else { 0 };
+        if let Some(rate) = TierSettings::of(cx.world.config_sources()).upload_rate {
+            cx.shared.tier.upload_throttle.record(around.now_ms, part_bytes, rate);
+        }
+        if let Err(UploadError::Damaged(_)) = piece {
+            cx.emit(Event::Verify(slot));
         }
         let Some(tier) = tier_in(cx, slot) else { return };
         let mut commands = Vec::new();
         tier.stepped(&around, (ticket, upload), piece, &mut commands);
         for command in commands {
             if let Command::Ask(ticket, request) = command {
-                self.parts += usize::from(is_part);
-                self.send(cx, slot, (ticket, request), is_part);
+                self.parts += usize::from(part_bytes > 0);
+                self.send(cx, slot, (ticket, request), part_bytes);
             }
         }
     }
