@@ -389,8 +389,9 @@ impl<M: Send + 'static> Core<M> {
         self.helpers.ordered.give(&self.mailbox, job);
     }
 
-    /// Returns a function with which any thread can send this shard one message. The message arrives
-    /// as one from this shard itself. If the shard has stopped by then, the message is dropped.
+    /// Returns a function with which any thread can send this shard one message. The message
+    /// arrives as one from this shard itself. If the shard has stopped by then, the message is
+    /// dropped.
     pub fn return_address(&self) -> impl FnOnce(M) + Send + use<M> {
         let mailbox = Arc::clone(&self.mailbox);
         move |message| {

@@ -19,7 +19,8 @@
 //! - The crate has no I/O, no clock and no lock. The log requests disk work as a [`DiskOp`]. Time
 //!   is an argument, and functions that may block take a [`Disk`].
 //! - The order of batches is fixed when they are appended, not when their writes complete.
-//! - `log_start <= local_start <= flushed <= written <= end`, and each only grows between truncations.
+//! - `log_start <= local_start <= flushed <= written <= end`, and each only grows between
+//!   truncations.
 //! - After the first failed operation, the log neither accepts nor writes anything until it is
 //!   reopened.
 #![forbid(unsafe_code)]

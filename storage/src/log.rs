@@ -136,7 +136,7 @@ struct Removals {
 }
 
 /// The points from which recovery can start after a crash.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Checkpoints {
     recovery_point: i64,
     /// Whether a checkpoint of the active segment was requested and has not begun yet.

@@ -209,10 +209,8 @@ fn stalled_tiers(survey: &Survey) -> Vec<String> {
         by_cause[at].1.push(partition);
     }
     let problem = |(cause, partitions): (&Problem, PartitionList)| {
-        format!(
-            "Tiered storage is stalled, so the disk may fill up ({} in all: {partitions}). {cause}.",
-            partitions.count()
-        )
+        let which = format!("{} in all: {partitions}", partitions.count());
+        format!("Tiered storage is stalled, so the disk may fill up ({which}). {cause}.")
     };
     by_cause.into_iter().map(problem).collect()
 }

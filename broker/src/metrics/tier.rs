@@ -25,7 +25,7 @@ pub struct TierFigures {
 
 impl TierFigures {
     /// Adds an open replica to the gauges, if it is tiered.
-    pub fn add<M: Memory>(&mut self, partition: &Partition<M>) {
+    pub fn add_replica<M: Memory>(&mut self, partition: &Partition<M>) {
         let Some((tier, tiering)) = partition.tier.as_ref().zip(partition.log.config().tiering)
         else {
             return;

@@ -158,8 +158,8 @@ impl Context<'_> {
         self.disk.scheduler.push(self.core.now(), Class::Background, job);
     }
 
-    /// Sends a request to the bucket, which the broker must have. `then` runs on another thread, and
-    /// must not block.
+    /// Sends a request to the bucket, which the broker must have. `then` runs on another thread,
+    /// and must not block.
     pub fn ask_bucket(
         &mut self,
         request: Request,

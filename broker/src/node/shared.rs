@@ -76,8 +76,8 @@ pub struct SharedTier {
 }
 
 impl SharedTier {
-    /// The generation with which this cluster owns the bucket, from 1. Until it is known, the broker
-    /// neither reads nor writes any partition's objects.
+    /// The generation with which this cluster owns the bucket, from 1. Until it is known, the
+    /// broker neither reads nor writes any partition's objects.
     pub fn generation(&self) -> Option<u32> {
         Some(self.generation.load(Ordering::Relaxed)).filter(|generation| *generation > 0)
     }

@@ -197,7 +197,7 @@ fn walk_logs(
         }
         figures.partitions_online += 1;
         figures.replication.add(partition);
-        figures.tier.add(partition);
+        figures.tier.add_replica(partition);
         if figures.partitions.len() < partitions_max {
             figures.partitions.push(PartitionFigures {
                 topic: partition.topic.clone(),

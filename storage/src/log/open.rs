@@ -363,12 +363,8 @@ impl<M: Memory> Log<M> {
             as_closed: !outcome.dirty,
             checkpoints: Checkpoints {
                 recovery_point: outcome.end,
-                requested: false,
-                gaps: 0..0,
                 mid_snapshots: outcome.kept_snapshots,
-                epochs_dirty: false,
-                epochs_trimmed: false,
-                epochs_in_flight: false,
+                ..Checkpoints::default()
             },
             removals: Removals::default(),
             cleaning: Default::default(),

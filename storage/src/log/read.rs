@@ -118,7 +118,8 @@ pub enum ReadError {
         /// What is wrong with it.
         what: &'static str,
     },
-    /// The segment was removed, cut, cleaned or left to the bucket since the plan was made: ask again.
+    /// The segment was removed, cut, cleaned or left to the bucket since the plan was made: ask
+    /// again.
     Stale,
 }
 

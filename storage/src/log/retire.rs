@@ -1,6 +1,7 @@
 //! Retires (deletes) the segments that lie wholly below the log start offset, after DeleteRecords
-//! or retention has moved it. For a tiered log, the local start offset decides. Their files are renamed to `.deleted`, which is quick. The log's
-//! owner removes them later in the background, and opening removes any that are left.
+//! or retention has moved it. For a tiered log, the local start offset decides. Their files are
+//! renamed to `.deleted`, which is quick. The log's owner removes them later in the background, and
+//! opening removes any that are left.
 //!
 //! Segments are retired one at a time, oldest first, and each rename is durable before the next
 //! begins. So after a crash the remaining segments are contiguous, and the deletion resumes. The
@@ -104,8 +105,8 @@ impl<M: Memory> Log<M> {
     }
 
     /// Forgets the leader epochs from before the first segment, and has their file written at once.
-    /// A tiered log keeps those of its records in the bucket. So a file that begins before the first
-    /// segment is the sign of such a log.
+    /// A tiered log keeps those of its records in the bucket. So a file that begins before the
+    /// first segment is the sign of such a log.
     pub(super) fn trim_epochs(&mut self) {
         if self.epochs.truncate_from_start(self.first_segment_offset().min(self.log_start)) {
             (self.checkpoints.epochs_dirty, self.checkpoints.epochs_trimmed) = (true, true);

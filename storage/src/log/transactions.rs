@@ -149,8 +149,8 @@ impl<M: Memory> Log<M> {
     /// complete. Otherwise, read the plan's file and pass it to [`Log::load_aborted`].
     ///
     /// # Errors
-    /// The local start offset has moved past the start of the range. The records that were read must
-    /// not be sent, because their aborted transactions may no longer be known.
+    /// The local start offset has moved past the start of the range. The records that were read
+    /// must not be sent, because their aborted transactions may no longer be known.
     pub fn find_aborted(
         &self,
         search: &mut AbortedSearch,

@@ -19,8 +19,8 @@ pub fn is_enabled(image: &Image, topic: &str) -> bool {
     image.topic_config(topic, "remote.storage.enable").is_some_and(is_true)
 }
 
-/// Whether this broker's replicas of the topic stay closed. `has_bucket` says whether the broker has
-/// `--remote-storage`. The two kinds of tiering never mix in one cluster.
+/// Whether this broker's replicas of the topic stay closed. `has_bucket` says whether the broker
+/// has `--remote-storage`. The two kinds of tiering never mix in one cluster.
 pub fn is_withheld(image: &Image, topic: &str, has_bucket: bool) -> bool {
     is_enabled(image, topic) && (!has_bucket || image.topic_named(REMOTE_LOG_METADATA).is_some())
 }

@@ -58,8 +58,8 @@ impl<M: Memory> Partition<M> {
         }
     }
 
-    /// Passes `answer`, if there is one, to the [`Tier`], and lets it begin what is due. Returns the
-    /// requests for the bucket.
+    /// Passes `answer`, if there is one, to the [`Tier`], and lets it begin what is due. Returns
+    /// the requests for the bucket.
     pub fn run_tier(
         &mut self,
         around: &Surroundings,
@@ -87,8 +87,8 @@ impl<M: Memory> Partition<M> {
         commands.into_iter().filter_map(carry_out).collect()
     }
 
-    /// Opens the gate of a leader that has compared its log with the bucket, or that may do without.
-    /// The caller must then apply the metadata again, which makes this replica serve.
+    /// Opens the gate of a leader that has compared its log with the bucket, or that may do
+    /// without. The caller must then apply the metadata again, which makes this replica serve.
     ///
     /// # Errors
     /// A marker was not appended. The call may be repeated.

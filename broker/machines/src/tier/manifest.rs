@@ -1,7 +1,8 @@
 //! A partition's manifest: the list of its segments in the bucket, and who may change that list.
 //!
-//! A manifest is JSON behind one line with a version and a checksum, so that people can read it. Its
-//! older entries move into *pages*, which never change. So a put stays small for a log of any age.
+//! A manifest is JSON behind one line with a version and a checksum, so that people can read it.
+//! Its older entries move into *pages*, which never change. So a put stays small for a log of any
+//! age.
 //!
 //! Invariant: the segments cover the offsets from the log start to the end, without gap or overlap.
 

@@ -8,23 +8,24 @@
 //! TOPIC_ID/PARTITION/NAME/page            older entries of the manifest, under a NAME of their own
 //! ```
 //!
-//! A NAME is `BASE_OFFSET-LEADER_EPOCH-RANDOM`, and nothing under it is ever rewritten. Each part is
-//! an object of its own. That takes no more requests than a multipart upload, and an interrupted
+//! A NAME is `BASE_OFFSET-LEADER_EPOCH-RANDOM`, and nothing under it is ever rewritten. Each part
+//! is an object of its own. That takes no more requests than a multipart upload, and an interrupted
 //! upload leaves nothing that a listing does not show.
 //!
 //! The rules:
 //!
-//! 1. A manifest changes only by a conditional put. A new leader *claims* it by writing its epoch
-//!    into it. A leader that finds a higher epoch stops.
-//! 2. The objects are written first, then the manifest, and local segments are deleted last. To
-//!    expire records, the leader writes the log start offset first, and deletes objects afterwards.
-//! 3. A replica deletes only those local segments that it has seen in a manifest whose leader epochs
-//!    agree with its own.
-//! 4. The bucket's history is never taken back. A leader that may lack a part of it claims before
-//!    it serves, and continues at the manifest's end if its own log does not reach or match that.
-//! 5. A follower whose log ends before the manifest does skips ahead, and copies only the rest.
-//! 6. A leader deletes the objects that its manifest does not name, unless a later leader has
-//!    written them.
+//! - T1: A manifest changes only by a conditional put. A new leader *claims* it by writing its
+//!   epoch into it. A leader that finds a higher epoch stops.
+//! - T2: The objects are written first, then the manifest, and local segments are deleted last. To
+//!   expire records, the leader writes the log start offset first, and deletes objects afterwards.
+//! - T3: A replica deletes only those local segments that it has seen in a manifest whose leader
+//!   epochs agree with its own.
+//! - T4: The bucket's history is never taken back. A leader that may lack a part of it claims
+//!   before it serves, and continues at the manifest's end if its own log does not reach or match
+//!   that.
+//! - T5: A follower whose log ends before the manifest does skips ahead, and copies only the rest.
+//! - T6: A leader deletes the objects that its manifest does not name, unless a later leader has
+//!   written them.
 
 pub mod bucket;
 pub mod layout;

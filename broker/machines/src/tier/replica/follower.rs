@@ -1,5 +1,5 @@
-//! A follower only reads the bucket: to delete local segments (rule 3), to skip ahead (rule 5), and
-//! for its consumers.
+//! A follower only reads the bucket: to delete local segments (rule T3), to skip ahead (rule T5),
+//! and for its consumers.
 
 use std::sync::Arc;
 

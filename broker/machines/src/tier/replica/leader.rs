@@ -159,7 +159,7 @@ impl<M: Memory> Replica<'_, M> {
         matches!(self.tier.gate, Gate::Closed | Gate::Ajar)
     }
 
-    /// Rule 1: writes this leader's epoch into the manifest that it has just read.
+    /// Rule T1: writes this leader's epoch into the manifest that it has just read.
     fn claim(&mut self, manifest: Manifest, version: Version) -> Result<(), Problem> {
         // Readers may use the manifest even if this leader may not change it.
         self.tier.manifest = Some(Arc::new(manifest.clone()));
@@ -204,7 +204,7 @@ impl<M: Memory> Replica<'_, M> {
         }
     }
 
-    /// Rule 4. No earlier leader can change the claimed `manifest` any more.
+    /// Rule T4. No earlier leader can change the claimed `manifest` any more.
     fn compare_at_gate(&mut self, manifest: &Manifest) {
         if self.relation(manifest) != Relation::Agrees {
             if !self.ask_for_producers(manifest) {
@@ -254,7 +254,7 @@ impl<M: Memory> Replica<'_, M> {
         Ok(())
     }
 
-    /// Rule 6. This leader's last put has succeeded, so no put of an earlier task can name one of
+    /// Rule T6. This leader's last put has succeeded, so no put of an earlier task can name one of
     /// the listed objects any more.
     fn sweep(&mut self, entries: &[String]) {
         let Some(manifest) = &self.tier.manifest else { return };

@@ -8,9 +8,9 @@ use crate::tier::bucket::BucketError;
 use crate::tier::reader::ManifestError;
 
 /// The last resort for a partition whose manifest does not fit its log.
-const GIVE_UP: &str = "To give up the topic's records in the bucket, set remote.storage.enable=false \
-                       and remote.log.delete.on.disable=true, and switch tiering on again when the \
-                       objects are gone";
+const GIVE_UP: &str = "To give up the topic's records in the bucket, set \
+                       remote.storage.enable=false and remote.log.delete.on.disable=true, and \
+                       switch tiering on again when the objects are gone";
 
 /// Why a replica's last task has failed. The replica deletes nothing, and tries again.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -48,7 +48,7 @@ pub struct Standing {
     pub is_in_sync: bool,
 }
 
-/// Whether an elected leader may serve (rule 4).
+/// Whether an elected leader may serve (rule T4).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Gate {
     /// It may.
@@ -182,6 +182,9 @@ impl Tier {
     /// Asks a follower to read the manifest again, because a reader has missed a segment.
     pub fn refresh_manifest(&mut self) {
         self.wants_manifest = true;
+        if self.problem.is_none() {
+            self.resumes_ms = self.resumes_ms.min(i64::MIN + 1);
+        }
     }
 
     /// Whether this leader has written the latest manifest, as far as it knows.
