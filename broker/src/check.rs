@@ -1,22 +1,26 @@
 //! `ringlog check`: whether the broker would start, what the kernel, the limits, the file system
 //! and the disk will do to performance, and how to mend it. The findings come from `serve` and from
-//! `shard`; this file prints them.
+//! `shard`; this file prints them. It also tests the bucket of tiered storage.
 
 use std::path::Path;
 use std::process::ExitCode;
 
+use ringlog_machines::tier::bucket::Request;
+use ringlog_machines::tier::owner::{OWNER_KEY, Owner, OwnerProblem, Proof};
 use ringlog_shard::probe::{self, Level};
 
+use crate::bucket::{self, Store};
 use crate::clocks::Clocks;
 use crate::config::Config;
 use crate::serve::{self, Rehearsal};
 
-/// Prints every finding; fails if one of them would keep the broker from starting.
+/// Prints every finding; fails if one of them would keep the broker from starting, or from using
+/// its bucket.
 pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
     // The broker raises its soft limit too, so only the hard one matters.
     probe::raise_open_files();
     let mut findings = probe::kernel(config.io_backend.demanded());
-    let Rehearsal { refusals, warnings } = serve::rehearse(config);
+    let Rehearsal { refusals, warnings, cluster_id } = serve::rehearse(config);
     // The probe writes a file, so it stays out of a directory that is not this broker's to use.
     if refusals.is_empty() {
         findings.extend(probe::directory(&config.data_dir));
@@ -30,6 +34,16 @@ pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
         };
         println!("{mark} {finding}");
         worst = worst.max(finding.level);
+    }
+    if let Some(store) = &config.tier.store {
+        let url = &config.tier.url;
+        match test_bucket(config, &**store, cluster_id.as_ref().or(config.cluster_id.as_ref())) {
+            Ok(owner) => println!("ok    bucket: {url} honours conditional puts, and {owner}"),
+            Err(problem) => {
+                println!("FATAL bucket: {url}: {problem}");
+                worst = Level::Fatal;
+            }
+        }
     }
     let security = serve::security_warnings(config, (clocks.wall_ms)() / 1000);
     for warning in warnings.into_iter().chain(security) {
@@ -47,6 +61,28 @@ pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
         Level::Fatal => ExitCode::FAILURE,
         Level::Ok | Level::Slow => ExitCode::SUCCESS,
     }
+}
+
+/// Tries each kind of request, unless the bucket is another cluster's. Returns words about its
+/// owner. `cluster_id` is this node's, if that is known.
+fn test_bucket(
+    config: &Config,
+    store: &dyn Store,
+    cluster_id: Option<&String>,
+) -> Result<String, OwnerProblem> {
+    let owner = match Owner::from_answer(bucket::ask(store, Request::get(OWNER_KEY.into())))? {
+        None => "no cluster uses it yet".to_string(),
+        Some(owner) if Some(&owner.cluster_id) == cluster_id => "belongs to this cluster".into(),
+        // This node will learn its cluster's id from the other nodes.
+        Some(owner) if cluster_id.is_none() && !config.is_single_node() => {
+            format!("belongs to the cluster {}", owner.cluster_id)
+        }
+        Some(owner) => return Err(OwnerProblem::Foreign(owner)),
+    };
+    bucket::ask(store, Request::List { prefix: String::new() }).map_err(OwnerProblem::Bucket)?;
+    let mut proof = Proof::new(format_args!("check-{}", config.node_id), 0);
+    while !proof.answered(bucket::ask(store, proof.request()))? {}
+    Ok(owner)
 }
 
 /// Adds this command's advice to the `error` of a start at which the operating system refused

@@ -403,6 +403,7 @@ impl Config {
         {
             statics.insert(DURABILITY.into(), option.value);
         }
+        let tier = tier::resolve(&sources, is_broker, &mut statics, &mut report);
         let Sources { flags, mut origins, .. } = sources;
         let memory = machine.memory_per_shard(flags.memory.as_deref(), shards);
         let memory_per_shard = report.check(origins.of("--memory"), memory).unwrap_or_default();
@@ -438,7 +439,7 @@ impl Config {
             authorizer: Authorizer::configured(&defaults).map(Arc::new),
             defaults,
             statics,
-            tier: TierConfig::default(),
+            tier,
             has_kafka_configuration,
             origins,
             warnings: report.warnings,

@@ -132,6 +132,30 @@ pub struct ConsoleCounts {
     pub refused: u64,
 }
 
+/// The requests to the bucket since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BucketFigures {
+    /// The gets, puts, listings and deletions that have ended.
+    pub requests: [u64; 4],
+    /// How many of each kind have failed.
+    pub errors: [u64; 4],
+    /// The size of all objects that were sent.
+    pub sent_bytes: u64,
+    /// The size of all objects and ranges that were read.
+    pub received_bytes: u64,
+}
+
+/// The state of the bucket of tiered storage. It is at most a second old.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BucketStatus {
+    /// Whether the bucket answers and belongs to this cluster.
+    pub is_usable: bool,
+    /// What is wrong, and what to do about it.
+    pub problem: Option<String>,
+    /// The requests since the start.
+    pub traffic: BucketFigures,
+}
+
 /// The state of the process at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProcessStatus {
@@ -147,6 +171,8 @@ pub struct ProcessStatus {
     pub io_backend: Option<Backend>,
     /// The listeners with TLS that this node has or connects to.
     pub tls: Vec<TlsStatus>,
+    /// Present if the broker has a bucket.
+    pub bucket: Option<BucketStatus>,
     /// The SASL logins since the start.
     pub logins: LoginCounts,
     /// Why keys for OAUTHBEARER cannot be fetched, by the setting that names their address.

@@ -7,6 +7,7 @@ mod common;
 mod acls;
 mod admin;
 mod backends;
+mod bucket;
 mod caches;
 mod clock;
 mod cluster;

@@ -18,8 +18,6 @@ use crate::metadata::topic_config::{self, ConfigSources};
 use crate::metadata::{broker_config, tiering};
 
 const FLUSH_MESSAGES: &str = "flush.messages";
-/// The value of a `local.retention.*` setting that stands for the topic's `retention.*` setting.
-const AS_TOTAL: i64 = -2;
 
 /// Whether a produced batch is recompressed before it is stored (`compression.type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,8 +128,9 @@ impl Values<'_> {
 
     /// A coordinator reads its log only from the disk, so that log is never tiered.
     fn tiering(&self) -> Option<Tiering> {
-        let local =
-            |name, total| self.limit(if self.number(name) == AS_TOTAL { total } else { name });
+        let local = |name, total| {
+            self.limit(if self.number(name) == tiering::AS_TOTAL { total } else { name })
+        };
         let is_tiered = tiering::is_enabled(self.sources.image, self.topic);
         (is_tiered && Kind::of_topic(self.topic).is_none()).then(|| Tiering {
             local_ms: local("local.retention.ms", "retention.ms"),

@@ -1,9 +1,17 @@
 //! The bucket of tiered storage, behind one small interface. The rules for its use are in
 //! [`ringlog_machines::tier`].
 
-use std::fmt::Debug;
+#[cfg(feature = "cloud")]
+mod cloud;
+mod directory;
 
-use ringlog_machines::tier::bucket::{Answer, Request};
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::{Arc, mpsc};
+
+use ringlog_machines::tier::bucket::{Answer, BucketError, Request};
+
+const FORMS: &str = "expected s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or file:///DIRECTORY";
 
 /// Receives the answer to one request, on any thread. It must not block.
 pub type Done = Box<dyn FnOnce(Answer) + Send>;
@@ -13,4 +21,47 @@ pub trait Store: Debug + Send + Sync {
     /// Begins a request and returns at once. Each request is answered exactly once and within a
     /// bounded time. Requests run concurrently and end in any order.
     fn send(&self, request: Request, done: Done);
+}
+
+/// Starts the threads of the store that `url` names, without a request to it. `variables` is the
+/// process's environment, which has the credentials.
+///
+/// # Errors
+/// The URL or a variable is malformed. The message quotes no secret.
+pub fn open(url: &str, variables: &BTreeMap<String, String>) -> Result<Arc<dyn Store>, String> {
+    match url.split_once("://") {
+        Some(("file", path)) if path.starts_with('/') => directory::open(path.into()),
+        Some(("file", _)) => Err("a directory needs an absolute path, as in file:///mnt/a".into()),
+        Some((scheme @ ("s3" | "gs"), place)) => open_cloud(scheme, place, variables),
+        _ => Err(FORMS.into()),
+    }
+}
+
+#[cfg(feature = "cloud")]
+use self::cloud::open as open_cloud;
+
+#[cfg(not(feature = "cloud"))]
+fn open_cloud(
+    scheme: &str,
+    _: &str,
+    _: &BTreeMap<String, String>,
+) -> Result<Arc<dyn Store>, String> {
+    Err(format!(
+        "this build of Ringlog lacks the Cargo feature `cloud`, which {scheme}:// needs. Build it \
+         with the default features, or use file:///DIRECTORY"
+    ))
+}
+
+/// Sends a request and waits for its answer. This is for commands, and never for a shard.
+///
+/// # Errors
+/// See [`BucketError`].
+pub fn ask(store: &dyn Store, request: Request) -> Answer {
+    let (sender, answer) = mpsc::channel();
+    store.send(request, Box::new(move |answer| drop(sender.send(answer))));
+    answer.recv().unwrap_or_else(|_| Err(ended()))
+}
+
+fn ended() -> BucketError {
+    BucketError::Failed("the threads for the bucket have ended".into())
 }

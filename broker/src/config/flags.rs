@@ -197,6 +197,10 @@ pub struct Flags {
     /// Whether the broker reads and writes log segments through the page cache [default: auto]
     #[arg(long, env = "RINGLOG_IO", help_heading = STORAGE)]
     pub io: Option<Io>,
+    /// The bucket for tiered storage: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or file:///DIRECTORY.
+    /// Give every node the same one. The credentials come from the cloud's usual variables
+    #[arg(long, env = "RINGLOG_REMOTE_STORAGE", value_name = "URL", help_heading = STORAGE)]
+    pub remote_storage: Option<String>,
     /// The number of shards. A shard is a thread that serves a share of the partitions and
     /// connections on one core [default: the number of physical cores that the process may use]
     #[arg(long, env = "RINGLOG_SHARDS", value_name = "COUNT", help_heading = PERFORMANCE)]
@@ -274,6 +278,7 @@ impl Flags {
             cpus: self.cpus.or(weaker.cpus),
             durability: self.durability.or(weaker.durability),
             io: self.io.or(weaker.io),
+            remote_storage: self.remote_storage.or(weaker.remote_storage),
             io_backend: self.io_backend.or(weaker.io_backend),
             fetch_path: self.fetch_path.or(weaker.fetch_path),
             memory: self.memory.or(weaker.memory),

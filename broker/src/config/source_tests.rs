@@ -367,3 +367,23 @@ fn a_slip_in_the_security_settings_leaves_no_port_open() {
     }
     assert!(resolve(sasl, "").is_ok());
 }
+
+#[test]
+fn the_bucket_comes_from_any_source_and_lets_topics_be_tiered() {
+    const ENABLE: &str = "remote.log.storage.system.enable";
+    for config in [
+        resolve("ringlog.remote.storage=file:///b", "--remote-storage=file:///a"),
+        resolve("ringlog.remote.storage=file:///a", ""),
+        resolve_with("my.toml", "remote-storage = 'file:///a'", ""),
+    ] {
+        let config = config.unwrap();
+        assert!(config.has_bucket());
+        assert_eq!([&config.tier.url, &config.statics[ENABLE]], ["file:///a", "true"]);
+    }
+    assert_refused("", "--remote-storage=/a", "--remote-storage: ", "file:///DIRECTORY");
+    let (off, flag) = (format!("{ENABLE}=false"), "--remote-storage=file:///a");
+    assert_refused(&off, flag, "server.properties:1: ", "conflicts with --remote-storage");
+    let plugin = format!("{ENABLE}=true\nremote.log.storage.manager.class.name=a.B");
+    let warnings = resolve(&plugin, "").unwrap().warnings.join("\n");
+    assert!(warnings.contains("needs no plugin") && warnings.contains("has no --remote-storage"));
+}

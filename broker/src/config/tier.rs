@@ -1,14 +1,25 @@
 //! The configuration of tiered storage.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::bucket::Store;
+use ringlog_machines::metadata::config_value::is_true;
+use ringlog_machines::metadata::tiering::SYSTEM_ENABLE;
+
+use super::origin::Report;
+use super::sources::{self, Sources};
+use crate::bucket::{self, Store};
+
+/// The broker setting that stands for `--remote-storage` in a properties file.
+const URL_SETTING: &str = "ringlog.remote.storage";
 
 /// The configuration of tiered storage. Only tests change the sizes.
 #[derive(Clone, Debug)]
 pub struct TierConfig {
     /// The bucket, if the broker has one.
     pub store: Option<Arc<dyn Store>>,
+    /// The value of `--remote-storage`, for messages. It is empty without a bucket.
+    pub url: String,
     /// The most bytes that one put of an upload carries, unless a batch is larger.
     pub part_bytes: usize,
     /// How many entries a page of a manifest has.
@@ -17,6 +28,36 @@ pub struct TierConfig {
 
 impl Default for TierConfig {
     fn default() -> TierConfig {
-        TierConfig { store: None, part_bytes: 8 << 20, page_segments: 256 }
+        TierConfig { store: None, url: String::new(), part_bytes: 8 << 20, page_segments: 256 }
     }
+}
+
+/// Opens the store, and notes in `statics` that topics may be tiered.
+pub(super) fn resolve(
+    sources: &Sources,
+    is_broker: bool,
+    statics: &mut BTreeMap<String, String>,
+    report: &mut Report,
+) -> TierConfig {
+    let (setting, enable) = (sources.setting(URL_SETTING), sources.setting(SYSTEM_ENABLE));
+    let option = sources.option("--remote-storage", sources.flags.remote_storage.as_ref());
+    let option = option.filter(|option| sources::overrides(option, setting.as_ref(), report));
+    let Some(url) = option.or(setting).filter(|url| !url.value.is_empty()) else {
+        if let Some(enable) = enable.filter(|enable| is_broker && is_true(&enable.value)) {
+            let why = "this broker has no --remote-storage, so its replicas of tiered topics stay \
+                       offline";
+            report.warn(enable.origin, why);
+        }
+        return TierConfig::default();
+    };
+    if let Some(enable) = enable.filter(|enable| !is_true(&enable.value)) {
+        let why = format!("this conflicts with {}. Remove one of them", url.origin);
+        report.problem(enable.origin, why);
+    }
+    statics.insert(SYSTEM_ENABLE.into(), "true".into());
+    statics.insert(URL_SETTING.into(), url.value.clone());
+    // A node that is only a controller sends no request, so it needs no credentials.
+    let store = is_broker.then(|| bucket::open(&url.value, &sources.variables));
+    let store = store.and_then(|store| report.check(&url.origin, store));
+    TierConfig { store, url: url.value, ..TierConfig::default() }
 }

@@ -58,6 +58,7 @@ const HEALTH_CHECKS: &[Check] = &[
     configuration_problems,
     tls_stores,
     missing_signing_keys,
+    unusable_bucket,
     leaderless_partitions,
     partitions_under_min_isr,
 ];
@@ -204,6 +205,10 @@ fn tls_stores(survey: &Survey) -> Vec<String> {
 
 fn missing_signing_keys(survey: &Survey) -> Vec<String> {
     survey.status.key_problems.values().cloned().collect()
+}
+
+fn unusable_bucket(survey: &Survey) -> Vec<String> {
+    survey.status.bucket.iter().filter_map(|bucket| bucket.problem.clone()).collect()
 }
 
 fn full_disk(survey: &Survey) -> Vec<String> {

@@ -56,6 +56,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     requests(&mut text, &shards);
     connections(&mut text, &shards);
     super::tls::families(&mut text, &info.status.tls);
+    super::bucket::families(&mut text, info.status.bucket.as_ref());
     logins(&mut text, &info.status);
     console(&mut text, &info.status);
     refusals(&mut text, snapshots, &info.status);

@@ -19,6 +19,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 use crate::api::outcome::Respond;
 use crate::api::{Reply, ReplyTo, World};
 use crate::config::Io;
+use crate::metrics::bucket::Asked;
 use crate::metrics::{Counters, TopicCounters};
 use crate::node::disk::caches;
 use crate::node::disk::scheduler::Class;
@@ -167,7 +168,12 @@ impl Context<'_> {
     ) {
         let store = self.shared.config.tier.store.as_ref().expect("the broker has a bucket");
         let post = self.core.return_address();
-        store.send(request, Box::new(|answer| post(Message::Completed(Box::new(then(answer))))));
+        let (traffic, asked) = (Arc::clone(&self.shared.tier.traffic), Asked::of(&request));
+        let done = move |answer: Answer| {
+            traffic.count(asked, &answer);
+            post(Message::Completed(Box::new(then(answer))))
+        };
+        store.send(request, Box::new(done));
     }
 
     /// Sends a verification to the transaction's coordinator, on this broker or another.

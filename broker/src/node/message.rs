@@ -305,6 +305,8 @@ pub enum Completion {
     },
     /// A job of log compaction.
     Cleaner(CleanerJob),
+    /// A request to the bucket that belongs to no partition.
+    Bucket(BucketJob),
     /// A job of a repair, with the check as the job has left it.
     Repair(SegmentCheck, RepairJob),
     /// A job of the tiered replica in this slot.
@@ -344,6 +346,14 @@ pub enum RepairJob {
     Checked(Result<Checked, DiskError>),
     /// Whether the damage was overwritten.
     Patched(Result<bool, DiskError>),
+}
+
+/// The bucket's answer to a request that belongs to no partition.
+pub enum BucketJob {
+    /// The request was about the bucket's owner.
+    Owner(bucket::Answer),
+    /// The request was the janitor's.
+    Janitor(bucket::Answer),
 }
 
 /// The result of a job of a tiered replica.

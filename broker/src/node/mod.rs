@@ -161,6 +161,7 @@ impl Service for NodeShard {
             cx.disk.handles.reserve(cx.shared, logs.len());
             parts.producers.round_ms = cx.core.steady_ms();
             parts.retention.start(cx);
+            parts.bucket.poll(cx);
             Publisher::start(cx);
             logs.into_iter().for_each(|log| parts.lifecycle.adopt(cx, log));
             parts.checkpoints.begin(ends);

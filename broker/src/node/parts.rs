@@ -44,6 +44,7 @@ use crate::node::peers::Peers;
 use crate::node::publish::Publisher;
 use crate::node::replication::{Replication, upkeep};
 use crate::node::tier::replicas::TieredReplicas;
+use crate::node::tier::upkeep::BucketUpkeep;
 use crate::offline::Cause;
 use crate::planted::Bug;
 
@@ -62,6 +63,7 @@ pub struct Parts {
     pub peers: Peers,
     pub replication: Replication,
     pub lifecycle: Lifecycle,
+    pub bucket: BucketUpkeep,
     pub retention: RetentionChecks,
     pub tiered: TieredReplicas,
     pub cleaner: LogCleaner,
@@ -289,6 +291,7 @@ impl Parts {
             Message::Delta(delta) => {
                 self.publisher.apply(cx, &delta, lifecycle, &mut self.checkpoints, coordinators);
                 self.peers.brokers_changed(cx);
+                self.bucket.follow(cx, &delta);
                 if cx.world.config.authorizer.is_some()
                     && !Arc::ptr_eq(&delta.old.acls, &delta.new.acls)
                 {
@@ -338,6 +341,7 @@ impl Parts {
             Completion::AbortedIndex { entry_ref, slot, step, bytes } => {
                 self.fetches.on_index_read(cx, entry_ref, slot, step, bytes);
             }
+            Completion::Bucket(job) => self.bucket.job_done(cx, job),
             Completion::Cleaner(job) => self.cleaner.job_done(cx, job),
             Completion::Tier(slot, job) => self.tiered.job_done(cx, slot, job),
             Completion::Repair(check, job) => self.replication.repairs.job_done(cx, check, job),
@@ -505,6 +509,7 @@ impl Parts {
         self.replication.links.tick(cx);
         self.replication.repairs.tick(cx);
         self.space.tick(cx);
+        self.bucket.poll(cx);
         self.writer.tick(cx);
         self.producers.tick(cx);
         Checkpoints::report(cx, self.lifecycle.take_unreported(cx));

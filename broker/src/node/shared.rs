@@ -12,6 +12,7 @@ use ringlog_storage::producer::ProducerHistory;
 
 use crate::config::Config;
 use crate::connections::Connections;
+use crate::metrics::bucket::BucketTraffic;
 use crate::node::cluster::handle::Cluster;
 use crate::node::disk::deleted_dirs::DeletedDirs;
 use crate::node::disk::scheduler::VolumeLoad;
@@ -71,6 +72,8 @@ impl Shared {
 pub struct SharedTier {
     /// 0 stands for a generation that is not known.
     generation: AtomicU32,
+    /// Counts the requests to the bucket.
+    pub traffic: Arc<BucketTraffic>,
     /// Enforces `remote.log.manager.copy.max.bytes.per.second`.
     pub upload_throttle: Throttle,
 }
@@ -82,9 +85,9 @@ impl SharedTier {
         Some(self.generation.load(Ordering::Relaxed)).filter(|generation| *generation > 0)
     }
 
-    /// Lets the shards use the bucket.
-    pub fn set_generation(&self, generation: u32) {
-        self.generation.store(generation, Ordering::Relaxed);
+    /// Lets the shards use the bucket. `None` after a generation stops them for good.
+    pub fn set_generation(&self, generation: Option<u32>) {
+        self.generation.store(generation.unwrap_or(0), Ordering::Relaxed);
     }
 }
 

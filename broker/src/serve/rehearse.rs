@@ -17,6 +17,8 @@ pub struct Rehearsal {
     pub refusals: Vec<String>,
     /// What would not work although it succeeds.
     pub warnings: Vec<String>,
+    /// The cluster id in the data directory, if that has been formatted.
+    pub cluster_id: Option<String>,
 }
 
 /// Rehearses a start with `config`. If another broker has the directory locked, the other checks
@@ -36,6 +38,7 @@ fn run_checks(config: &Config, rehearsal: &mut Rehearsal) -> Result<(), String> 
         rehearsal.refusals.extend(lock_directory(&data, config).err());
     }
     let contents = inspect(&data, config).map_err(in_dir(config))?;
+    rehearsal.cluster_id = contents.as_ref().map(|it| it.root.cluster_id.clone());
     rehearsal.warnings.extend(contents.iter().flat_map(|it| it.root.warnings.clone()));
     if let Some((own, contents)) = config.controller.as_ref().zip(contents.as_ref()) {
         // The log of a running node can change while it is read, which would look like damage.

@@ -13,7 +13,7 @@ const FIELDS_MAX: usize = 20;
 /// The broker's top-level modules, highest first, and the modules that each may use. All may use
 /// `machines`, which is a crate of its own and cannot use them.
 const LAYERS: &[(&str, &[&str])] = &[
-    ("check", &["serve", "config", "clocks"]),
+    ("check", &["serve", "config", "bucket", "clocks"]),
     (
         "serve",
         &["control", "planted", "http", "node", "api", "connections", "config", "status", "clocks"],

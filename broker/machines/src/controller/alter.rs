@@ -17,7 +17,7 @@ use crate::metadata::config_value::{list_items, trim};
 use crate::metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use crate::metadata::topic_config::MIN_INSYNC_REPLICAS;
 use crate::metadata::{MetadataError, TopicImage};
-use crate::metadata::{broker_config, features, group_config, names, topic_config};
+use crate::metadata::{broker_config, features, group_config, names, tiering, topic_config};
 
 /// The resource type of a broker's log levels.
 pub const RESOURCE_BROKER_LOGGER: i8 = 8;
@@ -172,6 +172,7 @@ impl Controller {
         names::check_topic_name(name)
             .map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
         topic_config::check(self.config_sources(), &borrowed(next))
+            .and_then(|()| tiering::check_switch(self.image(), name, &borrowed(next)))
             .map_err(|text| (ErrorCode::InvalidConfig, text))?;
         if !self.image().topic_ids.contains_key(name) {
             let text = format!("The topic '{name}' does not exist.");

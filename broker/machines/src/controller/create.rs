@@ -22,6 +22,7 @@ use crate::metadata::MetadataError;
 use crate::metadata::ids;
 use crate::metadata::image::{Image, RESOURCE_TOPIC};
 use crate::metadata::names::{self, METADATA_TOPIC};
+use crate::metadata::tiering;
 use crate::metadata::topic_config::{self, ConfigSources, MIN_INSYNC_REPLICAS};
 
 /// The most partitions that one request may create.
@@ -278,6 +279,7 @@ fn check_configs(
     let pairs = pairs.filter_map(|config| Some((config.name.as_str(), config.value.as_deref()?)));
     let configs: BTreeMap<&str, &str> = pairs.collect();
     topic_config::check(sources, &configs).map_err(refuse)?;
+    tiering::check_switch(sources.image, &topic.name, &configs).map_err(refuse)?;
     Ok(configs.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
 }
 

@@ -1,5 +1,5 @@
 //! The broker settings that Ringlog uses, with the names, defaults and checks of Kafka 4.3, and
-//! Ringlog's own `ringlog.durability` and `ringlog.validation`.
+//! Ringlog's own, whose names begin with `ringlog.`.
 //!
 //! The table was taken from `KafkaConfig` and `DynamicBrokerConfig` of a running Kafka 4.3.1.
 //! Replication factors default to 1 unless the broker joins a cluster, and listeners cannot change
@@ -192,6 +192,10 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "producer.id.expiration.ms", Int(1, INT_MAX), "86400000", Dynamic;
     "quota.window.num", Int(1, INT_MAX), "11", Static;
     "quota.window.size.seconds", Int(1, INT_MAX), "1", Static;
+    "remote.log.manager.copy.max.bytes.per.second", Long(1, LONG_MAX), LONG_MAX_TEXT, Dynamic;
+    "remote.log.manager.fetch.max.bytes.per.second", Long(1, LONG_MAX), LONG_MAX_TEXT, Dynamic;
+    "remote.log.manager.task.interval.ms", Long(1, LONG_MAX), "30000", Static;
+    "remote.log.storage.system.enable", Boolean, "false", Static;
     "replica.fetch.max.bytes", Int(0, INT_MAX), "1048576", Static;
     "replica.fetch.response.max.bytes", Int(0, INT_MAX), "10485760", Static;
     "replica.fetch.wait.max.ms", Int(1, INT_MAX), "500", Static;
@@ -199,6 +203,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "replica.selector.class", Text, NONE, Static;
     "replica.socket.timeout.ms", Int(1, INT_MAX), "30000", Static;
     "ringlog.durability", Word(DURABILITIES), "written", Dynamic;
+    "ringlog.remote.storage", Text, NONE, Static;
     "ringlog.validation", Word(VALIDATIONS), "records", Dynamic;
     "security.inter.broker.protocol", Word(PROTOCOLS), "PLAINTEXT", Static;
     "socket.request.max.bytes", Int(1024, INT_MAX), "104857600", Static;

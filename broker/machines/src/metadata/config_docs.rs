@@ -43,11 +43,11 @@ const TOPICS: &[(&str, &str)] = &[
      "The leaders that throttle followers which are catching up: a list of partition:broker \
       pairs, or * for all."),
     ("local.retention.bytes",
-     "How many bytes Kafka keeps on the local disk with tiered storage; -2 means retention.bytes. \
-      Ringlog has no tiered storage."),
+     "How many bytes of a tiered partition stay on the disk. Only segments that are in the bucket \
+      are deleted. The value -2 stands for retention.bytes."),
     ("local.retention.ms",
-     "How many milliseconds Kafka keeps records on the local disk with tiered storage; -2 means \
-      retention.ms. Ringlog has no tiered storage."),
+     "How many milliseconds the records of a tiered topic stay on the disk. Only segments that are \
+      in the bucket are deleted. The value -2 stands for retention.ms."),
     ("max.compaction.lag.ms",
      "A partition is due for compaction once it has an uncompacted record that is older than \
       this, in milliseconds."),
@@ -72,13 +72,11 @@ const TOPICS: &[(&str, &str)] = &[
      "Whether Kafka allocates the whole file when it creates a segment. Ringlog decides by itself \
       when to allocate space."),
     ("remote.log.copy.disable",
-     "Whether Kafka stops copying segments to tiered storage. Ringlog has no tiered storage."),
+     "Whether uploads to the bucket are paused. The records in the bucket stay readable."),
     ("remote.log.delete.on.disable",
-     "Whether Kafka deletes remote segments when tiered storage is turned off. Ringlog has no \
-      tiered storage."),
+     "Whether tiered storage may be switched off, which deletes the records in the bucket."),
     ("remote.storage.enable",
-     "Whether old segments move to tiered storage. Ringlog has no tiered storage and refuses the \
-      value true."),
+     "Whether closed segments are copied to the bucket that --remote-storage names."),
     ("retention.bytes",
      "With cleanup.policy=delete, the oldest segments are deleted when a partition is larger than \
       this many bytes. The value -1 means no limit."),
@@ -282,6 +280,15 @@ const BROKERS: &[(&str, &str)] = &[
      "The number of samples over which a client's quota is measured. A client may use the quota of \
       all samples but one at once."),
     ("quota.window.size.seconds", "The length of one sample of a client's quota, in seconds."),
+    ("remote.log.manager.copy.max.bytes.per.second",
+     "The most bytes per second that the broker uploads to the bucket."),
+    ("remote.log.manager.fetch.max.bytes.per.second",
+     "The most bytes per second that the broker reads from the bucket."),
+    ("remote.log.manager.task.interval.ms",
+     "How often a leader looks for expired segments in the bucket, in milliseconds. It is also the \
+      longest pause before a failed request is repeated."),
+    ("remote.log.storage.system.enable",
+     "Whether this node's controller lets topics be tiered. --remote-storage sets it."),
     ("replica.fetch.max.bytes",
      "The most bytes that a follower fetches for one partition in one request."),
     ("replica.fetch.response.max.bytes", "The most bytes that a follower fetches in one request."),
@@ -295,6 +302,8 @@ const BROKERS: &[(&str, &str)] = &[
       own rack."),
     ("replica.socket.timeout.ms",
      "A follower reconnects to a leader that has been silent for this many milliseconds."),
+    ("ringlog.remote.storage",
+     "The bucket of tiered storage. This is --remote-storage for a properties file."),
     ("security.inter.broker.protocol",
      "The security protocol between brokers. It names the inter-broker listener by default."),
     ("socket.request.max.bytes",

@@ -15,20 +15,16 @@ const NAMED_MAX: usize = 10;
 
 const STATIC_SASL: &str = "has no effect: SASL is configured only at the start of a node";
 const NO_GROUP_TYPE: &str = "has no effect: share and streams groups are not supported";
+const NO_PLUGINS: &str = "has no effect: tiered storage needs no plugin, only --remote-storage";
+/// How the names of the settings for Kafka's plugins of tiered storage begin.
+const OF_PLUGINS: [&str; 4] =
+    ["remote.log.metadata.", "remote.log.storage.manager.", "rlmm.config.", "rsm.config."];
 const UNUSED: &str = "has no effect in this broker";
 const UNKNOWN: &str = "has no effect: Kafka 4.3 has no broker setting of this name";
 
 /// Why a topic setting has no effect; `None` if the broker behaves as it says.
 pub fn of_topic(name: &str) -> Option<&'static str> {
-    match name {
-        "compression.lz4.level"
-        | "local.retention.bytes"
-        | "local.retention.ms"
-        | "preallocate"
-        | "remote.log.copy.disable"
-        | "remote.log.delete.on.disable" => Some(UNUSED),
-        _ => None,
-    }
+    matches!(name, "compression.lz4.level" | "preallocate").then_some(UNUSED)
 }
 
 /// Why a group setting has no effect; `None` if the broker behaves as it says.
@@ -49,6 +45,7 @@ pub fn of_broker(name: &str) -> Option<&'static str> {
         _ if base == broker_config::CREATION_RATE => None,
         _ if broker_config::find(name).is_some() => None,
         _ if base.starts_with("ssl.") && broker_config::is_known(base) => None,
+        _ if OF_PLUGINS.iter().any(|prefix| name.starts_with(prefix)) => Some(NO_PLUGINS),
         _ if broker_config::is_for_sasl(name) => Some(STATIC_SASL),
         _ if broker_config::is_known(base) => Some(UNUSED),
         _ => Some(UNKNOWN),

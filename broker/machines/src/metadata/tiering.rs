@@ -5,11 +5,18 @@
 //! segment for the start of the log. Once it had led, the other replicas would adopt that start,
 //! and the next Apache leader would delete the remote segments. So the replica stays closed.
 
+use std::collections::BTreeMap;
+
 use ringlog_storage::epochs::EpochCache;
 
 use super::config_value::is_true;
 use super::image::Image;
+use crate::coordinator::Kind;
 
+/// The broker setting with which a controller lets topics be tiered.
+pub const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
+/// The value of a `local.retention.*` setting that stands for the topic's `retention.*` setting.
+pub const AS_TOTAL: i64 = -2;
 /// The topic in which Apache Kafka records its remote segments.
 const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 
@@ -17,6 +24,29 @@ const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 /// paused with `remote.log.copy.disable`.
 pub fn is_enabled(image: &Image, topic: &str) -> bool {
     image.topic_config(topic, "remote.storage.enable").is_some_and(is_true)
+}
+
+/// Checks that the topic's tiering may become what the settings `next` say.
+///
+/// # Errors
+/// A message for the user.
+pub fn check_switch(image: &Image, topic: &str, next: &BTreeMap<&str, &str>) -> Result<(), String> {
+    let is_set = |name: &str| next.get(name).is_some_and(|value| is_true(value));
+    match is_set("remote.storage.enable") {
+        true if Kind::of_topic(topic).is_some() => Err(format!(
+            "The topic {topic} cannot use tiered storage, because a coordinator reads it from the \
+             disk."
+        )),
+        false if is_enabled(image, topic) && !is_set("remote.log.delete.on.disable") => Err(
+            "It is invalid to disable remote storage without deleting remote data. If you want \
+                 to keep the remote data and turn to read only, please set \
+                 `remote.storage.enable=true,remote.log.copy.disable=true`. If you want to disable \
+                 remote storage and delete all remote data, please set \
+                 `remote.storage.enable=false,remote.log.delete.on.disable=true`."
+                .into(),
+        ),
+        _ => Ok(()),
+    }
 }
 
 /// Whether this broker's replicas of the topic stay closed. `has_bucket` says whether the broker has

@@ -6,9 +6,10 @@
 
 use super::config_value::{
     CODECS, DURABILITIES, INT_MAX, Kind, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
-    VALIDATIONS, check_size, check_value, is_true, trim,
+    VALIDATIONS, check_size, check_value, is_true, list_items, trim,
 };
 use super::image::Image;
+use super::tiering::{AS_TOTAL, SYSTEM_ENABLE};
 use std::collections::BTreeMap;
 
 /// The setting that chooses when a record of the topic counts as acknowledged.
@@ -168,16 +169,16 @@ pub fn check(sources: ConfigSources<'_>, configs: &BTreeMap<&str, &str>) -> Resu
     check_together(sources, configs)
 }
 
-/// Checks the rules that involve several settings, and rejects tiered storage.
+/// Checks the rules that involve several settings.
 fn check_together(
     sources: ConfigSources<'_>,
     configs: &BTreeMap<&str, &str>,
 ) -> Result<(), String> {
-    let long = |name: &str| {
+    let text = |name: &str| {
         let outside = || find(name).map(|setting| sources.effective(None, setting).value);
-        let text = configs.get(name).map(|text| text.to_string()).or_else(outside);
-        text.and_then(|text| trim(&text).parse::<i64>().ok())
+        configs.get(name).map(|text| text.to_string()).or_else(outside)
     };
+    let long = |name: &str| text(name).and_then(|text| trim(&text).parse::<i64>().ok());
     if let (Some(low), Some(high)) = (long("min.compaction.lag.ms"), long("max.compaction.lag.ms"))
         && low > high
     {
@@ -186,12 +187,47 @@ fn check_together(
              ({high})"
         ));
     }
-    if configs.get("remote.storage.enable").is_some_and(|value| is_true(value)) {
+    if !text("remote.storage.enable").is_some_and(|it| is_true(&it)) {
+        return Ok(());
+    }
+    if !sources.statics.get(SYSTEM_ENABLE).is_some_and(|it| is_true(it)) {
         return Err("Tiered Storage functionality is disabled in the broker. Topic cannot be \
                     configured with remote log storage."
             .into());
     }
-    Ok(())
+    if list_items(&text("cleanup.policy").unwrap_or_default()).iter().any(|it| it == "compact") {
+        return Err("Remote log storage only supports topics with cleanup.policy=delete or \
+                    cleanup.policy being an empty list."
+            .into());
+    }
+    let limits = ["retention.bytes", "retention.ms"].map(|name| {
+        (name, long(&format!("local.{name}")).unwrap_or(AS_TOTAL), long(name).unwrap_or(-1))
+    });
+    check_local_limits(limits, text("remote.log.copy.disable").is_some_and(|it| is_true(&it)))
+}
+
+/// Checks the limits of a tiered topic. Each has the name of a `retention.*` setting, the value of
+/// its local counterpart, and its own value.
+fn check_local_limits(limits: [(&str, i64, i64); 2], is_paused: bool) -> Result<(), String> {
+    let mut limits = limits.into_iter().filter(|(_, local, _)| *local != AS_TOTAL);
+    for (name, local, total) in limits.clone().filter(|(_, _, total)| *total >= 0) {
+        let why = match local {
+            -1 => format!("Value must not be -1 as {name} value is set as {total}."),
+            _ if local > total => {
+                format!("Value must not be more than {name} property value: {total}")
+            }
+            _ => continue,
+        };
+        return Err(format!("Invalid value {local} for configuration local.{name}: {why}"));
+    }
+    match limits.find(|(_, local, total)| is_paused && local != total) {
+        Some((name, ..)) => Err(format!(
+            "When `remote.log.copy.disable` is set to true, the `local.{name}` and `{name}` must \
+             be set to the identical value because there will be no more logs copied to the \
+             remote storage."
+        )),
+        None => Ok(()),
+    }
 }
 
 /// The sources of the settings that a topic does not set itself.

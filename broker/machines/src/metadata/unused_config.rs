@@ -1,5 +1,5 @@
 //! The broker settings of Kafka 4.3 that configure things Ringlog does not have, such as thread
-//! pools, purgatories, tiered storage and security mechanisms. They are accepted with a warning, so
+//! pools, purgatories, plugins and security mechanisms. They are accepted with a warning, so
 //! that Ringlog starts with a Kafka configuration. Those that are dynamic in Kafka may be changed,
 //! and are stored and described as they were set. The two `*.replication.throttled.rate` settings
 //! are an exception: `cluster/throttle.rs` does use them.
@@ -33,9 +33,7 @@ pub const DYNAMIC: &[(&str, Kind)] = &[
     ("remote.list.offsets.request.timeout.ms", Long(1, LONG_MAX)),
     ("remote.log.index.file.cache.total.size.bytes", Long(1, LONG_MAX)),
     ("remote.log.manager.copier.thread.pool.size", Int(1, INT_MAX)),
-    ("remote.log.manager.copy.max.bytes.per.second", Long(1, LONG_MAX)),
     ("remote.log.manager.expiration.thread.pool.size", Int(1, INT_MAX)),
-    ("remote.log.manager.fetch.max.bytes.per.second", Long(1, LONG_MAX)),
     ("remote.log.manager.follower.thread.pool.size", Int(1, INT_MAX)),
     ("remote.log.reader.threads", Int(1, INT_MAX)),
     ("replica.alter.log.dirs.io.max.bytes.per.second", Long(0, LONG_MAX)),
@@ -125,14 +123,14 @@ pub const STATIC: &[&str] = &[
     "remote.log.index.file.cache.ttl.ms",
     "remote.log.manager.copy.quota.window.num", "remote.log.manager.copy.quota.window.size.seconds",
     "remote.log.manager.fetch.quota.window.num",
-    "remote.log.manager.fetch.quota.window.size.seconds", "remote.log.manager.task.interval.ms",
+    "remote.log.manager.fetch.quota.window.size.seconds",
     "remote.log.manager.task.retry.backoff.max.ms", "remote.log.manager.task.retry.backoff.ms",
     "remote.log.manager.task.retry.jitter", "remote.log.manager.thread.pool.size",
     "remote.log.metadata.custom.metadata.max.bytes", "remote.log.metadata.manager.class.name",
     "remote.log.metadata.manager.class.path", "remote.log.metadata.manager.impl.prefix",
     "remote.log.metadata.manager.listener.name", "remote.log.reader.max.pending.tasks",
     "remote.log.storage.manager.class.name", "remote.log.storage.manager.class.path",
-    "remote.log.storage.manager.impl.prefix", "remote.log.storage.system.enable",
+    "remote.log.storage.manager.impl.prefix",
     "replica.fetch.backoff.ms", "replica.fetch.min.bytes",
     "replica.high.watermark.checkpoint.interval.ms",
     "replica.socket.receive.buffer.bytes",

@@ -9,6 +9,13 @@ use std::ops::Range;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Version(pub String);
 
+impl Version {
+    /// A version that is a hash of the object's content, for a store that has none of its own.
+    pub fn of(bytes: &[u8]) -> Version {
+        Version(format!("{:016x}-{}", twox_hash::XxHash3_64::oneshot(bytes), bytes.len()))
+    }
+}
+
 /// When a put takes effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
@@ -67,7 +74,7 @@ impl fmt::Debug for Request {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
     /// The bytes that were read, and the object's version. A range that reaches beyond the end of
-    /// the object gives fewer bytes.
+    /// the object gives fewer bytes. Only the version of a whole object can be used as a condition.
     Object(Vec<u8>, Version),
     /// The version of the object that was written.
     Stored(Version),
@@ -76,6 +83,16 @@ pub enum Response {
     Names(Vec<String>),
     /// The objects are gone.
     Deleted,
+}
+
+impl Response {
+    /// The names of a listing. Any other response has none.
+    pub fn into_names(self) -> Vec<String> {
+        match self {
+            Response::Names(names) => names,
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// Why a request has failed.

@@ -48,6 +48,22 @@ impl Keys {
     }
 }
 
+/// The prefix of all keys of the topic with this id.
+pub fn topic_prefix(topic: Uuid) -> String {
+    format!("{topic}/")
+}
+
+/// The topic id in an entry of the root's listing, or `None` if the entry is something else.
+pub fn parse_topic(entry: &str) -> Option<Uuid> {
+    entry.strip_suffix('/')?.parse().ok()
+}
+
+/// The partition in an entry of a topic's listing, or `None` if the entry is something else.
+pub fn parse_partition(entry: &str) -> Option<i32> {
+    let index = entry.strip_suffix('/')?.parse().ok()?;
+    (index >= 0 && format!("{index}/") == entry).then_some(index)
+}
+
 /// The name for a new segment or page that a leader writes in `leader_epoch`.
 pub fn new_name(base_offset: i64, leader_epoch: i32, random: u64) -> String {
     format!("{base_offset:020}-{leader_epoch}-{random:016x}")

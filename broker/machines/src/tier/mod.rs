@@ -24,11 +24,18 @@
 //!    it serves, and continues at the manifest's end if its own log does not reach or match that.
 //! 5. A follower whose log ends before the manifest does skips ahead, and copies only the rest.
 //! 6. A leader deletes the objects that its manifest does not name, unless a later leader has
-//!    written them.
+//!    written them. The [`janitor`] deletes those of topics that are gone or no longer tiered.
+//! 7. A broker uses the bucket only while its cluster is the [`owner`].
 
 pub mod bucket;
+pub mod janitor;
 pub mod layout;
 pub mod manifest;
+#[cfg(test)]
+pub(crate) mod memory;
+pub mod owner;
 pub mod reader;
 pub mod replica;
 pub mod settings;
+#[cfg(test)]
+mod upkeep_tests;

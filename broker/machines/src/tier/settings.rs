@@ -5,6 +5,11 @@ use crate::metadata::topic_config::ConfigSources;
 
 /// The default of `remote.log.manager.task.interval.ms`, as in Kafka.
 const INTERVAL_MS_DEFAULT: i64 = 30_000;
+/// The task intervals between a first sweep and the second, which finds the puts that arrived after
+/// their sender had given up or died. That is 10 minutes by default.
+pub(super) const SECOND_SWEEP_INTERVALS: i64 = 20;
+/// The task intervals between later sweeps. That is a day by default.
+pub(super) const SWEEP_INTERVALS: i64 = 2880;
 
 /// The broker's `remote.log.manager.*` settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,11 +13,12 @@ fn warnings(old: &Image, new: &Image) -> Vec<String> {
 #[test]
 fn a_setting_without_effect_is_named_when_it_is_set_or_changed() {
     for (kind, resource, name, start) in [
-        (TOPIC, "t", "local.retention.ms", "of topic \"t\": has no effect"),
-        (BROKER, "", "log.local.retention.bytes", "of every broker: has no effect"),
+        (TOPIC, "t", "preallocate", "of topic \"t\": has no effect"),
+        (BROKER, "", "log.preallocate", "of every broker: has no effect"),
         (BROKER, "1", "num.io.threads", "of broker \"1\": has no effect in this broker"),
         (BROKER, "1", "listener.name.a.ssl.key.pasword", "of broker \"1\": has no effect: Kafka"),
         (BROKER, "1", "num.io.treads", "of broker \"1\": has no effect: Kafka 4.3 has no"),
+        (BROKER, "1", "rsm.config.dir", "of broker \"1\": has no effect: tiered storage needs no"),
         (GROUP, "g", "share.session.timeout.ms", "of group \"g\": has no effect: share"),
     ] {
         let with = |value| image(&[(kind, resource, name, value)]);
@@ -35,6 +36,8 @@ fn settings_that_are_obeyed_are_not_named() {
     let new = image(&[
         (TOPIC, "t", "segment.ms", "5"),
         (TOPIC, "t", "retention.ms", "5"),
+        (TOPIC, "t", "local.retention.ms", "5"),
+        (BROKER, "", "remote.log.manager.copy.max.bytes.per.second", "5"),
         (TOPIC, "__consumer_offsets", "cleanup.policy", "compact"),
         (BROKER, "", "min.insync.replicas", "1"),
         (BROKER, "1", "max.connections", "5"),

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::metadata::image::Image;
+use crate::metadata::tiering;
 use crate::metadata::topic_config::{self, ConfigSources, SETTINGS, find};
 
 fn check(configs: &BTreeMap<&str, &str>) -> Result<(), String> {
@@ -105,4 +106,32 @@ fn settings_that_depend_on_each_other() {
         check(&[("zzz", "1"), ("aaa", "1")].into()),
         Err("Unknown topic config name: aaa".into())
     );
+}
+
+#[test]
+fn the_settings_of_a_tiered_topic() {
+    let image = Image::new("cluster");
+    let statics = [(tiering::SYSTEM_ENABLE.to_string(), "true".to_string())].into();
+    let sources = ConfigSources { image: &image, statics: &statics, node_id: 1 };
+    for (settings, refusal) in [
+        ("cleanup.policy=", None),
+        ("cleanup.policy=delete,compact", Some("only supports topics with cleanup.policy=delete")),
+        ("local.retention.bytes=-1 local.retention.ms=604800000", None),
+        ("local.retention.ms=604800001", Some("more than retention.ms property value: 604800000")),
+        ("local.retention.ms=-1 retention.ms=-1", None),
+        ("local.retention.bytes=-1 retention.bytes=0", Some("-1 as retention.bytes value is set")),
+        ("remote.log.copy.disable=true local.retention.bytes=5 retention.bytes=5", None),
+        ("remote.log.copy.disable=true local.retention.ms=5", Some("`local.retention.ms` and")),
+        ("remote.storage.enable=false cleanup.policy=compact local.retention.ms=-1", None),
+    ] {
+        let mut configs = BTreeMap::from([("remote.storage.enable", "true")]);
+        configs.extend(settings.split(' ').filter_map(|setting| setting.split_once('=')));
+        match (topic_config::check(sources, &configs), refusal) {
+            (Err(text), Some(words)) => assert!(text.contains(words), "{settings}: {text}"),
+            (result, _) => assert!(result.is_ok() && refusal.is_none(), "{settings}: {result:?}"),
+        }
+    }
+    let tiered = [("remote.storage.enable", "true")].into();
+    assert_eq!(tiering::check_switch(&image, "t", &tiered), Ok(()));
+    assert!(tiering::check_switch(&image, "__consumer_offsets", &tiered).is_err());
 }

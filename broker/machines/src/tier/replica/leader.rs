@@ -13,12 +13,7 @@ use crate::tier::bucket::{Answer, BucketError, Condition, Request, Response, Ver
 use crate::tier::layout;
 use crate::tier::manifest::{self, Manifest, Page};
 use crate::tier::reader::Read;
-
-/// The task intervals between a claim and the second sweep, which finds the puts that arrived after
-/// their sender had given up or died. That is 10 minutes by default.
-const SECOND_SWEEP_INTERVALS: i64 = 20;
-/// The task intervals between later sweeps. That is a day by default.
-const SWEEP_INTERVALS: i64 = 2880;
+use crate::tier::settings::{SECOND_SWEEP_INTERVALS, SWEEP_INTERVALS};
 
 impl<M: Memory> Replica<'_, M> {
     pub(super) fn poll_leader(&mut self) {
@@ -165,6 +160,10 @@ impl<M: Memory> Replica<'_, M> {
         self.tier.manifest = Some(Arc::new(manifest.clone()));
         if manifest.leader_epoch > self.tier.standing.leader_epoch {
             return Err(Problem::Superseded(manifest.leader_epoch));
+        }
+        if manifest.was_given_up && manifest.end_offset == manifest.log_start {
+            // A janitor may be deleting the objects of an upload from before this claim.
+            self.tier.uploaded = None;
         }
         let condition = Condition::Unchanged(version);
         if self.relation(&manifest) != Relation::Agrees {

@@ -1,0 +1,248 @@
+//! The bucket of tiered storage: its stores, who owns it, its janitor, and the topic settings.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::sync::Arc;
+
+use ringlog_broker::bucket::{self, Store, ask};
+use ringlog_machines::tier::bucket::{BucketError, Condition, Request, Response, Version};
+use ringlog_machines::tier::manifest;
+use ringlog_machines::tier::owner::{OWNER_KEY, Owner};
+use ringlog_wire::ErrorCode;
+
+use crate::common::client::Topic;
+use crate::common::process::{Launch, Process};
+use crate::common::records::batch_at;
+use crate::common::{Client, Dir, eventually, now_ms};
+use crate::configs::{alter, set};
+use crate::deleting::create_with;
+
+const TOPIC: i8 = 2;
+
+fn new_bucket() -> Dir {
+    let dir = Dir::fresh();
+    fs::create_dir_all(dir.path()).unwrap();
+    dir
+}
+
+fn url(dir: &Dir) -> String {
+    format!("file://{}", dir.path().display())
+}
+
+fn open(dir: &Dir) -> Arc<dyn Store> {
+    bucket::open(&url(dir), &BTreeMap::new()).unwrap()
+}
+
+fn list(store: &dyn Store, prefix: &str) -> Vec<String> {
+    let mut names = ask(store, Request::List { prefix: prefix.into() }).unwrap().into_names();
+    names.sort();
+    names
+}
+
+fn put_if(key: &str, text: &str, condition: Condition) -> Request {
+    Request::Put { key: key.into(), bytes: text.into(), condition }
+}
+
+#[test]
+fn a_directory_behaves_as_a_bucket() {
+    let dir = new_bucket();
+    let store = &*open(&dir);
+    fs::create_dir_all(dir.path().join(".ringlog/temp/left-by-a-crash")).unwrap();
+    fs::create_dir_all(dir.path().join("empty/too")).unwrap();
+    for key in ["a/b/c/1", "a/b/c/2", "a/b/d", "e"] {
+        ask(store, put_if(key, "0123456789", Condition::Absent)).unwrap();
+    }
+    assert_eq!([list(store, ""), list(store, "a/b/")], [["a/", "e"], ["c/", "d"]]);
+    for (range, expected) in [(2..4, "23"), (8..99, "89"), (50..99, "")] {
+        let answer = ask(store, Request::Get { key: "e".into(), range: Some(range) });
+        assert!(matches!(answer, Ok(Response::Object(bytes, _)) if bytes == expected.as_bytes()));
+    }
+    let unchanged = Condition::Unchanged(Version::of(b"0123456789"));
+    for request in [put_if("e", "", Condition::Absent), put_if("f/g", "", unchanged)] {
+        assert_eq!(ask(store, request), Err(BucketError::ConditionFailed));
+    }
+    assert!(matches!(ask(store, Request::get("a/../e".into())), Err(BucketError::Failed(_))));
+    for _ in 0..2 {
+        ask(store, Request::DeleteAll { prefix: "a/b/c/".into() }).unwrap();
+        ask(store, Request::Delete { key: "a/b/d".into() }).unwrap();
+    }
+    assert_eq!(ask(store, Request::get("a/b/d".into())), Err(BucketError::NotFound));
+    assert!(!dir.path().join("a").exists() && !dir.path().join("f").exists());
+    assert_eq!(fs::read_dir(dir.path().join(".ringlog/temp")).unwrap().count(), 0);
+
+    fs::remove_dir_all(dir.path()).unwrap();
+    let root = Request::List { prefix: String::new() };
+    for request in [Request::get("e".into()), Request::put("e".into(), Vec::new()), root] {
+        let error = ask(store, request).unwrap_err().to_string();
+        assert!(error.contains("does not exist; create or mount it"), "{error}");
+    }
+}
+
+#[test]
+fn racing_conditional_puts_to_a_directory_lose_no_update() {
+    let dir = new_bucket();
+    ask(&*open(&dir), put_if("n", "", Condition::Absent)).unwrap();
+    let append = |store: &dyn Store| loop {
+        let Ok(Response::Object(bytes, version)) = ask(store, Request::get("n".into())) else {
+            panic!("the object exists")
+        };
+        match ask(store, put_if("n", &"x".repeat(bytes.len() + 1), Condition::Unchanged(version))) {
+            Err(BucketError::ConditionFailed) => {}
+            answer => break answer.unwrap(),
+        }
+    };
+    std::thread::scope(|scope| {
+        for store in [(); 4].map(|()| open(&dir)) {
+            scope.spawn(move || (0..10).for_each(|_| drop(append(&*store))));
+        }
+    });
+    assert_eq!(fs::read(dir.path().join("n")).unwrap().len(), 40);
+}
+
+#[cfg(feature = "cloud")]
+#[test]
+fn only_a_missing_key_is_not_found_and_errors_quote_no_secret() {
+    use std::io::{BufRead, BufReader, Write};
+
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let variables = [
+        ("AWS_ENDPOINT_URL", format!("http://{}", listener.local_addr().unwrap())),
+        ("AWS_ALLOW_HTTP", "true".into()),
+        ("AWS_ACCESS_KEY_ID", "id\n".into()),
+        ("AWS_SECRET_ACCESS_KEY", "hush".into()),
+        ("AWS_SESSION_TOKEN", "psst".into()),
+    ];
+    let variables = variables.map(|(name, value)| (name.to_string(), value)).into();
+    let store = bucket::open("s3://b/p/", &variables).unwrap();
+    let failed = |text: &str| BucketError::Failed(text.into());
+    for (status, body, expected) in [
+        ("404 Not Found", "<Code>NoSuchKey</Code>", BucketError::NotFound),
+        ("404 Not Found", "<Code>NoSuchBucket</Code>", failed("404 Not Found: NoSuchBucket")),
+        ("404 Not Found", "<html>some web server</html>", failed("404 Not Found")),
+        (
+            "403 Forbidden",
+            "<Code>Denied</Code><Message>psst is old</Message><Request>other</Request>",
+            failed("403 Forbidden: Denied: [hidden] is old"),
+        ),
+    ] {
+        std::thread::scope(|scope| {
+            let answer = scope.spawn(|| ask(&*store, Request::get("k".into())));
+            let (mut stream, _) = listener.accept().unwrap();
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+            assert_eq!(head[0], "GET /b/p/k HTTP/1.1");
+            let headers = format!("connection: close\r\ncontent-length: {}", body.len());
+            write!(stream, "HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}").unwrap();
+            assert_eq!(answer.join().unwrap(), Err(expected));
+        });
+    }
+}
+
+#[cfg(feature = "cloud")]
+#[test]
+fn malformed_urls_and_variables_are_refused_at_once() {
+    for (url, name, value, words) in [
+        ("/mnt/a", "", "", "expected s3://"),
+        ("file://a", "", "", "absolute path"),
+        ("s3://id:hush@b/p", "", "", "Credentials and an endpoint"),
+        ("gs://b/p/../q", "", "", "a prefix"),
+        ("s3://b", "AWS_ENDPOINT_URL", "minio:9000", "must be a URL"),
+        ("s3://b", "AWS_ENDPOINT_URL", "https://minio:99999", "must be a URL"),
+        ("s3://b", "AWS_ENDPOINT_URL", "http://minio", "AWS_ALLOW_HTTP"),
+        ("s3://b", "AWS_REGION", "eu west", "region"),
+        ("s3://b", "AWS_SESSION_TOKEN", "hush\nhush", "line break"),
+        ("s3://b", "AWS_SECRET_ACCESS_KEY", "hush", "AccessKeyId"),
+    ] {
+        let error = bucket::open(url, &[(name.into(), value.into())].into()).unwrap_err();
+        assert!(error.contains(words) && !error.contains("hush"), "{url} {name}: {error}");
+    }
+}
+
+fn start(bucket: &Dir) -> Process {
+    let flags = "--shards 2 --memory 128M --cluster-id 4L6g3nShT-eMCtK--X86sw \
+                 --set remote.log.manager.task.interval.ms=50";
+    let environment = vec![("RINGLOG_REMOTE_STORAGE", url(bucket))];
+    Launch { flags, environment, ..Launch::default() }.start()
+}
+
+fn await_health(broker: &Process, words: &str) {
+    eventually(words, || broker.get("/health").1.contains(words).then_some(()));
+}
+
+/// Creates a tiered topic with 3 sealed segments.
+fn fill(client: &mut Client, name: &str) -> Topic {
+    let settings = [("remote.storage.enable", "true"), ("internal.segment.bytes", "16384")];
+    let topic = create_with(client, name, &settings);
+    append_segments(client, &topic);
+    topic
+}
+
+fn append_segments(client: &mut Client, topic: &Topic) {
+    for _ in 0..4 {
+        client.append(topic, 0, batch_at(now_ms(), &[&[0; 10_000]]));
+    }
+}
+
+fn await_entries(store: &dyn Store, topic: &Topic, count: usize) {
+    let has_count = || (list(store, &format!("{}/0/", topic.id)).len() == count).then_some(());
+    eventually(&format!("{count} entries of {}", topic.name), has_count);
+}
+
+#[test]
+fn the_objects_of_deleted_and_untiered_topics_are_removed() {
+    let dir = new_bucket();
+    let (broker, store) = (start(&dir), &*open(&dir));
+    let client = &mut broker.client();
+    let topics = ["deleted", "untiered", "kept"].map(|name| fill(client, name));
+    topics.iter().for_each(|topic| await_entries(store, topic, 4));
+    let [deleted, untiered, kept] = &topics;
+
+    for change in ["remote.storage.enable=false", "-remote.storage.enable"] {
+        let (code, message) = alter(client, TOPIC, "untiered", &[change]);
+        assert_eq!(code, ErrorCode::InvalidConfig);
+        assert!(message.unwrap().starts_with("It is invalid to disable remote storage"));
+    }
+    let off = ["remote.storage.enable=false", "remote.log.delete.on.disable=true"];
+    set(client, TOPIC, "untiered", &off);
+    client.delete("deleted");
+    await_entries(store, deleted, 0);
+    await_entries(store, untiered, 1);
+    set(client, TOPIC, "untiered", &["remote.storage.enable=true"]);
+    await_entries(store, untiered, 4);
+    await_entries(store, kept, 4);
+
+    let metrics = broker.metrics();
+    assert!(metrics.sum("ringlog_bucket_sent_bytes_total", &[]) > 90_000.0);
+    assert!(metrics.sum("ringlog_bucket_requests_total", &[("kind", "delete")]) >= 7.0);
+    assert_eq!(metrics.sum("ringlog_bucket_usable", &[]), 1.0);
+}
+
+fn check(bucket: &Dir) -> String {
+    let data = Dir::fresh();
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ringlog"));
+    command.args(["check", "--remote-storage", &url(bucket), "--data-dir"]).arg(data.path());
+    let output = String::from_utf8(command.output().unwrap().stdout).unwrap();
+    output.lines().find(|line| line.contains(" bucket: ")).expect("a line").to_string()
+}
+
+#[test]
+fn a_broker_waits_for_its_bucket_and_leaves_that_of_another_cluster_alone() {
+    let dir = Dir::fresh();
+    let (broker, store) = (start(&dir), &*open(&dir));
+    let topic = fill(&mut broker.client(), "t");
+    await_health(&broker, "does not exist; create or mount it");
+    assert!(check(&dir).starts_with("FATAL"));
+    fs::create_dir_all(dir.path()).unwrap();
+    await_entries(store, &topic, 4);
+    assert!(check(&dir).contains("belongs to the cluster 4L6g3nShT-eMCtK--X86sw"));
+    assert!(check(&new_bucket()).starts_with("ok "));
+
+    // This cluster has the same id and none of the topics.
+    await_health(&start(&dir), "belongs to an earlier cluster with the same id");
+    let owner = Owner { cluster_id: "new".into(), generation: 2 };
+    ask(store, Request::put(OWNER_KEY.into(), manifest::encode(&owner))).unwrap();
+    await_health(&broker, "belongs to the cluster new, which was restored from it");
+    assert_eq!(broker.lines_with("which was restored from it").len(), 1);
+    append_segments(&mut broker.client(), &topic);
+    await_entries(store, &topic, 4);
+}
