@@ -25,11 +25,18 @@
 //!   that.
 //! - T5: A follower whose log ends before the manifest does skips ahead, and copies only the rest.
 //! - T6: A leader deletes the objects that its manifest does not name, unless a later leader has
-//!   written them.
+//!   written them. The [`janitor`] deletes those of topics that are gone or no longer tiered.
+//! - T7: A broker uses the bucket only while its cluster is the [`owner`].
 
 pub mod bucket;
+pub mod janitor;
 pub mod layout;
 pub mod manifest;
+#[cfg(test)]
+pub(crate) mod memory;
+pub mod owner;
 pub mod reader;
 pub mod replica;
 pub mod settings;
+#[cfg(test)]
+mod upkeep_tests;
