@@ -62,6 +62,11 @@ const INDEX_MEMORY_SHARE: u64 = 16;
 const UPLOAD_MEMORY_SHARE: u64 = 8;
 /// The most parts that a shard uploads at a time. One connection to S3 carries about 80 MB/s.
 const UPLOAD_PARTS_MAX: usize = 8;
+/// The downloads in flight may use 1/16 of a shard's memory, and at most 64 MiB.
+const DOWNLOAD_MEMORY_SHARE: u64 = 16;
+const DOWNLOAD_BYTES_MAX: u64 = 64 << 20;
+/// Downloaded records may use 1/4 of a shard's pool, which is half of what all reads may use.
+const DOWNLOAD_CACHE_SHARE: usize = 4;
 /// The default time that an idle shard spins before it sleeps, in microseconds. A client on the
 /// same machine needs about this long to send its next request after a response.
 const SPIN_MICROS: u64 = 30;
@@ -470,7 +475,27 @@ impl Config {
     pub fn pool_memory_per_shard(&self) -> usize {
         (self.memory_per_shard - self.memory_per_shard / PRODUCER_MEMORY_SHARE) as usize
             - self.index_memory_per_shard()
-            - if self.has_bucket() { self.upload_parts().0 * self.upload_parts().1 } else { 0 }
+            - if self.has_bucket() { self.bucket_heap_bytes() } else { 0 }
+    }
+
+    /// Bytes of a shard's memory that uploads and downloads need outside the pool.
+    fn bucket_heap_bytes(&self) -> usize {
+        let ((part_bytes, parts), (index_bytes, flying_bytes)) =
+            (self.upload_parts(), self.download_heap_bytes());
+        part_bytes * parts + index_bytes + flying_bytes
+    }
+
+    fn download_heap_bytes(&self) -> (usize, usize) {
+        let bytes =
+            (self.memory_per_shard / DOWNLOAD_MEMORY_SHARE).min(DOWNLOAD_BYTES_MAX) as usize;
+        (bytes / 4, bytes)
+    }
+
+    /// Bytes of a shard's memory for reads from the bucket: for the cached chunks, which are a part
+    /// of the pool, for the cached indexes, and for the answers in flight.
+    pub fn download_memory_per_shard(&self) -> (usize, usize, usize) {
+        let (index_bytes, flying_bytes) = self.download_heap_bytes();
+        (self.pool_memory_per_shard() / DOWNLOAD_CACHE_SHARE, index_bytes, flying_bytes)
     }
 
     /// Whether the broker has `--remote-storage`.

@@ -43,6 +43,7 @@ mod reference;
 mod retention;
 mod security;
 mod switching;
+mod tiered_reads;
 mod tls;
 mod tool;
 mod transactional_log;

@@ -39,7 +39,7 @@ fn brokers() -> Vec<Broker> {
     options.into_iter().map(Broker::start_with).collect()
 }
 
-fn transactional(producer: (i64, i16), sequence: i32, values: &[&[u8]]) -> Vec<u8> {
+pub fn transactional(producer: (i64, i16), sequence: i32, values: &[&[u8]]) -> Vec<u8> {
     let options = BatchOptions {
         producer_id: producer.0,
         producer_epoch: producer.1,
@@ -62,7 +62,7 @@ fn in_transaction(topic: &Topic, index: i32, records: Vec<u8>) -> ProduceRequest
 }
 
 /// Produces with a transactional id. Returns the base offset or the error code.
-fn produce(
+pub fn produce(
     client: &mut Client,
     topic: &Topic,
     index: i32,
@@ -76,7 +76,7 @@ fn produce(
 
 /// The fields of a transaction marker, as a coordinator sends them.
 #[derive(Clone, Copy)]
-struct End {
+pub struct End {
     producer: (i64, i16),
     committed: bool,
     coordinator_epoch: i32,
@@ -84,15 +84,15 @@ struct End {
 }
 
 impl End {
-    fn abort(producer: (i64, i16)) -> End {
+    pub fn abort(producer: (i64, i16)) -> End {
         End { producer, committed: false, coordinator_epoch: 0, version: 1 }
     }
 
-    fn commit(producer: (i64, i16)) -> End {
+    pub fn commit(producer: (i64, i16)) -> End {
         End { committed: true, ..End::abort(producer) }
     }
 
-    fn write(self, client: &mut Client, topic: &Topic, indexes: &[i32]) -> Vec<ErrorCode> {
+    pub fn write(self, client: &mut Client, topic: &Topic, indexes: &[i32]) -> Vec<ErrorCode> {
         let request = WriteTxnMarkersRequest { markers: vec![self.marker(topic, indexes)] };
         let response: WriteTxnMarkersResponse = client.call(&write_txn_markers::API, 2, &request);
         codes(&response)
@@ -126,7 +126,7 @@ fn read_committed(client: &mut Client, topic: &Topic, index: i32, from: i64) -> 
 
 /// The records that a `read_committed` consumer would deliver. It skips each listed aborted
 /// transaction up to that producer's next marker.
-fn visible(data: &PartitionData) -> Vec<(i64, Vec<u8>)> {
+pub fn visible(data: &PartitionData) -> Vec<(i64, Vec<u8>)> {
     let mut aborted = data.aborted_transactions.clone().expect("a list (rule 49b)");
     aborted.sort_by_key(|txn| txn.first_offset);
     let mut skipping = Vec::new();

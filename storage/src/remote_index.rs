@@ -77,6 +77,13 @@ impl RemoteIndex {
         (!self.chunks.is_empty()).then(|| after.saturating_sub(1))
     }
 
+    /// Whether the invariant holds.
+    pub fn is_consistent(&self) -> bool {
+        self.chunks.first().is_none_or(|first| first.base_offset == self.offsets.start)
+            && self.chunks.is_sorted_by(|a, b| a.base_offset < b.base_offset)
+            && self.chunks.iter().all(|it| it.base_offset < self.offsets.end && it.bytes > 0)
+    }
+
     /// The bytes of the index object.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![0; CHECKED_FROM];

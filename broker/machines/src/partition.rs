@@ -216,6 +216,8 @@ pub struct Partition<M: Memory> {
     pub is_recovered: bool,
     /// How often tiering was switched on while this log was open.
     tiers_made: u32,
+    /// How often readers were woken because something has arrived from the bucket.
+    bucket_wakes: u32,
     state: State,
     high_watermark: i64,
     /// The durable offset at the last `advance`. Waiting followers are woken when it grows.
@@ -250,6 +252,7 @@ impl<M: Memory> Partition<M> {
             tier: None,
             is_recovered: false,
             tiers_made: 0,
+            bucket_wakes: 0,
             state: State::Follower(Follower::new(NO_LEADER)),
             high_watermark,
             announced: 0,
@@ -633,8 +636,14 @@ impl<M: Memory> Partition<M> {
         self.wake_all(out);
     }
 
-    /// Plans a read from offset `from`: whole batches that the isolation level allows. A follower
-    /// serves consumers too (KIP-392), but leaves it to the leader to say what is out of range.
+    /// The error for an offset outside the log. A follower serves consumers too (KIP-392), but
+    /// leaves it to the leader to say what is out of range.
+    pub fn out_of_range(&self) -> ErrorCode {
+        self.check_leader().err().unwrap_or(ErrorCode::OffsetOutOfRange)
+    }
+
+    /// Plans a read of the local segments from offset `from`: whole batches that the isolation
+    /// level allows.
     ///
     /// # Errors
     /// Kafka's code (rule 48 of `wire/PROTOCOL.md`).
@@ -649,8 +658,7 @@ impl<M: Memory> Partition<M> {
             return Err(ErrorCode::KafkaStorageError);
         }
         if from > self.log.end_offset() || from < self.log.log_start_offset() {
-            self.check_leader()?;
-            return Err(ErrorCode::OffsetOutOfRange);
+            return Err(self.out_of_range());
         }
         let upto = self.readable_offset(isolation);
         if from >= upto {

@@ -175,6 +175,18 @@ pub struct PartitionFetch {
     pub place: u32,
 }
 
+/// Where the records of a result come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tiered {
+    /// The local segments, from this offset on. It lies behind the requested offset only if the
+    /// bucket has no records in between.
+    Local(i64),
+    /// The bucket.
+    Bucket,
+    /// The bucket, which has not delivered them yet.
+    Awaited,
+}
+
 /// The fetch result for one partition.
 #[derive(Clone, Debug)]
 pub struct Fetched {
@@ -200,6 +212,10 @@ pub struct Fetched {
     pub preferred_replica: Option<i32>,
     /// Whether the reader is a follower that lags or is not in the ISR.
     pub is_catching_up: bool,
+    /// Where the records come from.
+    pub tiered: Tiered,
+    /// See [`Partition::bucket_wakes`](ringlog_machines::partition::Partition::bucket_wakes).
+    pub bucket_wakes: u32,
     /// Whole batches.
     pub slices: Vec<Slice>,
     /// The aborted transactions that overlap these batches. Only read_committed fetches get them.
@@ -221,14 +237,17 @@ impl Fetched {
             partition_epoch: -1,
             preferred_replica: None,
             is_catching_up: false,
+            tiered: Tiered::Local(fetch.offset),
+            bucket_wakes: 0,
             slices: Vec::new(),
             aborted: Vec::new(),
         }
     }
 
-    /// What the answer depends on: (high watermark, log start, durable end, partition epoch).
-    pub fn marks(&self) -> (i64, i64, i64, i32) {
-        (self.high_watermark, self.log_start, self.durable, self.partition_epoch)
+    /// What the answer depends on: the high watermark, the log start, the durable end, the
+    /// partition epoch, and what has arrived from the bucket.
+    pub fn marks(&self) -> (i64, i64, i64, i32, u32) {
+        (self.high_watermark, self.log_start, self.durable, self.partition_epoch, self.bucket_wakes)
     }
 
     /// Whether this result must be sent at once, even without records.

@@ -1,7 +1,7 @@
 //! ListOffsets · key 2 · v1–11.  v4: leader epochs.  v7: -3, the record with the largest timestamp.
 //! v8: -4.  v9: -5. v11: -6.
 //!
-//! There is no tiered storage, so timestamp -4 returns the earliest offset, and -5 and -6 return no
+//! Without tiered storage, timestamp -4 returns the earliest offset, and -5 and -6 return no
 //! offset (rule 55 of `wire/PROTOCOL.md`). A real timestamp returns the first record at or after
 //! that time, or -1 without an error (rule 56). A read_committed client is never given a record at
 //! or after the last stable offset. A search that needs the disk reads the index and the segment
@@ -10,6 +10,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringlog_machines::access::Operation::Describe;
 use ringlog_machines::access::Resource;
@@ -40,6 +41,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
         -1 => Isolation::of(body.isolation_level),
         _ => Isolation::Replica,
     };
+    let timeout = (body.timeout_ms > 0).then(|| Duration::from_millis(body.timeout_ms as u64));
     let twice = named_twice(&body);
     let mut told = HashSet::new();
     for topic in &body.topics {
@@ -65,6 +67,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
                 leader_epoch: partition.current_leader_epoch,
                 timestamp: partition.timestamp,
                 isolation,
+                timeout,
                 is_for_any_replica: (body.replica_id, partition.timestamp)
                     == (DEBUGGING_REPLICA, LATEST),
             });

@@ -64,6 +64,8 @@ pub struct OffsetLookup {
     pub isolation: Isolation,
     /// Whether a follower answers too, with the end of its log and the epoch of its last record.
     pub is_for_any_replica: bool,
+    /// How long the client lets its request wait, if it says so (KIP-1075).
+    pub timeout: Option<std::time::Duration>,
 }
 
 /// The ListOffsets result for one partition.

@@ -10,6 +10,7 @@ use ringlog_machines::coordinator::{CoordinatorRequest, Kind};
 use ringlog_machines::metadata::Image;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::tier::bucket::{Answer, Request};
+use ringlog_machines::tier::cache::{Cache, Limits};
 use ringlog_machines::topics::{Place, Topics};
 use ringlog_machines::txn;
 use ringlog_shard::ConnId;
@@ -26,6 +27,7 @@ use crate::node::disk::state::{DiskState, Queued};
 use crate::node::event::{Event, Verification};
 use crate::node::limiter::LogLimiter;
 use crate::node::logs::table::Logs;
+use crate::node::memory::piece_sizes;
 use crate::node::message::{Completion, CoordinatorCaller, Message, ShardCore};
 use crate::node::outbox::{Outbox, ToClient};
 use crate::node::shared::Shared;
@@ -44,6 +46,7 @@ pub struct Common {
     world: World,
     logs: Logs,
     disk: DiskState,
+    downloads: Cache<Slice>,
     outbox: Outbox,
     counters: Counters,
     lines: LogLimiter,
@@ -53,7 +56,10 @@ impl Common {
     /// The state of a shard that knows `image` and has no log yet.
     pub fn new(shared: Arc<Shared>, shard: usize, image: Arc<Image>) -> Common {
         let (config, offline) = (shared.config.clone(), Arc::clone(&shared.offline));
+        let (chunk_bytes, index_bytes, flying_bytes) = config.download_memory_per_shard();
+        let weight: fn(usize) -> usize = |bytes| piece_sizes(bytes).sum();
         Common {
+            downloads: Cache::new(Limits { chunk_bytes, index_bytes, flying_bytes, weight }),
             outbox: Outbox::new(config.shards),
             world: World {
                 config,
@@ -75,8 +81,8 @@ impl Common {
 
     /// Borrows this state as a context, together with the shard's core.
     pub fn context<'a>(&'a mut self, core: &'a mut ShardCore) -> Context<'a> {
-        let Common { shared, world, logs, disk, outbox, counters, lines } = self;
-        Context { core, shared, world, logs, disk, outbox, counters, lines }
+        let Common { shared, world, logs, disk, downloads, outbox, counters, lines } = self;
+        Context { core, shared, world, logs, disk, downloads, outbox, counters, lines }
     }
 }
 
@@ -92,6 +98,8 @@ pub struct Context<'a> {
     pub logs: &'a mut Logs,
     /// The disk scheduler, open files and disk operations in flight.
     pub disk: &'a mut DiskState,
+    /// What this shard has read from the bucket.
+    pub downloads: &'a mut Cache<Slice>,
     /// Replies, messages and events on their way.
     pub outbox: &'a mut Outbox,
     /// Metrics.

@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use ringlog_shard::buf::{AppendChunk, Landing, Pool, Slice, WriteRange};
+use ringlog_shard::buf::{
+    AppendChunk, CHUNK_BYTES_MAX, CHUNK_SIZES, Landing, Pool, Slice, WriteRange,
+};
 use ringlog_storage::{Chunk, Memory};
 
 /// A marker type that selects the chunk type of the logs. The memory itself comes from a
@@ -61,6 +63,13 @@ impl Chunk for LogChunk {
     fn write(&mut self, range: Range<usize>) -> LogWrite {
         LogWrite(self.0.write(range))
     }
+}
+
+/// The sizes of the pool's pieces that hold `bytes` together.
+pub fn piece_sizes(bytes: usize) -> impl Iterator<Item = usize> {
+    let rest = bytes % CHUNK_BYTES_MAX;
+    let last = CHUNK_SIZES.into_iter().find(|size| rest > 0 && rest <= *size);
+    std::iter::repeat_n(CHUNK_BYTES_MAX, bytes / CHUNK_BYTES_MAX).chain(last)
 }
 
 /// The pool, lent to a log for one append.

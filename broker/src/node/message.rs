@@ -19,6 +19,7 @@ use ringlog_machines::metadata::Delta;
 use ringlog_machines::partition::pusher::LinkId;
 use ringlog_machines::partition::{Acks, Isolation, IsrChange, TopicPartition};
 use ringlog_machines::slab::Key;
+use ringlog_machines::tier::cache::{Content, Download, Fault};
 use ringlog_machines::tier::{bucket, replica};
 use ringlog_machines::validate::ProduceError;
 use ringlog_shard::ConnId;
@@ -309,6 +310,8 @@ pub enum Completion {
     Repair(SegmentCheck, RepairJob),
     /// A job of the tiered replica in this slot.
     Tier(Key, TierJob),
+    /// The bucket's answer to a download, or `None` if it has no such object.
+    Download(Box<Download>, Option<Downloaded>),
     /// An attempt to open a partition's log.
     LogOpened(TopicPartition, Box<Opened>),
     /// A step in removing the files of deleted segments has ended. The paths are the files that
@@ -345,6 +348,9 @@ pub enum RepairJob {
     /// Whether the damage was overwritten.
     Patched(Result<bool, DiskError>),
 }
+
+/// The result of a download from the bucket.
+pub type Downloaded = Result<Content<Slice>, Fault>;
 
 /// The result of a job of a tiered replica.
 pub enum TierJob {

@@ -283,6 +283,7 @@ impl Service for NodeShard {
             clients.resume_inputs(cx, parts);
             clients.throttle_inputs(cx);
             parts.commit(cx);
+            tier::downloads::start(cx);
             parts.peers.poll(cx);
             parts.producers.evict_producers(cx);
             parts.space.poll(cx);

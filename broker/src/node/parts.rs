@@ -43,6 +43,7 @@ use crate::node::message::{Answered, Completion, CoordinatorCaller, LinkMessage,
 use crate::node::peers::Peers;
 use crate::node::publish::Publisher;
 use crate::node::replication::{Replication, upkeep};
+use crate::node::tier::downloads;
 use crate::node::tier::replicas::TieredReplicas;
 use crate::offline::Cause;
 use crate::planted::Bug;
@@ -340,6 +341,7 @@ impl Parts {
             }
             Completion::Cleaner(job) => self.cleaner.job_done(cx, job),
             Completion::Tier(slot, job) => self.tiered.job_done(cx, slot, job),
+            Completion::Download(download, result) => downloads::answered(cx, download, result),
             Completion::Repair(check, job) => self.replication.repairs.job_done(cx, check, job),
             Completion::LogOpened(of, opened) => self.lifecycle.log_opened(cx, of, *opened),
             Completion::FilesRemoved(paths, result) => self.retention.removed(cx, paths, result),
@@ -381,7 +383,10 @@ impl Parts {
     pub fn deliver_events(&mut self, cx: &mut Context<'_>) {
         while let Some(event) = cx.outbox.events.pop_front() {
             match event {
-                Event::Advanced(slot, mut advanced) => self.notify(cx, slot, &mut advanced),
+                Event::Advanced(slot, mut advanced) => {
+                    self.notify(cx, slot, &mut advanced);
+                    self.offsets.resume_searches(cx, slot);
+                }
                 Event::Elected(slot) => self.coordinators.schedule_load(slot),
                 Event::Resigned(slot) => self.coordinators.unload(cx, slot),
                 Event::Follow(of, leader) => self.peers.follow(cx, of, leader),
@@ -449,7 +454,7 @@ impl Parts {
     fn search(&mut self, cx: &mut Context<'_>, read: ColdRead) {
         match read.purpose {
             ReadFor::Offsets { request, .. } if self.offsets.is_wanted(request) => {
-                self.reader.search(cx, read);
+                self.offsets.search(cx, &mut self.reader, read);
             }
             purpose => self.read_done(cx, purpose, Err(ErrorCode::NetworkException)),
         }
@@ -474,6 +479,7 @@ impl Parts {
             self.replication.pushing.deadline(),
             self.replication.repairs.deadline(cx.core.now()),
             self.coordinators.deadline(cx),
+            downloads::deadline(cx),
         ];
         let disk = [cx.disk.scheduler.deadline(cx.core.now(), &cx.shared.volume_load)];
         requests.into_iter().chain(disk).flatten().chain(self.cleaner.deadline(cx)).min()
@@ -513,6 +519,7 @@ impl Parts {
         self.coordinators.producer_ids.tick(cx);
         self.cleaner.tick(cx);
         self.tiered.tick(cx);
+        downloads::tick(cx);
         self.lifecycle.reopen_failed_logs(cx);
         self.lifecycle.outages.tick(cx);
         caches::limit_indexes(cx);

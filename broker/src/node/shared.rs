@@ -73,6 +73,8 @@ pub struct SharedTier {
     generation: AtomicU32,
     /// Enforces `remote.log.manager.copy.max.bytes.per.second`.
     pub upload_throttle: Throttle,
+    /// Enforces `remote.log.manager.fetch.max.bytes.per.second`.
+    pub download_throttle: Throttle,
 }
 
 impl SharedTier {

@@ -140,8 +140,14 @@ impl Broker {
 
     /// Starts a broker on `dir`.
     pub fn start_on(dir: Dir, options: Options) -> Broker {
+        Broker::start_changed(dir, options, |_| {})
+    }
+
+    /// Starts a broker on `dir`, with a configuration that no option can express.
+    pub fn start_changed(dir: Dir, options: Options, change: impl Fn(&mut Config)) -> Broker {
         for _ in 0..20 {
-            let config = resolve(dir.path(), &options);
+            let mut config = resolve(dir.path(), &options);
+            change(&mut config);
             match serve::start(config.clone(), clocks()) {
                 Ok(server) => {
                     eventually("the unfencing", || server.has_served().then_some(()));

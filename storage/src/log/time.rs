@@ -40,6 +40,11 @@ pub struct OpenBatch {
 }
 
 impl OpenBatch {
+    /// The search of one whole batch for a timestamp of at least `target`, from offset `from` on.
+    pub fn new(bytes: Vec<u8>, target: i64, from: i64) -> OpenBatch {
+        OpenBatch { bytes, target, from }
+    }
+
     /// Looks through the records. Without an answer, the search goes on from the offset in `Err`.
     ///
     /// # Errors

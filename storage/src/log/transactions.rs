@@ -178,9 +178,11 @@ impl<M: Memory> Log<M> {
     }
 
     /// Whether compaction has replaced segments since a search began. The new indexes need not name
-    /// what was aborted among the records read before, so these have to be read again.
+    /// what was aborted among the records read before, so these have to be read again. The same
+    /// holds if the records have been left to the bucket meanwhile.
     pub fn is_outdated(&self, search: &AbortedSearch) -> bool {
         search.swaps.is_some_and(|swaps| swaps != self.cleaning.swaps)
+            || (self.log_start..self.local_start).contains(&search.from)
     }
 
     /// Loads the index that an [`AbortedPlan`] asked for, and returns whether the search is

@@ -58,6 +58,31 @@ impl<M: Memory> Partition<M> {
         }
     }
 
+    /// Whether the record at `offset` must be read from the bucket.
+    #[inline]
+    pub fn is_only_in_bucket(&self, offset: i64) -> bool {
+        (self.log.log_start_offset()..self.log.local_start_offset()).contains(&offset)
+    }
+
+    /// The first offset that can be read. The manifest may know of expired records before the log
+    /// does.
+    pub fn earliest_offset(&self) -> i64 {
+        let expired = self.tier.as_ref().and_then(|it| it.manifest()).map_or(0, |it| it.log_start);
+        expired.min(self.log.local_start_offset()).max(self.log.log_start_offset())
+    }
+
+    /// Wakes the waiting fetches, because something has arrived from the bucket.
+    pub fn wake_bucket_readers(&mut self, out: &mut Advanced) {
+        self.bucket_wakes = self.bucket_wakes.wrapping_add(1);
+        self.wake_all(out);
+    }
+
+    /// A number that changes with each [`Partition::wake_bucket_readers`]. It tells a fetch what it
+    /// has missed between its read and its wait.
+    pub fn bucket_wakes(&self) -> u32 {
+        self.bucket_wakes
+    }
+
     /// Passes `answer`, if there is one, to the [`Tier`], and lets it begin what is due. Returns the
     /// requests for the bucket.
     pub fn run_tier(
@@ -75,7 +100,7 @@ impl<M: Memory> Partition<M> {
         tier.poll(around, (&mut self.log, self.high_watermark), &mut commands);
         if before != (seen(tier), self.log.log_start_offset()) {
             // Fetches may wait for the manifest, or for offsets that have expired.
-            self.wake_all(out);
+            self.wake_bucket_readers(out);
         }
         let carry_out = |command| match command {
             Command::Ask(ticket, request) => Some((ticket, request)),

@@ -27,6 +27,7 @@
 //!    written them.
 
 pub mod bucket;
+pub mod cache;
 pub mod layout;
 pub mod manifest;
 pub mod reader;

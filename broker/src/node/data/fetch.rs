@@ -8,10 +8,12 @@
 //! (KIP-227) reads only its session's active partitions ([`sessions`]).
 //!
 //! A fetch does not wait for a slow disk or shard beyond its deadline; see [`Fetches::cut_short`].
+//! A pass never waits for the bucket: the end of the download wakes the fetch, as new records do.
 
 mod aborted;
 mod enough;
 mod replicas;
+mod response;
 mod sessions;
 
 use std::collections::BTreeSet;
@@ -31,7 +33,8 @@ use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use crate::api::fetch::{Claimant, Fetched, Grant, Groups, PartitionFetch, Requester};
+use self::response::{count_fetched, within};
+use crate::api::fetch::{Claimant, Fetched, Grant, Groups, PartitionFetch, Requester, Tiered};
 use crate::api::{ReplyTo, Request, fetch};
 use crate::node::context::Context;
 use crate::node::data::PARTS_WAIT_MAX;
@@ -40,6 +43,7 @@ use crate::node::event::Event;
 use crate::node::message::{FetchPart, Message};
 use crate::node::outbox::OUTPUT_PER_CONNECTION_MAX;
 use crate::node::replication::pushing::leader_throttle;
+use crate::node::tier::reads::{self, Blocked, Read};
 
 /// The upper limit on a fetch's `max_wait_ms`. Longer waits are shortened to this.
 const FETCH_WAIT_MAX: Duration = Duration::from_secs(300);
@@ -479,8 +483,9 @@ impl Fetches {
         cold: Cold,
     ) {
         let Some(pending) = self.pending.get(request).filter(|p| p.pass == pass) else { return };
-        let (fetch, place) = pending.fetches[at];
-        let (from, upto) = (fetch.offset, pending.results[at].readable(pending.isolation));
+        let ((_, place), result) = (pending.fetches[at], &pending.results[at]);
+        let Tiered::Local(from) = result.tiered else { unreachable!("it is read from the disk") };
+        let upto = result.readable(pending.isolation);
         let Ok(Place::Leader(slot) | Place::Follower(slot)) = place else { return };
         match cold {
             Cold::Records(plan) => {
@@ -525,8 +530,24 @@ impl Fetches {
         {
             return (result, None);
         }
-        let (bytes, cold) = match hosted.partition.read(fetch.offset, isolation, bytes_max, min_one)
-        {
+        let offsets = fetch.offset..result.readable(isolation);
+        let plan = match reads::read(cx, slot, offsets, bytes_max, min_one) {
+            Ok(Read::Local(from)) => {
+                result.tiered = Tiered::Local(from);
+                let hosted = cx.logs.get(slot).expect("it was just admitted");
+                hosted.partition.read(from, isolation, bytes_max, min_one)
+            }
+            Ok(Read::Records(slices, aborted)) => {
+                (result.tiered, result.aborted) = (Tiered::Bucket, aborted);
+                Ok(ReadPlan::Memory { bytes: slices.iter().map(|it| it.len()).sum(), slices })
+            }
+            Err(Blocked::Loading | Blocked::Unavailable) => {
+                result.tiered = Tiered::Awaited;
+                Ok(ReadPlan::Empty)
+            }
+            Err(Blocked::Refused(code)) => Err(code),
+        };
+        let (bytes, cold) = match plan {
             Ok(ReadPlan::Empty) => (0, None),
             Ok(ReadPlan::Memory { slices, .. }) => {
                 result.slices = slices;
@@ -624,10 +645,10 @@ impl Fetches {
     }
 
     /// What [`Fetched::marks`] would be now.
-    fn marks(&self, cx: &Context<'_>, slot: Key) -> Option<(i64, i64, i64, i32)> {
-        let hosted = cx.logs.get(slot)?;
-        let (high_watermark, log) = (hosted.partition.high_watermark(), &hosted.partition.log);
-        Some((high_watermark, log.log_start_offset(), log.durable_offset(), hosted.partition_epoch))
+    fn marks(&self, cx: &Context<'_>, slot: Key) -> Option<(i64, i64, i64, i32, u32)> {
+        let (it, epoch) = cx.logs.get(slot).map(|it| (&it.partition, it.partition_epoch))?;
+        let (log_start, durable) = (it.log.log_start_offset(), it.log.durable_offset());
+        Some((it.high_watermark(), log_start, durable, epoch, it.bucket_wakes()))
     }
 
     /// Begins or ends watching the partitions of fetch `key` that are here.
@@ -709,13 +730,7 @@ impl Fetches {
         if cx.core.queued_bytes(to.conn) >= OUTPUT_PER_CONNECTION_MAX {
             results.iter_mut().for_each(|result| result.clear());
         }
-        match pending.requester {
-            Requester::Follower(..) => {
-                cx.counters.replication.bytes_out +=
-                    results.iter().map(Fetched::bytes).sum::<usize>() as u64;
-            }
-            _ => count_fetched(cx, &pending.fetches, &results),
-        }
+        count_fetched(cx, pending.requester, &pending.fetches, &results);
         let (topics, results, session) = match pending.reader {
             Reader::Sessionless => (pending.topics, results, 0),
             Reader::New { by_id } => {
@@ -825,48 +840,6 @@ impl Fetches {
         }
         if self.pending.part_done(request) {
             self.fetch_pass_done(cx, request);
-        }
-    }
-}
-
-/// Trims the response to `bytes_max`, in request order. The first partition with records keeps all
-/// of them (rule 47 of `wire/PROTOCOL.md`). The limit can only be exceeded when several shards read
-/// in parallel.
-fn within(
-    mut results: Vec<Fetched>,
-    fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
-    bytes_max: usize,
-) -> Vec<Fetched> {
-    let mut left = bytes_max;
-    let mut found = false;
-    for (result, (fetch, _)) in results.iter_mut().zip(fetches) {
-        let bytes = result.bytes();
-        if found && bytes > left.min(fetch.bytes_max) {
-            result.clear();
-            continue;
-        }
-        found |= bytes > 0;
-        left = left.saturating_sub(bytes);
-    }
-    results
-}
-
-/// Adds the answer to a fetch to the metrics.
-fn count_fetched(
-    cx: &mut Context<'_>,
-    fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
-    results: &[Fetched],
-) {
-    for ((fetch, place), result) in fetches.iter().zip(results) {
-        let is_error = !result.error.is_none();
-        let bytes = result.bytes() as u64;
-        let counts = cx.topic_counts(place.unwrap_or(Place::Failed), fetch.from.topic);
-        counts.fetch_requests += 1;
-        counts.fetch_failed += u64::from(is_error);
-        counts.bytes_out += bytes;
-        cx.counters.traffic.bytes_out += bytes;
-        if is_error {
-            cx.counters.error(ringlog_wire::api::fetch::API.key, result.error);
         }
     }
 }

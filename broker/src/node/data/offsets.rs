@@ -1,7 +1,9 @@
-//! Runs ListOffsets requests. Searches by time go to the disk reader. They end early if their
-//! client's connection closes or their request times out.
+//! Runs ListOffsets requests. Searches by time go to the cache of the bucket and to the disk reader.
+//! They end early if their client's connection closes or their request times out.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use ringlog_machines::gather::{ByShard, Gathers};
 use ringlog_machines::partition::Isolation;
@@ -9,9 +11,7 @@ use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_storage::ReadPlan;
-use ringlog_wire::api::list_offsets::{
-    EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
-};
+use ringlog_wire::api::list_offsets::{EARLIEST, EARLIEST_LOCAL, LATEST, MAX_TIMESTAMP};
 use ringlog_wire::error::ErrorCode;
 
 use crate::api::ReplyTo;
@@ -20,8 +20,10 @@ use crate::api::partitions::{Found, OffsetFound, OffsetLookup};
 use crate::node::context::Context;
 use crate::node::data::PARTS_WAIT_MAX;
 use crate::node::disk::read::{ColdRead, ReadFor};
+use crate::node::disk::reader::DiskReader;
 use crate::node::event::Event;
 use crate::node::message::Message;
+use crate::node::tier::reads::{self, Blocked, Step};
 
 /// The requester of a lookup. The reference is alive for as long as the client is connected.
 enum Origin {
@@ -43,6 +45,8 @@ struct PendingOffsets {
 #[derive(Default)]
 pub struct OffsetLookups {
     pending: Gathers<PendingOffsets>,
+    /// The searches that wait for the bucket, by the key of their log.
+    waiting: BTreeMap<Key, Vec<ColdRead>>,
 }
 
 impl OffsetLookups {
@@ -72,10 +76,14 @@ impl OffsetLookups {
         }
     }
 
-    /// Answers the requests that have waited for [`PARTS_WAIT_MAX`]. Call it once a second.
+    /// Answers the requests whose time is up. Call it once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         for key in self.pending.overdue(cx.core.now()) {
             self.answer(cx, key);
+        }
+        // This ends the searches whose request or log is gone.
+        for read in std::mem::take(&mut self.waiting).into_values().flatten() {
+            cx.emit(Event::Search(read));
         }
     }
 
@@ -97,7 +105,7 @@ impl OffsetLookups {
                 Ok(Place::Leader(slot)) => match self.offset_here(cx, lookup, slot) {
                     Ok(Ok(found)) => results[at] = OffsetFound::of(lookup, found),
                     Ok(Err(search)) => {
-                        if hides_committed(cx, lookup, slot) {
+                        if lookup.timestamp >= 0 && hides_committed(cx, lookup, slot) {
                             if_not_found[at] = ErrorCode::OffsetNotAvailable;
                         }
                         searches.push((at, slot, search));
@@ -122,12 +130,14 @@ impl OffsetLookups {
             Origin::Client(.., wanted) => Arc::downgrade(wanted),
             Origin::Shard(.., wanted) => Weak::clone(wanted),
         };
+        let wait = lookups.first().and_then(|it| it.timeout).unwrap_or(Duration::MAX);
+        let wait = wait.min(PARTS_WAIT_MAX);
         let key = self.pending.insert(PendingOffsets { origin, lookups, results, if_not_found });
         if remote.shards() == 0 && searches.is_empty() {
             return self.answer(cx, key);
         }
         self.pending.add_parts(key, remote.shards() + searches.len());
-        self.pending.set_deadline(key, cx.core.now() + PARTS_WAIT_MAX);
+        self.pending.set_deadline(key, cx.core.now() + wait);
         for (shard, lookups) in remote.into_groups() {
             let wanted = Weak::clone(&wanted);
             cx.post(shard, Message::Offsets { request: key, lookups, wanted });
@@ -154,27 +164,45 @@ impl OffsetLookups {
         {
             return Err(ErrorCode::OffsetNotAvailable);
         }
-        let start = partition.log.log_start_offset();
+        let (start, local_start) =
+            (partition.earliest_offset(), partition.log.local_start_offset());
         let high = partition.readable_offset(lookup.isolation);
-        let high_watermark = partition.readable_offset(Isolation::Uncommitted);
-        // The present epoch begins at the end of the log, with or without a record.
-        let epoch_at = |offset| match partition.log.epochs().epoch_for_offset(offset) {
-            None if offset == partition.log.end_offset() => partition.leader_epoch,
-            epoch => epoch.unwrap_or(-1),
-        };
         Ok(match lookup.timestamp {
             LATEST => Ok(Some((high, -1, partition.leader_epoch))),
-            EARLIEST | EARLIEST_LOCAL => Ok(Some((start, -1, epoch_at(start)))),
-            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
-            // Take the largest timestamp of all replicated records, whatever the isolation level.
-            // If an open transaction hides that record, the search below `high` finds nothing, as
-            // in Kafka.
-            MAX_TIMESTAMP => match partition.log.max_timestamp(start, high_watermark) {
-                Some(largest) => Err((largest, start, high)),
-                None => Ok(None),
-            },
+            EARLIEST => Ok(with_epoch(cx, slot, start)),
+            EARLIEST_LOCAL => Ok(with_epoch(cx, slot, local_start)),
             target => Err((target, start, high)),
         })
+    }
+
+    /// Takes the next step of a search: in the bucket's part of the log, or else on the disk. Each
+    /// step decides that anew, because local segments may be deleted at any time.
+    pub fn search(&mut self, cx: &mut Context<'_>, disk: &mut DiskReader, mut read: ColdRead) {
+        let ReadFor::Offsets { request, at, target, from, .. } = &mut read.purpose else { return };
+        let (request, at) = (*request, *at);
+        let found = match reads::search(cx, read.slot, *target, *from) {
+            Ok(Step::Batch(timestamp, batch)) => {
+                *target = timestamp;
+                return disk.search_batch(cx, read, batch);
+            }
+            Ok(Step::Local(timestamp)) => {
+                *target = timestamp;
+                return disk.search(cx, read);
+            }
+            Ok(Step::Offset(offset)) => Ok(offset.and_then(|it| with_epoch(cx, read.slot, it))),
+            Err(Blocked::Loading) => return self.waiting.entry(read.slot).or_default().push(read),
+            // Clients of every version retry on this error code.
+            Err(Blocked::Unavailable) => Err(ErrorCode::LeaderNotAvailable),
+            Err(Blocked::Refused(code)) => Err(code),
+        };
+        self.offset_search_done(cx, request, at, found);
+    }
+
+    /// Continues the searches that wait for the bucket, in the log in `slot`.
+    pub fn resume_searches(&mut self, cx: &mut Context<'_>, slot: Key) {
+        for read in self.waiting.remove(&slot).unwrap_or_default() {
+            cx.emit(Event::Search(read));
+        }
     }
 
     /// Whether the client that asked is still there.
@@ -247,6 +275,17 @@ impl OffsetLookups {
         }
         self.offset_part_done(cx, request);
     }
+}
+
+/// An offset of a log, with its leader epoch.
+fn with_epoch(cx: &Context<'_>, slot: Key, offset: i64) -> Found {
+    let partition = &cx.logs.get(slot)?.partition;
+    let epoch = match partition.log.epochs().epoch_for_offset(offset) {
+        // The present epoch begins at the end of the log, with or without a record.
+        None if offset == partition.log.end_offset() => partition.leader_epoch,
+        epoch => epoch.unwrap_or(-1),
+    };
+    Some((offset, -1, epoch))
 }
 
 /// The end of a log, with the leader epoch of its last record.

@@ -12,6 +12,7 @@ use ringlog_machines::slab::Key;
 use ringlog_shard::buf::Pool;
 
 use crate::node::context::Context;
+use crate::node::disk::read::READING_SHARE;
 use crate::node::logs::table::{Hosted, Logs};
 
 /// A pool of at most this many bytes is always claimed as it is used. Its page faults add up to a
@@ -45,6 +46,20 @@ pub fn avoid_page_faults(pool: &mut Pool, logs: &mut Logs, bytes: usize) {
         && pool.used_bytes() - pool.reading_bytes() > kept
         && logs.evict_oldest()
     {}
+}
+
+/// Whether reads may use this much more memory, after evicting from the read cache if needed. A
+/// single read always may, so that the largest batch can be fetched.
+pub fn may_read(cx: &mut Context<'_>, bytes: usize) -> bool {
+    let pool = cx.core.pool();
+    let budget = pool.budget_bytes();
+    while pool.reading_bytes() > (budget / READING_SHARE).saturating_sub(bytes) {
+        if !cx.disk.read_cache.evict(budget, None) {
+            cx.disk.has_refused_reads = true;
+            return false;
+        }
+    }
+    true
 }
 
 /// Counts `bytes` of indexes that a read has loaded for the log in `slot`.

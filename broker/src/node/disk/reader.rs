@@ -22,7 +22,7 @@ use crate::node::context::Context;
 use crate::node::disk::caches;
 use crate::node::disk::corruption::Corruptions;
 use crate::node::disk::read::{
-    BlockingRead, ColdRead, READ_BYTES_MAX, READING_SHARE, ReadFor, ReadOwner, within_a_read,
+    BlockingRead, ColdRead, READ_BYTES_MAX, ReadFor, ReadOwner, within_a_read,
 };
 use crate::node::disk::read_cache::SegmentOffset;
 use crate::node::disk::scheduler::Class;
@@ -44,23 +44,9 @@ pub struct DiskReader {
 }
 
 impl DiskReader {
-    /// Whether reads may use this much more memory, after evicting from the read cache if needed. A
-    /// single read always may, so that the largest batch can be fetched.
-    fn may_read(&mut self, cx: &mut Context<'_>, bytes: usize) -> bool {
-        let pool = cx.core.pool();
-        let budget = pool.budget_bytes();
-        while pool.reading_bytes() > (budget / READING_SHARE).saturating_sub(bytes) {
-            if !cx.disk.read_cache.evict(budget, None) {
-                cx.disk.has_refused_reads = true;
-                return false;
-            }
-        }
-        true
-    }
-
     /// A buffer for a read of `bytes`, unless unsent replies hold all read memory.
     fn read_buffer(&mut self, cx: &mut Context<'_>, bytes: usize) -> Option<ReadBuf> {
-        if !self.may_read(cx, bytes) {
+        if !caches::may_read(cx, bytes) {
             return None;
         }
         cx.make_room(bytes);
@@ -163,7 +149,7 @@ impl DiskReader {
 
     /// A batch larger than a read buffer: rare enough for the helper thread.
     fn read_large(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: DiskPlan) {
-        if !self.may_read(cx, plan.bytes) {
+        if !caches::may_read(cx, plan.bytes) {
             return end_read(cx, read.purpose, Ok(Vec::new()));
         }
         let Some(hosted) = cx.logs.get(read.slot) else {
@@ -288,7 +274,7 @@ impl DiskReader {
     /// Slices with a copy of `bytes`, for what did not fit a read buffer.
     fn copied(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Result<Vec<Slice>, ErrorCode> {
         let mut slices = Vec::new();
-        if !self.may_read(cx, bytes.len()) {
+        if !caches::may_read(cx, bytes.len()) {
             return Ok(slices);
         }
         cx.make_room(bytes.len() + READ_BYTES_MAX);
@@ -315,6 +301,8 @@ impl DiskReader {
                 read.plan = within_a_read(plan);
                 self.start_read(cx, read);
             }
+            // Only the bucket has the records now. The reader tries again, and finds them there.
+            Err(ReadError::Stale) => end_read(cx, read.purpose, Ok(Vec::new())),
             Err(error) => end_read(cx, read.purpose, Err(read_error(error))),
         }
     }

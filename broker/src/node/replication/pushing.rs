@@ -2,6 +2,7 @@
 //! leads, reads the records to push, and hands them to the shards that have the connections.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use ringlog_machines::cluster::throttle::{self, Side, Throttle};
@@ -21,9 +22,11 @@ use crate::node::disk::read::{ColdRead, ReadFor, within_a_read};
 use crate::node::event::Event;
 use crate::node::memory::LogMemory;
 use crate::node::message::{LinkMessage, Message};
+use crate::node::tier::reads::{self, Blocked, Read};
 use crate::planted::Bug;
 
-/// How long a stream waits after it was throttled, or found no memory for a disk read.
+/// How long a stream waits after it was throttled, found no memory for a disk read, or found its
+/// records missing in the cache of the bucket.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The most disk reads for pushes that a shard has open. The windows do not limit them, because a
@@ -65,6 +68,31 @@ fn slot_of(cx: &Context<'_>, of: TopicPartition) -> Result<Key, ErrorCode> {
         Some(_) => Err(ErrorCode::NotLeaderOrFollower),
         None => Err(ErrorCode::UnknownTopicId),
     }
+}
+
+/// Plans the read for a push from the open log in `slot`, or from the bucket's part of that log.
+/// Also returns the offset at which the plan begins.
+fn plan_read(
+    cx: &mut Context<'_>,
+    slot: Key,
+    offsets: Range<i64>,
+    bytes_max: usize,
+) -> (i64, Result<ReadPlan<Slice>, ErrorCode>) {
+    let plan = match reads::read(cx, slot, offsets.clone(), bytes_max, true) {
+        Ok(Read::Local(from)) => {
+            let log = &cx.logs.get(slot).expect("the log is open").partition.log;
+            let plan = log.read(from, offsets.end, bytes_max, true);
+            return (from, plan.map(within_a_read).map_err(read_error));
+        }
+        Ok(Read::Records(slices, _)) => {
+            let bytes = slices.iter().map(|slice| slice.len()).sum();
+            cx.counters.tier_reads.served_bytes += bytes as u64;
+            Ok(ReadPlan::Memory { slices, bytes })
+        }
+        Err(Blocked::Loading | Blocked::Unavailable) => Ok(ReadPlan::Empty),
+        Err(Blocked::Refused(code)) => Err(code),
+    };
+    (offsets.start, plan)
 }
 
 impl Pushing {
@@ -150,9 +178,9 @@ impl Pushing {
             let partition = partition.expect("only an open log is read");
             let (throttle, now_ms) =
                 (leader_throttle(cx, partition, follower), cx.core.steady_ms());
-            let plan = match throttle {
-                Some((throttle, rate)) if throttle.is_exceeded(now_ms, rate) => Ok(ReadPlan::Empty),
-                _ => partition.log.read(from, upto, bytes_max, true).map(within_a_read),
+            let (from, plan) = match throttle {
+                Some((it, rate)) if it.is_exceeded(now_ms, rate) => (from, Ok(ReadPlan::Empty)),
+                _ => plan_read(cx, slot, from..upto, bytes_max),
             };
             cx.counters.replication.partition_reads += 1;
             if let Some((throttle, rate)) = throttle {
@@ -175,7 +203,7 @@ impl Pushing {
                     cx.emit(Event::Read(ColdRead { slot, purpose, plan }));
                     continue;
                 }
-                Err(error) => Err(read_error(error)),
+                Err(code) => Err(code),
             };
             self.send_records(cx, (link, stream, slot), slices);
         }

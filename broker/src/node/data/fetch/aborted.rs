@@ -14,7 +14,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::Fetches;
 use super::enough::end_of;
-use crate::api::fetch::{Fetched, PartitionFetch};
+use crate::api::fetch::{Fetched, PartitionFetch, Tiered};
 use crate::node::context::Context;
 use crate::node::message::Completion;
 use crate::planted::Bug;
@@ -35,13 +35,20 @@ impl Fetches {
         isolation: Isolation,
         fetched: &mut Fetched,
     ) -> Option<Next> {
+        let Tiered::Local(from) = fetched.tiered else { return None };
         if isolation != Isolation::Committed || fetched.bytes() == 0 {
             return None;
         }
         let upto = end_of(fetched).expect("records have an end");
-        let mut search = AbortedSearch::new(fetch.offset, upto);
+        let mut search = AbortedSearch::new(from, upto);
         let found = match place {
             Ok(Place::Leader(slot) | Place::Follower(slot)) => {
+                if cx.logs.get(slot).is_some_and(|it| it.partition.log.is_outdated(&search)) {
+                    // The records were left to the bucket during the read. The next fetch gets them
+                    // from there, with their aborted transactions.
+                    fetched.clear();
+                    return None;
+                }
                 self.find_aborted(cx, slot, &mut search)
             }
             _ => Err(ErrorCode::NotLeaderOrFollower),

@@ -4,7 +4,7 @@
 use ringlog_machines::partition::Isolation;
 use ringlog_wire::batch::end_offset;
 
-use crate::api::fetch::{Fetched, PartitionFetch};
+use crate::api::fetch::{Fetched, PartitionFetch, Tiered};
 
 /// The bytes of a partition that count towards `min_bytes`: those available, up to its limit. This
 /// can exceed `fetched`, which holds only whole batches, so a consumer never waits for bytes that
@@ -16,7 +16,8 @@ pub(super) fn bytes_available(
 ) -> usize {
     let bytes = fetched.bytes();
     let upto = end_of(fetched).unwrap_or(fetch.offset);
-    match fetched.error.is_none() && upto < fetched.readable(isolation) {
+    let is_readable = fetched.error.is_none() && fetched.tiered != Tiered::Awaited;
+    match is_readable && upto < fetched.readable(isolation) {
         true => bytes.max(fetch.bytes_max),
         false => bytes,
     }

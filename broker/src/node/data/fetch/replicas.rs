@@ -26,6 +26,7 @@ pub(super) fn admit(
         last_stable: partition.last_stable_offset(),
         log_start: partition.log.log_start_offset(),
         durable: partition.log.durable_offset(),
+        bucket_wakes: partition.bucket_wakes(),
         ..Fetched::error(ask, ErrorCode::None)
     };
     let &PartitionFetch { leader_epoch, offset, last_fetched_epoch: last_epoch, log_start, .. } =

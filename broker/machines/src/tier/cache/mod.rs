@@ -1,0 +1,21 @@
+//! One shard's cache of what it reads from the bucket: the indexes of segments, and their chunks.
+//!
+//! A read never waits. If something is missing, the read queues its download and returns a
+//! [`Miss`]. The caller runs the [`Download`]s, and repeats the read when one of them has ended.
+//! Readers of the same chunk share one download, and the cache reads ahead of sequential readers.
+//!
+//! Invariants: the chunks stay within their [`Limits`], except that one chunk may be larger if it is
+//! alone. A chunk that a reader has missed stays until it is read, or for 30 seconds. So every such
+//! download serves a reader, however many readers compete.
+
+mod batches;
+mod download;
+mod entries;
+mod readers;
+mod reading;
+#[cfg(test)]
+mod tests;
+
+pub use self::download::{Content, Download, Fault, ItemId};
+pub use self::entries::{Limits, Miss};
+pub use self::reading::{Cache, Records, Source};
