@@ -46,7 +46,12 @@ impl RemoteChunk {
 
     /// Whether `bytes` are exactly what was uploaded as this chunk.
     pub fn matches(&self, bytes: &[u8]) -> bool {
-        bytes.len() == self.bytes as usize && crc32c::crc32c(bytes) == self.crc
+        bytes.len() == self.bytes as usize && RemoteChunk::crc_of(bytes) == self.crc
+    }
+
+    /// The CRC of a chunk with these bytes.
+    pub fn crc_of(bytes: &[u8]) -> u32 {
+        crc32c::crc32c(bytes)
     }
 
     fn decode(fields: &mut Fields<'_>) -> Option<RemoteChunk> {

@@ -52,6 +52,7 @@ const HEALTH_CHECKS: &[Check] = &[
     own_controller,
     missing_controller,
     fenced,
+    damaged_objects,
     offline_replicas,
     damaged_replicas,
     full_disk,
@@ -182,6 +183,18 @@ fn offline_replicas(survey: &Survey) -> Vec<String> {
     by_cause.into_iter().map(problem).collect()
 }
 
+fn damaged_objects(survey: &Survey) -> Vec<String> {
+    let keys = survey.snapshots.iter().flat_map(|shard| &shard.damaged_objects);
+    let mut damaged = PartitionList::default();
+    BTreeSet::from_iter(keys).into_iter().for_each(|key| damaged.push(key));
+    let text = format!(
+        "Objects in the bucket are missing or damaged, so their readers get CORRUPT_MESSAGE ({} in \
+         all: {damaged}). Put them back if the bucket keeps old versions, or delete their records.",
+        damaged.count()
+    );
+    problem_if(damaged.count() > 0, &text)
+}
+
 fn damaged_replicas(survey: &Survey) -> Vec<String> {
     let mut damaged = PartitionList::default();
     survey.snapshots.iter().flat_map(|shard| &shard.unrepaired).for_each(|it| damaged.push(it));
@@ -289,6 +302,7 @@ mod tests {
             unavailable: Default::default(),
             configuration_problems: Vec::new(),
             space: Default::default(),
+            damaged_objects: Vec::new(),
             figures: None,
         }
     }

@@ -225,6 +225,8 @@ pub struct Counters {
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory.
     pub producers_evicted: u64,
+    /// The reads from the bucket.
+    pub tier_reads: super::tier_reads::TierReadCounters,
     /// Per-topic counts that belong to none of this shard's open partitions. An entry is removed
     /// when its topic is deleted, so the number of topics bounds the map.
     pub apart: HashMap<Uuid, TopicCounters>,
@@ -277,6 +279,7 @@ impl Default for Counters {
             replication: Default::default(),
             cleanup: CleanupCounters::default(),
             producers_evicted: 0,
+            tier_reads: Default::default(),
             apart: HashMap::new(),
             gone: TopicCounters::default(),
             traffic: Traffic::default(),

@@ -16,6 +16,7 @@ pub mod replication;
 pub mod report;
 pub mod snapshot;
 pub mod text;
+pub mod tier_reads;
 mod tls;
 
 pub use counters::{Closed, Counters, DiskBegun, DiskKindOf, Refused, TopicCounters};

@@ -59,6 +59,8 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     logins(&mut text, &info.status);
     console(&mut text, &info.status);
     refusals(&mut text, snapshots, &info.status);
+    let tier_reads: Vec<_> = shards.iter().map(|shard| shard.figures.tier_reads).collect();
+    super::tier_reads::report(&mut text, &tier_reads);
     quotas(&mut text, &shards);
     partitions(&mut text, &shards);
     replicas(&mut text, &shards);

@@ -105,6 +105,8 @@ pub struct Figures {
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory, since the start.
     pub producers_evicted: u64,
+    /// The reads from the bucket, since the start.
+    pub tier_reads: super::tier_reads::TierReadCounters,
     /// Replicas on this shard whose logs are open and usable, whether they lead or follow.
     pub partitions_online: usize,
     /// Partitions of this shard that cannot be used.
@@ -179,6 +181,8 @@ pub struct Snapshot {
     pub configuration_problems: Vec<String>,
     /// The disk space of the data directory. Every shard reports the same values.
     pub space: SpaceFigures,
+    /// The keys of the objects in the bucket that readers have found missing or damaged.
+    pub damaged_objects: Vec<String>,
     /// Rights that were refused to clients, since the start.
     pub refusals: u64,
     /// The full metrics, if they were requested.

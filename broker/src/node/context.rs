@@ -220,11 +220,13 @@ impl Context<'_> {
     /// records. Returns whether enough is free now. The caches fill the pool, so this must be
     /// called before every allocation.
     pub fn make_room(&mut self, bytes: usize) -> bool {
+        let now_ms = self.core.steady_ms();
         let (pool, reads) = (self.core.pool(), &mut self.disk.read_cache);
         while !pool.has_room(bytes) {
             let has_evicted = reads.evict(pool.budget_bytes(), self.logs.oldest_serial())
                 || self.logs.evict_oldest()
-                || reads.evict(pool.budget_bytes(), None);
+                || reads.evict(pool.budget_bytes(), None)
+                || self.downloads.evict(now_ms);
             if !has_evicted {
                 return pool.free_bytes() >= bytes;
             }

@@ -82,6 +82,7 @@ pub fn snapshot(
         unavailable,
         configuration_problems: cx.world.configuration_problems(),
         space: cx.shared.space.figures(),
+        damaged_objects: cx.downloads.damaged().map(String::from).collect(),
         figures,
     }
 }
@@ -157,6 +158,7 @@ fn figures(
         producers_evicted: counters.producers_evicted,
         partitions_online: 0,
         partitions_offline: 0,
+        tier_reads: counters.tier_reads,
         topics: Vec::new(),
         gone: counters.gone,
         partitions: Vec::new(),
@@ -222,6 +224,7 @@ fn memory(
     let (used, budget) = (cx.core.pool().used_bytes() as u64, cx.core.pool().budget_bytes() as u64);
     let reading = cx.core.pool().reading_bytes() as u64;
     let reading_budget = budget / READING_SHARE as u64;
+    let (downloads, downloads_budget) = cx.downloads.memory();
     vec![
         share("frames", clients.input_held(cx) as u64, clients.input_budget(cx) as u64),
         share("chunks", used, budget),
@@ -232,6 +235,7 @@ fn memory(
             cx.logs.index_bytes as u64,
             cx.shared.config.index_memory_per_shard() as u64,
         ),
+        share("bucket_cache", downloads as u64, downloads_budget as u64),
         share("reads", reading, reading_budget),
         parts.produces.bus_memory(&cx.shared.config),
         ProducerUpkeep::memory(cx),

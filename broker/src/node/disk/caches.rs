@@ -48,13 +48,13 @@ pub fn avoid_page_faults(pool: &mut Pool, logs: &mut Logs, bytes: usize) {
     {}
 }
 
-/// Whether reads may use this much more memory, after evicting from the read cache if needed. A
+/// Whether reads may use this much more memory, after evicting from the read caches if needed. A
 /// single read always may, so that the largest batch can be fetched.
 pub fn may_read(cx: &mut Context<'_>, bytes: usize) -> bool {
-    let pool = cx.core.pool();
+    let (now_ms, pool) = (cx.core.steady_ms(), cx.core.pool());
     let budget = pool.budget_bytes();
     while pool.reading_bytes() > (budget / READING_SHARE).saturating_sub(bytes) {
-        if !cx.disk.read_cache.evict(budget, None) {
+        if !cx.downloads.evict(now_ms) && !cx.disk.read_cache.evict(budget, None) {
             cx.disk.has_refused_reads = true;
             return false;
         }

@@ -37,7 +37,7 @@ pub fn start(cx: &mut Context<'_>) {
         let is_too_large = bytes > cx.core.pool().budget_bytes();
         let Some(pieces) = (if is_too_large { Some(Vec::new()) } else { allocate(cx, bytes) })
         else {
-            return cx.downloads.release_memory(now_ms);
+            return;
         };
         let mut download = cx.downloads.begin_download();
         if is_too_large {

@@ -104,9 +104,9 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
         self.entries.begin_download()
     }
 
-    /// Evicts all chunks that no reader is expected to come for, because memory is short.
-    pub fn release_memory(&mut self, now_ms: i64) {
-        while self.entries.evict_chunk(now_ms) {}
+    /// Evicts one chunk that no reader is expected to come for. Returns false if there is none.
+    pub fn evict(&mut self, now_ms: i64) -> bool {
+        self.entries.evict_chunk(now_ms)
     }
 
     /// Takes the result of a download. Returns whether a reader of its partition has waited for it.

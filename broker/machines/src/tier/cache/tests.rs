@@ -4,7 +4,7 @@ use std::ops::Range;
 use ringlog_storage::remote_index::{RemoteChunk, RemoteIndex};
 use ringlog_storage::transaction::AbortedTxn;
 use ringlog_wire::Uuid;
-use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs, crc32c};
+use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
 
 use super::*;
 use crate::partition::TopicPartition;
@@ -76,7 +76,7 @@ impl World {
                 part: 0,
                 position: part.len() as u32,
                 bytes: bytes.len() as u32,
-                crc: crc32c(&bytes),
+                crc: RemoteChunk::crc_of(&bytes),
             });
             part.extend(bytes);
         }
