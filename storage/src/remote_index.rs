@@ -46,7 +46,12 @@ impl RemoteChunk {
 
     /// Whether `bytes` are exactly what was uploaded as this chunk.
     pub fn matches(&self, bytes: &[u8]) -> bool {
-        bytes.len() == self.bytes as usize && crc32c::crc32c(bytes) == self.crc
+        bytes.len() == self.bytes as usize && RemoteChunk::crc_of(bytes) == self.crc
+    }
+
+    /// The CRC of a chunk with these bytes.
+    pub fn crc_of(bytes: &[u8]) -> u32 {
+        crc32c::crc32c(bytes)
     }
 
     fn decode(fields: &mut Fields<'_>) -> Option<RemoteChunk> {
@@ -75,6 +80,13 @@ impl RemoteIndex {
     pub fn chunk_for(&self, offset: i64) -> Option<usize> {
         let after = self.chunks.partition_point(|chunk| chunk.base_offset <= offset);
         (!self.chunks.is_empty()).then(|| after.saturating_sub(1))
+    }
+
+    /// Whether the invariant holds.
+    pub fn is_consistent(&self) -> bool {
+        self.chunks.first().is_none_or(|first| first.base_offset == self.offsets.start)
+            && self.chunks.is_sorted_by(|a, b| a.base_offset < b.base_offset)
+            && self.chunks.iter().all(|it| it.base_offset < self.offsets.end && it.bytes > 0)
     }
 
     /// The bytes of the index object.

@@ -18,6 +18,7 @@ pub mod report;
 pub mod snapshot;
 pub mod text;
 pub mod tier;
+pub mod tier_reads;
 mod tls;
 
 pub use counters::{Closed, Counters, DiskBegun, DiskKindOf, Refused, TopicCounters};

@@ -10,6 +10,7 @@ use ringlog_machines::coordinator::{CoordinatorRequest, Kind};
 use ringlog_machines::metadata::Image;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::tier::bucket::{Answer, Request};
+use ringlog_machines::tier::cache::{Cache, Limits};
 use ringlog_machines::topics::{Place, Topics};
 use ringlog_machines::txn;
 use ringlog_shard::ConnId;
@@ -27,6 +28,7 @@ use crate::node::disk::state::{DiskState, Queued};
 use crate::node::event::{Event, Verification};
 use crate::node::limiter::LogLimiter;
 use crate::node::logs::table::Logs;
+use crate::node::memory::piece_sizes;
 use crate::node::message::{Completion, CoordinatorCaller, Message, ShardCore};
 use crate::node::outbox::{Outbox, ToClient};
 use crate::node::shared::Shared;
@@ -45,6 +47,7 @@ pub struct Common {
     world: World,
     logs: Logs,
     disk: DiskState,
+    downloads: Cache<Slice>,
     outbox: Outbox,
     counters: Counters,
     lines: LogLimiter,
@@ -54,7 +57,10 @@ impl Common {
     /// The state of a shard that knows `image` and has no log yet.
     pub fn new(shared: Arc<Shared>, shard: usize, image: Arc<Image>) -> Common {
         let (config, offline) = (shared.config.clone(), Arc::clone(&shared.offline));
+        let (chunk_bytes, index_bytes, flying_bytes) = config.download_memory_per_shard();
+        let weight: fn(usize) -> usize = |bytes| piece_sizes(bytes).sum();
         Common {
+            downloads: Cache::new(Limits { chunk_bytes, index_bytes, flying_bytes, weight }),
             outbox: Outbox::new(config.shards),
             world: World {
                 config,
@@ -76,8 +82,8 @@ impl Common {
 
     /// Borrows this state as a context, together with the shard's core.
     pub fn context<'a>(&'a mut self, core: &'a mut ShardCore) -> Context<'a> {
-        let Common { shared, world, logs, disk, outbox, counters, lines } = self;
-        Context { core, shared, world, logs, disk, outbox, counters, lines }
+        let Common { shared, world, logs, disk, downloads, outbox, counters, lines } = self;
+        Context { core, shared, world, logs, disk, downloads, outbox, counters, lines }
     }
 }
 
@@ -93,6 +99,8 @@ pub struct Context<'a> {
     pub logs: &'a mut Logs,
     /// The disk scheduler, open files and disk operations in flight.
     pub disk: &'a mut DiskState,
+    /// What this shard has read from the bucket.
+    pub downloads: &'a mut Cache<Slice>,
     /// Replies, messages and events on their way.
     pub outbox: &'a mut Outbox,
     /// Metrics.
@@ -218,11 +226,13 @@ impl Context<'_> {
     /// records. Returns whether enough is free now. The caches fill the pool, so this must be
     /// called before every allocation.
     pub fn make_room(&mut self, bytes: usize) -> bool {
+        let now_ms = self.core.steady_ms();
         let (pool, reads) = (self.core.pool(), &mut self.disk.read_cache);
         while !pool.has_room(bytes) {
             let has_evicted = reads.evict(pool.budget_bytes(), self.logs.oldest_serial())
                 || self.logs.evict_oldest()
-                || reads.evict(pool.budget_bytes(), None);
+                || reads.evict(pool.budget_bytes(), None)
+                || self.downloads.evict(now_ms);
             if !has_evicted {
                 return pool.free_bytes() >= bytes;
             }

@@ -29,6 +29,7 @@
 //! - T7: A broker uses the bucket only while its cluster is the [`owner`].
 
 pub mod bucket;
+pub mod cache;
 pub mod janitor;
 pub mod layout;
 pub mod manifest;
