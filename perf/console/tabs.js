@@ -36,7 +36,7 @@ async function p99(broker) {
     'produce', '--bootstrap-server', broker.kafka, '--topic', 'load', '--rate', '200k',
     '--batch-messages', 40, '--warmup', 2, '--duration', seconds, '--json',
   ]);
-  return JSON.parse(report).latency.p99_us;
+  return Math.round(JSON.parse(report).latency.p99_us);
 }
 
 const broker = await new Broker().start(['--shards', '1']);
