@@ -41,10 +41,10 @@ use ringlog_wire::error::ErrorCode;
 const COMMITTED: i8 = 1;
 
 /// A producer with its transactional id.
-struct Producer {
+pub struct Producer {
     id: String,
-    producer_id: i64,
-    epoch: i16,
+    pub producer_id: i64,
+    pub epoch: i16,
     sequence: i32,
 }
 
@@ -67,7 +67,7 @@ fn coordinator_of(broker: &Broker, key_type: i8, id: &str) -> Client {
     Client::connect(address.parse().expect("an address"))
 }
 
-fn init(broker: &Broker, id: &str) -> Producer {
+pub fn init(broker: &Broker, id: &str) -> Producer {
     let request = InitProducerIdRequest {
         transactional_id: Some(id.into()),
         transaction_timeout_ms: 60_000,
@@ -108,7 +108,7 @@ impl Producer {
         })
     }
 
-    fn produce(
+    pub fn produce(
         &mut self,
         broker: &Broker,
         version: i16,
@@ -134,7 +134,7 @@ impl Producer {
         code
     }
 
-    fn end(&mut self, broker: &Broker, version: i16, committed: bool) -> ErrorCode {
+    pub fn end(&mut self, broker: &Broker, version: i16, committed: bool) -> ErrorCode {
         let request = EndTxnRequest {
             transactional_id: self.id.clone(),
             producer_id: self.producer_id,
@@ -168,7 +168,7 @@ fn committed(broker: &Broker, topic: &Topic, index: i32) -> (Vec<String>, i64, u
 }
 
 /// Waits until the last stable offset is `end`. Returns the values and the number of aborts.
-fn settled(broker: &Broker, topic: &Topic, index: i32, end: i64) -> (Vec<String>, usize) {
+pub fn settled(broker: &Broker, topic: &Topic, index: i32, end: i64) -> (Vec<String>, usize) {
     eventually("the last stable offset", || {
         let (values, stable, aborted) = committed(broker, topic, index);
         (stable == end).then_some((values, aborted))

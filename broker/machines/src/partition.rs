@@ -47,7 +47,7 @@ use follower::Follower;
 
 pub use follower::{FetchPosition, FollowerError, WRITE_WAIT_MAX};
 pub use leader::{FollowerFetch, IsrChange, Leader, Replica};
-pub use verification::{Guard, VERIFICATIONS_MAX, Verifications};
+pub use verification::{Claim, Guard, VERIFICATIONS_MAX, Verifications};
 
 /// A topic's name and id.
 #[derive(Debug, PartialEq, Eq)]
@@ -333,29 +333,52 @@ impl<M: Memory> Partition<M> {
         }
     }
 
-    /// Whether a batch may be appended without verification by the transaction coordinator: it is
-    /// not transactional, its transaction is open here already, or verification is disabled (rule
-    /// 33 of `wire/PROTOCOL.md`). Transaction version 2 cannot disable it, because the same request
+    /// Whether a batch belongs to a transaction that its coordinator has to confirm (rule 33 of
+    /// `wire/PROTOCOL.md`). Transaction version 2 cannot disable that, because the same request
     /// adds the partition to the transaction (rule 34).
-    pub fn transaction_is_verified(&self, header: &BatchHeader, origin: Origin) -> bool {
+    fn is_subject_to_verification(&self, header: &BatchHeader, origin: Origin) -> bool {
         let is_asked = self.rules.verifies_transactions || origin == Origin::ClientOfVersion2;
-        !header.is_transactional()
-            || !header.has_producer_id()
-            || !is_asked
-            || self.log.has_open_transaction(header.producer_id, header.producer_epoch)
+        header.is_transactional() && header.has_producer_id() && is_asked
+    }
+
+    /// Whether a batch would open a transaction here that its coordinator has to confirm.
+    fn opens_transaction(&self, header: &BatchHeader, origin: Origin) -> bool {
+        self.is_subject_to_verification(header, origin)
+            && !self.log.has_open_transaction(header.producer_id, header.producer_epoch)
+    }
+
+    /// Whether the producer's transaction is open here, and was verified under this claim.
+    fn continues_transaction(&self, (id, epoch): (i64, i16), claim: Claim<'_>) -> bool {
+        self.log.has_open_transaction(id, epoch) && self.verifications.is_confirmed(id, claim)
+    }
+
+    /// Whether a batch must wait for the transaction coordinator. That holds for a transaction's
+    /// first batch, and for one whose claim this leader has not seen confirmed.
+    pub fn needs_verification(
+        &self,
+        header: &BatchHeader,
+        origin: Origin,
+        claim: Claim<'_>,
+    ) -> bool {
+        self.is_subject_to_verification(header, origin)
+            && !self.continues_transaction((header.producer_id, header.producer_epoch), claim)
     }
 
     /// Starts verifying a batch's transaction; returns the guard that the append must present.
     ///
     /// # Errors
     /// NOT_ENOUGH_REPLICAS, which clients retry, when too many verifications are pending.
-    pub fn begin_verification(&mut self, header: &BatchHeader) -> Result<Guard, ErrorCode> {
-        self.verifications.begin(header).ok_or(ErrorCode::NotEnoughReplicas)
+    pub fn begin_verification(
+        &mut self,
+        header: &BatchHeader,
+        claim: Claim<'_>,
+    ) -> Result<Guard, ErrorCode> {
+        self.verifications.begin(header, claim).ok_or(ErrorCode::NotEnoughReplicas)
     }
 
-    /// The verification request in flight for this producer, if any.
-    pub fn verifying(&self, producer_id: i64, epoch: i16) -> Option<Key> {
-        self.verifications.in_flight(producer_id, epoch)
+    /// The verification request in flight for this producer and the claim of `guard`, if any.
+    pub fn verifying(&self, producer: (i64, i16), guard: Guard) -> Option<Key> {
+        self.verifications.in_flight(producer, guard)
     }
 
     /// Records the verification request in flight under `guard`; `None` once it is answered.
@@ -363,18 +386,19 @@ impl<M: Memory> Partition<M> {
         self.verifications.set_in_flight(producer, guard, request);
     }
 
-    /// Appends a client's checked batch under the present leader epoch.
+    /// Appends a client's checked batch under the present leader epoch. The caller has asked
+    /// [`Partition::needs_verification`].
     ///
     /// # Errors
-    /// Returns Kafka's error code, and nothing was appended. A batch whose transaction must be
-    /// verified first gets INVALID_TXN_STATE.
+    /// Returns Kafka's error code, and nothing was appended. A batch that would open a
+    /// transaction without verification gets INVALID_TXN_STATE.
     pub fn append(
         &mut self,
         now_ms: i64,
         memory: &mut impl Memory<Chunk = M::Chunk>,
         batch: &Batch<'_>,
     ) -> Result<Appended, ErrorCode> {
-        if !self.transaction_is_verified(batch.header(), Origin::Client) {
+        if self.opens_transaction(batch.header(), Origin::Client) {
             return Err(ErrorCode::InvalidTxnState);
         }
         self.append_from(Origin::Client, now_ms, memory, batch)
@@ -391,7 +415,7 @@ impl<M: Memory> Partition<M> {
         header: &BatchHeader,
         make: impl FnOnce(&[u8], &[u8; HEADER_BYTES]) -> M::Chunk,
     ) -> Result<Appended, ErrorCode> {
-        if !self.transaction_is_verified(header, Origin::Client) {
+        if self.opens_transaction(header, Origin::Client) {
             return Err(ErrorCode::InvalidTxnState);
         }
         self.check_leader()?;
@@ -413,11 +437,12 @@ impl<M: Memory> Partition<M> {
     ) -> Result<Appended, ErrorCode> {
         self.check_leader()?;
         let header = batch.header();
-        if !self.transaction_is_verified(header, origin) {
+        if self.opens_transaction(header, origin) {
             // A producer fenced meanwhile gets the epoch error, which is not fatal (KAFKA-19690).
             self.check_producer_epoch(header.producer_id, header.producer_epoch)?;
             self.verifications.check(header, guard)?;
         }
+        self.verifications.confirm(header.producer_id, guard);
         self.append_from(origin, now_ms, memory, batch)
     }
 
@@ -464,7 +489,7 @@ impl<M: Memory> Partition<M> {
     }
 
     /// Starts verifying a transactional offset commit. Returns `None` if the transaction is open
-    /// here already, else the guard for [`Partition::check_offsets_verification`].
+    /// here under this claim, else the guard for [`Partition::check_offsets_verification`].
     ///
     /// # Errors
     /// INVALID_PRODUCER_EPOCH if this partition has fenced the producer.
@@ -473,34 +498,38 @@ impl<M: Memory> Partition<M> {
         &mut self,
         producer_id: i64,
         producer_epoch: i16,
+        claim: Claim<'_>,
     ) -> Result<Option<Guard>, ErrorCode> {
         self.check_producer_epoch(producer_id, producer_epoch)?;
-        if self.log.has_open_transaction(producer_id, producer_epoch) {
+        if self.continues_transaction((producer_id, producer_epoch), claim) {
             return Ok(None);
         }
         if !self.log.producers().may_take(producer_id) {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
-        let guard = self.verifications.begin_offsets_verification(producer_id, producer_epoch);
+        let guard =
+            self.verifications.begin_offsets_verification((producer_id, producer_epoch), claim);
         guard.map(Some).ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
 
-    /// Checks that a transactional offset commit, verified under `guard`, may still be appended.
+    /// Checks that a transactional offset commit, verified under `guard`, may still be appended,
+    /// and notes that its claim is confirmed.
     ///
     /// # Errors
     /// INVALID_TXN_STATE if the transaction has ended since, because no marker would follow the
     /// commit. INVALID_PRODUCER_EPOCH if this partition has fenced the producer.
     pub fn check_offsets_verification(
-        &self,
+        &mut self,
         producer_id: i64,
         producer_epoch: i16,
         guard: Guard,
     ) -> Result<(), ErrorCode> {
         self.check_producer_epoch(producer_id, producer_epoch)?;
-        match self.log.has_open_transaction(producer_id, producer_epoch) {
-            true => Ok(()),
-            false => self.verifications.check_offsets_verification(producer_id, guard),
+        if !self.log.has_open_transaction(producer_id, producer_epoch) {
+            self.verifications.check_offsets_verification(producer_id, guard)?;
         }
+        self.verifications.confirm(producer_id, guard);
+        Ok(())
     }
 
     fn check_producer_epoch(&self, producer_id: i64, producer_epoch: i16) -> Result<(), ErrorCode> {

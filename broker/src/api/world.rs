@@ -9,7 +9,7 @@ use ringlog_machines::cluster::holds::Holds;
 use ringlog_machines::coordinator::{Kind, partition_of};
 use ringlog_machines::metadata::topic_config::ConfigSources;
 use ringlog_machines::metadata::{BrokerImage, Image, PartitionImage};
-use ringlog_machines::partition::{Role, TopicPartition};
+use ringlog_machines::partition::{Claim, Role, TopicPartition};
 use ringlog_machines::rules::TopicRules;
 use ringlog_machines::topics::{Place, Topics};
 use ringlog_storage::LogConfig;
@@ -47,6 +47,11 @@ impl World {
     pub fn policy(&self) -> Policy<'_> {
         let authorizer = self.config.authorizer.as_ref();
         Policy { authorizer, acls: &self.image.acls, audit: &self.audit }
+    }
+
+    /// The claim of a request that has passed the check of its right to `transactional_id`.
+    pub fn claim<'a>(&self, transactional_id: &'a str) -> Claim<'a> {
+        Claim(self.config.authorizer.is_some().then_some(transactional_id))
     }
 
     /// Where a partition is; `None` if there is no such partition.

@@ -13,6 +13,8 @@ use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
 use super::*;
 
+const OWN: Claim<'_> = Claim(Some("own"));
+
 /// A partition with its simulated disk and memory.
 struct Bench {
     disk: SimDisk,
@@ -115,13 +117,13 @@ fn rule_33_a_transaction_begins_when_its_coordinator_knows_of_it() {
     let Bench { memory, partition, .. } = &mut bench;
     let refused = partition.append(1, memory, &first);
     assert_eq!(refused, Err(ErrorCode::InvalidTxnState));
-    let guard = partition.begin_verification(first.header()).expect("room");
+    let guard = partition.begin_verification(first.header(), OWN).expect("room");
     let verified = (guard, Origin::ClientOfVersion2);
     let early = partition.append_verified(verified, 1, memory, &second);
     assert_eq!(early, Err(ErrorCode::OutOfOrderSequenceNumber));
     assert!(partition.append_verified(verified, 1, memory, &first).is_ok());
     let origin = Origin::ClientOfVersion2;
-    assert!(partition.transaction_is_verified(second.header(), origin), "it is open now");
+    assert!(!partition.needs_verification(second.header(), origin, OWN), "it is open now");
     assert!(partition.append(1, memory, &second).is_ok());
     // The marker ends the transaction, which invalidates the verification guard.
     let marker =
@@ -133,8 +135,36 @@ fn rule_33_a_transaction_begins_when_its_coordinator_knows_of_it() {
     let late = partition.append_verified(verified, 1, memory, &parse(&third));
     assert_eq!(late, Err(ErrorCode::InvalidTxnState));
     partition.rules.verifies_transactions = false;
-    assert!(!partition.transaction_is_verified(parse(&third).header(), origin), "rule 34");
+    assert!(partition.needs_verification(parse(&third).header(), origin, OWN), "rule 34");
     assert!(partition.append(1, memory, &parse(&third)).is_ok(), "nobody asks");
+}
+
+#[test]
+fn an_open_transaction_is_verified_again_under_another_id_and_by_a_new_leader() {
+    let mut bench = Bench::new(Durability::Written);
+    let Bench { memory, partition, .. } = &mut bench;
+    let bytes = transactional(0);
+    let (batch, _) = Batch::parse(&bytes).expect("a good batch");
+    let mut verify_and_append = |partition: &mut Partition<SimMemory>| {
+        let guard = partition.begin_verification(batch.header(), OWN).expect("room");
+        partition.append_verified((guard, Origin::Client), 1, memory, &batch).expect("appended")
+    };
+    let needs = |partition: &Partition<SimMemory>| {
+        [OWN, Claim(Some("other")), Claim(None)]
+            .map(|claim| partition.needs_verification(batch.header(), Origin::Client, claim))
+    };
+    verify_and_append(partition);
+    assert_eq!(needs(partition), [false, true, false]);
+    for (leader, epoch) in [(2, 4), (1, 5)] {
+        partition.apply_metadata(
+            1,
+            &PartitionImage::single(leader, epoch),
+            &mut Advanced::default(),
+        );
+    }
+    assert_eq!(needs(partition), [true, true, false]);
+    assert!(verify_and_append(partition).duplicate, "the client has retried its batch");
+    assert_eq!(needs(partition), [false, true, false]);
 }
 
 /// In transaction version 2, a marker carries the epoch of the producer's next transaction.
@@ -145,7 +175,7 @@ fn rule_35_a_late_marker_leaves_the_next_transaction_its_verification() {
     let bytes = transactional(0);
     let (batch, _) = Batch::parse(&bytes).expect("a good batch");
     let mut append = |epoch_of_marker| {
-        let guard = partition.begin_verification(batch.header()).expect("room");
+        let guard = partition.begin_verification(batch.header(), OWN).expect("room");
         let marker = Marker {
             producer_id: 9,
             producer_epoch: epoch_of_marker,
@@ -166,7 +196,7 @@ fn rule_33_offsets_of_a_transaction_that_has_ended_meanwhile_open_no_other() {
     let mut bench = Bench::new(Durability::Written);
     let Bench { memory, partition, .. } = &mut bench;
     let guard =
-        partition.begin_offsets_verification(9, 1).expect("it may").expect("nothing is open");
+        partition.begin_offsets_verification(9, 1, OWN).expect("it may").expect("nothing is open");
     assert_eq!(partition.check_offsets_verification(9, 1, guard), Ok(()));
     // The transaction ends under the same epoch before the coordinator's confirmation arrives.
     let marker =
@@ -176,14 +206,17 @@ fn rule_33_offsets_of_a_transaction_that_has_ended_meanwhile_open_no_other() {
     assert_eq!(partition.check_offsets_verification(9, 1, guard), Err(ErrorCode::InvalidTxnState));
     // The next transaction needs a new verification, but only until it is open.
     let guard =
-        partition.begin_offsets_verification(9, 1).expect("it may").expect("nothing is open");
+        partition.begin_offsets_verification(9, 1, OWN).expect("it may").expect("nothing is open");
     assert_eq!(partition.check_offsets_verification(9, 1, guard), Ok(()));
     let bytes = transactional(0);
     let (batch, _) = Batch::parse(&bytes).expect("a good batch");
     partition.append_as_coordinator(1, memory, &batch).expect("appended");
-    assert_eq!(partition.begin_offsets_verification(9, 1), Ok(None));
+    assert_eq!(partition.begin_offsets_verification(9, 1, OWN), Ok(None));
     assert_eq!(partition.check_offsets_verification(9, 1, guard), Ok(()));
-    assert_eq!(partition.begin_offsets_verification(9, 0), Err(ErrorCode::InvalidProducerEpoch));
+    assert_eq!(
+        partition.begin_offsets_verification(9, 0, OWN),
+        Err(ErrorCode::InvalidProducerEpoch)
+    );
 }
 
 #[test]

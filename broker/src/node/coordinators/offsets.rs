@@ -45,10 +45,11 @@ impl Coordinators {
             unreachable!("only these are verified")
         };
         let (version, producer) = (*version, (request.producer_id, request.producer_epoch));
+        let claim = cx.world.claim(&request.transactional_id);
         let begun = cx
             .logs
             .get_mut(slot)
-            .map(|it| it.partition.begin_offsets_verification(producer.0, producer.1));
+            .map(|it| it.partition.begin_offsets_verification(producer.0, producer.1, claim));
         let guard = match begun.unwrap_or(Err(ErrorCode::NotCoordinator)) {
             Ok(Some(guard)) => guard,
             Ok(None) => return self.decide_offsets(cx, slot, event),
@@ -97,12 +98,12 @@ impl Coordinators {
 
     fn check_offsets_verification(
         &self,
-        cx: &Context<'_>,
+        cx: &mut Context<'_>,
         slot: Key,
         producer: (i64, i16),
         guard: Guard,
     ) -> Result<(), ErrorCode> {
-        let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotCoordinator)?;
+        let hosted = cx.logs.get_mut(slot).ok_or(ErrorCode::NotCoordinator)?;
         if hosted.partition.is_under_min_isr() {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }

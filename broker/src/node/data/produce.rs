@@ -28,13 +28,12 @@ use ringlog_machines::validate::{self, BatchContext, ProduceError};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Landing;
 use ringlog_storage::Appended;
-use ringlog_storage::producer::Origin;
 use ringlog_wire::api::produce::{RequestView, TopicView};
 use ringlog_wire::batch::{Batch, BatchHeader, Codecs, HEADER_BYTES, INFLATED_BYTES_MAX};
 use ringlog_wire::error::ErrorCode;
 use smallvec::SmallVec;
 
-use self::verify::{PendingVerification, Unverified, VERSION_2_FROM};
+use self::verify::{PendingVerification, Unverified, origin_of};
 use crate::api::produce::{
     self, Entry, RECORD_ERRORS_MAX, acks_of, refuse_all, refuse_transaction,
 };
@@ -474,18 +473,16 @@ impl Produces {
             cx.core.steady_ms(),
         )?;
         let partition = &mut hosted.partition;
-        let origin = match produce_version >= VERSION_2_FROM {
-            true => Origin::ClientOfVersion2,
-            false => Origin::Client,
-        };
+        let origin = origin_of(produce_version);
+        let claim = cx.world.claim(terms.transactional_id.as_deref().unwrap_or_default());
         let memory = &mut PoolMemory(cx.core.pool());
         let appended = match verified {
             _ if acks == Acks::All && partition.is_under_min_isr() => {
                 Err(ErrorCode::NotEnoughReplicas)
             }
-            None if !partition.transaction_is_verified(&header, origin) => {
+            None if partition.needs_verification(&header, origin, claim) => {
                 let why = "Too many transactions are being verified.";
-                let guard = partition.begin_verification(&header).map_err(|code| (code, why))?;
+                let guard = partition.begin_verification(&header, claim).map_err(|it| (it, why))?;
                 let producer = (header.producer_id, header.producer_epoch);
                 let (of, records) = (hosted.of, records.unwrap_or_default().to_vec());
                 let batch = Unverified { slot, of, waiter, guard, producer, records };

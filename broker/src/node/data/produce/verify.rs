@@ -13,6 +13,7 @@ use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_machines::txn;
 use ringlog_machines::validate::ProduceError;
+use ringlog_storage::producer::Origin;
 use ringlog_wire::batch::INFLATED_BYTES_MAX;
 use ringlog_wire::error::ErrorCode;
 
@@ -24,7 +25,7 @@ use crate::node::message::{CoordinatorCaller, Message, ProduceFor, Produced};
 /// The most bytes of records that may wait for transaction coordinators on one shard.
 pub const VERIFYING_BYTES_MAX: usize = 32 << 20;
 /// The first Produce version whose transactions are of version 2 (KIP-890).
-pub const VERSION_2_FROM: i16 = 12;
+const VERSION_2_FROM: i16 = 12;
 /// The first Produce version whose clients know TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 11;
 
@@ -52,6 +53,11 @@ pub struct PendingVerification {
 struct Owner {
     on_behalf: ProduceFor,
     version: i16,
+}
+
+/// The checks that apply to the batches of a Produce request of this version.
+pub fn origin_of(version: i16) -> Origin {
+    if version >= VERSION_2_FROM { Origin::ClientOfVersion2 } else { Origin::Client }
 }
 
 /// The error for a producer whose transaction was not verified. Clients from before KIP-890 know
@@ -108,8 +114,8 @@ impl Produces {
         let (mut asked, mut waiting) = (Vec::new(), Vec::new());
         let mut producer = None;
         for batch in terms.unverified.drain(..) {
-            let (id, epoch) = batch.producer;
-            let known = cx.logs.get(batch.slot).and_then(|it| it.partition.verifying(id, epoch));
+            let hosted = cx.logs.get(batch.slot);
+            let known = hosted.and_then(|it| it.partition.verifying(batch.producer, batch.guard));
             if let Some(earlier) = known.filter(|other| *other != key)
                 && let Some(pending) = self.verifications.get_mut(earlier)
                 && pending.transactional_id == transactional_id
