@@ -10,7 +10,7 @@
 //! Invariant: at most [`PRODUCERS_MAX`] refusals are remembered, each for at most
 //! [`REMEMBERED_MS`].
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use ringlog_storage::producer::ProducerTable;
@@ -100,38 +100,57 @@ impl EarlyProducers {
 /// Like `EarlyProducers`, for partitions that are not in this broker's metadata yet. In a cluster,
 /// a client may learn of a partition before the broker does. Such a partition has no owning shard
 /// yet, so the connection's shard remembers the refusal.
+///
+/// Nobody checks the rights to an unknown topic id. So each principal has its own table, and can
+/// neither make another's batches wait nor take all the room.
 #[derive(Debug, Default)]
-pub struct UnknownPartitions(EarlyProducers);
+pub struct UnknownPartitions {
+    by_principal: BTreeMap<Principal, EarlyProducers>,
+    /// The refusals in all tables.
+    count: usize,
+}
 
 /// A topic's name and id as a request gives them, and the client that sent the request.
 pub type NamedBy<'a> = (&'a str, Uuid, &'a Principal);
 
 impl UnknownPartitions {
-    /// The table key of a partition. Nobody checks the rights to an unknown topic id, so the key
-    /// includes the client: it must not be able to make another client's batches wait.
-    fn key(topic: NamedBy<'_>, index: i32) -> TopicPartition {
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(topic);
+    /// The table key of a partition. A hash stands in for the topic's name and id.
+    fn key((name, id, _): NamedBy<'_>, index: i32) -> TopicPartition {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((name, id));
         TopicPartition { topic: Uuid(u128::from(hash).to_be_bytes()), index }
     }
 
-    /// Notes that `records` were refused.
+    /// Notes that `records` were refused, unless their principal already has as many refusals as
+    /// there is room left.
     pub fn refused(&mut self, topic: NamedBy<'_>, index: i32, records: &[u8], now_ms: i64) {
-        if let Ok(header) = BatchHeader::parse(records) {
-            self.0.refused(Self::key(topic, index), &header, now_ms);
+        let Ok(header) = BatchHeader::parse(records) else { return };
+        let before = self.by_principal.get(topic.2).map_or(0, |own| own.0.len());
+        if header.has_producer_id() && before < PRODUCERS_MAX - self.count {
+            let own = self.by_principal.entry(topic.2.clone()).or_default();
+            own.refused(Self::key(topic, index), &header, now_ms);
+            self.count += own.0.len() - before;
         }
     }
 
     /// Whether `records` follow a refused batch that has not been retried on this shard yet.
     #[inline]
     pub fn is_overtaking(&mut self, topic: NamedBy<'_>, index: i32, records: &[u8]) -> bool {
-        !self.0.0.is_empty()
-            && BatchHeader::parse(records)
-                .is_ok_and(|header| self.0.must_wait(Self::key(topic, index), &header))
+        let Some(own) = self.by_principal.get_mut(topic.2) else { return false };
+        let Ok(header) = BatchHeader::parse(records) else { return false };
+        let before = own.0.len();
+        let must_wait = own.must_wait(Self::key(topic, index), &header);
+        self.count -= before - own.0.len();
+        must_wait
     }
 
     /// Forgets refusals that their producers no longer retry.
     pub fn expire(&mut self, now_ms: i64) {
-        self.0.expire(now_ms);
+        self.by_principal.retain(|_, own| {
+            own.expire(now_ms);
+            own.0.shrink_to(2 * own.0.len());
+            !own.0.is_empty()
+        });
+        self.count = self.by_principal.values().map(|own| own.0.len()).sum();
     }
 }
 
@@ -166,6 +185,21 @@ mod tests {
         assert!(!unknown.is_overtaking(("new", Uuid::ZERO, &eve), 0, &batch(7, 0, 1)));
         assert!(!unknown.is_overtaking(topic, 0, &batch(7, 0, 0)));
         assert!(!unknown.is_overtaking(topic, 0, &batch(7, 0, 1)));
+    }
+
+    #[test]
+    fn one_client_cannot_fill_the_table_of_unknown_partitions() {
+        let (bob, eve) = (Principal::user("bob"), Principal::user("eve"));
+        let (of_bob, of_eve) = (("new", Uuid::ZERO, &bob), ("new", Uuid::ZERO, &eve));
+        let (mut unknown, first) = (UnknownPartitions::default(), batch(7, 0, 0));
+        (0..PRODUCERS_MAX as i32).for_each(|index| unknown.refused(of_eve, index, &first, 0));
+        assert_eq!(unknown.count, PRODUCERS_MAX / 2);
+        unknown.refused(of_bob, 0, &first, 1);
+        assert!(unknown.is_overtaking(of_bob, 0, &batch(7, 0, 1)));
+        unknown.expire(REMEMBERED_MS);
+        assert_eq!((unknown.count, unknown.by_principal.len()), (1, 1));
+        assert!(!unknown.is_overtaking(of_bob, 0, &first));
+        assert_eq!(unknown.count, 0);
     }
 
     #[test]
