@@ -6,6 +6,7 @@ pub(super) mod refusals;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ringlog_machines::access::Principal;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::create_topics::{
@@ -137,7 +138,17 @@ fn wrap(request: &Request<'_>) -> Wrapped {
         (!Bug::ForwardWithoutPrincipal.is_planted()).then(|| request.principal.encode());
     let bytes = request_data.len();
     let envelope = EnvelopeRequest { request_data, request_principal, client_host_address };
-    Wrapped { envelope, wait: WAIT_MAX, is_optional: false, check: None, own: None, bytes }
+    // A token does not give its owner a second share of the queue.
+    let principal = Principal { is_token: false, ..request.principal.clone() };
+    Wrapped {
+        envelope,
+        principal,
+        wait: WAIT_MAX,
+        is_optional: false,
+        check: None,
+        own: None,
+        bytes,
+    }
 }
 
 /// The error that tells a client why its request has no response from the controller.

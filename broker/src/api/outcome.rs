@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringlog_machines::access::Principal;
 use ringlog_machines::coordinator;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::topics::Place;
@@ -81,6 +82,8 @@ pub struct PartitionCall {
 pub struct Wrapped {
     /// The request, with its client's principal and address.
     pub envelope: EnvelopeRequest,
+    /// The client, whose share of the queue the request uses.
+    pub principal: Principal,
     /// How long the client waits for the controller.
     pub wait: Duration,
     /// Whether the client can be answered without the controller. Such a request waits only

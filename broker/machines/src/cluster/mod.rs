@@ -5,6 +5,7 @@ pub mod admission;
 pub mod availability;
 pub mod changes;
 pub mod directories;
+pub mod fair_queue;
 pub mod holds;
 pub mod isr_changes;
 pub mod membership;

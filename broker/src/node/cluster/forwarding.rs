@@ -1,14 +1,15 @@
 //! Forwards clients' administrative requests to the active controller (`broker/KRAFT.md` F4).
 //!
 //! Invariants:
-//! - Requests are sent in order, one at a time, and repeated when the controller changes.
+//! - Requests are sent one at a time, and repeated when the controller changes. Principals take
+//!   turns, and the requests of each keep their order.
 //! - Each is answered once, with the controller's response or with the reason why there is none.
 //! - A response of a Ringlog controller waits until every shard has applied the change, or until
 //!   the request's deadline. So the client finds its change on any connection to this broker.
 
-use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use ringlog_machines::cluster::fair_queue::FairQueue;
 use ringlog_shard::{Remote, ShardId};
 use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
 use ringlog_wire::api::envelope::{self, EnvelopeResponse};
@@ -31,9 +32,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long an optional request waits for a controller that the network may have cut off.
 const OPTIONAL_WAIT: Duration = Duration::from_millis(500);
 
-/// The most requests that may be in progress, and their bytes at which new requests are refused.
-const REQUESTS_MAX: usize = 4096;
-const BYTES_MAX: usize = 32 << 20;
+/// The bytes of held responses at which no further request is sent.
+const HELD_BYTES_MAX: usize = 32 << 20;
 
 /// A request in the queue.
 struct Queued {
@@ -53,11 +53,9 @@ struct Held {
 /// The queue of forwarded requests, and the connection for it.
 pub struct Forwarding {
     pub link: Link,
-    /// The first request may be in flight.
-    queue: VecDeque<Queued>,
+    /// The first request may be in flight. The requests in `held` still count in this queue.
+    queue: FairQueue<Queued>,
     held: Vec<Held>,
-    /// The memory of the requests in `queue` and `held`.
-    bytes: usize,
 }
 
 fn answer(shards: &Remote<Message>, request: Forward, result: Result<Vec<u8>, Failure>) {
@@ -80,7 +78,7 @@ fn as_if_wrapped(response: CreateTopicsResponse) -> EnvelopeResponse {
 impl Forwarding {
     pub fn new(node_id: i32) -> Forwarding {
         let link = Link::to_controller("forwarding", node_id);
-        Forwarding { link, queue: VecDeque::new(), held: Vec::new(), bytes: 0 }
+        Forwarding { link, queue: FairQueue::default(), held: Vec::new() }
     }
 
     /// Queues a request. `is_remote` says that the active controller is in another process.
@@ -91,13 +89,13 @@ impl Forwarding {
         request: Forward,
         is_remote: bool,
     ) {
-        if self.queue.len() + self.held.len() >= REQUESTS_MAX || self.bytes >= BYTES_MAX {
+        if !self.queue.has_room(&request.wrapped.principal) {
             return answer(shards, request, Err(Failure::Backlog));
         }
-        self.bytes += request.wrapped.bytes;
+        let (principal, bytes) = (request.wrapped.principal.clone(), request.wrapped.bytes);
         let is_brief = is_remote && request.wrapped.is_optional;
         let deadline = now + if is_brief { OPTIONAL_WAIT } else { request.wrapped.wait };
-        self.queue.push_back(Queued { deadline, request, was_sent: false });
+        self.queue.push(principal, bytes, Queued { deadline, request, was_sent: false });
     }
 
     /// When the next request has to be answered, whatever the controller does.
@@ -108,7 +106,7 @@ impl Forwarding {
     /// Takes the request at `index` out of the queue and answers it.
     fn fail(&mut self, shards: &Remote<Message>, index: usize, failure: Failure) {
         let Some(Queued { request, .. }) = self.queue.remove(index) else { return };
-        self.bytes -= request.wrapped.bytes;
+        self.queue.release(&request.wrapped.principal, request.wrapped.bytes);
         answer(shards, request, Err(failure));
     }
 
@@ -120,8 +118,12 @@ impl Forwarding {
         shards: &Remote<Message>,
         outage: Option<Failure>,
     ) {
-        for index in (0..self.queue.len()).rev() {
-            let Queued { deadline, was_sent, ref request } = self.queue[index];
+        let count = self.queue.iter().len();
+        for index in (0..count).rev() {
+            let Some(&mut Queued { deadline, was_sent, ref request }) = self.queue.get_mut(index)
+            else {
+                continue;
+            };
             let failure = match &outage {
                 Some(Failure::ControllerFailed) => Failure::ControllerFailed,
                 Some(failure) if request.wrapped.is_optional => failure.clone(),
@@ -143,7 +145,8 @@ impl Forwarding {
     pub fn release(&mut self, now: Instant, shards: &Remote<Message>, applied_offset: i64) {
         let is_due = |it: &mut Held| it.offset <= applied_offset || it.queued.deadline <= now;
         for Held { queued, response, .. } in self.held.extract_if(.., is_due) {
-            self.bytes -= queued.request.wrapped.bytes + response.len();
+            let Wrapped { principal, bytes, .. } = &queued.request.wrapped;
+            self.queue.release(principal, bytes + response.len());
             answer(shards, queued.request, Ok(response));
         }
     }
@@ -152,10 +155,10 @@ impl Forwarding {
     pub fn poll(&mut self, core: &mut ControlCore, resolver: &Resolver, has_controller: bool) {
         // Send nothing without a controller: an unsent request is known to have changed nothing.
         // The link stays connected when idle, because the process may run out of descriptors.
-        let has_room = self.held.iter().map(|it| it.response.len()).sum::<usize>() < BYTES_MAX;
+        let has_room = self.held.iter().map(|it| it.response.len()).sum::<usize>() < HELD_BYTES_MAX;
         if self.link.poll(core, resolver, has_controller)
             && has_room
-            && let Some(next) = self.queue.front_mut()
+            && let Some(next) = self.queue.get_mut(0)
         {
             next.was_sent = true;
             let Wrapped { envelope, own, .. } = &next.request.wrapped;
@@ -178,8 +181,8 @@ impl Forwarding {
         match (error_code, response_data) {
             (ErrorCode::NotController, _) => self.link.pause(core.now() + RETRY_PAUSE),
             (ErrorCode::None, Some(response)) => {
-                let Some(queued) = self.queue.pop_front() else { return };
-                self.bytes += response.len();
+                let Some(queued) = self.queue.remove(0) else { return };
+                self.queue.grow(&queued.request.wrapped.principal, response.len());
                 self.held.push(Held { queued, offset: metadata_offset, response });
             }
             (code, _) => self.fail(shards, 0, Failure::Refused(code)),
