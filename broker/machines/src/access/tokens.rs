@@ -60,6 +60,28 @@ pub fn owner(request: &CreateDelegationTokenRequest, requester: &Principal) -> P
     Principal { kind, ..Principal::user(name) }
 }
 
+/// Finds a token's id by its secret. The keys are digests of the secrets, so the time of a search
+/// tells nothing about a secret.
+#[derive(Default)]
+pub struct TokenIds(BTreeMap<Vec<u8>, String>);
+
+impl TokenIds {
+    /// Adds the token `id`.
+    pub fn insert(&mut self, key: &Secret, id: &str) {
+        self.0.insert(Hash::Sha256.digest(&hmac(key, id)), id.into());
+    }
+
+    /// Removes the token `id`.
+    pub fn remove(&mut self, key: &Secret, id: &str) {
+        self.0.remove(&Hash::Sha256.digest(&hmac(key, id)));
+    }
+
+    /// The id of the token with this secret.
+    pub fn find(&self, secret: &[u8]) -> Option<&str> {
+        self.0.get(&Hash::Sha256.digest(secret)).map(String::as_str)
+    }
+}
+
 /// Caches the SCRAM keys of tokens. Deriving them takes 1 to 3 ms, and a stranger who has seen a
 /// token's id must not be able to cause that work with each attempt.
 #[derive(Default)]

@@ -14,7 +14,7 @@ use ringlog_wire::records::{
 };
 
 use super::sessions::Sessions;
-use crate::access::tokens::TokenSettings;
+use crate::access::tokens::{TokenIds, TokenSettings};
 use crate::metadata::batches::{self, BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Stamp};
 use crate::metadata::bootstrap::{self, Node};
 use crate::metadata::fold::Fold;
@@ -55,6 +55,8 @@ pub struct Controller {
     pub(super) committed_end: i64,
     /// When expired delegation tokens are next removed, on the steady clock.
     pub(super) next_token_check_ms: i64,
+    /// The delegation tokens of the image, by their secrets.
+    pub(crate) token_ids: TokenIds,
     epoch: i32,
 }
 
@@ -66,8 +68,13 @@ impl Controller {
     pub(crate) fn new(node: Node, settings: Settings, fold: Fold, epoch: i32) -> Controller {
         let (sessions, committed_end) = (Sessions::default(), fold.staged().applied.offset + 1);
         let mutations = Mutations::new(Window::of_controller(&settings.statics));
+        let mut token_ids = TokenIds::default();
+        if let Some(TokenSettings { key, .. }) = &settings.tokens {
+            fold.staged().security.tokens().for_each(|it| token_ids.insert(key, &it.token_id));
+        }
         Controller {
             next_token_check_ms: 0,
+            token_ids,
             node,
             settings,
             sessions,

@@ -3,7 +3,6 @@
 
 use ringlog_wire::api::create_delegation_token::{CreatableRenewers, CreateDelegationTokenRequest};
 use ringlog_wire::records::{DelegationTokenRecord, RemoveDelegationTokenRecord};
-use ringlog_wire::sasl::scram;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::machine::{Batches, Controller};
@@ -12,8 +11,8 @@ use crate::access::tokens::{self, TokenSettings};
 
 /// The first metadata version with delegation tokens (3.6-IV2).
 const TOKENS_FROM: i16 = 14;
-/// The most tokens of a cluster. Every user may create tokens, and finding a token by its secret
-/// takes about 2 µs for each token that exists.
+/// The most tokens of a cluster. Every user may create tokens, and a new controller takes about
+/// 3 µs for each token to index it.
 const TOKENS_MAX: usize = 10_000;
 /// The most tokens that one user may have requested, so that others can still get some.
 const TOKENS_PER_REQUESTER_MAX: usize = 1000;
@@ -76,13 +75,15 @@ impl Controller {
         if principals.map(String::len).sum::<usize>() > PRINCIPALS_BYTES_MAX {
             return Err(ErrorCode::InvalidRequest);
         }
-        let hmac = tokens::hmac(&settings.key, &token.token_id);
+        let key = settings.key.clone();
         let all = || self.image().security.tokens();
         let own = all().filter(|it| it.requester == token.requester);
         if all().count() >= TOKENS_MAX || own.count() >= TOKENS_PER_REQUESTER_MAX {
             return Err(ErrorCode::PolicyViolation);
         }
         self.append_split(caller.now_ms, vec![token.clone().into()], out);
+        self.token_ids.insert(&key, &token.token_id);
+        let hmac = tokens::hmac(&key, &token.token_id);
         Ok((token, hmac))
     }
 
@@ -120,8 +121,8 @@ impl Controller {
     }
 
     fn find_token(&self, hmac: &[u8]) -> Result<DelegationTokenRecord, ErrorCode> {
-        let (key, mut all) = (&self.token_settings()?.key, self.image().security.tokens());
-        let found = all.find(|it| scram::are_equal(&tokens::hmac(key, &it.token_id), hmac));
+        self.token_settings()?;
+        let found = self.token_ids.find(hmac).and_then(|id| self.image().security.token(id));
         found.cloned().ok_or(ErrorCode::DelegationTokenNotFound)
     }
 
@@ -141,11 +142,12 @@ impl Controller {
         }
         let expiration_timestamp =
             token.max_timestamp.min(wall_ms.saturating_add(period_ms.max(0)));
-        let record = match period_ms {
-            0.. => DelegationTokenRecord { expiration_timestamp, ..token }.into(),
-            _ => RemoveDelegationTokenRecord { token_id: token.token_id }.into(),
-        };
-        self.append_split(now_ms, vec![record], out);
+        if period_ms < 0 {
+            self.remove_tokens(now_ms, vec![token.token_id], out);
+        } else {
+            let record = DelegationTokenRecord { expiration_timestamp, ..token };
+            self.append_split(now_ms, vec![record.into()], out);
+        }
         Ok(expiration_timestamp)
     }
 
@@ -157,8 +159,14 @@ impl Controller {
         }
         self.next_token_check_ms = now_ms.saturating_add(settings.check_interval_ms);
         let expired = self.image().security.tokens().filter(|it| tokens::has_expired(it, wall_ms));
+        self.remove_tokens(now_ms, expired.map(|it| it.token_id.clone()).collect(), out);
+    }
+
+    fn remove_tokens(&mut self, now_ms: i64, ids: Vec<String>, out: &mut Batches) {
+        let Some(settings) = &self.settings.tokens else { return };
+        ids.iter().for_each(|id| self.token_ids.remove(&settings.key, id));
         let removals =
-            expired.map(|it| RemoveDelegationTokenRecord { token_id: it.token_id.clone() }.into());
+            ids.into_iter().map(|token_id| RemoveDelegationTokenRecord { token_id }.into());
         self.append_split(now_ms, removals.collect(), out);
     }
 }

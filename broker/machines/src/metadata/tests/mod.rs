@@ -15,6 +15,7 @@ mod quotas;
 mod setting_names;
 mod settings;
 mod snapshot;
+mod tokens;
 mod upgrade;
 
 use std::collections::BTreeMap;
