@@ -211,6 +211,55 @@ fn a_regular_expression_matches_only_the_topics_that_the_member_may_describe() {
 }
 
 #[test]
+fn the_regular_expression_of_another_member_reveals_no_topic() {
+    use api::consumer_group_heartbeat::*;
+    let broker = start();
+    let mut admin = crate::groups::coordinator(&broker, "g");
+    let (own, other) = (admin.create("t-own", 4), admin.create("t-other", 1));
+    grant(&broker, &[(Read, Resource::group("g")), (Read, Resource::topic("t-own"))]);
+    let joining = |member_id: &str| {
+        with!(ConsumerGroupHeartbeatRequest {
+            group_id: "g".into(),
+            member_id: member_id.into(),
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_regex: Some("t-.*".into()),
+            topic_partitions: Some(Vec::new()),
+        })
+    };
+    let topics = |response: ConsumerGroupHeartbeatResponse| {
+        Vec::from_iter(
+            response.assignment.iter().flat_map(|it| &it.topic_partitions).map(|it| it.topic_id),
+        )
+    };
+    let mut rejoin = || topics(admin.call(&API, 1, &joining("admin")));
+    eventually("the resolution", || (rejoin().len() == 2).then_some(()));
+    let (mut client, mut member_epoch) = (guest(&broker), 0);
+    client.call::<_, ConsumerGroupHeartbeatResponse>(&API, 1, &joining("guest"));
+    // The guest gets all partitions when the first member has left.
+    let leave = ConsumerGroupHeartbeatRequest { member_epoch: EPOCH_LEAVE, ..joining("admin") };
+    assert_eq!(admin.call::<_, ConsumerGroupHeartbeatResponse>(&API, 1, &leave).errors(), []);
+    eventually("an assignment", || {
+        let response: ConsumerGroupHeartbeatResponse = client.call(&API, 1, &joining("guest"));
+        member_epoch = response.member_epoch;
+        let partitions = response.assignment.iter().flat_map(|it| &it.topic_partitions);
+        let is_complete = partitions.map(|it| it.partitions.len()).sum::<usize>() >= 4;
+        assert!(!topics(response).contains(&other.id));
+        is_complete.then_some(())
+    });
+    let quiet = with!(ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "guest".into(),
+        member_epoch,
+        rebalance_timeout_ms: -1
+    });
+    assert_eq!(topics(client.call(&API, 1, &quiet)), [own.id]);
+    grant(&broker, &[(Read, Resource::topic("t-other"))]);
+    eventually("the second topic", || {
+        topics(client.call(&API, 1, &quiet)).contains(&other.id).then_some(())
+    });
+}
+
+#[test]
 fn a_classic_member_is_assigned_only_the_topics_that_it_may_describe() {
     use api::consumer_group_heartbeat::*;
     use api::join_group::{self, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};

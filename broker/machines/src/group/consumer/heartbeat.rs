@@ -9,13 +9,14 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 use ringlog_wire::records::group::GroupRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::member::{Epochs, LEAVE_GROUP_STATIC_EPOCH, Member, MemberState};
+use super::member::{LEAVE_GROUP_STATIC_EPOCH, Member, MemberState};
 use super::reconcile::Goal;
 use super::resolving::Resolving;
 use super::step::Context;
 use super::target::{Bumped, Change};
 use super::timers::TimerKind;
 use super::{Answer, Client, ConsumerGroup, ConsumerGroupConfig, GroupError, check, records};
+use crate::access::{KeptRights, Operation, Resource};
 use crate::group::assignor::Partitions;
 
 /// The result of a heartbeat or join, computed but not yet applied to the group.
@@ -108,12 +109,14 @@ impl ConsumerGroup {
             && (request.subscribed_topic_names.is_some()
                 || request.subscribed_topic_regex.is_some())
             && request.topic_partitions.is_some();
-        let tells = joins || is_full || decided.assignment_changed;
+        // The rights can change at any time, so an assignment that depends on them is always sent.
+        let rights = client.rights.as_deref().filter(|_| member.regex().is_some());
+        let tells = joins || is_full || decided.assignment_changed || rights.is_some();
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(member.id.clone()),
             member_epoch: member.epoch,
             heartbeat_interval_ms: at.config.heartbeat_interval_ms,
-            assignment: tells.then(|| assignment(&member.assigned)),
+            assignment: tells.then(|| assignment(at, member, rights)),
             ..ConsumerGroupHeartbeatResponse::default()
         };
         let (records, member) = self.apply_step(at, decided);
@@ -372,10 +375,19 @@ fn updated(before: &Member, client: &Client, request: &ConsumerGroupHeartbeatReq
     member
 }
 
-fn assignment(assigned: &Epochs) -> Assignment {
+/// The member's assignment, without the topics that `rights` hide. Its regular expression may have
+/// been resolved with the rights of another member.
+fn assignment(at: &Context<'_>, member: &Member, rights: Option<&KeptRights>) -> Assignment {
+    let may_see = |topic: Uuid, rights: &KeptRights| {
+        at.topics
+            .with_id(topic)
+            .is_some_and(|(name, _)| rights.allows(Operation::Describe, Resource::topic(name)))
+    };
+    let shown =
+        member.assigned.iter().filter(|(topic, _)| rights.is_none_or(|it| may_see(**topic, it)));
     let of_topic = |(topic, of): (&Uuid, &BTreeMap<i32, i32>)| TopicPartitions {
         topic_id: *topic,
         partitions: of.keys().copied().collect(),
     };
-    Assignment { topic_partitions: assigned.iter().map(of_topic).collect() }
+    Assignment { topic_partitions: shown.map(of_topic).collect() }
 }
