@@ -18,7 +18,7 @@ use ringlog_wire::client::encode_request;
 use crate::common::client::fetch_request;
 use crate::common::process::{Launch, Process};
 use crate::common::records::{batch, values};
-use crate::common::tls::{Authority, connect, handshake};
+use crate::common::tls::{Authority, connect, handshake, version_1_and_its_offspring};
 use crate::common::{Client, Dir, eventually, free_ports};
 use crate::configs::{BROKER, alter};
 
@@ -316,6 +316,71 @@ fn the_controller_listener_demands_a_certificate_also_while_it_founds_its_cluste
         await_close(plain.stream);
         await_line(&node, "does not speak TLS");
     }
+}
+
+#[test]
+fn a_certificate_of_version_1_is_an_authority_only_if_it_is_self_signed() {
+    let site = Site::new();
+    let (leaf, of_leaf) = version_1_and_its_offspring("another", "eve");
+    let (root, of_root) = version_1_and_its_offspring("old", "old");
+    site.write("trust", &(site.authority.pem() + &leaf + &root));
+    let broker = site.launch(&[REQUIRED]).start();
+    assert!(is_served(broker.address, &site.authority.client(Some(&of_root))));
+    assert!(!is_served(broker.address, &site.authority.client(Some(&of_leaf))));
+}
+
+#[test]
+fn a_request_for_a_setting_that_no_listener_would_obey_is_refused() {
+    let site = Site::new();
+    let broker = site.launch(&[]).start();
+    let mut admin = connect(broker.address, &site.user("a"));
+    let store = format!("ssl.truststore.location={}", site.path("trust"));
+    for (change, words) in [
+        ("listener.name.ssl.ssl.principal.mapping.rules=DEFAULT".into(), "dynamically"),
+        ("ssl.principal.mapping.rules=DEFAULT".into(), "dynamically"),
+        (format!("listener.name.SSL.{store}"), "in lower case"),
+        (format!("listener.name.sssl.{store}"), "names no listener with TLS. This node has: ssl."),
+    ] {
+        let (code, text) = alter(&mut admin, BROKER, "1", &[&change]);
+        let text = text.unwrap_or_default();
+        assert!(code == ErrorCode::InvalidRequest && text.contains(words), "{change}: {text}");
+    }
+    let change = format!("listener.name.ssl.{store}");
+    assert_eq!(alter(&mut admin, BROKER, "1", &[&change]).0, ErrorCode::None);
+}
+
+#[test]
+fn a_restarted_controller_does_not_trust_an_authority_that_a_request_has_removed() {
+    let (site, removed, at) = (Site::new(), Authority::new("removed"), free_ports(2));
+    let narrow = site.write("narrow", &site.authority.pem());
+    site.write("trust", &(site.authority.pem() + &removed.pem()));
+    let stranger = site.authority.client(Some(&removed.issue("admin", 3000)));
+    let voters = format!("1@{at},2@127.0.0.1:{}", at.port() + 1);
+    let start = |id: u8| {
+        let launch = site.launch(&[
+            ("KAFKA_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
+            ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "SSL:SSL,CONTROLLER:SSL"),
+            REQUIRED,
+        ]);
+        let flags = format!("--shards 1 --memory 64M --node-id {id} --voters {voters}").leak();
+        Launch { flags, data: Some(site.path(&id.to_string()).into()), ..launch }.start_unready()
+    };
+    let both = [1, 2].map(start);
+    eventually("a cluster", || both.iter().all(|it| it.get("/ready").0 == 200).then_some(()));
+    assert!(is_served(at, &stranger));
+    let change = format!("listener.name.controller.ssl.truststore.location={narrow}");
+    let mut admin = connect(both[0].address, &site.user("a"));
+    eventually("the change", || {
+        alter(&mut admin, BROKER, "1", &[&change]).0.is_none().then_some(())
+    });
+    eventually("the end of the trust", || (!is_served(at, &stranger)).then_some(()));
+    drop(both);
+
+    // Without the second voter, the node's broker never registers.
+    let _alone = start(1);
+    eventually("the controller's port", || handshake(at, &site.user("a")).ok());
+    assert!(!is_served(at, &stranger));
+    assert!(is_served(at, &site.user("a")));
 }
 
 #[test]

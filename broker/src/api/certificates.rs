@@ -26,5 +26,7 @@ pub fn check<'a>(
     let mut names = change.changes.iter().map(|(name, ..)| name).chain(dropped);
     let tls = world.config.tls.clone();
     let is_needed = !tls.listeners().is_empty() && names.any(|name| is_of_tls(name));
-    is_needed.then(|| Box::new(move || tls.validate(&next)) as Check)
+    let asked = change.changes.iter().map(|(name, ..)| name).filter(|it| next.contains_key(*it));
+    let named = asked.map(String::as_str).try_for_each(|name| tls.check_listener_of(name));
+    is_needed.then(|| Box::new(move || named.and_then(|()| tls.validate(&next))) as Check)
 }

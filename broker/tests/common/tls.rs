@@ -4,8 +4,11 @@ use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, KeyPair,
+    BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, IsCa, Issuer,
+    KeyPair, PublicKeyData,
 };
 use ringlog_shard::tls::ClientTls;
 use ringlog_shard::tls::rustls::ClientConnection;
@@ -50,6 +53,40 @@ impl Authority {
         };
         ClientTls::from_settings(&setting).unwrap()
     }
+}
+
+/// One value of ASN.1 in DER, with less than 64 KiB of content.
+fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let content = parts.concat();
+    let head = match (content.len() as u16).to_be_bytes() {
+        [0, low @ ..128] => vec![tag, low],
+        [0, low] => vec![tag, 0x81, low],
+        [high, low] => vec![tag, 0x82, high, low],
+    };
+    [head, content].concat()
+}
+
+/// Returns a certificate of X.509 version 1 for `CN=subject`, and a key store for `CN=admin` that
+/// was signed with its key. Both are in PEM. The first has no valid signature, which a trust store
+/// does not need. It is built by hand, because rcgen writes only version 3.
+pub fn version_1_and_its_offspring(issuer: &str, subject: &str) -> (String, String) {
+    const SEQUENCE: u8 = 0x30;
+    let name = |text: &str| {
+        let common_name = der(SEQUENCE, &[&[6, 3, 85, 4, 3], &der(12, &[text.as_bytes()])]);
+        der(SEQUENCE, &[&der(0x31, &[&common_name])])
+    };
+    let ecdsa_with_sha_256 = der(SEQUENCE, &[&[6, 8, 42, 134, 72, 206, 61, 4, 3, 2]]);
+    let validity = der(SEQUENCE, &[&der(23, &[b"200101000000Z"]), &der(24, &[b"29990101000000Z"])]);
+    let (key, serial) = (KeyPair::generate().unwrap(), [2, 1, 1]);
+    let (issuer, own, public_key) = (name(issuer), name(subject), key.subject_public_key_info());
+    let fields =
+        der(SEQUENCE, &[&serial, &ecdsa_with_sha_256, &issuer, &validity, &own, &public_key]);
+    let text = STANDARD.encode(der(SEQUENCE, &[&fields, &ecdsa_with_sha_256, &[3, 2, 0, 0]]));
+    let (signer, admin) = (Issuer::new(named(subject), key), KeyPair::generate().unwrap());
+    (
+        format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n"),
+        admin.serialize_pem() + &named("admin").signed_by(&admin, &signer).unwrap().pem(),
+    )
 }
 
 /// Connects, and completes the client's side of the handshake. With TLS 1.3 the broker judges the

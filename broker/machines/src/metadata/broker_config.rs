@@ -274,13 +274,15 @@ pub fn without_listener(name: &str) -> Option<&str> {
 /// Checks that dynamic settings may be set for this broker id, or with `""` for the whole cluster.
 ///
 /// # Errors
-/// A message for the user that lists the settings that need a listener prefix or a broker id.
+/// A message for the user that lists the settings that need a listener prefix, one in lower
+/// case, or a broker id.
 pub fn check_scope(broker: &str, asked: &[&str]) -> Result<(), String> {
     let refuse = |text: &str, is_refused: fn(&str) -> bool| {
         let names: Vec<&str> = asked.iter().copied().filter(|name| is_refused(name)).collect();
         if names.is_empty() { Ok(()) } else { Err(format!("{text}: [{}]", names.join(", "))) }
     };
     refuse("These configs can be updated only with a listener's prefix", is_per_listener)?;
+    refuse("These configs need their listener's name in lower case", has_listener_in_capitals)?;
     if broker.is_empty() {
         refuse("These configs need a broker id, they have no cluster default", is_per_broker)?;
     }
@@ -291,6 +293,12 @@ pub fn check_scope(broker: &str, asked: &[&str]) -> Result<(), String> {
 /// only at its start, although Kafka takes some of them while it runs.
 pub fn is_for_sasl(name: &str) -> bool {
     name.contains("sasl.") || name.ends_with("connections.max.reauth.ms")
+}
+
+/// Neither Ringlog nor Kafka would ever read such a setting.
+fn has_listener_in_capitals(name: &str) -> bool {
+    without_listener(name)
+        .is_some_and(|base| name[..name.len() - base.len()].contains(char::is_uppercase))
 }
 
 /// Key and trust stores belong to one listener.

@@ -54,6 +54,21 @@ impl Tls {
         self.0.iter().try_for_each(|listener| listener.validate(dynamic))
     }
 
+    /// Checks that a dynamic TLS setting with a listener's prefix names one of these listeners.
+    ///
+    /// # Errors
+    /// A message for the user.
+    pub fn check_listener_of(&self, setting: &str) -> Result<(), String> {
+        let Some(rest) = setting.strip_prefix("listener.name.") else { return Ok(()) };
+        let names: Vec<_> = self.0.iter().map(|listener| listener.name.to_lowercase()).collect();
+        let is_named =
+            |name: &String| rest.strip_prefix(name).is_some_and(|it| it.starts_with('.'));
+        if !is_of_tls(setting) || names.iter().any(is_named) {
+            return Ok(());
+        }
+        Err(format!("{setting} names no listener with TLS. This node has: {}.", names.join(", ")))
+    }
+
     fn client(&self, name: &str) -> Option<ClientTls> {
         self.of(name)?.client.clone()
     }
