@@ -37,7 +37,7 @@ fn topics_are_looked_after_from_the_command_line() {
     good(&["list"], "");
     let setting = "max.message.bytes=2000";
     let create = ["create", "--topic", "orders", "--partitions", "2", "--config", setting];
-    good(&create, "created topic orders with 2 partitions of 1 replicas\n");
+    good(&create, "created topic orders with 2 partitions of 1 replica\n");
     bad(&create, 7, "TOPIC_ALREADY_EXISTS");
     good(&[&create[..], &["--if-not-exists"]].concat(), "topic orders exists already\n");
     bad(&["create", "--topic", "b@d"], 2, "INVALID_TOPIC_EXCEPTION");
@@ -46,7 +46,7 @@ fn topics_are_looked_after_from_the_command_line() {
     bad(&["create", "--topic", "x", "--replication-factor", "3"], 2, "INVALID_REPLICATION_FACTOR");
     good(
         &["create", "--topic", "another"],
-        "created topic another with 1 partitions of 1 replicas\n",
+        "created topic another with 1 partition of 1 replica\n",
     );
     good(&["list"], "another\norders\n");
     good(&["alter", "--topic", "orders", "--partitions", "3"], "topic orders has 3 partitions\n");

@@ -300,7 +300,7 @@ test('learn why a partition is offline', async (t) => {
   await create(nodes[0], 'sturdy', 3, '--replication-factor', 3);
   await nodes[2].kill();
   const you = await Visitor.open(t, browser, nodes[0].url);
-  await you.sees('have no leader');
+  await you.sees(/The partition fragile-\d has no leader/);
   await you.inspects('overview-problems');
   await you.follow('Cluster');
   await you.page.getByRole('row', { name: /fragile-\d Offline.*Broker 3 is stopped/ }).waitFor();

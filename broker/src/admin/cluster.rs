@@ -227,14 +227,14 @@ impl Admin {
                  run `ringlog cluster decommission {id}`."
             )
         }));
-        problems.extend(shortage(&topics, "have no leader", |it| it.leader.is_none()));
+        problems.extend(shortage(&topics, "no leader", |it| it.leader.is_none()));
         problems.extend(partitions(&topics).any(|(_, it)| it.leader.is_none()).then(|| {
             "If the stopped brokers are gone for good, run `ringlog cluster force-leaders`.".into()
         }));
-        problems.extend(shortage(&topics, "have a leader that cannot use its log", |it| {
+        problems.extend(shortage(&topics, "a leader that cannot use its log", |it| {
             it.leader.is_some() && it.health == Health::Offline
         }));
-        problems.extend(shortage(&topics, "have replicas that are not in sync", |it| {
+        problems.extend(shortage(&topics, "replicas that are not in sync", |it| {
             matches!(it.health, Health::UnderReplicated | Health::BelowMinIsr)
         }));
         let unhealthy = partitions(&topics).filter_map(|(topic, it)| {
@@ -271,7 +271,7 @@ fn broker(broker: &DescribeClusterBroker, topics: &[Topic]) -> Broker {
     }
 }
 
-/// A sentence about the partitions that pass `test`, if there are any.
+/// A sentence about the partitions that pass `test`, if there are any. They have `what`.
 fn shortage(topics: &[Topic], what: &str, test: fn(&Partition) -> bool) -> Option<String> {
     let found: Vec<_> = partitions(topics).filter(|(_, it)| test(it)).collect();
     let missing = found.iter().flat_map(|(_, it)| {
@@ -283,9 +283,11 @@ fn shortage(topics: &[Topic], what: &str, test: fn(&Partition) -> bool) -> Optio
     (!found.is_empty()).then(|| {
         let (count, brokers) = (found.len(), brokers.join(", "));
         let names = names.collect::<Vec<_>>().join(", ");
-        format!(
-            "{count} partitions {what}, among them {names}. They wait for these brokers: {brokers}."
-        )
+        let subject = match count {
+            1 => format!("The partition {names} has {what}. It waits"),
+            _ => format!("{count} partitions have {what}, among them {names}. They wait"),
+        };
+        format!("{subject} for these brokers: {brokers}.")
     })
 }
 

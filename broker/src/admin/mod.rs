@@ -24,6 +24,7 @@ mod reset;
 mod settings;
 mod topics;
 pub(crate) mod view;
+mod words;
 
 pub use self::client::{Bootstrap, Client};
 pub use self::cluster::{Broker, ClusterStatus, QuorumStatus, UnhealthyPartition, Voter};
@@ -38,3 +39,4 @@ pub use self::producer::{NewMessage, Producer, Written};
 pub use self::reset::{ResetPartition, ResetPlan, ResetTarget, Selection};
 pub use self::settings::{Setting, SettingSource};
 pub use self::topics::{CreatedTopic, NewTopic, Partition, Topic, TopicSummary};
+pub(crate) use self::words::counted;

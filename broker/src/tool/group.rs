@@ -7,7 +7,8 @@ use super::connect::ConnectArgs;
 use super::output::{each, is_confirmed, json_line, numbers, or_dash, printable, say, warn};
 use super::{table, time};
 use crate::admin::{
-    Admin, Group, GroupPartition, Member, ResetPartition, ResetPlan, ResetTarget, Result, Selection,
+    Admin, Group, GroupPartition, Member, ResetPartition, ResetPlan, ResetTarget, Result,
+    Selection, counted,
 };
 
 /// Which cluster, and what to do.
@@ -207,8 +208,8 @@ fn reset(admin: &mut Admin, args: &ResetArgs, is_json: bool, out: &mut String) -
         *out += &json_line(&object);
     } else if is_agreed {
         *out += &format!(
-            "reset {} offsets of group {}\n",
-            plan.partitions.len(),
+            "reset {} of group {}\n",
+            counted(plan.partitions.len(), "offset", "offsets"),
             printable(&plan.group)
         );
     }
@@ -230,6 +231,7 @@ fn preview(plan: &ResetPlan) -> String {
     match plan.members {
         0 if plan.is_new => table + "The group does not exist. The reset creates it.",
         0 => table,
+        1 => format!("{table}The group has 1 member. Stop it before the reset."),
         count => format!("{table}The group has {count} members. Stop them before the reset."),
     }
 }

@@ -10,7 +10,7 @@ use super::connect::ConnectArgs;
 use super::output::{each, json_line, numbers, or_dash, printable, size};
 use super::table;
 use crate::admin::{
-    Admin, Error, ErrorKind, Health, NewTopic, Partition, Result, Topic, TopicSummary,
+    Admin, Error, ErrorKind, Health, NewTopic, Partition, Result, Topic, TopicSummary, counted,
 };
 
 /// Which broker, and what to do.
@@ -156,7 +156,10 @@ fn create(admin: &mut Admin, args: &CreateArgs, tell: Tell<'_>) -> Result<()> {
     match admin.create_topic(&new) {
         Ok(created) => {
             let counts = created.partitions.zip(created.replication_factor);
-            let counts = counts.map(|it| format!(" with {} partitions of {} replicas", it.0, it.1));
+            let counts = counts.map(|(partitions, replicas)| {
+                let partitions = counted(partitions, "partition", "partitions");
+                format!(" with {partitions} of {}", counted(replicas, "replica", "replicas"))
+            });
             let mut object = json!(created);
             object["is_created"] = true.into();
             tell(format!("created topic {name}{}\n", counts.unwrap_or_default()), object);
@@ -266,7 +269,7 @@ fn alter(admin: &mut Admin, args: &AlterArgs, tell: Tell<'_>) -> Result<()> {
     if let Some(count) = args.partitions {
         admin.add_partitions(name, count)?;
         let object = json!({"name": name, "partitions": count});
-        tell(format!("topic {name} has {count} partitions\n"), object);
+        tell(format!("topic {name} has {}\n", counted(count, "partition", "partitions")), object);
     }
     if !set.is_empty() || !delete.is_empty() {
         admin.change_settings(name, &set, delete)?;

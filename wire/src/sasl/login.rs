@@ -190,8 +190,9 @@ impl Login {
         let response =
             SaslAuthenticateResponse::read(VERSION, body).map_err(|it| it.to_string())?;
         if !response.error_code.is_none() {
-            let message = response.error_message.filter(|message| !message.is_empty());
-            return Err(message.unwrap_or(response.error_code.name().into()));
+            let reason =
+                response.error_message.as_deref().map(reason_in).filter(|it| !it.is_empty());
+            return Err(reason.unwrap_or(response.error_code.name()).into());
         }
         let message = String::from_utf8_lossy(&response.auth_bytes);
         match awaited {
@@ -231,6 +232,14 @@ impl Login {
             STANDARD.encode(hash.proof(&salted, &transcript))
         )))
     }
+}
+
+/// A broker's refusal without the words that only repeat that a login with a mechanism has failed.
+fn reason_in(message: &str) -> &str {
+    let openings =
+        ["Authentication failed: ", "Authentication failed during authentication due to "];
+    let reason = openings.iter().find_map(|it| message.strip_prefix(it)).unwrap_or(message);
+    reason.split_once(" with SASL mechanism ").map_or(reason, |(reason, _)| reason)
 }
 
 fn authenticate(message: String) -> Step {
@@ -294,6 +303,21 @@ mod tests {
             let answer = tell(&mut login, &challenge(NONCE, 4096)).unwrap();
             assert!(answer.ends_with(",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="));
             assert_eq!(tell(&mut login, signature).is_ok(), is_accepted, "{signature}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_the_failure_and_the_mechanism_once() {
+        for opening in
+            ["Authentication failed: ", "Authentication failed during authentication due to "]
+        {
+            let response = SaslAuthenticateResponse {
+                error_code: crate::ErrorCode::SaslAuthenticationFailed,
+                error_message: Some(format!("{opening}a typo with SASL mechanism SCRAM-SHA-256")),
+                ..Default::default()
+            };
+            let why = example().advance(&body(&response)).err();
+            assert_eq!(why.as_deref(), Some("the login with SCRAM-SHA-256 failed: a typo"));
         }
     }
 

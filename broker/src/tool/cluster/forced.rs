@@ -18,7 +18,7 @@ use ringlog_wire::api::list_offsets::{
 
 use super::moves::{SHOWN_MAX, reassign};
 use crate::admin::view::{Partition, View, address_of};
-use crate::admin::{Bootstrap, Client, Error, Result, check};
+use crate::admin::{Bootstrap, Client, Error, Result, check, counted};
 use crate::tool::output::{is_confirmed, say};
 use crate::tool::table;
 
@@ -34,7 +34,7 @@ struct LogEnd {
 pub fn force_leaders(bootstrap: &Bootstrap, is_yes: bool) -> Result<()> {
     let view = View::read(&mut Client::connect(bootstrap)?)?;
     let offline: Vec<_> = view.partitions.iter().filter(|it| it.leader < 0).collect();
-    say(&format!("{} partitions have no leader.", offline.len()));
+    say(&format!("{} no leader.", counted(offline.len(), "partition has", "partitions have")));
     let ends = log_ends(bootstrap, &view, &offline)?;
     let choices: Vec<_> =
         offline.iter().zip(ends).filter_map(|(it, ends)| Some((*it, best(it, &ends)?))).collect();
@@ -56,8 +56,9 @@ pub fn force_leaders(bootstrap: &Bootstrap, is_yes: bool) -> Result<()> {
     match offline.len().saturating_sub(elected) {
         0 => Ok(()),
         left => Err(Error::refused(format!(
-            "{left} partitions have no running replica. Start their brokers. If their records are \
-             lost for good, delete their topics, or start those brokers with empty directories"
+            "{} no running replica. Start the stopped brokers. If the records are lost for good, \
+             delete the topics, or start those brokers with empty directories",
+            counted(left, "partition has", "partitions have")
         ))),
     }
 }

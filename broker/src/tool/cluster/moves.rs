@@ -30,7 +30,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::plan::Plan;
 use crate::admin::view::{Partition, Quorum, View, address_of};
-use crate::admin::{Bootstrap, Client, Error, Result, check};
+use crate::admin::{Bootstrap, Client, Error, Result, check, counted};
 use crate::config::parse_bytes;
 use crate::tool::output::{is_confirmed, numbers, say};
 use crate::tool::table;
@@ -64,7 +64,8 @@ fn read_at_rest(client: &mut Client) -> Result<View> {
     match in_progress(client)?.len() {
         0 => View::read(client),
         count => Err(Error::refused(format!(
-            "{count} partitions are being moved. Wait for them, or run `ringlog cluster cancel`"
+            "{} being moved. Wait for that, or run `ringlog cluster cancel`",
+            counted(count, "partition is", "partitions are")
         ))),
     }
 }
@@ -88,14 +89,15 @@ pub fn balance(
     let factor = factor.unwrap_or(0);
     if factor > view.brokers.len() {
         return Err(Error::invalid(format!(
-            "--replication-factor: the cluster has only {} brokers",
-            view.brokers.len()
+            "--replication-factor: the cluster has only {}",
+            counted(view.brokers.len(), "broker", "brokers")
         )));
     }
     if min_isr.is_some_and(|count| usize::from(count) > view.brokers.len()) {
         let count = view.brokers.len();
         return Err(Error::invalid(format!(
-            "--min-insync-replicas: the cluster has only {count} brokers"
+            "--min-insync-replicas: the cluster has only {}",
+            counted(count, "broker", "brokers")
         )));
     }
     let mut plan = Plan::new(&view.partitions, racks(&view));
@@ -229,7 +231,8 @@ fn cancel_moves(bootstrap: &Bootstrap, view: &View, partitions: &[&Partition]) -
     let targets: Targets = moving.map(|it| (it, None)).collect();
     let (count, cancelled) = (targets.len(), reassign(&mut client, targets));
     cancelled.and(set_throttle(bootstrap, view, partitions.iter().copied(), None))?;
-    say(&format!("The moves of {count} partitions are cancelled. Finished moves stay."));
+    let moves = counted(count, "move is", "moves are");
+    say(&format!("{moves} cancelled. Finished moves stay."));
     Ok(())
 }
 
@@ -241,10 +244,10 @@ fn show(moves: &[(&Partition, Vec<i32>)], args: &MoveArgs) {
     let copies =
         moves.iter().flat_map(|(it, to)| to.iter().filter(|id| !it.replicas.contains(id))).count();
     say(&format!(
-        "{}The plan changes {} partitions and copies {copies} replicas, at up to {} per second \
-         for each broker.",
+        "{}The plan changes {} and copies {}, at up to {} per second for each broker.",
         table::render(&["PARTITION", "FROM", "TO"], &rows.collect::<Vec<_>>()),
-        moves.len(),
+        counted(moves.len(), "partition", "partitions"),
+        counted(copies, "replica", "replicas"),
         args.throttle
     ));
     if moves.iter().any(|(it, _)| it.replicas.len() == 1) {

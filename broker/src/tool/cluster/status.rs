@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::admin::{Admin, Bootstrap, ClusterStatus, Health, Result, Voter, now};
+use crate::admin::{Admin, Bootstrap, ClusterStatus, Health, Result, Voter, counted, now};
 use crate::tool::output::say;
 use crate::tool::table;
 
@@ -70,7 +70,10 @@ fn text(status: &ClusterStatus) -> String {
     let head = ["BROKER", "ADDRESS", "STATE", "RACK", "LEADERS", "REPLICAS"];
     text += &format!("\n{}\n", table::render(&head, &rows.collect::<Vec<_>>()));
     match status.is_healthy {
-        true => format!("{text}The cluster is healthy. It has {} partitions.", status.partitions),
+        true => format!(
+            "{text}The cluster is healthy. It has {}.",
+            counted(status.partitions, "partition", "partitions")
+        ),
         false => text + &status.problems.join("\n"),
     }
 }
