@@ -77,6 +77,8 @@ pub fn init(broker: &Broker, id: &str) -> Producer {
     let told = eventually("a producer id", || {
         let told: InitProducerIdResponse = client.call(&init_producer_id::API, 4, &request);
         match told.error_code {
+            // The broker names itself as the coordinator before it has opened the new log.
+            ErrorCode::NotCoordinator => None,
             ErrorCode::CoordinatorLoadInProgress | ErrorCode::ConcurrentTransactions => None,
             _ => Some(told),
         }

@@ -5,19 +5,16 @@
 
 use std::sync::Arc;
 
-use regex::RegexBuilder;
 use ringlog_machines::access::Operation::Describe;
-use ringlog_machines::access::Resource;
+use ringlog_machines::access::{KeptRights, Resource};
 use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
+use ringlog_machines::group::consumer::regex;
 use ringlog_machines::txn::{self, Event, Filters, IdFilter, Response};
 use ringlog_wire::api::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
 use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::available;
 use super::{Outcome, Request, View};
-
-/// The most bytes of memory that a compiled regular expression may use.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
 
 /// Answers a ListTransactions request.
 pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
@@ -26,7 +23,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
         Err(error) => return Outcome::malformed(request.api, error),
     };
     let to = request.reply_to();
-    let (filters, unknown) = match filters(body) {
+    let (filters, unknown) = match filters(body, view.guard.kept()) {
         Ok((filters, unknown)) => (Arc::new(filters), unknown),
         Err(error_code) => {
             let response = ListTransactionsResponse { error_code, ..Default::default() };
@@ -49,16 +46,18 @@ pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
 }
 
 /// Parses the request's filters. Also returns the state names that are unknown.
-fn filters(request: ListTransactionsRequest) -> Result<(Filters, Vec<String>), ErrorCode> {
+fn filters(
+    request: ListTransactionsRequest,
+    rights: Option<Arc<KeptRights>>,
+) -> Result<(Filters, Vec<String>), ErrorCode> {
     let pattern = request.transactional_id_pattern.filter(|pattern| !pattern.is_empty());
     let id = pattern.map(|pattern| {
-        // The whole id must match, as in Kafka.
-        let built = RegexBuilder::new(&format!("^(?:{pattern})$"))
-            .size_limit(PATTERN_BYTES_MAX)
-            .dfa_size_limit(PATTERN_BYTES_MAX)
-            .build();
-        let regex = built.map_err(|_| ErrorCode::InvalidRegularExpression)?;
-        Ok(IdFilter(Arc::new(move |id| regex.is_match(id))))
+        let regex = regex::compile(&pattern).map_err(|_| ErrorCode::InvalidRegularExpression)?;
+        Ok(IdFilter(Arc::new(move |id| {
+            // The rights come first, or the time of the match would tell about a hidden id.
+            let resource = Resource::transactional_id(id);
+            rights.as_ref().is_none_or(|it| it.allows(Describe, resource)) && regex.is_match(id)
+        })))
     });
     let (states, unknown) = txn::states_named(request.state_filters);
     let filters = Filters {

@@ -98,3 +98,21 @@ fn a_member_of_the_group_cannot_add_offsets_to_the_transaction_of_another() {
     assert_eq!(commit(&mut guest(&broker), "guest"), [InvalidProducerIdMapping]);
     assert_eq!(commit(&mut admin, "owner"), []);
 }
+
+#[test]
+fn a_pattern_finds_only_visible_ids_and_may_not_be_costly() {
+    use ringlog_wire::api::list_transactions::*;
+    let broker = start_with_guest();
+    init(&broker, "owner");
+    let list = |pattern: &str| {
+        let request =
+            with!(ListTransactionsRequest { transactional_id_pattern: Some(pattern.into()) });
+        let response: ListTransactionsResponse = guest(&broker).call(&API, 2, &request);
+        let ids = response.transaction_states.into_iter().map(|it| it.transactional_id);
+        (response.error_code, ids.collect::<Vec<_>>())
+    };
+    assert_eq!(list("(?i)GUEST|OWNER"), (ErrorCode::None, vec!["guest".into()]));
+    for costly in ["(?i)[ -\u{10FFFF}]".into(), r"\pL".repeat(17), "a".repeat(5000)] {
+        assert_eq!(list(&costly).0, ErrorCode::InvalidRegularExpression);
+    }
+}

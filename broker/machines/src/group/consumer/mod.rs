@@ -33,7 +33,7 @@ mod migrate;
 mod offsets;
 mod reconcile;
 mod records;
-mod regex;
+pub mod regex;
 mod replay;
 mod resolve;
 mod resolving;

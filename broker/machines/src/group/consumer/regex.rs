@@ -5,9 +5,12 @@
 //! `\d`, `\w`, `\s` and `\b`, a `{` that begins no count, `[` and doubled punctuation inside
 //! classes (which the crate would read as set operations), and no `x` flag.
 //!
+//! Clients choose these expressions, so the time to compile one is bounded. The crate takes about
+//! 5 ms to ignore the case in one wide class. So an expression that ignores case knows only ASCII.
+//!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
-use ::regex::{Regex, RegexBuilder};
+use ::regex::bytes::{Regex, RegexBuilder};
 
 /// The maximum length of a regular expression, in bytes.
 pub(super) const REGEX_BYTES_MAX: usize = 4 << 10;
@@ -16,8 +19,8 @@ pub(super) const REGEX_BYTES_MAX: usize = 4 << 10;
 const PROGRAM_BYTES: [usize; 3] = [2 << 10, 16 << 10, 192 << 10];
 /// The approximate size of one state of a compiled expression, in bytes.
 const STATE_BYTES: usize = 32;
-/// The most Unicode classes (`\p`, `\P`) in an expression. The `regex` crate needs about 1 ms to
-/// build each case-insensitive class.
+/// The most Unicode classes (`\p`, `\P`) in an expression. Each takes several KiB before the size
+/// limit applies.
 const UNICODE_CLASSES_MAX: usize = 16;
 /// An upper bound, in bytes, on the length of a named class such as `[:alpha:]`.
 const CLASS_NAME_BYTES_MAX: usize = 32;
@@ -28,15 +31,15 @@ const REPEAT_MAX: u32 = 1000;
 
 /// A compiled expression.
 #[derive(Clone, Debug)]
-pub(super) struct Expression {
+pub struct Expression {
     regex: Regex,
     states: usize,
 }
 
 impl Expression {
-    /// Whether a topic's whole name matches.
+    /// Whether the whole of a topic's name or of a transactional id matches.
     pub fn is_match(&self, name: &str) -> bool {
-        self.regex.is_match(name)
+        self.regex.is_match(name.as_bytes())
     }
 
     /// The worst-case number of steps to match `name`: each byte against each state.
@@ -45,14 +48,19 @@ impl Expression {
     }
 }
 
-/// Compiles an expression that a topic's whole name has to match. An error says what is wrong.
-pub(super) fn compile(pattern: &str) -> Result<Expression, String> {
+/// Compiles an expression that a whole name has to match.
+///
+/// # Errors
+/// What is wrong with the expression, in one line.
+pub fn compile(pattern: &str) -> Result<Expression, String> {
     if pattern.len() > REGEX_BYTES_MAX {
         return Err("expression is too long".to_string());
     }
-    let whole = format!(r"\A(?:{})\z", translated(pattern)?);
+    let (text, ignores_case) = translated(pattern)?;
+    let whole = format!(r"\A(?:{text})\z");
     for program_bytes in PROGRAM_BYTES {
         let mut builder = RegexBuilder::new(&whole);
+        builder.unicode(!ignores_case);
         builder.octal(true).size_limit(program_bytes).dfa_size_limit(DFA_BYTES_MAX);
         match builder.build() {
             Ok(regex) => return Ok(Expression { regex, states: program_bytes / STATE_BYTES }),
@@ -61,7 +69,10 @@ pub(super) fn compile(pattern: &str) -> Result<Expression, String> {
                 // The last line describes the error. The earlier lines only show its position.
                 let text = error.to_string();
                 let last = text.lines().last().unwrap_or_default();
-                return Err(last.trim_start_matches("error: ").to_string());
+                return Err(match last.trim_start_matches("error: ") {
+                    "Unicode not allowed here" => ONLY_ASCII.to_string(),
+                    why => why.to_string(),
+                });
             }
         }
     }
@@ -69,15 +80,17 @@ pub(super) fn compile(pattern: &str) -> Result<Expression, String> {
 }
 
 const TOO_LARGE: &str = "expression is too large";
+const ONLY_ASCII: &str = "an expression that ignores case may have only classes of ASCII";
 
-fn translated(pattern: &str) -> Result<String, String> {
+/// Returns the expression in the crate's syntax, and whether any part of it ignores case.
+fn translated(pattern: &str) -> Result<(String, bool), String> {
     let classes = pattern.matches(r"\p").count() + pattern.matches(r"\P").count();
     if classes > UNICODE_CLASSES_MAX {
         return Err(TOO_LARGE.to_string());
     }
     let mut out = String::with_capacity(pattern.len());
     let mut rest = pattern;
-    let mut depth = 0_usize;
+    let (mut depth, mut ignores_case) = (0_usize, false);
     while let Some(first) = rest.chars().next() {
         let used = match first {
             '\\' => escape(rest, false, &mut out)?,
@@ -85,7 +98,7 @@ fn translated(pattern: &str) -> Result<String, String> {
             '{' => repetition(rest, &mut out)?,
             '(' => {
                 depth += 1;
-                group(rest, &mut out)?
+                group(rest, &mut ignores_case, &mut out)?
             }
             ')' => {
                 // `a)(b` is invalid, but would become valid once `compile` wraps it in a group.
@@ -100,7 +113,7 @@ fn translated(pattern: &str) -> Result<String, String> {
         };
         rest = &rest[used..];
     }
-    Ok(out)
+    Ok((out, ignores_case))
 }
 
 /// Translates the escape that `text` begins with; returns its length.
@@ -233,7 +246,7 @@ fn count(text: &str) -> Option<&str> {
 
 /// Translates the parenthesis that `text` begins with; returns its length. Flags that RE2 does not
 /// have are refused.
-fn group(text: &str, out: &mut String) -> Result<usize, String> {
+fn group(text: &str, ignores_case: &mut bool, out: &mut String) -> Result<usize, String> {
     out.push('(');
     let Some(flags) = text.strip_prefix("(?") else { return Ok(1) };
     if flags.starts_with("P<") || flags.starts_with('<') {
@@ -244,6 +257,7 @@ fn group(text: &str, out: &mut String) -> Result<usize, String> {
     if !known {
         return Err("invalid or unsupported Perl syntax".to_string());
     }
+    *ignores_case |= flags.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'i');
     Ok(1)
 }
 
@@ -276,6 +290,8 @@ mod tests {
             ("[--/]", &["-", ".", "/"], &["0", ","]),
             ("[[:alpha:]]+", &["abc"], &["1"]),
             ("(?i)Orders", &["ORDERS"], &["x"]),
+            (r"(?i)[^x][a\D]ä.*", &["abä", "ABäö"], &["Xbä", "a1ä"]),
+            (r"\pL.", &["äö"], &["1ö"]),
             ("(?P<n>a)+", &["aa"], &["b"]),
             ("", &[""], &["a"]),
             (r"\bfoo\b", &["foo"], &["food"]),
@@ -339,7 +355,7 @@ mod tests {
         for unit in units {
             let text = filled(unit);
             let translated = super::translated(&text);
-            assert!(translated.is_err() || translated.is_ok_and(|t| t.len() <= 8 * text.len()));
+            assert!(translated.is_err() || translated.is_ok_and(|t| t.0.len() <= 8 * text.len()));
             let _ = compile(&text);
         }
         assert_eq!(super::count(&filled("{1")), None);
@@ -348,7 +364,12 @@ mod tests {
         for class in [r"\pL", r"\PL", r"[^\p{Greek}]"] {
             let error = compile(&format!("(?i){}", class.repeat(17))).expect_err(class);
             assert_eq!(error, "expression is too large");
-            compile(&format!("(?i){class}")).expect(class);
+            compile(&format!("(?-i){class}")).expect(class);
+        }
+        for class in ["[ -\u{10FFFF}]", r"[ -\x{10FFFF}]", r"\pL", r"[a\PL]"] {
+            for pattern in [format!("(?i){class}"), format!("a(?si:{class})")] {
+                assert_eq!(compile(&pattern).expect_err(class), super::ONLY_ASCII);
+            }
         }
     }
 

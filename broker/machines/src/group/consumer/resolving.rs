@@ -59,7 +59,8 @@ impl Current {
             self.position += 1;
             *steps = steps.saturating_sub(regex.steps(name));
             let may_see = |it: &KeptRights| it.allows(Operation::Describe, Resource::topic(name));
-            if regex.is_match(name) && rights.is_none_or(may_see) {
+            // The rights come first, or the time of the match would tell about a hidden name.
+            if rights.is_none_or(may_see) && regex.is_match(name) {
                 self.topics.insert(name.to_string());
             }
         }
