@@ -12,6 +12,7 @@ use ringlog_broker::tool::{output, time};
 use ringlog_wire::api::consumer_group_heartbeat::{
     self, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
+use ringlog_wire::api::leave_group::{self, LeaveGroupRequest, LeaveGroupResponse};
 use ringlog_wire::api::produce;
 use ringlog_wire::api::sync_group::{
     self, SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse,
@@ -392,6 +393,43 @@ fn members_of_both_protocols_are_shown_and_hostile_names_are_escaped() {
         let text = cli.out(words);
         assert!(text.contains("old\\u") && !text.contains(['\u{1b}', '\u{9b}']), "{text:?}");
     }
+}
+
+#[test]
+fn a_huge_assignment_is_bounded_and_breaks_no_table() {
+    let (broker, cli) = start(&[]);
+    let mut client = coordinator(&broker, "g");
+    let mut describe = |topic: String, count: i32| {
+        let assigned_partitions = vec![TopicPartition { topic, partitions: (0..count).collect() }];
+        let assignment = ConsumerProtocolAssignment { assigned_partitions, user_data: None };
+        let joined = join_new(&mut client, "g");
+        let (member_id, assignment) = (joined.member_id.clone(), assignment.to_bytes(0));
+        let request = SyncGroupRequest {
+            group_id: "g".into(),
+            generation_id: joined.generation_id,
+            member_id: joined.member_id,
+            assignments: vec![SyncGroupRequestAssignment { member_id, assignment }],
+            ..Default::default()
+        };
+        let _: SyncGroupResponse = client.call(&sync_group::API, 3, &request);
+        let (code, out, err) = cli.run("group describe --group g", b"");
+        let leave = LeaveGroupRequest {
+            group_id: "g".into(),
+            member_id: request.member_id,
+            ..Default::default()
+        };
+        let _: LeaveGroupResponse = client.call(&leave_group::API, 2, &leave);
+        assert_eq!(code, 0, "{err}");
+        (out.lines().count(), err)
+    };
+    // The member's session is short, so it joins again if a slow machine has let it expire.
+    eventually("a wide cell", || (describe("t".into(), 14_000).0 > 14_000).then_some(()));
+    assert!(describe("t".repeat(32_000), 100).0 < 20, "no topic has such a name");
+    let lines = eventually("the bound", || {
+        let (lines, err) = describe("t".repeat(249), 100_000);
+        err.contains("too large to show").then_some(lines)
+    });
+    assert!(lines < 20);
 }
 
 #[test]

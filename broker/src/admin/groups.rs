@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringlog_machines::metadata::names::check_topic_name;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::consumer_group_describe::{
@@ -30,6 +31,11 @@ const FIND_COORDINATOR: Api = Api { min: 4, ..find_coordinator::API };
 const OFFSET_FETCH: Api = Api { min: 8, max: 9, ..offset_fetch::API };
 /// The most groups that one request names.
 const GROUPS_PER_REQUEST_MAX: usize = 500;
+/// The most bytes of memory that the assignments in one answer may cause. A classic group's leader
+/// chooses its assignments freely, and each 4 bytes of them become a row with names.
+const ASSIGNMENTS_BYTES_MAX: usize = 64 << 20;
+/// The bytes that an assigned partition takes on its way to the answer, without its names.
+const ROW_BYTES: usize = 700;
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The state that older versions of DescribeGroups give for a group that does not exist.
 const DEAD: &str = "Dead";
@@ -128,9 +134,11 @@ pub(super) fn check_group(group: &str, code: ErrorCode, message: &Option<String>
     error.map_err(|error| error.about(format_args!("group {group}")))
 }
 
-/// A member's partitions by topic, sorted.
+/// A member's partitions by topic, sorted. Names that no topic can have are left out.
 fn assignment(topics: impl Iterator<Item = (String, Vec<i32>)>) -> BTreeMap<String, Vec<i32>> {
-    let mut all: BTreeMap<_, _> = topics.filter(|(_, indexes)| !indexes.is_empty()).collect();
+    let topics =
+        topics.filter(|(name, indexes)| !indexes.is_empty() && check_topic_name(name).is_ok());
+    let mut all: BTreeMap<_, _> = topics.collect();
     all.values_mut().for_each(|indexes| indexes.sort_unstable());
     all
 }
@@ -185,6 +193,24 @@ impl Group {
             assignor: found.assignor_name,
             ..Group::default()
         })
+    }
+
+    /// Takes the memory for the assignments from `room`, or else drops them. A group gets at most
+    /// half of the room, so that it cannot take the place of all others.
+    fn within(mut self, room: &mut usize) -> Group {
+        let of_member = |member: &Member| -> usize {
+            let row = |topic: &String| ROW_BYTES + 5 * topic.len() + 3 * member.id.len();
+            member.assignment.iter().map(|(topic, all)| all.len() * row(topic)).sum()
+        };
+        let bytes: usize = self.members.iter().map(of_member).sum();
+        if bytes <= *room / 2 {
+            *room -= bytes;
+        } else {
+            self.members.iter_mut().for_each(|member| member.assignment.clear());
+            self.problem =
+                Some(format!("The assignments of group {} are too large to show.", self.name));
+        }
+        self
     }
 
     /// Fills `partitions` from the members' assignments and the committed offsets.
@@ -266,7 +292,10 @@ impl Admin {
     /// Describes a group with its members and its committed offsets.
     pub(super) fn group_without_lag(&mut self, name: &str) -> Result<Group> {
         self.expect_groups(name)?;
-        self.retrying(|admin| only(admin.read_groups(&[name.into()])?.into_values().collect())?)
+        self.retrying(|admin| {
+            let mut room = ASSIGNMENTS_BYTES_MAX;
+            only(admin.read_groups(&[name.into()], &mut room)?.into_values().collect())?
+        })
     }
 
     /// Describes many groups with their members and their lag. A group that cannot be described
@@ -275,10 +304,10 @@ impl Admin {
     /// # Errors
     /// No broker answers.
     pub fn describe_listed(&mut self, listed: Vec<GroupSummary>) -> Result<Vec<Group>> {
-        let mut found = ByGroup::new();
+        let (mut found, mut room) = (ByGroup::new(), ASSIGNMENTS_BYTES_MAX);
         for chunk in listed.chunks(GROUPS_PER_REQUEST_MAX) {
             let names: Vec<String> = chunk.iter().map(|it| it.name.clone()).collect();
-            found.extend(self.read_groups(&names)?);
+            found.extend(self.read_groups(&names, &mut room)?);
         }
         let groups = listed.into_iter().map(|it| {
             let GroupSummary { name, state, kind, protocol_type, coordinator } = it;
@@ -340,7 +369,8 @@ impl Admin {
     }
 
     /// Asks the coordinators once for the members and the committed offsets of the groups.
-    fn read_groups(&mut self, names: &[String]) -> Result<ByGroup<Group>> {
+    /// `room` is what is left of [`ASSIGNMENTS_BYTES_MAX`].
+    fn read_groups(&mut self, names: &[String], room: &mut usize) -> Result<ByGroup<Group>> {
         let (mut groups, mut by_coordinator) = (ByGroup::new(), BTreeMap::<i32, Vec<_>>::new());
         for (name, coordinator) in self.coordinators(names)? {
             match coordinator {
@@ -350,7 +380,7 @@ impl Admin {
         }
         for (id, names) in by_coordinator {
             let answers =
-                self.members(id, &names).and_then(|it| Ok((it, self.commits(id, &names)?)));
+                self.members(id, &names, room).and_then(|it| Ok((it, self.commits(id, &names)?)));
             match answers {
                 Ok((members, mut commits)) => {
                     groups.extend(members.into_iter().map(|(name, it)| {
@@ -370,7 +400,12 @@ impl Admin {
     }
 
     /// Asks for the groups as groups of KIP-848, and then for the others as classic groups.
-    fn members(&mut self, coordinator: i32, names: &[String]) -> Result<ByGroup<Group>> {
+    fn members(
+        &mut self,
+        coordinator: i32,
+        names: &[String],
+        room: &mut usize,
+    ) -> Result<ByGroup<Group>> {
         let request =
             ConsumerGroupDescribeRequest { group_ids: names.to_vec(), ..Default::default() };
         let response = match self.call_at(coordinator, &consumer_group_describe::API, &request) {
@@ -381,8 +416,9 @@ impl Admin {
         };
         let is_classic = [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion];
         let found = response.groups.into_iter().filter(|it| !is_classic.contains(&it.error_code));
-        let mut all: ByGroup<_> =
-            found.map(|it| (it.group_id.clone(), Group::of_consumer(it))).collect();
+        let mut all: ByGroup<_> = found
+            .map(|it| (it.group_id.clone(), Group::of_consumer(it).map(|it| it.within(room))))
+            .collect();
         let groups: Vec<_> =
             names.iter().filter(|name| !all.contains_key(*name)).cloned().collect();
         if !groups.is_empty() {
@@ -390,7 +426,11 @@ impl Admin {
             let response: DescribeGroupsResponse =
                 self.call_at(coordinator, &describe_groups::API, &request)?;
             let found = response.groups.into_iter();
-            all.extend(found.map(|it| (it.group_id.clone(), Group::of_classic(it))));
+            all.extend(
+                found.map(|it| {
+                    (it.group_id.clone(), Group::of_classic(it).map(|it| it.within(room)))
+                }),
+            );
         }
         Ok(all)
     }

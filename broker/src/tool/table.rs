@@ -2,14 +2,18 @@
 
 use super::output::printable;
 
+/// The most characters to which a column is padded. Clients choose some cells, and `format!` panics
+/// on a width above 65,535.
+const WIDTH_MAX: usize = 250;
+
 /// Whether a cell is a number, with or without a unit of size.
 fn is_number(cell: &str) -> bool {
     let number = cell.split_once(' ').filter(|(_, unit)| unit.ends_with('B')).map(|it| it.0);
     number.map_or(cell.parse::<i64>().is_ok(), |number| number.parse::<f64>().is_ok())
 }
 
-/// Formats a table. Each column is as wide as its widest cell, and numeric columns are
-/// right-aligned. Control characters in cells are escaped.
+/// Formats a table. Each column is as wide as its widest cell, up to a limit, and numeric columns
+/// are right-aligned. Control characters in cells are escaped.
 pub fn render(head: &[&str], rows: &[Vec<String>]) -> String {
     let mut widths: Vec<usize> = head.iter().map(|cell| cell.chars().count()).collect();
     let rows: Vec<Vec<String>> =
@@ -18,7 +22,7 @@ pub fn render(head: &[&str], rows: &[Vec<String>]) -> String {
     for row in &rows {
         assert!(row.len() == head.len(), "every row has every column");
         for (at, cell) in row.iter().enumerate() {
-            widths[at] = widths[at].max(cell.chars().count());
+            widths[at] = widths[at].max(cell.chars().take(WIDTH_MAX).count());
             if cell != "-" {
                 is_numeric[at] = Some(is_numeric[at] != Some(false) && is_number(cell));
             }
