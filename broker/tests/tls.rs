@@ -378,7 +378,7 @@ fn a_restarted_controller_does_not_trust_an_authority_that_a_request_has_removed
 
     // Without the second voter, the node's broker never registers.
     let _alone = start(1);
-    eventually("the controller's port", || handshake(at, &site.user("a")).ok());
+    eventually("the controller's port", || TcpStream::connect(at).ok());
     assert!(!is_served(at, &stranger));
     assert!(is_served(at, &site.user("a")));
 }

@@ -102,6 +102,13 @@ pub fn refuse_all(view: &RequestView<'_>) -> Option<ProduceError> {
     None
 }
 
+/// Whether a client may write to the coordinators' topics, as Kafka's own tools do (rule 24 of
+/// `wire/PROTOCOL.md`). Those records decide every group's offsets, and any client can choose its
+/// id, so it also needs Alter on the cluster.
+pub fn may_write_internal(guard: &Guard<'_>, client_id: Option<&str>) -> bool {
+    client_id == Some("__admin_client") && guard.allows(Operation::Alter, Resource::CLUSTER)
+}
+
 /// Refuses transactional records that lack a transactional id or the right to it, or come from
 /// several producers.
 /// In Kafka: `KafkaApis.handleProduceRequest`, `ReplicaManager.handleProduceAppend`.

@@ -3,7 +3,7 @@
 
 use std::io::Write as _;
 
-use ringlog_machines::access::Operation::{ClusterAction, Describe, Read, Write};
+use ringlog_machines::access::Operation::{Alter, ClusterAction, Describe, Read, Write};
 use ringlog_machines::access::acls::ALLOW;
 use ringlog_machines::access::{Principal, Resource};
 use ringlog_wire::ErrorCode::{self, ClusterAuthorizationFailed, TopicAuthorizationFailed};
@@ -16,7 +16,7 @@ use ringlog_wire::{api, header};
 
 use super::cases::envelope_of;
 use super::{AUTHORIZER, GUEST, acl, connect, create, grant, guest, revoke, start, with};
-use crate::common::client::{fetch_request, produce_request};
+use crate::common::client::{Topic, fetch_request, produce_request};
 use crate::common::exposition::scrape_fresh;
 use crate::common::process::Launch;
 use crate::common::records::{batch, batch_of_size};
@@ -297,6 +297,72 @@ fn a_classic_member_is_assigned_only_the_topics_that_it_may_describe() {
         Some(assignment.assigned_partitions).filter(|it| !it.is_empty())
     });
     assert_eq!(assigned.iter().map(|it| &it.topic).collect::<Vec<_>>(), ["own"]);
+}
+
+#[test]
+fn the_upgrade_of_a_classic_group_reveals_no_topic() {
+    use api::consumer_group_heartbeat::*;
+    use api::join_group::{self, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
+    use api::sync_group::{self, SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse};
+    use ringlog_wire::consumer_protocol::*;
+    let broker = start();
+    broker.client().create("hidden", 1);
+    grant(&broker, &[(Read, Resource::group("*")), (Read, Resource::topic("own"))]);
+    let upgrade = |subscribed: &str, assigned: &str| {
+        let (group_id, mut client) = (format!("{subscribed}-{assigned}"), guest(&broker));
+        crate::groups::coordinator(&broker, &group_id);
+        let metadata =
+            with!(ConsumerProtocolSubscription { topics: vec![subscribed.into()] }).to_bytes(1);
+        let join = with!(JoinGroupRequest {
+            group_id: group_id.clone(),
+            session_timeout_ms: 60_000,
+            rebalance_timeout_ms: 60_000,
+            protocol_type: "consumer".into(),
+            protocols: vec![JoinGroupRequestProtocol { name: "range".into(), metadata }],
+        });
+        let JoinGroupResponse { member_id, generation_id, .. } =
+            client.call(&join_group::API, 3, &join);
+        let assigned_partitions =
+            vec![TopicPartition { topic: assigned.into(), partitions: vec![0] }];
+        let assignment = with!(ConsumerProtocolAssignment { assigned_partitions }).to_bytes(0);
+        let assignments =
+            vec![SyncGroupRequestAssignment { member_id: member_id.clone(), assignment }];
+        let sync = with!(SyncGroupRequest {
+            group_id: group_id.clone(),
+            generation_id,
+            member_id,
+            assignments
+        });
+        assert_eq!(client.call::<_, SyncGroupResponse>(&sync_group::API, 3, &sync).errors(), []);
+        let second = with!(ConsumerGroupHeartbeatRequest {
+            group_id,
+            member_id: "m".into(),
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_names: Some(vec!["own".into()]),
+            topic_partitions: Some(Vec::new()),
+        });
+        client.call::<_, ConsumerGroupHeartbeatResponse>(&API, 1, &second).errors()
+    };
+    assert_eq!(upgrade("own", "own"), []);
+    for (subscribed, assigned) in [("own", "hidden"), ("own", "missing"), ("hidden", "own")] {
+        assert_eq!(upgrade(subscribed, assigned), [TopicAuthorizationFailed]);
+    }
+}
+
+#[test]
+fn write_on_all_topics_does_not_reach_the_offsets_of_groups() {
+    let broker = start();
+    crate::groups::coordinator(&broker, "g");
+    let topic = Topic { name: "__consumer_offsets".into(), id: ringlog_wire::Uuid::ZERO };
+    let errors = || {
+        let (mut client, request) = (guest(&broker), produce_request(-1, &topic, 0, Vec::new()));
+        let id = client.send_as("__admin_client", &produce::API, 9, &request);
+        client.receive::<ProduceResponse>(&produce::API, 9, id).errors()
+    };
+    grant(&broker, &[(Write, Resource::topic("*"))]);
+    assert_eq!(errors(), [ErrorCode::InvalidTopicException]);
+    grant(&broker, &[(Alter, Resource::CLUSTER)]);
+    assert_ne!(errors(), [ErrorCode::InvalidTopicException]);
 }
 
 #[test]

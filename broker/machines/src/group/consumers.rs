@@ -154,7 +154,9 @@ impl Groups {
         let at = Context { now_ms: now.now_ms, topics: now.topics, config };
         let (mut group, mut records) = match self.groups.get(id) {
             Some(Group::Classic(classic)) if !AnyGroup::is_empty(&**classic) => {
-                let (group, begins) = ConsumerGroup::from_classic(&at, &classic.snapshot())?;
+                let rights = client.rights.as_deref();
+                let (group, begins) =
+                    ConsumerGroup::from_classic(&at, rights, &classic.snapshot())?;
                 let mut records = classic.tombstones();
                 records.extend(begins);
                 (group, records)

@@ -102,7 +102,7 @@ struct Plan {
     refusal: Option<ProduceError>,
     /// Whether the request's error takes precedence over an unknown partition.
     refused_first: bool,
-    /// Kafka's own tools may write to the coordinators' topics (rule 24 of `wire/PROTOCOL.md`).
+    /// Whether the client may write to the coordinators' topics.
     is_admin: bool,
     /// Parts for other shards, by shard.
     remote: ByShard<ProducePart>,
@@ -221,14 +221,14 @@ impl Produces {
             entries: SmallVec::new(),
         };
 
-        let refused_first =
-            refuse_transaction(&cx.world.policy().guard(request), view, landed.as_deref());
+        let guard = cx.world.policy().guard(request);
+        let refused_first = refuse_transaction(&guard, view, landed.as_deref());
         let transactional_id = view.transactional_id().map(Arc::from);
         let mut plan = Plan {
             terms: Terms { landed, ..Terms::new(pending.acks, request.version, transactional_id) },
             pending,
             key: self.pending.next_key(),
-            is_admin: request.client_id == Some("__admin_client"),
+            is_admin: produce::may_write_internal(&guard, request.client_id),
             refused_first: refused_first.is_some(),
             refusal: refused_first.or_else(|| refuse_all(view)),
             remote: ByShard::default(),

@@ -15,6 +15,7 @@ use super::snapshot::{ClassicMember, ClassicSnapshot, Downgrade};
 use super::step::Context;
 use super::timers::TimerKind;
 use super::{ConsumerGroup, GroupError, records};
+use crate::access::{KeptRights, Operation, Resource};
 use crate::coordinator::TopicsView;
 use crate::group::assignor::Partitions;
 
@@ -22,14 +23,18 @@ impl ConsumerGroup {
     /// Upgrades a classic group: returns the consumer group and its records, which must follow the
     /// classic group's tombstone. Pending joins and syncs must be answered with
     /// REBALANCE_IN_PROGRESS. Fails with GROUP_ID_NOT_FOUND if the group cannot be upgraded.
+    ///
+    /// `rights` are those of the client that causes the upgrade. It must be allowed to describe all
+    /// topics that the members name, because the new assignments show which of them exist.
     pub fn from_classic(
         at: &Context<'_>,
+        rights: Option<&KeptRights>,
         classic: &ClassicSnapshot,
     ) -> Result<(ConsumerGroup, Vec<GroupRecord>), GroupError> {
         check_upgrade(at, classic)?;
         let mut group = ConsumerGroup::new(&classic.group_id);
         for member in &classic.members {
-            let member = upgraded(at, classic, member)?;
+            let member = upgraded(at, rights, classic, member)?;
             if pairs(&member.assigned).any(|(topic, p)| group.owner(topic, p).is_some()) {
                 return Err(cannot_upgrade(classic, "a partition is assigned to two members."));
             }
@@ -152,9 +157,18 @@ fn cannot_upgrade(classic: &ClassicSnapshot, why: &str) -> GroupError {
     GroupError::new(ErrorCode::GroupIdNotFound, message)
 }
 
+fn check_describe(rights: Option<&KeptRights>, topic: &str) -> Result<(), GroupError> {
+    if rights.is_none_or(|it| it.allows(Operation::Describe, Resource::topic(topic))) {
+        return Ok(());
+    }
+    let message = "The classic members of this group name topics that the client may not describe.";
+    Err(GroupError::new(ErrorCode::TopicAuthorizationFailed, message))
+}
+
 /// Converts a classic member into a stable member with its assignment of the last generation.
 fn upgraded(
     at: &Context<'_>,
+    rights: Option<&KeptRights>,
     classic: &ClassicSnapshot,
     old: &ClassicMember,
 ) -> Result<Member, GroupError> {
@@ -164,6 +178,7 @@ fn upgraded(
     let protocol = protocol.or(old.protocols.first()).ok_or_else(malformed)?;
     let subscription =
         ConsumerProtocolSubscription::from_bytes(&protocol.metadata).map_err(|_| malformed())?;
+    subscription.topics.iter().try_for_each(|name| check_describe(rights, name))?;
     let mut assigned = Epochs::new();
     if !old.assignment.is_empty() {
         let assignment =
@@ -176,6 +191,7 @@ fn upgraded(
             ));
         }
         for topic in assignment.assigned_partitions {
+            check_describe(rights, &topic.topic)?;
             let Some((id, count)) = at.topics.named(&topic.topic) else { continue };
             let existing = topic.partitions.into_iter().filter(|p| (0..count).contains(p));
             let of_topic: BTreeMap<i32, i32> = existing.map(|p| (p, classic.generation)).collect();
