@@ -5,11 +5,23 @@ import { useEffect, useState } from './preact.js';
 /** What `call` returns if the broker has put a refresh off, because other tabs had their turn. */
 export const LATER = Symbol('later');
 
+// A browser sends the session's cookie to every port of this host, but keeps its storage apart by
+// port. So a session has a second secret, which is stored under this name.
+const KEY = `session-key ${location.pathname}`;
+
+/** Logs in, and keeps the session's second secret. */
+export async function logIn(form) {
+  localStorage.setItem(KEY, (await call('login', form)).key);
+}
+
 /** Sends `body` with POST, or a GET without one. A failure has a `status` and a `message`. */
 export async function call(path, body, { isRefresh = false } = {}) {
   const response = await fetch(`api/${path}`, {
     method: body === undefined ? 'GET' : 'POST',
-    headers: { 'X-Ringlog-Console': isRefresh ? 'refresh' : 'user' },
+    headers: {
+      'X-Ringlog-Console': isRefresh ? 'refresh' : 'user',
+      'X-Ringlog-Key': localStorage.getItem(KEY) ?? '',
+    },
     body: JSON.stringify(body),
   }).catch(() => {
     throw failure(0, 'The broker does not answer. Check that it is running.');

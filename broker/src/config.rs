@@ -389,8 +389,10 @@ impl Config {
             Membership::resolve(&sources, node_id, role, &mut report);
         let tls =
             tls::resolve(&sources, &listeners, &mut cluster, controller.as_mut(), &mut report);
+        let authorizer = Authorizer::configured(&defaults).map(Arc::new);
+        let security = (&tls, authorizer.is_some());
         let (http_listen, console) =
-            http::resolve(&sources, &listeners, &cluster.listener, &tls, &mut report);
+            http::resolve(&sources, &listeners, &cluster.listener, security, &mut report);
         let logins = sasl::resolve(&sources, &listeners, controller.as_ref(), &mut report);
         let (data_dir, data_dir_origin) = directory::resolve(&sources, &mut report);
         let cluster_id = cluster::id(&sources, &mut report);
@@ -435,7 +437,7 @@ impl Config {
             http_listen,
             console,
             group_series: flags.group_series.unwrap_or(GROUP_SERIES),
-            authorizer: Authorizer::configured(&defaults).map(Arc::new),
+            authorizer,
             defaults,
             statics,
             tier: TierConfig::default(),

@@ -153,6 +153,8 @@ pub struct ProcessStatus {
     pub key_problems: BTreeMap<String, String>,
     /// The latest changes of leaders, the newest last.
     pub elections: VecDeque<Election>,
+    /// Whether the broker enforces an ACL that applies only to some client addresses.
+    pub has_acls_with_hosts: bool,
     /// The use of the console.
     pub console: ConsoleCounts,
 }

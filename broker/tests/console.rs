@@ -13,6 +13,8 @@ use ringlog_shard::Stream;
 use ringlog_shard::tls::ClientTls;
 use serde_json::{Value, json};
 
+use crate::commands::Cli;
+use crate::common::process::Launch;
 use crate::common::records::batch;
 use crate::common::tls::Authority;
 use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports, now_ms};
@@ -117,7 +119,8 @@ impl Node {
         let (cookie, attributes) = cookie.and_then(|it| it.split_once("; ")).expect("a cookie");
         let secure = if self.tls.is_some() { "; Secure" } else { "" };
         assert_eq!(attributes, format!("HttpOnly; SameSite=Strict{secure}"));
-        format!("{OWN}\r\nCookie: other=1; {cookie}")
+        let key = response.json["key"].as_str().expect("a key");
+        format!("{OWN}\r\nCookie: other=1; {cookie}\r\nX-Ringlog-Key: {key}")
     }
 }
 
@@ -154,7 +157,8 @@ fn the_address_and_the_listeners_decide_who_gets_in() {
     };
     let (first, second) = (ListenerId(0), ListenerId(1));
     assert_eq!(access(plain, "127.0.0.1:3", None), Ok(Open(first)));
-    assert_eq!(access(both, "127.0.0.1:3", None), Ok(Open(first)));
+    assert_eq!(access(both, "127.0.0.1:3", None), Ok(Login(second)));
+    assert_eq!(access(both, "127.0.0.1:3", Some(ConsoleFlag::Open)), Ok(Open(first)));
     assert_eq!(access(both, ":3", None), Ok(Login(second)));
     assert_eq!(access("IN://127.0.0.1:2", "127.0.0.1:3", None), Ok(Login(first)));
     assert_eq!(access(both, "127.0.0.1:3", Some(ConsoleFlag::Login)), Ok(Login(second)));
@@ -276,7 +280,8 @@ fn with_tls_the_console_logs_in_but_never_shows_the_nodes_certificate() {
     // The node's certificate would make every visitor a super user.
     let trust = store("truststore", authority.pem());
     let ssl = ["listener.security.protocol.map=IN:SSL", "ssl.client.auth=requested", &key, &trust];
-    let node = Node::start(settings(&[&SASL[2..4], &ssl].concat()));
+    let flags = settings(&[&SASL[2..4], &ssl].concat());
+    let node = Node::start(Flags { console: Some(ConsoleFlag::Open), ..flags });
     assert_eq!(node.post(OWN, "topic/create", new_topic("orders")).status, 403);
 }
 
@@ -365,4 +370,124 @@ fn probes_answer_while_the_console_is_full() {
     }
     drop(stalled);
     eventually("room", || (node.get(OWN, "topics").status == 200).then_some(()));
+}
+
+#[test]
+fn by_itself_the_console_opens_no_way_around_acls_or_a_firewall() {
+    let secured = configure(settings(&SASL[2..3])).unwrap().console.access;
+    assert!(matches!(secured, ConsoleAccess::Closed(why) if why.contains("--console open")));
+    let map = "listener.security.protocol.map=IN:SASL_PLAINTEXT,OUT:SASL_PLAINTEXT";
+    let of_clients = SASL[1].replace(".in.", ".out.");
+    let flags = settings(&[SASL[0], SASL[1], &of_clients, map, "inter.broker.listener.name=IN"]);
+    let listen = Some("IN://127.0.0.1:1,OUT://127.0.0.1:2".into());
+    let access = configure(Flags { listen, ..flags }).unwrap().console.access;
+    assert_eq!(access, ConsoleAccess::Login(ListenerId(1)));
+
+    let proxied = format!("{OWN}\r\nX-Forwarded-For: 10.0.0.7");
+    for (console, status) in [(None, 401), (Some(ConsoleFlag::Open), 200)] {
+        let node = Node::start(Flags { console, ..Flags::default() });
+        assert_eq!(node.get(&proxied, "topics").status, status);
+    }
+}
+
+#[test]
+fn an_acl_with_a_host_closes_the_console_unless_the_operator_has_chosen_it() {
+    let dir = Dir::fresh();
+    std::fs::create_dir_all(dir.path()).unwrap();
+    let file = dir.path().join("root.properties");
+    let properties = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
+        org.apache.kafka.common.security.plain.PlainLoginModule required username=\"root\" \
+        password=\"root-secret\";";
+    std::fs::write(&file, properties).unwrap();
+    for (console, status) in [(None, 401), (Some(ConsoleFlag::Login), 200)] {
+        let node = Node::start(Flags { console, ..settings(&SASL) });
+        let (bob, cli) = (node.log_in("bob"), Cli(node.kafka.to_string()));
+        let acl = format!(
+            "--deny-principal User:bob --host 10.0.0.7 --operation All --topic t \
+             --command-config {}",
+            file.display()
+        );
+        cli.out(&format!("acl add {acl}"));
+        assert_eq!(node.get(&bob, "topics").status, status);
+        assert_eq!(node.try_login("bob", "bob-secret").status == 200, status == 200);
+        cli.out(&format!("acl delete {acl}"));
+        node.get(&bob, "topics").ok();
+    }
+}
+
+#[test]
+fn a_browser_gets_the_metrics_only_under_a_known_host_name() {
+    let node = Node::start(Flags { console: Some(ConsoleFlag::Off), ..Flags::default() });
+    for (headers, status) in [
+        ("Host: evil.test\r\nUser-Agent: Mozilla/5.0", 403),
+        ("Host: evil.test\r\nUser-Agent: Prometheus/3\r\nAccept-Language: en", 403),
+        ("Host: any.test\r\nUser-Agent: Prometheus/3", 200),
+        ("Host: localhost\r\nUser-Agent: Mozilla/5.0", 200),
+    ] {
+        for line in ["GET /metrics", "GET /health"] {
+            assert_eq!(node.send(line, headers, "").status, status, "{headers}");
+        }
+    }
+}
+
+#[test]
+fn the_cookie_alone_is_no_session() {
+    let node = Node::start(settings(&SASL));
+    let (root, bob) = (node.log_in("root"), node.log_in("bob"));
+    let (cookie, key) = (root.rsplit_once("\r\n").unwrap().0, bob.rsplit_once("\r\n").unwrap().1);
+    for headers in [cookie.to_string(), format!("{cookie}\r\n{key}")] {
+        assert_eq!(node.get(&headers, "topics").status, 401);
+    }
+    assert_eq!(node.get(&root, "session").ok()["key"], Value::Null);
+}
+
+#[test]
+fn requests_without_their_bodies_lock_out_neither_other_users_nor_probes() {
+    let node = Node::start(settings(&SASL));
+    let (root, bob) = (node.log_in("root"), node.log_in("bob"));
+    let stall = |name: &str, headers: &str| {
+        let head = format!("POST /api/{name} HTTP/1.1\r\n{headers}\r\nContent-Length: 9\r\n\r\n");
+        let mut stream = node.connect();
+        stream.write_all(head.as_bytes()).unwrap();
+        stream
+    };
+    let mut stalled = Vec::new();
+    eventually("the end of bob's share", || {
+        stalled.push(stall("messages", &bob));
+        (node.get(&bob, "topics").status == 429).then_some(())
+    });
+    node.get(&root, "topics").ok();
+    stalled.extend((0..64).map(|_| stall("login", OWN)));
+    // A probe that is slow to send its request outlasts the next connections.
+    eventually("the answer to a probe", || {
+        let (mut probe, mut answer) = (node.connect(), String::new());
+        stalled.extend((0..3).map(|_| stall("login", OWN)));
+        node.send("GET /ready", OWN, "");
+        probe.write_all(b"GET /ready HTTP/1.1\r\n\r\n").ok()?;
+        probe.read_to_string(&mut answer).ok()?;
+        answer.starts_with("HTTP/1.1 200").then_some(())
+    });
+}
+
+#[test]
+fn a_failed_login_is_logged_with_the_address_and_without_the_name() {
+    let environment = vec![
+        ("KAFKA_SECURITY_INTER_BROKER_PROTOCOL", "SASL_PLAINTEXT".into()),
+        ("KAFKA_SASL_ENABLED_MECHANISMS", "SCRAM-SHA-256".into()),
+    ];
+    let node =
+        Launch { flags: "--shards 1 --memory 64M", environment, ..Launch::default() }.start();
+    let body =
+        json!({"mechanism": "SCRAM-SHA-256", "user": "hunter2", "password": "x"}).to_string();
+    let request = format!(
+        "POST /api/login HTTP/1.1\r\n{OWN}\r\nConnection: close\r\n\
+         Content-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let http = SocketAddr::new(node.address.ip(), node.address.port() + 1);
+    crate::common::exposition::exchange(http, request.as_bytes());
+    let line =
+        eventually("the line", || node.lines_with("a login to the console has failed").pop());
+    assert!(line.contains("WARN") && line.contains("127.0.0.1"), "{line}");
+    assert_eq!(node.lines_with("hunter2"), [""; 0]);
 }

@@ -1,6 +1,6 @@
 // The pages that come before the console: the login, and the note that it is closed.
 
-import { call } from '../api.js';
+import { logIn } from '../api.js';
 import { Field, Form } from '../parts/forms.js';
 import { html, useState } from '../preact.js';
 
@@ -21,8 +21,8 @@ export const Closed = ({ why }) => html`
 export function Login({ session: { mechanisms }, onLogin }) {
   const last = localStorage.getItem('mechanism');
   const [mechanism, setMechanism] = useState(mechanisms.includes(last) ? last : mechanisms[0]);
-  async function logIn(values) {
-    await call('login', { ...values, mechanism });
+  async function submit(values) {
+    await logIn({ ...values, mechanism });
     localStorage.setItem('mechanism', mechanism);
     onLogin();
   }
@@ -38,7 +38,7 @@ export function Login({ session: { mechanisms }, onLogin }) {
   return html`
     <${Entrance} title="Log in to Ringlog">
       <p class="quiet">Use your Kafka credentials. You have the same rights as your clients.</p>
-      <${Form} action="Log in" onSubmit=${logIn}>
+      <${Form} action="Log in" onSubmit=${submit}>
         ${mechanism === 'OAUTHBEARER' ? token : password}
         ${mechanisms.length > 1 && html`
           <${Field} label="Mechanism">

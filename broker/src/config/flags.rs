@@ -114,8 +114,9 @@ pub enum LogFormat {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ConsoleFlag {
-    /// As `open` if --http-listen is on loopback and a listener needs no login. Otherwise as
-    /// `login` if a listener has SASL. Otherwise the console only says what to set.
+    /// As `open` if --http-listen is on loopback and the broker has neither logins nor ACLs.
+    /// Otherwise as `login` if a listener has SASL and no ACL names a host. Otherwise the console
+    /// only says what to set.
     Auto,
     /// Users log in with their SASL credentials, and have their own rights.
     Login,
@@ -237,8 +238,8 @@ pub struct Flags {
     /// machine's name and the advertised hosts are always allowed
     #[arg(long, env = "RINGLOG_CONSOLE_HOSTS", value_name = "HOST,…", help_heading = MONITORING)]
     pub console_hosts: Option<String>,
-    /// The listener through which the console reaches the cluster [default: the first that has
-    /// SASL if users log in, and otherwise the one between brokers or the first without SASL]
+    /// The listener through which the console reaches the cluster [default: one for clients that
+    /// has SASL if users log in, and otherwise the one between brokers or the first without SASL]
     #[arg(long, env = "RINGLOG_CONSOLE_LISTENER", value_name = "NAME", help_heading = MONITORING)]
     pub console_listener: Option<String>,
     /// The most series in /metrics that name a consumer group. Active groups with the largest lag

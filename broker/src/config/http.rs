@@ -1,6 +1,7 @@
 //! The HTTP port, and who may use its console (`broker/docs/console.md`).
 //!
-//! Invariant: away from loopback, the console works without a login only with `--console open`.
+//! Invariant: away from loopback, or on a broker that has logins or ACLs, the console works without
+//! a login only with `--console open`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -19,6 +20,9 @@ const NO_BROKER: &str = "This node is only a controller. Open the console of a b
 const NO_SASL: &str = "Other machines can reach this port, and no listener has SASL, so nobody \
                        can log in. Add a SASL listener, or let everyone in with --console open \
                        (RINGLOG_CONSOLE=open).";
+const SECURED: &str = "This broker has ACLs or asks clients to log in, but the console finds no \
+                       listener with SASL. Add one, or let everyone in as User:ANONYMOUS with \
+                       --console open (RINGLOG_CONSOLE=open).";
 const ONLY_CERTIFICATES: &str = "The broker's listeners need a client certificate, which the \
                                  console cannot show for a user. Add a SASL listener that needs \
                                  none.";
@@ -53,6 +57,8 @@ pub enum ConsoleAccess {
 pub struct ConsoleConfig {
     /// Who may use it.
     pub access: ConsoleAccess,
+    /// Whether `--console auto` has chosen that, and not the operator.
+    pub is_automatic: bool,
     /// The host names, in lower case, under which a browser may open it.
     pub hosts: Vec<String>,
 }
@@ -68,7 +74,7 @@ pub(super) fn resolve(
     sources: &Sources,
     listeners: &[Listener],
     inter_broker: &str,
-    tls: &Tls,
+    (tls, has_authorizer): (&Tls, bool),
     report: &mut Report,
 ) -> (Option<HttpListen>, ConsoleConfig) {
     let Sources { flags, origins, .. } = sources;
@@ -93,10 +99,14 @@ pub(super) fn resolve(
     };
     usable.retain(|(_, it)| !needs_certificate(it));
     let is_local = listen.is_none_or(|it| it.address.ip().to_canonical().is_loopback());
-    let access = match flags.console.unwrap_or(ConsoleFlag::Auto) {
+    let is_secured = has_authorizer
+        || listeners.iter().any(|it| it.protocol.has_sasl() || needs_certificate(it));
+    let why_not_open = if is_secured { Some(SECURED) } else { (!is_local).then_some(NO_SASL) };
+    let flag = flags.console.unwrap_or(ConsoleFlag::Auto);
+    let access = match flag {
         ConsoleFlag::Off => Ok(ConsoleAccess::Off),
         _ if listeners.is_empty() => Ok(ConsoleAccess::Closed(NO_BROKER)),
-        flag => access(flag, is_local, &usable, inter_broker).map_err(String::from),
+        _ => access(flag, why_not_open, &usable, inter_broker).map_err(String::from),
     };
     let access = report.check(origins.of("--console"), access).unwrap_or(ConsoleAccess::Off);
     if matches!(access, ConsoleAccess::Login(_)) && !is_local && !has_tls(sources) {
@@ -110,7 +120,7 @@ pub(super) fn resolve(
     let own = [sources.network.host_name.as_str(), "localhost"];
     let hosts = listed.chain(bound).chain(advertised).chain(own);
     let hosts = hosts.map(|it| it.trim().to_lowercase()).filter(|it| !it.is_empty()).collect();
-    (listen, ConsoleConfig { access, hosts })
+    (listen, ConsoleConfig { access, is_automatic: flag == ConsoleFlag::Auto, hosts })
 }
 
 fn listen(text: Option<&str>, has_tls: bool) -> Result<Option<HttpListen>, String> {
@@ -127,23 +137,27 @@ fn listen(text: Option<&str>, has_tls: bool) -> Result<Option<HttpListen>, Strin
     Ok(Some(HttpListen { address, is_explicit: true, has_tls }))
 }
 
+/// `why_not_open` says why `auto` must not let everyone in.
 fn access(
     flag: ConsoleFlag,
-    is_local: bool,
+    why_not_open: Option<&'static str>,
     usable: &[(ListenerId, &Listener)],
     inter_broker: &str,
 ) -> Result<ConsoleAccess, &'static str> {
-    let login = usable.iter().find(|(_, it)| it.protocol.has_sasl());
+    // The listener between brokers is often behind a firewall, and its users are super users.
+    let login = usable.iter().filter(|(_, it)| it.protocol.has_sasl());
+    let login = login.min_by_key(|(_, it)| (it.name == inter_broker, !it.protocol.has_tls()));
     let login = login.map(|(id, _)| ConsoleAccess::Login(*id));
     // Every broker can reach the addresses that the others advertise for replication.
     let open = usable.iter().filter(|(_, it)| !it.protocol.has_sasl());
     let open = open.min_by_key(|(_, it)| it.name != inter_broker);
     let open = open.map(|(id, _)| ConsoleAccess::Open(*id));
-    let lack = if usable.is_empty() { ONLY_CERTIFICATES } else { NO_SASL };
+    let lack = if usable.is_empty() { ONLY_CERTIFICATES } else { why_not_open.unwrap_or(NO_SASL) };
     match flag {
-        ConsoleFlag::Auto => {
-            Ok(open.filter(|_| is_local).or(login).unwrap_or(ConsoleAccess::Closed(lack)))
-        }
+        ConsoleFlag::Auto => Ok(open
+            .filter(|_| why_not_open.is_none())
+            .or(login)
+            .unwrap_or(ConsoleAccess::Closed(lack))),
         ConsoleFlag::Login => {
             login.ok_or("a login needs a listener with SASL that asks for no client certificate")
         }

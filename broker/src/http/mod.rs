@@ -123,7 +123,8 @@ impl Http {
         let tls = config.tls.of(HTTPS_LISTENER).filter(|_| listen.has_tls);
         let tls = tls.and_then(|tls| tls.server.clone());
         assert_eq!(tls.is_some(), listen.has_tls, "the configuration has loaded the key store");
-        runtime.spawn(server::accept(listener, Arc::new(Site { endpoints, console, tls })));
+        let site = Site { endpoints, console, tls, hosts: config.console.hosts.clone() };
+        runtime.spawn(server::accept(listener, Arc::new(site)));
         drop(entered);
         let (stop, stopped) = oneshot::channel();
         let thread = std::thread::Builder::new().name("ringlog-http".into()).spawn(move || {

@@ -1,9 +1,10 @@
 //! Accepts HTTP connections, and routes their requests.
 //!
 //! Invariants: at most [`CONNECTIONS_MAX`] connections are open, and a further one replaces the
-//! connection that has been idle for the longest time. A connection holds at most
+//! longest idle connection of the address that has most. A connection holds at most
 //! [`HEAD_BYTES_MAX`] of a request's head, and has a deadline whenever it waits for its client.
 
+use std::cmp::Reverse;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::IpAddr;
@@ -11,7 +12,7 @@ use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -24,7 +25,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
-use super::console::Console;
+use super::console::{Console, OnBody, check_browser, source};
 use super::reply::{self, Reply};
 use super::shards::{Endpoint, Endpoints};
 
@@ -48,6 +49,8 @@ pub(super) struct Site {
     pub endpoints: Endpoints,
     pub console: Option<Arc<Console>>,
     pub tls: Option<ServerTls>,
+    /// The host names under which a browser may use the port.
+    pub hosts: Vec<String>,
 }
 
 /// What a connection is doing. The connection with the least value is the first to be replaced.
@@ -88,22 +91,26 @@ impl Progress {
 
 /// Serves the port until the runtime ends.
 pub(super) async fn accept(listener: TcpListener, site: Arc<Site>) {
-    let mut open = Vec::<(Arc<Progress>, JoinHandle<()>)>::new();
+    let mut open = Vec::<(Arc<Progress>, JoinHandle<()>, IpAddr)>::new();
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
             // The peer has disconnected already, or file descriptors have run out.
             sleep(ACCEPT_REST).await;
             continue;
         };
-        open.retain(|(_, task)| !task.is_finished());
+        open.retain(|(_, task, _)| !task.is_finished());
+        let rank = |at: &usize| {
+            let (progress, _, from) = &open[*at];
+            (Reverse(open.iter().filter(|other| other.2 == *from).count()), progress.get())
+        };
         if open.len() >= CONNECTIONS_MAX
-            && let Some(oldest) = (0..open.len()).min_by_key(|at| open[*at].0.get())
+            && let Some(oldest) = (0..open.len()).min_by_key(rank)
         {
             open.swap_remove(oldest).1.abort();
         }
         let progress = Arc::new(Progress(Mutex::new(Activity::idle_for(READ_TIMEOUT))));
         let task = tokio::spawn(connection(stream, peer.ip(), site.clone(), progress.clone()));
-        open.push((progress, task));
+        open.push((progress, task, source(peer.ip())));
         // The new connection reads its request before a flood of others can replace it.
         tokio::task::yield_now().await;
     }
@@ -127,10 +134,17 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let shared = (site.clone(), progress.clone());
-    let service = service_fn(move |request: Request<Incoming>| {
+    let service = service_fn(move |mut request: Request<Incoming>| {
         let (site, progress) = shared.clone();
         async move {
-            progress.set(Activity::Answering { since: Instant::now() });
+            let own = progress.clone();
+            let begin_answer = move || own.set(Activity::Answering { since: Instant::now() });
+            if request.body().is_end_stream() {
+                begin_answer();
+            } else {
+                progress.set(Activity::idle_for(WRITE_TIMEOUT));
+                request.extensions_mut().insert(OnBody(Arc::new(begin_answer)));
+            }
             let reply = route(&site, request, peer).await;
             progress.set(Activity::idle_for(WRITE_TIMEOUT));
             Ok::<_, Infallible>(reply)
@@ -168,7 +182,10 @@ async fn route(site: &Site, request: Request<Incoming>, peer: IpAddr) -> Reply {
     let path = request.uri().path();
     let mut reply = match (Endpoint::at(path), &site.console) {
         (Some(endpoint), _) if request.method() == Method::GET => {
-            site.endpoints.get(endpoint).await.into()
+            match check_browser(request.headers(), &site.hosts) {
+                Ok(()) => site.endpoints.get(endpoint).await.into(),
+                Err(why) => reply::text(StatusCode::FORBIDDEN, why),
+            }
         }
         (Some(_), _) => reply::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET is served here."),
         (None, Some(console)) if Console::serves(path) => {

@@ -82,6 +82,8 @@ impl Publisher {
             no_effect::warnings(delta).iter().for_each(|line| tracing::warn!("{line}"));
             self.change_log.write(delta, cx.world.config_sources());
             record_elections(delta, cx.core.wall_ms(), &cx.shared.status);
+            cx.shared.status.lock().has_acls_with_hosts =
+                cx.shared.config.authorizer.is_some() && delta.new.acls.has_hosts();
         }
         self.is_applying = true;
     }

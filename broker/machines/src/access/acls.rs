@@ -200,6 +200,8 @@ pub struct Acls {
     by_id: PersistentMap<Uuid, Arc<Acl>>,
     /// In the order of [`ResourceKind::EACH`].
     index: [Patterns; ResourceKind::EACH.len()],
+    /// How many ACLs apply only to some addresses.
+    with_hosts: usize,
 }
 
 impl PartialEq for Acls {
@@ -229,6 +231,11 @@ impl Acls {
         self.by_id.len()
     }
 
+    /// Whether any ACL applies only to some client addresses.
+    pub fn has_hosts(&self) -> bool {
+        self.with_hosts > 0
+    }
+
     /// Whether an ACL has this id.
     pub fn has_id(&self, id: &Uuid) -> bool {
         self.by_id.contains_key(id)
@@ -252,6 +259,7 @@ impl Acls {
         self.remove(&acl.id);
         let (hosts, acl) = (Hosts::parse(&acl.host, has_ranges), Arc::new(acl));
         self.by_id.insert(acl.id, Arc::clone(&acl));
+        self.with_hosts += usize::from(acl.host != WILDCARD);
         if let Some(at) = position_of(&acl) {
             self.index[at].add(Rule { acl, hosts });
         }
@@ -261,6 +269,7 @@ impl Acls {
     pub fn remove(&mut self, id: &Uuid) {
         let Some(acl) = self.by_id.get(id).cloned() else { return };
         self.by_id.remove(id);
+        self.with_hosts -= usize::from(acl.host != WILDCARD);
         if let Some(at) = position_of(&acl) {
             self.index[at].remove(&acl);
         }

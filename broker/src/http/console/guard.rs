@@ -8,13 +8,16 @@
 use std::net::IpAddr;
 
 use hyper::HeaderMap;
-use hyper::header::{HOST, ORIGIN};
+use hyper::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, USER_AGENT};
 use hyper::http::uri::Authority;
 
 use super::problem::Problem;
 
 /// The header that the console's pages add to every call.
 const OWN_HEADER: &str = "x-ringlog-console";
+
+/// The header with the session's second secret.
+const KEY_HEADER: &str = "x-ringlog-key";
 
 /// Checks that the request names an IP address or one of `hosts`.
 pub(super) fn check_host(headers: &HeaderMap, hosts: &[String]) -> Result<(), &'static str> {
@@ -24,9 +27,29 @@ pub(super) fn check_host(headers: &HeaderMap, hosts: &[String]) -> Result<(), &'
             || hosts.iter().any(|known| known.eq_ignore_ascii_case(host))
     };
     authority.is_some_and(|it| is_known(it.host())).then_some(()).ok_or(
-        "The console does not know this host name. Open it by its IP address, or start the broker \
-         with --console-hosts NAME.",
+        "The broker does not know this host name. Open the page by its IP address, or start the \
+         broker with --console-hosts NAME.",
     )
+}
+
+/// Like [`check_host`], but only for a browser's request. Scrapers and probes may use any name.
+pub(in crate::http) fn check_browser(
+    headers: &HeaderMap,
+    hosts: &[String],
+) -> Result<(), &'static str> {
+    let is_browser = headers.contains_key(ACCEPT_LANGUAGE)
+        || headers.get(USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"Mozilla/"));
+    if is_browser { check_host(headers, hosts) } else { Ok(()) }
+}
+
+/// Whether a proxy says that it has passed the request on.
+pub(super) fn is_proxied(headers: &HeaderMap) -> bool {
+    ["forwarded", "x-forwarded-for", "x-real-ip"].iter().any(|it| headers.contains_key(*it))
+}
+
+/// The second secret of the session that the request claims.
+pub(super) fn session_key(headers: &HeaderMap) -> Option<&str> {
+    headers.get(KEY_HEADER)?.to_str().ok()
 }
 
 /// Checks that one of the console's own pages has sent the request.

@@ -26,32 +26,31 @@ use std::time::{Duration, Instant};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{COOKIE, HeaderValue, SET_COOKIE};
-use hyper::{Method, Request, StatusCode};
+use hyper::{HeaderMap, Method, Request, StatusCode};
 use ringlog_shard::Remote;
-use ringlog_wire::sasl::Mechanism;
+use ringlog_wire::sasl::{Mechanism, Secret};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
 use self::clients::{Clients, Pace};
+pub(super) use self::guard::check_browser;
 use self::history::Sampler;
 use self::lock::lock;
 use self::operations::{Call, Node};
 use self::problem::{Problem, parse};
-use self::sessions::{LoginForm, Sessions, User};
+pub(super) use self::sessions::source;
+use self::sessions::{LoginForm, Requests, Sessions, User};
 use super::reply::{self, JSON, Reply, reply};
 use super::shards::{Endpoint, Endpoints};
 use crate::admin::ErrorKind;
 use crate::clocks::Clocks;
-use crate::config::{Config, ConsoleAccess, HttpListen};
-use crate::node::Message;
+use crate::config::{Config, ConsoleAccess, ConsoleConfig, HttpListen};
+use crate::node::{LogLimiter, Message};
 use crate::status::SharedStatus;
 
 /// The most threads that wait for Kafka responses.
 pub(super) const THREADS_MAX: usize = 4;
-/// The most requests that may run or wait for a thread. It is well below the port's limit of
-/// connections, so that a probe never replaces a connection that waits for its answer.
-const REQUESTS_MAX: usize = 16;
 /// The most logins at a time. Strangers can send them, so they must not take all threads.
 const LOGINS_MAX: usize = 2;
 /// The largest body of a login, in bytes. Tokens have a few kilobytes.
@@ -63,9 +62,18 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the shards are sampled, and old sessions and connections are ended.
 const TICK: Duration = Duration::from_secs(5);
 
+const HAS_PROXY: &str = "This request has come through a proxy, so other machines may reach the \
+                         console. Choose who may use it with --console login or --console open.";
+const HAS_HOSTS: &str = "Some ACLs name a host, and they would apply to this broker's address in \
+                         place of the browser's. To accept that, start the broker with --console \
+                         login (RINGLOG_CONSOLE=login).";
+
+/// An extension of a request. The console calls it when the request's body has arrived.
+#[derive(Clone)]
+pub(super) struct OnBody(pub Arc<dyn Fn() + Send + Sync>);
+
 pub(super) struct Console {
-    access: ConsoleAccess,
-    hosts: Vec<String>,
+    config: ConsoleConfig,
     mechanisms: Vec<Mechanism>,
     /// Browsers do not keep cookies apart by port, so the name has the node's id and port.
     cookie_name: String,
@@ -79,7 +87,9 @@ pub(super) struct Console {
     clients: Option<Clients>,
     sessions: Mutex<Sessions>,
     pace: Pace,
-    requests: Arc<Semaphore>,
+    requests: Mutex<Requests>,
+    /// Limits the lines about failed logins and refusals in one [`TICK`].
+    limiter: Mutex<LogLimiter>,
     logins: Arc<Semaphore>,
 }
 
@@ -99,8 +109,7 @@ impl Console {
         };
         let logins = listener.and_then(|listener| config.logins.of(listener));
         let console = Arc::new(Console {
-            access: config.console.access,
-            hosts: config.console.hosts.clone(),
+            config: config.console.clone(),
             mechanisms: logins.map(|it| it.mechanisms.clone()).unwrap_or_default(),
             cookie_name: format!("ringlog_{}_{}", config.node_id, listen.address.port()),
             has_tls: listen.has_tls,
@@ -111,7 +120,8 @@ impl Console {
             clients: listener.map(|listener| Clients::new(config, listener, clocks)),
             sessions: Mutex::default(),
             pace: Pace::new(clocks),
-            requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            requests: Mutex::default(),
+            limiter: Mutex::default(),
             logins: Arc::new(Semaphore::new(LOGINS_MAX)),
         });
         if listener.is_some() {
@@ -132,6 +142,7 @@ impl Console {
             }
             self.change_sessions(|sessions, now| sessions.expire(now));
             self.clients.iter().for_each(Clients::close_old);
+            lock(&self.limiter).report();
             tokio::time::sleep(TICK).await;
         }
     }
@@ -146,7 +157,7 @@ impl Console {
         request: Request<Incoming>,
         peer: IpAddr,
     ) -> Reply {
-        if let Err(why) = guard::check_host(request.headers(), &self.hosts) {
+        if let Err(why) = guard::check_host(request.headers(), &self.config.hosts) {
             self.node.status.lock().console.refused += 1;
             return reply::text(StatusCode::FORBIDDEN, why);
         }
@@ -169,13 +180,17 @@ impl Console {
     ) -> Result<Reply, Problem> {
         guard::check_site(request.headers())?;
         let (is_post, name) = (request.method() == Method::POST, &request.uri().path()[5..]);
-        let user = self.user(&request);
+        let access = self.access(request.headers());
+        let user = self.user(access, request.headers());
         match (name, is_post) {
-            ("session", false) => Ok(self.describe_session(user.as_deref())),
+            ("session", false) => Ok(self.describe_session(access, user.as_deref(), None)),
+            ("login", true) if !matches!(access, ConsoleAccess::Login(_)) => {
+                Err(Problem::invalid("This console has no login."))
+            }
             ("login", true) => self.log_in(request, peer).await,
             ("logout", true) => {
                 user.iter().for_each(|user| self.end_session(user));
-                Ok(self.with_cookie(self.describe_session(None), "; Max-Age=0"))
+                Ok(self.with_cookie(self.describe_session(access, None, None), "; Max-Age=0"))
             }
             _ => {
                 let operation = operations::find(request.method(), name)?;
@@ -184,19 +199,43 @@ impl Console {
         }
     }
 
-    /// The user who has sent `request`.
-    fn user(&self, request: &Request<Incoming>) -> Option<Arc<User>> {
-        if let ConsoleAccess::Open(_) = self.access {
-            return Some(Arc::default());
+    /// Who may send a request with these headers now. What the operator has not chosen must not
+    /// open a way around a firewall or an ACL.
+    fn access(&self, headers: &HeaderMap) -> ConsoleAccess {
+        match self.config.access {
+            access if !self.config.is_automatic => access,
+            ConsoleAccess::Open(_) if guard::is_proxied(headers) => {
+                ConsoleAccess::Closed(HAS_PROXY)
+            }
+            ConsoleAccess::Login(_) if self.node.status.lock().has_acls_with_hosts => {
+                ConsoleAccess::Closed(HAS_HOSTS)
+            }
+            access => access,
         }
-        let lines = request.headers().get_all(COOKIE).iter().filter_map(|it| it.to_str().ok());
-        let cookies = lines.flat_map(|it| it.split(';')).filter_map(|it| it.trim().split_once('='));
-        let mut own = cookies.filter(|(name, _)| *name == self.cookie_name);
-        lock(&self.sessions).find(own.next()?.1, (self.clocks.now)())
     }
 
-    fn describe_session(&self, user: Option<&User>) -> Reply {
-        let (mode, why) = match self.access {
+    /// The user who has sent a request with these headers.
+    fn user(&self, access: ConsoleAccess, headers: &HeaderMap) -> Option<Arc<User>> {
+        match access {
+            ConsoleAccess::Open(_) => return Some(Arc::default()),
+            ConsoleAccess::Closed(_) | ConsoleAccess::Off => return None,
+            ConsoleAccess::Login(_) => {}
+        }
+        let key = Secret::from(guard::session_key(headers)?);
+        let lines = headers.get_all(COOKIE).iter().filter_map(|it| it.to_str().ok());
+        let cookies = lines.flat_map(|it| it.split(';')).filter_map(|it| it.trim().split_once('='));
+        let mut own = cookies.filter(|(name, _)| *name == self.cookie_name);
+        lock(&self.sessions).find(own.next()?.1, (self.clocks.now)()).filter(|user| user.key == key)
+    }
+
+    /// Only the answer to a login has the session's `key`.
+    fn describe_session(
+        &self,
+        access: ConsoleAccess,
+        user: Option<&User>,
+        key: Option<&str>,
+    ) -> Reply {
+        let (mode, why) = match access {
             ConsoleAccess::Open(_) => ("open", None),
             ConsoleAccess::Closed(why) => ("closed", Some(why)),
             ConsoleAccess::Login(_) | ConsoleAccess::Off => ("login", None),
@@ -205,6 +244,7 @@ impl Console {
             "mode": mode,
             "why": why,
             "user": user.map(|user| &user.name),
+            "key": key,
             "mechanisms": self.mechanisms.iter().map(|it| it.name()).collect::<Vec<_>>(),
             "node_id": self.node.id,
             "version": env!("CARGO_PKG_VERSION"),
@@ -248,13 +288,18 @@ impl Console {
             console.clients()?.with(&candidate, |_| Ok(()))
         });
         if let Err(problem) = checked.await.map_err(|_| Problem::busy())? {
-            // The broker logs the failure too, but sees only its own address.
-            tracing::debug!(%peer, user = ?user.name, "a login to the console has failed");
+            // The broker logs the failure too, but sees only its own address. The name is left out,
+            // because it may be a password in the wrong field.
+            if lock(&self.limiter).allow() {
+                tracing::warn!(%peer, "a login to the console has failed");
+            }
             return Err(problem);
         }
         tracing::info!(%peer, user = ?user.name, "a user has logged in to the console");
         self.change_sessions(|sessions, now| sessions.begin(user.clone(), peer, now));
-        Ok(self.with_cookie(self.describe_session(Some(&user)), user.token.expose()))
+        let session =
+            self.describe_session(self.config.access, Some(&user), Some(user.key.expose()));
+        Ok(self.with_cookie(session, user.token.expose()))
     }
 
     fn clients(&self) -> Result<&Clients, Problem> {
@@ -274,7 +319,7 @@ impl Console {
             Some(None) => return Ok(reply(StatusCode::NO_CONTENT, JSON, "")),
             turn => turn,
         };
-        let permit = self.requests.clone().try_acquire_owned().map_err(|_| Problem::busy())?;
+        let permit = lock(&self.requests).admit(&user).ok_or_else(Problem::busy)?;
         let query = request.uri().query().unwrap_or_default().to_string();
         let body = read_body(request, BODY_BYTES_MAX).await?;
         let health = if operation.needs_health { self.health().await } else { Value::Null };
@@ -286,8 +331,11 @@ impl Console {
             let (node, name) = (&console.node, user.name.as_str());
             let call = Call { query: &query, body: &body, health, node, user: name, peer };
             let answer = console.clients()?.with(&user, |admin| (operation.run)(admin, &call));
-            if answer.as_ref().is_err_and(|problem| problem.is(ErrorKind::LoginFailed)) {
+            let has_failed = |kind| answer.as_ref().is_err_and(|problem| problem.is(kind));
+            if has_failed(ErrorKind::LoginFailed) {
                 console.end_session(&user);
+            } else if has_failed(ErrorKind::NotAuthorized) && lock(&console.limiter).allow() {
+                tracing::warn!(%peer, user = ?name, "access was refused to a user of the console");
             }
             answer
         });
@@ -309,9 +357,13 @@ impl Console {
 }
 
 async fn read_body(request: Request<Incoming>, bytes_max: usize) -> Result<Bytes, Problem> {
+    let on_body = request.extensions().get::<OnBody>().cloned();
     let body = Limited::new(request.into_body(), bytes_max).collect();
     match tokio::time::timeout(BODY_TIMEOUT, body).await {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Ok(body)) => {
+            on_body.iter().for_each(|OnBody(call)| call());
+            Ok(body.to_bytes())
+        }
         Ok(Err(_)) => Err(Problem::too_large(bytes_max)),
         Err(_) => Err(Problem::invalid("The request has not arrived in time.")),
     }

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use base64::Engine;
@@ -27,6 +27,9 @@ const ATTEMPTS_MAX: u32 = 10;
 const ATTEMPTS_KEPT: Duration = Duration::from_secs(60);
 /// The most addresses whose failures are counted. Further addresses have to wait.
 const ADDRESSES_MAX: usize = 4096;
+/// The most requests that may run or wait for a thread. It is well below the port's limit of
+/// connections, so that a probe never replaces a connection that waits for its answer.
+const REQUESTS_MAX: usize = 16;
 /// The most characters of a user's name that are shown and logged.
 const NAME_CHARACTERS_MAX: usize = 200;
 
@@ -37,6 +40,9 @@ pub(super) struct User {
     pub name: String,
     /// The value of the session's cookie.
     pub token: Secret,
+    /// A second secret, which the page keeps and sends in a header. A browser sends its cookies to
+    /// every port of the host, so the cookie alone must not be enough.
+    pub key: Secret,
     pub credentials: Option<Arc<Credentials>>,
 }
 
@@ -66,14 +72,19 @@ impl LoginForm {
                 (self.user, credentials)
             }
         };
-        let mut random = [0; 32];
-        ringlog_shard::fs::random(&mut random).expect("the kernel's random source works");
         Ok(User {
             name: name.chars().take(NAME_CHARACTERS_MAX).collect(),
-            token: URL_SAFE_NO_PAD.encode(random).into(),
+            token: random_secret(),
+            key: random_secret(),
             credentials: Some(Arc::new(credentials)),
         })
     }
+}
+
+fn random_secret() -> Secret {
+    let mut random = [0; 32];
+    ringlog_shard::fs::random(&mut random).expect("the kernel's random source works");
+    URL_SAFE_NO_PAD.encode(random).into()
 }
 
 /// The claim `sub` of a JSON Web Token.
@@ -81,6 +92,25 @@ fn subject_of(token: &str) -> Option<String> {
     let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;
     Some(claims.get("sub")?.as_str()?.into())
+}
+
+/// The requests that run or wait, each with its user's name.
+#[derive(Default)]
+pub(super) struct Requests(Vec<Weak<str>>);
+
+impl Requests {
+    /// Gives a request a place, until the result is dropped. A user who has logged in gets one only
+    /// while they hold fewer places than are free.
+    pub fn admit(&mut self, user: &User) -> Option<Arc<str>> {
+        self.0.retain(|place| place.strong_count() > 0);
+        let is_own = |name: &Arc<str>| user.credentials.is_some() && **name == *user.name;
+        let own = self.0.iter().filter_map(Weak::upgrade).filter(is_own).count();
+        (own + self.0.len() < REQUESTS_MAX).then(|| {
+            let place = Arc::from(user.name.as_str());
+            self.0.push(Arc::downgrade(&place));
+            place
+        })
+    }
 }
 
 struct Session {
@@ -96,8 +126,8 @@ pub(super) struct Sessions {
     attempts: HashMap<IpAddr, (Instant, u32)>,
 }
 
-/// The address under which failures are counted. One machine can use a whole IPv6 network.
-fn source(peer: IpAddr) -> IpAddr {
+/// The address under which a client is counted. One machine can use a whole IPv6 network.
+pub(in crate::http) fn source(peer: IpAddr) -> IpAddr {
     match peer.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         address => address,
@@ -164,7 +194,7 @@ mod tests {
     const PEER: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1));
 
     fn user(name: &str, token: &str) -> Arc<User> {
-        Arc::new(User { name: name.into(), token: token.into(), credentials: None })
+        Arc::new(User { name: name.into(), token: token.into(), ..User::default() })
     }
 
     #[test]
