@@ -8,7 +8,7 @@ use fastrand::Rng;
 use ringlog_wire::api::alter_partition::AlterPartitionRequest;
 
 use super::Cluster;
-use crate::controller::elections::RECOVERING;
+use crate::metadata::image::RECOVERING;
 use crate::planted::{Bug, seeds};
 
 const STEPS: usize = 400;
