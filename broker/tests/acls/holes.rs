@@ -3,7 +3,7 @@
 
 use std::io::Write as _;
 
-use ringlog_machines::access::Operation::{ClusterAction, Describe, Read, Write};
+use ringlog_machines::access::Operation::{Alter, ClusterAction, Describe, Read, Write};
 use ringlog_machines::access::acls::ALLOW;
 use ringlog_machines::access::{Principal, Resource};
 use ringlog_wire::ErrorCode::{self, ClusterAuthorizationFailed, TopicAuthorizationFailed};
@@ -16,7 +16,7 @@ use ringlog_wire::{api, header};
 
 use super::cases::envelope_of;
 use super::{AUTHORIZER, GUEST, acl, connect, create, grant, guest, revoke, start, with};
-use crate::common::client::{fetch_request, produce_request};
+use crate::common::client::{Topic, fetch_request, produce_request};
 use crate::common::exposition::scrape_fresh;
 use crate::common::process::Launch;
 use crate::common::records::{batch, batch_of_size};
@@ -211,6 +211,55 @@ fn a_regular_expression_matches_only_the_topics_that_the_member_may_describe() {
 }
 
 #[test]
+fn the_regular_expression_of_another_member_reveals_no_topic() {
+    use api::consumer_group_heartbeat::*;
+    let broker = start();
+    let mut admin = crate::groups::coordinator(&broker, "g");
+    let (own, other) = (admin.create("t-own", 4), admin.create("t-other", 1));
+    grant(&broker, &[(Read, Resource::group("g")), (Read, Resource::topic("t-own"))]);
+    let joining = |member_id: &str| {
+        with!(ConsumerGroupHeartbeatRequest {
+            group_id: "g".into(),
+            member_id: member_id.into(),
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_regex: Some("t-.*".into()),
+            topic_partitions: Some(Vec::new()),
+        })
+    };
+    let topics = |response: ConsumerGroupHeartbeatResponse| {
+        Vec::from_iter(
+            response.assignment.iter().flat_map(|it| &it.topic_partitions).map(|it| it.topic_id),
+        )
+    };
+    let mut rejoin = || topics(admin.call(&API, 1, &joining("admin")));
+    eventually("the resolution", || (rejoin().len() == 2).then_some(()));
+    let (mut client, mut member_epoch) = (guest(&broker), 0);
+    client.call::<_, ConsumerGroupHeartbeatResponse>(&API, 1, &joining("guest"));
+    // The guest gets all partitions when the first member has left.
+    let leave = ConsumerGroupHeartbeatRequest { member_epoch: EPOCH_LEAVE, ..joining("admin") };
+    assert_eq!(admin.call::<_, ConsumerGroupHeartbeatResponse>(&API, 1, &leave).errors(), []);
+    eventually("an assignment", || {
+        let response: ConsumerGroupHeartbeatResponse = client.call(&API, 1, &joining("guest"));
+        member_epoch = response.member_epoch;
+        let partitions = response.assignment.iter().flat_map(|it| &it.topic_partitions);
+        let is_complete = partitions.map(|it| it.partitions.len()).sum::<usize>() >= 4;
+        assert!(!topics(response).contains(&other.id));
+        is_complete.then_some(())
+    });
+    let quiet = with!(ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "guest".into(),
+        member_epoch,
+        rebalance_timeout_ms: -1
+    });
+    assert_eq!(topics(client.call(&API, 1, &quiet)), [own.id]);
+    grant(&broker, &[(Read, Resource::topic("t-other"))]);
+    eventually("the second topic", || {
+        topics(client.call(&API, 1, &quiet)).contains(&other.id).then_some(())
+    });
+}
+
+#[test]
 fn a_classic_member_is_assigned_only_the_topics_that_it_may_describe() {
     use api::consumer_group_heartbeat::*;
     use api::join_group::{self, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
@@ -248,6 +297,72 @@ fn a_classic_member_is_assigned_only_the_topics_that_it_may_describe() {
         Some(assignment.assigned_partitions).filter(|it| !it.is_empty())
     });
     assert_eq!(assigned.iter().map(|it| &it.topic).collect::<Vec<_>>(), ["own"]);
+}
+
+#[test]
+fn the_upgrade_of_a_classic_group_reveals_no_topic() {
+    use api::consumer_group_heartbeat::*;
+    use api::join_group::{self, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse};
+    use api::sync_group::{self, SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse};
+    use ringlog_wire::consumer_protocol::*;
+    let broker = start();
+    broker.client().create("hidden", 1);
+    grant(&broker, &[(Read, Resource::group("*")), (Read, Resource::topic("own"))]);
+    let upgrade = |subscribed: &str, assigned: &str| {
+        let (group_id, mut client) = (format!("{subscribed}-{assigned}"), guest(&broker));
+        crate::groups::coordinator(&broker, &group_id);
+        let metadata =
+            with!(ConsumerProtocolSubscription { topics: vec![subscribed.into()] }).to_bytes(1);
+        let join = with!(JoinGroupRequest {
+            group_id: group_id.clone(),
+            session_timeout_ms: 60_000,
+            rebalance_timeout_ms: 60_000,
+            protocol_type: "consumer".into(),
+            protocols: vec![JoinGroupRequestProtocol { name: "range".into(), metadata }],
+        });
+        let JoinGroupResponse { member_id, generation_id, .. } =
+            client.call(&join_group::API, 3, &join);
+        let assigned_partitions =
+            vec![TopicPartition { topic: assigned.into(), partitions: vec![0] }];
+        let assignment = with!(ConsumerProtocolAssignment { assigned_partitions }).to_bytes(0);
+        let assignments =
+            vec![SyncGroupRequestAssignment { member_id: member_id.clone(), assignment }];
+        let sync = with!(SyncGroupRequest {
+            group_id: group_id.clone(),
+            generation_id,
+            member_id,
+            assignments
+        });
+        assert_eq!(client.call::<_, SyncGroupResponse>(&sync_group::API, 3, &sync).errors(), []);
+        let second = with!(ConsumerGroupHeartbeatRequest {
+            group_id,
+            member_id: "m".into(),
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_names: Some(vec!["own".into()]),
+            topic_partitions: Some(Vec::new()),
+        });
+        client.call::<_, ConsumerGroupHeartbeatResponse>(&API, 1, &second).errors()
+    };
+    assert_eq!(upgrade("own", "own"), []);
+    for (subscribed, assigned) in [("own", "hidden"), ("own", "missing"), ("hidden", "own")] {
+        assert_eq!(upgrade(subscribed, assigned), [TopicAuthorizationFailed]);
+    }
+}
+
+#[test]
+fn write_on_all_topics_does_not_reach_the_offsets_of_groups() {
+    let broker = start();
+    crate::groups::coordinator(&broker, "g");
+    let topic = Topic { name: "__consumer_offsets".into(), id: ringlog_wire::Uuid::ZERO };
+    let errors = || {
+        let (mut client, request) = (guest(&broker), produce_request(-1, &topic, 0, Vec::new()));
+        let id = client.send_as("__admin_client", &produce::API, 9, &request);
+        client.receive::<ProduceResponse>(&produce::API, 9, id).errors()
+    };
+    grant(&broker, &[(Write, Resource::topic("*"))]);
+    assert_eq!(errors(), [ErrorCode::InvalidTopicException]);
+    grant(&broker, &[(Alter, Resource::CLUSTER)]);
+    assert_ne!(errors(), [ErrorCode::InvalidTopicException]);
 }
 
 #[test]
