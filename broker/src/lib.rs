@@ -24,6 +24,7 @@ pub mod metrics;
 pub mod node;
 pub mod offline;
 pub mod planted;
+pub mod restore;
 pub mod serve;
 pub mod status;
 pub mod tool;

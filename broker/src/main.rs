@@ -2,6 +2,8 @@
 //! machine.
 #![forbid(unsafe_code)]
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
 use std::path::Path;
 use std::process::ExitCode;
@@ -21,7 +23,7 @@ use ringlog_broker::config::{
 use ringlog_broker::tool::{
     acl, cluster, consume, group, local, log, output, probe, produce, quota, topic, user,
 };
-use ringlog_broker::{check, loggers, serve};
+use ringlog_broker::{check, loggers, restore, serve};
 use ringlog_shard::placement::Cpus;
 use rustix::process::{Signal, set_parent_process_death_signal};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -64,13 +66,16 @@ fn main() -> ExitCode {
         Some(Command::ForceQuorum { yes, node }) => with_config(*node, matches, |config| {
             serve::force_quorum(config, CLOCKS, yes).map(|text| print(&text))
         }),
+        Some(Command::Restore { yes, brokers, node }) => with_config(*node, matches, |config| {
+            restore::run(&config, &brokers, yes, wall_ms()).map(|text| print(&text))
+        }),
         Some(Command::Probe(args)) => {
             // Docker knows only the exit codes 0 and 1 for a health check.
             let mut answer = String::new();
             let verdict = probe::run(&args, &mut answer);
             verdict.and(Ok(print(&answer)))
         }
-        Some(Command::Log(args)) => Ok(log::run(&args)),
+        Some(Command::Log(args)) => Ok(log::run(&args, &variables())),
         Some(Command::Completions { shell }) => Ok(print_completions(shell)),
     };
     match outcome {
@@ -138,6 +143,12 @@ fn with_config(
     }
     let origins = config.origins.clone();
     action(config).map_err(|error| origins.attribute(&error))
+}
+
+/// The environment, without the variables that are not UTF-8.
+fn variables() -> BTreeMap<String, String> {
+    let text = |(name, value): (OsString, OsString)| name.into_string().ok().zip(value.into_string().ok());
+    std::env::vars_os().filter_map(text).collect()
 }
 
 fn run_tool(run: impl FnOnce(&mut String) -> Result<(), Error>) -> ExitCode {

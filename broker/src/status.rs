@@ -132,6 +132,20 @@ pub struct ConsoleCounts {
     pub refused: u64,
 }
 
+/// The backups that one shard keeps in the bucket. This is at most a second old.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BackupStatus {
+    /// The milliseconds since the backup of the metadata was known to be up to date. Only shard 0
+    /// has this.
+    pub metadata_age_ms: Option<i64>,
+    /// The same for the oldest backup of the shard's group coordinators, if it has any.
+    pub offsets_age_ms: Option<i64>,
+    /// How many attempts have failed since the start.
+    pub failures: u64,
+    /// What is wrong with one of the backups, and what to do about it.
+    pub problem: Option<String>,
+}
+
 /// The state of the process at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProcessStatus {
@@ -151,6 +165,8 @@ pub struct ProcessStatus {
     pub logins: LoginCounts,
     /// Why keys for OAUTHBEARER cannot be fetched, by the setting that names their address.
     pub key_problems: BTreeMap<String, String>,
+    /// The backups in the bucket, by shard. It is empty if the broker has no bucket.
+    pub backups: BTreeMap<usize, BackupStatus>,
     /// The latest changes of leaders, the newest last.
     pub elections: VecDeque<Election>,
     /// The use of the console.

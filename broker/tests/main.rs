@@ -40,6 +40,7 @@ mod protocol;
 mod quotas;
 mod records;
 mod reference;
+mod restore;
 mod retention;
 mod security;
 mod switching;

@@ -92,9 +92,9 @@ fn flag_row(argument: &Arg) -> [String; 4] {
 fn command_sections(command: &Command, path: &str) -> String {
     let about = command.get_long_about().or(command.get_about()).expect("a description");
     let mut out = format!("\n## `{path}`\n\n{}\n", sentence(about));
-    // Two commands take the same options as the broker, which are not listed again.
+    // These commands take the same options as the broker, which are not listed again.
     let is_repeated = |argument: &Arg| {
-        ["ringlog check", "ringlog force-quorum"].contains(&path)
+        ["ringlog check", "ringlog force-quorum", "ringlog restore"].contains(&path)
             && argument.get_help_heading().is_some()
     };
     let arguments: Vec<_> =

@@ -6,6 +6,7 @@
 //! ```text
 //! ringlog.properties      format.version=1
 //!                         state=formatting | ready       first and last write of formatting
+//!                         state=restoring                `ringlog restore` has not ended
 //! ringlog.producers       what a clean stop knew of idempotent producers beyond Kafka's snapshots
 //! ringlog.reserve         no content: disk space to give up when the volume is full
 //! ringlog.survey          in a cluster: the retention settings that other brokers have told
@@ -21,6 +22,7 @@
 //! making each durable (file and directory) before the next.
 
 mod member;
+mod restore;
 mod start;
 mod stop;
 pub mod takeover;
@@ -39,6 +41,7 @@ pub use member::{
     controller_format_steps, controller_steps, founding_step, member_format_steps,
     promised_directory,
 };
+pub use restore::{is_left_by_restore, restore_steps, restoring_step};
 pub use start::{Found, LivePartition, OwnedFiles, Placement, Root, open, place, removed_topics};
 pub use stop::{PartitionEnd, StopPlan, checkpoint_steps, delete_dir, stop_plan, stray_dir};
 
@@ -156,6 +159,8 @@ pub enum DataDirError {
         /// A few of the names in it.
         names: Vec<String>,
     },
+    /// `ringlog restore` was interrupted, or is still running.
+    Restoring,
     /// The directory has a format version that this build does not know.
     Version {
         /// The format version that was found.
@@ -233,6 +238,9 @@ impl DataDirError {
                  it: remove what is not Ringlog's, or choose another --data-dir",
                 names.join(", ")
             ),
+            DataDirError::Restoring => "a restore into the data directory has not ended: run \
+                `ringlog restore` again"
+                .into(),
             DataDirError::Version { found } => format!(
                 "the data directory has format.version {found} (in {RINGLOG_PROPERTIES}), this \
                  version of Ringlog reads {FORMAT_VERSION}: start the version that wrote it"
@@ -290,6 +298,7 @@ pub fn classify(entries: &[Entry], ours: Option<&[u8]>, user: User) -> Result<Ki
             | (User::Broker, DataDirError::Member) => Ok(Kind::Ours),
             (_, owner) => Err(owner),
         },
+        Some(restore::RESTORING) => Err(DataDirError::Restoring),
         Some("formatting") => {
             let files = [RINGLOG_PROPERTIES, META_PROPERTIES, BOOTSTRAP_CHECKPOINT];
             let being_written = files.map(|file| format!("{file}{TMP_SUFFIX}"));

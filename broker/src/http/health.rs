@@ -58,6 +58,7 @@ const HEALTH_CHECKS: &[Check] = &[
     configuration_problems,
     tls_stores,
     missing_signing_keys,
+    failing_backups,
     leaderless_partitions,
     partitions_under_min_isr,
 ];
@@ -204,6 +205,11 @@ fn tls_stores(survey: &Survey) -> Vec<String> {
 
 fn missing_signing_keys(survey: &Survey) -> Vec<String> {
     survey.status.key_problems.values().cloned().collect()
+}
+
+/// The backups of all shards usually fail for the same reason, so one of them stands for all.
+fn failing_backups(survey: &Survey) -> Vec<String> {
+    Vec::from_iter(survey.status.backups.values().find_map(|shard| shard.problem.clone()))
 }
 
 fn full_disk(survey: &Survey) -> Vec<String> {

@@ -9,6 +9,7 @@
 //! additions and no clock call. Latencies use the clock reading of the turn, so an operation that
 //! begins and ends within one turn has latency 0. Named limits bound the number of series.
 
+mod backups;
 pub mod counters;
 pub mod groups;
 pub mod histogram;

@@ -57,6 +57,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     connections(&mut text, &shards);
     super::tls::families(&mut text, &info.status.tls);
     logins(&mut text, &info.status);
+    super::backups::families(&mut text, &info.status);
     console(&mut text, &info.status);
     refusals(&mut text, snapshots, &info.status);
     quotas(&mut text, &shards);

@@ -18,7 +18,9 @@ use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::metadata::Delta;
 use ringlog_machines::partition::pusher::LinkId;
 use ringlog_machines::partition::{Acks, Isolation, IsrChange, TopicPartition};
+use ringlog_machines::group::OffsetsCursor;
 use ringlog_machines::slab::Key;
+use ringlog_machines::tier::backup::{Draft, Sealed};
 use ringlog_machines::tier::{bucket, replica};
 use ringlog_machines::validate::ProduceError;
 use ringlog_shard::ConnId;
@@ -303,6 +305,8 @@ pub enum Completion {
         step: (AbortedSearch, AbortedPlan),
         bytes: io::Result<Vec<u8>>,
     },
+    /// A job of a backup of the metadata or of committed offsets.
+    Backup(BackupJob),
     /// A job of log compaction.
     Cleaner(CleanerJob),
     /// A job of a repair, with the check as the job has left it.
@@ -324,6 +328,16 @@ pub enum Completion {
     CheckpointsWritten(io::Result<()>),
     /// The size of the volume, measured for the request with this key.
     VolumeMeasured(Key, Answered),
+}
+
+/// The result of a job in a round of a backup.
+pub enum BackupJob {
+    /// The bucket has answered a request.
+    Answered(bucket::Answer),
+    /// A page of offsets was added to the body, and more follow after the cursor.
+    Paged { draft: Box<Draft>, body: Vec<u8>, after: OffsetsCursor },
+    /// The backup is encoded.
+    Sealed(Box<Sealed>),
 }
 
 /// The result of a job in a round of log compaction.

@@ -43,6 +43,7 @@ use crate::node::message::{Answered, Completion, CoordinatorCaller, LinkMessage,
 use crate::node::peers::Peers;
 use crate::node::publish::Publisher;
 use crate::node::replication::{Replication, upkeep};
+use crate::node::tier::backups::Backups;
 use crate::node::tier::replicas::TieredReplicas;
 use crate::offline::Cause;
 use crate::planted::Bug;
@@ -64,6 +65,7 @@ pub struct Parts {
     pub lifecycle: Lifecycle,
     pub retention: RetentionChecks,
     pub tiered: TieredReplicas,
+    pub backups: Backups,
     pub cleaner: LogCleaner,
     pub flushes: FlushTimers,
     pub checkpoints: Checkpoints,
@@ -338,6 +340,7 @@ impl Parts {
             Completion::AbortedIndex { entry_ref, slot, step, bytes } => {
                 self.fetches.on_index_read(cx, entry_ref, slot, step, bytes);
             }
+            Completion::Backup(job) => self.backups.job_done(cx, &self.coordinators, job),
             Completion::Cleaner(job) => self.cleaner.job_done(cx, job),
             Completion::Tier(slot, job) => self.tiered.job_done(cx, slot, job),
             Completion::Repair(check, job) => self.replication.repairs.job_done(cx, check, job),
@@ -511,6 +514,7 @@ impl Parts {
         self.checkpoints.write(cx);
         self.coordinators.tick(cx);
         self.coordinators.producer_ids.tick(cx);
+        self.backups.tick(cx, &self.coordinators);
         self.cleaner.tick(cx);
         self.tiered.tick(cx);
         self.lifecycle.reopen_failed_logs(cx);

@@ -23,6 +23,7 @@
 
 mod admin;
 pub mod assignor;
+mod backup;
 mod classic;
 mod commit;
 mod config;
@@ -48,6 +49,7 @@ use std::sync::Arc;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::heartbeat::HeartbeatResponse;
 
+pub use backup::OffsetsCursor;
 use classic::{ClassicGroup, Joining, Turn};
 pub use config::GroupConfig;
 use consumers::HeartbeatCall;

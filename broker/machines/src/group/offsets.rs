@@ -7,6 +7,7 @@
 //!   the marker arrives. A compacted log gives the same result.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use ringlog_wire::Uuid;
@@ -159,6 +160,14 @@ impl Offsets {
     /// All committed offsets of a group.
     pub fn of_group(&self, group: &str) -> Option<&ByPartition<Committed>> {
         self.committed.get(group)
+    }
+
+    /// The committed offsets of the groups whose ids are `first` or later, in order.
+    pub fn groups_from(
+        &self,
+        first: &str,
+    ) -> impl Iterator<Item = (&Arc<str>, &ByPartition<Committed>)> + use<'_> {
+        self.committed.range::<str, _>((Bound::Included(first), Bound::Unbounded))
     }
 
     /// True when a transaction that is open has an offset for the partition.

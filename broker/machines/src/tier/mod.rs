@@ -26,9 +26,11 @@
 //! 6. A leader deletes the objects that its manifest does not name, unless a later leader has
 //!    written them.
 
+pub mod backup;
 pub mod bucket;
 pub mod layout;
 pub mod manifest;
 pub mod reader;
 pub mod replica;
+pub mod restore;
 pub mod settings;

@@ -7,6 +7,7 @@
 //! batch is durable. Every request is answered exactly once, with NOT_COORDINATOR if the
 //! coordinator is unloaded meanwhile. `stalls.rs` bounds the wait for replicas.
 
+mod backups;
 pub mod calls;
 mod loading;
 mod offsets;

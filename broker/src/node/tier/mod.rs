@@ -1,3 +1,4 @@
 //! Runs tiered storage on a shard. The rules are in [`ringlog_machines::tier`].
 
+pub mod backups;
 pub mod replicas;

@@ -1,9 +1,10 @@
 //! `ringlog log dump` and `ringlog log verify`: look into the files of Ringlog or of Apache Kafka
-//! (`broker/KRAFT.md` A) without a broker.
+//! (`broker/KRAFT.md` A) without a broker. `verify` also checks a bucket of tiered storage.
 //!
 //! Invariants: nothing is written or locked. Segments and their offset and time indexes are
 //! streamed; one batch and one small file are in memory at a time, each with a limit.
 
+mod bucket;
 mod dump;
 mod files;
 mod indexes;
@@ -12,6 +13,8 @@ mod records;
 mod segment;
 mod verify;
 
+use std::collections::BTreeMap;
+use std::io;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -46,22 +49,29 @@ enum Command {
         #[arg(long)]
         decode: Option<Decoder>,
     },
-    /// Check CRCs, offsets, indexes and snapshots. No broker may be using the files
+    /// Check CRCs, offsets, indexes and snapshots. No broker may be using the files, but a bucket
+    /// may be in use
     Verify {
-        /// Files, partition directories or data directories
+        /// Files, partition directories, data directories, or buckets as in --remote-storage
         #[arg(required = true)]
         paths: Vec<PathBuf>,
     },
 }
 
-/// Runs the command and prints its result.
-pub fn run(args: &LogArgs) -> ExitCode {
+/// Runs the command and prints its result. The environment's `variables` have the credentials for
+/// a bucket.
+pub fn run(args: &LogArgs, variables: &BTreeMap<String, String>) -> ExitCode {
     let mut out = Output::new(args.json);
     let (Command::Dump { paths, .. } | Command::Verify { paths }) = &args.command;
     for path in paths {
         let done = match args.command {
             Command::Dump { records, decode, .. } => dump::run(&mut out, path, records, decode),
-            Command::Verify { .. } => verify::run(&mut out, path),
+            Command::Verify { .. } => match path.to_str().filter(|it| it.contains("://")) {
+                Some(url) => crate::bucket::open(url, variables)
+                    .map_err(io::Error::other)
+                    .and_then(|store| bucket::run(&mut out, &*store)),
+                None => verify::run(&mut out, path),
+            },
         };
         out.check(path, done);
     }

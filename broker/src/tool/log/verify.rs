@@ -167,19 +167,24 @@ fn partition(out: &mut Output, root: &Root, dir: &Path) {
 
 /// The check of one log, from segment to segment.
 #[derive(Default)]
-struct LogCheck {
+pub(super) struct LogCheck {
     stop: Stop,
     recovery_point: i64,
     epochs: Option<EpochCache>,
     /// The lowest offset that the next batch may have.
     end: i64,
-    records: u64,
+    pub records: u64,
     /// The first offset of each producer's open transaction.
     transactions: BTreeMap<i64, i64>,
     codecs: Codecs,
 }
 
 impl LogCheck {
+    /// The check of batches that are known to be complete, and to have these leader epochs.
+    pub fn with_epochs(epochs: EpochCache) -> LogCheck {
+        LogCheck { stop: Stop::Clean, epochs: Some(epochs), ..LogCheck::default() }
+    }
+
     /// Checks a snapshot, or a segment with its indexes.
     fn file(&mut self, out: &mut Output, file: &LogFile) {
         let done = match file.kind {
@@ -248,7 +253,8 @@ impl LogCheck {
         }
     }
 
-    fn batch(&mut self, batch: &Batch<'_>, decoder: Decoder) -> io::Result<()> {
+    /// Checks the next batch and its records.
+    pub fn batch(&mut self, batch: &Batch<'_>, decoder: Decoder) -> io::Result<()> {
         batch.verify_crc().map_err(invalid)?;
         let header = batch.header();
         // Like the base offset, the leader epoch is outside the CRC.

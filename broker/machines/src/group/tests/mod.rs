@@ -1,5 +1,6 @@
 //! The test fixture: a clock, topics, ids, a log and the pending requests.
 
+mod backup;
 mod both;
 pub(super) mod compacted;
 mod consumers;

@@ -1,0 +1,36 @@
+//! Lists what a bucket holds, for the commands. These functions block, and fail as their request
+//! does. They leave out the names that Ringlog does not write.
+
+use std::collections::BTreeSet;
+
+use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::tier::backup::OFFSETS_PREFIX;
+use ringlog_machines::tier::bucket::{BucketError, Request};
+use ringlog_machines::tier::layout;
+use ringlog_wire::Uuid;
+
+use super::{Store, ask};
+
+/// The names directly under `prefix`, in order. The name of a folder ends with a slash.
+pub fn names(store: &dyn Store, prefix: String) -> Result<BTreeSet<String>, BucketError> {
+    Ok(ask(store, Request::List { prefix })?.into_names().into_iter().collect())
+}
+
+/// The ids of the topics that have objects.
+pub fn topics(store: &dyn Store) -> Result<Vec<Uuid>, BucketError> {
+    let names = names(store, String::new())?;
+    Ok(names.iter().filter_map(|name| layout::parse_topic(name)).collect())
+}
+
+/// The partitions of a topic that have objects.
+pub fn partitions(store: &dyn Store, topic: Uuid) -> Result<BTreeSet<TopicPartition>, BucketError> {
+    let names = names(store, layout::topic_prefix(topic))?;
+    let indexes = names.iter().filter_map(|name| layout::parse_partition(name));
+    Ok(indexes.map(|index| TopicPartition { topic, index }).collect())
+}
+
+/// The partitions of `__consumer_offsets` that have a backup.
+pub fn offset_backups(store: &dyn Store) -> Result<BTreeSet<i32>, BucketError> {
+    let names = names(store, OFFSETS_PREFIX.into())?;
+    Ok(names.iter().filter_map(|name| layout::parse_partition(&format!("{name}/"))).collect())
+}

@@ -1,0 +1,36 @@
+//! Gives the backups access to this shard's committed offsets.
+
+use ringlog_machines::coordinator::Kind;
+use ringlog_machines::group::OffsetsCursor;
+use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::slab::Key;
+use ringlog_machines::tier::backup::CommittedOffsets;
+
+use super::Coordinators;
+use crate::node::context::Context;
+
+/// A page ends with the topic that brings it to this many offsets. That bounds how long one page
+/// keeps the shard from its clients.
+const PAGE_OFFSETS: usize = 2000;
+
+impl Coordinators {
+    /// The slot, the incarnation and the partition of each group coordinator that has read its
+    /// whole log.
+    pub fn serving_groups(&self) -> impl Iterator<Item = (Key, u64, TopicPartition)> {
+        let serving = self.by_log.iter().filter(|(_, it)| it.is_serving());
+        let of_groups = serving.filter(|(_, it)| it.machine.kind() == Kind::Groups);
+        of_groups.map(|(slot, it)| (*slot, it.incarnation, it.of))
+    }
+
+    /// The offsets that follow `after`, and the cursor for the next page if there is one. Returns
+    /// `None` if this incarnation of the coordinator is gone.
+    pub fn page_of_offsets(
+        &self,
+        cx: &Context<'_>,
+        (slot, incarnation): (Key, u64),
+        after: Option<&OffsetsCursor>,
+    ) -> Option<(Vec<CommittedOffsets>, Option<OffsetsCursor>)> {
+        let coordinator = self.by_log.get(&slot).filter(|it| it.incarnation == incarnation)?;
+        Some(coordinator.machine.groups()?.page_of_offsets(after, PAGE_OFFSETS, &self.topics(cx)))
+    }
+}

@@ -1,0 +1,151 @@
+//! Tells the operator what a restore brings back, and what is lost.
+
+use std::collections::BTreeSet;
+
+use ringlog_machines::coordinator::{Kind, OFFSETS_TOPIC};
+use ringlog_machines::datadir::takeover;
+use ringlog_machines::metadata::TopicImage;
+use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::tier::restore::{Holding, NewCluster, is_restored};
+
+use super::survey::{Found, FoundOffsets};
+use crate::config::Config;
+use crate::tool::output::{numbers, or_dash};
+use crate::tool::{table, time};
+
+/// `wall_ms` is the present time, in milliseconds since 1970.
+pub(super) fn render(config: &Config, found: &Found, new: &NewCluster, wall_ms: i64) -> String {
+    let Found { metadata, seed, offsets, .. } = found;
+    let users: BTreeSet<_> = seed.security.scram_credentials("").map(|it| &it.name).collect();
+    let kept = || offsets.iter().filter(|it| has_place(found, it));
+    let groups: BTreeSet<_> = kept().flat_map(|it| &it.entries).map(|it| &it.group).collect();
+    let offsets_ms = kept().filter_map(|it| it.taken_ms).max();
+    let mut out = format!(
+        "Backup of the metadata of cluster {}: {}\n  topics {}, ACLs {}, users {}, quotas {}\n\
+         Latest backup of committed offsets: {}\n  groups {}\nBrokers that get replicas: {}\n\n",
+        metadata.cluster_id,
+        moment(metadata.taken_ms, wall_ms),
+        topics(found).count(),
+        seed.acls.count(),
+        users.len(),
+        seed.quotas.records().count(),
+        offsets_ms.map_or("none".into(), |taken_ms| moment(taken_ms, wall_ms)),
+        groups.len(),
+        numbers(&new.brokers),
+    );
+    out += &table::render(&["TOPIC", "PARTITION", "START", "END", "LAST RECORD"], &rows(found));
+    out += "\nWhat is lost:\n";
+    let always = [
+        "The records of each partition from its END on. New records get their offsets.",
+        "Changes of the metadata and commits of offsets that came after their backups.",
+        "The atomicity of the last transactions: they may be in some of their partitions only.",
+    ];
+    let lines = always.map(String::from).into_iter().chain(losses(found, new));
+    let lines = lines.chain(default_retention(config, found));
+    out.extend(lines.map(|line| format!("- {line}\n")));
+    out
+}
+
+/// A time, and how long ago it was.
+fn moment(time_ms: i64, wall_ms: i64) -> String {
+    let seconds = wall_ms.saturating_sub(time_ms).max(0) / 1000;
+    let units = [(86_400, "days"), (3600, "hours"), (60, "minutes")];
+    let (size, unit) = units.into_iter().find(|it| seconds >= 2 * it.0).unwrap_or((1, "s"));
+    format!("{} ({} {unit} ago)", time::format(time_ms), seconds / size)
+}
+
+/// Whether the new cluster has the partition of `__consumer_offsets` that these offsets are from.
+fn has_place(found: &Found, offsets: &FoundOffsets) -> bool {
+    let topic = found.seed.topic_named(OFFSETS_TOPIC);
+    topic.is_some_and(|topic| topic.partitions.contains_key(&offsets.index))
+}
+
+/// The topics of the new cluster, without those of the coordinators.
+fn topics(found: &Found) -> impl Iterator<Item = &TopicImage> {
+    found.seed.topics_by_name().map(|it| &**it).filter(|it| Kind::of_topic(&it.name).is_none())
+}
+
+/// One row for each tiered partition.
+fn rows(found: &Found) -> Vec<Vec<String>> {
+    let mut rows = Vec::new();
+    for topic in topics(found).filter(|it| is_restored(&found.seed, it.id)) {
+        for &index in topic.partitions.keys() {
+            let manifest = match found.holdings.get(&TopicPartition { topic: topic.id, index }) {
+                Some(Holding::Manifest(manifest)) => Some(manifest),
+                Some(Holding::Unreadable) | None => None,
+            };
+            let last_ms = manifest.and_then(|it| it.recent.last()).map(|it| it.max_timestamp);
+            rows.push(vec![
+                topic.name.to_string(),
+                index.to_string(),
+                or_dash(manifest.map(|it| it.log_start)),
+                or_dash(manifest.map(|it| it.end_offset)),
+                or_dash(last_ms.filter(|it| *it >= 0).map(time::format)),
+            ]);
+        }
+    }
+    rows
+}
+
+/// The backup lacks the old nodes' static settings, which may have kept records for years.
+fn default_retention(config: &Config, found: &Found) -> Option<String> {
+    let seed = &found.seed;
+    let has_default = takeover::has_explicit_retention(&config.statics)
+        || seed.cluster_config("log.retention.ms").is_some();
+    let tiered = topics(found).filter(|it| !has_default && is_restored(seed, it.id));
+    let unset = tiered.filter(|it| seed.topic_config(&it.name, "retention.ms").is_none());
+    let names = Vec::from_iter(unset.map(|it| &*it.name)).join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "Records older than 7 days, in the topics that set no retention.ms: {names}. If the old \
+             nodes had log.retention.*, give it to the new nodes BEFORE you start them."
+        )
+    })
+}
+
+/// The losses that not every restore has.
+fn losses(found: &Found, new: &NewCluster) -> Vec<String> {
+    let Found { old, seed, holdings, offsets, .. } = found;
+    let mut lines = Vec::new();
+    let mut list = |text: &str, names: BTreeSet<String>| {
+        let names = Vec::from_iter(names).join(", ");
+        lines.extend((!names.is_empty()).then(|| format!("{text}: {names}.")));
+    };
+    let untiered = topics(found).filter(|it| !is_restored(seed, it.id));
+    let text = "All records of the topics that are compacted or not tiered, which come back empty";
+    list(text, untiered.map(|it| it.name.to_string()).collect());
+    let unreadable = holdings.iter().filter(|(_, it)| **it == Holding::Unreadable);
+    let unreadable = unreadable.filter(|(of, _)| is_restored(seed, of.topic));
+    let text = "The partitions in these folders stay offline until their missing or damaged \
+                manifests are put back";
+    list(text, unreadable.map(|(of, _)| format!("{}/{}/", of.topic, of.index)).collect());
+    let has_records =
+        |held: &Holding| matches!(held, Holding::Manifest(it) if it.log_start < it.end_offset);
+    let left = holdings.iter().filter(|(of, it)| has_records(it) && !is_restored(seed, of.topic));
+    let text = "The backup has no tiered topic for these folders, which stay in the bucket until \
+                you delete them";
+    list(text, left.map(|(of, _)| format!("{}/", of.topic)).collect());
+    let is_cut = |it: &&TopicImage| {
+        it.partitions.values().any(|it| it.replicas.len() > it.removing.len() + new.brokers.len())
+    };
+    let cut = old.topics_by_name().map(|it| &**it).filter(is_cut);
+    let text = "Replicas of these topics, because the new cluster has too few brokers";
+    list(text, cut.map(|it| it.name.to_string()).collect());
+    let is_lost = |it: &&FoundOffsets| match has_place(found, it) {
+        true => it.taken_ms.is_none(),
+        false => !it.entries.is_empty(),
+    };
+    let lost: Vec<i32> = offsets.iter().filter(is_lost).map(|it| it.index).collect();
+    lines.extend((!lost.is_empty()).then(|| {
+        format!(
+            "The committed offsets in these partitions of {OFFSETS_TOPIC}, which the backups lack: \
+             {}.",
+            numbers(&lost)
+        )
+    }));
+    let lowered: usize = offsets.iter().map(|it| it.lowered).sum();
+    lines.extend((lowered > 0).then(|| {
+        format!("Committed offsets beyond the end of their partition move to that end ({lowered}).")
+    }));
+    lines
+}

@@ -1,0 +1,388 @@
+//! Loses clusters of `ringlog` processes, and restores them from a directory as `docs/restore.md`
+//! says. `ringlog log verify` looks at the same buckets.
+#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::{Child, Command};
+
+use ringlog_machines::tier::backup::{Backup, METADATA_KEY};
+use ringlog_machines::tier::manifest::{self, Manifest};
+use ringlog_wire::api::init_producer_id::{self, InitProducerIdRequest, InitProducerIdResponse};
+use ringlog_wire::api::offset_fetch::{self, OffsetFetchRequest, OffsetFetchResponse};
+
+use crate::commands::Cli;
+use crate::common::client::Topic;
+use crate::common::exposition::exchange;
+use crate::common::records::{batch_at, read};
+use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports, now_ms};
+use crate::monitoring::commit_all;
+
+const RINGLOG: &str = env!("CARGO_BIN_EXE_ringlog");
+/// Each segment holds one record, so the bucket gets all records of a partition but the last.
+const TIERED: &str = "--config remote.storage.enable=true --config internal.segment.bytes=1024";
+const VALUE_BYTES: usize = 700;
+
+/// A directory that serves as a bucket.
+struct Bucket(Dir);
+
+impl Bucket {
+    fn new() -> Bucket {
+        let dir = Dir::fresh();
+        fs::create_dir_all(dir.path()).unwrap();
+        Bucket(dir)
+    }
+
+    fn url(&self) -> String {
+        format!("file://{}", self.0.path().display())
+    }
+
+    fn path(&self, key: &str) -> PathBuf {
+        self.0.path().join(key)
+    }
+
+    fn backup(&self, key: &str) -> Option<Backup> {
+        Backup::decode(&fs::read(self.path(key)).ok()?)
+    }
+
+    fn manifest(&self, topic: &Topic, index: i32) -> Option<Manifest> {
+        manifest::decode(&fs::read(self.path(&format!("{}/{index}/manifest", topic.id))).ok()?)
+    }
+
+    fn await_end(&self, topic: &Topic, index: i32, end: i64) {
+        eventually("the upload", || self.manifest(topic, index).filter(|it| it.end_offset == end));
+    }
+
+    /// Waits until the backups have this topic, and `commits` offsets that are all at `offset`.
+    fn await_backups(&self, topic: &str, commits: usize, offset: i64) {
+        eventually("the backups", || {
+            let image = self.backup(METADATA_KEY)?.image().unwrap();
+            image.topic_named(topic).and(image.topic_named("__consumer_offsets"))?;
+            let [first, second] = ["offsets/0", "offsets/1"].map(|key| self.backup(key)?.offsets());
+            let offsets = first?.into_iter().chain(second?).flat_map(|it| it.partitions);
+            offsets.map(|(_, offset, _)| offset).eq(vec![offset; commits]).then_some(())
+        });
+    }
+
+    /// The content of each object, without the files that the store keeps for itself.
+    fn objects(&self) -> BTreeMap<String, Vec<u8>> {
+        let keys = self.0.files().into_iter().filter(|(key, _)| !key.starts_with(".ringlog"));
+        keys.map(|(key, _)| (key.clone(), fs::read(self.path(&key)).unwrap())).collect()
+    }
+
+    fn verify(&self) -> (i32, String) {
+        told(Command::new(RINGLOG).args(["log", "verify", &self.url()]))
+    }
+}
+
+/// The exit code of a command, and all that it has printed.
+fn told(command: &mut Command) -> (i32, String) {
+    let output = command.output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.code().expect("no signal"), text)
+}
+
+#[track_caller]
+fn assert_told((code, text): (i32, String), expected_code: i32, expected: &[&str]) {
+    assert!(code == expected_code && expected.iter().all(|it| text.contains(it)), "{code}: {text}");
+}
+
+/// The nodes of one cluster. Dropping them kills them and deletes their data directories.
+struct Nodes {
+    ids: Vec<u16>,
+    running: Vec<Child>,
+    dir: Dir,
+    first_port: u16,
+    url: String,
+}
+
+impl Drop for Nodes {
+    fn drop(&mut self) {
+        for child in &mut self.running {
+            let _ = child.kill().and_then(|()| child.wait());
+        }
+        for id in self.ids.iter().filter(|_| std::thread::panicking()) {
+            let log = fs::read_to_string(self.data(*id).with_extension("log"));
+            eprintln!("node {id}:\n{}", log.unwrap_or_default());
+        }
+    }
+}
+
+impl Nodes {
+    fn new(bucket: &Bucket, ids: &[u16]) -> Nodes {
+        let (dir, first_port) = (Dir::fresh(), free_ports(3 * ids.len()).port());
+        fs::create_dir_all(dir.path()).unwrap();
+        Nodes { ids: ids.to_vec(), running: Vec::new(), dir, first_port, url: bucket.url() }
+    }
+
+    /// The addresses of a node for clients, for controllers and for HTTP.
+    fn addresses(&self, id: u16) -> [SocketAddr; 3] {
+        let at = self.ids.iter().position(|it| *it == id).unwrap() as u16;
+        [0, 1, 2].map(|kind| ([127, 0, 0, 1], self.first_port + 3 * at + kind).into())
+    }
+
+    fn data(&self, id: u16) -> PathBuf {
+        self.dir.path().join(id.to_string())
+    }
+
+    /// `ringlog` with these first words and a node's options.
+    fn command(&self, words: &str, id: u16) -> Command {
+        let ([clients, _, http], mut command) = (self.addresses(id), Command::new(RINGLOG));
+        let flags = format!(
+            "{words} --node-id {id} --listen {clients} --http-listen {http} --shards {} --cpus none \
+             --memory 128M --spin-micros 0 --remote-storage {} --set log.retention.ms=-1 \
+             --set remote.log.manager.task.interval.ms=100 --set offsets.topic.num.partitions=2 \
+             --set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer \
+             --set super.users=User:ANONYMOUS",
+            1 + id % 2,
+            self.url
+        );
+        command.args(flags.split_whitespace()).arg("--data-dir").arg(self.data(id));
+        if self.ids.len() > 1 {
+            let voter = |id: &u16| format!("{id}@{}", self.addresses(*id)[1]);
+            command.args(["--voters", &Vec::from_iter(self.ids.iter().map(voter)).join(",")]);
+            command.arg("--set=broker.session.timeout.ms=15000");
+        }
+        command
+    }
+
+    fn restore(&self, flags: &str) -> (i32, String) {
+        told(&mut self.command(&format!("restore {flags}"), self.ids[0]))
+    }
+
+    /// Starts the nodes, the first of them last, and waits until their cluster is healthy.
+    fn start(mut self) -> Nodes {
+        for &id in self.ids.iter().rev() {
+            let log = fs::File::create(self.data(id).with_extension("log")).unwrap();
+            self.running.push(self.command("", id).stderr(log).spawn().unwrap());
+        }
+        let (brokers, seconds) = (self.ids.len(), TIMEOUT.as_secs());
+        let wait = format!("cluster status --brokers {brokers} --wait {seconds}");
+        let (code, out, err) = self.cli().run(&wait, b"");
+        assert_told((code, out + &err), 0, &["is healthy"]);
+        self
+    }
+
+    fn cli(&self) -> Cli {
+        Cli(self.addresses(self.ids[0])[0].to_string())
+    }
+
+    fn get(&self, path: &str) -> String {
+        let request = format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n");
+        exchange(self.addresses(self.ids[0])[2], request.as_bytes()).1
+    }
+
+    /// Tries `attempt` on every node, until it has succeeded on one.
+    fn on_any<T>(&self, what: &str, attempt: impl Fn(&mut Client) -> Option<T>) -> T {
+        let on = |id: &u16| attempt(&mut Client::connect(self.addresses(*id)[0]));
+        eventually(what, || self.ids.iter().find_map(on))
+    }
+
+    fn create(&self, name: &str, flags: &str) -> Topic {
+        self.cli().out(&format!("topic create --topic {name} {flags}"));
+        let described = self.cli().out(&format!("topic describe --topic {name}"));
+        let id = described.split_whitespace().nth(3).and_then(|id| id.parse().ok());
+        Topic { name: name.into(), id: id.expect("the topic's id") }
+    }
+
+    /// Writes one large record for each letter. Returns the offset of the last.
+    fn write(&self, topic: &Topic, index: i32, letters: &str) -> i64 {
+        let write = |letter| {
+            self.on_any("a write", |client| {
+                let records = batch_at(now_ms(), &[&[letter; VALUE_BYTES]]);
+                let response = client.produce(topic, index, records);
+                response.error_code.is_none().then_some(response.base_offset)
+            })
+        };
+        Vec::from_iter(letters.bytes().map(write)).pop().expect("a letter")
+    }
+
+    /// The letters of all records of a partition.
+    fn read(&self, topic: &Topic, index: i32) -> String {
+        let mut letters = String::new();
+        loop {
+            let offset = letters.len() as i64;
+            let records = self.on_any("a fetch", |client| {
+                let fetched = client.fetch(topic, index, offset);
+                let records = read(&fetched.records.unwrap_or_default());
+                let is_final = !records.is_empty() || fetched.high_watermark == offset;
+                (fetched.error_code.is_none() && is_final).then_some(records)
+            });
+            if records.is_empty() {
+                return letters;
+            }
+            letters.extend(records.iter().map(|record| char::from(record.value[0])));
+        }
+    }
+
+    fn commit(&self, group: &str, topic: &str, partitions: i32, offset: i64) {
+        self.on_any("a commit", |it| commit_all(it, group, topic, partitions, offset).then_some(()));
+    }
+
+    /// The offsets of a group in the first answer that is no error, by topic and partition.
+    fn committed(&self, group: &str) -> Vec<i64> {
+        let request = OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
+        self.on_any("the committed offsets", |client| {
+            let told: OffsetFetchResponse = client.call(&offset_fetch::API, 5, &request);
+            let partitions = told.topics.iter().flat_map(|topic| &topic.partitions);
+            told.error_code.is_none().then(|| partitions.map(|it| it.committed_offset).collect())
+        })
+    }
+
+    fn new_producer_id(&self) -> i64 {
+        let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+        self.on_any("a producer id", |client| {
+            let told: InitProducerIdResponse = client.call(&init_producer_id::API, 1, &request);
+            told.error_code.is_none().then_some(told.producer_id)
+        })
+    }
+
+    /// What the commands list of ACLs, users, quotas, and the ids and settings of the topics.
+    fn definitions(&self) -> String {
+        let topic = |name| {
+            let described = self.cli().out(&format!("topic describe --topic {name}"));
+            let lines = described.lines().enumerate().filter(|(at, it)| *at == 0 || it.contains('='));
+            Vec::from_iter(lines.map(|(_, line)| line)).join("\n")
+        };
+        let lists = ["acl list", "user list", "quota list"].map(|words| self.cli().out(words));
+        lists.concat() + &["orders", "local"].map(topic).concat()
+    }
+}
+
+#[test]
+fn a_node_is_restored_beside_its_running_predecessor_and_then_once_more() {
+    let bucket = Bucket::new();
+    let old = Nodes::new(&bucket, &[1]).start();
+    let cli = old.cli();
+    cli.out("acl add --allow-principal User:alice --producer --topic orders");
+    cli.feed("user add alice", b"a long password\n");
+    cli.out("quota set --user alice producer_byte_rate=1000000");
+    let orders = old.create("orders", &format!("--partitions 2 {TIERED}"));
+    let local = old.create("local", "--config max.message.bytes=5000");
+    old.write(&orders, 0, "abcd");
+    old.write(&orders, 1, "ef");
+    old.write(&local, 0, "gh");
+    old.commit("billing", "orders", 2, 2);
+    old.commit("billing", "local", 1, 2);
+    let (definitions, old_producer) = (old.definitions(), old.new_producer_id());
+    bucket.await_end(&orders, 0, 3);
+    bucket.await_end(&orders, 1, 1);
+    bucket.await_backups("local", 3, 2);
+    assert!(old.get("/metrics").contains("ringlog_backup_age_seconds{backup=\"metadata\"}"));
+    assert_told(old.restore("--yes"), 1, &["it is not empty"]);
+
+    let (new, owner) = (Nodes::new(&bucket, &[2]), fs::read(bucket.path("cluster")).unwrap());
+    let plan = ["users 1, quotas 1", "groups 1", "empty: local.", "end (2).", "Nothing was changed"];
+    assert_told(new.restore(""), 0, &plan);
+    let old_id = bucket.backup(METADATA_KEY).unwrap().head.cluster_id;
+    assert_told(new.restore(&format!("--yes --cluster-id {old_id}")), 1, &["needs a new one"]);
+    assert_eq!(fs::read(bucket.path("cluster")).unwrap(), owner);
+    assert_told(new.restore("--yes"), 0, &["Start this node."]);
+
+    // Nothing that the old cluster does reaches the bucket any more.
+    let fenced = bucket.objects();
+    old.write(&orders, 0, "xyz");
+    old.commit("billing", "orders", 2, 1);
+    cli.out("topic delete --topic orders");
+    eventually("the old cluster's notice", || old.get("/health").contains("restored").then_some(()));
+    assert!(bucket.objects() == fenced, "the old cluster has changed the bucket");
+
+    let new = new.start();
+    assert_eq!(new.committed("billing"), [0, 2, 1], "they are cut to the ends of the logs");
+    assert_eq!(new.definitions(), definitions);
+    assert_eq!([new.read(&orders, 0), new.read(&orders, 1), new.read(&local, 0)], ["abc", "e", ""]);
+    assert_eq!(new.write(&orders, 0, "ijk"), 5);
+    let new_producer = new.new_producer_id();
+    assert!(new_producer > old_producer + 1_000_000);
+    new.commit("billing", "orders", 2, 4);
+    new.commit("billing", "local", 1, 4);
+    bucket.await_end(&orders, 0, 5);
+    bucket.await_backups("local", 3, 4);
+    drop((old, new));
+
+    // A restore that was interrupted just before its last step has to be repeated.
+    let third = Nodes::new(&bucket, &[1]);
+    assert_told(third.restore("--yes"), 0, &[]);
+    let mark = third.data(1).join("ringlog.properties");
+    fs::write(&mark, fs::read_to_string(&mark).unwrap().replace("ready", "restoring")).unwrap();
+    assert_told(told(&mut third.command("", 1)), 1, &["run `ringlog restore` again"]);
+    assert_told(third.restore("--yes"), 0, &[]);
+    let third = third.start();
+    assert_eq!(third.committed("billing"), [0, 4, 1]);
+    assert_eq!(third.read(&orders, 0), "abcij");
+    assert!(third.new_producer_id() > new_producer + 1_000_000);
+}
+
+#[test]
+fn three_nodes_lose_their_disks_and_a_group_continues_where_it_had_committed() {
+    let bucket = Bucket::new();
+    let old = Nodes::new(&bucket, &[1, 2, 3]).start();
+    let flags = "--partitions 3 --replication-factor 3 --config min.insync.replicas=2";
+    let orders = old.create("orders", &format!("{flags} {TIERED}"));
+    (0..3).for_each(|index| _ = old.write(&orders, index, "abcd"));
+    old.commit("billing", "orders", 3, 2);
+    (0..3).for_each(|index| bucket.await_end(&orders, index, 3));
+    bucket.await_backups("orders", 3, 2);
+    drop(old);
+
+    let new = Nodes::new(&bucket, &[4, 5, 6]);
+    assert_told(told(&mut new.command("restore --yes", 5)), 1, &["only on node 4"]);
+    assert_told(new.restore("--yes"), 0, &["replicas: 4,5,6", "the others with empty directories"]);
+    let new = new.start();
+    assert_eq!(new.committed("billing"), [2, 2, 2]);
+    for index in 0..3 {
+        assert_eq!(new.write(&orders, index, "z"), 3);
+        assert_eq!(new.read(&orders, index), "abcz");
+    }
+    eventually("three voters", || {
+        let status = new.cli().run("cluster status --json", b"").1;
+        serde_json::from_str::<serde_json::Value>(&status).ok()?["quorum"]["voters"].get(2).cloned()
+    });
+    assert_told(bucket.verify(), 0, &["generation=2", "summary damage=0 unreadable=0"]);
+}
+
+#[test]
+fn verify_finds_each_damaged_or_missing_object_and_restore_keeps_what_it_cannot_use() {
+    let bucket = Bucket::new();
+    let old = Nodes::new(&bucket, &[1]).start();
+    let orders = old.create("orders", TIERED);
+    old.write(&orders, 0, "ab");
+    old.commit("billing", "orders", 1, 1);
+    bucket.await_end(&orders, 0, 1);
+    bucket.await_backups("orders", 1, 1);
+    let early_backup = fs::read(bucket.path(METADATA_KEY)).unwrap();
+    let late = old.create("late", TIERED);
+    old.write(&late, 0, "cd");
+    bucket.await_end(&late, 0, 1);
+    drop(old);
+    fs::write(bucket.path(METADATA_KEY), early_backup).unwrap();
+
+    let orphan = bucket.path(&format!("{}/0/{:020}-0-{:016x}", orders.id, 1, 1));
+    fs::create_dir(&orphan).and_then(|()| fs::write(orphan.join("0.log"), "junk")).unwrap();
+    let lines = ["topic=\"orders\" start_offset=0 end_offset=1", "records=1 orphans=1", "it is new"];
+    assert_told(bucket.verify(), 0, &lines);
+    fs::remove_dir_all(orphan).unwrap();
+    let is_checked = |key: &str| key != "members" && !key.starts_with(&late.id.to_string());
+    for (key, bytes) in bucket.objects().into_iter().filter(|(key, _)| is_checked(key)) {
+        let mut damaged = bytes.clone();
+        damaged[bytes.len() / 2] ^= 1;
+        fs::write(bucket.path(&key), damaged).unwrap();
+        assert_told(bucket.verify(), 1, &[&key, "summary damage=1"]);
+        fs::remove_file(bucket.path(&key)).unwrap();
+        if !key.starts_with("offsets/") {
+            assert_told(bucket.verify(), 1, &["is missing", "summary damage=1"]);
+        }
+        fs::write(bucket.path(&key), bytes).unwrap();
+    }
+    assert_told(Bucket(Dir::fresh()).verify(), 2, &["unreadable=1"]);
+
+    let new = Nodes::new(&bucket, &[1]);
+    let manifest = bucket.path(&format!("{}/0/manifest", orders.id));
+    fs::remove_file(&manifest).unwrap();
+    let kept = [format!("put back: {}/0/.", orders.id), format!("delete them: {}/.", late.id)];
+    assert_told(new.restore("--yes"), 0, &[&kept[0], &kept[1]]);
+    assert!(!manifest.exists(), "an empty manifest would make orphans of the segments");
+    assert_eq!(bucket.manifest(&late, 0).unwrap().metadata_offset, i64::MAX);
+}
