@@ -147,7 +147,8 @@ fn with_config(
 
 /// The environment, without the variables that are not UTF-8.
 fn variables() -> BTreeMap<String, String> {
-    let text = |(name, value): (OsString, OsString)| name.into_string().ok().zip(value.into_string().ok());
+    let text =
+        |(name, value): (OsString, OsString)| name.into_string().ok().zip(value.into_string().ok());
     std::env::vars_os().filter_map(text).collect()
 }
 

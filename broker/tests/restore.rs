@@ -218,12 +218,15 @@ impl Nodes {
     }
 
     fn commit(&self, group: &str, topic: &str, partitions: i32, offset: i64) {
-        self.on_any("a commit", |it| commit_all(it, group, topic, partitions, offset).then_some(()));
+        self.on_any("a commit", |it| {
+            commit_all(it, group, topic, partitions, offset).then_some(())
+        });
     }
 
     /// The offsets of a group in the first answer that is no error, by topic and partition.
     fn committed(&self, group: &str) -> Vec<i64> {
-        let request = OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
+        let request =
+            OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
         self.on_any("the committed offsets", |client| {
             let told: OffsetFetchResponse = client.call(&offset_fetch::API, 5, &request);
             let partitions = told.topics.iter().flat_map(|topic| &topic.partitions);
@@ -243,7 +246,8 @@ impl Nodes {
     fn definitions(&self) -> String {
         let topic = |name| {
             let described = self.cli().out(&format!("topic describe --topic {name}"));
-            let lines = described.lines().enumerate().filter(|(at, it)| *at == 0 || it.contains('='));
+            let lines =
+                described.lines().enumerate().filter(|(at, it)| *at == 0 || it.contains('='));
             Vec::from_iter(lines.map(|(_, line)| line)).join("\n")
         };
         let lists = ["acl list", "user list", "quota list"].map(|words| self.cli().out(words));
@@ -274,7 +278,8 @@ fn a_node_is_restored_beside_its_running_predecessor_and_then_once_more() {
     assert_told(old.restore("--yes"), 1, &["it is not empty"]);
 
     let (new, owner) = (Nodes::new(&bucket, &[2]), fs::read(bucket.path("cluster")).unwrap());
-    let plan = ["users 1, quotas 1", "groups 1", "empty: local.", "end (2).", "Nothing was changed"];
+    let plan =
+        ["users 1, quotas 1", "groups 1", "empty: local.", "end (2).", "Nothing was changed"];
     assert_told(new.restore(""), 0, &plan);
     let old_id = bucket.backup(METADATA_KEY).unwrap().head.cluster_id;
     assert_told(new.restore(&format!("--yes --cluster-id {old_id}")), 1, &["needs a new one"]);
@@ -286,7 +291,9 @@ fn a_node_is_restored_beside_its_running_predecessor_and_then_once_more() {
     old.write(&orders, 0, "xyz");
     old.commit("billing", "orders", 2, 1);
     cli.out("topic delete --topic orders");
-    eventually("the old cluster's notice", || old.get("/health").contains("restored").then_some(()));
+    eventually("the old cluster's notice", || {
+        old.get("/health").contains("restored").then_some(())
+    });
     assert!(bucket.objects() == fenced, "the old cluster has changed the bucket");
 
     let new = new.start();
@@ -361,7 +368,8 @@ fn verify_finds_each_damaged_or_missing_object_and_restore_keeps_what_it_cannot_
 
     let orphan = bucket.path(&format!("{}/0/{:020}-0-{:016x}", orders.id, 1, 1));
     fs::create_dir(&orphan).and_then(|()| fs::write(orphan.join("0.log"), "junk")).unwrap();
-    let lines = ["topic=\"orders\" start_offset=0 end_offset=1", "records=1 orphans=1", "it is new"];
+    let lines =
+        ["topic=\"orders\" start_offset=0 end_offset=1", "records=1 orphans=1", "it is new"];
     assert_told(bucket.verify(), 0, &lines);
     fs::remove_dir_all(orphan).unwrap();
     let is_checked = |key: &str| key != "members" && !key.starts_with(&late.id.to_string());

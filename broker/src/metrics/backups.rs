@@ -15,7 +15,8 @@ pub(super) fn families(text: &mut Text, status: &ProcessStatus) {
             text.sample(&[("backup", backup)], age_ms as f64 / 1000.0);
         }
     }
-    let help = "Attempts to update a backup of the metadata or of committed offsets that have failed.";
+    let help =
+        "Attempts to update a backup of the metadata or of committed offsets that have failed.";
     let failures: u64 = shards().map(|it| it.failures).sum();
     text.single("ringlog_backup_failures_total", Kind::Counter, help, failures);
 }

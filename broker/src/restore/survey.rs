@@ -90,7 +90,11 @@ impl Survey<'_> {
     }
 
     /// Reads an object, and replaces it as `change` says unless it has changed in between.
-    fn update<T>(&self, key: &str, change: impl Fn(Option<&[u8]>) -> Update<T>) -> Result<T, String> {
+    fn update<T>(
+        &self,
+        key: &str,
+        change: impl Fn(Option<&[u8]>) -> Update<T>,
+    ) -> Result<T, String> {
         for _ in 0..ATTEMPTS_MAX {
             let (bytes, version) = get(self.store, key)?.unzip();
             let (learned, successor) = change(bytes.as_deref())?;
@@ -114,7 +118,8 @@ impl Survey<'_> {
     }
 
     fn metadata(&self, bytes: Option<&[u8]>) -> Update<(Head, Image)> {
-        let bytes = bytes.ok_or(format!("the bucket lacks `{METADATA_KEY}`, the metadata's backup"))?;
+        let bytes =
+            bytes.ok_or(format!("the bucket lacks `{METADATA_KEY}`, the metadata's backup"))?;
         let backup = Backup::decode(bytes).ok_or_else(|| unreadable(METADATA_KEY))?;
         self.check_generation(backup.head.stamp.generation)?;
         let image = backup.image().map_err(|error| format!("`{METADATA_KEY}`: {error}"))?;

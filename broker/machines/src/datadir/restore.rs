@@ -24,7 +24,8 @@ pub fn restoring_step() -> Step {
 /// [`restore_steps`] run.
 pub fn is_left_by_restore(entry: &Entry) -> bool {
     let number = entry.name.strip_prefix(OFFSETS_TOPIC).and_then(|rest| rest.strip_prefix('-'));
-    entry.is_dir && (entry.name == METADATA_DIR || number.is_some_and(|it| it.parse::<u32>().is_ok()))
+    entry.is_dir
+        && (entry.name == METADATA_DIR || number.is_some_and(|it| it.parse::<u32>().is_ok()))
 }
 
 /// The steps that give the `founder` its metadata and the first `segments` of `__consumer_offsets`,

@@ -26,7 +26,8 @@ impl Groups {
             let start = after.map_or(Bound::Unbounded, |(_, topic)| Bound::Excluded(&**topic));
             for (topic, committed) in topics.range::<str, _>((start, Bound::Unbounded)) {
                 if let Some((id, _)) = view.named(topic) {
-                    let live = committed.iter().filter(|(_, it)| !is_of_deleted_topic(it, Some(id)));
+                    let live =
+                        committed.iter().filter(|(_, it)| !is_of_deleted_topic(it, Some(id)));
                     let live = live.map(|(index, it)| (*index, it.offset, it.metadata.clone()));
                     page.push(CommittedOffsets {
                         group: group.to_string(),

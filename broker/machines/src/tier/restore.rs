@@ -174,7 +174,11 @@ fn awaited_broker(id: i32) -> BrokerImage {
 
 /// Drops the offsets of partitions that `seed` lacks, and lowers the others to the ends of their
 /// logs. Returns how many offsets were lowered.
-pub fn cut_offsets(seed: &Image, holdings: &Holdings, entries: &mut Vec<CommittedOffsets>) -> usize {
+pub fn cut_offsets(
+    seed: &Image,
+    holdings: &Holdings,
+    entries: &mut Vec<CommittedOffsets>,
+) -> usize {
     let mut lowered = 0;
     entries.retain_mut(|entry| {
         let Ok(topic) = entry.topic_id.parse() else { return false };
@@ -217,8 +221,11 @@ pub fn offsets_segment(entries: &[CommittedOffsets], leader_epoch: i32, wall_ms:
     });
     let (mut records, mut segment) = ((0..).zip(records).peekable(), Vec::new());
     while let Some(&(base_offset, _)) = records.peek() {
-        let options =
-            BatchOptions { base_offset, partition_leader_epoch: leader_epoch, ..Default::default() };
+        let options = BatchOptions {
+            base_offset,
+            partition_leader_epoch: leader_epoch,
+            ..Default::default()
+        };
         let mut batch = BatchBuilder::new(options);
         while let Some((_, record)) = records.next_if(|_| batch.size() < BATCH_BYTES) {
             let (mut key, mut value) = (Vec::new(), Vec::new());

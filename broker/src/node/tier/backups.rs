@@ -46,7 +46,8 @@ impl Backups {
             return;
         }
         let (now_ms, mut before) = (cx.core.steady_ms(), std::mem::take(&mut self.writers));
-        let metadata = (cx.world.shard == 0).then(|| (Subject::Metadata, backup::METADATA_KEY.into()));
+        let metadata =
+            (cx.world.shard == 0).then(|| (Subject::Metadata, backup::METADATA_KEY.into()));
         let offsets = coordinators.serving_groups().map(|(slot, incarnation, of)| {
             (Subject::Offsets(slot, incarnation), backup::offsets_key(of.index))
         });
@@ -86,7 +87,9 @@ impl Backups {
         let Some(generation) = cx.shared.tier.generation().filter(|_| is_free) else { return };
         let now_ms = cx.core.steady_ms();
         let due = self.writers.iter_mut().filter(|(_, writer)| writer.due_ms() <= now_ms);
-        let Some((&subject, writer)) = due.min_by_key(|(_, writer)| writer.due_ms()) else { return };
+        let Some((&subject, writer)) = due.min_by_key(|(_, writer)| writer.due_ms()) else {
+            return;
+        };
         // If the coordinator is gone, the next tick drops its writer.
         let Some(head) = head_of(cx, coordinators, subject, generation) else { return };
         let interval_ms = TierSettings::of(cx.world.config_sources()).interval_ms;
@@ -140,7 +143,8 @@ impl Backups {
             let job = move || Completion::Backup(seal(*draft, Backup::body_of_metadata(&image)));
             return cx.spawn_unordered(job);
         };
-        let Some((page, next)) = coordinators.page_of_offsets(cx, (slot, incarnation), after.as_ref())
+        let Some((page, next)) =
+            coordinators.page_of_offsets(cx, (slot, incarnation), after.as_ref())
         else {
             self.round = None;
             return;

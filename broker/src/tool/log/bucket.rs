@@ -34,7 +34,9 @@ pub fn run(out: &mut Output, store: &dyn Store) -> io::Result<()> {
     let (topics, mut check) = (contents::topics(store).map_err(failed)?, Check { out, store });
     let owner = check.decoded(OWNER_KEY, manifest::decode::<Owner>);
     if let Some(Owner { cluster_id, generation }) = check.out.check(Path::new(OWNER_KEY), owner) {
-        check.out.line("owner", &fields![cluster_id: cluster_id, generation: u64::from(generation)]);
+        check
+            .out
+            .line("owner", &fields![cluster_id: cluster_id, generation: u64::from(generation)]);
     }
     let image = check.backup(METADATA_KEY, |backup| backup.image().ok());
     for index in contents::offset_backups(store).map_err(failed)? {
@@ -196,7 +198,8 @@ fn part(
     }
     for chunk in chunks {
         let range = chunk.range();
-        let rest = bytes.get(range.start as usize..range.end as usize).filter(|it| chunk.matches(it));
+        let rest =
+            bytes.get(range.start as usize..range.end as usize).filter(|it| chunk.matches(it));
         let mut rest = rest.ok_or_else(|| {
             let RemoteChunk { position, base_offset, .. } = chunk;
             invalid(format!("the chunk at byte {position} and offset {base_offset} fails its CRC"))
@@ -206,7 +209,9 @@ fn part(
             log.batch(&batch, Decoder::Raw)?;
             let last = batch.header().last_offset();
             if !(chunk.base_offset..segment.end_offset).contains(&last) {
-                return Err(invalid(format!("offset {last} lies outside its chunk or its segment")));
+                return Err(invalid(format!(
+                    "offset {last} lies outside its chunk or its segment"
+                )));
             }
             rest = later;
         }

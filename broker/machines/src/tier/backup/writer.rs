@@ -145,10 +145,12 @@ impl Writer {
             Problem::Restored => "Another cluster was restored from the bucket and owns it now. \
                  Move the clients to that cluster, and stop this one"
                 .into(),
-            Problem::OtherOrigin => "It comes from an earlier cluster with the same id, or from an \
+            Problem::OtherOrigin => {
+                "It comes from an earlier cluster with the same id, or from an \
                  earlier __consumer_offsets. If that cluster was lost, stop this one and run \
                  `ringlog restore`. Otherwise delete the object, and a new one is written"
-                .into(),
+                    .into()
+            }
         };
         Some(format!("The backup {} is not being updated. {why}.", self.key))
     }
