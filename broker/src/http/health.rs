@@ -63,6 +63,7 @@ const HEALTH_CHECKS: &[Check] = &[
     tls_stores,
     missing_signing_keys,
     unusable_bucket,
+    failing_backups,
     leaderless_partitions,
     partitions_under_min_isr,
 ];
@@ -243,6 +244,11 @@ fn missing_signing_keys(survey: &Survey) -> Vec<String> {
 
 fn unusable_bucket(survey: &Survey) -> Vec<String> {
     survey.status.bucket.iter().filter_map(|bucket| bucket.problem.clone()).collect()
+}
+
+/// The backups of all shards usually fail for the same reason, so one of them stands for all.
+fn failing_backups(survey: &Survey) -> Vec<String> {
+    Vec::from_iter(survey.status.backups.values().find_map(|shard| shard.problem.clone()))
 }
 
 fn full_disk(survey: &Survey) -> Vec<String> {

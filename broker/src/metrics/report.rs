@@ -58,6 +58,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     super::tls::families(&mut text, &info.status.tls);
     super::bucket::families(&mut text, info.status.bucket.as_ref());
     logins(&mut text, &info.status);
+    super::backups::families(&mut text, &info.status);
     console(&mut text, &info.status);
     refusals(&mut text, snapshots, &info.status);
     let tier_reads: Vec<_> = shards.iter().map(|shard| shard.figures.tier_reads).collect();

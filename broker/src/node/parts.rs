@@ -44,6 +44,7 @@ use crate::node::peers::Peers;
 use crate::node::publish::Publisher;
 use crate::node::replication::{Replication, upkeep};
 use crate::node::tier::downloads;
+use crate::node::tier::backups::Backups;
 use crate::node::tier::replicas::TieredReplicas;
 use crate::node::tier::upkeep::BucketUpkeep;
 use crate::offline::Cause;
@@ -67,6 +68,7 @@ pub struct Parts {
     pub bucket: BucketUpkeep,
     pub retention: RetentionChecks,
     pub tiered: TieredReplicas,
+    pub backups: Backups,
     pub cleaner: LogCleaner,
     pub flushes: FlushTimers,
     pub checkpoints: Checkpoints,
@@ -343,6 +345,7 @@ impl Parts {
                 self.fetches.on_index_read(cx, entry_ref, slot, step, bytes);
             }
             Completion::Bucket(job) => self.bucket.job_done(cx, job),
+            Completion::Backup(job) => self.backups.job_done(cx, &self.coordinators, job),
             Completion::Cleaner(job) => self.cleaner.job_done(cx, job),
             Completion::Tier(slot, job) => self.tiered.job_done(cx, slot, job),
             Completion::Download(download, result) => downloads::answered(cx, download, result),
@@ -522,6 +525,7 @@ impl Parts {
         self.checkpoints.write(cx);
         self.coordinators.tick(cx);
         self.coordinators.producer_ids.tick(cx);
+        self.backups.tick(cx, &self.coordinators);
         self.cleaner.tick(cx);
         self.tiered.tick(cx);
         downloads::tick(cx);

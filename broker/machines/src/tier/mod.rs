@@ -28,6 +28,7 @@
 //!   written them. The [`janitor`] deletes those of topics that are gone or no longer tiered.
 //! - T7: A broker uses the bucket only while its cluster is the [`owner`].
 
+pub mod backup;
 pub mod bucket;
 pub mod cache;
 pub mod janitor;
@@ -38,6 +39,7 @@ pub(crate) mod memory;
 pub mod owner;
 pub mod reader;
 pub mod replica;
+pub mod restore;
 pub mod settings;
 #[cfg(test)]
 mod upkeep_tests;

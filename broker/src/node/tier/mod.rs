@@ -2,5 +2,6 @@
 
 pub mod downloads;
 pub mod reads;
+pub mod backups;
 pub mod replicas;
 pub mod upkeep;
