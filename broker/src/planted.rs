@@ -6,6 +6,14 @@
 //!
 //! A bug that would reshape the production code is a patch in `tests/sim/planted` instead.
 
+use ringlog_machines::tier::planted::TierBug;
+
+/// The bug in the rules of tiered storage with which the simulation on this thread runs, if any.
+#[inline(always)]
+pub(crate) fn in_tier() -> Option<TierBug> {
+    TierBug::ALL.iter().copied().find(|bug| ringlog_shard::is_planted(*bug as u32))
+}
+
 /// One planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {

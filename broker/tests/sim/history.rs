@@ -25,6 +25,10 @@ pub struct History {
     pub durability: Durability,
     /// The node's `log.retention.ms`, if records can get that old in a run.
     pub retention: Option<Duration>,
+    /// The topics' `retention.bytes`, if they have one.
+    pub retention_bytes: Option<u64>,
+    /// The topics whose tiering may have been switched off, which gives their oldest records up.
+    pub given_up: BTreeSet<&'static str>,
     /// Each change of the node's wall clock: its time, and how far ahead the clock was afterwards.
     pub clock_leads: Vec<(Duration, Duration)>,
     /// Whether the target is a cluster, where a leader change can expose a stale high watermark.
@@ -37,6 +41,8 @@ pub struct History {
     pub producer_ids: Vec<i64>,
     /// The fetch results of each partition, in the order in which the responses arrived.
     pub reads: BTreeMap<Partition, Vec<Read>>,
+    /// The fetches that got OFFSET_OUT_OF_RANGE.
+    pub refusals: Vec<Refusal>,
     /// All offset commits. A commit's index in this list is the offset that it commits.
     pub commits: Vec<OffsetCommit>,
     pub fetched_offsets: Vec<FetchedOffset>,
@@ -80,6 +86,8 @@ pub struct Transaction {
 
 /// The result for one partition in a fetch response.
 pub struct Read {
+    /// The port of the broker that answered.
+    pub port: u16,
     pub span: Span,
     pub read_committed: bool,
     pub fetch_offset: i64,
@@ -87,6 +95,14 @@ pub struct Read {
     pub last_stable: i64,
     pub high_watermark: i64,
     pub batches: Vec<ReadBatch>,
+}
+
+/// A broker has answered that a fetch offset is out of range.
+pub struct Refusal {
+    pub partition: Partition,
+    pub port: u16,
+    pub span: Span,
+    pub fetch_offset: i64,
 }
 
 pub struct ReadBatch {
@@ -162,6 +178,8 @@ impl History {
         History {
             durability,
             retention: None,
+            retention_bytes: None,
+            given_up: BTreeSet::new(),
             clock_leads: Vec::new(),
             is_replicated: false,
             losses: Vec::new(),
@@ -169,6 +187,7 @@ impl History {
             transactions: Vec::new(),
             producer_ids: Vec::new(),
             reads: BTreeMap::new(),
+            refusals: Vec::new(),
             commits: Vec::new(),
             fetched_offsets: Vec::new(),
             ownerships: Vec::new(),
@@ -200,6 +219,18 @@ impl History {
 
     pub fn all_reads(&self) -> impl Iterator<Item = (&Partition, &Read)> {
         self.reads.iter().flat_map(|(at, reads)| reads.iter().map(move |read| (at, read)))
+    }
+
+    /// The offset below which DeleteRecords may have removed records.
+    pub fn deleted_before(&self, topic: &str, index: i32) -> i64 {
+        let deletions = self.record_deletions.iter();
+        let own = deletions.filter(|it| (it.partition.topic, it.partition.index) == (topic, index));
+        own.map(|it| it.before).max().unwrap_or(0)
+    }
+
+    /// Whether retention can delete records in this run.
+    pub fn has_retention(&self) -> bool {
+        self.retention.is_some() || self.retention_bytes.is_some()
     }
 
     /// Records that a topic has at least `partitions` partitions.

@@ -30,6 +30,9 @@
 //! (`quorum`). They also change the voters and run a consumer group, and take their count of seeds
 //! from `RINGLOG_QUORUM_SEEDS`.
 //!
+//! The tests named `tier…` give both kinds of cluster a faulty bucket and tiered topics (`tier`),
+//! and take their count of seeds from `RINGLOG_TIER_SEEDS`.
+//!
 //! The tests in `stories` and `failover` use those two kinds of cluster without randomness: each is
 //! one written scenario.
 //!
@@ -45,13 +48,16 @@ mod invariants;
 mod node;
 mod quorum;
 mod stories;
+mod tier;
 
+use std::fmt::Debug;
 use std::ops::Range;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use ringlog_broker::planted::Bug;
+use ringlog_machines::tier::planted::TierBug;
 use ringlog_shard::sim::{self, Trace};
 use tracing_subscriber::fmt::format::Writer;
 
@@ -67,40 +73,40 @@ const FAILURES_MAX: usize = 20;
 /// A kind of simulation: single nodes or a cluster.
 struct Scenario {
     main: fn() -> Pin<Box<dyn Future<Output = ()>>>,
-    bugs: &'static [Bug],
     /// The `cargo test` filter that selects the scenario's main test.
     test: &'static str,
     /// The environment variable that sets the number of seeds, and the default number.
     seeds: (&'static str, u64),
 }
 
-const NODES: Scenario = Scenario {
-    main: || Box::pin(exercise_nodes()),
-    bugs: Bug::OF_NODES,
-    test: "seeds",
-    seeds: ("RINGLOG_SEEDS", 50),
-};
+const NODES: Scenario =
+    Scenario { main: || Box::pin(exercise_nodes()), test: "seeds", seeds: ("RINGLOG_SEEDS", 50) };
 
 const CLUSTER: Scenario = Scenario {
     main: || Box::pin(cluster::exercise()),
-    bugs: Bug::OF_CLUSTERS,
     test: "clusters",
     seeds: ("RINGLOG_CLUSTER_SEEDS", 20),
 };
 
 const QUORUM: Scenario = Scenario {
     main: || Box::pin(quorum::exercise()),
-    bugs: &[],
     test: "quorums",
     seeds: ("RINGLOG_QUORUM_SEEDS", 20),
 };
 
-/// Runs one seed. The error is the message of a violated invariant or of any other panic.
-fn simulate(scenario: &Scenario, seed: u64, bug: Option<Bug>) -> Result<Trace, String> {
+const TIER: Scenario = Scenario {
+    main: || Box::pin(tier::exercise()),
+    test: "tiered_seeds",
+    seeds: ("RINGLOG_TIER_SEEDS", 10),
+};
+
+/// Runs one seed, with the planted bug that has the number `bug`. The error is the message of a
+/// violated invariant or of any other panic.
+fn simulate(scenario: &Scenario, seed: u64, bug: Option<u32>) -> Result<Trace, String> {
     let exercise = (scenario.main)();
     let main = async move {
         if let Some(bug) = bug {
-            sim::plant(bug as u32);
+            sim::plant(bug);
         }
         exercise.await;
     };
@@ -177,10 +183,11 @@ fn check_determinism(scenario: &Scenario) {
     }
 }
 
-fn find_planted_bugs(scenario: &Scenario) {
+fn find_planted_bugs<B: Copy + Debug>(scenario: &Scenario, bugs: &[B], number: fn(B) -> u32) {
     let (first, mut missed) = (chosen_seeds(scenario, 1).start, Vec::new());
-    for &bug in scenario.bugs {
-        let failure = |seed| Some((seed, simulate(scenario, seed, Some(bug)).err()?));
+    let only = std::env::var("RINGLOG_BUG").unwrap_or_default();
+    for &bug in bugs.iter().filter(|bug| format!("{bug:?}").contains(&only)) {
+        let failure = |seed| Some((seed, simulate(scenario, seed, Some(number(bug))).err()?));
         let Some((seed, why)) = (first..first + SEEDS_PLANTED_MAX).find_map(failure) else {
             missed.push(bug);
             continue;
@@ -208,7 +215,7 @@ fn a_seed_gives_the_same_trace_twice() {
 #[test]
 #[ignore = "takes hundreds of seeds; CI runs it"]
 fn planted_bugs_are_found() {
-    find_planted_bugs(&NODES);
+    find_planted_bugs(&NODES, Bug::OF_NODES, |bug| bug as u32);
 }
 
 #[test]
@@ -224,7 +231,7 @@ fn cluster_gives_the_same_trace_twice() {
 #[test]
 #[ignore = "takes hundreds of seeds; CI runs it"]
 fn cluster_reveals_planted_bugs() {
-    find_planted_bugs(&CLUSTER);
+    find_planted_bugs(&CLUSTER, Bug::OF_CLUSTERS, |bug| bug as u32);
 }
 
 #[test]
@@ -235,4 +242,21 @@ fn quorums_violate_no_invariant() {
 #[test]
 fn quorum_gives_the_same_trace_twice() {
     check_determinism(&QUORUM);
+}
+
+#[test]
+fn tiered_seeds_violate_no_invariant() {
+    check_invariants(&TIER);
+    tier::coverage::report(chosen_seeds(&TIER, 1).count());
+}
+
+#[test]
+fn tiering_gives_the_same_trace_twice() {
+    check_determinism(&TIER);
+}
+
+#[test]
+#[ignore = "takes hundreds of seeds; CI runs it"]
+fn tiering_reveals_planted_bugs() {
+    find_planted_bugs(&TIER, TierBug::ALL, |bug| bug as u32);
 }

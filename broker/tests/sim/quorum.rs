@@ -24,7 +24,7 @@ use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 use ringlog_wire::api::quorum::{Listener, StatusResponse};
 use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
 
-use crate::clients::{self, Client, STABLE_TOPIC, Target, member, pause};
+use crate::clients::{self, Client, Target, member, pause};
 use crate::cluster::broker::{Broker, DATA_DIR};
 use crate::history::{History, Loss};
 use crate::invariants::{self, liveness};
@@ -63,9 +63,10 @@ impl Nodes {
         })
     }
 
-    fn draw() -> Rc<Nodes> {
+    /// Creates `count` nodes with random settings, without starting them.
+    pub fn draw(count: i32) -> Rc<Nodes> {
         let mut random = sim::random();
-        let (count, is_synced) = (random.pick(&[1, 2, 3, 3, 3, 4, 5]), random.percent(50));
+        let is_synced = random.percent(50);
         let node = |id| {
             let node = Broker::draw(id, is_synced, false);
             let mut flags = node.flags.borrow_mut();
@@ -83,6 +84,14 @@ impl Nodes {
             node
         };
         Nodes::of((1..=count).map(node).collect())
+    }
+
+    /// Keeps the nodes running.
+    pub fn launch(self: &Rc<Nodes>) {
+        for index in 0..self.nodes.len() {
+            let cluster = self.clone();
+            sim::spawn(async move { cluster.nodes[index].supervise().await });
+        }
     }
 
     /// The quorum's state, as a node forwards it.
@@ -190,18 +199,37 @@ pub fn flip_metadata(node: &Broker, end: &str) {
 
 /// The main task of one seed.
 pub async fn exercise() {
-    let cluster = Nodes::draw();
-    for index in 0..cluster.nodes.len() {
-        let cluster = cluster.clone();
-        sim::spawn(async move { cluster.nodes[index].supervise().await });
-    }
+    let cluster = Nodes::draw(sim::random().pick(&[1, 2, 3, 3, 3, 4, 5]));
+    cluster.launch();
     clients::spawn_all(&cluster);
     member::spawn_all(&cluster);
+    inject(&cluster, &draw_faults(), FAULTY_SPAN).await;
+    cluster.heal().await;
+    liveness::check_service(&mut Client::new(cluster.clone())).await;
+    member::check_service(&cluster).await;
+    cluster.heal().await;
+    for node in &cluster.nodes {
+        node.is_retired.set(true);
+        node.stop().await;
+    }
+    invariants::check_cluster(&mut cluster.history.borrow_mut());
+}
+
+const FAULT_KINDS: u64 = 16;
+
+/// Chooses the kinds of faults for one cluster.
+pub fn draw_faults() -> Vec<u64> {
+    let mut random = sim::random();
+    (0..FAULT_KINDS).filter(|_| random.percent(50)).collect()
+}
+
+/// Injects these kinds of faults until the time `until`. When this returns, all of them are over,
+/// and the clients have ended.
+pub async fn inject(cluster: &Rc<Nodes>, kinds: &[u64], until: Duration) {
     let (mut random, running) = (sim::random(), Rc::new(()));
     let percent = random.pick(&[20, 40, 70]);
-    let kinds: Vec<u64> = (0..FAULT_KINDS).filter(|_| random.percent(50)).collect();
-    while sim::elapsed() < FAULTY_SPAN && !kinds.is_empty() {
-        let (cluster, running, kind) = (cluster.clone(), running.clone(), random.pick(&kinds));
+    while sim::elapsed() < until && !kinds.is_empty() {
+        let (cluster, running, kind) = (cluster.clone(), running.clone(), random.pick(kinds));
         if random.percent(percent) {
             sim::spawn(async move {
                 strike(&cluster, kind, &running).await;
@@ -213,23 +241,7 @@ pub async fn exercise() {
         sim::sleep(POLL).await;
     }
     cluster.nodes.iter().for_each(|node| node.machine.cancel_crash());
-    cluster.heal().await;
-    liveness::check_service(&mut Client::new(cluster.clone())).await;
-    member::check_service(&cluster).await;
-    cluster.heal().await;
-    for node in &cluster.nodes {
-        node.is_retired.set(true);
-        node.stop().await;
-    }
-    let mut history = cluster.history.borrow_mut();
-    // A broker with stale metadata may have applied a deletion to an older topic of the same name.
-    for deletion in &mut history.record_deletions {
-        deletion.is_topic_certain &= deletion.partition.topic == STABLE_TOPIC;
-    }
-    invariants::check(&history);
 }
-
-const FAULT_KINDS: u64 = 16;
 
 /// Injects a fault, and returns when it is over. `running` has a reference for each such fault.
 async fn strike(cluster: &Rc<Nodes>, kind: u64, running: &Rc<()>) {

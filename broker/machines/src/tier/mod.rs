@@ -29,6 +29,7 @@
 pub mod bucket;
 pub mod layout;
 pub mod manifest;
+pub mod planted;
 pub mod reader;
 pub mod replica;
 pub mod settings;

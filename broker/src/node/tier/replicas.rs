@@ -18,6 +18,7 @@ use crate::node::disk::blocking::BlockingDisk;
 use crate::node::event::Event;
 use crate::node::memory::PoolMemory;
 use crate::node::message::{Completion, TierJob};
+use crate::planted;
 
 /// No replica begins a task while the shard's replicas have this many requests in flight.
 const REQUESTS_MAX: usize = 32;
@@ -54,6 +55,7 @@ fn surroundings(cx: &Context<'_>) -> Option<Surroundings> {
         interval_ms: TierSettings::of(cx.world.config_sources()).interval_ms,
         page_segments: cx.shared.config.tier.page_segments,
         random: u128::from_be_bytes(random_uuid().0) as u64,
+        planted: planted::in_tier(),
     })
 }
 

@@ -4,7 +4,7 @@ use ringlog_wire::api::create_partitions::{
     self, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
 };
 use ringlog_wire::api::create_topics::{
-    self, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
+    self, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
 };
 use ringlog_wire::api::delete_records::{
     self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
@@ -25,7 +25,7 @@ pub async fn act(client: &mut Client) -> Outcome {
     let any = client.pick_partition(&TOPICS).await?;
     match client.random.range(0..10) {
         0..2 => grow(client, any).await,
-        2..6 => delete_records(client, any).await,
+        2..6 => delete_records(client, any, 2).await,
         _ => recreate(client).await,
     }
 }
@@ -43,10 +43,13 @@ pub async fn create_missing(client: &mut Client) -> Outcome {
 
 fn send_create(client: &mut Client, name: &str) {
     let num_partitions = client.random.pick(&[1, 2]);
+    let config =
+        |(name, value): (&str, _)| CreatableTopicConfig { name: name.into(), value: Some(value) };
     let topic = CreatableTopic {
         name: name.into(),
         num_partitions,
         replication_factor: -1,
+        configs: client.target.topic_settings().into_iter().map(config).collect(),
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
@@ -90,11 +93,12 @@ async fn grow(client: &mut Client, of: Partition) -> Outcome {
     Ok(())
 }
 
-/// Deletes records up to at most half of the last stable offset that consumers have seen.
-async fn delete_records(client: &mut Client, partition: Partition) -> Outcome {
+/// Deletes records up to at most the last stable offset that consumers have seen, divided by
+/// `divisor`.
+pub async fn delete_records(client: &mut Client, partition: Partition, divisor: u64) -> Outcome {
     let port = client.leader(partition).await?;
     let seen = client.history().reads.get(&partition).and_then(|it| Some(it.last()?.last_stable));
-    let before = client.random.range(0..seen.unwrap_or(0).max(0) as u64 / 2 + 1) as i64;
+    let before = client.random.range(0..seen.unwrap_or(0).max(0) as u64 / divisor + 1) as i64;
     let partitions =
         vec![DeleteRecordsPartition { partition_index: partition.index, offset: before }];
     let topics = vec![DeleteRecordsTopic { name: partition.topic.into(), partitions }];

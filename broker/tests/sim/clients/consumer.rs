@@ -14,7 +14,7 @@ use ringlog_wire::api::list_offsets::{
 use ringlog_wire::batch::Batch;
 
 use super::{Client, Failure, Outcome, TOPICS};
-use crate::history::{Partition, Read, ReadBatch};
+use crate::history::{Partition, Read, ReadBatch, Refusal};
 
 const VERSION: i16 = 16;
 
@@ -91,12 +91,16 @@ impl Consumer {
                 let asked = partitions.iter().find(|it| (it.topic_id, it.index) == key);
                 let partition = *asked.expect("only what was asked for is answered");
                 match data.error_code {
-                    ErrorCode::None => self.record(client, partition, sent, data),
+                    ErrorCode::None => self.record(client, partition, (port, sent), data),
                     ErrorCode::OffsetOutOfRange => out_of_range.push(partition),
                     code => tracing::debug!(?sent, ?partition, %code, "fetch"),
                 }
                 outcome = outcome.and(Failure::of(data.error_code));
             }
+        }
+        for &partition in &out_of_range {
+            let (span, fetch_offset) = (sent..sim::elapsed(), self.positions[&partition]);
+            client.history().refusals.push(Refusal { partition, port, span, fetch_offset });
         }
         for partition in out_of_range {
             self.positions
@@ -124,8 +128,15 @@ impl Consumer {
         topics.into_iter().map(topic).collect()
     }
 
-    fn record(&mut self, client: &Client, of: Partition, sent: Duration, data: &PartitionData) {
+    fn record(
+        &mut self,
+        client: &Client,
+        of: Partition,
+        (port, sent): (u16, Duration),
+        data: &PartitionData,
+    ) {
         let read = Read {
+            port,
             span: sent..sim::elapsed(),
             read_committed: self.read_committed,
             fetch_offset: self.positions[&of],

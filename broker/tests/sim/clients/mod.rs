@@ -44,6 +44,11 @@ pub trait Target {
     /// The time at which the clients from [`spawn_all`] stop, and the divisor for their pauses.
     fn workload(&self) -> (Duration, u64);
 
+    /// The settings of a new topic.
+    fn topic_settings(&self) -> Vec<(&'static str, String)> {
+        Vec::new()
+    }
+
     /// Whether `transaction.version` is 2.
     fn has_transactions_v2(&self) -> bool {
         true
@@ -87,7 +92,7 @@ pub fn spawn_all(node: &Rc<impl Target + 'static>) {
 }
 
 /// Starts a client that repeats `act`, with pauses of up to `beats_max` beats.
-fn spawn(
+pub fn spawn(
     node: &Rc<impl Target + 'static>,
     beats_max: u64,
     mut act: impl AsyncFnMut(&mut Client) -> Outcome + 'static,

@@ -10,6 +10,7 @@ use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim::{self, Crash, Machine, Signal};
 
 use super::controller::{CLUSTER_ID, server};
+use crate::tier::bucket;
 
 /// The data directory, relative to the root of the machine's file system.
 pub const DATA_DIR: &str = "data";
@@ -154,8 +155,9 @@ impl Broker {
         tracing::info!(broker = self.id, ?cpus, "start");
         let hardware =
             config::Machine { cpus, siblings: vec![], cpu_quota: None, memory_bytes: 512 << 20 };
-        let config =
+        let mut config =
             Config::resolve(self.flags.borrow().clone(), Flags::default(), &hardware).unwrap();
+        bucket::connect(self.machine, &mut config.tier);
         let clocks = Clocks { wall_ms: sim::wall_ms, now: sim::now };
         self.errors_at_start.set(self.machine.disk_errors());
         let mut joining = match self.machine.execute(|| serve::join(config, clocks)) {

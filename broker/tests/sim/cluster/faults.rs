@@ -22,7 +22,7 @@ const REOPEN_SPAN: Duration = Duration::from_secs(15);
 const NOTICE_SPAN: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Fault {
+pub enum Fault {
     Crash(Crash),
     /// All brokers crash at the same time.
     Outage,
@@ -43,6 +43,10 @@ enum Fault {
     Reassign,
     Upgrade,
     UncleanElection,
+    /// A broker cannot reach the others, and is elected uncleanly when it has left the ISRs.
+    Stranding,
+    /// A broker reaches neither the others nor the controllers, so it is deposed without knowing.
+    Isolation,
 }
 
 /// Each fault, and the percentage of clusters that suffer from it.
@@ -86,17 +90,27 @@ const FAULTS_WITH_BIT_ROT: [Fault; 6] = [
 ];
 const BIT_ROT_PERCENT: u64 = 15;
 
-/// Injects faults for [`FAULTY_SPAN`]. When this returns, all of them are over.
-pub async fn inject(cluster: &Rc<Cluster>) {
+/// Chooses the kinds of faults for one cluster.
+pub fn draw() -> Vec<Fault> {
+    match sim::random().percent(BIT_ROT_PERCENT) {
+        true => FAULTS_WITH_BIT_ROT.into(),
+        false => draw_from(&FAULTS),
+    }
+}
+
+/// Chooses each fault of `table` with the percentage that stands next to it.
+pub fn draw_from<F: Copy>(table: &[(F, u64)]) -> Vec<F> {
     let mut random = sim::random();
-    let drawn = FAULTS.iter().filter(|(_, percent)| random.percent(*percent));
-    let faults: Vec<Fault> = drawn.map(|(fault, _)| *fault).collect();
-    let faults = if random.percent(BIT_ROT_PERCENT) { FAULTS_WITH_BIT_ROT.into() } else { faults };
+    table.iter().filter(|(_, percent)| random.percent(*percent)).map(|(fault, _)| *fault).collect()
+}
+
+/// Injects these kinds of faults until the time `until`. When this returns, all of them are over.
+pub async fn inject(cluster: &Rc<Cluster>, faults: &[Fault], until: Duration) {
+    let mut random = sim::random();
     let (percent, running) = (random.pick(&[20, 35, 60]), Rc::new(()));
-    while sim::elapsed() < FAULTY_SPAN && !faults.is_empty() {
+    while sim::elapsed() < until && !faults.is_empty() {
         for _ in 0..2 {
-            let (cluster, running, fault) =
-                (cluster.clone(), running.clone(), random.pick(&faults));
+            let (cluster, running, fault) = (cluster.clone(), running.clone(), random.pick(faults));
             if random.percent(percent) {
                 sim::spawn(async move {
                     strike(&cluster, fault, &mut sim::random()).await;
@@ -168,12 +182,42 @@ async fn strike(cluster: &Cluster, fault: Fault, random: &mut Random) {
         Fault::MoveLeaders => return cluster.decide(Controller::move_leaders),
         Fault::Reassign => return cluster.decide(Controller::reassign),
         Fault::Upgrade => return cluster.decide(Controller::upgrade),
-        Fault::UncleanElection => {
-            // The old leader may keep running for a while, and what it acknowledges is also lost.
-            let loss = Loss { span: sim::elapsed()..Duration::MAX, survives: Durability::Synced };
-            cluster.history.borrow_mut().losses.push(loss);
-            return cluster.decide(Controller::elect_uncleanly);
-        }
+        Fault::UncleanElection => return elect_uncleanly(cluster, None),
+        Fault::Stranding => return strand(cluster, broker).await,
+        Fault::Isolation => return isolate(cluster, broker).await,
+    }
+    sim::sleep(span).await;
+}
+
+fn elect_uncleanly(cluster: &Cluster, leader: Option<i32>) {
+    // The old leader may keep running for a while, and what it acknowledges is also lost.
+    let loss = Loss { span: sim::elapsed()..Duration::MAX, survives: Durability::Synced };
+    cluster.history.borrow_mut().losses.push(loss);
+    cluster.decide(|controller| controller.elect_uncleanly(leader));
+}
+
+/// Cuts a broker off from the other brokers for the span of the longest fault, and returns it.
+fn cut_off(cluster: &Cluster, broker: &Broker) -> Duration {
+    let span = Duration::from_millis(SPAN_MS_MAX);
+    for other in cluster.brokers.iter().filter(|it| it.id != broker.id) {
+        sim::partition(broker.machine.ip(), other.machine.ip(), span);
+    }
+    span
+}
+
+async fn strand(cluster: &Cluster, broker: &Broker) {
+    let span = cut_off(cluster, broker);
+    // What the broker takes as a leader from now on, no other replica gets.
+    sim::sleep(span / 4).await;
+    cluster.decide(|controller| controller.expel(broker.id));
+    sim::sleep(span - span / 4 - NOTICE_SPAN).await;
+    elect_uncleanly(cluster, Some(broker.id));
+}
+
+async fn isolate(cluster: &Cluster, broker: &Broker) {
+    let span = cut_off(cluster, broker);
+    for controller in server::addresses() {
+        sim::partition(broker.machine.ip(), controller.ip(), span);
     }
     sim::sleep(span).await;
 }

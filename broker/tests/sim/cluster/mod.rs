@@ -6,7 +6,7 @@
 
 pub mod broker;
 pub mod controller;
-mod faults;
+pub mod faults;
 pub mod replicas;
 
 use std::cell::{Cell, RefCell};
@@ -17,7 +17,7 @@ use std::time::Duration;
 use ringlog_shard::sim;
 use ringlog_storage::Durability;
 
-use crate::clients::{self, Client, STABLE_TOPIC, Target};
+use crate::clients::{self, Client, Target};
 use crate::history::History;
 use crate::invariants::{self, liveness};
 use broker::Broker;
@@ -47,13 +47,9 @@ pub struct Cluster {
 /// The main task of one seed.
 pub async fn exercise() {
     let cluster = Rc::new(Cluster::draw());
-    controller::server::spawn(&cluster);
-    for index in 0..cluster.brokers.len() {
-        let cluster = cluster.clone();
-        sim::spawn(async move { cluster.brokers[index].supervise().await });
-    }
+    cluster.launch();
     clients::spawn_all(&cluster);
-    faults::inject(&cluster).await;
+    faults::inject(&cluster, &faults::draw(), FAULTY_SPAN).await;
     while cluster.clients.get() > 0 {
         sim::sleep(POLL).await;
     }
@@ -61,16 +57,12 @@ pub async fn exercise() {
     liveness::check_service(&mut Client::new(cluster.clone())).await;
     cluster.heal().await;
     cluster.shut_down().await;
-    let mut history = cluster.history.borrow_mut();
-    // A broker with stale metadata may have applied a deletion to an older topic of the same name.
-    for deletion in &mut history.record_deletions {
-        deletion.is_topic_certain &= deletion.partition.topic == STABLE_TOPIC;
-    }
-    invariants::check(&history);
+    invariants::check_cluster(&mut cluster.history.borrow_mut());
 }
 
 impl Cluster {
-    fn draw() -> Cluster {
+    /// Creates a cluster with random settings, without starting it.
+    pub fn draw() -> Cluster {
         let (controller, mut random) = (Controller::draw(), sim::random());
         let needs_cluster_id = controller.metadata_version < VERSION_DESCRIBING;
         let (count, synced_percent) = (random.pick(&[3, 3, 4]), random.pick(&[0, 0, 50, 100]));
@@ -92,6 +84,15 @@ impl Cluster {
             awaits_new_disk: Cell::new(false),
             slow_until: Cell::default(),
             verified: RefCell::default(),
+        }
+    }
+
+    /// Starts the controllers, and keeps the brokers running.
+    pub fn launch(self: &Rc<Cluster>) {
+        controller::server::spawn(self);
+        for index in 0..self.brokers.len() {
+            let cluster = self.clone();
+            sim::spawn(async move { cluster.brokers[index].supervise().await });
         }
     }
 
@@ -155,7 +156,8 @@ impl Cluster {
         Some(format!("{} is not in sync", controller.describe(found)))
     }
 
-    async fn heal(&self) {
+    /// Waits until every broker serves, and all replicas are in sync.
+    pub async fn heal(&self) {
         let deadline = sim::elapsed() + HEALING_SPAN_MAX;
         while let Some(defect) = self.defect() {
             assert!(sim::elapsed() < deadline, "liveness: {defect}");

@@ -11,6 +11,7 @@ use ringlog_wire::batch::{Batch, BatchHeader};
 use super::Cluster;
 use super::broker::{Broker, DATA_DIR};
 use crate::history::{History, Partition};
+use crate::tier::bucket;
 
 /// Enough bytes for a batch's header.
 const HEADER_BYTES: usize = 61;
@@ -82,11 +83,12 @@ pub fn rot_log(broker: &Broker, name: &str) {
     });
 }
 
-/// The offset below which DeleteRecords may have removed records.
-fn deleted_before(history: &History, topic: &str, index: i32) -> i64 {
-    let deletions = history.record_deletions.iter();
-    let own = deletions.filter(|it| (it.partition.topic, it.partition.index) == (topic, index));
-    own.map(|it| it.before).max().unwrap_or(0)
+/// The base offset of the first segment in a broker's directory `name`, if there is one.
+pub fn first_segment(broker: &Broker, name: &str) -> Option<i64> {
+    broker.machine.inspect(|| {
+        let files = DataDir::create("/").ok()?.list(&format!("{DATA_DIR}/{name}")).ok()?;
+        files.iter().find_map(|file| file.name.strip_suffix(".log")?.parse().ok())
+    })
 }
 
 /// The state in which each replica was last checked: the committed offset, the partition epoch and
@@ -109,10 +111,15 @@ pub fn check_electable(cluster: &Cluster) {
             {
                 continue;
             }
-            let log = read_log(broker, &format!("{}-{}", of.topic, of.index), offset);
+            let name = format!("{}-{}", of.topic, of.index);
+            let log = read_log(broker, &name, offset);
+            // `tier::disks` checks that the bucket has these records.
+            let is_left_to_bucket =
+                || bucket::is_present() && first_segment(broker, &name) > Some(offset);
             assert!(
                 log.get(&offset).is_some_and(|(header, _)| header.crc == crc)
-                    || offset < deleted_before(&history, of.topic, of.index),
+                    || offset < history.deleted_before(of.topic, of.index)
+                    || is_left_to_bucket(),
                 "replicas: broker {id} lacks the committed offset {offset} of {} at {:?}",
                 controller.describe(partition),
                 sim::elapsed()
@@ -126,7 +133,7 @@ pub fn difference(cluster: &Cluster) -> Option<String> {
     let (history, controller) = (cluster.history.borrow(), cluster.controller.borrow());
     for partition in controller.partitions() {
         let (topic, index) = (&controller.topics[&partition.topic_id].name, partition.partition_id);
-        let (name, from) = (format!("{topic}-{index}"), deleted_before(&history, topic, index));
+        let (name, from) = (format!("{topic}-{index}"), history.deleted_before(topic, index));
         let is_compacted = controller.topics[&partition.topic_id].is_compacted();
         let logs: Vec<_> = partition
             .replicas

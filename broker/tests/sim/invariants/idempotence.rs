@@ -11,13 +11,11 @@ pub fn check(history: &History) {
             reads.iter().filter(|it| !history.may_lose(it.span.start..history.final_reads_from));
         let log: BTreeMap<_, _> =
             reads.flat_map(|read| &read.batches).map(|it| (it.header.base_offset, it)).collect();
-        let deletions = history.record_deletions.iter().filter(|it| {
-            (it.partition.topic, it.partition.index) == (partition.topic, partition.index)
-        });
         // A producer may be forgotten together with its deleted records.
-        let start = deletions.map(|it| it.before).max().unwrap_or(0);
+        let start = history.deleted_before(partition.topic, partition.index);
         let is_whole = start == 0
-            && history.retention.is_none()
+            && !history.has_retention()
+            && !history.given_up.contains(partition.topic)
             && history.final_partitions.contains(partition)
             && !history.may_have_lost(history.final_reads_from);
         let mut latest = BTreeMap::new();

@@ -68,7 +68,8 @@ pub async fn check_service(client: &mut Client) {
     read_everything(client).await;
 }
 
-async fn eventually<T>(
+/// Repeats `attempt` until it succeeds. `what` describes it.
+pub async fn eventually<T>(
     client: &mut Client,
     what: &str,
     mut attempt: impl AsyncFnMut(&mut Client) -> Outcome<T>,
@@ -92,12 +93,14 @@ async fn is_compacted(client: &mut Client) -> Outcome {
     }
 }
 
-async fn partitions(client: &mut Client) -> Outcome<Vec<Partition>> {
+/// All partitions that the clients use.
+pub async fn partitions(client: &mut Client) -> Outcome<Vec<Partition>> {
     client.forget_routes();
     Ok(client.leaders().await?.keys().copied().collect())
 }
 
-async fn produce_everywhere(client: &mut Client) -> Outcome {
+/// Writes a batch to each partition.
+pub async fn produce_everywhere(client: &mut Client) -> Outcome {
     let mut producer = Producer::default();
     for partition in partitions(client).await? {
         producer.add_batch(client, partition, None);
@@ -124,6 +127,18 @@ async fn long_poll(client: &mut Client) -> Outcome {
 }
 
 async fn read_everything(client: &mut Client) {
+    let is_stable = !client.history().may_have_lost(sim::elapsed());
+    read_records(client).await;
+    for group in TRANSACTIONAL_IDS.into_iter().filter(|_| is_stable).chain([PLAIN_GROUP]) {
+        let fetch = async |client: &mut Client| {
+            offsets::fetch(client, group, offsets::VERSION_BY_NAME).await
+        };
+        eventually(client, "fetching stable offsets", fetch).await;
+    }
+}
+
+/// Reads each partition from its start to its end.
+pub async fn read_records(client: &mut Client) {
     // After an allowed loss, the coordinator may have forgotten a transaction and never end it.
     let is_stable = !client.history().may_have_lost(sim::elapsed());
     let partitions = eventually(client, "metadata", partitions).await;
@@ -140,12 +155,6 @@ async fn read_everything(client: &mut Client) {
         eventually(client, &format!("reading {partition:?} to its end"), read).await;
     }
     client.history().final_partitions = partitions.into_iter().collect();
-    for group in TRANSACTIONAL_IDS.into_iter().filter(|_| is_stable).chain([PLAIN_GROUP]) {
-        let fetch = async |client: &mut Client| {
-            offsets::fetch(client, group, offsets::VERSION_BY_NAME).await
-        };
-        eventually(client, "fetching stable offsets", fetch).await;
-    }
 }
 
 async fn read_to_end(client: &mut Client, consumer: &mut Consumer, of: Partition) -> Outcome {
@@ -153,7 +162,8 @@ async fn read_to_end(client: &mut Client, consumer: &mut Consumer, of: Partition
     let end = list_offset(client, of, LATEST).await?;
     loop {
         let before = *consumer.positions.entry(of).or_insert(start);
-        consumer.fetch(client, &[of], 0).await?;
+        // Records in a bucket arrive only for a fetch that waits.
+        consumer.fetch(client, &[of], if before < end { 500 } else { 0 }).await?;
         match consumer.positions[&of] {
             position if position >= end => return Ok(()),
             position if position == before => {

@@ -16,7 +16,17 @@ mod producer_ids;
 mod repeatable_reads;
 mod topics;
 
+use crate::clients::STABLE_TOPIC;
 use crate::history::History;
+
+/// Like [`check`], for the history of a cluster.
+pub fn check_cluster(history: &mut History) {
+    // A broker with stale metadata may have applied a deletion to an older topic of the same name.
+    for deletion in &mut history.record_deletions {
+        deletion.is_topic_certain &= deletion.partition.topic == STABLE_TOPIC;
+    }
+    check(history);
+}
 
 /// Checks all invariants except [`liveness`], which needs the running node.
 pub fn check(history: &History) {

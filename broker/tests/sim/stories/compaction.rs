@@ -1,13 +1,8 @@
 //! Compaction while a replica is away for longer than `delete.retention.ms`.
 
 use ringlog_shard::sim;
-use ringlog_wire::api::write_txn_markers::{
-    self, WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
-    WriteTxnMarkersResponse,
-};
-use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
-use super::records::record;
+use super::records::{of_producer, record};
 use super::{Setup, Story, seconds, tell};
 
 const SETUP: Setup = Setup {
@@ -74,40 +69,15 @@ fn a_deleted_record_does_not_come_back_with_a_replica_that_was_away() {
 
 #[test]
 fn an_aborted_record_does_not_come_back_with_a_replica_that_was_away() {
-    const PRODUCER_ID: i64 = 7;
-    let transactional = |sequence, value: &str| {
-        let options = BatchOptions {
-            producer_id: PRODUCER_ID,
-            producer_epoch: 0,
-            base_sequence: sequence,
-            transactional: true,
-            ..BatchOptions::default()
-        };
-        let mut builder = BatchBuilder::new(options);
-        builder.push(sim::wall_ms(), Some(value.as_bytes()), Some(value.as_bytes()), &[]);
-        builder.finish()
-    };
-    let end_transaction = async |story: &Story, transaction_result| {
-        let topic = WritableTxnMarkerTopic { name: "table".into(), partition_indexes: vec![0] };
-        let markers = vec![WritableTxnMarker {
-            producer_id: PRODUCER_ID,
-            transaction_result,
-            topics: vec![topic],
-            ..Default::default()
-        }];
-        let request = WriteTxnMarkersRequest { markers };
-        let response = story.call(1, &write_txn_markers::API, 1, &request).await;
-        let response: WriteTxnMarkersResponse = response.expect("the leader answers");
-        assert!(response.markers[0].topics[0].partitions[0].error_code.is_none());
-    };
+    let transactional = |sequence, value| of_producer(sequence, true, Some(value), value);
     tell(SETUP, async move |story| {
         create_table(&story).await;
         story.produce_batch("table", &transactional(0, "aborted")).await;
         story.stop(3).await;
-        end_transaction(&story, false).await;
+        story.end_transaction("table", false).await;
         // Without the abort marker, this transaction's commit marker would commit both.
         story.produce_batch("table", &transactional(1, "committed")).await;
-        end_transaction(&story, true).await;
+        story.end_transaction("table", true).await;
         let_the_cleaners_work(&story).await;
         assert_eq!(stored(&story, 1), ["committed=committed"], "the leader has compacted");
 

@@ -11,10 +11,12 @@
 //! RINGLOG_LOG=info cargo test --test sim NAME -- --nocapture
 //! ```
 
+mod bucket;
 mod compaction;
 mod deadlines;
 mod fetching;
 mod files;
+mod gate;
 mod health;
 mod links;
 mod listeners;
@@ -42,6 +44,7 @@ use crate::clients::{Client, Outcome};
 use crate::cluster::Cluster;
 use crate::cluster::broker::Broker;
 use crate::cluster::controller::{Controller, server};
+use crate::tier::bucket::Bucket;
 
 /// How often a condition is checked while a story waits for it.
 const POLL: Duration = Duration::from_millis(20);
@@ -64,12 +67,19 @@ pub struct Setup {
     pub round_trip: Duration,
     /// Static settings of every broker, each as `name=value`.
     pub settings: &'static [&'static str],
+    /// Whether the brokers have a bucket for tiered storage.
+    pub has_bucket: bool,
 }
 
 impl Setup {
     /// Three brokers in one rack, with two shards each.
-    pub const DEFAULT: Setup =
-        Setup { brokers: 3, shards: 2, round_trip: Duration::ZERO, settings: &[] };
+    pub const DEFAULT: Setup = Setup {
+        brokers: 3,
+        shards: 2,
+        round_trip: Duration::ZERO,
+        settings: &[],
+        has_bucket: false,
+    };
 }
 
 impl Default for Setup {
@@ -98,7 +108,8 @@ pub fn tell(setup: Setup, story: impl AsyncFnOnce(Story) + 'static) {
             }
         }
         server::spawn(&cluster);
-        let handle = Story { cluster };
+        let bucket = setup.has_bucket.then(|| Bucket::create(cluster.clone(), 1000, 2));
+        let handle = Story { cluster, bucket };
         for id in 1..=setup.brokers {
             handle.start(id).await;
         }
@@ -110,6 +121,7 @@ pub fn tell(setup: Setup, story: impl AsyncFnOnce(Story) + 'static) {
 #[derive(Clone)]
 pub struct Story {
     pub cluster: Rc<Cluster>,
+    bucket: Option<Rc<Bucket>>,
 }
 
 impl Story {

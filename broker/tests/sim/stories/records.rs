@@ -8,6 +8,10 @@ use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse
 use ringlog_wire::api::produce::{
     self, PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
 };
+use ringlog_wire::api::write_txn_markers::{
+    self, WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
+};
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 
 use super::{POLL, Story, WAIT_MAX};
@@ -22,7 +26,40 @@ pub fn record(key: Option<&str>, value: Option<&str>) -> Vec<u8> {
     builder.finish()
 }
 
+/// The id of the stories' idempotent or transactional producer.
+const PRODUCER_ID: i64 = 7;
+
+/// Like [`record`], from a producer with an id. No coordinator knows its transactions, so the brokers
+/// must not verify them.
+pub fn of_producer(sequence: i32, transactional: bool, key: Option<&str>, value: &str) -> Vec<u8> {
+    let mut builder = BatchBuilder::new(BatchOptions {
+        producer_id: PRODUCER_ID,
+        producer_epoch: 0,
+        base_sequence: sequence,
+        transactional,
+        ..BatchOptions::default()
+    });
+    builder.push(sim::wall_ms(), key.map(str::as_bytes), Some(value.as_bytes()), &[]);
+    builder.finish()
+}
+
 impl Story {
+    /// Commits or aborts the transaction from [`of_producer`] in a topic's first partition.
+    pub async fn end_transaction(&self, topic: &str, transaction_result: bool) {
+        let topics =
+            vec![WritableTxnMarkerTopic { name: topic.into(), partition_indexes: vec![0] }];
+        let marker = WritableTxnMarker {
+            producer_id: PRODUCER_ID,
+            transaction_result,
+            topics,
+            ..Default::default()
+        };
+        let request = WriteTxnMarkersRequest { markers: vec![marker] };
+        let response = self.call(self.leader(topic), &write_txn_markers::API, 1, &request).await;
+        let response: WriteTxnMarkersResponse = response.expect("the leader answers");
+        assert!(response.markers[0].topics[0].partitions[0].error_code.is_none());
+    }
+
     /// Sends one Produce request to a broker, with the same batch for each of the `partitions`.
     /// Returns the error code of each.
     pub async fn try_produce(

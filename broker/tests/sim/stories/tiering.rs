@@ -13,12 +13,7 @@ const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 impl Story {
     /// Changes several settings of a topic in one metadata batch.
     pub fn configure_topic(&self, topic: &str, settings: &[(&str, &str)]) {
-        let id = self.topic_id(topic);
-        self.cluster.decide(|controller| {
-            for (name, value) in settings {
-                controller.set_topic_config(id, name, Some(value));
-            }
-        });
+        self.cluster.decide(|controller| controller.configure(topic, settings));
     }
 }
 

@@ -12,6 +12,7 @@ use super::state::{Command, Gate, Relation, Replica, Task, Ticket, Uploading, pr
 use crate::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
 use crate::tier::layout;
 use crate::tier::manifest::{self, Manifest, Page};
+use crate::tier::planted::TierBug;
 use crate::tier::reader::Read;
 
 /// The task intervals between a claim and the second sweep, which finds the puts that arrived after
@@ -22,6 +23,9 @@ const SWEEP_INTERVALS: i64 = 2880;
 
 impl<M: Memory> Replica<'_, M> {
     pub(super) fn poll_leader(&mut self) {
+        if self.around.has(TierBug::IgnoreGate) && self.is_at_gate() {
+            self.tier.gate = Gate::Opening(Vec::new());
+        }
         let claimed = self.tier.manifest.clone().zip(self.tier.claim.clone());
         let claimed = claimed.filter(|_| self.tier.gate == Gate::Open);
         if let Some((manifest, _)) = &claimed {
@@ -49,11 +53,13 @@ impl<M: Memory> Replica<'_, M> {
         let (around, epoch) = (self.around, self.tier.standing.leader_epoch);
         let log_start = self.log.log_start_offset().max(self.expired_below(manifest));
         let stable = self.log.last_stable_offset(self.high_watermark);
+        let stable = around.corrupt(TierBug::UploadUnstable, stable, self.high_watermark);
         let is_paused = self.log.config().tiering.is_none_or(|tiering| tiering.is_paused);
         if self.tier.uploaded.is_some() || log_start > manifest.log_start {
             self.write_changes(manifest.clone(), log_start, Condition::Unchanged(version));
         } else if self.tier.deletions.next_sweep_ms <= around.now_ms {
-            self.ask(Task::ListOrphans, Request::List { prefix: self.tier.keys.prefix() });
+            let request = Request::List { prefix: self.tier.keys.prefix() };
+            self.ask(Task::ListOrphans(around.now_ms), request);
         } else if manifest.recent.len() > around.page_segments {
             let segments = &manifest.recent[..around.page_segments];
             let name = layout::new_name(segments[0].base_offset, epoch, around.random);
@@ -79,7 +85,8 @@ impl<M: Memory> Replica<'_, M> {
         self.tier.next_expiry_ms = self.around.now_ms + self.around.interval_ms;
         // A local segment that is partly uploaded does not count, so that no byte counts twice
         // (KAFKA-20732).
-        let mut bytes = manifest.bytes() + self.log.bytes_from(manifest.end_offset);
+        let local_from = self.around.corrupt(TierBug::CountBytesTwice, manifest.end_offset, 0);
+        let mut bytes = manifest.bytes() + self.log.bytes_from(local_from);
         let expired = manifest.segments().take_while(|segment| {
             bytes -= segment.bytes;
             let age_ms = self.around.wall_ms.saturating_sub(segment.age_timestamp);
@@ -130,9 +137,13 @@ impl<M: Memory> Replica<'_, M> {
                     self.write(manifest, Vec::new(), Condition::Unchanged(version));
                 }
             }
-            (Task::ListOrphans, Ok(Response::Names(names))) => self.sweep(&names),
-            (Task::ListOrphans, Err(error)) => self.tier.postpone_deletions(self.around, error),
-            (Task::Upload(mut uploading), Ok(_)) => {
+            (Task::ListOrphans(asked_ms), Ok(Response::Names(names))) => {
+                self.sweep(&names, asked_ms)
+            }
+            (Task::ListOrphans(_), Err(error)) => self.tier.postpone_deletions(self.around, error),
+            (Task::Upload(mut uploading), answer)
+                if answer.is_ok() || self.around.has(TierBug::IgnoreFailedPart) =>
+            {
                 uploading.puts_in_flight -= 1;
                 match uploading.puts_in_flight == 0 && uploading.segment.is_some() {
                     true => self.tier.uploaded = uploading.segment,
@@ -163,7 +174,9 @@ impl<M: Memory> Replica<'_, M> {
     fn claim(&mut self, manifest: Manifest, version: Version) -> Result<(), Problem> {
         // Readers may use the manifest even if this leader may not change it.
         self.tier.manifest = Some(Arc::new(manifest.clone()));
-        if manifest.leader_epoch > self.tier.standing.leader_epoch {
+        if manifest.leader_epoch > self.tier.standing.leader_epoch
+            && !self.around.has(TierBug::IgnoreLaterEpoch)
+        {
             return Err(Problem::Superseded(manifest.leader_epoch));
         }
         let condition = Condition::Unchanged(version);
@@ -186,13 +199,17 @@ impl<M: Memory> Replica<'_, M> {
             }
             log_start = local_start;
         }
+        let log_start = self.around.corrupt(TierBug::StartFromDisk, log_start, local_start);
         self.write_changes(manifest, log_start, condition);
         Ok(())
     }
 
     fn written(&mut self, manifest: Arc<Manifest>, version: Version, gone: Vec<String>) {
         if self.tier.claim.replace(version).is_none() {
-            (self.tier.deletions.next_sweep_ms, self.tier.deletions.sweeps) = (i64::MIN, 0);
+            let intervals = self.around.corrupt(TierBug::SweepOnce, SECOND_SWEEP_INTERVALS, 0);
+            let deletions = &mut self.tier.deletions;
+            deletions.next_sweep_ms = i64::MIN;
+            deletions.settled_ms = self.around.now_ms + intervals * self.around.interval_ms;
         }
         if self.tier.uploaded.take().is_some() {
             self.tier.note_progress();
@@ -246,7 +263,8 @@ impl<M: Memory> Replica<'_, M> {
             Some(Marker {
                 producer_id,
                 producer_epoch: entry.epoch,
-                committed: !index.aborted.iter().any(is_this),
+                committed: index.aborted.iter().any(is_this)
+                    == self.around.has(TierBug::InvertLostMarker),
                 coordinator_epoch: entry.coordinator_epoch.max(0),
             })
         });
@@ -256,18 +274,19 @@ impl<M: Memory> Replica<'_, M> {
 
     /// Rule 6. This leader's last put has succeeded, so no put of an earlier task can name one of
     /// the listed objects any more.
-    fn sweep(&mut self, entries: &[String]) {
+    fn sweep(&mut self, entries: &[String], listed_ms: i64) {
         let Some(manifest) = &self.tier.manifest else { return };
         let (named, epoch) =
             (BTreeSet::from_iter(manifest.names()), self.tier.standing.leader_epoch);
+        let epoch = self.around.corrupt(TierBug::SweepLaterEpochs, epoch, i32::MAX);
         let folders = entries.iter().filter_map(|entry| layout::parse_folder(entry));
         let orphans = folders.filter(|(name, of)| *of <= epoch && !named.contains(name));
         let deletions = &mut self.tier.deletions;
         deletions.names = orphans.map(|(name, _)| name.to_string()).collect();
         deletions.problem.take_if(|_| deletions.names.is_empty());
-        let intervals =
-            if deletions.sweeps == 0 { SECOND_SWEEP_INTERVALS } else { SWEEP_INTERVALS };
-        deletions.next_sweep_ms = self.around.now_ms + intervals * self.around.interval_ms;
-        deletions.sweeps += 1;
+        deletions.next_sweep_ms = match listed_ms < deletions.settled_ms {
+            true => deletions.settled_ms,
+            false => listed_ms + SWEEP_INTERVALS * self.around.interval_ms,
+        };
     }
 }

@@ -11,6 +11,7 @@ use super::problem::Problem;
 use crate::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
 use crate::tier::layout::Keys;
 use crate::tier::manifest::{self, Manifest, Page, RemoteSegment};
+use crate::tier::planted::TierBug;
 use crate::tier::reader::{ManifestReader, Read};
 
 /// The pause after the first failure, in milliseconds. It doubles up to the task interval.
@@ -35,6 +36,19 @@ pub struct Surroundings {
     pub page_segments: usize,
     /// A new random number, for the name of a segment or a page.
     pub random: u64,
+    /// The bug that a simulation has planted, if any.
+    pub planted: Option<TierBug>,
+}
+
+impl Surroundings {
+    pub(super) fn has(&self, bug: TierBug) -> bool {
+        self.planted == Some(bug)
+    }
+
+    /// Returns `right`, or `wrong` if `bug` is planted.
+    pub(super) fn corrupt<T>(&self, bug: TierBug, right: T, wrong: T) -> T {
+        if self.has(bug) { wrong } else { right }
+    }
 }
 
 /// What the metadata says about a replica.
@@ -101,7 +115,8 @@ pub(super) enum Task {
     /// The manifest is being written. The objects with these names may be deleted afterwards.
     WriteManifest(Box<Manifest>, Vec<String>),
     WritePage(Page),
-    ListOrphans,
+    /// The listing for a sweep, which was asked for at this time.
+    ListOrphans(i64),
     Upload(Box<Uploading>),
     /// The producer snapshot of the last segment, for a log that has to continue there.
     ReadProducers,
@@ -116,8 +131,8 @@ pub(super) struct Deletions {
     pub is_in_flight: bool,
     /// When the leader next lists its prefix to find orphans.
     pub next_sweep_ms: i64,
-    /// How many sweeps have begun since the claim.
-    pub sweeps: u32,
+    /// When the puts that were sent before the claim can no longer arrive.
+    pub settled_ms: i64,
     pub problem: Option<Problem>,
 }
 
@@ -248,6 +263,9 @@ impl Tier {
     pub(super) fn fail(&mut self, around: &Surroundings, problem: Problem) {
         self.abandon();
         self.pause(around);
+        if around.has(TierBug::BelieveFailedPut) {
+            self.deletions.names.extend(self.uploaded.take().map(|segment| segment.name));
+        }
         if self.gate == Gate::Ajar && problem != Problem::Bucket(BucketError::ConditionFailed) {
             self.gate = Gate::Opening(Vec::new());
         }
@@ -390,14 +408,17 @@ impl<M: Memory> Replica<'_, M> {
         let own = self.log.epochs().epoch_for_offset(manifest.end_offset - 1);
         match own.zip(manifest.last_epoch()) {
             _ if self.log.end_offset() < manifest.end_offset => Relation::Behind,
-            Some((own, last)) if own != last => Relation::Diverged,
+            Some((own, last)) if own != last && !self.around.has(TierBug::IgnoreEpochs) => {
+                Relation::Diverged
+            }
             _ => Relation::Agrees,
         }
     }
 
     /// Deletes the local segments that a manifest which agrees with the log makes dispensable.
     pub fn free_local(&mut self, manifest: &Manifest) -> bool {
-        self.log.free_local(self.around.wall_ms, manifest.end_offset.min(self.high_watermark))
+        let uploaded = self.around.corrupt(TierBug::FreeUnlisted, manifest.end_offset, i64::MAX);
+        self.log.free_local(self.around.wall_ms, uploaded.min(self.high_watermark))
     }
 
     /// Asks for the producer snapshot at the end of `manifest`. Returns false if it has none.
@@ -421,6 +442,11 @@ impl<M: Memory> Replica<'_, M> {
         manifest.leader_epoch = self.tier.standing.leader_epoch;
         manifest.counter = manifest.counter.wrapping_add(1);
         manifest.metadata_offset = self.around.metadata_offset;
+        let condition =
+            self.around.corrupt(TierBug::PutWithoutCondition, condition, Condition::Always);
+        if self.around.has(TierBug::DeleteBeforeManifest) {
+            self.tier.deletions.names.extend(gone.iter().cloned());
+        }
         let (key, bytes) = (self.tier.keys.manifest(), manifest::encode(&manifest));
         self.ask(
             Task::WriteManifest(manifest.into(), gone),

@@ -164,6 +164,11 @@ impl Controller {
         }
     }
 
+    /// Takes a broker out of each ISR, as when it is fenced for a moment.
+    pub fn expel(&mut self, id: i32) {
+        self.remove_from_isrs(id, true);
+    }
+
     pub(super) fn elect_where_leaderless(&mut self) {
         for partition in self.select(|it| it.leader == NO_LEADER) {
             self.change(partition, None);
@@ -185,10 +190,11 @@ impl Controller {
         }
     }
 
-    /// Elects out-of-sync replicas as leaders for some partitions of non-internal topics.
-    pub fn elect_uncleanly(&mut self) {
+    /// Elects out-of-sync replicas as leaders for some partitions of non-internal topics. The
+    /// candidate is `leader`, or else a random replica.
+    pub fn elect_uncleanly(&mut self, leader: Option<i32>) {
         for old in self.select(|it| !self.topics[&it.topic_id].name.starts_with("__")) {
-            let leader = self.random.pick(&old.replicas);
+            let leader = leader.unwrap_or_else(|| self.random.pick(&old.replicas));
             if !old.isr.contains(&leader) && self.may_lead(&old, leader) {
                 let new = PartitionRecord {
                     leader,

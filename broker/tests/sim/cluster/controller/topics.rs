@@ -74,6 +74,18 @@ impl Controller {
         self.write(record);
     }
 
+    /// Gives the topic with this name, if there is one, those of the settings that it lacks.
+    pub fn configure(&mut self, topic: &str, settings: &[(&str, impl AsRef<str>)]) {
+        let Some((&id, _)) = self.topics.iter().find(|(_, it)| it.name == topic) else { return };
+        for (name, value) in settings {
+            let value = Some(value.as_ref());
+            let is_set = |it: &ConfigRecord| it.name == *name && it.value.as_deref() == value;
+            if !self.topics[&id].configs.iter().any(is_set) {
+                self.set_topic_config(id, name, value);
+            }
+        }
+    }
+
     fn create(&mut self, topic: &CreatableTopic) -> Result<Uuid, ErrorCode> {
         if self.topics.values().any(|it| it.name == topic.name) {
             return Err(ErrorCode::TopicAlreadyExists);

@@ -1,0 +1,432 @@
+//! Tiered topics in the situations that have broken other brokers' tiered storage. The bucket's
+//! [audit](crate::tier::audit) checks each change of a manifest meanwhile.
+
+use std::time::Duration;
+
+use ringlog_machines::tier::bucket::Request;
+use ringlog_machines::tier::layout::{self, Keys};
+use ringlog_machines::tier::manifest::Manifest;
+use ringlog_shard::sim::{self, Crash};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::delete_records::{
+    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
+};
+use ringlog_wire::api::fetch::{
+    self, FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
+};
+use ringlog_wire::api::list_offsets::{
+    self, EARLIEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
+};
+use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
+
+use super::health::assert_problems;
+use super::records::{of_producer, record, texts};
+use super::{POLL, Setup, Story, WAIT_MAX, seconds, tell};
+use crate::cluster::replicas::first_segment;
+use crate::tier::BROKER_SETTINGS;
+use crate::tier::bucket::{Bucket, Mishap};
+
+pub const TOPIC: &str = "orders";
+pub const THREE: Setup = Setup {
+    shards: 1,
+    settings: &[
+        BROKER_SETTINGS[0],
+        BROKER_SETTINGS[1],
+        "transaction.partition.verification.enable=false",
+        "log.cleaner.backoff.ms=1000",
+        "log.cleaner.dedupe.buffer.size=65536",
+    ],
+    has_bucket: true,
+    ..Setup::DEFAULT
+};
+const ONE: Setup = Setup { brokers: 1, ..THREE };
+/// With this setting, each record leaves the disks as soon as it can.
+pub const FREE_AT_ONCE: (&str, &str) = ("local.retention.ms", "1");
+/// A span that outlasts any story.
+const FOREVER: Duration = seconds(1_000_000);
+
+/// Helpers for the first partition of [`TOPIC`].
+impl Story {
+    pub fn bucket(&self) -> &Bucket {
+        self.bucket.as_ref().expect("the setup has a bucket")
+    }
+
+    /// Creates the topic. Each batch from [`Story::append`] begins a new segment.
+    pub fn create_tiered(&self, replicas: &[i32], settings: &[(&str, &str)]) {
+        let own =
+            [("remote.storage.enable", "true"), ("segment.ms", "1"), ("min.insync.replicas", "1")];
+        self.create_topic(TOPIC, 1, replicas, &[&own, settings].concat());
+    }
+
+    /// Writes one record for each value, with different timestamps.
+    pub async fn append(&self, values: &[&str]) {
+        for value in values {
+            self.produce(TOPIC, value).await;
+            sim::sleep(POLL).await;
+        }
+    }
+
+    pub fn manifest(&self) -> Manifest {
+        let audit = self.bucket().audit.borrow();
+        audit
+            .partitions
+            .get(&(self.topic_id(TOPIC), 0))
+            .map(|it| it.manifest.clone())
+            .unwrap_or_default()
+    }
+
+    pub async fn wait_for_upload(&self, end: i64) {
+        let what = format!("the manifest ends at {end}");
+        self.wait_until(&what, || self.manifest().end_offset == end).await;
+    }
+
+    /// The first offset on a broker's disk.
+    pub fn local_start(&self, id: i32) -> i64 {
+        first_segment(self.broker(id), &format!("{TOPIC}-0")).unwrap_or(0)
+    }
+
+    pub async fn wait_for_local_start(&self, ids: &[i32], offset: i64) {
+        let what = format!("the disks of {ids:?} begin at {offset}");
+        self.wait_until(&what, || ids.iter().all(|id| self.local_start(*id) == offset)).await;
+    }
+
+    /// Lets every request fail until [`Bucket::heal`].
+    pub fn cut_off_bucket(&self) {
+        self.bucket().disturb(FOREVER, |_, _| Some(Mishap::Refused));
+    }
+
+    /// Sends the leader one fetch with `read_committed`.
+    pub async fn fetch_once(&self, fetch_offset: i64) -> PartitionData {
+        let partitions = vec![FetchPartition {
+            fetch_offset,
+            partition_max_bytes: 1 << 20,
+            ..Default::default()
+        }];
+        let request = FetchRequest {
+            topics: vec![FetchTopic { topic: TOPIC.into(), partitions, ..Default::default() }],
+            session_epoch: -1,
+            isolation_level: 1,
+            min_bytes: 1,
+            max_wait_ms: 500,
+            ..Default::default()
+        };
+        let response =
+            self.call::<FetchResponse>(self.leader(TOPIC), &fetch::API, 12, &request).await;
+        response.expect("the leader answers").responses.remove(0).partitions.remove(0)
+    }
+
+    /// Consumes with `read_committed` from `offset` to the high watermark.
+    pub async fn consume_committed(&self, mut offset: i64) -> Vec<String> {
+        let (began, mut found) = (sim::elapsed(), Vec::new());
+        loop {
+            let data = self.fetch_once(offset).await;
+            assert_ne!(data.error_code, ErrorCode::OffsetOutOfRange);
+            assert!(sim::elapsed() < began + WAIT_MAX, "offset {offset} is unreadable: {data:?}");
+            let mut aborted = data.aborted_transactions.unwrap_or_default();
+            let mut bytes = data.records.as_deref().unwrap_or_default();
+            while let Ok((batch, rest)) = Batch::parse(bytes) {
+                let header = batch.header();
+                let has_begun = aborted.iter().any(|it| it.first_offset <= header.base_offset);
+                if header.is_control() {
+                    aborted.retain(|it| it.first_offset > header.base_offset);
+                } else if !(header.is_transactional() && has_begun) {
+                    found.extend(texts(&batch));
+                }
+                (offset, bytes) = (header.next_offset(), rest);
+            }
+            if data.error_code.is_none() && offset >= data.high_watermark {
+                return found;
+            }
+            sim::sleep(POLL).await;
+        }
+    }
+
+    async fn list_offset(&self, timestamp: i64) -> Result<i64, ErrorCode> {
+        let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
+        let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions }];
+        let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+        let response = self.call(self.leader(TOPIC), &list_offsets::API, 7, &request).await;
+        let response: ListOffsetsResponse = response.expect("the leader answers");
+        let found = &response.topics[0].partitions[0];
+        if found.error_code.is_none() { Ok(found.offset) } else { Err(found.error_code) }
+    }
+
+    /// Returns whether the leader has answered.
+    async fn delete_before(&self, offset: i64) -> bool {
+        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
+        let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
+        let request = DeleteRecordsRequest { topics, timeout_ms: 5000 };
+        let leader = self.leader(TOPIC);
+        self.call::<DeleteRecordsResponse>(leader, &delete_records::API, 2, &request).await.is_ok()
+    }
+
+    fn orphan(&self) -> Option<String> {
+        let (bucket, live) = (self.bucket(), [(self.topic_id(TOPIC), 0)]);
+        bucket.audit.borrow().orphan(&bucket.objects.borrow(), &live)
+    }
+
+    /// Asserts that offset 0 cannot be read now, and that no consumer would skip it.
+    async fn assert_unreadable_but_kept(&self) {
+        for _ in 0..5 {
+            let data = self.fetch_once(0).await;
+            assert_ne!(data.error_code, ErrorCode::OffsetOutOfRange);
+            assert_eq!(data.records.unwrap_or_default(), []);
+            assert!(matches!(self.list_offset(EARLIEST).await, Ok(0) | Err(_)));
+            sim::sleep(seconds(1)).await;
+        }
+    }
+}
+
+fn puts(request: &Request, suffix: &str) -> bool {
+    matches!(request, Request::Put { key, .. } if key.ends_with(suffix))
+}
+
+#[test]
+fn a_put_of_the_manifest_whose_outcome_is_unknown_loses_and_repeats_nothing() {
+    for mishap in [Mishap::LostAnswer, Mishap::Repeated, Mishap::Late] {
+        tell(ONE, async move |story| {
+            let mut strikes = false;
+            story.bucket().disturb(FOREVER, move |_, request| {
+                strikes ^= puts(request, "/manifest");
+                (strikes && puts(request, "/manifest")).then_some(mishap)
+            });
+            story.create_tiered(&[1], &[FREE_AT_ONCE]);
+            story.append(&["a", "b", "c", "d"]).await;
+            story.wait_for_local_start(&[1], 4).await;
+            assert_eq!(story.consume_committed(0).await, ["a", "b", "c", "d"]);
+            story.wait_until("no orphan is left", || story.orphan().is_none()).await;
+        });
+    }
+}
+
+#[test]
+fn an_object_that_arrives_after_the_first_sweep_is_swept_even_if_a_deletion_has_failed() {
+    tell(ONE, async |story| {
+        story.create_tiered(&[1], &[]);
+        let keys = Keys::new(story.topic_id(TOPIC), 0);
+        let plant = |number| {
+            let name = layout::new_name(0, 0, number);
+            story.bucket().objects.borrow_mut().insert(keys.part(&name, 0), vec![1]);
+        };
+        story.append(&["a", "b"]).await;
+        story.wait_for_upload(1).await;
+        story.stop(1).await;
+        plant(1);
+        let mut failures = 0..1;
+        story.bucket().disturb(FOREVER, move |_, request| {
+            let is_deletion = matches!(request, Request::DeleteAll { .. });
+            (is_deletion && failures.next().is_some()).then_some(Mishap::Refused)
+        });
+        story.start(1).await;
+        story.wait_until("the first orphan is gone", || story.orphan().is_none()).await;
+        plant(2);
+        story.wait_until("the second orphan is gone", || story.orphan().is_none()).await;
+    });
+}
+
+/// KAFKA-15351.
+#[test]
+fn the_log_start_survives_crashes_and_elections_without_the_bucket() {
+    tell(THREE, async |story| {
+        story.create_tiered(&[1, 2, 3], &[FREE_AT_ONCE]);
+        story.append(&["a", "b", "c"]).await;
+        story.wait_for_local_start(&[1, 2, 3], 3).await;
+        story.cut_off_bucket();
+        story.broker(2).crash(Crash::PowerLoss);
+        story.start(2).await;
+        story.wait_for_isr(TOPIC, &[1, 2, 3]).await;
+        story.elect(TOPIC, 2);
+        story.append(&["d"]).await;
+        story.assert_unreadable_but_kept().await;
+
+        story.bucket().heal();
+        story.wait_for_local_start(&[1, 2, 3], 4).await;
+        assert_eq!(story.consume_committed(0).await, ["a", "b", "c", "d"]);
+    });
+}
+
+/// KAFKA-20732.
+#[test]
+fn a_new_leader_counts_no_byte_twice() {
+    tell(THREE, async |story| {
+        let limit = (4 * record(None, Some("a")).len()).to_string();
+        story.create_tiered(&[1, 2, 3], &[("retention.bytes", &limit)]);
+        story.append(&["a", "b", "c", "d"]).await;
+        story.wait_for_upload(3).await;
+        story.elect(TOPIC, 2);
+        sim::sleep(seconds(5)).await;
+        assert_eq!(story.list_offset(EARLIEST).await, Ok(0));
+        story.append(&["e"]).await;
+        sim::sleep(seconds(5)).await;
+        assert_eq!(story.list_offset(EARLIEST).await, Ok(1));
+    });
+}
+
+#[test]
+fn a_missing_manifest_is_not_taken_for_an_empty_one() {
+    tell(THREE, async |story| {
+        story.create_tiered(&[1, 2, 3], &[FREE_AT_ONCE]);
+        story.append(&["a", "b"]).await;
+        story.wait_for_local_start(&[1, 2, 3], 2).await;
+        story.stop(2).await;
+        let (bucket, keys) = (story.bucket(), Keys::new(story.topic_id(TOPIC), 0));
+        let manifest = bucket.objects.borrow_mut().remove(&keys.manifest()).expect("it is there");
+        let before = bucket.keys(&keys.prefix());
+        story.start(2).await;
+        story.wait_for_isr(TOPIC, &[1, 2, 3]).await;
+        story.elect(TOPIC, 2);
+        story.append(&["c"]).await;
+        story.assert_unreadable_but_kept().await;
+        sim::sleep(seconds(10)).await;
+        assert_problems(&story, 2, &["manifest is missing"]).await;
+        assert_eq!(bucket.keys(&keys.prefix()), before);
+        assert_eq!([1, 2, 3].map(|id| story.local_start(id)), [2; 3]);
+
+        bucket.objects.borrow_mut().insert(keys.manifest(), manifest);
+        story.wait_for_local_start(&[1, 2, 3], 3).await;
+        assert_eq!(story.consume_committed(0).await, ["a", "b", "c"]);
+        assert_problems(&story, 2, &[]).await;
+    });
+}
+
+#[test]
+fn writes_go_on_while_the_bucket_is_away_for_hours() {
+    // The task interval is the default here.
+    tell(Setup { settings: &BROKER_SETTINGS[..1], ..ONE }, async |story| {
+        story.create_tiered(&[1], &[FREE_AT_ONCE]);
+        story.append(&["first"]).await;
+        story.wait_for_local_start(&[1], 1).await;
+        story.cut_off_bucket();
+        for _ in 0..8 {
+            assert!(story.produce(TOPIC, "later").await < POLL, "no write waits for the bucket");
+            sim::sleep(seconds(15 * 60)).await;
+        }
+        story.assert_unreadable_but_kept().await;
+        assert_eq!(story.consume_committed(1).await, ["later"; 8]);
+
+        story.bucket().heal();
+        story.wait_for_local_start(&[1], 9).await;
+        assert_eq!(story.consume_committed(0).await.len(), 9);
+        sim::sleep(seconds(60)).await;
+        assert_problems(&story, 1, &[]).await;
+    });
+}
+
+#[test]
+fn a_new_topic_works_while_the_bucket_is_down() {
+    tell(THREE, async |story| {
+        story.cut_off_bucket();
+        story.stop(1).await;
+        story.start(1).await;
+        story.create_tiered(&[1, 2, 3], &[FREE_AT_ONCE]);
+        assert!(story.produce(TOPIC, "a").await < seconds(1));
+        story.elect(TOPIC, 2);
+        assert!(story.produce(TOPIC, "b").await < seconds(1));
+        sim::sleep(seconds(10)).await;
+        assert_eq!(story.consume_committed(0).await, ["a", "b"]);
+
+        story.bucket().heal();
+        story.wait_for_local_start(&[1, 2, 3], 2).await;
+        assert_eq!(story.consume_committed(0).await, ["a", "b"]);
+    });
+}
+
+/// Redpanda's issues 7819 and 9815.
+#[test]
+fn aborted_records_and_look_ups_by_time_are_right_at_the_seam_of_the_tiers() {
+    tell(ONE, async |story| {
+        // The last segment stays on the disk.
+        story.create_tiered(&[1], &[("local.retention.bytes", "1")]);
+        story.append(&["a", "b"]).await;
+        let before_aborted = sim::wall_ms();
+        story.produce_batch(TOPIC, &of_producer(0, true, None, "aborted")).await;
+        sim::sleep(POLL).await;
+        story.append(&["c"]).await;
+        sim::sleep(seconds(5)).await;
+        assert_eq!(story.manifest().end_offset, 2, "nothing unstable is uploaded");
+        let before_marker = sim::wall_ms();
+        story.end_transaction(TOPIC, false).await;
+        story.wait_for_local_start(&[1], 4).await;
+        assert_eq!(story.consume_committed(0).await, ["a", "b", "c"]);
+        assert_eq!(story.list_offset(before_aborted).await, Ok(2));
+        assert_eq!(story.list_offset(before_marker).await, Ok(4));
+        assert!(story.delete_before(1).await);
+        assert_eq!(story.list_offset(0).await, Ok(1));
+    });
+}
+
+/// Redpanda's issue 8945.
+#[test]
+fn uploads_go_on_after_all_objects_have_expired() {
+    tell(THREE, async |story| {
+        story.create_tiered(&[1, 2, 3], &[FREE_AT_ONCE, ("retention.ms", "10000")]);
+        story.append(&["a", "b", "c", "d"]).await;
+        let prefix = Keys::new(story.topic_id(TOPIC), 0).prefix();
+        let is_empty =
+            || story.manifest().log_start == 4 && story.bucket().keys(&prefix).len() == 1;
+        story.wait_until("only the manifest is left", is_empty).await;
+        story.elect(TOPIC, 2);
+        story.append(&["e"]).await;
+        story.wait_for_local_start(&[1, 2, 3], 5).await;
+        assert_eq!(story.consume_committed(4).await, ["e"]);
+    });
+}
+
+/// KAFKA-15388.
+#[test]
+fn a_log_that_was_once_compacted_is_uploaded_with_its_gaps() {
+    tell(ONE, async |story| {
+        let compacted = [
+            ("remote.storage.enable", "false"),
+            ("cleanup.policy", "compact"),
+            ("min.cleanable.dirty.ratio", "0"),
+        ];
+        story.create_tiered(&[1], &compacted);
+        for key in ["x", "y", "x", "x", "z", "x"] {
+            story.produce_batch(TOPIC, &record(Some(key), Some("1"))).await;
+            sim::sleep(POLL).await;
+        }
+        let kept = ["y=1", "x=1", "z=1", "x=1"];
+        story.wait_until("the log is compacted", || story.stored(1, "orders-0") == kept).await;
+        story.bucket().audit.borrow_mut().may_have_gaps = true;
+        let tiered =
+            [("cleanup.policy", "delete"), ("remote.storage.enable", "true"), FREE_AT_ONCE];
+        story.configure_topic(TOPIC, &tiered);
+        story.wait_for_local_start(&[1], 6).await;
+        assert_eq!(story.consume_committed(0).await, kept);
+    });
+}
+
+/// KAFKA-20609.
+#[test]
+fn a_timestamp_in_the_future_does_not_keep_a_segment_on_the_disk() {
+    tell(ONE, async |story| {
+        story.create_tiered(&[1], &[("local.retention.ms", "5000")]);
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.push(sim::wall_ms() + 3_000_000, None, Some(b"future"), &[]);
+        story.produce_batch(TOPIC, &builder.finish()).await;
+        story.wait_for_local_start(&[1], 1).await;
+        assert_eq!(story.consume_committed(0).await, ["future"]);
+    });
+}
+
+/// The disk then begins after the manifest's end, and no checkpoint may say why.
+#[test]
+fn uploads_go_on_after_a_crash_during_a_deletion_of_records_that_were_never_uploaded() {
+    tell(ONE, async |story| {
+        story.create_tiered(&[1], &[FREE_AT_ONCE]);
+        for operations in 0..16 {
+            let end = 3 * operations as i64;
+            story.wait_for_local_start(&[1], end).await;
+            story.cut_off_bucket();
+            story.append(&["a", "b", "c"]).await;
+            story.broker(1).machine.crash_after(operations, Crash::Kill);
+            story.delete_before(end + 2).await;
+            story.broker(1).machine.cancel_crash();
+            story.kill(1);
+            story.bucket().heal();
+            story.start(1).await;
+        }
+        story.wait_for_local_start(&[1], 48).await;
+    });
+}
