@@ -37,6 +37,7 @@ pub mod manifest;
 #[cfg(test)]
 pub(crate) mod memory;
 pub mod owner;
+pub mod planted;
 pub mod reader;
 pub mod replica;
 pub mod restore;
