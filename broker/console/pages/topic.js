@@ -32,9 +32,34 @@ const COLUMNS = [
     show: (it) => html`
       <${Health} of=${it.health} />${it.problem && html`<p class="why">${prose(it.problem)}</p>`}`,
   },
+];
+
+const PLAIN_COLUMNS = [
+  ...COLUMNS,
   numbers('First offset', 'start_offset'),
   numbers('End offset', 'end_offset'),
   numbers('Size', 'size_bytes', bytes),
+];
+
+/** The number of offsets between two fields of a partition, or null if one is not known. */
+const between = (start, end) => (it) =>
+  (it[start] == null || it[end] == null ? null : it[end] - it[start]);
+
+/** A column with the first and the last offset of one tier. */
+function tier(title, start, end) {
+  const by = between(start, end);
+  const empty = (it) => (by(it) == null ? '–' : 'none');
+  const show = (it) => (by(it) > 0 ? `${count(it[start])} to ${count(it[end] - 1)}` : empty(it));
+  return { title, kind: 'number', by, show };
+}
+
+const IN_BUCKET = tier('Offsets in the bucket', 'start_offset', 'remote_end_offset');
+const ON_DISK = tier('Offsets on disk', 'local_start_offset', 'end_offset');
+const TIERED_COLUMNS = [
+  ...COLUMNS,
+  IN_BUCKET,
+  ON_DISK,
+  numbers('Size on disk', 'size_bytes', bytes),
 ];
 
 function GrowDialog({ topic: { name, partitions }, onDone, onClose }) {
@@ -62,7 +87,7 @@ function Partitions({ topic, reload }) {
     <${DialogButton} dialog=${dialog}>Add partitions<//>`;
   return html`
     <${Card} actions=${tools}>
-      <${Table} label="Partitions" columns=${COLUMNS}
+      <${Table} label="Partitions" columns=${topic.is_tiered ? TIERED_COLUMNS : PLAIN_COLUMNS}
         rows=${onlyUnhealthy ? topic.partitions.filter(isUnhealthy) : topic.partitions}
         empty=${html`<${Empty} icon="good" title="All partitions are healthy" />`} />
     <//>`;
@@ -74,17 +99,21 @@ function total(partitions, figure) {
   return known.length ? known.reduce((sum, value) => sum + value) : null;
 }
 
-function Summary({ partitions }) {
+function Summary({ topic: { partitions, is_tiered: isTiered } }) {
   const unhealthy = partitions.filter(isUnhealthy).sort(worstFirst);
-  const messages = (it) => (it.end_offset == null ? null : it.end_offset - it.start_offset);
+  const tiers = [
+    ['In the bucket', count(total(partitions, IN_BUCKET.by))],
+    ['On disk', count(total(partitions, ON_DISK.by))],
+  ];
   const lines = unhealthy.slice(0, 3).map((it) => `Partition ${it.partition}: ${it.problem}`);
   return html`
     ${unhealthy.length > 0 && html`
       <${Notice} tone=${urgency(unhealthy[0].health) > 1 ? 'bad' : 'warn'} lines=${lines}
         title=${plural(unhealthy.length, 'unhealthy partition')} />`}
     <${Figures} items=${[
-      ['Messages', count(total(partitions, messages))],
-      ['Size', bytes(total(partitions, (it) => it.size_bytes))],
+      ['Messages', count(total(partitions, between('start_offset', 'end_offset')))],
+      ...(isTiered ? tiers : []),
+      [isTiered ? 'Size on disk' : 'Size', bytes(total(partitions, (it) => it.size_bytes))],
       ['Partitions', count(partitions.length)],
       ['Replicas', count(partitions[0]?.replicas.length)],
     ]} />`;
@@ -113,7 +142,7 @@ export function Topic({ name, tab: wantedTab }) {
         <//>`}
     <//>
     <${Loaded} from=${topic}>${(data) => html`
-      <${Summary} partitions=${data.partitions} />
+      <${Summary} topic=${data} />
       <nav class="tabs" aria-label="Topic">
         ${Object.entries(TABS).map(([id, label]) => html`
           <a href=${link('topics', name, id)} aria-current=${id === tab ? 'page' : null}>

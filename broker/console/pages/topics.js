@@ -2,7 +2,7 @@
 
 import { call, useData } from '../api.js';
 import { bytes, plural } from '../format.js';
-import { Card, Check, Empty, Heading, Health, Loaded, Search } from '../parts/basics.js';
+import { Badge, Card, Check, Empty, Heading, Health, Loaded, Search } from '../parts/basics.js';
 import { matches, toast, urgency } from '../parts/basics.js';
 import { Dialog, DialogButton, Field, optionalNumber, pairs } from '../parts/forms.js';
 import { Icon } from '../parts/icons.js';
@@ -15,7 +15,8 @@ const COLUMNS = [
     title: 'Name',
     kind: 'name wide',
     by: (topic) => topic.name,
-    show: ({ name }) => html`<a href=${link('topics', name)}>${name}</a>`,
+    show: ({ name, is_tiered: isTiered }) => html`
+      <a href=${link('topics', name)}>${name}</a>${isTiered && html` <${Badge}>Tiered<//>`}`,
   },
   {
     title: 'Health',

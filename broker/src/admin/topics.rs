@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringlog_machines::metadata::config_value::is_true;
 use ringlog_machines::metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_partitions::{
@@ -16,6 +17,7 @@ use ringlog_wire::api::delete_topics::{
 use ringlog_wire::api::describe_log_dirs::{
     self, DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse,
 };
+use ringlog_wire::api::list_offsets::{EARLIEST_LOCAL, LATEST_TIERED};
 use ringlog_wire::api::metadata::MetadataResponseTopic;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +25,9 @@ use super::error::{Error, Result, check_topic, only};
 use super::handle::{Admin, PartitionKey, by_topic, name_of};
 use super::health::{Health, is_impaired, judge};
 use super::settings::SettingSource;
+
+/// The setting that switches tiered storage on for a topic (KIP-405).
+const TIERED: &str = "remote.storage.enable";
 
 /// A topic in a list.
 #[derive(Clone, Debug, Serialize)]
@@ -33,6 +38,8 @@ pub struct TopicSummary {
     pub id: String,
     /// Whether the topic belongs to the brokers, as `__consumer_offsets` does.
     pub is_internal: bool,
+    /// Whether the topic has tiered storage, as far as the user may see its settings.
+    pub is_tiered: bool,
     /// The number of partitions.
     pub partitions: usize,
     /// The number of replicas of the first partition.
@@ -44,7 +51,7 @@ pub struct TopicSummary {
     /// The offsets between the start and the end of all partitions, if all are known. Compaction
     /// and transactions make the number of messages smaller than this.
     pub messages: Option<i64>,
-    /// The sum of the partitions' sizes, if all are known.
+    /// The sum of the partitions' sizes on their leaders' disks, if all are known.
     pub size_bytes: Option<i64>,
 }
 
@@ -57,6 +64,8 @@ pub struct Topic {
     pub id: String,
     /// Whether the topic belongs to the brokers, as `__consumer_offsets` does.
     pub is_internal: bool,
+    /// Whether the topic has tiered storage, as far as the user may see its settings.
+    pub is_tiered: bool,
     /// The settings that are set on the topic itself. It is empty if the user may not see them.
     pub settings: BTreeMap<String, String>,
     /// The partitions, by ascending index.
@@ -82,7 +91,13 @@ pub struct Partition {
     pub start_offset: Option<i64>,
     /// The high watermark, if the leader has answered.
     pub end_offset: Option<i64>,
-    /// The size of the leader's log. It is known only to a user with Describe on the cluster.
+    /// With tiered storage, the first offset on the leader's disk.
+    pub local_start_offset: Option<i64>,
+    /// With tiered storage, the offset behind the last one in the bucket. It is `start_offset` if
+    /// the bucket has none.
+    pub remote_end_offset: Option<i64>,
+    /// The size of the log on the leader's disk. It is known only to a user with Describe on the
+    /// cluster.
     pub size_bytes: Option<i64>,
     /// The partition's health.
     pub health: Health,
@@ -123,6 +138,7 @@ impl Topic {
             name: self.name.clone(),
             id: self.id.clone(),
             is_internal: self.is_internal,
+            is_tiered: self.is_tiered,
             partitions: self.partitions.len(),
             replication_factor: all().next().map_or(0, |it| it.replicas.len()),
             health: all().map(|it| it.health).max().unwrap_or(Health::Healthy),
@@ -150,6 +166,7 @@ impl Admin {
     pub fn list_topics(&mut self) -> Result<Vec<TopicSummary>> {
         let mut topics = self.layout(&[])?;
         self.measure(&mut topics);
+        self.add_settings(&mut topics, Some(TIERED))?;
         Ok(topics.iter().map(Topic::summary).collect())
     }
 
@@ -168,14 +185,42 @@ impl Admin {
     pub fn describe_topics(&mut self, names: &[String]) -> Result<Vec<Topic>> {
         let mut topics = self.layout(names)?;
         self.measure(&mut topics);
+        self.add_settings(&mut topics, None)?;
+        self.measure_tiers(&mut topics);
+        Ok(topics)
+    }
+
+    /// Adds the topics' own settings, or only the one with this name.
+    fn add_settings(&mut self, topics: &mut [Topic], name: Option<&str>) -> Result<()> {
         let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        let mut settings = self.settings_of(&names, None)?;
-        for topic in &mut topics {
+        let mut settings = self.settings_of(&names, name)?;
+        for topic in topics {
             let all = settings.remove(&topic.name).unwrap_or_default().into_iter();
             let own = all.filter(|it| it.source == SettingSource::Topic);
             topic.settings = own.map(|it| (it.name, it.value.unwrap_or_default())).collect();
+            topic.is_tiered = topic.settings.get(TIERED).is_some_and(|value| is_true(value));
         }
-        Ok(topics)
+        Ok(())
+    }
+
+    /// Adds the offsets of each tier to the tiered partitions whose leaders have answered before.
+    fn measure_tiers(&mut self, topics: &mut [Topic]) {
+        let (mut keys, mut partitions) = (Vec::new(), Vec::new());
+        for topic in topics.iter_mut().filter(|topic| topic.is_tiered) {
+            for partition in topic.partitions.iter_mut().filter(|it| it.start_offset.is_some()) {
+                keys.push((topic.name.clone(), partition.partition));
+                partitions.push(partition);
+            }
+        }
+        // In this order, a segment that moves between the two requests leaves no gap in the result.
+        let local = self.offsets(&keys, EARLIEST_LOCAL, false);
+        let remote = self.offsets(&keys, LATEST_TIERED, false);
+        for (partition, key) in partitions.into_iter().zip(&keys) {
+            partition.local_start_offset = local[key].as_ref().ok().copied();
+            let last = remote[key].as_ref().ok().zip(partition.start_offset);
+            partition.remote_end_offset =
+                last.map(|(last, start)| last.saturating_add(1).max(start));
+        }
     }
 
     /// The named topics, or all, with their replicas and health. They lack offsets, sizes and
@@ -202,6 +247,8 @@ impl Admin {
                 offline_replicas: it.offline_replicas.clone(),
                 start_offset: None,
                 end_offset: None,
+                local_start_offset: None,
+                remote_end_offset: None,
                 size_bytes: None,
                 health,
                 problem,
@@ -211,6 +258,7 @@ impl Admin {
             name: name_of(topic).into(),
             id: topic.topic_id.to_string(),
             is_internal: topic.is_internal,
+            is_tiered: false,
             settings: BTreeMap::new(),
             partitions: partitions.collect(),
         }

@@ -227,29 +227,47 @@ fn describe(
     }
 }
 
+/// The offsets from `start` up to but without `end`, as the first and the last one.
+fn span(start: Option<i64>, end: Option<i64>) -> String {
+    let text = |(start, end): (i64, i64)| {
+        if start < end { format!("{start}-{}", end - 1) } else { "none".into() }
+    };
+    or_dash(start.zip(end).map(text))
+}
+
 /// The lines about one topic. `whole` also counts the partitions that are not shown.
 fn description(topic: &Topic, whole: &TopicSummary) -> String {
     let row = |it: &Partition| {
-        vec![
+        let mut row = vec![
             it.partition.to_string(),
             or_dash(it.leader),
             numbers(&it.replicas),
             numbers(&it.isr),
             or_dash(it.start_offset),
             or_dash(it.end_offset),
-            or_dash(it.size_bytes.map(size)),
-            in_words(it.health).into(),
-        ]
+        ];
+        if topic.is_tiered {
+            row.push(span(it.start_offset, it.remote_end_offset));
+            row.push(span(it.local_start_offset, it.end_offset));
+        }
+        row.extend([or_dash(it.size_bytes.map(size)), in_words(it.health).into()]);
+        row
     };
-    let head = ["PARTITION", "LEADER", "REPLICAS", "IN SYNC", "START", "END", "SIZE", "HEALTH"];
+    let mut head = vec!["PARTITION", "LEADER", "REPLICAS", "IN SYNC", "START", "END"];
+    match topic.is_tiered {
+        true => head.extend(["IN BUCKET", "ON DISK", "DISK SIZE", "HEALTH"]),
+        false => head.extend(["SIZE", "HEALTH"]),
+    }
     let table = table::render(&head, &topic.partitions.iter().map(row).collect::<Vec<_>>());
     let mut problems = BTreeMap::<&String, Vec<i32>>::new();
     for (problem, it) in topic.partitions.iter().filter_map(|it| Some((it.problem.as_ref()?, it))) {
         problems.entry(problem).or_default().push(it.partition);
     }
     let TopicSummary { name, id, partitions, replication_factor: replicas, .. } = whole;
-    let mut lines =
-        vec![format!("topic {name}  id {id}  partitions {partitions}  replicas {replicas}")];
+    let tiered = if topic.is_tiered { "  tiered" } else { "" };
+    let mut lines = vec![format!(
+        "topic {name}  id {id}  partitions {partitions}  replicas {replicas}{tiered}"
+    )];
     lines.extend(topic.settings.iter().map(|(key, value)| format!("  {key}={value}")));
     lines.extend(table.lines().map(|line| format!("  {line}")));
     lines.extend(problems.iter().map(|(why, of)| format!("  partition {}: {why}", numbers(of))));
