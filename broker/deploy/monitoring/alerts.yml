@@ -137,6 +137,46 @@ groups:
             controller that has lost its vote, or a key store that cannot be loaded. Read
             /health on this node: it says what is wrong and what to do.
 
+  - name: ringlog-tiered-storage
+    rules:
+      - alert: RinglogTieringStalled
+        expr: ringlog_tier_stalled_replicas > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} tiered replicas on {{ $labels.instance }} cannot use the bucket."
+          description: >-
+            Their segments stay on the disk, which fills up. /health on this node names the cause.
+            Check the bucket and the credentials. Tiering resumes by itself.
+
+      # Segments have been waiting all the time, and the lag keeps growing.
+      - alert: RinglogUploadsBehind
+        expr: >-
+          kafka_server_brokertopicmetrics_remotecopylagsegments{job=~".*ringlog.*"} > 0
+          and delta(kafka_server_brokertopicmetrics_remotecopylagbytes[15m]) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} segments on {{ $labels.instance }} wait for their upload."
+          description: >-
+            The broker writes faster than it uploads, so its disk fills up. Check /health, the
+            network and remote.log.manager.copy.max.bytes.per.second. An open transaction also
+            holds back the uploads of its partitions.
+
+      - alert: RinglogBucketReadsFailing
+        expr: >-
+          increase(kafka_server_brokertopicmetrics_remotefetcherrors_total{job=~".*ringlog.*"}[5m]) > 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot read records from the bucket."
+          description: >-
+            Consumers of old records are stuck. The node's log names the object and the error. If
+            the bucket answers, run `ringlog log verify` on it to find missing or damaged objects.
+
   - name: ringlog-groups
     rules:
       # Change the threshold to suit your topics. Kafka's console consumer leaves its groups behind.
