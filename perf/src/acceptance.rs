@@ -13,6 +13,7 @@ pub mod equality;
 pub mod exactly_once;
 pub mod hostile;
 pub mod soak;
+pub mod tier;
 
 mod authority;
 mod broker;
@@ -21,4 +22,5 @@ mod data_dir;
 mod dump;
 mod kcat;
 mod promises;
+mod s3;
 mod updates;

@@ -86,6 +86,24 @@ impl Kafka {
         Ok(Self { libraries, is_measured: true })
     }
 
+    /// Returns the jar with `LocalTieredStorage`, the plugin with which Kafka tests its tiered
+    /// storage. Maven downloads it if it is missing.
+    pub fn fetch_test_plugin(place: &Place) -> Result<PathBuf, Failure> {
+        let jar = place.cache().join(format!("kafka-storage-{VERSION}-test.jar"));
+        if !jar.exists() {
+            let mut command = Command::new("mvn");
+            command.env("MAVEN_OPTS", maven_options()).current_dir(place.cache()).args([
+                "--batch-mode",
+                "--quiet",
+                "dependency:copy",
+                &format!("-Dartifact=org.apache.kafka:kafka-storage:{VERSION}:jar:test"),
+                "-DoutputDirectory=.",
+            ]);
+            process::output_of(&mut command)?;
+        }
+        Ok(jar)
+    }
+
     /// For short runs that only compare answers: brokers get a JVM that starts with less CPU.
     pub fn unmeasured(self) -> Self {
         Self { is_measured: false, ..self }

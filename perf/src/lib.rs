@@ -16,6 +16,7 @@
 //! | `record` | runs a proxy that saves clients' frames as seeds for the fuzz targets |
 //! | `clients` | runs third-party clients and `kafka-dump-log` against each Ringlog configuration |
 //! | `cluster` | runs Ringlog and Apache brokers in one KRaft cluster: clients, migration, faults |
+//! | `tier` | runs tiered storage against a real S3 server, and compares it with Apache Kafka's |
 //!
 //! This crate is only a client. The only Ringlog code that it calls is `loadgen` and `wire`.
 
@@ -42,7 +43,8 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 use acceptance::{
-    clients, cluster, commands, compaction, crash, documents, equality, exactly_once, hostile, soak,
+    clients, cluster, commands, compaction, crash, documents, equality, exactly_once, hostile,
+    soak, tier,
 };
 pub use failure::Failure;
 
@@ -79,6 +81,8 @@ enum Experiment {
     /// Ringlog and Apache brokers in one cluster, under Apache Kafka's controllers
     #[command(subcommand)]
     Cluster(cluster::Experiment),
+    /// Tiered storage with a real S3 server: a small disk, faults, a restore, Kafka's answers
+    Tier(tier::Arguments),
     /// Run malicious and overloading clients alongside well-behaved ones
     Hostile(hostile::Arguments),
     /// Kill the broker under transactions, Kafka Streams and Kafka Connect; measure rebalances
@@ -111,6 +115,7 @@ pub fn main() -> ExitCode {
         Experiment::Crash(arguments) => crash::run(&place, &arguments),
         Experiment::Clients(arguments) => clients::run(&place, &arguments),
         Experiment::Cluster(experiment) => cluster::run(&place, &experiment),
+        Experiment::Tier(arguments) => tier::run(&place, &arguments),
         Experiment::Hostile(arguments) => hostile::run(&place, &arguments),
         Experiment::ExactlyOnce(arguments) => exactly_once::run(&place, &arguments),
         Experiment::Equality(arguments) => equality::run(&place, &arguments),

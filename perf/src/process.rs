@@ -248,6 +248,13 @@ pub fn at_idle_priority(command: &Command) -> Command {
     idle
 }
 
+/// Gives the calling thread idle priority.
+pub fn yield_to_others() -> Result<(), Failure> {
+    let link = fs::read_link("/proc/thread-self")?;
+    let id = link.file_name().ok_or("/proc/thread-self has no name")?.to_owned();
+    run("chrt", ["--idle".into(), "--pid".into(), "0".into(), id]).map(|_| ())
+}
+
 /// As [`run`], for a command that was prepared before.
 pub fn output_of(command: &mut Command) -> Result<String, Failure> {
     let output = command.stdin(Stdio::null()).output().map_err(|error| named(command, error))?;

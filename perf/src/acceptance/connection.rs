@@ -1,18 +1,22 @@
 //! A blocking Kafka client for experiments that must control every byte of a log.
 //!
 //! It talks to one broker and uses partition 0 of each topic. It uses API versions that identify
-//! topics by name. Any error code in a response is returned as an error.
+//! topics by name. An error code in a response is returned as an error, unless a method says
+//! otherwise.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
 use ringlog_loadgen::control::{Control, check};
 use ringlog_loadgen::options::Isolation;
+use ringlog_wire::ErrorCode;
 use ringlog_wire::api::{
-    create_topics, delete_records, fetch, find_coordinator, incremental_alter_configs as alter,
-    list_offsets, offset_commit, offset_fetch, produce, write_txn_markers as markers,
+    alter_partition_reassignments as reassign, create_topics, delete_records, delete_topics, fetch,
+    find_coordinator, incremental_alter_configs as alter, list_offsets, metadata, offset_commit,
+    offset_fetch, produce, write_txn_markers as markers,
 };
-use ringlog_wire::batch::{Batch, BatchBuilder, BatchHeader, BatchOptions};
+use ringlog_wire::batch::{Batch, BatchBuilder, BatchHeader, BatchOptions, TransactionEnd};
 
 use crate::Failure;
 use crate::process::eventually;
@@ -42,6 +46,18 @@ impl Connection {
 
     /// Creates a topic and waits until it is served. `settings` are `key=value` words.
     pub fn create(&mut self, topic: &str, partitions: i32, settings: &str) -> Result<(), Failure> {
+        let (code, message) = self.try_create(topic, partitions, settings)?;
+        check(code, || format!("create {topic} ({message:?})"))?;
+        eventually(|| self.start_offset(topic)).map(drop)
+    }
+
+    /// Asks for a new topic, and returns the broker's error code and message.
+    pub fn try_create(
+        &mut self,
+        topic: &str,
+        partitions: i32,
+        settings: &str,
+    ) -> Result<(ErrorCode, Option<String>), Failure> {
         let config = |(name, value)| create_topics::CreatableTopicConfig { name, value };
         let topics = vec![create_topics::CreatableTopic {
             name: topic.into(),
@@ -54,13 +70,67 @@ impl Connection {
         let response: create_topics::CreateTopicsResponse =
             self.0.call(&create_topics::API, &request)?;
         let result = response.topics.first().ok_or(INCOMPLETE)?;
-        check(result.error_code, || format!("create {topic} ({:?})", result.error_message))?;
-        eventually(|| self.start_offset(topic)).map(drop)
+        Ok((result.error_code, result.error_message.clone()))
     }
 
-    /// Changes the settings of topics, each given with its `key=value` words.
+    /// Deletes a topic.
+    pub fn delete(&mut self, topic: &str) -> Result<(), Failure> {
+        let (topic_names, topics) = (vec![topic.into()], Vec::new());
+        let request =
+            delete_topics::DeleteTopicsRequest { topics, topic_names, timeout_ms: TIMEOUT_MS };
+        let response: delete_topics::DeleteTopicsResponse =
+            self.0.call_up_to(&delete_topics::API, 5, &request)?;
+        Ok(check(response.responses.first().ok_or(INCOMPLETE)?.error_code, || {
+            format!("delete {topic}")
+        })?)
+    }
+
+    /// Begins to move the partition to these brokers.
+    pub fn reassign(&mut self, topic: &str, replicas: &[i32]) -> Result<(), Failure> {
+        let partitions = vec![reassign::ReassignablePartition {
+            partition_index: 0,
+            replicas: Some(replicas.into()),
+        }];
+        let topics = vec![reassign::ReassignableTopic { name: topic.into(), partitions }];
+        let request = reassign::AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+        let response: reassign::AlterPartitionReassignmentsResponse =
+            self.0.call(&reassign::API, &request)?;
+        let result = response.responses.first().and_then(|it| it.partitions.first());
+        Ok(check(result.map_or(response.error_code, |it| it.error_code), || {
+            format!("move {topic}")
+        })?)
+    }
+
+    /// The brokers whose replicas are in sync.
+    pub fn isr(&mut self, topic: &str) -> Result<Vec<i32>, Failure> {
+        let asked =
+            metadata::MetadataRequestTopic { name: Some(topic.into()), ..Default::default() };
+        let request = metadata::MetadataRequest { topics: Some(vec![asked]), ..Default::default() };
+        let mut response: metadata::MetadataResponse = self.0.call(&metadata::API, &request)?;
+        Ok(response
+            .topics
+            .pop()
+            .and_then(|mut it| it.partitions.pop())
+            .ok_or(INCOMPLETE)?
+            .isr_nodes)
+    }
+
+    /// Changes the settings of topics, each given with its `key=value` words. A key without a value
+    /// is deleted.
     pub fn alter(&mut self, changes: &[(&str, String)]) -> Result<(), Failure> {
-        let config = |(name, value)| alter::AlterableConfig { name, value, config_operation: 0 };
+        let (code, message) = self.try_alter(changes)?;
+        Ok(check(code, || format!("change {changes:?} ({message:?})"))?)
+    }
+
+    /// As [`Connection::alter`], but returns the broker's first error code and its message.
+    pub fn try_alter(
+        &mut self,
+        changes: &[(&str, String)],
+    ) -> Result<(ErrorCode, Option<String>), Failure> {
+        let config = |(name, value): (String, Option<String>)| {
+            // Kafka's operation 0 sets a value, and 1 deletes it.
+            alter::AlterableConfig { name, config_operation: value.is_none().into(), value }
+        };
         let resource = |(topic, settings): &(&str, String)| alter::AlterConfigsResource {
             resource_type: TOPIC_RESOURCE,
             resource_name: (*topic).into(),
@@ -70,10 +140,8 @@ impl Connection {
         let request = alter::IncrementalAlterConfigsRequest { resources, validate_only: false };
         let response: alter::IncrementalAlterConfigsResponse =
             self.0.call(&alter::API, &request)?;
-        for result in response.responses {
-            check(result.error_code, || format!("{result:?}"))?;
-        }
-        Ok(())
+        let failed = response.responses.into_iter().find(|it| !it.error_code.is_none());
+        Ok(failed.map_or((ErrorCode::None, None), |it| (it.error_code, it.error_message)))
     }
 
     /// Appends one batch with `acks=all` and returns its base offset.
@@ -158,12 +226,47 @@ impl Connection {
 
     /// The log start offset.
     pub fn start_offset(&mut self, topic: &str) -> Result<i64, Failure> {
-        Ok(self.0.list_offsets(topic, &[0], list_offsets::EARLIEST)?[&0])
+        self.offset_at(topic, list_offsets::EARLIEST)
+    }
+
+    /// The offset for a timestamp of ListOffsets, or -1 if there is none.
+    pub fn offset_at(&mut self, topic: &str, timestamp: i64) -> Result<i64, Failure> {
+        Ok(self.0.list_offsets(topic, &[0], timestamp)?[&0])
     }
 
     /// The high watermark, or for `read_committed` the last stable offset.
     pub fn end_offset(&mut self, topic: &str, isolation: Isolation) -> Result<i64, Failure> {
         Ok(self.0.offsets(topic, &[0], list_offsets::LATEST, isolation)?[&0])
+    }
+
+    /// Fetches once. An error code of the partition is left in the result.
+    pub fn fetch(
+        &mut self,
+        topic: &str,
+        fetch_offset: i64,
+        isolation: Isolation,
+        bytes_max: i32,
+        max_wait_ms: i32,
+    ) -> Result<fetch::PartitionData, Failure> {
+        let partitions = vec![fetch::FetchPartition {
+            fetch_offset,
+            partition_max_bytes: bytes_max,
+            ..Default::default()
+        }];
+        let request = fetch::FetchRequest {
+            max_wait_ms,
+            min_bytes: 1,
+            isolation_level: isolation.code(),
+            topics: vec![fetch::FetchTopic {
+                topic: topic.into(),
+                partitions,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let mut response: fetch::FetchResponse = self.0.call_up_to(&fetch::API, 12, &request)?;
+        let data = response.responses.pop().and_then(|mut it| it.partitions.pop());
+        Ok(data.ok_or(INCOMPLETE)?)
     }
 
     /// Reads the log from its start to its present end, in fetches of `bytes_max`. Gives `visit`
@@ -177,26 +280,7 @@ impl Connection {
     ) -> Result<(), Failure> {
         let (mut next, end) = (self.start_offset(topic)?, self.end_offset(topic, isolation)?);
         while next < end {
-            let partitions = vec![fetch::FetchPartition {
-                fetch_offset: next,
-                partition_max_bytes: bytes_max,
-                ..Default::default()
-            }];
-            let request = fetch::FetchRequest {
-                max_wait_ms: TIMEOUT_MS / 4,
-                min_bytes: 1,
-                isolation_level: isolation.code(),
-                topics: vec![fetch::FetchTopic {
-                    topic: topic.into(),
-                    partitions,
-                    ..Default::default()
-                }],
-                ..Default::default()
-            };
-            let mut response: fetch::FetchResponse =
-                self.0.call_up_to(&fetch::API, 12, &request)?;
-            let data = response.responses.pop().and_then(|mut it| it.partitions.pop());
-            let data = data.ok_or(INCOMPLETE)?;
+            let data = self.fetch(topic, next, isolation, bytes_max, TIMEOUT_MS / 4)?;
             let what = || format!("fetch offset {next} of {topic} from {}", self.0.peer());
             check(data.error_code, what)?;
             let (mut bytes, mut batches) = (data.records.as_deref().unwrap_or_default(), vec![]);
@@ -268,9 +352,32 @@ impl Connection {
     }
 }
 
+/// The batches of one fetch that a consumer returns to its application: all but the markers and
+/// those of the `aborted` transactions (KIP-98).
+pub fn keep_committed<'a, 'b>(
+    batches: &'a [Batch<'b>],
+    mut aborted: Vec<fetch::AbortedTransaction>,
+) -> Vec<&'a Batch<'b>> {
+    // The producers that are inside an aborted transaction.
+    let mut aborting = BTreeSet::new();
+    let is_returned = |batch: &&Batch<'_>| {
+        let header = batch.header();
+        let begun = aborted.extract_if(.., |it| it.first_offset <= header.last_offset());
+        aborting.extend(begun.map(|transaction| transaction.producer_id));
+        if header.is_control() {
+            if matches!(TransactionEnd::of_batch(batch), Ok(Some(end)) if !end.committed) {
+                aborting.remove(&header.producer_id);
+            }
+            return false;
+        }
+        !(header.is_transactional() && aborting.contains(&header.producer_id))
+    };
+    batches.iter().filter(is_returned).collect()
+}
+
 fn pairs(settings: &str) -> impl Iterator<Item = (String, Option<String>)> {
-    settings.split_whitespace().map(|word| {
-        let (name, value) = word.split_once('=').expect("settings are written as key=value");
-        (name.into(), Some(value.into()))
+    settings.split_whitespace().map(|word| match word.split_once('=') {
+        Some((name, value)) => (name.into(), Some(value.into())),
+        None => (word.into(), None),
     })
 }

@@ -11,16 +11,18 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use fastrand::Rng;
 
-use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Quorum, Topology};
-use super::replicas;
+use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Quorum, Topology, require};
 use super::sandbox::{self, host};
 use super::secured::{self, Secrets};
-use super::workload::{ClientErrors, PROTOCOLS, Workload};
+use super::workload::{ClientErrors, PROTOCOLS, TOPICS, Workload};
+use super::{replicas, tools};
 use crate::Failure;
 use crate::acceptance::clients::install;
 use crate::acceptance::promises::Promises;
+use crate::acceptance::s3::{self, S3};
 use crate::kafka::Kafka;
 use crate::place::Place;
+use crate::process;
 use crate::table::Spread;
 
 /// Faster failure detection than the default, so that a fault of 10 s is detected. Ringlog's own
@@ -28,6 +30,9 @@ use crate::table::Spread;
 const LAG_TIME: &str = "replica.lag.time.max.ms=5000";
 const HEARTBEAT_INTERVAL: &str = "broker.heartbeat.interval.ms=1000";
 const SESSION_TIMEOUT: &str = "broker.session.timeout.ms=6000";
+/// With `--tiered`, each partition uploads a segment every 2 s, and keeps only the active one.
+const TIERING: &str = "remote.storage.enable=true,segment.ms=2000,local.retention.bytes=1";
+const TASK_INTERVAL: &str = "remote.log.manager.task.interval.ms=1000";
 const FAULT_MS_MIN: u64 = 8000;
 const FAULT_MS_MAX: u64 = 12_000;
 /// The slow-disk fault repeatedly blocks writes for this long, with short gaps in between.
@@ -56,6 +61,18 @@ pub struct Arguments {
     /// Use SASL_SSL and ACLs on every listener, and replace the certificates after each fault
     #[arg(long)]
     secure: bool,
+    /// Tier all topics to an S3 server, add faults of that server, and verify the bucket at the end
+    #[arg(long, conflicts_with = "compare")]
+    tiered: bool,
+}
+
+impl Arguments {
+    /// The options of `--tiered --quorum combined`.
+    pub fn tiered(minutes: u64, seed: u64) -> Self {
+        let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
+        let faults = Vec::new();
+        Self { topology, minutes, seed, faults, compare: false, secure: false, tiered: true }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -78,6 +95,18 @@ enum Fault {
     SlowDisk,
     /// Each broker in turn is stopped and started
     RollingRestart,
+    /// kill -9 of the S3 server, and a later restart (needs --tiered)
+    KillS3,
+    /// SIGSTOP of the S3 server, which then applies old requests late (needs --tiered)
+    PauseS3,
+    /// The broker is killed and restarted while the S3 server is down (needs --tiered)
+    KillS3AndBroker,
+}
+
+impl Fault {
+    fn needs_s3(self) -> bool {
+        matches!(self, Fault::KillS3 | Fault::PauseS3 | Fault::KillS3AndBroker)
+    }
 }
 
 struct Step {
@@ -95,13 +124,21 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     place.build(&["ringlog", "ringlog-loadgen"])?;
     Kafka::fetch(place)?;
     install::exactly_once(place, install::Python::CLUSTER)?;
+    if arguments.tiered {
+        let has_apache = arguments.topology.brokers.contains(&Kind::Kafka);
+        require(!has_apache, "--tiered needs Ringlog on all brokers")?;
+        s3::install(place)?;
+    } else {
+        require(!arguments.faults.iter().any(|it| it.needs_s3()), "this fault needs --tiered")?;
+    }
     sandbox::enter(if arguments.secure { secured::environment(place)? } else { Vec::new() })?;
     let secrets = arguments.secure.then(|| Secrets::new(place)).transpose()?.map(Rc::new);
 
     let (mut began, length) = (None, Duration::from_secs(60 * arguments.minutes));
     let steps = schedule(arguments)
         .take_while(|_| began.get_or_insert_with(Instant::now).elapsed() < length);
-    let ours = play(place, &arguments.topology, secrets.clone(), steps, promises)?;
+    let s3 = arguments.tiered.then(|| S3::start(place, host(sandbox::CLIENTS))).transpose()?;
+    let ours = play(place, &arguments.topology, secrets.clone(), s3, steps, promises)?;
     if !arguments.compare {
         return Ok(());
     }
@@ -112,7 +149,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
         topology.quorum = Quorum::Apache;
     }
     let steps = schedule(arguments).take(ours.values().map(Vec::len).sum());
-    let theirs = play(place, &topology, secrets, steps, promises)?;
+    let theirs = play(place, &topology, secrets, None, steps, promises)?;
 
     promises.part = "comparison";
     let median = |stalls: &[f64]| Spread::of(stalls.iter().copied()).map_or(0.0, |it| it.median);
@@ -134,6 +171,7 @@ fn schedule(arguments: &Arguments) -> impl Iterator<Item = Step> {
         if round.is_empty() {
             round = <Fault as clap::ValueEnum>::value_variants().to_vec();
             round.retain(|it| arguments.faults.is_empty() || arguments.faults.contains(it));
+            round.retain(|it| arguments.tiered || !it.needs_s3());
         }
         Step {
             fault: round.swap_remove(random.usize(..round.len())),
@@ -145,35 +183,49 @@ fn schedule(arguments: &Arguments) -> impl Iterator<Item = Step> {
     })
 }
 
-fn play(
-    place: &Place,
-    topology: &Topology,
-    secrets: Option<Rc<Secrets>>,
-    steps: impl Iterator<Item = Step>,
-    promises: &mut Promises,
-) -> Result<Stalls, Failure> {
-    let options = Options {
+fn options(topology: &Topology, secrets: Option<Rc<Secrets>>, s3: Option<&S3>) -> Options {
+    let mut options = Options {
         settings: match topology.quorum {
             Quorum::Apache => vec![LAG_TIME, HEARTBEAT_INTERVAL],
             _ => vec![LAG_TIME],
         },
         apache_settings: vec![HEARTBEAT_INTERVAL, SESSION_TIMEOUT],
         is_sandboxed: true,
-        secrets: secrets.clone(),
+        secrets,
+        s3: s3.map(|it| it.endpoint),
         ..Options::default()
     };
+    if s3.is_some() {
+        options.settings.push(TASK_INTERVAL);
+        options.apache_settings.push("remote.log.storage.system.enable=true");
+    }
+    options
+}
+
+fn play(
+    place: &Place,
+    topology: &Topology,
+    secrets: Option<Rc<Secrets>>,
+    mut s3: Option<S3>,
+    steps: impl Iterator<Item = Step>,
+    promises: &mut Promises,
+) -> Result<Stalls, Failure> {
+    let options = options(topology, secrets.clone(), s3.as_ref());
     let mut cluster = Cluster::start(place, topology, options)?;
     if secrets.is_some() {
         secured::admit_workload(&mut cluster)?;
     }
     let mut workload = Workload::start(&mut cluster, PROTOCOLS)?;
+    for (topic, _) in TOPICS.iter().filter(|_| s3.is_some()) {
+        cluster.tool(tools::CONFIGS, &format!("--alter --topic {topic} --add-config {TIERING}"))?;
+    }
     let mut stalls = Stalls::new();
     let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).map(|it| it.as_millis() as u64);
     for step in steps {
         let Step { fault, victim, duration } = step;
         println!("  {fault:?}, {:?} {victim}, {duration:.1?}", cluster.kind(victim));
         let began = now_ms()?;
-        inject(&mut cluster, &step)?;
+        inject(&mut cluster, s3.as_mut(), &step)?;
         let healed = Instant::now();
         cluster.elect_preferred()?;
         let recovery = healed.elapsed();
@@ -193,13 +245,31 @@ fn play(
         promises
             .note(&format!("stall, {} × {fault:?}", seconds.len()), format!("{} s", spread.text()));
     }
+    if s3.is_some() {
+        await_uploads(&mut cluster, promises)?;
+    }
     workload.finish(&mut cluster, ClientErrors::Allowed, promises)?;
     replicas::finish(cluster, promises)?;
+    s3.map(|s3| s3.verify(place, promises)).transpose()?;
     Ok(stalls)
 }
 
+/// All that was written during the faults must leave the leaders' disks. So no upload has stalled,
+/// and the last checks read from the bucket.
+fn await_uploads(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Failure> {
+    let topics = TOPICS.map(|(name, _)| name).join("|");
+    let ends = cluster.offsets(&topics, "latest")?;
+    cluster.wait_until("the records of the faults are only in the bucket", |cluster| {
+        let local = cluster.offsets(&topics, "earliest-local")?;
+        let is_done = ends.iter().all(|(partition, end)| local.get(partition) >= Some(end));
+        require(is_done, format!("the disks begin at {local:?}, not at {ends:?}"))
+    })?;
+    promises.note("offsets that are only in the bucket", ends.values().sum::<i64>().to_string());
+    Ok(())
+}
+
 /// Injects a fault and returns when it is over.
-fn inject(cluster: &mut Cluster<'_>, step: &Step) -> Result<(), Failure> {
+fn inject(cluster: &mut Cluster<'_>, s3: Option<&mut S3>, step: &Step) -> Result<(), Failure> {
     let Step { fault, victim, duration } = *step;
     let [from, to] = ["saddr", "daddr"].map(|field| format!("ip {field} {}", host(victim)));
     let drop_packets = |matches: &[String]| cluster.sandbox().drop_packets(matches, duration);
@@ -241,5 +311,21 @@ fn inject(cluster: &mut Cluster<'_>, step: &Step) -> Result<(), Failure> {
             cluster.start_broker(id, kind)?;
             cluster.await_full_isrs().map(drop)
         }),
+        Fault::PauseS3 => {
+            let id = s3.expect("the fault needs it").id();
+            process::run("kill", ["-STOP", &id])?;
+            sleep(duration);
+            process::run("kill", ["-CONT", &id]).map(drop)
+        }
+        Fault::KillS3 | Fault::KillS3AndBroker => {
+            let s3 = s3.expect("the fault needs it");
+            s3.kill()?;
+            if fault == Fault::KillS3AndBroker {
+                cluster.kill_broker(victim)?;
+                cluster.start_broker(victim, Kind::Ringlog)?;
+            }
+            sleep(duration);
+            s3.restart()
+        }
     }
 }

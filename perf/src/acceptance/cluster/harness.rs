@@ -16,10 +16,11 @@ use ringlog_wire::Uuid;
 use serde_json::{Value, json};
 
 use super::relay;
-use super::sandbox::{self, Sandbox};
+use super::sandbox::{self, Disk, Sandbox};
 use super::secured::{self, Secrets};
 use super::tools::{self, Tools};
 use crate::Failure;
+use crate::acceptance::s3;
 use crate::kafka::{self, CLUSTER_ID, Kafka};
 use crate::load::Loadgen;
 use crate::place::Place;
@@ -137,6 +138,11 @@ pub struct Options {
     pub secrets: Option<Rc<Secrets>>,
     /// The `ringlog` program that nodes start with, in place of the one under test.
     pub program: Option<PathBuf>,
+    /// The S3 server whose bucket the Ringlog nodes use. They then choose their own cluster id, as
+    /// a restore does.
+    pub s3: Option<SocketAddr>,
+    /// The size of a file system that only broker 1 gets. It needs [`sandbox::enter`].
+    pub first_disk_bytes: Option<u64>,
 }
 
 /// A partition as a broker's Metadata response shows it.
@@ -155,6 +161,7 @@ pub struct Cluster<'a> {
     controllers: Vec<Server>,
     tools: Tools,
     sandbox: Option<Sandbox>,
+    first_disk: Option<Disk>,
     folder: TemporaryFolder,
     quorum: Quorum,
     controller_ids: Vec<u8>,
@@ -185,6 +192,7 @@ impl<'a> Cluster<'a> {
             controllers: Vec::new(),
             tools: Tools::start(place, &kafka, folder.path())?,
             sandbox: options.is_sandboxed.then(Sandbox::new).transpose()?,
+            first_disk: None,
             folder,
             quorum: topology.quorum,
             controller_ids: controller_ids.collect(),
@@ -194,6 +202,8 @@ impl<'a> Cluster<'a> {
             kafka,
             loadgen,
         };
+        let mount = |bytes| Disk::mount(&cluster.disk(1), bytes);
+        cluster.first_disk = cluster.options.first_disk_bytes.map(mount).transpose()?;
         for id in cluster.controller_ids.clone().into_iter().filter(|id| *id >= FIRST_CONTROLLER) {
             if let Some(sandbox) = &cluster.sandbox {
                 sandbox.add_controller(id)?;
@@ -238,7 +248,13 @@ impl<'a> Cluster<'a> {
         self.options.program = Some(program.into());
     }
 
-    fn spawn_broker(&mut self, id: u8, kind: Kind) -> Result<(), Failure> {
+    /// Sets the address at which the Ringlog nodes that start from now on reach the S3 server.
+    pub fn use_s3(&mut self, endpoint: SocketAddr) {
+        self.options.s3 = Some(endpoint);
+    }
+
+    /// Starts a broker without waiting for it.
+    pub fn spawn_broker(&mut self, id: u8, kind: Kind) -> Result<(), Failure> {
         let mut command = self.sandbox.as_ref().map_or(Vec::new(), |it| it.command_prefix(id));
         command.extend(match kind {
             Kind::Ringlog => self.ringlog_command(id),
@@ -282,12 +298,15 @@ impl<'a> Cluster<'a> {
         if self.options.fetching.contains(&id) {
             flags += " --replication fetch";
         }
-        if self.options.release.is_some() || self.quorum != Quorum::Apache {
+        if self.options.s3.is_some() {
+            flags += &format!(" --remote-storage {}", s3::URL);
+        } else if self.options.release.is_some() || self.quorum != Quorum::Apache {
             flags += &format!(" --cluster-id {CLUSTER_ID}");
         }
         let under_test = self.place.binaries().join("ringlog");
         let program = self.options.program.as_ref().unwrap_or(&under_test);
-        let mut command = vec![program.display().to_string()];
+        let mut command = self.options.s3.map_or(Vec::new(), s3::command_prefix);
+        command.push(program.display().to_string());
         command.extend(flags.split(' ').map(String::from));
         command.extend(["--data-dir".into(), self.data(id).display().to_string()]);
         command.extend(self.settings(id).into_iter().flat_map(|it| ["--set".into(), it]));
@@ -382,7 +401,8 @@ impl<'a> Cluster<'a> {
         Ok(command)
     }
 
-    fn await_serving(&mut self, id: u8) -> Result<Duration, Failure> {
+    /// Waits until a broker serves clients, and returns how long that took.
+    pub fn await_serving(&mut self, id: u8) -> Result<Duration, Failure> {
         self.wait_until(&format!("broker {id} serves"), |cluster| {
             TcpStream::connect_timeout(&cluster.address(id), POLL_INTERVAL)?;
             require(cluster.kind(id) == Kind::Kafka || cluster.is_ready(id), "/ready says no")?;
@@ -498,6 +518,11 @@ impl Cluster<'_> {
     /// Where the controllers run.
     pub fn quorum(&self) -> Quorum {
         self.quorum
+    }
+
+    /// Whether the brokers have a bucket.
+    pub fn is_tiered(&self) -> bool {
+        self.options.s3.is_some()
     }
 
     /// The folder of all files of this run; the tools' working directory.

@@ -21,6 +21,7 @@ use super::{replicas, sandbox, tools};
 use crate::Failure;
 use crate::acceptance::clients::install;
 use crate::acceptance::promises::Promises;
+use crate::acceptance::s3::{self, S3};
 use crate::kafka::Kafka;
 use crate::place::Place;
 use crate::process::{Plan, Server};
@@ -46,13 +47,22 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     promises.part = "lag";
     place.build(&["ringlog", "ringlog-loadgen"])?;
     install::programs(place, &Kafka::fetch(place)?, &[install::KAFKA_CLI.into()])?;
+    s3::install(place)?;
     sandbox::enter(secured::environment(place)?)?;
     let secrets = Rc::new(Secrets::new(place)?);
     let third = if arguments.with_apache { Kind::Kafka } else { Kind::Ringlog };
     let brokers = [Kind::Ringlog, Kind::Ringlog, third];
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&brokers) };
-    let options =
-        Options { is_sandboxed: true, secrets: Some(secrets.clone()), ..Options::default() };
+    let start_s3 = || S3::start(place, sandbox::host(sandbox::CLIENTS));
+    let mut s3 = (!arguments.with_apache).then(start_s3).transpose()?;
+    let options = Options {
+        // The rules' durations are shortened too.
+        settings: s3.iter().map(|_| "remote.log.manager.task.interval.ms=1000").collect(),
+        is_sandboxed: true,
+        secrets: Some(secrets.clone()),
+        s3: s3.as_ref().map(|it| it.endpoint),
+        ..Options::default()
+    };
     let mut cluster = Cluster::start(place, &topology, options)?;
     secured::admit_workload(&mut cluster)?;
     for topic in [ORDERS, LEDGER] {
@@ -69,13 +79,13 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     let files = place.root().join(FILES);
     let prometheus = Prometheus::start(cluster.folder(), &files.join("alerts.yml"), &targets)?;
     compare_lags(&mut cluster, &prometheus, promises)?;
-    if !arguments.with_apache {
+    if let Some(s3) = &mut s3 {
         let consumer = start_consumer(&cluster)?;
         promises.part = "alerts";
         stay_healthy(&cluster, &prometheus, promises)?;
         let fired = BTreeSet::new();
         Trial { cluster: &mut cluster, prometheus: &prometheus, promises, fired }
-            .run(consumer, &secrets)?;
+            .run(consumer, &secrets, s3)?;
         promises.part = "dashboard";
         let dashboard = serde_json::from_slice(&fs::read(files.join("dashboard.json"))?)?;
         query_panels(&dashboard, &prometheus, promises)?;

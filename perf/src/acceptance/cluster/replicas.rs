@@ -2,7 +2,8 @@
 //!
 //! Each replica rolls and deletes segments independently, so its files are read as one sequence of
 //! batches, starting at the batch that holds the log start offset. Replicas also compact
-//! independently, so no experiment here rolls a segment of a compacted topic.
+//! independently, so no experiment here rolls a segment of a compacted topic. With tiered storage,
+//! the comparison begins at the first offset that all replicas still have on their disks.
 
 use std::fs::{self, File};
 use std::io::{BufReader, Read};
@@ -54,8 +55,12 @@ pub fn compare(
         let folders: Vec<_> =
             partition.replicas.iter().map(|id| cluster.data(*id).join(&name)).collect();
         // Retry: even without clients, a coordinator writes when a session or transaction expires.
-        cluster.wait_until(&format!("the replicas of {name} are equal"), |_| {
-            bytes += compare_folders(&folders, *start..*end, until)?;
+        cluster.wait_until(&format!("the replicas of {name} are equal"), |cluster| {
+            let mut start = *start;
+            for id in partition.replicas.iter().filter(|_| cluster.is_tiered()) {
+                start = start.max(first_segment(&cluster.data(*id).join(&name))?);
+            }
+            bytes += compare_folders(&folders, start..*end, until)?;
             Ok(())
         })?;
         replicas += folders.len();
@@ -89,6 +94,22 @@ fn compare_folders(
     Ok(bytes)
 }
 
+/// The paths of a replica's segments, oldest first.
+fn segments(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let entries = fs::read_dir(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
+    let mut paths = entries.map(|it| it.map(|it| it.path())).collect::<Result<Vec<_>, _>>()?;
+    paths.retain(|path| path.extension().is_some_and(|it| it == "log"));
+    paths.sort();
+    Ok(paths)
+}
+
+/// The base offset of a replica's first segment.
+fn first_segment(folder: &Path) -> Result<i64, Failure> {
+    let paths = segments(folder)?;
+    let stem = paths.first().and_then(|path| path.file_stem()?.to_str());
+    Ok(stem.ok_or("a replica has no segment")?.parse()?)
+}
+
 fn last_offset(batch: &[u8]) -> Result<i64, Failure> {
     let delta = batch.get(LAST_OFFSET_DELTA).ok_or("a batch is cut off")?;
     let base = i64::from_be_bytes(batch[..LENGTH.start].try_into()?);
@@ -100,13 +121,8 @@ struct Batches(Vec<BufReader<File>>);
 
 impl Batches {
     fn open(folder: &Path) -> Result<Self, Failure> {
-        let entries =
-            fs::read_dir(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-        let mut paths = entries.map(|it| it.map(|it| it.path())).collect::<Result<Vec<_>, _>>()?;
-        paths.retain(|path| path.extension().is_some_and(|it| it == "log"));
-        paths.sort();
         Ok(Self(
-            paths
+            segments(folder)?
                 .iter()
                 .rev()
                 .map(|it| File::open(it).map(BufReader::new))

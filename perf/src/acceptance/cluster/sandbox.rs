@@ -21,7 +21,7 @@ const OUTER_NAMESPACE: &str = "PERF_OUTER_NAMESPACE";
 /// The size of a broker's disk, which is a sparse file.
 const DISK_BYTES: u64 = 16 << 30;
 /// The last byte of the clients' address.
-const CLIENTS: u8 = 254;
+pub const CLIENTS: u8 = 254;
 
 /// The address of a node.
 pub fn host(id: u8) -> Ipv4Addr {
@@ -38,7 +38,7 @@ fn is_entered() -> Result<bool, Failure> {
 /// `environment`.
 pub fn enter(environment: Vec<(&str, PathBuf)>) -> Result<(), Failure> {
     if is_entered()? {
-        return Ok(());
+        return ip("link set lo up");
     }
     let mut command = Command::new("unshare");
     command.args(["--net", "--mount"]).arg(std::env::current_exe()?);
@@ -51,10 +51,36 @@ fn ip(arguments: &str) -> Result<(), Failure> {
     process::run("ip", arguments.split(' ')).map(drop)
 }
 
+/// The mount point of an ext4 file system on a loop device.
+pub struct Disk(PathBuf);
+
+impl Disk {
+    /// Makes a file system of this size, and mounts it at `path`. To be called after [`enter`].
+    pub fn mount(path: &Path, bytes: u64) -> Result<Self, Failure> {
+        assert!(is_entered()?, "refusing to change the host's mounts: call `enter` first");
+        let image = path.with_extension("ext4");
+        File::create(&image)?.set_len(bytes)?;
+        fs::create_dir_all(path)?;
+        // Without `-b`, a small file system gets blocks of 1 KiB, as no broker's disk has.
+        let options = ["-q", "-b", "4096", "-E", "lazy_journal_init"];
+        process::output_of(Command::new("mkfs.ext4").args(options).arg(&image))?;
+        process::output_of(
+            Command::new("mount").args(["-o", "loop,noinit_itable"]).arg(&image).arg(path),
+        )?;
+        Ok(Self(path.into()))
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        let _ = process::output_of(Command::new("umount").arg("--lazy").arg(&self.0));
+    }
+}
+
 /// The bridge, and the brokers' namespaces and disks.
 pub struct Sandbox {
-    /// Mount points by broker id.
-    disks: BTreeMap<u8, PathBuf>,
+    /// The disks by broker id.
+    disks: BTreeMap<u8, Disk>,
 }
 
 impl Sandbox {
@@ -63,7 +89,6 @@ impl Sandbox {
         assert!(is_entered()?, "refusing to change the host's network: call `enter` first");
         fs::create_dir_all("/run/netns")?;
         process::run("mount", ["-t", "tmpfs", "tmpfs", "/run/netns"])?;
-        ip("link set lo up")?;
         ip("link add switch0 address 02:00:00:00:00:01 type bridge")?;
         ip(&format!("address add {}/24 dev switch0", host(CLIENTS)))?;
         ip("link set switch0 up")?;
@@ -83,16 +108,7 @@ impl Sandbox {
         ip(&format!("-n broker{id} address add {}/24 dev eth0", host(id)))?;
         ip(&format!("-n broker{id} link set eth0 up"))?;
         ip(&format!("-n broker{id} link set lo up"))?;
-        let image = disk.with_extension("ext4");
-        File::create(&image)?.set_len(DISK_BYTES)?;
-        fs::create_dir_all(disk)?;
-        process::output_of(
-            Command::new("mkfs.ext4").args(["-q", "-E", "lazy_journal_init"]).arg(&image),
-        )?;
-        process::output_of(
-            Command::new("mount").args(["-o", "loop,noinit_itable"]).arg(&image).arg(disk),
-        )?;
-        self.disks.insert(id, disk.into());
+        self.disks.insert(id, Disk::mount(disk, DISK_BYTES)?);
         Ok(())
     }
 
@@ -117,15 +133,14 @@ impl Sandbox {
         // In a process group of its own, the shell thaws the disk even if `perf` is interrupted.
         let mut shell = Command::new("sh");
         shell.args(["-c", r#"fsfreeze --freeze "$0" && sleep "$1" && fsfreeze --unfreeze "$0""#]);
-        shell.arg(&self.disks[&id]).arg(duration.as_secs_f64().to_string());
+        shell.arg(&self.disks[&id].0).arg(duration.as_secs_f64().to_string());
         process::output_of(shell.process_group(0)).map(drop)
     }
 }
 
 impl Drop for Sandbox {
     fn drop(&mut self) {
-        for (id, disk) in &self.disks {
-            let _ = process::output_of(Command::new("umount").arg("--lazy").arg(disk));
+        for id in self.disks.keys() {
             let _ = ip(&format!("link delete port{id}"));
             let _ = ip(&format!("netns delete broker{id}"));
         }

@@ -22,7 +22,7 @@ use crate::load::Running;
 use crate::process;
 
 /// The topics of the workload, with their arguments of `kafka-topics`.
-const TOPICS: [(&str, &str); 4] = [
+pub const TOPICS: [(&str, &str); 4] = [
     ("sequences", "--partitions 3"),
     ("bulk", "--partitions 1 --config segment.bytes=4194304"),
     ("transfers", "--partitions 2"),

@@ -3,15 +3,14 @@
 //! The view omits everything that depends on a broker's clock, compressor or restarts: marker
 //! timestamps, the value of a delete horizon (but not its flag), sizes, CRCs and leader epochs.
 
-use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use ringlog_loadgen::options::Isolation;
-use ringlog_wire::batch::{Batch, BatchHeader, Codecs, Compression, TransactionEnd};
+use ringlog_wire::batch::{Batch, BatchHeader, Codecs, Compression};
 
 use crate::Failure;
-use crate::acceptance::connection::Connection;
+use crate::acceptance::connection::{Connection, keep_committed};
 
 /// The size of a `read_committed` fetch. It is small, so many fetches begin inside a transaction.
 const COMMITTED_FETCH_BYTES: i32 = 4096;
@@ -58,20 +57,9 @@ impl View {
             Ok(())
         })?;
         let isolation = Isolation::ReadCommitted;
-        connection.read(topic, isolation, COMMITTED_FETCH_BYTES, |batches, mut aborted| {
-            // The producers that are inside an aborted transaction (KIP-98).
-            let mut aborting = BTreeSet::new();
-            for batch in batches {
-                let header = batch.header();
-                let begun = aborted.extract_if(.., |it| it.first_offset <= header.last_offset());
-                aborting.extend(begun.map(|transaction| transaction.producer_id));
-                if header.is_control() {
-                    if matches!(TransactionEnd::of_batch(batch), Ok(Some(end)) if !end.committed) {
-                        aborting.remove(&header.producer_id);
-                    }
-                } else if !(header.is_transactional() && aborting.contains(&header.producer_id)) {
-                    view.committed.extend(ReadBatch::of(batch, &mut codecs)?.records);
-                }
+        connection.read(topic, isolation, COMMITTED_FETCH_BYTES, |batches, aborted| {
+            for batch in keep_committed(batches, aborted) {
+                view.committed.extend(ReadBatch::of(batch, &mut codecs)?.records);
             }
             Ok(())
         })?;

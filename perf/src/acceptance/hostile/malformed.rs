@@ -18,6 +18,7 @@ use super::harness::{Harness, MIB, settled_resident};
 use super::mutate::{Bad, Seeds, mutate, seeds};
 use super::socket;
 use crate::Failure;
+use crate::process;
 
 const ATTACKERS: u64 = 16;
 /// How long an attacker waits for a response. A timeout is no failure, since a Fetch may wait.
@@ -101,7 +102,7 @@ fn attack(
             .map(|index| {
                 let (is_over, random) = (&is_over, Rng::with_seed(seed.wrapping_add(index)));
                 scope.spawn(move || {
-                    socket::yield_to_others().map_err(|failure| failure.to_string())?;
+                    process::yield_to_others().map_err(|failure| failure.to_string())?;
                     let mut attacker = Attacker { address, stream: None, outcomes, random };
                     let mut round = 0;
                     while round * ATTACKERS < frames || !is_over.load(Ordering::Relaxed) {

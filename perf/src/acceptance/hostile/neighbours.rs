@@ -125,7 +125,7 @@ fn flooded(
 ) -> Result<(f64, f64), Failure> {
     let (is_over, begun) = (AtomicBool::new(false), Instant::now());
     let flood = || -> Result<u64, Failure> {
-        socket::yield_to_others()?;
+        process::yield_to_others()?;
         let mut count = 0;
         while !is_over.load(Ordering::Relaxed) {
             attack()?;

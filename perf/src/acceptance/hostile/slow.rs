@@ -11,6 +11,7 @@ use ringlog_loadgen::raw;
 use super::harness::{Harness, MIB, P99s, settled_resident};
 use super::socket;
 use crate::Failure;
+use crate::process;
 
 const MEMORY: &str = "128M";
 const MEMORY_MIB: f64 = 128.0;
@@ -127,7 +128,7 @@ fn with_connection_churn(
         for index in 0..CHURN_THREADS {
             let (is_over, connects) = (&is_over, &connects);
             scope.spawn(move || {
-                socket::yield_to_others().map_err(|failure| failure.to_string())?;
+                process::yield_to_others().map_err(|failure| failure.to_string())?;
                 while !is_over.load(Ordering::Relaxed) {
                     // One thread sends a request on each connection. The others only connect.
                     let met = match index {

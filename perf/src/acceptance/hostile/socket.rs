@@ -1,4 +1,4 @@
-//! Socket, scheduling and resource limit helpers for the attackers.
+//! Socket and resource limit helpers for the attackers.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -57,11 +57,4 @@ pub fn allow_many() -> Result<(), Failure> {
     let hard = line.and_then(|line| line.split_whitespace().nth(4)).unwrap_or("1024");
     let limit = format!("--nofile={hard}:{hard}");
     process::run("prlimit", [&limit, "--pid", &std::process::id().to_string()]).map(|_| ())
-}
-
-/// Gives the calling thread idle priority.
-pub fn yield_to_others() -> Result<(), Failure> {
-    let link = fs::read_link("/proc/thread-self")?;
-    let id = link.file_name().ok_or("/proc/thread-self has no name")?.to_owned();
-    process::run("chrt", ["--idle".into(), "--pid".into(), "0".into(), id]).map(|_| ())
 }

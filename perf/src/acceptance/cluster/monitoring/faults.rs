@@ -11,7 +11,9 @@ use crate::Failure;
 use crate::acceptance::cluster::harness::{Cluster, Kind, require, words};
 use crate::acceptance::cluster::secured::{self, Secrets};
 use crate::acceptance::promises::Promises;
-use crate::process::{self, Server};
+use crate::acceptance::s3::S3;
+use crate::load::Running;
+use crate::process::{self, Plan, Server};
 
 /// The topics that the faults need, with their arguments for `kafka-topics`.
 pub const TOPICS: [(&str, &str); 3] = [
@@ -19,6 +21,9 @@ pub const TOPICS: [(&str, &str); 3] = [
     ("pair", "--replica-assignment 1:3"),
     ("single", "--replica-assignment 3 --config min.insync.replicas=1"),
 ];
+/// The arguments of a topic whose records leave the disk at once.
+const TIERED: &str = "--partitions 1 --config remote.storage.enable=true --config segment.ms=1000 \
+    --config local.retention.bytes=1";
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
 /// More records than the rule about lag allows.
 const BACKLOG: u64 = 120_000;
@@ -33,11 +38,12 @@ pub struct Trial<'a, 'p> {
 
 impl Trial<'_, '_> {
     /// Causes and repairs every fault. `consumer` reads [`ORDERS`] in a group.
-    pub fn run(&mut self, consumer: Server, secrets: &Secrets) -> Result<(), Failure> {
+    pub fn run(&mut self, consumer: Server, secrets: &Secrets, s3: &mut S3) -> Result<(), Failure> {
         self.broken_files()?;
         let _consumer = self.stopped_consumer(consumer)?;
         self.full_disk()?;
         self.dead_nodes()?;
+        self.dead_bucket(s3)?;
         self.bad_certificates(secrets)?;
         let names: Vec<_> = self.prometheus.rules()?.into_keys().collect();
         self.await_silence(&names.iter().map(String::as_str).collect::<Vec<_>>())?;
@@ -147,6 +153,29 @@ impl Trial<'_, '_> {
             self.cluster.start_broker(id, Kind::Ringlog)?;
         }
         self.cluster.elect_preferred()
+    }
+
+    /// The S3 server dies while one client writes a tiered topic and another wants its old records.
+    fn dead_bucket(&mut self, s3: &mut S3) -> Result<(), Failure> {
+        self.cluster.create_topic("tiered", TIERED)?;
+        let (address, log) = (self.cluster.any_address(), self.cluster.folder().join("old.log"));
+        let load = words("--topic tiered --batch-messages 50 --rate 500 --duration 600");
+        let _producer =
+            Running::start(&mut self.cluster.loadgen.command("produce", address, &load))?;
+        self.cluster.wait_until("records have left the disk", |cluster| {
+            require(cluster.offsets("tiered", "earliest-local")?.values().all(|it| *it > 0), "none")
+        })?;
+        let mut consumer = None;
+        let alerts = ["RinglogTieringStalled", "RinglogUploadsBehind", "RinglogBucketReadsFailing"];
+        self.expect(&alerts, |_| {
+            s3.kill()?;
+            let line = format!("kcat -C -b {address} -t tiered -o beginning -q -E -f %p");
+            let command = words(&line).into_iter().map(String::from).collect();
+            consumer = Some(Server::spawn(Plan { name: "kcat", command, cpus: "", address, log })?);
+            Ok(())
+        })?;
+        drop(consumer);
+        s3.restart()
     }
 
     fn bad_certificates(&mut self, secrets: &Secrets) -> Result<(), Failure> {
