@@ -3,6 +3,7 @@
 
 #[cfg(feature = "cloud")]
 mod cloud;
+pub mod contents;
 mod directory;
 
 use std::collections::BTreeMap;

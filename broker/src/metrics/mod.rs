@@ -9,8 +9,8 @@
 //! additions and no clock call. Latencies use the clock reading of the turn, so an operation that
 //! begins and ends within one turn has latency 0. Named limits bound the number of series.
 
-pub mod bucket;
 mod backups;
+pub mod bucket;
 pub mod counters;
 pub mod groups;
 pub mod histogram;

@@ -140,7 +140,7 @@ impl NodeShard {
             || parts.produces.has_backlog()
             || parts.writer.has_waiting_segments()
             || (is_serving && clients.waits_for_memory());
-        let is_busy = is_serving && (clients.has_backlog() || parts.tiered.has_work());
+        let is_busy = is_serving && (clients.has_backlog() || parts.tier.replicas.has_work());
         let soon = [is_busy.then_some(now), polls.then(|| now + POLL_INTERVAL)];
         let upkeep = parts.producers.deadline(now).filter(|_| is_serving);
         let logs = parts.log_timers_deadline(&cx).filter(|_| is_serving);
@@ -161,7 +161,7 @@ impl Service for NodeShard {
             cx.disk.handles.reserve(cx.shared, logs.len());
             parts.producers.round_ms = cx.core.steady_ms();
             parts.retention.start(cx);
-            parts.bucket.poll(cx);
+            parts.tier.upkeep.poll(cx);
             Publisher::start(cx);
             logs.into_iter().for_each(|log| parts.lifecycle.adopt(cx, log));
             parts.checkpoints.begin(ends);
@@ -272,7 +272,7 @@ impl Service for NodeShard {
             if !cx.world.stopping {
                 parts.retention.step(cx);
                 parts.flushes.step(cx);
-                parts.tiered.step(cx);
+                parts.tier.replicas.step(cx);
             }
             parts.replication.repairs.poll(cx);
             parts.commit(cx);

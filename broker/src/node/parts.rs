@@ -43,10 +43,7 @@ use crate::node::message::{Answered, Completion, CoordinatorCaller, LinkMessage,
 use crate::node::peers::Peers;
 use crate::node::publish::Publisher;
 use crate::node::replication::{Replication, upkeep};
-use crate::node::tier::downloads;
-use crate::node::tier::backups::Backups;
-use crate::node::tier::replicas::TieredReplicas;
-use crate::node::tier::upkeep::BucketUpkeep;
+use crate::node::tier::{TierParts, downloads};
 use crate::offline::Cause;
 use crate::planted::Bug;
 
@@ -65,10 +62,8 @@ pub struct Parts {
     pub peers: Peers,
     pub replication: Replication,
     pub lifecycle: Lifecycle,
-    pub bucket: BucketUpkeep,
     pub retention: RetentionChecks,
-    pub tiered: TieredReplicas,
-    pub backups: Backups,
+    pub tier: TierParts,
     pub cleaner: LogCleaner,
     pub flushes: FlushTimers,
     pub checkpoints: Checkpoints,
@@ -294,7 +289,7 @@ impl Parts {
             Message::Delta(delta) => {
                 self.publisher.apply(cx, &delta, lifecycle, &mut self.checkpoints, coordinators);
                 self.peers.brokers_changed(cx);
-                self.bucket.follow(cx, &delta);
+                self.tier.upkeep.follow(cx, &delta);
                 if cx.world.config.authorizer.is_some()
                     && !Arc::ptr_eq(&delta.old.acls, &delta.new.acls)
                 {
@@ -344,10 +339,10 @@ impl Parts {
             Completion::AbortedIndex { entry_ref, slot, step, bytes } => {
                 self.fetches.on_index_read(cx, entry_ref, slot, step, bytes);
             }
-            Completion::Bucket(job) => self.bucket.job_done(cx, job),
-            Completion::Backup(job) => self.backups.job_done(cx, &self.coordinators, job),
+            Completion::Bucket(job) => self.tier.upkeep.job_done(cx, job),
+            Completion::Backup(job) => self.tier.backups.job_done(cx, &self.coordinators, job),
             Completion::Cleaner(job) => self.cleaner.job_done(cx, job),
-            Completion::Tier(slot, job) => self.tiered.job_done(cx, slot, job),
+            Completion::Tier(slot, job) => self.tier.replicas.job_done(cx, slot, job),
             Completion::Download(download, result) => downloads::answered(cx, download, result),
             Completion::Repair(check, job) => self.replication.repairs.job_done(cx, check, job),
             Completion::LogOpened(of, opened) => self.lifecycle.log_opened(cx, of, *opened),
@@ -397,7 +392,7 @@ impl Parts {
                 Event::Elected(slot) => self.coordinators.schedule_load(slot),
                 Event::Resigned(slot) => self.coordinators.unload(cx, slot),
                 Event::Follow(of, leader) => self.peers.follow(cx, of, leader),
-                Event::TierRole(slot) => self.tiered.role_applied(cx, slot),
+                Event::TierRole(slot) => self.tier.replicas.role_applied(cx, slot),
                 Event::GateOpened(of) => self.lifecycle.apply_role(cx, of),
                 Event::NoSpaceToFollow(of) => {
                     let why = "there is no disk space to replicate the leader's records";
@@ -518,16 +513,16 @@ impl Parts {
         self.replication.links.tick(cx);
         self.replication.repairs.tick(cx);
         self.space.tick(cx);
-        self.bucket.poll(cx);
+        self.tier.upkeep.poll(cx);
         self.writer.tick(cx);
         self.producers.tick(cx);
         Checkpoints::report(cx, self.lifecycle.take_unreported(cx));
         self.checkpoints.write(cx);
         self.coordinators.tick(cx);
         self.coordinators.producer_ids.tick(cx);
-        self.backups.tick(cx, &self.coordinators);
+        self.tier.backups.tick(cx, &self.coordinators);
         self.cleaner.tick(cx);
-        self.tiered.tick(cx);
+        self.tier.replicas.tick(cx);
         downloads::tick(cx);
         self.lifecycle.reopen_failed_logs(cx);
         self.lifecycle.outages.tick(cx);

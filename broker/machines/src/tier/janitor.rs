@@ -59,7 +59,8 @@ impl fmt::Display for JanitorProblem {
 enum Step {
     ListRoot,
     ListTopic(Uuid),
-    ListPartition(Uuid, i32),
+    /// The last of [`Round::partitions`].
+    ListPartition,
     ReadManifest(Uuid, i32),
     /// One of [`Round::changes`].
     Change,
@@ -186,7 +187,7 @@ impl Round {
         }
         if let Some(&(topic, index)) = self.partitions.last() {
             let prefix = Keys::new(topic, index).prefix();
-            return Some((Step::ListPartition(topic, index), Request::List { prefix }));
+            return Some((Step::ListPartition, Request::List { prefix }));
         }
         let topic = std::iter::from_fn(|| self.topics.pop()).find(|id| is_obsolete(image, *id))?;
         Some((Step::ListTopic(topic), Request::List { prefix: layout::topic_prefix(topic) }))
@@ -210,7 +211,7 @@ impl Round {
                 let indexes = names.iter().filter_map(|it| layout::parse_partition(it));
                 self.partitions = indexes.map(|index| (topic, index)).collect();
             }
-            Step::ListPartition(..) => {
+            Step::ListPartition => {
                 let names = names(answer);
                 if !names.as_ref().is_ok_and(|names| !names.is_empty()) {
                     self.partitions.pop();

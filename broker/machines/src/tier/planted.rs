@@ -1,8 +1,8 @@
 //! Bugs that are planted on purpose in the rules of tiered storage, to show that the simulation of
 //! whole clusters (`broker/tests/sim/tier`) finds such bugs.
 //!
-//! A replica learns of one through [`Surroundings::planted`](super::replica::Surroundings), which is
-//! always `None` outside a simulation.
+//! A replica learns of one through [`Surroundings::planted`](super::replica::Surroundings), which
+//! is always `None` outside a simulation.
 
 /// One planted bug. The numbers differ from those of the broker's other planted bugs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

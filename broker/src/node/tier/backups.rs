@@ -1,5 +1,5 @@
-//! Runs the [`Writer`]s of a shard's backups: one for each of its group coordinators, and on shard 0
-//! one for the metadata.
+//! Runs the [`Writer`]s of a shard's backups: one for each of its group coordinators, and on shard
+//! 0 one for the metadata.
 //!
 //! Invariants: a shard works on one backup at a time. It only copies bounded pages of offsets, and
 //! helper threads do the encoding. A coordinator is backed up only after it has read its whole log.

@@ -2,7 +2,8 @@
 //! time, and checks the backups too.
 //!
 //! The cluster may be running. So a missing object is damage only if the manifest still names it
-//! afterwards, and an object that no manifest names is only a note: it may be an upload in progress.
+//! afterwards, and an object that no manifest names is only a note: it may be an upload in
+//! progress.
 
 use std::collections::BTreeSet;
 use std::io;

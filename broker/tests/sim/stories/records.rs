@@ -29,8 +29,8 @@ pub fn record(key: Option<&str>, value: Option<&str>) -> Vec<u8> {
 /// The id of the stories' idempotent or transactional producer.
 const PRODUCER_ID: i64 = 7;
 
-/// Like [`record`], from a producer with an id. No coordinator knows its transactions, so the brokers
-/// must not verify them.
+/// Like [`record`], from a producer with an id. No coordinator knows its transactions, so the
+/// brokers must not verify them.
 pub fn of_producer(sequence: i32, transactional: bool, key: Option<&str>, value: &str) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: PRODUCER_ID,

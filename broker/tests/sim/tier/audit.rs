@@ -133,7 +133,8 @@ impl Audit {
         let mut old = std::mem::take(&mut uploaded.manifest);
         if may_give_up && new.was_given_up && new.end_offset == new.log_start {
             reach(Path::GivenUp);
-            old = Manifest { leader_epoch: old.leader_epoch, ..Manifest::starting_at(old.log_start) };
+            old =
+                Manifest { leader_epoch: old.leader_epoch, ..Manifest::starting_at(old.log_start) };
             uploaded.open.clear();
         }
         uploaded.highest_end = uploaded.highest_end.max(new.end_offset);

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! metadata/snapshot     a snapshot of the metadata log, in Kafka's format
-//! offsets/PARTITION     the committed offsets in one partition of __consumer_offsets, as JSON lines
+//! offsets/PARTITION     the committed offsets in one partition of __consumer_offsets, as JSON
+//! lines
 //! ```
 //!
 //! Each object begins with two lines that hold its [`Head`]. The head has the checksum of the rest.
@@ -54,10 +55,10 @@ pub struct Head {
     pub stamp: Stamp,
     /// The cluster whose state it holds.
     pub cluster_id: String,
-    /// Ids of which at least one stays the same for as long as the log lives: the directories of the
-    /// voters, or the id of `__consumer_offsets`. A cluster that has lost all disks may be founded
-    /// again under the same cluster id, and only these tell it from the lost one. If either of two
-    /// heads has none, they count as coming from the same log.
+    /// Ids of which at least one stays the same for as long as the log lives: the directories of
+    /// the voters, or the id of `__consumer_offsets`. A cluster that has lost all disks may be
+    /// founded again under the same cluster id, and only these tell it from the lost one. If either
+    /// of two heads has none, they count as coming from the same log.
     pub origin: Vec<String>,
     /// When the state was copied, in milliseconds since 1970.
     pub taken_ms: i64,
