@@ -170,7 +170,7 @@ impl Story {
         for _ in 0..5 {
             let data = self.fetch_once(0).await;
             assert_ne!(data.error_code, ErrorCode::OffsetOutOfRange);
-            assert_eq!(data.records.unwrap_or_default(), []);
+            assert!(data.records.unwrap_or_default().is_empty());
             assert!(matches!(self.list_offset(EARLIEST).await, Ok(0) | Err(_)));
             sim::sleep(seconds(1)).await;
         }
