@@ -22,8 +22,8 @@ use crate::monitoring::commit_all;
 
 const RINGLOG: &str = env!("CARGO_BIN_EXE_ringlog");
 /// Each segment holds one record, so the bucket gets all records of a partition but the last.
-const TIERED: &str = "--config remote.storage.enable=true --config internal.segment.bytes=1024";
-const VALUE_BYTES: usize = 700;
+const TIERED: &str = "--config remote.storage.enable=true --config internal.segment.bytes=4096";
+const VALUE_BYTES: usize = 3000;
 
 /// A directory that serves as a bucket.
 struct Bucket(Dir);
@@ -131,8 +131,8 @@ impl Nodes {
     fn command(&self, words: &str, id: u16) -> Command {
         let ([clients, _, http], mut command) = (self.addresses(id), Command::new(RINGLOG));
         let flags = format!(
-            "{words} --node-id {id} --listen {clients} --http-listen {http} --shards {} --cpus none \
-             --memory 128M --spin-micros 0 --remote-storage {} --set log.retention.ms=-1 \
+            "{words} --node-id {id} --listen {clients} --http-listen {http} --shards {} \
+             --cpus none --memory 128M --spin-micros 0 --remote-storage {} --set log.retention.ms=-1 \
              --set remote.log.manager.task.interval.ms=100 --set offsets.topic.num.partitions=2 \
              --set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer \
              --set super.users=User:ANONYMOUS",

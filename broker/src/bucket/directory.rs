@@ -23,6 +23,7 @@ use std::thread;
 use std::time::Duration;
 
 use ringlog_machines::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use ringlog_machines::tier::layout;
 use ringlog_shard::uring;
 
 use super::{Done, Store};
@@ -200,9 +201,15 @@ impl Directory {
         let mut bytes = Vec::new();
         bytes.try_reserve_exact(count as usize)?;
         file.seek(SeekFrom::Start(start))?;
-        file.take(count).read_to_end(&mut bytes)?;
+        (&file).take(count).read_to_end(&mut bytes)?;
         if range.is_some() {
-            return Ok(Ok(Response::Object(bytes, Version::default())));
+            // The version takes the whole file, which is too much work for each read of a part.
+            let mut whole = Vec::new();
+            if !layout::is_part(key) {
+                file.rewind()?;
+                file.read_to_end(&mut whole)?;
+            }
+            return Ok(Ok(Response::Object(bytes, Version::of(&whole))));
         }
         // A replica deletes segments that it sees in a manifest, so the rename must be durable even
         // if its writer has not flushed it yet. A read-only mount may refuse the flush.

@@ -10,7 +10,7 @@ use ringlog_machines::coordinator::{CoordinatorRequest, Kind};
 use ringlog_machines::metadata::Image;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::tier::bucket::{Answer, Request};
-use ringlog_machines::tier::cache::{Cache, Limits};
+use ringlog_machines::tier::read_cache::{Cache, Limits};
 use ringlog_machines::topics::{Place, Topics};
 use ringlog_machines::txn;
 use ringlog_shard::ConnId;

@@ -21,7 +21,7 @@ use ringlog_machines::partition::pusher::LinkId;
 use ringlog_machines::partition::{Acks, Isolation, IsrChange, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::tier::backup::{Draft, Sealed};
-use ringlog_machines::tier::cache::{Content, Download, Fault};
+use ringlog_machines::tier::read_cache::{Content, Download, Fault};
 use ringlog_machines::tier::{bucket, replica};
 use ringlog_machines::validate::ProduceError;
 use ringlog_shard::ConnId;

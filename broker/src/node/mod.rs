@@ -138,7 +138,7 @@ impl NodeShard {
         let next_tick = *self.next_tick.get_or_insert(now + TICK);
         let polls = cx.outbox.messages_held() > 0
             || parts.produces.has_backlog()
-            || parts.writer.has_waiting_segments()
+            || parts.disk.writer.has_waiting_segments()
             || (is_serving && clients.waits_for_memory());
         let is_busy = is_serving && (clients.has_backlog() || parts.tier.replicas.has_work());
         let soon = [is_busy.then_some(now), polls.then(|| now + POLL_INTERVAL)];
@@ -278,7 +278,7 @@ impl Service for NodeShard {
             parts.commit(cx);
             clients.send_replies(cx);
             // The commit may have freed memory and descriptors that others wait for.
-            parts.writer.open_waiting_segments(cx);
+            parts.disk.writer.open_waiting_segments(cx);
             parts.produces.resume_backlog(cx);
             clients.resume_stalled(cx, parts);
             clients.resume_inputs(cx, parts);
@@ -287,7 +287,7 @@ impl Service for NodeShard {
             tier::downloads::start(cx);
             parts.peers.poll(cx);
             parts.producers.evict_producers(cx);
-            parts.space.poll(cx);
+            parts.disk.space.poll(cx);
             cx.outbox.flush(cx.core);
         });
         let cx = &mut self.common.context(core);

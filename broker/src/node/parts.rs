@@ -47,6 +47,14 @@ use crate::node::tier::{TierParts, downloads};
 use crate::offline::Cause;
 use crate::planted::Bug;
 
+/// The components that use the disk for all others.
+#[derive(Default)]
+pub struct DiskParts {
+    pub writer: DiskWriter,
+    pub reader: DiskReader,
+    pub space: SpaceMonitor,
+}
+
 /// All components of a shard except its client connections.
 #[derive(Default)]
 pub struct Parts {
@@ -68,9 +76,7 @@ pub struct Parts {
     pub flushes: FlushTimers,
     pub checkpoints: Checkpoints,
     pub producers: ProducerUpkeep,
-    pub writer: DiskWriter,
-    pub reader: DiskReader,
-    pub space: SpaceMonitor,
+    pub disk: DiskParts,
     /// A buffer for one log's commit; only its capacity is kept.
     pub advanced: Advanced,
 }
@@ -166,10 +172,12 @@ impl Parts {
     /// Starts what the disk scheduler has chosen.
     fn start_queued(&mut self, cx: &mut Context<'_>, request: Queued) {
         match request {
-            Queued::Commit(slot) => self.writer.submit(cx, slot),
-            Queued::Flush(slot, op) => self.writer.start_flush(cx, slot, op),
+            Queued::Commit(slot) => self.disk.writer.submit(cx, slot),
+            Queued::Flush(slot, op) => self.disk.writer.start_flush(cx, slot, op),
             Queued::FlushJob(job) => cx.spawn(|| Completion::Flushed(Box::new(job()))),
-            Queued::Read(read) if self.is_wanted(&read.purpose) => self.reader.resume(cx, read),
+            Queued::Read(read) if self.is_wanted(&read.purpose) => {
+                self.disk.reader.resume(cx, read)
+            }
             Queued::Read(_) => {}
             Queued::Background(bytes, job) => {
                 let ticket = cx.disk.scheduler.begin(cx.core.now(), Class::Background, 1);
@@ -194,7 +202,7 @@ impl Parts {
         upkeep::propose_isr(cx, slot);
         self.partition_calls.check_deletions(cx, slot);
         self.coordinators.progress(cx, slot);
-        self.writer.commit(cx, slot);
+        self.disk.writer.commit(cx, slot);
         self.flushes.after_commit(cx, slot);
         RetentionChecks::after_commit(cx, slot);
         self.producers.count_producers(cx, slot);
@@ -311,7 +319,7 @@ impl Parts {
     fn completed(&mut self, cx: &mut Context<'_>, completion: Completion) {
         match completion {
             Completion::LogOp { token, job, result } => {
-                self.writer.blocking_done(cx, token, job, result);
+                self.disk.writer.blocking_done(cx, token, job, result);
             }
             Completion::Checked(key, wrapped, Ok(())) => {
                 let shard = cx.world.shard;
@@ -331,8 +339,8 @@ impl Parts {
                 self.completed(cx, *result);
             }
             Completion::Read(read, result) => {
-                self.reader.blocking_read_done(cx, read, result);
-                while let Some(read) = self.reader.next_search() {
+                self.disk.reader.blocking_read_done(cx, read, result);
+                while let Some(read) = self.disk.reader.next_search() {
                     self.search(cx, read);
                 }
             }
@@ -349,7 +357,7 @@ impl Parts {
             Completion::FilesRemoved(paths, result) => self.retention.removed(cx, paths, result),
             Completion::LogRemoved => self.lifecycle.log_removed(),
             Completion::LogClosed(of, result) => self.lifecycle.log_closed(of, result.is_ok()),
-            Completion::SpaceMeasured => self.space.measured(),
+            Completion::SpaceMeasured => self.disk.space.measured(),
             Completion::CheckpointsWritten(result) => self.checkpoints.written(cx, result),
             Completion::VolumeMeasured(key, answer) => {
                 self.partition_calls.answered(cx, &mut self.coordinators, key, [answer]);
@@ -366,16 +374,16 @@ impl Parts {
         buffer: Option<ReadBuf>,
     ) {
         match cx.disk.in_flight.remove(Key::from_u64(token)) {
-            Some(DiskWork::Log(op)) => self.writer.ring_done(cx, op, result),
+            Some(DiskWork::Log(op)) => self.disk.writer.ring_done(cx, op, result),
             Some(DiskWork::WriteBack { slot, file }) => {
-                self.writer.write_back_done(cx, slot, file, result);
+                self.disk.writer.write_back_done(cx, slot, file, result);
             }
             Some(DiskWork::Read { by, ticket, begun }) => {
                 let (now, bytes) = (cx.core.now(), result.as_ref().ok().copied().map(u64::from));
                 cx.counters.disk_ended(begun, now, bytes);
                 cx.disk.scheduler.end(now, &cx.shared.volume_load, ticket, bytes.unwrap_or(0));
                 let buffer = result.map(|_| buffer.expect("a read on the ring has a buffer"));
-                self.reader.read_done(cx, by, buffer);
+                self.disk.reader.read_done(cx, by, buffer);
             }
             None => tracing::error!(token, "internal error: an unknown disk operation completed"),
         }
@@ -401,7 +409,7 @@ impl Parts {
                 Event::SendMarker(leader, marker) => self.peers.write_marker(cx, leader, marker),
                 Event::SendVerification(broker, asked) => self.peers.verify(cx, broker, asked),
                 Event::LogFailed(slot) => self.produces.log_failed(cx, slot),
-                Event::Read(read) => self.reader.start_read(cx, read),
+                Event::Read(read) => self.disk.reader.start_read(cx, read),
                 Event::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
                 Event::Damaged(slot, offset, purpose) => {
                     let waits = self.replication.repairs.found(cx, slot, offset);
@@ -456,7 +464,7 @@ impl Parts {
     fn search(&mut self, cx: &mut Context<'_>, read: ColdRead) {
         match read.purpose {
             ReadFor::Offsets { request, .. } if self.offsets.is_wanted(request) => {
-                self.offsets.search(cx, &mut self.reader, read);
+                self.offsets.search(cx, &mut self.disk.reader, read);
             }
             purpose => self.read_done(cx, purpose, Err(ErrorCode::NetworkException)),
         }
@@ -512,9 +520,9 @@ impl Parts {
         upkeep::tick(cx);
         self.replication.links.tick(cx);
         self.replication.repairs.tick(cx);
-        self.space.tick(cx);
+        self.disk.space.tick(cx);
         self.tier.upkeep.poll(cx);
-        self.writer.tick(cx);
+        self.disk.writer.tick(cx);
         self.producers.tick(cx);
         Checkpoints::report(cx, self.lifecycle.take_unreported(cx));
         self.checkpoints.write(cx);

@@ -97,8 +97,8 @@ fn default_retention(config: &Config, found: &Found) -> Option<String> {
     let names = Vec::from_iter(unset.map(|it| &*it.name)).join(", ");
     (!names.is_empty()).then(|| {
         format!(
-            "Records older than 7 days, in the topics that set no retention.ms: {names}. If the old \
-             nodes had log.retention.*, give it to the new nodes BEFORE you start them."
+            "Records older than 7 days, in the topics that set no retention.ms: {names}. If the \
+             old nodes had log.retention.*, give it to the new nodes BEFORE you start them."
         )
     })
 }

@@ -202,8 +202,8 @@ pub(super) fn get(store: &dyn Store, key: &str) -> Result<Option<(Vec<u8>, Versi
 /// The error for an object that cannot be decoded.
 pub(super) fn unreadable(key: &str) -> String {
     format!(
-        "`{key}` is damaged, or from a later version of Ringlog. Put an earlier version back if the \
-         bucket keeps old versions"
+        "`{key}` is damaged, or from a later version of Ringlog. Put an earlier version back if \
+         the bucket keeps old versions"
     )
 }
 

@@ -25,10 +25,7 @@ pub struct History {
     pub durability: Durability,
     /// The node's `log.retention.ms`, if records can get that old in a run.
     pub retention: Option<Duration>,
-    /// The topics' `retention.bytes`, if they have one.
-    pub retention_bytes: Option<u64>,
-    /// The topics whose tiering may have been switched off, which gives their oldest records up.
-    pub given_up: BTreeSet<&'static str>,
+    pub tiering: Tiering,
     /// Each change of the node's wall clock: its time, and how far ahead the clock was afterwards.
     pub clock_leads: Vec<(Duration, Duration)>,
     /// Whether the target is a cluster, where a leader change can expose a stale high watermark.
@@ -41,8 +38,6 @@ pub struct History {
     pub producer_ids: Vec<i64>,
     /// The fetch results of each partition, in the order in which the responses arrived.
     pub reads: BTreeMap<Partition, Vec<Read>>,
-    /// The fetches that got OFFSET_OUT_OF_RANGE.
-    pub refusals: Vec<Refusal>,
     /// All offset commits. A commit's index in this list is the offset that it commits.
     pub commits: Vec<OffsetCommit>,
     pub fetched_offsets: Vec<FetchedOffset>,
@@ -95,6 +90,17 @@ pub struct Read {
     pub last_stable: i64,
     pub high_watermark: i64,
     pub batches: Vec<ReadBatch>,
+}
+
+/// What else may move the start of a tiered log.
+#[derive(Default)]
+pub struct Tiering {
+    /// The topics' `retention.bytes`, if they have one.
+    pub retention_bytes: Option<u64>,
+    /// The topics whose tiering may have been switched off, which gives their oldest records up.
+    pub given_up: BTreeSet<&'static str>,
+    /// The fetches that got OFFSET_OUT_OF_RANGE.
+    pub refusals: Vec<Refusal>,
 }
 
 /// A broker has answered that a fetch offset is out of range.
@@ -178,8 +184,7 @@ impl History {
         History {
             durability,
             retention: None,
-            retention_bytes: None,
-            given_up: BTreeSet::new(),
+            tiering: Tiering::default(),
             clock_leads: Vec::new(),
             is_replicated: false,
             losses: Vec::new(),
@@ -187,7 +192,6 @@ impl History {
             transactions: Vec::new(),
             producer_ids: Vec::new(),
             reads: BTreeMap::new(),
-            refusals: Vec::new(),
             commits: Vec::new(),
             fetched_offsets: Vec::new(),
             ownerships: Vec::new(),
@@ -230,7 +234,7 @@ impl History {
 
     /// Whether retention can delete records in this run.
     pub fn has_retention(&self) -> bool {
-        self.retention.is_some() || self.retention_bytes.is_some()
+        self.retention.is_some() || self.tiering.retention_bytes.is_some()
     }
 
     /// Records that a topic has at least `partitions` partitions.

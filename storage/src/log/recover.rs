@@ -181,7 +181,7 @@ impl<'a> Attempt<'a> {
         };
         let first_base = listing.segments.first().map_or(0, |first| first.base_offset);
         attempt.load_snapshot(first_base)?;
-        let epochs_found = attempt.load_epochs()?;
+        let epochs_found = attempt.load_epochs(first_base.max(hint.log_start))?;
         let mut scan_from = attempt.producers_from.min(trusted);
         if attempt.report.epochs_rebuilt {
             scan_from = first_base;
@@ -249,8 +249,8 @@ impl<'a> Attempt<'a> {
 
     /// Loads the leader epochs and returns the file's content. A missing file gives an empty table.
     /// A malformed file gives `None` and must be replaced, because Kafka would take the whole log
-    /// directory offline for it.
-    fn load_epochs(&mut self) -> Result<Option<EpochCache>, OpenError> {
+    /// directory offline for it. `local_start` is the first offset that can be read from the disk.
+    fn load_epochs(&mut self, local_start: i64) -> Result<Option<EpochCache>, OpenError> {
         let path = self.dir.join(EPOCHS_NAME);
         let found = match self.scanner.disk().read_file(&path) {
             Ok(bytes) => EpochCache::parse(&bytes).ok(),
@@ -259,9 +259,12 @@ impl<'a> Attempt<'a> {
         };
         let has_data = self.listing.segments.iter().any(|segment| segment.size > 0);
         // If the log has batches, an empty table is rebuilt, or divergence would go unnoticed.
-        let is_doubtful = found.as_ref().is_none_or(|epochs| epochs.entries().is_empty());
+        // So is that of a tiered log if a crash has undone the deletion for which it was trimmed.
+        let first = found.as_ref().and_then(|epochs| epochs.entries().first());
+        let is_doubtful =
+            first.is_none_or(|it| self.config.tiering.is_some() && it.start_offset > local_start);
         self.report.epochs_rebuilt = is_doubtful && has_data;
-        self.epochs = found.clone().unwrap_or_default();
+        self.epochs = found.clone().filter(|_| !is_doubtful).unwrap_or_default();
         Ok(found)
     }
 

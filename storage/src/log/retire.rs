@@ -16,7 +16,7 @@
 use std::path::PathBuf;
 
 use super::write::WriteOf;
-use super::{Log, Purpose};
+use super::{Checkpoints, Log, Purpose};
 use crate::ops::{DiskKind, DiskOp, FileId, Memory, deleted_name};
 use crate::segment::{FileState, file_name};
 
@@ -78,7 +78,9 @@ impl<M: Memory> Log<M> {
         };
         #[cfg(test)]
         let is_there = is_there || self.config.planted(crate::Planted::RetireWithoutSuccessor);
+        let Checkpoints { epochs_trimmed, epochs_in_flight, .. } = self.checkpoints;
         let busy = self.cleaning.is_running
+            || (self.config.tiering.is_some() && (epochs_trimmed || epochs_in_flight))
             || self.pending.iter().any(|pending| pending.file == first.file);
         // The first segment's producer state must survive, however far the log is truncated later.
         // So a later segment at or below the log start offset must have a snapshot.
@@ -108,7 +110,10 @@ impl<M: Memory> Log<M> {
     /// A tiered log keeps those of its records in the bucket. So a file that begins before the
     /// first segment is the sign of such a log.
     pub(super) fn trim_epochs(&mut self) {
-        if self.epochs.truncate_from_start(self.first_segment_offset().min(self.log_start)) {
+        // A tiered log writes the file before it retires deleted segments. Otherwise a crash could
+        // make them look like segments that it has left to the bucket, and that are missing there.
+        let first = self.config.tiering.map_or(0, |_| self.segment_for(self.log_start));
+        if self.epochs.truncate_from_start(self.segments[first].base_offset.min(self.log_start)) {
             (self.checkpoints.epochs_dirty, self.checkpoints.epochs_trimmed) = (true, true);
         }
     }

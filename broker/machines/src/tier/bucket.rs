@@ -74,7 +74,8 @@ impl fmt::Debug for Request {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
     /// The bytes that were read, and the object's version. A range that reaches beyond the end of
-    /// the object gives fewer bytes. Only the version of a whole object can be used as a condition.
+    /// the object gives fewer bytes. A part of a segment never changes, so its version means
+    /// nothing.
     Object(Vec<u8>, Version),
     /// The version of the object that was written.
     Stored(Version),

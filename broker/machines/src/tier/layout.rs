@@ -64,6 +64,11 @@ pub fn parse_partition(entry: &str) -> Option<i32> {
     (index >= 0 && format!("{index}/") == entry).then_some(index)
 }
 
+/// Whether `key` is that of a part of a segment.
+pub fn is_part(key: &str) -> bool {
+    key.ends_with(".log")
+}
+
 /// The name for a new segment or page that a leader writes in `leader_epoch`.
 pub fn new_name(base_offset: i64, leader_epoch: i32, random: u64) -> String {
     format!("{base_offset:020}-{leader_epoch}-{random:016x}")

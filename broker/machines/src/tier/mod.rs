@@ -30,7 +30,6 @@
 
 pub mod backup;
 pub mod bucket;
-pub mod cache;
 pub mod janitor;
 pub mod layout;
 pub mod manifest;
@@ -38,6 +37,7 @@ pub mod manifest;
 pub(crate) mod memory;
 pub mod owner;
 pub mod planted;
+pub mod read_cache;
 pub mod reader;
 pub mod replica;
 pub mod restore;

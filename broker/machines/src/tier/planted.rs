@@ -7,27 +7,27 @@
 /// One planted bug. The numbers differ from those of the broker's other planted bugs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TierBug {
-    /// Rule 1: the manifest is written without a condition.
+    /// Rule T1: the manifest is written without a condition.
     PutWithoutCondition = 1000,
-    /// Rule 1: a leader claims a manifest that a later leader has claimed.
+    /// Rule T1: a leader claims a manifest that a later leader has claimed.
     IgnoreLaterEpoch,
-    /// Rule 2: a failed put of a segment's object counts as done.
+    /// Rule T2: a failed put of a segment's object counts as done.
     IgnoreFailedPart,
-    /// Rule 2: expired objects are deleted before the manifest has the new log start offset.
+    /// Rule T2: expired objects are deleted before the manifest has the new log start offset.
     DeleteBeforeManifest,
     /// A put of the manifest that has failed counts as not applied, so its segment is deleted.
     BelieveFailedPut,
-    /// Rule 3: a replica deletes local segments that the manifest does not have.
+    /// Rule T3: a replica deletes local segments that the manifest does not have.
     FreeUnlisted,
-    /// Rule 4: a leader serves although its gate is closed.
+    /// Rule T4: a leader serves although its gate is closed.
     IgnoreGate,
-    /// Rule 4: a log agrees with a manifest if it is long enough, whatever its leader epochs are.
+    /// Rule T4: a log agrees with a manifest if it is long enough, whatever its leader epochs are.
     IgnoreEpochs,
-    /// Rule 4: a transaction whose marker is lost gets the opposite outcome.
+    /// Rule T4: a transaction whose marker is lost gets the opposite outcome.
     InvertLostMarker,
-    /// Rule 6: a leader sweeps only at its claim, and misses the puts that arrive later.
+    /// Rule T6: a leader sweeps only at its claim, and misses the puts that arrive later.
     SweepOnce,
-    /// Rule 6: a leader deletes the objects of a later leader.
+    /// Rule T6: a leader deletes the objects of a later leader.
     SweepLaterEpochs,
     /// A segment is uploaded while one of its transactions is open.
     UploadUnstable,

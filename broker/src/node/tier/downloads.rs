@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_machines::partition::{Advanced, TopicPartition};
 use ringlog_machines::tier::bucket::BucketError;
-use ringlog_machines::tier::cache::{Download, Fault};
+use ringlog_machines::tier::read_cache::{Download, Fault};
 use ringlog_machines::tier::settings::TierSettings;
 use ringlog_machines::topics::Place;
 use ringlog_shard::buf::{AppendChunk, Slice};

@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use ringlog_machines::slab::Key;
-use ringlog_machines::tier::cache::{Cache, Fault, Miss, Source};
+use ringlog_machines::tier::read_cache::{Cache, Fault, Miss, Source};
 use ringlog_shard::buf::Slice;
 use ringlog_storage::OpenBatch;
 use ringlog_storage::transaction::AbortedTxn;

@@ -100,7 +100,7 @@ impl Consumer {
         }
         for &partition in &out_of_range {
             let (span, fetch_offset) = (sent..sim::elapsed(), self.positions[&partition]);
-            client.history().refusals.push(Refusal { partition, port, span, fetch_offset });
+            client.history().tiering.refusals.push(Refusal { partition, port, span, fetch_offset });
         }
         for partition in out_of_range {
             self.positions

@@ -86,7 +86,7 @@ pub fn rot_log(broker: &Broker, name: &str) {
 /// The base offset of the first segment in a broker's directory `name`, if there is one.
 pub fn first_segment(broker: &Broker, name: &str) -> Option<i64> {
     broker.machine.inspect(|| {
-        let files = DataDir::create("/").ok()?.list(&format!("{DATA_DIR}/{name}")).ok()?;
+        let files = DataDir::create("/").ok()?.list(format!("{DATA_DIR}/{name}")).ok()?;
         files.iter().find_map(|file| file.name.strip_suffix(".log")?.parse().ok())
     })
 }

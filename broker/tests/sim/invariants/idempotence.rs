@@ -15,7 +15,7 @@ pub fn check(history: &History) {
         let start = history.deleted_before(partition.topic, partition.index);
         let is_whole = start == 0
             && !history.has_retention()
-            && !history.given_up.contains(partition.topic)
+            && !history.tiering.given_up.contains(partition.topic)
             && history.final_partitions.contains(partition)
             && !history.may_have_lost(history.final_reads_from);
         let mut latest = BTreeMap::new();

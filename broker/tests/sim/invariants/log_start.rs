@@ -33,7 +33,7 @@ pub fn check(history: &History) {
             );
         }
     }
-    for refusal in &history.refusals {
+    for refusal in &history.tiering.refusals {
         let (partition, offset, at) = (&refusal.partition, refusal.fetch_offset, &refusal.span);
         // A deposed leader may refuse an offset beyond its own log's end.
         let had_offset = history.reads.get(partition).into_iter().flatten().any(|read| {
@@ -60,7 +60,7 @@ fn deletions<'a>(history: &'a History, of: &Partition) -> impl Iterator<Item = &
 fn may_begin_at(history: &History, partition: &Partition, start: i64, at: &Span) -> bool {
     let asked = deletions(history, partition).map(|it| it.before).max().unwrap_or(0);
     start <= asked
-        || history.given_up.contains(partition.topic)
+        || history.tiering.given_up.contains(partition.topic)
         || has_expired(history, partition, asked..start, at)
         || has_overflowed(history, partition, start, at)
 }
@@ -68,7 +68,7 @@ fn may_begin_at(history: &History, partition: &Partition, start: i64, at: &Span)
 /// Whether `retention.bytes` may have deleted the records below `start`. It leaves at least that
 /// many bytes, so this adds up everything that may lie at or above `start`.
 fn has_overflowed(history: &History, partition: &Partition, start: i64, at: &Span) -> bool {
-    let Some(limit) = history.retention_bytes else { return false };
+    let Some(limit) = history.tiering.retention_bytes else { return false };
     let reads = history.reads.get(partition).into_iter().flatten();
     let end = reads.map(|read| read.high_watermark).max().unwrap_or(start);
     // Each offset without an acknowledged batch may hold a marker.

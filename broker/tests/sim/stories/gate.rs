@@ -1,5 +1,5 @@
-//! Replicas whose logs lack what the bucket has: leaders at their gate (rule 4 of
-//! `ringlog_machines::tier`), and followers that skip ahead (rule 5).
+//! Replicas whose logs lack what the bucket has: leaders at their gate (rule T4 of
+//! `ringlog_machines::tier`), and followers that skip ahead (rule T5).
 
 use ringlog_machines::tier::bucket::Request;
 use ringlog_shard::sim::{self, Crash};
@@ -55,7 +55,7 @@ fn an_unclean_leader_with_other_records_gives_them_up_for_those_in_the_bucket() 
     tell(TWO, async |story| {
         story.create_tiered(&[2, 1], &[]);
         story.append(&["a"]).await;
-        sim::partition(story.broker(1).machine.ip(), story.broker(2).machine.ip(), seconds(5));
+        sim::partition(story.broker(1).machine.ip(), story.broker(2).machine.ip(), seconds(60));
         for _ in 0..4 {
             story.try_produce(2, (TOPIC, &[0]), 1, &record(None, Some("diverged"))).await;
         }
@@ -121,9 +121,7 @@ fn a_crash_at_any_step_of_continuing_after_the_bucket_loses_no_record_and_no_pro
                 None
             });
             story.launch(2);
-            let is_serving = || {
-                story.partitions(TOPIC)[0].leader_recovery_state == 0 && story.local_start(2) == 3
-            };
+            let is_serving = || story.local_start(2) == 3;
             story
                 .wait_until("it crashes or serves", || machine.crashes() > process || is_serving())
                 .await;

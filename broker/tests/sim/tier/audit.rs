@@ -106,7 +106,7 @@ impl Audit {
     fn may_give_up(&self, (topic, _): PartitionId) -> bool {
         let history = self.target.history().borrow();
         let mut partitions = history.batches.iter().map(|batch| batch.partition);
-        partitions.any(|it| it.topic_id == topic && history.given_up.contains(it.topic))
+        partitions.any(|it| it.topic_id == topic && history.tiering.given_up.contains(it.topic))
     }
 
     /// `machine` has read an object.
@@ -186,7 +186,7 @@ impl Audit {
                 !manifest.is_some_and(|manifest| needs(&manifest, rest))
             }
             Some((of, rest)) => !self.partitions.get(&of).is_some_and(|it| it.needs(rest)),
-            None => !["cluster", "probe", "metadata", "offsets"].contains(&folder(key)),
+            None => !["cluster", "members", "probe", "metadata", "offsets"].contains(&folder(key)),
         };
         objects.keys().find(is_orphan).cloned()
     }

@@ -47,7 +47,7 @@ fn replicas<'a>(cluster: &'a Tiered, history: &History) -> Vec<Replica<'a>> {
     cluster.brokers().iter().flat_map(of_broker).collect()
 }
 
-/// Rule 3: no replica has deleted records that the manifest lacks, unless they have left the log.
+/// Rule T3: no replica has deleted records that the manifest lacks, unless they have left the log.
 pub fn check_freed(cluster: &Tiered) {
     let (history, audit) =
         (cluster.control.target().history().borrow(), cluster.bucket.audit.borrow());
@@ -95,7 +95,7 @@ impl Copies {
         Copies(replicas(cluster, &history).into_iter().map(copy).collect())
     }
 
-    /// Rule 4: the replicas had the same batches as the bucket has now.
+    /// Rule T4: the replicas had the same batches as the bucket has now.
     pub fn compare(&self, cluster: &Tiered) {
         let audit = cluster.bucket.audit.borrow();
         for (of, replica, batches) in &self.0 {

@@ -38,7 +38,7 @@ impl Settings {
             _ => (-1, -1),
         };
         history.retention = retention_ms.try_into().ok().map(Duration::from_millis);
-        history.retention_bytes = retention_bytes.try_into().ok();
+        history.tiering.retention_bytes = retention_bytes.try_into().ok();
         Settings { retention_ms, retention_bytes, is_switched: random.percent(35) }
     }
 }
@@ -86,7 +86,7 @@ pub async fn act(cluster: &Tiered, client: &mut Client) -> Outcome {
         8..13 => uploading(),
         // This topic keeps all of its records, so that a loss of any is noticed.
         13..18 if any.topic != STABLE_TOPIC => {
-            client.history().given_up.insert(any.topic);
+            client.history().tiering.given_up.insert(any.topic);
             cluster.may_expire_locally.set(true);
             vec![(ENABLE, "false".into()), ("remote.log.delete.on.disable", "true".into())]
         }

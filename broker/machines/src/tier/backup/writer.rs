@@ -136,8 +136,8 @@ impl Writer {
         let (problem, _) = self.problem.as_ref().filter(|(_, from_ms)| *from_ms <= now_ms)?;
         let why = match problem {
             Problem::Bucket(error) => format!(
-                "A request to the bucket has failed ({error}). Check the bucket and the credentials; \
-                 the backups resume by themselves"
+                "A request to the bucket has failed ({error}). Check the bucket and the \
+                 credentials; the backups resume by themselves"
             ),
             Problem::Unreadable => "It is damaged, or from a later version of Ringlog. Delete the \
                  object, and a new one is written"

@@ -22,7 +22,7 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use world::{Figures, World};
+use world::{Tally, World};
 
 /// The number of seeds that a plain `cargo test` runs.
 const SEEDS_DEFAULT: u64 = 300;
@@ -31,7 +31,7 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-fn run(seed: u64) -> Result<Figures, String> {
+fn run(seed: u64) -> Result<Tally, String> {
     catch_unwind(AssertUnwindSafe(|| World::new(seed).run())).map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         text.or(panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default()
@@ -45,7 +45,7 @@ fn seeds() {
         None => 0..number("RINGLOG_SEEDS").unwrap_or(SEEDS_DEFAULT),
     };
     let runs = seeds.end - seeds.start;
-    let mut total = Figures::default();
+    let mut total = Tally::default();
     let mut failed = Vec::new();
     for seed in seeds {
         match run(seed) {

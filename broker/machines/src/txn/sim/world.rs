@@ -19,7 +19,7 @@ const TICKS: usize = 2000;
 
 /// Counts the events of a simulation.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Figures {
+pub(super) struct Tally {
     pub(super) commits: usize,
     pub(super) aborts: usize,
     pub(super) writes: usize,
@@ -31,8 +31,8 @@ pub(super) struct Figures {
     pub(super) waits: usize,
 }
 
-impl Figures {
-    pub(super) fn add(&mut self, other: &Figures) {
+impl Tally {
+    pub(super) fn add(&mut self, other: &Tally) {
         self.commits += other.commits;
         self.aborts += other.aborts;
         self.writes += other.writes;
@@ -46,9 +46,9 @@ impl Figures {
 
     /// Asserts that every kind of event occurred often. Otherwise the simulation proves little.
     pub(super) fn assert_everything_happened(&self) {
-        let Figures { commits, aborts, writes, fenced, .. } = self;
+        let Tally { commits, aborts, writes, fenced, .. } = self;
         assert!(*commits > 1000 && *aborts > 1000 && *writes > 1000 && *fenced > 100, "{self:?}");
-        let Figures { crashes, lost_batches, failed_markers, rotations, waits, .. } = self;
+        let Tally { crashes, lost_batches, failed_markers, rotations, waits, .. } = self;
         assert!(*crashes > 100 && *lost_batches > 100 && *failed_markers > 100, "{self:?}");
         assert!(*rotations > 20 && *waits > 100, "{self:?}");
     }
@@ -83,7 +83,7 @@ pub(super) struct World {
     next_id: i64,
     txns: usize,
     pub(super) promised: BTreeMap<usize, bool>,
-    pub(super) figures: Figures,
+    pub(super) figures: Tally,
 }
 
 impl World {
@@ -123,13 +123,13 @@ impl World {
             next_id: 100,
             txns: 0,
             promised: BTreeMap::new(),
-            figures: Figures::default(),
+            figures: Tally::default(),
         };
         world.load();
         world
     }
 
-    pub(super) fn run(mut self) -> Figures {
+    pub(super) fn run(mut self) -> Tally {
         for id in 0..IDS {
             self.begin_producer(id);
         }

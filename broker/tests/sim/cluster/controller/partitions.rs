@@ -77,8 +77,11 @@ impl Controller {
     fn change(&mut self, mut new: PartitionRecord, unclean: Option<i32>) -> PartitionRecord {
         let old = self.partition(new.topic_id, new.partition_id).expect("it exists");
         complete_reassignment(&mut new);
+        let configs = &self.topics[&new.topic_id].configs;
+        let own = configs.iter().rfind(|it| it.name == "min.insync.replicas");
+        let min_isr = own.and_then(|it| it.value.as_ref()?.parse().ok()).unwrap_or(MIN_ISR);
         let update_elr = |new: &mut PartitionRecord| {
-            let is_kept = self.is_modern && new.isr.len() < MIN_ISR;
+            let is_kept = self.is_modern && new.isr.len() < min_isr;
             let outside =
                 new.replicas.iter().copied().filter(|id| is_kept && !new.isr.contains(id));
             let was_eligible =

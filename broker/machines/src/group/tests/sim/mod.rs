@@ -18,7 +18,7 @@ mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use world::{Figures, World};
+use world::{Tally, World};
 
 /// The number of seeds that a plain `cargo test` runs.
 const SEEDS_DEFAULT: u64 = 300;
@@ -27,7 +27,7 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-fn run(seed: u64) -> Result<Figures, String> {
+fn run(seed: u64) -> Result<Tally, String> {
     catch_unwind(AssertUnwindSafe(|| World::run(seed))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or(panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
@@ -42,7 +42,7 @@ fn seeds() {
         None => 0..number("RINGLOG_SEEDS").unwrap_or(SEEDS_DEFAULT),
     };
     let single = seeds.end - seeds.start == 1;
-    let (mut total, mut failed) = (Figures::default(), Vec::new());
+    let (mut total, mut failed) = (Tally::default(), Vec::new());
     for seed in seeds {
         match run(seed) {
             Ok(figures) => total.add(&figures),
@@ -60,7 +60,7 @@ fn seeds() {
     }
     eprintln!("{total:?}");
     assert!(failed.is_empty(), "failed seeds: {failed:?}");
-    let Figures { parts, commits, transactions, crashes, fenced, deleted, .. } = total;
+    let Tally { parts, commits, transactions, crashes, fenced, deleted, .. } = total;
     let all = [parts, commits, transactions, crashes, fenced, deleted];
     assert!(single || all.iter().all(|count| *count > 0), "something never happens: {total:?}");
 }

@@ -13,7 +13,7 @@ use crate::group::{Command, Event, GroupConfig, Groups, Output, Response};
 
 /// Counts the events of a simulation.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Figures {
+pub struct Tally {
     pub parts: u64,
     pub commits: u64,
     pub transactions: u64,
@@ -25,8 +25,8 @@ pub struct Figures {
     pub records: u64,
 }
 
-impl Figures {
-    pub fn add(&mut self, other: &Figures) {
+impl Tally {
+    pub fn add(&mut self, other: &Tally) {
         self.parts += other.parts;
         self.commits += other.commits;
         self.transactions += other.transactions;
@@ -77,11 +77,11 @@ pub struct World {
     pub(super) model: Model,
     pub(super) numbers: u64,
     pub(super) offset: i64,
-    pub(super) figures: Figures,
+    pub(super) figures: Tally,
 }
 
 impl World {
-    pub fn run(seed: u64) -> Result<Figures, String> {
+    pub fn run(seed: u64) -> Result<Tally, String> {
         let mut world = World::new(seed);
         let steps = world.random.range(100..500);
         for _ in 0..steps {
@@ -143,7 +143,7 @@ impl World {
             model: Model::default(),
             numbers: 0,
             offset: 0,
-            figures: Figures::default(),
+            figures: Tally::default(),
         }
     }
 
