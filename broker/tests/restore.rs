@@ -132,7 +132,8 @@ impl Nodes {
         let ([clients, _, http], mut command) = (self.addresses(id), Command::new(RINGLOG));
         let flags = format!(
             "{words} --node-id {id} --listen {clients} --http-listen {http} --shards {} \
-             --cpus none --memory 128M --spin-micros 0 --remote-storage {} --set log.retention.ms=-1 \
+             --cpus none --memory 128M --spin-micros 0 --remote-storage {} \
+             --set log.retention.ms=-1 \
              --set remote.log.manager.task.interval.ms=100 --set offsets.topic.num.partitions=2 \
              --set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer \
              --set super.users=User:ANONYMOUS",
@@ -341,7 +342,8 @@ fn three_nodes_lose_their_disks_and_a_group_continues_where_it_had_committed() {
     assert_eq!(new.committed("billing"), [2, 2, 2]);
     for index in 0..3 {
         assert_eq!(new.write(&orders, index, "z"), 3);
-        assert_eq!(new.read(&orders, index), "abcz");
+        // A follower may answer before it has learnt the new high watermark.
+        eventually("the new record", || (new.read(&orders, index) == "abcz").then_some(()));
     }
     eventually("three voters", || {
         let status = new.cli().run("cluster status --json", b"").1;
