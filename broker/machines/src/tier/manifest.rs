@@ -12,6 +12,10 @@ use ringlog_storage::epochs::EpochCache;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+/// The metadata offset in the manifest of a topic that a restore has left out. Its records belong
+/// to the lost cluster, so no replica uses them and no janitor deletes them.
+pub const NOT_RESTORED: i64 = i64::MAX;
+
 /// A segment in the bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

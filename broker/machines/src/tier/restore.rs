@@ -62,7 +62,7 @@ pub fn is_restored(old: &Image, topic: Uuid) -> bool {
 /// ever removes the records of a topic that is not restored, because the backup may be too old.
 pub fn fence_manifest(manifest: Manifest, generation: u32, is_restored: bool) -> Manifest {
     let is_kept = !is_restored && manifest.log_start < manifest.end_offset;
-    let metadata_offset = if is_kept { i64::MAX } else { 0 };
+    let metadata_offset = if is_kept { super::manifest::NOT_RESTORED } else { 0 };
     Manifest { generation, metadata_offset, counter: manifest.counter.wrapping_add(1), ..manifest }
 }
 

@@ -103,7 +103,7 @@ fn what_does_not_work_is_warned_about() {
     ];
     let image = Arc::new(image_of(&[&replica(NODE, DIRECTORY)[..], &others].concat()));
     let lines = admission::warnings(&image, NODE, false).join("\n");
-    for words in ["tiered storage: t", "num.io.threads", "host names: db"] {
+    for words in ["kind of it: t", "num.io.threads", "host names: db"] {
         assert!(lines.contains(words), "{lines}");
     }
     assert_eq!(image.acls.count(), 0);

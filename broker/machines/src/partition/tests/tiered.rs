@@ -9,9 +9,10 @@ use super::*;
 use crate::metadata::image::RECOVERING;
 use crate::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
 use crate::tier::layout::Keys;
-use crate::tier::manifest::Manifest;
+use crate::tier::manifest::{self, Manifest};
 use crate::tier::reader::{ManifestReader, Read};
 use crate::tier::replica::{Command, Gate, Problem, Surroundings};
+use crate::tier::restore;
 
 #[derive(Default)]
 struct Bucket {
@@ -323,7 +324,30 @@ fn a_serving_leader_with_other_records_stops_tiering_and_keeps_them() {
     let before = bucket.objects.clone();
     new.run(&mut bucket);
     assert_eq!((new.offsets(), new.problem()), ([0, 0, 21], Some(Problem::Diverged(8))));
+    // Its records were acknowledged, so it keeps them also when it has to compare first.
+    new.apply(unclean(2));
+    new.run(&mut bucket);
+    assert_eq!((new.offsets(), new.bench.partition.is_leader()), ([0, 0, 21], true));
     assert_eq!(bucket.objects, before);
+}
+
+#[test]
+fn a_topic_that_a_restore_has_left_out_never_gets_the_lost_records() {
+    let (mut lost, mut bucket) = (Tiered::leader(4), Bucket::default());
+    lost.append(9);
+    lost.run(&mut bucket);
+    let parked = manifest::encode(&restore::fence_manifest(bucket.manifest(), 1, false));
+    bucket.apply(Request::put(keys().manifest(), parked)).unwrap();
+    let (mut new, before) = (Tiered::new(4, PartitionImage::single(1, 1)), bucket.objects.clone());
+    new.run(&mut bucket);
+    new.append(5);
+    new.run(&mut bucket);
+    let expected = Problem::NotRestored(keys().prefix());
+    assert_eq!((new.offsets(), new.problem()), ([0, 0, 5], Some(expected)));
+    assert_eq!(bucket.objects, before);
+    bucket.objects.clear();
+    new.run(&mut bucket);
+    assert_eq!((new.offsets(), new.problem()), ([0, 4, 5], None));
 }
 
 #[test]

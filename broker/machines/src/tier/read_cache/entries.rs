@@ -87,6 +87,9 @@ pub(super) struct Entries<S> {
     /// The downloads that readers have missed, and those for reading ahead. Both queues may also
     /// hold ids that are no longer queued.
     queues: [VecDeque<ItemId>; 2],
+    /// The one download that each partition may have in the first queue. So the partitions take
+    /// turns, and a client that asks for many offsets and goes away delays no other partition.
+    urgent: BTreeMap<TopicPartition, ItemId>,
     requests: usize,
     flying_bytes: usize,
 }
@@ -99,6 +102,7 @@ impl<S> Entries<S> {
             indexes: Shelf::default(),
             chunks: Shelf::default(),
             queues: Default::default(),
+            urgent: BTreeMap::new(),
             requests: 0,
             flying_bytes: 0,
         }
@@ -151,11 +155,12 @@ impl<S> Entries<S> {
     pub fn demand(&mut self, now_ms: i64, id: ItemId) -> Result<&Entry<S>, Miss> {
         let entry = self.all.get_mut(&id).ok_or(Miss::Loading)?;
         entry.used_ms = now_ms;
-        let was_awaited = std::mem::replace(&mut entry.is_awaited, true);
+        entry.is_awaited = true;
         match &entry.state {
             State::Index(_) | State::Chunk(_) => Ok(entry),
             State::Failed(fault) => Err(Miss::Failed(fault.clone())),
-            State::Queued(_) if !was_awaited => {
+            State::Queued(_) if !self.urgent.contains_key(&id.of) => {
+                self.urgent.insert(id.of, id);
                 self.queues[0].push_back(id);
                 Err(Miss::Loading)
             }
@@ -177,8 +182,19 @@ impl<S> Entries<S> {
         }
     }
 
+    fn is_urgent(&self, id: ItemId) -> bool {
+        self.urgent.get(&id.of) == Some(&id)
+    }
+
+    fn end_urgency(&mut self, id: ItemId) {
+        if self.is_urgent(id) {
+            self.urgent.remove(&id.of);
+        }
+    }
+
     fn remove(&mut self, id: ItemId) {
         let Some(entry) = self.all.remove(&id) else { return };
+        self.end_urgency(id);
         let shelf = self.shelf(id);
         shelf.order.remove(&(entry.kept_until_ms, id));
         shelf.bytes -= entry.weight;
@@ -219,6 +235,7 @@ impl<S> Entries<S> {
 
     pub fn begin_download(&mut self) -> Box<Download> {
         let (id, bytes) = self.first_queued().expect("room was made for a download");
+        self.end_urgency(id);
         let entry = self.all.get_mut(&id).expect("it is queued");
         let State::Queued(download) = std::mem::replace(&mut entry.state, State::Loading) else {
             unreachable!("it is queued")
@@ -235,7 +252,6 @@ impl<S> Entries<S> {
         let is_awaited = entry.is_awaited;
         self.chunks.bytes -= entry.weight;
         let kept_ms = match &result {
-            Ok(_) if is_awaited => UNUSED_MS_MAX,
             Ok(_) => EXPECTED_MS,
             Err(Fault::Unavailable(_)) => UNAVAILABLE_MS,
             Err(Fault::Expired | Fault::Damaged) => DAMAGED_MS,
@@ -264,13 +280,13 @@ impl<S> Entries<S> {
     }
 
     pub fn expire(&mut self, now_ms: i64) -> Vec<TopicPartition> {
-        let is_over = |entry: &Entry<S>| match entry.state {
+        let is_over = |(id, entry): &(&ItemId, &Entry<S>)| match entry.state {
             State::Loading => false,
             State::Failed(_) => entry.kept_until_ms <= now_ms,
-            State::Queued(_) if !entry.is_awaited => entry.kept_until_ms <= now_ms,
+            State::Queued(_) if !self.is_urgent(**id) => entry.kept_until_ms <= now_ms,
             _ => entry.used_ms + UNUSED_MS_MAX <= now_ms,
         };
-        let over: Vec<_> = self.all.iter().filter(|(_, it)| is_over(it)).map(|it| *it.0).collect();
+        let over: Vec<_> = self.all.iter().filter(is_over).map(|it| *it.0).collect();
         let mut retries = Vec::new();
         for id in over {
             let entry = &self.all[&id];

@@ -5,8 +5,8 @@
 //! Readers of the same chunk share one download, and the cache reads ahead of sequential readers.
 //!
 //! Invariants: the chunks stay within their [`Limits`], except that one chunk may be larger if it
-//! is alone. A chunk that a reader has missed stays until it is read, or for 30 seconds. So every
-//! such download serves a reader, however many readers compete.
+//! is alone. A chunk stays for at least 2 seconds after its arrival, which is ample for the reader
+//! that has waited for it. It stays for 30 seconds if no other download needs its memory.
 
 mod batches;
 mod download;

@@ -233,24 +233,40 @@ fn readers_share_the_memory_fairly_even_if_they_outnumber_its_chunks() {
         let mut world = World::dense(chunks, 10);
         let trips = race(&mut world, readers, 400);
         let (least, most) = (*trips.iter().min().unwrap(), *trips.iter().max().unwrap());
-        assert!(most - least <= 5 && most < trips_max, "{trips:?}");
+        assert!(most - least <= (most / 5).max(5) && most < trips_max, "{trips:?}");
         assert_eq!(world.downloaded.len(), readers * 100, "no chunk is evicted before its use");
     }
 }
 
 #[test]
-fn a_missed_chunk_stays_for_30_seconds_even_if_it_exceeds_the_limit() {
+fn a_missed_chunk_stays_for_its_reader_even_if_it_exceeds_the_limit() {
     let mut world = World::dense(0, 1);
     for _ in 0..2 {
         assert_eq!(world.try_read(0, 0), Err(Miss::Loading));
         world.round_trip();
     }
-    world.pass(29_999);
+    world.pass(1999);
     assert_eq!((world.try_read(0, 20), world.round_trip()), (Err(Miss::Loading), 0));
     world.pass(1);
     assert_eq!(world.read(20..21, 1), Ok(vec![20]));
     world.pass(30_000);
     assert_eq!((world.cache.memory().0, world.cache.has_queue()), (0, false));
+}
+
+#[test]
+fn a_reader_that_asks_for_many_chunks_and_goes_away_delays_no_other_partition() {
+    let mut world = World::dense(2, 10);
+    for _ in 0..30 {
+        (0..400).step_by(4).for_each(|from| drop(world.try_read(1, from)));
+        world.round_trip();
+    }
+    let began_ms = world.now_ms;
+    while world.try_read(0, 0).is_err() {
+        if world.round_trip() == 0 {
+            world.pass(500);
+        }
+    }
+    assert!(world.now_ms - began_ms <= 4000, "it took {} ms", world.now_ms - began_ms);
 }
 
 #[test]

@@ -180,7 +180,10 @@ impl<M: Memory> Replica<'_, M> {
         }
         let condition = Condition::Unchanged(version);
         if self.relation(&manifest) != Relation::Agrees {
-            if !self.is_at_gate() {
+            // A leader has served since the last claim, so this log may have acknowledged records
+            // that are newer than the bucket's. Nothing may replace those.
+            let last_epoch = self.log.epochs().epoch_for_offset(self.log.end_offset() - 1);
+            if !self.is_at_gate() || last_epoch > Some(manifest.leader_epoch) {
                 return Err(Problem::Diverged(manifest.end_offset));
             }
             // The log is known to be wrong now, so it must not serve even if the bucket fails.

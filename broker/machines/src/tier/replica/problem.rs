@@ -23,6 +23,8 @@ pub enum Problem {
     Local(UploadError),
     /// `ringlog restore` has given the bucket to another cluster.
     Restored,
+    /// The objects under this prefix are a lost cluster's, and the restore has left them out.
+    NotRestored(String),
     /// A leader with this later epoch has claimed the manifest.
     Superseded(i32),
     /// The partition has records in the bucket, but no manifest.
@@ -68,6 +70,11 @@ impl fmt::Display for Problem {
             Problem::Restored => out.write_str(
                 "Another cluster was restored from the bucket and owns it now. Move the clients to \
                  that cluster, and stop this one",
+            ),
+            Problem::NotRestored(prefix) => write!(
+                out,
+                "The objects under {prefix} are from before the restore, which has left this topic \
+                 out. Move or delete them, and tiering begins"
             ),
             Problem::Superseded(epoch) => write!(
                 out,

@@ -269,7 +269,13 @@ impl Tier {
         if around.has(TierBug::BelieveFailedPut) {
             self.deletions.names.extend(self.uploaded.take().map(|segment| segment.name));
         }
-        if self.gate == Gate::Ajar && problem != Problem::Bucket(BucketError::ConditionFailed) {
+        let is_waiting_in_vain = match problem {
+            Problem::Bucket(BucketError::ConditionFailed) => false,
+            // The log does not continue this manifest, and must not be replaced either.
+            Problem::NotRestored(_) | Problem::Diverged(_) => self.gate != Gate::Open,
+            _ => self.gate == Gate::Ajar,
+        };
+        if is_waiting_in_vain {
             self.gate = Gate::Opening(Vec::new());
         }
         let since_ms = self.problem.take().map_or(around.now_ms, |(_, since_ms)| since_ms);
@@ -400,6 +406,9 @@ impl<M: Memory> Replica<'_, M> {
             }
             Read::Found(found, _) if found.generation > self.around.generation => {
                 return Err(Problem::Restored);
+            }
+            Read::Found(found, _) if found.metadata_offset == manifest::NOT_RESTORED => {
+                return Err(Problem::NotRestored(self.tier.keys.prefix()));
             }
             Read::Found(..) | Read::Missing => {}
         }
