@@ -65,6 +65,8 @@ pub struct Manifest {
     pub log_start: i64,
     /// The offset at which the next upload begins. Without segments it is the log start offset.
     pub end_offset: i64,
+    /// The last offset that was uploaded, also if it has been deleted since.
+    pub last_uploaded: Option<i64>,
     /// The leader epochs of the records, each with its first offset.
     pub epochs: Vec<(i32, i64)>,
     /// The older segments, oldest first.
@@ -130,7 +132,7 @@ impl Manifest {
                 self.epochs.push(entry);
             }
         }
-        self.end_offset = offsets.end;
+        (self.end_offset, self.last_uploaded) = (offsets.end, Some(offsets.end - 1));
         self.recent.push(segment);
     }
 

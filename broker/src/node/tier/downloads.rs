@@ -1,6 +1,6 @@
-//! Runs the downloads that the shard's [`Cache`] asks for. The shard only takes memory from its
-//! pool. The store's thread verifies the bytes and copies them there, so no write waits for that
-//! work.
+//! Runs the downloads that the shard's cache of the bucket asks for. The shard only takes memory
+//! from its pool. The store's thread verifies the bytes and copies them there, so no write waits
+//! for that work.
 
 use std::time::{Duration, Instant};
 

@@ -131,7 +131,7 @@ pub fn search(cx: &mut Context<'_>, slot: Key, target: i64, from: i64) -> Result
     Ok(batch.map_or(Step::Local(target), |batch| Step::Batch(target, batch)))
 }
 
-/// The last offset in the bucket, or else the first offset that waits for its upload.
+/// The last offset that was uploaded, or else the first offset that waits for its upload.
 fn upload_offset(cx: &Context<'_>, slot: Key, wants_last: bool) -> Result<Option<i64>, Blocked> {
     let partition = cx.logs.get(slot).map(|hosted| &hosted.partition);
     let Some((partition, tier)) = partition.and_then(|it| Some((it, it.tier.as_deref()?))) else {
@@ -143,9 +143,9 @@ fn upload_offset(cx: &Context<'_>, slot: Key, wants_last: bool) -> Result<Option
         (_, true) => return Err(Blocked::Unavailable),
         (_, false) => return Err(Blocked::Loading),
     };
-    let (start, end) = (partition.earliest_offset(), manifest.end_offset);
+    let pending = manifest.end_offset.max(partition.earliest_offset());
     Ok(match wants_last {
-        true => (end > start).then_some(end - 1),
-        false => (partition.log.end_offset() > 0).then_some(end.max(start)),
+        true => manifest.last_uploaded,
+        false => (pending < partition.log.end_offset()).then_some(pending),
     })
 }
