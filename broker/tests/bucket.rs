@@ -157,6 +157,11 @@ fn malformed_urls_and_variables_are_refused_at_once() {
         let error = bucket::open(url, &[(name.into(), value.into())].into()).unwrap_err();
         assert!(error.contains(words) && !error.contains("hush"), "{url} {name}: {error}");
     }
+    for value in ["", "false"] {
+        let variables = [("AWS_ENDPOINT_URL", "http://minio"), ("AWS_ALLOW_HTTP", value)];
+        let variables = variables.map(|(name, value)| (name.into(), value.into())).into();
+        assert!(bucket::open("s3://b", &variables).unwrap_err().contains("AWS_ALLOW_HTTP=true"));
+    }
 }
 
 fn start(bucket: &Dir) -> Process {

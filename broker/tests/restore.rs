@@ -395,4 +395,38 @@ fn verify_finds_each_damaged_or_missing_object_and_restore_keeps_what_it_cannot_
     assert_told(new.restore("--yes"), 0, &[&kept[0], &kept[1]]);
     assert!(!manifest.exists(), "an empty manifest would make orphans of the segments");
     assert_eq!(bucket.manifest(&late, 0).unwrap().metadata_offset, i64::MAX);
+    let new = new.start();
+    let (code, out, _) = new.cli().run("topic describe --unhealthy --topic orders", b"");
+    assert_told((code, out), 1, &["offline", "/health and the log of broker 1"]);
+}
+
+#[test]
+fn a_lost_folder_and_the_segments_beyond_an_old_manifest_are_named() {
+    let bucket = Bucket::new();
+    let old = Nodes::new(&bucket, &[1]).start();
+    let orders = old.create("orders", &format!("--partitions 2 {TIERED}"));
+    let folder = |index| format!("{}/{index}/", orders.id);
+    old.write(&orders, 0, "ab");
+    old.commit("billing", "orders", 1, 1);
+    bucket.await_end(&orders, 0, 1);
+    let manifest = bucket.path(&(folder(0) + "manifest"));
+    let early = fs::read(&manifest).unwrap();
+    old.write(&orders, 0, "c");
+    bucket.await_end(&orders, 0, 2);
+    bucket.await_end(&orders, 1, 0);
+    bucket.await_backups("orders", 1, 1);
+    drop(old);
+    let new = Nodes::new(&bucket, &[1]);
+    let plan = new.restore("").1;
+    assert!(!plan.contains("DELETES") && !plan.contains("nothing in the bucket"), "{plan}");
+
+    let beyond = format!("{}{}/", folder(0), bucket.manifest(&orders, 0).unwrap().recent[1].name);
+    fs::write(manifest, early).unwrap();
+    fs::remove_dir_all(bucket.path(&folder(1))).unwrap();
+    let lines = ["orders-1 has nothing in the bucket", &beyond, "an old version", "damage=1"];
+    assert_told(bucket.verify(), 1, &lines);
+    let (absent, beyond) =
+        (format!("empty: orders-1 ({}).", folder(1)), format!(": {beyond}. The"));
+    assert_told(new.restore(""), 0, &[&absent, &beyond, "DELETES"]);
+    assert_told(new.restore("--yes"), 0, &[&absent, &beyond, "this restore loses data"]);
 }

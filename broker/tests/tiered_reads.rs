@@ -25,6 +25,7 @@ use ringlog_wire::api::offset_for_leader_epoch::{
 };
 use ringlog_wire::batch::Compression;
 
+use crate::commands::Cli;
 use crate::common::client::{Client, Topic, fetch_request};
 use crate::common::exposition::{get, scrape_fresh};
 use crate::common::records::{self, batch_at, compressed};
@@ -332,6 +333,9 @@ fn a_damaged_or_deleted_object_is_reported_until_it_is_back() {
     assert_eq!(fetch(&mut client, &topic, 20).error_code, ErrorCode::CorruptMessage);
     assert_eq!(client.offset_as(11, &topic, 0, time + 21).error_code, ErrorCode::CorruptMessage);
     assert_eq!(offsets(&fetch(&mut client, &topic, 40))[0], 40);
+    let consume = format!("consume --topic {} --offset 20", topic.name);
+    let (code, _, told) = Cli::of(&broker).run(&consume, b"");
+    assert!(code == 1 && told.contains("at offset 20 are damaged"), "{code}: {told}");
     let (status, text) = get(&broker, "/health");
     assert!(status != 200 && text.contains("(2 in all") && text.contains("/0.log"), "{text}");
 

@@ -6,6 +6,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 
+use ringlog_broker::admin::{self, Bootstrap};
 use ringlog_shard::tls::ClientTls;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::api_versions::{self, ApiVersionsRequest};
@@ -199,6 +200,11 @@ fn the_wrong_protocol_and_half_a_handshake_get_one_line_each() {
     let plaintext = Launch { flags: "--shards 1 --memory 64M", ..Launch::default() }.start();
     handshake(plaintext.address, &tls).map(drop).unwrap_err();
     await_line(&plaintext, "speaks TLS, but this side does not expect it");
+
+    let stranger = Site::new().authority.client(None);
+    let bootstrap = Bootstrap::new(&broker.address.to_string()).with_tls(Some(stranger));
+    let told = admin::Client::connect(&bootstrap).unwrap_err().message;
+    assert!(told.contains("trust store") && !told.contains("start one"), "{told}");
 }
 
 #[test]

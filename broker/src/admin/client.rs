@@ -133,11 +133,17 @@ impl Client {
         if reasons.is_empty() {
             return Err(Error::invalid("--bootstrap-server: expected HOST:PORT, found nothing"));
         }
-        Err(cannot_connect(format!(
-            "no broker answers ({}); start one with `ringlog`, or give its address with \
-             --bootstrap-server",
-            reasons.join("; ")
-        )))
+        let reasons = reasons.join("; ");
+        Err(cannot_connect(match reasons.contains("the TLS handshake failed") {
+            true => format!(
+                "{reasons}; check that the listener has TLS, that the trust store in \
+                 --command-config covers its certificate, and that the certificate names this host"
+            ),
+            false => format!(
+                "no broker answers ({reasons}); start one with `ringlog`, or give its address with \
+                 --bootstrap-server"
+            ),
+        }))
     }
 
     /// A connection to the only address of `broker`.

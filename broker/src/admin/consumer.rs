@@ -289,6 +289,12 @@ impl Consumer {
             match code {
                 ErrorCode::None => {}
                 ErrorCode::OffsetOutOfRange => outside.push(*index),
+                ErrorCode::CorruptMessage => failures.push(Error::from(format!(
+                    "{}-{index}: the messages at offset {} are damaged (CORRUPT_MESSAGE). `ringlog \
+                     log verify` finds the damage, and `ringlog consume --offset` can begin behind \
+                     it",
+                    self.options.topic, self.cursors[index].position
+                ))),
                 _ => failures.push(
                     Error::of_leader(*code, None)
                         .about(format_args!("{}-{index}", self.options.topic)),

@@ -55,7 +55,8 @@ pub(super) fn judge(
         let cause = if !is_running(id) {
             "is stopped, starting or cut off. Start it"
         } else if offline_replicas.contains(&id) {
-            "cannot use its log, because its disk is full or has failed. See its /health"
+            "cannot use its log. Its /health says why, such as a full or failed disk, or a tiered \
+             topic without --remote-storage"
         } else if isr_nodes.contains(&id) {
             return None;
         } else if *leader_id < 0 {
@@ -80,7 +81,7 @@ mod tests {
             (1, &[1, 2], none, none, Health::UnderReplicated, "Broker 3 is running, but has not"),
             (1, &[1, 2], &[3], &[3], Health::UnderReplicated, "2 of 3 replicas are in sync. Br"),
             (1, &[1], &[2, 3], &[2, 3], Health::BelowMinIsr, "Start it. Broker 3 is stopped"),
-            (1, &[1, 2, 3], &[1], none, Health::Offline, "Broker 1 cannot use its log"),
+            (1, &[1, 2, 3], &[1], none, Health::Offline, "1 cannot use its log. Its /health"),
             (-1, &[1], &[1], &[1], Health::Offline, "Broker 2 is running, but may lack records"),
         ] {
             let partition = MetadataResponsePartition {

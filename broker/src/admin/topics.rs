@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_machines::metadata::config_value::is_true;
 use ringlog_machines::metadata::topic_config::MIN_INSYNC_REPLICAS;
-use ringlog_wire::Uuid;
 use ringlog_wire::api::create_partitions::{
     self, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
 };
@@ -19,6 +18,7 @@ use ringlog_wire::api::describe_log_dirs::{
 };
 use ringlog_wire::api::list_offsets::{EARLIEST_LOCAL, LATEST_TIERED};
 use ringlog_wire::api::metadata::MetadataResponseTopic;
+use ringlog_wire::{ErrorCode, Uuid};
 use serde::{Deserialize, Serialize};
 
 use super::error::{Error, Result, check_topic, only};
@@ -147,6 +147,12 @@ impl Topic {
             size_bytes: all().map(|it| it.size_bytes).sum(),
         }
     }
+}
+
+/// Whether a leader has answered ListOffsets with an error that its readers get too. A new leader
+/// that only waits for its high watermark (KIP-207) serves them.
+fn is_refusal(why: &Error) -> bool {
+    why.is_transient() && why.code.is_some_and(|code| code != ErrorCode::OffsetNotAvailable)
 }
 
 impl Admin {
@@ -279,6 +285,15 @@ impl Admin {
             match &bounds[key] {
                 Ok(it) => {
                     (partition.start_offset, partition.end_offset) = (Some(it.start), Some(it.end));
+                }
+                Err(why) if partition.health != Health::Offline && is_refusal(why) => {
+                    partition.health = Health::Offline;
+                    partition.problem = Some(format!(
+                        "The leader does not serve the partition ({}). If that lasts, see the \
+                         /health and the log of broker {}.",
+                        why.reason(),
+                        partition.leader.unwrap_or(-1)
+                    ));
                 }
                 Err(why) => {
                     partition.problem.get_or_insert(format!("The offsets are not known: {why}."));

@@ -118,13 +118,14 @@ fn check_variable(name: &str, value: &str) -> Result<(), String> {
 fn s3(bucket: &str, variables: &BTreeMap<String, String>) -> Result<AmazonS3Builder, String> {
     // Every object has checksums of our own, and TLS protects the transfer.
     let mut builder = AmazonS3Builder::new().with_unsigned_payload(true).with_retry(RETRIES);
+    // These are the words that `object_store` takes for true.
+    let allows_http = variables.get("AWS_ALLOW_HTTP").is_some_and(|value| {
+        ["true", "1", "on", "yes", "y"].iter().any(|it| value.trim().eq_ignore_ascii_case(it))
+    });
     for (name, value) in variables_of(variables, "AWS_") {
         let Ok(key) = name.to_lowercase().parse() else { continue };
         check_variable(name, value)?;
-        if name.starts_with("AWS_ENDPOINT")
-            && value.starts_with("http:")
-            && !variables.contains_key("AWS_ALLOW_HTTP")
-        {
+        if name.starts_with("AWS_ENDPOINT") && value.starts_with("http:") && !allows_http {
             return Err(format!("{name} has no TLS. Use https://, or set AWS_ALLOW_HTTP=true"));
         }
         builder = builder.with_config(key, value);

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::tier::backup::OFFSETS_PREFIX;
 use ringlog_machines::tier::bucket::{BucketError, Request};
-use ringlog_machines::tier::layout;
+use ringlog_machines::tier::layout::{self, Keys};
 use ringlog_wire::Uuid;
 
 use super::{Store, ask};
@@ -27,6 +27,26 @@ pub fn partitions(store: &dyn Store, topic: Uuid) -> Result<BTreeSet<TopicPartit
     let names = names(store, layout::topic_prefix(topic))?;
     let indexes = names.iter().filter_map(|name| layout::parse_partition(name));
     Ok(indexes.map(|index| TopicPartition { topic, index }).collect())
+}
+
+/// The names of the segments among a partition's `entries` that begin at or beyond `end_offset`,
+/// and that have their index, which an upload sends behind the records. If `end_offset` is that of
+/// the manifest, then an upload has not been added to it, or the manifest is an old version.
+pub fn segments_beyond<'a>(
+    store: &dyn Store,
+    keys: &Keys,
+    entries: &'a BTreeSet<String>,
+    end_offset: i64,
+) -> Result<Vec<&'a str>, BucketError> {
+    let folders = entries.iter().filter_map(|entry| layout::parse_folder(entry));
+    let mut segments = Vec::new();
+    for (name, _) in folders.filter(|(name, _)| layout::base_offset(name) >= Some(end_offset)) {
+        let folder = keys.folder(name);
+        if names(store, folder.clone())?.iter().any(|it| folder.clone() + it == keys.index(name)) {
+            segments.push(name);
+        }
+    }
+    Ok(segments)
 }
 
 /// The partitions of `__consumer_offsets` that have a backup.

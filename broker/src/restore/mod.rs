@@ -72,6 +72,9 @@ pub fn run(
             owner.cluster_id
         ));
     }
+    for doubt in report::doubts(&found) {
+        tracing::warn!("this restore loses data. {doubt}");
+    }
     let lock = data.lock(datadir::LOCK).map_err(in_dir(config))?;
     let _lock = lock.ok_or("a node or another restore has it locked").map_err(in_dir(config))?;
     check_directory(&data).and_then(|_| begin(&data)).map_err(in_dir(config))?;

@@ -39,9 +39,10 @@ pub(super) fn render(config: &Config, found: &Found, new: &NewCluster, wall_ms: 
         "The records of each partition from its END on. New records get their offsets.",
         "Changes of the metadata and commits of offsets that came after their backups.",
         "The atomicity of the last transactions: they may be in some of their partitions only.",
+        "The last deletions of records, if they had not reached the bucket. Those records return.",
     ];
     let lines = always.map(String::from).into_iter().chain(losses(found, new));
-    let lines = lines.chain(default_retention(config, found));
+    let lines = lines.chain(doubts(found)).chain(default_retention(config, found));
     out.extend(lines.map(|line| format!("- {line}\n")));
     out
 }
@@ -101,6 +102,31 @@ fn default_retention(config: &Config, found: &Found) -> Option<String> {
              old nodes had log.retention.*, give it to the new nodes BEFORE you start them."
         )
     })
+}
+
+/// The losses that may come from a damaged bucket, and that the operator can then still prevent.
+pub(super) fn doubts(found: &Found) -> Vec<String> {
+    let mut lines = Vec::new();
+    if !found.absent.is_empty() {
+        let named = found.absent.iter().filter_map(|TopicPartition { topic, index }| {
+            Some(format!("{}-{index} ({topic}/{index}/)", found.old.topic(*topic)?.name))
+        });
+        lines.push(format!(
+            "All records of these tiered partitions, which have nothing in the bucket and come \
+             back empty: {}. Unless their topics were just created or deleted, put their folders \
+             back and restore then.",
+            Vec::from_iter(named).join(", ")
+        ));
+    }
+    if !found.beyond.is_empty() {
+        lines.push(format!(
+            "The records in these segments, which lie beyond the END in their manifest: {}. The \
+             new cluster DELETES them when it starts. If the manifest is an old version, put the \
+             latest one back and restore then. Otherwise copy the folders to keep them.",
+            found.beyond.join(", ")
+        ));
+    }
+    lines
 }
 
 /// The losses that not every restore has.

@@ -48,6 +48,18 @@ pub(super) struct Found {
     pub seed: Image,
     pub holdings: Holdings,
     pub offsets: Vec<FoundOffsets>,
+    /// The tiered partitions of the backup that had neither a manifest nor a segment.
+    pub absent: Vec<TopicPartition>,
+    /// The folders of the restored partitions' [`contents::segments_beyond`].
+    pub beyond: Vec<String>,
+}
+
+/// What the bucket holds of one partition. See [`Found`].
+struct FoundPartition {
+    of: TopicPartition,
+    holding: Option<Holding>,
+    is_absent: bool,
+    beyond: Vec<String>,
 }
 
 /// One pass over the bucket.
@@ -68,14 +80,14 @@ impl Survey<'_> {
             in_parallel(&topics, |id| contents::partitions(self.store, *id).map_err(cannot_list))?;
         let mut partitions: BTreeSet<_> = listed.into_iter().flatten().collect();
         // A partition without a manifest gets one, so that the old cluster cannot create it.
-        for topic in old.topics.values().filter(|it| restore::is_restored(&old, it.id)) {
-            let of = |index: &i32| TopicPartition { topic: topic.id, index: *index };
-            partitions.extend(topic.partitions.keys().map(of));
-        }
+        partitions.extend(restore::restored_partitions(&old));
         let held = in_parallel(&Vec::from_iter(partitions), |of| {
-            Ok(self.holding(*of, restore::is_restored(&old, of.topic))?.map(|it| (*of, it)))
+            self.partition(*of, restore::is_restored(&old, of.topic))
         })?;
-        let holdings: Holdings = held.into_iter().flatten().collect();
+        let absent = held.iter().filter(|it| it.is_absent).map(|it| it.of).collect();
+        let beyond = held.iter().flat_map(|it| it.beyond.clone()).collect();
+        let holdings: Holdings =
+            held.into_iter().filter_map(|it| Some((it.of, it.holding?))).collect();
         let seed = restore::seed(&old, &holdings, self.new)
             .map_err(|why| format!("`{METADATA_KEY}` cannot be restored: {why}"))?;
         let mut indexes = contents::offset_backups(self.store).map_err(cannot_list)?;
@@ -86,7 +98,7 @@ impl Survey<'_> {
             let key = backup::offsets_key(*index);
             self.update(&key, |bytes| self.offsets(*index, bytes, &metadata, (&seed, &holdings)))
         })?;
-        Ok(Found { metadata, old, seed, holdings, offsets })
+        Ok(Found { metadata, old, seed, holdings, offsets, absent, beyond })
     }
 
     /// Reads an object, and replaces it as `change` says unless it has changed in between.
@@ -127,9 +139,28 @@ impl Survey<'_> {
         Ok(((backup.head, image), Some(fenced.encode())))
     }
 
-    fn holding(&self, of: TopicPartition, is_restored: bool) -> Result<Option<Holding>, String> {
+    fn partition(&self, of: TopicPartition, is_restored: bool) -> Result<FoundPartition, String> {
         let keys = Keys::new(of.topic, of.index);
-        let attempt = || self.update(&keys.manifest(), |it| self.manifest(&keys, it, is_restored));
+        // The listing comes first, because the fence gives an absent partition a manifest.
+        let entries = contents::names(self.store, keys.prefix()).map_err(cannot_list)?;
+        let is_ours = |entry: &String| {
+            keys.prefix() + entry == keys.manifest() || layout::parse_folder(entry).is_some()
+        };
+        let is_absent = is_restored && !entries.iter().any(is_ours);
+        let holding = self.holding(&keys, is_restored)?;
+        let beyond = match &holding {
+            Some(Holding::Manifest(manifest)) if is_restored => {
+                contents::segments_beyond(self.store, &keys, &entries, manifest.end_offset)
+                    .map_err(cannot_list)?
+            }
+            _ => Vec::new(),
+        };
+        let beyond = beyond.into_iter().map(|name| keys.folder(name)).collect();
+        Ok(FoundPartition { of, holding, is_absent, beyond })
+    }
+
+    fn holding(&self, keys: &Keys, is_restored: bool) -> Result<Option<Holding>, String> {
+        let attempt = || self.update(&keys.manifest(), |it| self.manifest(keys, it, is_restored));
         match attempt()? {
             // The old cluster may have written its first objects between the read and the listing.
             Some(Holding::Unreadable) => attempt(),

@@ -74,6 +74,11 @@ pub fn new_name(base_offset: i64, leader_epoch: i32, random: u64) -> String {
     format!("{base_offset:020}-{leader_epoch}-{random:016x}")
 }
 
+/// The base offset in a name that [`new_name`] has made.
+pub fn base_offset(name: &str) -> Option<i64> {
+    name.split_once('-')?.0.parse().ok()
+}
+
 /// The name in an entry of a partition's listing, with the leader epoch in which it was written.
 /// Returns `None` for an entry that is not a segment or a page.
 pub fn parse_folder(entry: &str) -> Option<(&str, i32)> {

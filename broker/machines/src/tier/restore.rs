@@ -58,6 +58,13 @@ pub fn is_restored(old: &Image, topic: Uuid) -> bool {
     old.topic(topic).is_some_and(|topic| tiering::is_enabled(old, &topic.name))
 }
 
+/// The partitions of the topics for which [`is_restored`] holds.
+pub fn restored_partitions(old: &Image) -> impl Iterator<Item = TopicPartition> {
+    old.topics.values().filter(|topic| is_restored(old, topic.id)).flat_map(|topic| {
+        topic.partitions.keys().map(|index| TopicPartition { topic: topic.id, index: *index })
+    })
+}
+
 /// The successor of a manifest, which only clusters of `generation` or later may change. No janitor
 /// ever removes the records of a topic that is not restored, because the backup may be too old.
 pub fn fence_manifest(manifest: Manifest, generation: u32, is_restored: bool) -> Manifest {

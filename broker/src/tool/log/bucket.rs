@@ -17,6 +17,7 @@ use ringlog_machines::tier::layout::{self, Keys};
 use ringlog_machines::tier::manifest::{self, Manifest, RemoteSegment};
 use ringlog_machines::tier::owner::{OWNER_KEY, Owner};
 use ringlog_machines::tier::reader::{ManifestError, ManifestReader, Read};
+use ringlog_machines::tier::restore::{is_restored, restored_partitions};
 use ringlog_storage::producer::ProducerTable;
 use ringlog_storage::remote_index::{RemoteChunk, RemoteIndex};
 use ringlog_wire::batch::Batch;
@@ -29,6 +30,9 @@ use crate::bucket::{Store, ask, contents};
 use crate::tool::time;
 
 const UNREADABLE: &str = "it is damaged, or from a later version of Ringlog";
+const ORPHAN: &str = "no manifest names it: it is being written or deleted, or it is left over";
+const BEYOND: &str = "it is a segment beyond the end of its manifest: its upload has not been \
+    added yet, or the manifest is an old version and its records cannot be read";
 
 /// Verifies all of a bucket. The paths in the output are the keys of objects.
 pub fn run(out: &mut Output, store: &dyn Store) -> io::Result<()> {
@@ -43,11 +47,20 @@ pub fn run(out: &mut Output, store: &dyn Store) -> io::Result<()> {
     for index in contents::offset_backups(store).map_err(failed)? {
         check.backup(&backup::offsets_key(index), Backup::offsets);
     }
+    let mut partitions = BTreeSet::from_iter(image.iter().flat_map(restored_partitions));
     for topic in topics {
-        for of in contents::partitions(store, topic).map_err(failed)? {
-            let done = check.partition(of, image.as_ref());
-            check.out.check(Path::new(&Keys::new(of.topic, of.index).prefix()), done);
-        }
+        partitions.extend(contents::partitions(store, topic).map_err(failed)?);
+    }
+    let mut absent = Vec::new();
+    for of in partitions {
+        let done = check.partition(of, image.as_ref());
+        let exists = check.out.check(Path::new(&Keys::new(of.topic, of.index).prefix()), done);
+        absent.extend((exists == Some(false)).then_some(of));
+    }
+    if let Some(image) = image.filter(|_| !absent.is_empty()) {
+        // The check takes long, and a topic may have been deleted meanwhile.
+        let latest = check.decoded(METADATA_KEY, |bytes| Backup::decode(bytes)?.image().ok());
+        check.report_absent(&absent, &latest.unwrap_or(image));
     }
     Ok(())
 }
@@ -105,13 +118,28 @@ impl Check<'_> {
         attempt().or_else(|_: ManifestError| attempt())
     }
 
-    fn partition(&mut self, of: TopicPartition, image: Option<&Image>) -> io::Result<()> {
+    /// A leader writes its manifest before it has anything to upload, so each tiered partition
+    /// should have one.
+    fn report_absent(&mut self, absent: &[TopicPartition], image: &Image) {
+        for of in absent.iter().filter(|of| is_restored(image, of.topic)) {
+            let Some(topic) = image.topic(of.topic) else { continue };
+            let what = format!(
+                "the tiered partition {}-{} has nothing in the bucket: its folder is lost, or no \
+                 leader has written it yet, or its topic was deleted after the backup",
+                topic.name, of.index
+            );
+            self.out.damage(Path::new(&Keys::new(of.topic, of.index).prefix()), None, what);
+        }
+    }
+
+    /// Returns whether the partition has a manifest or a segment.
+    fn partition(&mut self, of: TopicPartition, image: Option<&Image>) -> io::Result<bool> {
         let keys = Keys::new(of.topic, of.index);
         let listed = contents::names(self.store, keys.prefix()).map_err(failed)?;
         let folders = || listed.iter().filter_map(|it| layout::parse_folder(it)).map(|it| it.0);
         let manifest = match self.manifest(&keys) {
             Ok(Some(manifest)) => manifest,
-            Ok(None) if folders().next().is_none() => return Ok(()),
+            Ok(None) if folders().next().is_none() => return Ok(false),
             Ok(None) => return Err(invalid("it has segments, but its manifest is missing")),
             Err(ManifestError::Bucket(error)) => return Err(failed(error)),
             Err(error) => return Err(invalid(error)),
@@ -134,8 +162,10 @@ impl Check<'_> {
         }
         let named: BTreeSet<_> = manifest.names().collect();
         let orphans: Vec<_> = folders().filter(|name| !named.contains(name)).collect();
+        let beyond = contents::segments_beyond(self.store, &keys, &listed, manifest.end_offset)
+            .map_err(failed)?;
         for name in &orphans {
-            let what = "no manifest names it: it is being uploaded, or its leader will delete it";
+            let what = if beyond.contains(name) { BEYOND } else { ORPHAN };
             self.out.note(Path::new(&keys.folder(name)), None, what);
         }
         let mut fields = fields![
@@ -156,7 +186,7 @@ impl Check<'_> {
             None => {}
         }
         self.out.line("partition", &fields);
-        Ok(())
+        Ok(true)
     }
 
     /// Checks all objects of a segment up to the first finding. Returns the number of its records.
