@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::sync::Arc;
 
 use ringlog_broker::bucket::{self, Store, ask};
@@ -48,7 +49,7 @@ fn put_if(key: &str, text: &str, condition: Condition) -> Request {
 fn a_directory_behaves_as_a_bucket() {
     let dir = new_bucket();
     let store = &*open(&dir);
-    fs::create_dir_all(dir.path().join(".ringlog/temp/left-by-a-crash")).unwrap();
+    fs::create_dir_all(dir.path().join(".ringlog/temp").join("0f".repeat(16))).unwrap();
     fs::create_dir_all(dir.path().join("empty/too")).unwrap();
     for key in ["a/b/c/1", "a/b/c/2", "a/b/d", "e"] {
         ask(store, put_if(key, "0123456789", Condition::Absent)).unwrap();
@@ -77,6 +78,34 @@ fn a_directory_behaves_as_a_bucket() {
         let error = ask(store, request).unwrap_err().to_string();
         assert!(error.contains("does not exist; create or mount it"), "{error}");
     }
+}
+
+#[test]
+fn a_directory_is_closed_to_other_users_and_follows_no_link_to_a_folder() {
+    let (dir, outside) = (new_bucket(), new_bucket());
+    let (store, temp) = (&*open(&dir), dir.path().join(".ringlog/temp"));
+    fs::create_dir_all(&temp).unwrap();
+    fs::write(temp.join("not-ours"), "").unwrap();
+    ask(store, Request::put("a/b".into(), Vec::new())).unwrap();
+    for name in ["a", "a/b", ".ringlog/names.lock"] {
+        assert_eq!(fs::metadata(dir.path().join(name)).unwrap().mode() & 0o7, 0, "{name}");
+    }
+    fs::remove_file(temp.join("not-ours")).expect("the put has left it alone");
+
+    let name = "0f".repeat(16);
+    fs::write(outside.path().join(&name), "kept").unwrap();
+    let refused = |request| {
+        let error = ask(store, request).unwrap_err().to_string();
+        assert!(error.contains("is a symbolic link"), "{error}");
+    };
+    symlink(outside.path(), dir.path().join("link")).unwrap();
+    refused(Request::put(format!("link/{name}"), Vec::new()));
+    refused(Request::Delete { key: format!("link/{name}") });
+    ask(store, Request::DeleteAll { prefix: "link/".into() }).unwrap();
+    fs::remove_dir(&temp).unwrap();
+    symlink(outside.path(), &temp).unwrap();
+    refused(Request::put("c".into(), Vec::new()));
+    assert_eq!(fs::read(outside.path().join(&name)).unwrap(), b"kept");
 }
 
 #[test]
@@ -123,7 +152,7 @@ fn only_a_missing_key_is_not_found_and_errors_quote_no_secret() {
         (
             "403 Forbidden",
             "<Code>Denied</Code><Message>psst is old</Message><Request>other</Request>",
-            failed("403 Forbidden: Denied: [hidden] is old"),
+            failed(r#"403 Forbidden: Denied (message: "[hidden] is old")"#),
         ),
     ] {
         std::thread::scope(|scope| {
@@ -153,6 +182,9 @@ fn malformed_urls_and_variables_are_refused_at_once() {
         ("s3://b", "AWS_REGION", "eu west", "region"),
         ("s3://b", "AWS_SESSION_TOKEN", "hush\nhush", "line break"),
         ("s3://b", "AWS_SECRET_ACCESS_KEY", "hush", "AccessKeyId"),
+        ("gs://b", "GOOGLE_APPLICATION_CREDENTIALS", r#"{"key": "hush"}"#, "cannot be read"),
+        ("gs://b", "GOOGLE_SERVICE_ACCOUNT", "hush", "Check GOOGLE_SERVICE_ACCOUNT,"),
+        ("gs://b", "GOOGLE_SERVICE_ACCOUNT_KEY", r#""\u0068ush""#, "malformed"),
     ] {
         let error = bucket::open(url, &[(name.into(), value.into())].into()).unwrap_err();
         assert!(error.contains(words) && !error.contains("hush"), "{url} {name}: {error}");

@@ -398,7 +398,9 @@ fn garbage_on_the_controller_listener_harms_nobody() {
             TcpStream::connect(cluster.controller_address(1)).unwrap().write_all(&frame).unwrap();
         }
     }
-    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    // The controller refuses a topic for as long as the only broker is fenced.
+    let mut client = Client::connect(cluster.address(1));
+    let topic = eventually("a topic", || client.try_create("orders", PARTITIONS).ok());
     cluster.write(&topic, "still there");
     assert!(cluster.log(1).lines().count() < 100, "the lines about bad requests are limited");
 }

@@ -44,7 +44,10 @@ fn settings(lines: &[&str]) -> Flags {
 
 /// A broker whose one listener is named `IN`.
 struct Node {
+    /// Absent if the broker is another process.
     server: Option<Server>,
+    /// The HTTP port.
+    port: u16,
     kafka: SocketAddr,
     /// What a browser trusts, if the HTTP port has TLS.
     tls: Option<ClientTls>,
@@ -70,7 +73,8 @@ impl Node {
             match serve::start(config.unwrap(), Clocks { wall_ms: now_ms, now: Instant::now }) {
                 Ok(server) => {
                     eventually("the unfencing", || server.has_served().then_some(()));
-                    return Node { server: Some(server), kafka, tls: None, _dir: dir };
+                    let port = server.http_address().unwrap().port();
+                    return Node { server: Some(server), port, kafka, tls: None, _dir: dir };
                 }
                 // Another test took the port after it was chosen.
                 Err(why) => assert!(why.contains("cannot listen"), "{why}"),
@@ -80,8 +84,7 @@ impl Node {
     }
 
     fn connect(&self) -> TcpStream {
-        let port = self.server.as_ref().unwrap().http_address().unwrap().port();
-        let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        let stream = TcpStream::connect(("127.0.0.1", self.port)).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         stream
     }
@@ -126,7 +129,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        let server = self.server.take().unwrap();
+        let Some(server) = self.server.take() else { return };
         server.stop();
         assert!(server.wait().is_ok() || std::thread::panicking());
     }
@@ -382,6 +385,14 @@ fn by_itself_the_console_opens_no_way_around_acls_or_a_firewall() {
     let listen = Some("IN://127.0.0.1:1,OUT://127.0.0.1:2".into());
     let access = configure(Flags { listen, ..flags }).unwrap().console.access;
     assert_eq!(access, ConsoleAccess::Login(ListenerId(1)));
+    let only_brokers_log_in = |console| {
+        let map = "listener.security.protocol.map=IN:SASL_PLAINTEXT,OUT:PLAINTEXT";
+        let flags = settings(&[SASL[0], SASL[1], map, "inter.broker.listener.name=IN"]);
+        let listen = Some("IN://127.0.0.1:1,OUT://127.0.0.1:2".into());
+        configure(Flags { listen, console, ..flags }).unwrap().console.access
+    };
+    assert!(matches!(only_brokers_log_in(None), ConsoleAccess::Closed(_)));
+    assert_eq!(only_brokers_log_in(Some(ConsoleFlag::Login)), ConsoleAccess::Login(ListenerId(0)));
 
     let proxied = format!("{OWN}\r\nX-Forwarded-For: 10.0.0.7");
     for (console, status) in [(None, 401), (Some(ConsoleFlag::Open), 200)] {
@@ -470,22 +481,23 @@ fn requests_without_their_bodies_lock_out_neither_other_users_nor_probes() {
 }
 
 #[test]
-fn a_failed_login_is_logged_with_the_address_and_without_the_name() {
+fn a_failed_login_is_logged_with_the_address_and_without_the_name_also_after_many_refusals() {
+    let value = |setting: &str| setting.split_once('=').unwrap().1.to_string();
     let environment = vec![
         ("KAFKA_SECURITY_INTER_BROKER_PROTOCOL", "SASL_PLAINTEXT".into()),
-        ("KAFKA_SASL_ENABLED_MECHANISMS", "SCRAM-SHA-256".into()),
+        ("KAFKA_SASL_ENABLED_MECHANISMS", value(SASL[0])),
+        ("KAFKA_LISTENER_NAME_SASL__PLAINTEXT_PLAIN_SASL_JAAS_CONFIG", value(SASL[1])),
+        ("KAFKA_AUTHORIZER_CLASS_NAME", value(SASL[2])),
     ];
     let node =
         Launch { flags: "--shards 1 --memory 64M", environment, ..Launch::default() }.start();
-    let body =
-        json!({"mechanism": "SCRAM-SHA-256", "user": "hunter2", "password": "x"}).to_string();
-    let request = format!(
-        "POST /api/login HTTP/1.1\r\n{OWN}\r\nConnection: close\r\n\
-         Content-Length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    let http = SocketAddr::new(node.address.ip(), node.address.port() + 1);
-    crate::common::exposition::exchange(http, request.as_bytes());
+    let (kafka, port) = (node.address, node.address.port() + 1);
+    let browser = Node { server: None, port, kafka, tls: None, _dir: Dir::fresh() };
+    let bob = browser.log_in("bob");
+    for _ in 0..30 {
+        assert_eq!(browser.get(&bob, "overview?minutes=5").status, 403);
+    }
+    assert_eq!(browser.try_login("hunter2", "x").status, 401);
     let line =
         eventually("the line", || node.lines_with("a login to the console has failed").pop());
     assert!(line.contains("WARN") && line.contains("127.0.0.1"), "{line}");

@@ -6,7 +6,7 @@ use std::error::Error as _;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, iter, thread};
+use std::{fmt, io, iter, thread};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::aws::AmazonS3Builder;
@@ -21,7 +21,7 @@ use ringlog_shard::uring;
 use tokio::sync::mpsc::{self, UnboundedSender};
 use tracing::Dispatch;
 
-use super::{Done, Store};
+use super::{Done, MESSAGE_END, MESSAGE_START, Store};
 
 /// One attempt ends after 30 seconds, unless `AWS_TIMEOUT` or `GOOGLE_TIMEOUT` says otherwise. The
 /// callers repeat what has failed, so a few quick retries are enough for throttling.
@@ -146,6 +146,22 @@ fn gcs(
     Ok(builder.with_bucket_name(bucket))
 }
 
+/// Explains why a client for GCS cannot be built. The library's text is left out, because it
+/// quotes a key that was given in place of a path, or that has the wrong form.
+fn gcs_failed(error: &Error, variables: &BTreeMap<String, String>) -> String {
+    let mut causes = iter::successors(error.source(), |&cause| cause.source());
+    let why = match causes.find_map(|cause| cause.downcast_ref::<io::Error>()) {
+        Some(error) => format!("Google's credentials cannot be read ({})", error.kind()),
+        None => "Google's credentials or settings are malformed".to_string(),
+    };
+    let names = variables_of(variables, "GOOGLE_").map(|(name, _)| name);
+    let places = Vec::from_iter(names.chain(["the default credentials of gcloud"])).join(", ");
+    format!(
+        "{why}. Check {places}. Only GOOGLE_SERVICE_ACCOUNT_KEY takes a key's JSON; the other \
+         variables for credentials take the path of its file"
+    )
+}
+
 /// The values of the variables that no error may quote.
 struct Secrets(Vec<String>);
 
@@ -214,7 +230,9 @@ impl Client {
         let secrets = Secrets::among(variables);
         let failed = |error: Error| secrets.hide(&format_args!("{error} ({})", cause(&error)));
         let store: Box<dyn ObjectStore> = match is_gcs {
-            true => Box::new(gcs(bucket, variables)?.build().map_err(failed)?),
+            true => {
+                Box::new(gcs(bucket, variables)?.build().map_err(|it| gcs_failed(&it, variables))?)
+            }
             false => Box::new(s3(bucket, variables)?.build().map_err(failed)?),
         };
         Ok(Client { store, prefix, is_gcs, secrets })
@@ -233,12 +251,17 @@ impl Client {
     fn describe(&self, error: &Error) -> String {
         let (whole, cause) = (error.to_string(), self.secrets.hide(&cause(error)));
         let parts = match status(&cause) {
-            Some(status) => [Some(status), element(&cause, "Code"), element(&cause, "Message")],
-            None => [Some(cause.split('<').next().unwrap_or_default()), None, None],
+            Some(status) => [Some(status), element(&cause, "Code")],
+            None => [Some(cause.split('<').next().unwrap_or_default()), None],
         };
-        let text = parts.into_iter().flatten().collect::<Vec<_>>().join(": ");
-        let text = text.chars().filter(|it| !it.is_control()).take(MESSAGE_CHARACTERS_MAX);
-        let text = String::from_iter(text);
+        let tidy = |text: &str| {
+            let kept = text.chars().filter(|it| !it.is_control()).take(MESSAGE_CHARACTERS_MAX);
+            String::from_iter(kept).replace('"', "'")
+        };
+        let mut text = tidy(&parts.into_iter().flatten().collect::<Vec<_>>().join(": "));
+        if let Some(message) = element(&cause, "Message") {
+            text += &format!("{MESSAGE_START}{}{MESSAGE_END}", tidy(message));
+        }
         match ["//169.254.169.254", "//metadata.google."].iter().any(|it| whole.contains(it)) {
             true => format!(
                 "the environment has no credentials, and the machine's metadata service gave \

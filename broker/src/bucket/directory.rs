@@ -11,11 +11,15 @@
 //!
 //! The directory itself is never created, because a missing one may be a share that is not mounted.
 //! A request takes as long as the file system does, so a hung mount holds it up without a limit.
+//!
+//! Others may be able to write to a share. So a request fails if a folder on its way is a symbolic
+//! link. A link can still appear after that check, so only names of our own are removed from temp.
 #![allow(clippy::disallowed_methods, reason = "these files are no shard's, and never simulated")]
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex};
@@ -25,6 +29,7 @@ use std::time::Duration;
 use ringlog_machines::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
 use ringlog_machines::tier::layout;
 use ringlog_shard::uring;
+use rustix::fs::OFlags;
 
 use super::{Done, Store};
 
@@ -36,6 +41,11 @@ const LOCK_PAUSE: Duration = Duration::from_millis(1);
 const LOCK_ATTEMPTS: u32 = 10_000;
 /// The folder for our own files. No part of a key begins with a dot.
 const OWN: &str = ".ringlog";
+/// The modes of new files and folders, before the umask. The backups hold credentials.
+const FILE_MODE: u32 = 0o660;
+const FOLDER_MODE: u32 = 0o770;
+/// The length of a name in the folder `temp`, in hexadecimal digits.
+const TEMPORARY_DIGITS: usize = 32;
 
 #[derive(Debug)]
 struct DirectoryStore(Sender<(Request, Done)>);
@@ -75,9 +85,28 @@ fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
+fn refuse_link(path: &Path) -> io::Result<()> {
+    match path.is_symlink() {
+        true => Err(io::Error::other(format!("{} is a symbolic link; remove it", path.display()))),
+        false => Ok(()),
+    }
+}
+
+/// Options that open a file for writing, and follow no link in its place.
+fn writing() -> fs::OpenOptions {
+    let mut options = File::options();
+    options.write(true).mode(FILE_MODE).custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
+    options
+}
+
+fn is_temporary(entry: &fs::DirEntry) -> bool {
+    let name = entry.file_name();
+    name.len() == TEMPORARY_DIGITS && name.as_encoded_bytes().iter().all(u8::is_ascii_hexdigit)
+}
+
 fn create_folder(path: &Path) -> io::Result<()> {
-    match fs::create_dir(path) {
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
+    match fs::DirBuilder::new().mode(FOLDER_MODE).create(path) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => refuse_link(path),
         result => result,
     }
 }
@@ -153,10 +182,13 @@ impl Directory {
     /// The file or folder for a key or prefix. A manifest with a forged name cannot lead outside.
     fn path(&self, key: &str) -> io::Result<PathBuf> {
         let mut parts = key.strip_suffix('/').unwrap_or(key).split('/');
-        match parts.any(|part| part.is_empty() || part.starts_with('.')) {
-            true => Err(io::Error::other(format!("{key:?} is not a valid key"))),
-            false => Ok(self.0.join(key)),
+        if parts.any(|part| part.is_empty() || part.starts_with('.')) {
+            return Err(io::Error::other(format!("{key:?} is not a valid key")));
         }
+        // With a slash at its end, the path of a link would stand for the link's target.
+        let path = self.0.join(key.trim_end_matches('/'));
+        self.folders_of(&path).try_for_each(refuse_link)?;
+        Ok(path)
     }
 
     /// The folders between the root and `path`, innermost first.
@@ -167,7 +199,7 @@ impl Directory {
     fn open_lock(&self, name: &str) -> io::Result<File> {
         create_folder(&self.0.join(OWN))?;
         let path = self.0.join(OWN).join(name);
-        File::options().read(true).write(true).create(true).truncate(false).open(path)
+        writing().read(true).create(true).truncate(false).open(path)
     }
 
     fn lock_names(&self) -> io::Result<File> {
@@ -181,13 +213,14 @@ impl Directory {
         create_folder(&temp)?;
         if lock.try_lock().is_ok() {
             // A leftover that cannot be removed must not make all puts fail.
-            fs::read_dir(&temp)?.flatten().for_each(|entry| drop(remove(&entry.path())));
+            let leftovers = fs::read_dir(&temp)?.flatten().filter(is_temporary);
+            leftovers.for_each(|entry| drop(remove(&entry.path())));
             lock.unlock()?;
         }
         wait_for(|| lock.try_lock_shared())?;
         let mut random = [0; 16];
         ringlog_shard::fs::random(&mut random)?;
-        let path = temp.join(format!("{:032x}", u128::from_be_bytes(random)));
+        let path = temp.join(format!("{:0TEMPORARY_DIGITS$x}", u128::from_be_bytes(random)));
         Ok(Temporary { path, _shared_lock: lock })
     }
 
@@ -220,7 +253,7 @@ impl Directory {
 
     fn put(&self, key: &str, bytes: &[u8], condition: &Condition) -> io::Result<Answer> {
         let (path, temporary) = (self.path(key)?, self.temporary()?);
-        let mut file = File::create_new(&temporary.path)?;
+        let mut file = writing().create_new(true).open(&temporary.path)?;
         file.write_all(bytes)?;
         file.sync_all()?;
         let lock = self.lock_names()?;

@@ -13,6 +13,9 @@ use std::sync::{Arc, mpsc};
 use ringlog_machines::tier::bucket::{Answer, BucketError, Request};
 
 const FORMS: &str = "expected s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or file:///DIRECTORY";
+/// These enclose a server's own words in an error. Those words have no double quotes.
+const MESSAGE_START: &str = " (message: \"";
+const MESSAGE_END: &str = "\")";
 
 /// Receives the answer to one request, on any thread. It must not block.
 pub type Done = Box<dyn FnOnce(Answer) + Send>;
@@ -61,6 +64,14 @@ pub fn ask(store: &dyn Store, request: Request) -> Answer {
     let (sender, answer) = mpsc::channel();
     store.send(request, Box::new(move |answer| drop(sender.send(answer))));
     answer.recv().unwrap_or_else(|_| Err(ended()))
+}
+
+/// Removes the words of the bucket's server from a text that quotes an error. They can name an
+/// account or a key, so they are not for readers who have not logged in.
+pub fn without_message(text: &str) -> String {
+    let mut parts = text.split(MESSAGE_START);
+    let first = parts.next().unwrap_or_default().to_string();
+    parts.fold(first, |text, part| text + part.split_once(MESSAGE_END).map_or("", |it| it.1))
 }
 
 fn ended() -> BucketError {

@@ -115,8 +115,8 @@ pub enum LogFormat {
 #[serde(rename_all = "lowercase")]
 pub enum ConsoleFlag {
     /// As `open` if --http-listen is on loopback and the broker has neither logins nor ACLs.
-    /// Otherwise as `login` if a listener has SASL and no ACL names a host. Otherwise the console
-    /// only says what to set.
+    /// Otherwise as `login` if a listener for clients has SASL and no ACL names a host. Otherwise
+    /// the console only says what to set.
     Auto,
     /// Users log in with their SASL credentials, and have their own rights.
     Login,

@@ -23,6 +23,9 @@ const NO_SASL: &str = "Other machines can reach this port, and no listener has S
 const SECURED: &str = "This broker has ACLs or asks clients to log in, but the console finds no \
                        listener with SASL. Add one, or let everyone in as User:ANONYMOUS with \
                        --console open (RINGLOG_CONSOLE=open).";
+const ONLY_BROKERS: &str = "Only the listener between brokers offers a login, and the console \
+                            would open a way to it past a firewall. To accept that, start the \
+                            broker with --console login (RINGLOG_CONSOLE=login).";
 const ONLY_CERTIFICATES: &str = "The broker's listeners need a client certificate, which the \
                                  console cannot show for a user. Add a SASL listener that needs \
                                  none.";
@@ -109,6 +112,14 @@ pub(super) fn resolve(
         _ => access(flag, why_not_open, &usable, inter_broker).map_err(String::from),
     };
     let access = report.check(origins.of("--console"), access).unwrap_or(ConsoleAccess::Off);
+    let is_chosen = flag != ConsoleFlag::Auto || flags.console_listener.is_some();
+    let is_private = |id| usable.iter().any(|(at, it)| *at == id && it.name == inter_broker);
+    let access = match access {
+        ConsoleAccess::Login(id) if !is_chosen && listeners.len() > 1 && is_private(id) => {
+            ConsoleAccess::Closed(ONLY_BROKERS)
+        }
+        access => access,
+    };
     if matches!(access, ConsoleAccess::Login(_)) && !is_local && !has_tls(sources) {
         let why = "browsers send the console's passwords without encryption. Write https:// before \
                    the address, unless a proxy in front of it has TLS";

@@ -13,6 +13,7 @@ use ringlog_machines::cluster::availability::{PartitionList, Shortage};
 use ringlog_machines::tier::replica::Problem;
 use serde_json::{Value, json};
 
+use crate::bucket;
 use crate::metrics::Snapshot;
 use crate::offline::Cause;
 use crate::status::{ControllerOutage, ProcessStatus};
@@ -84,7 +85,8 @@ pub struct Verdict {
 impl Verdict {
     /// Runs the checks. `word` is the status if none of them finds anything.
     fn of(survey: &Survey, checks: &[Check], word: &str) -> Verdict {
-        let reasons: Vec<String> = checks.iter().flat_map(|check| check(survey)).collect();
+        let found = checks.iter().flat_map(|check| check(survey));
+        let reasons: Vec<String> = found.map(|it| bucket::without_message(&it)).collect();
         let (is_good, opening) = (reasons.is_empty(), survey.status.opening);
         let mut body = match survey.shards {
             0 => json!({
@@ -397,6 +399,14 @@ mod tests {
             assert!(health(&survey).line().contains("The controller has stopped."));
             assert_eq!(ready(&survey).is_good, voters > 1);
         }
+    }
+
+    #[test]
+    fn the_words_of_the_buckets_server_are_left_out() {
+        let mut survey = Survey::default();
+        let problem = r#"It failed (403: Denied (message: "arn (a) is old")). Check it."#;
+        survey.status.backups.entry(0).or_default().problem = Some(problem.into());
+        assert_eq!(health(&survey).body["reasons"], json!(["It failed (403: Denied). Check it."]));
     }
 
     #[test]

@@ -341,6 +341,8 @@ pub enum BackupJob {
     Answered(bucket::Answer),
     /// A page of offsets was added to the body, and more follow after the cursor.
     Paged { draft: Box<Draft>, body: Vec<u8>, after: OffsetsCursor },
+    /// The offsets have passed the limit of a backup.
+    TooLarge,
     /// The backup is encoded.
     Sealed(Box<Sealed>),
 }

@@ -211,6 +211,27 @@ fn a_regular_expression_matches_only_the_topics_that_the_member_may_describe() {
 }
 
 #[test]
+fn a_member_whose_topics_another_user_has_subscribed_reveals_no_topic() {
+    use api::consumer_group_heartbeat::*;
+    let broker = start();
+    let mut admin = crate::groups::coordinator(&broker, "g");
+    admin.create("hidden", 1);
+    grant(&broker, &[(Read, Resource::group("g"))]);
+    let mut request = with!(ConsumerGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec!["hidden".into()]),
+        topic_partitions: Some(Vec::new()),
+    });
+    assert_eq!(admin.call::<_, ConsumerGroupHeartbeatResponse>(&API, 1, &request).errors(), []);
+    (request.subscribed_topic_names, request.subscribed_topic_regex) = (None, Some(String::new()));
+    let response: ConsumerGroupHeartbeatResponse = guest(&broker).call(&API, 1, &request);
+    assert_eq!(response.error_code, ErrorCode::TopicAuthorizationFailed);
+    assert_eq!(response.assignment, None);
+}
+
+#[test]
 fn the_regular_expression_of_another_member_reveals_no_topic() {
     use api::consumer_group_heartbeat::*;
     let broker = start();

@@ -116,6 +116,14 @@ impl Client {
 
     /// Creates a topic, which clients can use as soon as this returns.
     pub fn create(&mut self, name: &str, partitions: i32) -> Topic {
+        self.try_create(name, partitions).unwrap()
+    }
+
+    pub fn try_create(
+        &mut self,
+        name: &str,
+        partitions: i32,
+    ) -> Result<Topic, CreateTopicsResponse> {
         let topic = CreatableTopic {
             name: name.into(),
             num_partitions: partitions,
@@ -124,8 +132,10 @@ impl Client {
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
         let response: CreateTopicsResponse = self.call(&api::create_topics::API, 7, &request);
-        assert_eq!(response.topics[0].error_code, ErrorCode::None, "{response:?}");
-        Topic { name: name.into(), id: response.topics[0].topic_id }
+        match response.topics[0].error_code {
+            ErrorCode::None => Ok(Topic { name: name.into(), id: response.topics[0].topic_id }),
+            _ => Err(response),
+        }
     }
 
     pub fn delete(&mut self, name: &str) {

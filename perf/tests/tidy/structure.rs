@@ -22,7 +22,10 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("restore", &["tool", "node", "config", "bucket"]),
     ("tool", &["admin", "config", "bucket"]),
     ("control", &["node", "api", "config", "status", "planted"]),
-    ("http", &["admin", "lag", "node", "metrics", "config", "offline", "status", "clocks"]),
+    (
+        "http",
+        &["admin", "lag", "node", "metrics", "config", "bucket", "offline", "status", "clocks"],
+    ),
     ("lag", &["admin", "node", "metrics", "config", "clocks"]),
     ("admin", &["config"]),
     ("node", &["api", "connections", "metrics", "config", "offline", "status", "planted"]),

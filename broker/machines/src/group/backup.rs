@@ -8,6 +8,9 @@ use super::fetch::is_of_deleted_topic;
 use crate::coordinator::TopicsView;
 use crate::tier::backup::CommittedOffsets;
 
+/// This many bytes of a group's id or of the clients' strings count as one more offset in a page.
+const BYTES_PER_OFFSET: usize = 256;
+
 /// The group and the topic after which the next page begins.
 pub type OffsetsCursor = (Arc<str>, Arc<str>);
 
@@ -36,7 +39,8 @@ impl Groups {
                         partitions: live.collect(),
                     });
                 }
-                visited += committed.len();
+                let strings: usize = committed.values().map(|it| it.metadata.len()).sum();
+                visited += committed.len() + (group.len() + strings) / BYTES_PER_OFFSET;
                 if visited >= offsets_max {
                     return (page, Some((Arc::clone(group), Arc::clone(topic))));
                 }

@@ -88,8 +88,10 @@ pub(super) struct Console {
     sessions: Mutex<Sessions>,
     pace: Pace,
     requests: Mutex<Requests>,
-    /// Limits the lines about failed logins and refusals in one [`TICK`].
-    limiter: Mutex<LogLimiter>,
+    /// Limits the lines about refusals in one [`TICK`].
+    refusal_lines: Mutex<LogLimiter>,
+    /// The same for failed logins. They have their own limit, so that refusals cannot hide them.
+    login_lines: Mutex<LogLimiter>,
     logins: Arc<Semaphore>,
 }
 
@@ -121,7 +123,8 @@ impl Console {
             sessions: Mutex::default(),
             pace: Pace::new(clocks),
             requests: Mutex::default(),
-            limiter: Mutex::default(),
+            refusal_lines: Mutex::default(),
+            login_lines: Mutex::default(),
             logins: Arc::new(Semaphore::new(LOGINS_MAX)),
         });
         if listener.is_some() {
@@ -142,7 +145,8 @@ impl Console {
             }
             self.change_sessions(|sessions, now| sessions.expire(now));
             self.clients.iter().for_each(Clients::close_old);
-            lock(&self.limiter).report();
+            lock(&self.refusal_lines).report();
+            lock(&self.login_lines).report();
             tokio::time::sleep(TICK).await;
         }
     }
@@ -290,7 +294,7 @@ impl Console {
         if let Err(problem) = checked.await.map_err(|_| Problem::busy())? {
             // The broker logs the failure too, but sees only its own address. The name is left out,
             // because it may be a password in the wrong field.
-            if lock(&self.limiter).allow() {
+            if lock(&self.login_lines).allow() {
                 tracing::warn!(%peer, "a login to the console has failed");
             }
             return Err(problem);
@@ -334,7 +338,7 @@ impl Console {
             let has_failed = |kind| answer.as_ref().is_err_and(|problem| problem.is(kind));
             if has_failed(ErrorKind::LoginFailed) {
                 console.end_session(&user);
-            } else if has_failed(ErrorKind::NotAuthorized) && lock(&console.limiter).allow() {
+            } else if has_failed(ErrorKind::NotAuthorized) && lock(&console.refusal_lines).allow() {
                 tracing::warn!(%peer, user = ?name, "access was refused to a user of the console");
             }
             answer

@@ -108,6 +108,7 @@ impl Backups {
         let next = match job {
             BackupJob::Answered(answer) => writer.answered(cx.core.steady_ms(), answer),
             BackupJob::Sealed(sealed) => writer.sealed(*sealed),
+            BackupJob::TooLarge => writer.too_large(cx.core.steady_ms()),
             BackupJob::Paged { draft, body, after } => {
                 return self.encode(cx, coordinators, (draft, body), Some(after));
             }
@@ -152,6 +153,7 @@ impl Backups {
         cx.spawn_unordered(move || {
             CommittedOffsets::append(&page, &mut body);
             Completion::Backup(match next {
+                _ if body.len() > backup::OFFSETS_BYTES_MAX => BackupJob::TooLarge,
                 Some(after) => BackupJob::Paged { draft, body, after },
                 None => seal(*draft, body),
             })

@@ -110,8 +110,14 @@ impl ConsumerGroup {
                 || request.subscribed_topic_regex.is_some())
             && request.topic_partitions.is_some();
         // The rights can change at any time, so an assignment that depends on them is always sent.
-        let rights = client.rights.as_deref().filter(|_| member.regex().is_some());
-        let tells = joins || is_full || decided.assignment_changed || rights.is_some();
+        let rights = client.rights.as_deref();
+        let always_tells = rights.is_some() && member.regex().is_some();
+        let tells = joins || is_full || decided.assignment_changed || always_tells;
+        // Other members get an assignment only once, so they would never learn what it leaves out.
+        if tells && !always_tells && !member.topics.iter().all(|name| may_see(rights, name)) {
+            let message = "The member may not describe all topics of its subscription.";
+            return Err(GroupError::new(ErrorCode::TopicAuthorizationFailed, message));
+        }
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(member.id.clone()),
             member_epoch: member.epoch,
@@ -375,16 +381,15 @@ fn updated(before: &Member, client: &Client, request: &ConsumerGroupHeartbeatReq
     member
 }
 
+fn may_see(rights: Option<&KeptRights>, topic: &str) -> bool {
+    rights.is_none_or(|it| it.allows(Operation::Describe, Resource::topic(topic)))
+}
+
 /// The member's assignment, without the topics that `rights` hide. Its regular expression may have
-/// been resolved with the rights of another member.
+/// been resolved, or its group upgraded, with the rights of another member.
 fn assignment(at: &Context<'_>, member: &Member, rights: Option<&KeptRights>) -> Assignment {
-    let may_see = |topic: Uuid, rights: &KeptRights| {
-        at.topics
-            .with_id(topic)
-            .is_some_and(|(name, _)| rights.allows(Operation::Describe, Resource::topic(name)))
-    };
-    let shown =
-        member.assigned.iter().filter(|(topic, _)| rights.is_none_or(|it| may_see(**topic, it)));
+    let is_visible = |id| at.topics.with_id(id).is_some_and(|(name, _)| may_see(rights, name));
+    let shown = member.assigned.iter().filter(|(id, _)| rights.is_none() || is_visible(**id));
     let of_topic = |(topic, of): (&Uuid, &BTreeMap<i32, i32>)| TopicPartitions {
         topic_id: *topic,
         partitions: of.keys().copied().collect(),

@@ -11,6 +11,7 @@
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use ::regex::bytes::{Regex, RegexBuilder};
+use regex_syntax::ast::{self, Ast, Flag, parse::ParserBuilder};
 
 /// The maximum length of a regular expression, in bytes.
 pub(super) const REGEX_BYTES_MAX: usize = 4 << 10;
@@ -24,6 +25,11 @@ const STATE_BYTES: usize = 32;
 const UNICODE_CLASSES_MAX: usize = 16;
 /// An upper bound, in bytes, on the length of a named class such as `[:alpha:]`.
 const CLASS_NAME_BYTES_MAX: usize = 32;
+/// The named classes that RE2 and the crate know.
+const CLASS_NAMES: [&str; 14] = [
+    "alnum", "alpha", "ascii", "blank", "cntrl", "digit", "graph", "lower", "print", "punct",
+    "space", "upper", "word", "xdigit",
+];
 /// The size limit of the lazy DFA's cache, in bytes.
 const DFA_BYTES_MAX: usize = 1 << 20;
 /// The largest count that RE2 accepts in a repetition such as `a{n,m}`.
@@ -56,7 +62,8 @@ pub fn compile(pattern: &str) -> Result<Expression, String> {
     if pattern.len() > REGEX_BYTES_MAX {
         return Err("expression is too long".to_string());
     }
-    let (text, ignores_case) = translated(pattern)?;
+    let text = translated(pattern)?;
+    let ignores_case = ignores_case(&text)?;
     let whole = format!(r"\A(?:{text})\z");
     for program_bytes in PROGRAM_BYTES {
         let mut builder = RegexBuilder::new(&whole);
@@ -81,16 +88,49 @@ pub fn compile(pattern: &str) -> Result<Expression, String> {
 
 const TOO_LARGE: &str = "expression is too large";
 const ONLY_ASCII: &str = "an expression that ignores case may have only classes of ASCII";
+const UNSUPPORTED: &str = "invalid or unsupported Perl syntax";
 
-/// Returns the expression in the crate's syntax, and whether any part of it ignores case.
-fn translated(pattern: &str) -> Result<(String, bool), String> {
+/// Whether any part of a translated expression ignores case. The crate's own parser finds the
+/// flags, so a text that [`translated`] reads differently cannot hide one.
+fn ignores_case(text: &str) -> Result<bool, String> {
+    struct FlagFinder(bool);
+
+    impl ast::Visitor for FlagFinder {
+        type Output = bool;
+        type Err = String;
+
+        fn visit_pre(&mut self, node: &Ast) -> Result<(), String> {
+            let flags = match node {
+                Ast::Flags(set) => Some(&set.flags),
+                Ast::Group(group) => group.flags(),
+                _ => None,
+            };
+            let sets = |flag| flags.is_some_and(|it| it.flag_state(flag) == Some(true));
+            if sets(Flag::Unicode) || sets(Flag::IgnoreWhitespace) {
+                return Err(UNSUPPORTED.to_string());
+            }
+            self.0 |= sets(Flag::CaseInsensitive);
+            Ok(())
+        }
+
+        fn finish(self) -> Result<bool, String> {
+            Ok(self.0)
+        }
+    }
+
+    let tree = ParserBuilder::new().octal(true).build().parse(text);
+    ast::visit(&tree.map_err(|error| error.kind().to_string())?, FlagFinder(false))
+}
+
+/// Returns the expression in the crate's syntax.
+fn translated(pattern: &str) -> Result<String, String> {
     let classes = pattern.matches(r"\p").count() + pattern.matches(r"\P").count();
     if classes > UNICODE_CLASSES_MAX {
         return Err(TOO_LARGE.to_string());
     }
     let mut out = String::with_capacity(pattern.len());
     let mut rest = pattern;
-    let (mut depth, mut ignores_case) = (0_usize, false);
+    let mut depth = 0_usize;
     while let Some(first) = rest.chars().next() {
         let used = match first {
             '\\' => escape(rest, false, &mut out)?,
@@ -98,7 +138,7 @@ fn translated(pattern: &str) -> Result<(String, bool), String> {
             '{' => repetition(rest, &mut out)?,
             '(' => {
                 depth += 1;
-                group(rest, &mut ignores_case, &mut out)?
+                group(rest, &mut out)?
             }
             ')' => {
                 // `a)(b` is invalid, but would become valid once `compile` wraps it in a group.
@@ -113,7 +153,7 @@ fn translated(pattern: &str) -> Result<(String, bool), String> {
         };
         rest = &rest[used..];
     }
-    Ok((out, ignores_case))
+    Ok(out)
 }
 
 /// Translates the escape that `text` begins with; returns its length.
@@ -173,6 +213,10 @@ fn class(text: &str, out: &mut String) -> Result<usize, String> {
         if rest.starts_with("[:")
             && let Some(end) = class_name_end(rest)
         {
+            let name = rest.get(2..end).unwrap_or_default();
+            if !CLASS_NAMES.contains(&name.strip_prefix('^').unwrap_or(name)) {
+                return Err("invalid name of a class".to_string());
+            }
             out.push_str(&rest[..end + 2]);
             at += end + 2;
             continue;
@@ -246,18 +290,18 @@ fn count(text: &str) -> Option<&str> {
 
 /// Translates the parenthesis that `text` begins with; returns its length. Flags that RE2 does not
 /// have are refused.
-fn group(text: &str, ignores_case: &mut bool, out: &mut String) -> Result<usize, String> {
+fn group(text: &str, out: &mut String) -> Result<usize, String> {
     out.push('(');
     let Some(flags) = text.strip_prefix("(?") else { return Ok(1) };
-    if flags.starts_with("P<") || flags.starts_with('<') {
-        return Ok(1);
+    if let Some(name) = flags.strip_prefix("P<").or(flags.strip_prefix('<')) {
+        let after = name.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || it == '_');
+        return if after.starts_with('>') { Ok(1) } else { Err(UNSUPPORTED.to_string()) };
     }
     let end = flags.find([':', ')']);
     let known = end.is_some_and(|end| flags[..end].chars().all(|flag| "imsU-".contains(flag)));
     if !known {
-        return Err("invalid or unsupported Perl syntax".to_string());
+        return Err(UNSUPPORTED.to_string());
     }
-    *ignores_case |= flags.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'i');
     Ok(1)
 }
 
@@ -355,7 +399,7 @@ mod tests {
         for unit in units {
             let text = filled(unit);
             let translated = super::translated(&text);
-            assert!(translated.is_err() || translated.is_ok_and(|t| t.0.len() <= 8 * text.len()));
+            assert!(translated.is_err() || translated.is_ok_and(|t| t.len() <= 8 * text.len()));
             let _ = compile(&text);
         }
         assert_eq!(super::count(&filled("{1")), None);
@@ -371,6 +415,18 @@ mod tests {
                 assert_eq!(compile(&pattern).expect_err(class), super::ONLY_ASCII);
             }
         }
+    }
+
+    #[test]
+    fn rule_75_no_flag_can_be_hidden() {
+        for before in ["(?P<a[>)", "[[:a]]:]"] {
+            let hiding = |flags: &str| format!("{before}(?{flags})]");
+            assert!(compile(&hiding("i")).is_err(), "{before}");
+            assert_eq!(super::ignores_case(&hiding("i")), Ok(true));
+            assert_eq!(super::ignores_case(&hiding("s-i")), Ok(false));
+            assert!(["u", "x"].iter().all(|flag| super::ignores_case(&hiding(flag)).is_err()));
+        }
+        assert!(compile("[[:]]").is_err());
     }
 
     #[test]

@@ -39,3 +39,20 @@ fn the_pages_of_a_backup_have_each_restored_offset_once() {
         assert_eq!(found, entries);
     }
 }
+
+#[test]
+fn long_strings_make_a_page_shorter() {
+    for (id_bytes, note_bytes) in [(30_000, 0), (1, 30_000)] {
+        let entry = |group: i32| CommittedOffsets {
+            group: group.to_string().repeat(id_bytes),
+            topic: "a".into(),
+            topic_id: uuid(1).to_string(),
+            partitions: vec![(0, 0, "x".repeat(note_bytes))],
+        };
+        let segment = offsets_segment(&[entry(1), entry(2)], 7, 1);
+        let mut machine = Machine::new(Kind::Groups, &BrokerDefaults::default(), Clock::default());
+        coordinator::replay(&mut machine, &mut Codecs::new(), &segment, 0).unwrap();
+        let (page, next) = machine.groups().unwrap().page_of_offsets(None, 100, &Topics::new());
+        assert_eq!((page.len(), next.is_some()), (1, true));
+    }
+}

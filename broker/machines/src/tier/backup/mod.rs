@@ -27,6 +27,9 @@ use crate::metadata::snapshot::{self, SnapshotError, SnapshotId};
 pub const METADATA_KEY: &str = "metadata/snapshot";
 /// The prefix of the keys of the backups of committed offsets.
 pub const OFFSETS_PREFIX: &str = "offsets/";
+/// The largest body of a backup of committed offsets, in bytes. Clients decide how many offsets
+/// there are, and a backup is built in memory.
+pub const OFFSETS_BYTES_MAX: usize = 64 << 20;
 /// The most ids in [`Head::origin`]. That keeps a head within the range that a writer reads.
 const ORIGIN_IDS_MAX: usize = 32;
 

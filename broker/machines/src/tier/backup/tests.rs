@@ -115,6 +115,17 @@ fn failed_requests_are_repeated_soon_and_reported_when_they_last() {
 }
 
 #[test]
+fn a_backup_that_is_too_large_is_reported_until_one_fits() {
+    let (mut bucket, mut writer) = (Bucket::default(), writer());
+    let Next::Ask(get) = writer.begin(0, INTERVAL_MS, head(1, 0, 1)) else { panic!("it reads") };
+    assert!(matches!(writer.answered(0, bucket.answer(get)), Next::Encode(_)));
+    assert!(matches!(writer.too_large(0), Next::Done));
+    assert!(writer.report(0).is_some_and(|it| it.contains("more than 64 MiB")));
+    assert_eq!(bucket.round(&mut writer, head(1, 0, 2), "small"), "small");
+    assert_eq!(writer.report(0), None);
+}
+
+#[test]
 fn every_flipped_bit_and_every_cut_is_noticed() {
     let backup = Backup::new(head(1, 2, 3), b"two\nlines\n".to_vec());
     let bytes = backup.encode();

@@ -5,7 +5,7 @@
 //! new backup from somebody else leaves this round to that writer. So one broker does the work, and
 //! another takes over within two rounds when it dies or loses its access to the bucket.
 
-use super::{Backup, Head};
+use super::{Backup, Head, OFFSETS_BYTES_MAX};
 use crate::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
 
 /// How many task intervals lie between two rounds. That is a minute by default.
@@ -28,6 +28,8 @@ pub enum Problem {
     Restored,
     /// The backup in the bucket comes from another log; see [`Head::origin`].
     OtherOrigin,
+    /// The committed offsets take more than [`OFFSETS_BYTES_MAX`].
+    TooLarge,
 }
 
 /// What the caller has to do next for a [`Writer`].
@@ -151,6 +153,11 @@ impl Writer {
                  `ringlog restore`. Otherwise delete the object, and a new one is written"
                     .into()
             }
+            Problem::TooLarge => format!(
+                "The offsets in that partition of __consumer_offsets take more than {} MiB. \
+                 Delete groups that are not needed, above all those with very long ids",
+                OFFSETS_BYTES_MAX >> 20
+            ),
         };
         Some(format!("The backup {} is not being updated. {why}.", self.key))
     }
@@ -186,6 +193,12 @@ impl Writer {
         let Some((own, request)) = put else { return self.succeed() };
         self.phase = Phase::Writing(own);
         Next::Ask(request)
+    }
+
+    /// Ends a [`Next::Encode`] whose body has passed [`OFFSETS_BYTES_MAX`]. The old backup stays.
+    pub fn too_large(&mut self, now_ms: i64) -> Next {
+        self.phase = Phase::Idle;
+        self.fail(now_ms, Problem::TooLarge)
     }
 
     fn compare(&mut self, now_ms: i64, own: Head, found: Head, version: Version) -> Next {
