@@ -249,8 +249,9 @@ fn play(
         await_uploads(&mut cluster, promises)?;
     }
     workload.finish(&mut cluster, ClientErrors::Allowed, promises)?;
+    // The S3 server's address ends with the cluster's network.
+    s3.as_ref().map(|s3| s3.verify(place, promises)).transpose()?;
     replicas::finish(cluster, promises)?;
-    s3.map(|s3| s3.verify(place, promises)).transpose()?;
     Ok(stalls)
 }
 
