@@ -34,6 +34,7 @@ mod planted;
 pub mod quorum;
 pub mod quota;
 pub mod rules;
+pub mod share;
 pub mod slab;
 pub mod space;
 pub mod tier;
