@@ -1,5 +1,5 @@
 //! The records of Kafka's internal topics. This module has those of the metadata log,
-//! `__cluster_metadata`. [`group`] and [`txn`] have those of the coordinators.
+//! `__cluster_metadata`. [`group`], [`share`] and [`txn`] have those of the coordinators.
 //!
 //! ```text
 //! data record:     key null
@@ -17,6 +17,9 @@ pub mod control;
 pub mod coordinator;
 pub mod group;
 mod security;
+pub mod share;
+pub mod share_group;
+pub mod streams_group;
 mod topic;
 pub mod txn;
 
@@ -32,6 +35,7 @@ pub use security::{
     RemoveAccessControlEntryRecord, RemoveDelegationTokenRecord, RemoveUserScramCredentialRecord,
     UserScramCredentialRecord,
 };
+pub use share::ShareRecord;
 pub use topic::{
     AbortTransactionRecord, BeginTransactionRecord, ClearElrRecord, ConfigRecord,
     EndTransactionRecord, FeatureLevelRecord, LEADER_KEEP, NoOpRecord, PartitionChangeRecord,

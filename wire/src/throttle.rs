@@ -25,7 +25,12 @@ fn position(api: &Api, version: i16, body: &[u8]) -> Option<usize> {
         api::sasl_handshake::API
         | api::sasl_authenticate::API
         | api::write_txn_markers::API
-        | api::describe_quorum::API => None,
+        | api::describe_quorum::API
+        | api::initialize_share_group_state::API
+        | api::read_share_group_state::API
+        | api::write_share_group_state::API
+        | api::delete_share_group_state::API
+        | api::read_share_group_state_summary::API => None,
         api::produce::API => after::<Vec<TopicProduceResponse>>(form, body, 0),
         api::api_versions::API if version == 0 => None,
         api::api_versions::API => after::<Vec<ApiVersion>>(form, body, size_of::<i16>()),

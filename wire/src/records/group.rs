@@ -1,9 +1,25 @@
 //! What the group coordinators write to `__consumer_offsets`; see [`super::coordinator`] for the
 //! framing.
 //!
-//! Share groups' and streams groups' records are [`GroupRecord::Unknown`].
+//! The keys and values of share groups are in [`super::share_group`], and those of streams groups
+//! in [`super::streams_group`].
 
 use super::coordinator::coordinator_records;
+pub use super::share_group::{
+    ShareGroupCurrentMemberAssignmentKey, ShareGroupCurrentMemberAssignmentValue,
+    ShareGroupMemberMetadataKey, ShareGroupMemberMetadataValue, ShareGroupMetadataKey,
+    ShareGroupMetadataValue, ShareGroupStatePartitionMetadataKey,
+    ShareGroupStatePartitionMetadataValue, ShareGroupTargetAssignmentMemberKey,
+    ShareGroupTargetAssignmentMemberValue, ShareGroupTargetAssignmentMetadataKey,
+    ShareGroupTargetAssignmentMetadataValue,
+};
+pub use super::streams_group::{
+    StreamsGroupCurrentMemberAssignmentKey, StreamsGroupCurrentMemberAssignmentValue,
+    StreamsGroupMemberMetadataKey, StreamsGroupMemberMetadataValue, StreamsGroupMetadataKey,
+    StreamsGroupMetadataValue, StreamsGroupTargetAssignmentMemberKey,
+    StreamsGroupTargetAssignmentMemberValue, StreamsGroupTargetAssignmentMetadataKey,
+    StreamsGroupTargetAssignmentMetadataValue, StreamsGroupTopologyKey, StreamsGroupTopologyValue,
+};
 use crate::message::{messages, nullable_struct};
 use crate::uuid::Uuid;
 
@@ -56,11 +72,62 @@ coordinator_records! {
             ConsumerGroupCurrentMemberAssignmentKey,
             ConsumerGroupCurrentMemberAssignmentValue
         ) 0-0, written |_| 0;
+        /// The subscription and client details of a share group's member.
+        10 ShareGroupMemberMetadata(ShareGroupMemberMetadataKey, ShareGroupMemberMetadataValue) 0-0,
+            written |_| 0;
+        /// A share group's epoch.
+        11 ShareGroupMetadata(ShareGroupMetadataKey, ShareGroupMetadataValue) 0-0, written |_| 0;
+        /// The epoch of a share group's target assignment.
+        12 ShareGroupTargetAssignmentMetadata(
+            ShareGroupTargetAssignmentMetadataKey,
+            ShareGroupTargetAssignmentMetadataValue
+        ) 0-0, written |_| 0;
+        /// The target assignment of a share group's member.
+        13 ShareGroupTargetAssignmentMember(
+            ShareGroupTargetAssignmentMemberKey,
+            ShareGroupTargetAssignmentMemberValue
+        ) 0-0, written |_| 0;
+        /// The current assignment of a share group's member.
+        14 ShareGroupCurrentMemberAssignment(
+            ShareGroupCurrentMemberAssignmentKey,
+            ShareGroupCurrentMemberAssignmentValue
+        ) 0-0, written |_| 0;
+        /// The partitions for which a share group has state at the share coordinator.
+        15 ShareGroupStatePartitionMetadata(
+            ShareGroupStatePartitionMetadataKey,
+            ShareGroupStatePartitionMetadataValue
+        ) 0-0, written |_| 0;
         /// The topics that a consumer group's regular expression matches.
         16 ConsumerGroupRegularExpression(
             ConsumerGroupRegularExpressionKey,
             ConsumerGroupRegularExpressionValue
         ) 0-0, written |_| 0;
+        /// A streams group's epoch.
+        17 StreamsGroupMetadata(StreamsGroupMetadataKey, StreamsGroupMetadataValue) 0-0,
+            written |_| 0;
+        /// The client details of a streams group's member.
+        19 StreamsGroupMemberMetadata(
+            StreamsGroupMemberMetadataKey,
+            StreamsGroupMemberMetadataValue
+        ) 0-0, written |_| 0;
+        /// The epoch of a streams group's target assignment.
+        20 StreamsGroupTargetAssignmentMetadata(
+            StreamsGroupTargetAssignmentMetadataKey,
+            StreamsGroupTargetAssignmentMetadataValue
+        ) 0-0, written |_| 0;
+        /// The target assignment of a streams group's member.
+        21 StreamsGroupTargetAssignmentMember(
+            StreamsGroupTargetAssignmentMemberKey,
+            StreamsGroupTargetAssignmentMemberValue
+        ) 0-0, written |_| 0;
+        /// The current assignment of a streams group's member.
+        22 StreamsGroupCurrentMemberAssignment(
+            StreamsGroupCurrentMemberAssignmentKey,
+            StreamsGroupCurrentMemberAssignmentValue
+        ) 0-0, written |_| 0;
+        /// A streams group's topology.
+        23 StreamsGroupTopology(StreamsGroupTopologyKey, StreamsGroupTopologyValue) 0-0,
+            written |_| 0;
     }
 }
 

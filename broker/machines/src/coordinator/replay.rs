@@ -5,7 +5,7 @@
 //! and reported, and its key keeps its previous value until compaction removes that. (Kafka stops
 //! loading there, so one bad record can cost a whole partition of groups or transactional ids.
 //! Skipping is safe because the coordinator never wrote the record, so no response depended on it.)
-//! Records of unknown types, such as those of share and streams groups, are skipped, as in Kafka.
+//! Records of unknown types are skipped, as in Kafka.
 
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::batch::{Batch, BatchError, Codecs, Compression, INFLATED_BYTES_MAX};
@@ -220,8 +220,8 @@ mod tests {
         (Some(written), Some(told))
     }
 
-    fn share_group() -> KeyAndValue {
-        (Some(b"\x00\x0b\x00\x01s".to_vec()), Some(b"\x00\x00whatever".to_vec()))
+    fn of_unknown_type() -> KeyAndValue {
+        (Some(b"\x00\x63\x00\x01s".to_vec()), Some(b"\x00\x00whatever".to_vec()))
     }
 
     /// What is taken of a log, and what is told of the rest.
@@ -256,7 +256,7 @@ mod tests {
             (Kind::Groups, commit(7), of_groups),
             (Kind::Transactions, transaction(1), of_transactions),
         ] {
-            let all = [&[good.clone(), share_group()][..], &bad, &[good]].concat();
+            let all = [&[good.clone(), of_unknown_type()][..], &bad, &[good]].concat();
             let end = all.len() as i64;
             let (taken, done) = read(kind, &batch(0, &all));
             assert_eq!(taken, [0, end - 1], "{kind:?}: {done:?}");

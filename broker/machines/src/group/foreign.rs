@@ -9,26 +9,12 @@ use ringlog_wire::ErrorCode;
 use super::Groups;
 use super::event::Event;
 
-/// The record types that say that a group exists: ShareGroupMetadata and StreamsGroupMetadata.
-const GROUP_RECORD_TYPES: [i16; 2] = [11, 17];
-
-/// The group id in the key of such a record: the type, the id's length, and the id.
-fn group_of_key(key: &[u8]) -> Option<&str> {
-    let (record_type, rest) = key.split_first_chunk()?;
-    let (length, rest) = rest.split_first_chunk()?;
-    let id = rest.get(..usize::from(u16::from_be_bytes(*length)))?;
-    str::from_utf8(id)
-        .ok()
-        .filter(|_| GROUP_RECORD_TYPES.contains(&i16::from_be_bytes(*record_type)))
-}
-
 impl Groups {
-    /// Applies a record of an unknown type. `exists` is false for a tombstone.
-    pub(super) fn apply_foreign(&mut self, key: &[u8], exists: bool) {
-        match group_of_key(key) {
-            Some(id) if exists => drop(self.foreign.insert(id.into())),
-            Some(id) => drop(self.foreign.remove(id)),
-            None => {}
+    /// Notes whether a share or streams group with this id exists.
+    pub(super) fn apply_foreign(&mut self, id: &str, exists: bool) {
+        match exists {
+            true => drop(self.foreign.insert(id.into())),
+            false => drop(self.foreign.remove(id)),
         }
     }
 

@@ -319,7 +319,12 @@ impl Groups {
                 self.insert(id.clone(), Group::Classic(Box::new(ClassicGroup::read(id, value))));
             }
             GroupRecord::GroupMetadata { key, value: None } => self.remove_group(&key.group),
-            GroupRecord::Unknown { key, value } => self.apply_foreign(&key, value.is_some()),
+            GroupRecord::ShareGroupMetadata { key, value } => {
+                self.apply_foreign(&key.group_id, value.is_some());
+            }
+            GroupRecord::StreamsGroupMetadata { key, value } => {
+                self.apply_foreign(&key.group_id, value.is_some());
+            }
             record => self.apply_consumer(&record),
         }
     }

@@ -198,12 +198,12 @@ fn a_topic_does_not_inherit_offsets_when_the_coordinator_missed_the_deletion() {
 fn offsets_of_a_streams_group_stay_until_the_group_is_deleted() {
     let mut bench = Bench::new();
     let request = commits("a", &[(0, 7)]);
-    let key = [&[0, 17, 0, request.group_id.len() as u8], request.group_id.as_bytes()].concat();
+    let id = request.group_id.clone();
     bench.commit(8, request);
-    bench.groups.apply_foreign(&key, true);
+    bench.groups.apply_foreign(&id, true);
     bench.pass(2 * RETENTION);
     assert_eq!(bench.fetch("a", &[0], true), [(7, NONE)]);
-    bench.groups.apply_foreign(&key, false);
+    bench.groups.apply_foreign(&id, false);
     bench.pass(2 * CHECK);
     assert_eq!(bench.fetch("a", &[0], true), [(-1, NONE)]);
 }
