@@ -37,7 +37,7 @@ pub use error::BatchError;
 pub use inflate::{Codecs, INFLATED_BYTES_MAX};
 pub use marker::TransactionEnd;
 pub use record::{Record, RecordHeaderIter, RecordIter, WalkSummary};
-pub use slices::{Run, end_offset};
+pub use slices::{Outline, Run, end_offset, outlines};
 pub use stream::Seen;
 
 use deflate::Encoder;

@@ -1,18 +1,19 @@
 //! Reads batches that lie across several slices of memory.
 
-use super::OVERHEAD_BYTES;
+use std::ops::Range;
 
-/// | 0 base offset i64 | 8 length of what follows i32 | … | 23 last offset delta i32 | of a batch.
-const BASE_OFFSET_AT: usize = 0;
-const LENGTH_AT: usize = BASE_OFFSET_AT + size_of::<i64>();
-const LAST_OFFSET_DELTA_AT: usize = 23;
+use super::{
+    ATTRIBUTES_AT, BASE_OFFSET_AT, CONTROL, HEADER_BYTES, LAST_OFFSET_DELTA_AT, LENGTH_AT,
+    OVERHEAD_BYTES, PRODUCER_ID_AT, RECORDS_COUNT_AT, TRANSACTIONAL,
+};
+
+/// The first bytes of a batch, which say where it ends in bytes and in offsets.
 const LOOKED_AT_BYTES: usize = LAST_OFFSET_DELTA_AT + size_of::<i32>();
-const _: () = assert!(LENGTH_AT + size_of::<i32>() == OVERHEAD_BYTES);
 
 /// The offset after the last of these batches. A batch may span two slices. The batches must be
 /// whole and valid, as those that a log returns are. Returns `None` if there is no batch.
 pub fn end_offset<'a>(slices: impl Iterator<Item = &'a [u8]>) -> Option<i64> {
-    walk(slices, |_| {})
+    heads::<LOOKED_AT_BYTES>(slices).last().map(|head| offsets(&head).end)
 }
 
 /// A summary of consecutive batches.
@@ -31,37 +32,78 @@ impl Run {
     /// Summarizes the batches in `slices`, which may be any bytes. Returns `None` if they are too
     /// short for a batch.
     pub fn of<'a>(slices: impl Iterator<Item = &'a [u8]>) -> Option<Run> {
-        let (mut bytes, mut headers_crc) = (0, 0);
-        let end_offset = walk(slices.inspect(|slice| bytes += slice.len()), |header| {
-            headers_crc = crc32c::crc32c_append(headers_crc, header)
-        })?;
-        Some(Run { end_offset, bytes, headers_crc })
+        let (mut bytes, mut headers_crc, mut end_offset) = (0, 0, None);
+        for head in heads::<LOOKED_AT_BYTES>(slices.inspect(|slice| bytes += slice.len())) {
+            headers_crc = crc32c::crc32c_append(headers_crc, &head);
+            end_offset = Some(offsets(&head).end);
+        }
+        Some(Run { end_offset: end_offset?, bytes, headers_crc })
     }
 }
 
-/// Calls `visit` with the first bytes of each batch, and returns the offset after the last batch.
-fn walk<'a>(slices: impl Iterator<Item = &'a [u8]>, mut visit: impl FnMut(&[u8])) -> Option<i64> {
-    let (mut end, mut header, mut have, mut skip) = (None, [0; LOOKED_AT_BYTES], 0, 0);
-    for mut rest in slices {
-        while !rest.is_empty() {
+/// What the header of a batch says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outline {
+    /// Where the batch lies, counted from the start of the first slice.
+    pub bytes: Range<usize>,
+    /// Its offsets.
+    pub offsets: Range<i64>,
+    /// Whether it has records for applications. A marker has none, nor has an emptied batch.
+    pub has_data: bool,
+    /// The producer's id, if the batch belongs to a transaction.
+    pub transaction: Option<i64>,
+}
+
+/// The outline of each batch. The batches must be whole and valid, as those that a log returns are.
+pub fn outlines<'a>(slices: impl Iterator<Item = &'a [u8]>) -> impl Iterator<Item = Outline> {
+    heads::<HEADER_BYTES>(slices).scan(0, |at, head| {
+        let attributes = i16::from_be_bytes(field(&head, ATTRIBUTES_AT));
+        let count = i32::from_be_bytes(field(&head, RECORDS_COUNT_AT));
+        let producer_id = i64::from_be_bytes(field(&head, PRODUCER_ID_AT));
+        let start = std::mem::replace(at, *at + size(&head));
+        Some(Outline {
+            bytes: start..*at,
+            offsets: offsets(&head),
+            has_data: attributes & CONTROL == 0 && count > 0,
+            transaction: (attributes & TRANSACTIONAL != 0).then_some(producer_id),
+        })
+    })
+}
+
+fn field<const N: usize>(head: &[u8], at: usize) -> [u8; N] {
+    head[at..at + N].try_into().expect("the range has this length")
+}
+
+fn size(head: &[u8]) -> usize {
+    OVERHEAD_BYTES + u32::from_be_bytes(field(head, LENGTH_AT)) as usize
+}
+
+fn offsets(head: &[u8]) -> Range<i64> {
+    let base = i64::from_be_bytes(field(head, BASE_OFFSET_AT));
+    let last_delta = u32::from_be_bytes(field(head, LAST_OFFSET_DELTA_AT));
+    base..base.saturating_add(i64::from(last_delta) + 1)
+}
+
+/// The first `N` bytes of each batch.
+fn heads<'a, const N: usize>(
+    mut slices: impl Iterator<Item = &'a [u8]>,
+) -> impl Iterator<Item = [u8; N]> {
+    let (mut rest, mut skip): (&[u8], usize) = (&[], 0);
+    std::iter::from_fn(move || {
+        let (mut head, mut have) = ([0; N], 0);
+        while have < N {
+            if rest.is_empty() {
+                rest = slices.next()?;
+            }
             let skipped = skip.min(rest.len());
             (rest, skip) = (&rest[skipped..], skip - skipped);
-            let taken = (header.len() - have).min(rest.len());
-            header[have..have + taken].copy_from_slice(&rest[..taken]);
+            let taken = (N - have).min(rest.len());
+            head[have..have + taken].copy_from_slice(&rest[..taken]);
             (rest, have) = (&rest[taken..], have + taken);
-            if have == header.len() {
-                let u32_at = |at: usize| {
-                    u32::from_be_bytes(header[at..at + 4].try_into().expect("four bytes"))
-                };
-                let base = i64::from_be_bytes(header[..LENGTH_AT].try_into().expect("eight bytes"));
-                end = Some(base.saturating_add(i64::from(u32_at(LAST_OFFSET_DELTA_AT)) + 1));
-                let size = OVERHEAD_BYTES + u32_at(LENGTH_AT) as usize;
-                (skip, have) = (size.saturating_sub(LOOKED_AT_BYTES), 0);
-                visit(&header);
-            }
         }
-    }
-    end
+        skip = size(&head).saturating_sub(N);
+        Some(head)
+    })
 }
 
 #[cfg(test)]
@@ -85,6 +127,12 @@ mod tests {
             assert_eq!(end_offset([front, back].into_iter()), Some(100), "cut at {at}");
         }
         assert_eq!(end_offset(bytes.chunks(1)), Some(100));
+
+        let found: Vec<_> = outlines(bytes.chunks(7)).collect();
+        let offsets: Vec<_> = found.iter().map(|it| it.offsets.clone()).collect();
+        assert_eq!(offsets, [5..8, 8..9, 90..100]);
+        assert_eq!(bytes[found[1].bytes.clone()], batch(8, 1));
+        assert!(found.iter().all(|it| it.has_data && it.transaction.is_none()));
 
         let run = Run::of(bytes.chunks(7)).unwrap();
         assert_eq!((run.end_offset, run.bytes), (100, bytes.len()));
