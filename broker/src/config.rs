@@ -518,8 +518,8 @@ impl Config {
         (self.memory_per_shard / INDEX_MEMORY_SHARE) as usize
     }
 
-    /// Bytes that a shard's coordinators may use for groups, offsets and transactions, in addition
-    /// to `--memory`. A request that would exceed this limit gets COORDINATOR_NOT_AVAILABLE.
+    /// Bytes that a shard's coordinators may use for their state, in addition to `--memory`. A
+    /// request that would exceed this limit gets COORDINATOR_NOT_AVAILABLE.
     pub fn coordinator_memory_per_shard(&self) -> usize {
         let share = self.memory_per_shard / COORDINATOR_MEMORY_SHARE;
         usize::try_from(share.max(COORDINATOR_MEMORY_MIN)).unwrap_or(usize::MAX)

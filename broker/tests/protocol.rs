@@ -343,12 +343,10 @@ fn metadata_in_every_version_creates_topics() {
 fn metadata_creates_the_coordinators_topics_as_they_are_needed() {
     let broker = Broker::start();
     let mut client = broker.client();
-    for (name, partitions) in [("__consumer_offsets", 50), ("__transaction_state", 50)] {
+    for name in ["__consumer_offsets", "__transaction_state", "__share_group_state"] {
         let response = ask_metadata(&mut client, 12, &[name], true);
-        assert_eq!(response.topics[0].partitions.len(), partitions, "{name}");
+        assert_eq!(response.topics[0].partitions.len(), 50, "{name}");
     }
-    let response = ask_metadata(&mut client, 12, &["__share_group_state"], true);
-    assert_eq!(response.topics[0].error_code, ErrorCode::UnknownTopicOrPartition);
 }
 
 /// librdkafka sends the client id in the system's encoding. Kafka tolerates invalid UTF-8 there.

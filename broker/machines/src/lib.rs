@@ -10,7 +10,7 @@
 //! - [`access`]: who a client is, and what it may do.
 //! - [`quota`]: how much a client may do.
 //! - [`cluster`]: a broker's side of a cluster.
-//! - [`group`], [`txn`]: the two kinds of [`coordinator`].
+//! - [`group`], [`txn`], [`share`]: groups, transactions and queues, each with its [`coordinator`].
 //! - [`tier`]: how segments go to a bucket and leave the disk.
 //! - [`validate`], [`rules`], [`defaults`]: what a batch must satisfy, and the settings behind it.
 //! - [`fetch_session`], [`topics`], [`datadir`]: fetch sessions, where partitions are, and the

@@ -1,5 +1,5 @@
-//! Bugs that are planted on purpose, to show that the simulators of the quorum and of the
-//! controller find such bugs. Outside this crate's tests, [`Bug::is_planted`] is always `false`.
+//! Bugs that are planted on purpose, to show that the simulators of this crate
+//! find such bugs. Outside this crate's tests, [`Bug::is_planted`] is always `false`.
 
 /// One planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +34,12 @@ pub(crate) enum Bug {
     KeepEligibleReplicas,
     /// A clean election may pick any running replica.
     ElectOutsideIsr,
+    /// The share coordinator prunes its log up to the newest snapshot of any share partition.
+    PruneToNewestSnapshot,
+    /// The share coordinator writes no record when a new leader reads the state.
+    ForgetLeaderEpoch,
+    /// A late write of a share partition's state replaces a higher delivery count.
+    LaterStateWins,
 }
 
 #[cfg(test)]

@@ -110,11 +110,11 @@ impl Values<'_> {
         }
     }
 
-    /// A coordinator's log is only ever compacted, whatever its topic says: retention would lose
-    /// committed offsets and transactions.
+    /// Retention never applies to a coordinator's log, whatever its topic says, because it would
+    /// lose state. A share coordinator prunes its log itself, and the others are compacted.
     fn cleanup(&self) -> CleanupPolicy {
-        if Kind::of_topic(self.topic).is_some() {
-            return CleanupPolicy { delete: false, compact: true };
+        if let Some(kind) = Kind::of_topic(self.topic) {
+            return CleanupPolicy { delete: false, compact: kind != Kind::Shares };
         }
         let policy = self.text("cleanup.policy");
         let has = |word: &str| policy.split(',').any(|part| trim(part) == word);
@@ -311,6 +311,14 @@ mod tests {
             let cleanup = config_of(&image, kind.topic()).cleanup;
             assert_eq!(cleanup, CleanupPolicy { delete: false, compact: true }, "{kind:?}");
         }
+    }
+
+    #[test]
+    fn neither_retention_nor_compaction_touches_the_share_coordinators_log() {
+        let topic = Kind::Shares.topic();
+        let image = image(&[(topic, "cleanup.policy", "delete,compact")]);
+        let nothing = CleanupPolicy { delete: false, compact: false };
+        assert_eq!(config_of(&image, topic).cleanup, nothing);
     }
 
     #[test]

@@ -1,14 +1,12 @@
 //! FindCoordinator · key 10 · v0–6.  v1: transactions.  v4: many keys at once.  v6: share groups.
 //!
-//! The coordinator of a group or transactional id is the broker that leads the id's partition of
-//! the coordinators' topic. The first request creates that topic before it is answered. Share
-//! groups have no coordinator yet, so they get the retriable COORDINATOR_NOT_AVAILABLE. Unknown key
-//! types are refused, as in Kafka.
+//! The coordinator of a group, transactional id or share partition is the broker that leads its
+//! partition of the coordinators' topic. The first request creates that topic before it is
+//! answered. Unknown key types are refused, as in Kafka.
 
-use ringlog_machines::access::Operation::{ClusterAction, Describe};
-use ringlog_machines::access::Resource;
+use ringlog_machines::access::Operation::{self, ClusterAction, Describe};
 use ringlog_machines::coordinator::Kind;
-use ringlog_wire::Uuid;
+use ringlog_machines::share::state::ShareKey;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig};
 use ringlog_wire::api::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse, KEY_GROUP, KEY_SHARE,
@@ -50,10 +48,11 @@ pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
         ..4 => std::slice::from_ref(&body.key),
         _ => &body.coordinator_keys[..],
     };
-    if let Some(kind) = kind_of(body.key_type)
+    if let Some(kind) = kind_of(body.key_type, request.version)
         && !view.has_coordinators(kind)
         && !view.is_stopping()
-        && keys.iter().any(|key| view.guard.allows(Describe, resource_of(kind, key)))
+        && keys.iter().any(|key| view.guard.allows(right_of(kind), resource_of(kind, key)))
+        && keys.iter().any(|key| kind != Kind::Shares || key.parse::<ShareKey>().is_ok())
     {
         // If the topic could not be created, there is no coordinator, and the answer says so.
         let respond = view.later(request, move |view, _| {
@@ -64,20 +63,20 @@ pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
         let creator = if view.guard.is_on() { Creator::Broker } else { Creator::Client };
         return forward::create_on_first_use(request, creator, topics, respond);
     }
-    // Only brokers ask for the coordinator of a share partition.
-    let refusal = (body.key_type == KEY_SHARE && request.version >= 6)
-        .then(|| view.guard.check(ClusterAction, Resource::CLUSTER).err());
-    let mut response = answer(request.version, body, &mut locator(*view, to.listener));
-    if let Some(code) = refusal.flatten() {
-        response.coordinators.iter_mut().for_each(|it| it.error_code = code);
-    }
+    let response = answer(request.version, body, &mut locator(*view, to.listener));
     Outcome::Reply(to.answer(&response))
 }
 
-fn kind_of(key_type: i8) -> Option<Kind> {
+/// Only brokers ask for the coordinator of a share partition.
+fn right_of(kind: Kind) -> Operation {
+    if kind == Kind::Shares { ClusterAction } else { Describe }
+}
+
+fn kind_of(key_type: i8, version: i16) -> Option<Kind> {
     match key_type {
         KEY_GROUP => Some(Kind::Groups),
         KEY_TRANSACTION => Some(Kind::Transactions),
+        KEY_SHARE if version >= 6 => Some(Kind::Shares),
         _ => None,
     }
 }
@@ -85,19 +84,24 @@ fn kind_of(key_type: i8) -> Option<Kind> {
 /// The coordinators' topic, as Kafka creates it.
 pub fn topic_of(config: &Config, kind: Kind) -> CreatableTopic {
     let defaults = &config.defaults;
-    let (prefix, compression) = match kind {
-        Kind::Groups => ("offsets.topic", "producer"),
-        Kind::Transactions => ("transaction.state.log", "uncompressed"),
+    let (prefix, cleanup, compression) = match kind {
+        Kind::Groups => ("offsets.topic", "compact", "producer"),
+        Kind::Transactions => ("transaction.state.log", "compact", "uncompressed"),
+        Kind::Shares => ("share.coordinator.state.topic", "delete", "producer"),
     };
     let number = |name| defaults.number(&format!("{prefix}.{name}"));
     let mut configs = vec![
-        ("cleanup.policy", "compact".to_string()),
+        ("cleanup.policy", cleanup.to_string()),
         ("compression.type", compression.to_string()),
         ("segment.bytes", number("segment.bytes").to_string()),
     ];
-    if kind == Kind::Transactions {
-        configs.push(("min.insync.replicas", number("min.isr").to_string()));
-        configs.push(("unclean.leader.election.enable", "false".to_string()));
+    let min_isr = || ("min.insync.replicas", number("min.isr").to_string());
+    match kind {
+        Kind::Groups => {}
+        Kind::Transactions => {
+            configs.extend([min_isr(), ("unclean.leader.election.enable", "false".to_string())])
+        }
+        Kind::Shares => configs.extend([min_isr(), ("retention.ms", "-1".to_string())]),
     }
     let config =
         |(name, value): (&str, _)| CreatableTopicConfig { name: name.into(), value: Some(value) };
@@ -117,8 +121,11 @@ fn locator(
 ) -> impl FnMut(Kind, &str) -> Result<NodeEndpoint, ErrorCode> {
     let brokers = view.brokers(listener);
     move |kind, key| {
-        let world = view.open(Describe, resource_of(kind, key))?;
-        let of = world.coordinator_of(kind, key)?;
+        let world = view.open(right_of(kind), resource_of(kind, key))?;
+        let of = match kind {
+            Kind::Shares => world.coordinator_of(kind, key.parse::<ShareKey>()?)?,
+            _ => world.coordinator_of(kind, key)?,
+        };
         let leader = world.image.partition(of.topic, of.index).map(|it| it.leader);
         let found = brokers.iter().find(|broker| Some(broker.node_id) == leader);
         found.cloned().ok_or(ErrorCode::CoordinatorNotAvailable)
@@ -130,7 +137,7 @@ fn answer(
     body: FindCoordinatorRequest,
     locate: &mut dyn FnMut(Kind, &str) -> Result<NodeEndpoint, ErrorCode>,
 ) -> FindCoordinatorResponse {
-    let kind = kind_of(body.key_type);
+    let kind = kind_of(body.key_type, version);
     if version < 4 {
         let (found, error_code, text) = match kind.map(|kind| locate(kind, &body.key)) {
             Some(Ok(found)) => (found, ErrorCode::None, NO_ERROR),
@@ -153,10 +160,7 @@ fn answer(
         let (found, error_code, text) = match kind.map(|kind| locate(kind, &key)) {
             Some(Ok(found)) => (found, ErrorCode::None, ""),
             Some(Err(code)) => (nowhere(), code, ""),
-            None if body.key_type == KEY_SHARE => match version >= 6 && is_share_key(&key) {
-                true => (nowhere(), ErrorCode::CoordinatorNotAvailable, ""),
-                false => (nowhere(), ErrorCode::InvalidRequest, ""),
-            },
+            None if body.key_type == KEY_SHARE => (nowhere(), ErrorCode::InvalidRequest, ""),
             None => (nowhere(), ErrorCode::InvalidRequest, MALFORMED),
         };
         let NodeEndpoint { node_id, host, port, .. } = found;
@@ -168,13 +172,6 @@ fn answer(
 
 fn nowhere() -> NodeEndpoint {
     NodeEndpoint { node_id: -1, host: String::new(), port: -1, rack: None }
-}
-
-/// Whether `key` has the form of a share partition: `group:topic id:partition`.
-fn is_share_key(key: &str) -> bool {
-    let parts: Vec<&str> = key.split(':').collect();
-    let &[group, topic, partition] = parts.as_slice() else { return false };
-    !group.is_empty() && topic.parse::<Uuid>().is_ok() && partition.parse::<i32>().is_ok()
 }
 
 #[cfg(test)]
@@ -196,10 +193,6 @@ mod tests {
             (4, KEY_TRANSACTION, "t", Absent),
             (5, KEY_SHARE, share, Invalid),
             (6, KEY_SHARE, share, Absent),
-            (6, KEY_SHARE, "g:0", Invalid),
-            (6, KEY_SHARE, ":AAAAAAAAAAAAAAAAAAAAAA:0", Invalid),
-            (6, KEY_SHARE, "g:AAAAAAAAAAAAAAAAAAAAAA:x", Invalid),
-            (6, KEY_SHARE, "g:x:0", Invalid),
             (6, 3, "g", Invalid),
         ] {
             let request = FindCoordinatorRequest {

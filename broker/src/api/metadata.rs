@@ -116,8 +116,7 @@ fn to_create(
     missing.dedup();
     let mut refused = HashMap::new();
     missing.retain(|name| match view.guard.check_topic_or_cluster(Create, name) {
-        // Share groups are not supported, so their internal topic is not created.
-        Ok(()) => names::check_topic_name(name).is_ok() && name != names::SHARE_STATE_TOPIC,
+        Ok(()) => names::check_topic_name(name).is_ok(),
         Err(code) => {
             refused.insert(name.clone(), code);
             false

@@ -34,7 +34,7 @@ pub enum Outcome {
     Reply(Reply<Slice>),
     /// Close the connection, and log this reason.
     Close(String),
-    /// Send requests to group or transaction coordinators.
+    /// Send requests to coordinators.
     CallCoordinators(CoordinatorCall),
     /// Send requests to partitions, on whichever shards own them.
     CallPartitions(PartitionCall),

@@ -14,6 +14,7 @@ use self::Handler::{Fetch, Plain, Produce, Stateless, Viewing};
 use super::controller::{self, Call, Handled};
 use super::right::Refuse;
 use super::right::Right::{self, Nothing, Screened, Viewed};
+use super::share_state::{self, StateApi};
 use super::{
     Outcome, Request, View, World, acls, add_offsets_to_txn, add_partitions_to_txn, alter_configs,
     alter_replica_log_dirs, api_versions, client_quotas, consumer_group_describe,
@@ -379,7 +380,18 @@ pub static TABLE: &[Row] = &[
         controller::remove_voter),
     only_controllers(&wire::update_raft_voter::API, cluster(&[ClusterAction], denied::update_voter),
         controller::update_voter),
+    share_state::<share_state::Initialize>(),
+    share_state::<share_state::Read>().large_reply(),
+    share_state::<share_state::Write>(),
+    share_state::<share_state::Delete>(),
+    share_state::<share_state::Summary>(),
 ];
+
+/// The row of an API of the share coordinator.
+const fn share_state<A: StateApi>() -> Row {
+    let right = cluster(&[ClusterAction], share_state::refuse::<A>);
+    row(A::API, right, Plain(share_state::handle::<A>))
+}
 
 /// Ringlog's own API for peer links. It is not in [`TABLE`], because clients are not told of it.
 static LINK: Row = row(&link::API, cluster(&[ClusterAction], denied::close), Handler::Link);

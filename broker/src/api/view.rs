@@ -211,5 +211,6 @@ pub fn resource_of(kind: Kind, id: &str) -> Resource<'_> {
     match kind {
         Kind::Groups => Resource::group(id),
         Kind::Transactions => Resource::transactional_id(id),
+        Kind::Shares => Resource::CLUSTER,
     }
 }

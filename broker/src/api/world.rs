@@ -1,6 +1,7 @@
 //! The state that an API handler can read: the configuration, the cluster's metadata, and the
 //! location of each partition.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use ringlog_machines::cluster::admission;
@@ -59,11 +60,15 @@ impl World {
         self.topics.with_id(of.topic)?.place(of.index)
     }
 
-    /// The partition of the coordinators' topic that this group id or transactional id belongs to.
+    /// The partition of the coordinators' topic that this id or share partition belongs to.
     ///
     /// # Errors
     /// COORDINATOR_NOT_AVAILABLE while the coordinators' topic does not exist.
-    pub fn coordinator_of(&self, kind: Kind, id: &str) -> Result<TopicPartition, ErrorCode> {
+    pub fn coordinator_of(
+        &self,
+        kind: Kind,
+        id: impl Display,
+    ) -> Result<TopicPartition, ErrorCode> {
         let topic = self.topics.named(kind.topic()).ok_or(ErrorCode::CoordinatorNotAvailable)?;
         let index = partition_of(id, topic.places.len().max(1) as i32);
         Ok(TopicPartition { topic: topic.name.id, index })

@@ -23,9 +23,11 @@ const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareRepl
 const CLUSTER_ID_BYTES_MAX: usize = 255;
 
 /// Settings that are 1 on a single node, with Kafka's defaults for a cluster.
-const REPLICA_COUNTS: [(&str, &str); 4] = [
+const REPLICA_COUNTS: [(&str, &str); 6] = [
     ("default.replication.factor", "1"),
     ("offsets.topic.replication.factor", "3"),
+    ("share.coordinator.state.topic.min.isr", "2"),
+    ("share.coordinator.state.topic.replication.factor", "3"),
     ("transaction.state.log.min.isr", "2"),
     ("transaction.state.log.replication.factor", "3"),
 ];

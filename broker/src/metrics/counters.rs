@@ -223,6 +223,8 @@ pub struct Counters {
     pub replication: super::replication::ReplicationFigures,
     /// The metrics of tiered replicas.
     pub tier: super::tier::TierFigures,
+    /// The share coordinators, and the calls to them.
+    pub share_state: super::share_state::ShareStateCounters,
     /// What retention and compaction have done.
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory.
@@ -280,6 +282,7 @@ impl Default for Counters {
             faults: LogFaults::default(),
             replication: Default::default(),
             tier: Default::default(),
+            share_state: Default::default(),
             cleanup: CleanupCounters::default(),
             producers_evicted: 0,
             tier_reads: Default::default(),

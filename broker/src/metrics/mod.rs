@@ -16,6 +16,7 @@ pub mod groups;
 pub mod histogram;
 pub mod replication;
 pub mod report;
+pub mod share_state;
 pub mod snapshot;
 pub mod text;
 pub mod tier;

@@ -66,6 +66,8 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     quotas(&mut text, &shards);
     partitions(&mut text, &shards);
     replicas(&mut text, &shards);
+    let share_state = Vec::from_iter(shards.iter().map(|it| it.figures.share_state));
+    super::share_state::report(&mut text, &share_state);
     super::tier::report(&mut text, &Vec::from_iter(shards.iter().map(|it| it.figures.tier)));
     standing(&mut text, snapshots, &info.status);
     if let Some(controller) = &info.status.controller {

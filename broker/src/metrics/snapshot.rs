@@ -108,6 +108,8 @@ pub struct Figures {
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory, since the start.
     pub producers_evicted: u64,
+    /// The share coordinators and the calls to them, since the start.
+    pub share_state: super::share_state::ShareStateCounters,
     /// The reads from the bucket, since the start.
     pub tier_reads: super::tier_reads::TierReadCounters,
     /// Replicas on this shard whose logs are open and usable, whether they lead or follow.

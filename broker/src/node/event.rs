@@ -1,8 +1,11 @@
 //! Events, which let one component of a shard notify another without depending on it. `parts.rs`
 //! delivers all events before the shard takes its next request, message or completion.
 
+use std::time::Instant;
+
 use ringlog_machines::coordinator::Markers;
 use ringlog_machines::partition::{Advanced, TopicPartition};
+use ringlog_machines::share::state::{ShareKey, StateRequest, StateResult};
 use ringlog_machines::slab::Key;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
@@ -31,6 +34,23 @@ pub struct RemoteMarker {
     pub markers: Markers,
 }
 
+/// The part of this shard that gets the answer of a share coordinator.
+#[derive(Clone, Copy, Debug)]
+pub enum StateCaller {
+    /// The share partition with this key.
+    Partition(Key),
+}
+
+/// A request to a share coordinator that runs on another broker.
+pub struct RemoteStateCall {
+    /// The key of the call that gets the answer.
+    pub call: Key,
+    pub key: ShareKey,
+    pub request: StateRequest,
+    /// When the request fails if it has not been sent.
+    pub expires_at: Instant,
+}
+
 /// Something that another part of the same shard has to act on.
 pub enum Event {
     /// A partition has waiters or watchers to notify, outside of a commit.
@@ -52,6 +72,13 @@ pub enum Event {
     SendMarker(i32, RemoteMarker),
     /// A verification must be sent to the broker with this id.
     SendVerification(i32, Verification),
+    /// Asks the share coordinator of a share partition, wherever it runs. Retriable errors are
+    /// retried for about 10 seconds.
+    AskShareState(StateCaller, ShareKey, StateRequest),
+    /// The one answer to [`Event::AskShareState`].
+    ShareStateAnswered(StateCaller, StateResult),
+    /// A request to a share coordinator must be sent to the broker with this id.
+    SendShareState(i32, RemoteStateCall),
     /// An operation of the log in this slot has failed.
     LogFailed(Key),
     /// Asks the disk reader to read batches.

@@ -202,6 +202,8 @@ pub enum CoordinatorCaller {
     Produce(Key),
     /// Offsets that wait for their transaction to be verified.
     OffsetCommit(Key),
+    /// A call of this node to a share coordinator.
+    ShareState(Key),
 }
 
 /// The end of an attempt to open a partition's log.

@@ -5,7 +5,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringlog_machines::coordinator;
 use ringlog_machines::partition::{Advanced, WaitsFor};
+use ringlog_machines::share::state::StateResult;
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_shard::buf::{Landing, ReadBuf, Slice};
 use ringlog_wire::ErrorCode;
@@ -21,6 +23,7 @@ use crate::node::cluster::handle::{Control, Forward};
 use crate::node::context::Context;
 use crate::node::coordinators::Coordinators;
 use crate::node::coordinators::calls::CoordinatorCalls;
+use crate::node::coordinators::share_calls::CREATION;
 use crate::node::data::fetch::Fetches;
 use crate::node::data::offsets::OffsetLookups;
 use crate::node::data::partition_calls::PartitionCalls;
@@ -32,7 +35,7 @@ use crate::node::disk::scheduler::Class;
 use crate::node::disk::space_monitor::SpaceMonitor;
 use crate::node::disk::state::{DiskWork, Queued};
 use crate::node::disk::writer::DiskWriter;
-use crate::node::event::Event;
+use crate::node::event::{Event, StateCaller};
 use crate::node::logs::checkpoints::Checkpoints;
 use crate::node::logs::cleaner::LogCleaner;
 use crate::node::logs::flushes::FlushTimers;
@@ -275,6 +278,10 @@ impl Parts {
                 CoordinatorCaller::OffsetCommit(key) => {
                     coordinators.offsets_verified(cx, key, answer);
                 }
+                CoordinatorCaller::ShareState(key) => {
+                    let result = coordinator::Answer::state_result(answer);
+                    self.coordinator_calls.share_state.answered(cx, key, result);
+                }
             },
             message => self.control_message(cx, from, message),
         }
@@ -285,6 +292,9 @@ impl Parts {
         let Parts { coordinators, lifecycle, .. } = self;
         match message {
             Message::ProducerIds(block) => coordinators.producer_ids.refilled(cx, block),
+            Message::Forwarded(CREATION, _, result) => {
+                self.coordinator_calls.share_state.creation_ended(cx, result)
+            }
             Message::Forwarded(key, envelope, result) => {
                 if let Some((to, after)) = self.forwarded.remove(key) {
                     self.carry_out(cx, to, after(cx.world, &envelope, result));
@@ -408,6 +418,11 @@ impl Parts {
                 }
                 Event::SendMarker(leader, marker) => self.peers.write_marker(cx, leader, marker),
                 Event::SendVerification(broker, asked) => self.peers.verify(cx, broker, asked),
+                Event::AskShareState(caller, key, request) => {
+                    self.coordinator_calls.share_state.ask(cx, caller, key, request)
+                }
+                Event::ShareStateAnswered(to, result) => self.share_state_answered(cx, to, result),
+                Event::SendShareState(broker, call) => self.peers.ask_share_state(cx, broker, call),
                 Event::LogFailed(slot) => self.produces.log_failed(cx, slot),
                 Event::Read(read) => self.disk.reader.start_read(cx, read),
                 Event::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
@@ -433,6 +448,12 @@ impl Parts {
                 }
                 Event::OutOfDescriptors => self.lifecycle.outages.out_of_descriptors(cx.core.now()),
             }
+        }
+    }
+
+    fn share_state_answered(&mut self, _cx: &mut Context<'_>, to: StateCaller, _: StateResult) {
+        match to {
+            StateCaller::Partition(_) => {}
         }
     }
 
@@ -489,6 +510,7 @@ impl Parts {
             self.replication.pushing.deadline(),
             self.replication.repairs.deadline(cx.core.now()),
             self.coordinators.deadline(cx),
+            self.coordinator_calls.share_state.deadline(),
             downloads::deadline(cx),
         ];
         let disk = [cx.disk.scheduler.deadline(cx.core.now(), &cx.shared.volume_load)];
@@ -509,6 +531,7 @@ impl Parts {
         self.fetches.timer(cx);
         self.replication.pushing.timer(cx.core.now());
         self.coordinators.timer(cx);
+        self.coordinator_calls.share_state.timer(cx);
         self.cleaner.resume(cx);
     }
 

@@ -147,7 +147,7 @@ fn refresh_partitions(cx: &mut Context<'_>, delta: &Delta) {
     let mut reconfigured = delta.reconfigured_topics(cx.shared.config.node_id);
     if !delta.changed_configs().is_empty() {
         // The coordinators' logs are as durable as the most durable topic.
-        let coordinators = [Kind::Groups, Kind::Transactions].map(Kind::topic);
+        let coordinators = Kind::ALL.map(Kind::topic);
         reconfigured.extend(coordinators.iter().filter_map(|name| delta.new.topic_ids.get(*name)));
     }
     for topic in reconfigured.iter().filter_map(|id| delta.new.topic(*id)) {

@@ -163,6 +163,7 @@ fn figures(
         replication: counters.replication,
         tier: counters.tier,
         producers_evicted: counters.producers_evicted,
+        share_state: counters.share_state,
         partitions_online: 0,
         partitions_offline: 0,
         tier_reads: counters.tier_reads,
@@ -248,5 +249,6 @@ fn memory(
         parts.produces.bus_memory(&cx.shared.config),
         ProducerUpkeep::memory(cx),
         parts.coordinator_calls.memory(&cx.shared.config),
+        parts.coordinators.memory(&cx.shared.config),
     ]
 }

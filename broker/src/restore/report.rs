@@ -169,6 +169,11 @@ fn losses(found: &Found, new: &NewCluster) -> Vec<String> {
             numbers(&lost)
         )
     }));
+    lines.extend(old.topic_named(Kind::Shares.topic()).map(|_| {
+        "The progress of share groups. They start anew as share.auto.offset.reset says: with \
+         latest, which is the default, they SKIP the restored records."
+            .into()
+    }));
     let lowered: usize = offsets.iter().map(|it| it.lowered).sum();
     lines.extend((lowered > 0).then(|| {
         format!("Committed offsets beyond the end of their partition move to that end ({lowered}).")

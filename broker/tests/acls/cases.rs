@@ -2,9 +2,11 @@
 
 use std::ops::RangeInclusive;
 
+use ringlog_broker::api::share_state::{self as state, StateApi};
 use ringlog_broker::api::table::ListenerKind::{self, Broker, Controller};
 use ringlog_machines::access::Operation::*;
 use ringlog_machines::access::{Principal, Resource};
+use ringlog_machines::share::state::StateRequest;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::batch::BatchOptions;
@@ -195,6 +197,7 @@ pub fn all() -> Vec<Case> {
         groups,
         offsets,
         transactions,
+        share_state,
         topics,
         settings,
         cluster,
@@ -425,6 +428,32 @@ fn transactions() -> Vec<Case> {
             |_| DescribeTransactionsRequest { transactional_ids: vec![X.into()] }),
         case!(list_transactions ListTransactionsResponse "" [(Describe, txn(X))]
             |_| ListTransactionsRequest::default()),
+    ]
+}
+
+/// A request to the share coordinator about the first partition of `T`.
+fn about_state<A: StateApi>(request: StateRequest) -> Case {
+    let call = move |client: &mut Client, scene: &Scene, version| {
+        let request = A::of("group-s", vec![(scene.topic.id, 0, request.clone())]);
+        summary(&client.call::<_, A::Response>(A::API, version, &request))
+    };
+    let (needs, versions) = (vec![(ClusterAction, CLUSTER)], 0..=i16::MAX);
+    Case { api: A::API, what: "", needs, versions, only_on: None, call: Box::new(call) }
+}
+
+#[rustfmt::skip]
+fn share_state() -> Vec<Case> {
+    vec![
+        about_state::<state::Initialize>(
+            StateRequest::Initialize { state_epoch: 1, start_offset: 0 }),
+        about_state::<state::Read>(StateRequest::Read { leader_epoch: 0 }),
+        about_state::<state::Write>(StateRequest::Write(Default::default())),
+        about_state::<state::Summary>(StateRequest::Summary),
+        about_state::<state::Delete>(StateRequest::Delete),
+        case!(find_coordinator FindCoordinatorResponse "a share partition"
+            [(ClusterAction, CLUSTER)] |scene| with!(FindCoordinatorRequest {
+                key_type: 2, coordinator_keys: vec![format!("group-s:{}:0", scene.topic.id)],
+            })).from(6),
     ]
 }
 

@@ -40,6 +40,7 @@ fn start() -> Broker {
             OPEN_AT_FIRST,
             "offsets.topic.num.partitions=2",
             "transaction.state.log.num.partitions=2",
+            "share.coordinator.state.topic.num.partitions=2",
             "group.initial.rebalance.delay.ms=0",
         ],
         http: "127.0.0.1:0",

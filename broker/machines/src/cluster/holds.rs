@@ -188,6 +188,7 @@ impl Holds {
         match kind {
             Kind::Groups => self.applies(Guarded::Offsets, sources),
             Kind::Transactions => self.applies(Guarded::TransactionalIds, sources),
+            Kind::Shares => false,
         }
     }
 

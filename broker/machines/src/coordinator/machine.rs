@@ -1,13 +1,16 @@
-//! One interface over the group and transaction coordinators, so that one runtime drives both.
+//! One interface over the three kinds of coordinator, so that one runtime drives them all.
 
 use ringlog_wire::records::group::GroupRecord;
+use ringlog_wire::records::share::ShareRecord;
 use ringlog_wire::records::txn::TransactionRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::replay::{Read, Replayed};
-use super::{Clock, ImageView, Kind, Ticket, group_config, transaction_config};
+use super::{Clock, ImageView, Kind, Ticket, group_config, share_config, transaction_config};
 use crate::defaults::BrokerDefaults;
 use crate::group::{self, Groups};
+use crate::share::coordinator::{Environment, ShareStates};
+use crate::share::state::{ShareKey, StateError, StateRequest, StateResult};
 use crate::txn::{self, Transactions};
 
 /// A request to a coordinator, which becomes an event once it has a [`Ticket`].
@@ -16,6 +19,8 @@ pub enum CoordinatorRequest {
     Group(Box<dyn FnOnce(Ticket) -> group::Event + Send>),
     /// For a transaction coordinator.
     Transaction(Box<dyn FnOnce(Ticket) -> txn::Event + Send>),
+    /// For a share coordinator.
+    Share(ShareKey, StateRequest),
 }
 
 /// An input to a coordinator.
@@ -25,6 +30,10 @@ pub enum Event {
     Group(group::Event),
     /// For a transaction coordinator.
     Transaction(txn::Event),
+    /// A request to a share coordinator.
+    Share(Ticket, ShareKey, StateRequest),
+    /// Tells a share coordinator that these topics were deleted.
+    SharedTopicsDeleted(Vec<Uuid>),
 }
 
 /// A kind of request that changes nothing.
@@ -32,7 +41,7 @@ pub enum Event {
 pub enum QueryKind {
     /// A request that lists all groups or all transactions.
     List,
-    /// A request about one group or transaction.
+    /// A request about one group, transaction or share partition.
     Lookup,
 }
 
@@ -45,6 +54,7 @@ impl Event {
                 Some(QueryKind::List)
             }
             Event::Group(Describe { .. } | ConsumerDescribe { .. } | Fetch { .. })
+            | Event::Share(_, _, StateRequest::Summary)
             | Event::Transaction(txn::Event::Describe { .. }) => Some(QueryKind::Lookup),
             _ => None,
         }
@@ -57,6 +67,7 @@ impl CoordinatorRequest {
         match self {
             CoordinatorRequest::Group(event) => Event::Group(event(ticket)),
             CoordinatorRequest::Transaction(event) => Event::Transaction(event(ticket)),
+            CoordinatorRequest::Share(key, request) => Event::Share(ticket, key, request),
         }
     }
 }
@@ -68,6 +79,8 @@ pub enum Answer {
     Group(group::Response),
     /// From a transaction coordinator.
     Transaction(txn::Response),
+    /// From a share coordinator.
+    Share(StateResult),
 }
 
 impl Answer {
@@ -77,6 +90,7 @@ impl Answer {
         match self {
             Answer::Group(response) => response.bytes(),
             Answer::Transaction(response) => response.bytes(),
+            Answer::Share(result) => result.as_ref().map_or(0, |it| size_of_val(&*it.batches)),
         }
     }
 
@@ -84,7 +98,7 @@ impl Answer {
     pub fn into_group(self) -> group::Response {
         match self {
             Answer::Group(response) => response,
-            Answer::Transaction(_) => unreachable!("a coordinator of groups was asked"),
+            _ => unreachable!("a coordinator of groups was asked"),
         }
     }
 
@@ -92,7 +106,16 @@ impl Answer {
     pub fn into_transaction(self) -> txn::Response {
         match self {
             Answer::Transaction(response) => response,
-            Answer::Group(_) => unreachable!("a coordinator of transactions was asked"),
+            _ => unreachable!("a coordinator of transactions was asked"),
+        }
+    }
+
+    /// The response of a share coordinator, or the error that kept it from answering.
+    pub fn state_result(answer: Result<Answer, ErrorCode>) -> StateResult {
+        match answer {
+            Ok(Answer::Share(result)) => result,
+            Ok(_) => unreachable!("a share coordinator was asked"),
+            Err(code) => Err(StateError { code, message: None }),
         }
     }
 }
@@ -101,6 +124,8 @@ impl Answer {
 pub struct StepContext<'a> {
     /// What time it is.
     pub clock: Clock,
+    /// The offset that the step's first record gets.
+    pub end_offset: i64,
     /// The topics.
     pub topics: ImageView<'a>,
     /// Random ids.
@@ -121,6 +146,8 @@ pub enum Command {
     },
     /// Markers go to the partitions of a transaction.
     WriteMarkers(Markers),
+    /// The records below this offset are no longer needed.
+    Prune(i64),
 }
 
 /// A transaction's markers.
@@ -169,6 +196,8 @@ enum State {
     Groups(Box<Groups>),
     /// A transaction coordinator.
     Transactions(Box<Transactions>),
+    /// A share coordinator.
+    Shares(Box<ShareStates>),
 }
 
 impl Machine {
@@ -180,15 +209,17 @@ impl Machine {
                 let config = transaction_config(defaults);
                 State::Transactions(Box::new(Transactions::new(config)))
             }
+            Kind::Shares => State::Shares(Box::new(ShareStates::new(share_config(defaults)))),
         };
         Machine { state, clock }
     }
 
-    /// Whether this coordinator manages groups or transactions.
+    /// What this coordinator manages.
     pub fn kind(&self) -> Kind {
         match &self.state {
             State::Groups(_) => Kind::Groups,
             State::Transactions(_) => Kind::Transactions,
+            State::Shares(_) => Kind::Shares,
         }
     }
 
@@ -196,7 +227,7 @@ impl Machine {
     pub fn groups(&self) -> Option<&Groups> {
         match &self.state {
             State::Groups(groups) => Some(groups),
-            State::Transactions(_) => None,
+            State::Transactions(_) | State::Shares(_) => None,
         }
     }
 
@@ -205,6 +236,7 @@ impl Machine {
         match &self.state {
             State::Groups(groups) => groups.bytes(),
             State::Transactions(transactions) => transactions.bytes(),
+            State::Shares(shares) => shares.bytes(),
         }
     }
 
@@ -213,6 +245,7 @@ impl Machine {
         match &mut self.state {
             State::Groups(groups) => groups.limit_bytes(bytes_max),
             State::Transactions(transactions) => transactions.limit_bytes(bytes_max),
+            State::Shares(shares) => shares.limit_bytes(bytes_max),
         }
     }
 
@@ -221,6 +254,7 @@ impl Machine {
         match &mut self.state {
             State::Groups(groups) => groups.suspend_expiration(is_suspended),
             State::Transactions(transactions) => transactions.suspend_expiration(is_suspended),
+            State::Shares(_) => {}
         }
     }
 
@@ -241,12 +275,17 @@ impl Machine {
             State::Transactions(transactions) => {
                 of_transactions(transactions.loaded(now_ms, leader_epoch), self.clock)
             }
+            State::Shares(shares) => {
+                let StepContext { clock, end_offset, topics, .. } = context;
+                shares.loaded(Environment { clock, end_offset, topics: &topics });
+                Decision::default()
+            }
         }
     }
 
     /// Handles one event.
     pub fn step(&mut self, event: Event, context: StepContext<'_>) -> Decision {
-        let StepContext { clock, topics, new_uuid, next_producer_id } = context;
+        let StepContext { clock, end_offset, topics, new_uuid, next_producer_id } = context;
         self.clock = clock;
         match (&mut self.state, event) {
             (State::Groups(groups), Event::Group(event)) => {
@@ -255,6 +294,15 @@ impl Machine {
             (State::Transactions(transactions), Event::Transaction(event)) => {
                 transactions.follow_features(topics.metadata.image);
                 of_transactions(transactions.step(clock.now_ms, event, next_producer_id), clock)
+            }
+            (State::Shares(shares), Event::Share(to, key, request)) => {
+                let env = Environment { clock, end_offset, topics: &topics };
+                let (record, result) = shares.request(env, &key, request);
+                let reply = Command::Reply { to, answer: Answer::Share(result) };
+                of_shares(record.as_slice(), Some(reply))
+            }
+            (State::Shares(shares), Event::SharedTopicsDeleted(topics)) => {
+                of_shares(&shares.topics_deleted(&topics), None)
             }
             (_, event) => panic!("{:?} is not asked {event:?}", self.kind()),
         }
@@ -265,8 +313,8 @@ impl Machine {
     pub fn query(&mut self, event: Event, clock: Clock, topics: ImageView<'_>) -> Answer {
         assert!(event.query().is_some(), "only a query may come before the end of the replay");
         let (new_uuid, next_producer_id) = (&mut Uuid::default, &mut || None);
-        let mut decision =
-            self.step(event, StepContext { clock, topics, new_uuid, next_producer_id });
+        let context = StepContext { clock, end_offset: -1, topics, new_uuid, next_producer_id };
+        let mut decision = self.step(event, context);
         assert!(decision.records.is_empty(), "a query changes nothing");
         match decision.commands.pop() {
             Some(Command::Reply { answer, .. }) => answer,
@@ -276,13 +324,17 @@ impl Machine {
 
     /// Handles expired timers.
     pub fn timer(&mut self, context: StepContext<'_>) -> Decision {
-        let StepContext { clock, topics, next_producer_id, .. } = context;
+        let StepContext { clock, end_offset, topics, next_producer_id, .. } = context;
         self.clock = clock;
         match &mut self.state {
             State::Groups(groups) => of_groups(groups.timer(clock.now_ms, &topics), clock),
             State::Transactions(transactions) => {
                 transactions.follow_features(topics.metadata.image);
                 of_transactions(transactions.timer(clock.now_ms, next_producer_id), clock)
+            }
+            State::Shares(shares) => {
+                let upkeep = shares.timer(Environment { clock, end_offset, topics: &topics });
+                of_shares(&upkeep.records, upkeep.prune_before.map(Command::Prune))
             }
         }
     }
@@ -292,6 +344,7 @@ impl Machine {
         match &self.state {
             State::Groups(groups) => groups.next_deadline_ms(),
             State::Transactions(transactions) => transactions.next_deadline_ms(),
+            State::Shares(shares) => shares.next_deadline_ms(),
         }
     }
 }
@@ -338,6 +391,12 @@ impl Replayed for Machine {
                 self.clock.read_transaction(&mut record);
                 transactions.replay(record).map_err(|error| error.to_string())?;
                 Ok(read)
+            }
+            State::Shares(shares) => {
+                let record = ShareRecord::decode(key, value).map_err(|error| error.to_string())?;
+                let is_unknown = matches!(record, ShareRecord::Unknown { .. });
+                shares.replay(record, offset);
+                Ok(if is_unknown { Read::OfUnknownType } else { Read::Known })
             }
         }
     }
@@ -390,9 +449,15 @@ fn of_transactions(mut output: txn::Output, clock: Clock) -> Decision {
     Decision { records: records.collect(), transactional: None, commands: commands.collect() }
 }
 
+fn of_shares(records: &[ShareRecord], command: Option<Command>) -> Decision {
+    let records = records.iter().map(|record| encoded(|key, value| record.encode(key, value)));
+    Decision { records: records.collect(), transactional: None, commands: Vec::from_iter(command) }
+}
+
 /// A record's key and value; `encode` says whether there is a value.
 fn encoded(encode: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>) -> bool) -> (Vec<u8>, Option<Vec<u8>>) {
-    let (mut key, mut value) = (Vec::new(), Vec::new());
+    // Most records fit, so that encoding does not reallocate.
+    let (mut key, mut value) = (Vec::with_capacity(64), Vec::with_capacity(96));
     let has_value = encode(&mut key, &mut value);
     (key, has_value.then_some(value))
 }

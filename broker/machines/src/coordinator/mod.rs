@@ -1,6 +1,7 @@
-//! Group and transaction coordinators. Each is the state machine of one partition of
-//! `__consumer_offsets` ([`crate::group`]) or `__transaction_state` ([`crate::txn`]). After a
-//! restart, its state is rebuilt from that partition's log alone.
+//! Group, transaction and share coordinators. Each is the state machine of one partition of
+//! `__consumer_offsets` ([`crate::group`]), `__transaction_state` ([`crate::txn`]) or
+//! `__share_group_state` ([`crate::share::coordinator`]). After a restart, its state is rebuilt
+//! from that partition's log alone.
 //!
 //! A machine turns events into records for its log, and commands. The node appends the records as
 //! one batch, and runs the commands (including responses) once that batch and all earlier ones are
@@ -11,8 +12,11 @@ mod machine;
 mod replay;
 mod settings;
 
+use std::fmt::{self, Display, Write};
+
 use ringlog_wire::Uuid;
 
+use crate::metadata::names::SHARE_STATE_TOPIC;
 use crate::metadata::topic_config::ConfigSources;
 
 pub use clock::Clock;
@@ -20,7 +24,7 @@ pub use machine::{
     Answer, Command, CoordinatorRequest, Decision, Event, Machine, Markers, QueryKind, StepContext,
 };
 pub use replay::{Read, Replay, Replayed, replay};
-pub use settings::{group_config, transaction_config};
+pub use settings::{group_config, share_config, transaction_config};
 
 /// The topic that stores groups and committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -42,20 +46,26 @@ pub enum Kind {
     Groups,
     /// Transactions.
     Transactions,
+    /// The states of share partitions.
+    Shares,
 }
 
 impl Kind {
+    /// All kinds.
+    pub const ALL: [Kind; 3] = [Kind::Groups, Kind::Transactions, Kind::Shares];
+
     /// The internal topic that stores the state of this kind of coordinator.
     pub const fn topic(self) -> &'static str {
         match self {
             Kind::Groups => OFFSETS_TOPIC,
             Kind::Transactions => TRANSACTIONS_TOPIC,
+            Kind::Shares => SHARE_STATE_TOPIC,
         }
     }
 
     /// The kind of coordinator that uses this topic, if any.
     pub fn of_topic(name: &str) -> Option<Kind> {
-        [Kind::Groups, Kind::Transactions].into_iter().find(|kind| kind.topic() == name)
+        Kind::ALL.into_iter().find(|kind| kind.topic() == name)
     }
 }
 
@@ -133,15 +143,25 @@ impl TopicsView for ImageView<'_> {
     }
 }
 
-/// The partition of a coordinator topic that a group id or transactional id belongs to. As in
-/// Kafka, this is the absolute value of Java's hash of the id, modulo `partitions`.
-pub fn partition_of(id: &str, partitions: i32) -> i32 {
+/// Java's hash of the text that is written to it.
+struct JavaHash(i32);
+
+impl Write for JavaHash {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        let add = |hash: i32, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit));
+        self.0 = text.encode_utf16().fold(self.0, add);
+        Ok(())
+    }
+}
+
+/// The partition of a coordinator topic that a group id, transactional id or share partition
+/// belongs to. As in Kafka, this is the absolute value of Java's hash of it, modulo `partitions`.
+pub fn partition_of(id: impl Display, partitions: i32) -> i32 {
     assert!(partitions > 0, "a topic has partitions");
-    let hash = id
-        .encode_utf16()
-        .fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
+    let mut hash = JavaHash(0);
+    write!(hash, "{id}").expect("hashing cannot fail");
     // `i32::MIN` has no absolute value; Kafka maps it to 0.
-    hash.checked_abs().unwrap_or(0) % partitions
+    hash.0.checked_abs().unwrap_or(0) % partitions
 }
 
 #[cfg(test)]

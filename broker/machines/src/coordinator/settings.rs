@@ -4,6 +4,7 @@ use crate::defaults::BrokerDefaults;
 use crate::group::GroupConfig;
 use crate::group::assignor::Assignor;
 use crate::group::consumer::{ConsumerGroupConfig, MigrationPolicy};
+use crate::share::coordinator::ShareCoordinatorConfig;
 use crate::txn::TxnConfig;
 
 /// The group coordinator's settings.
@@ -40,6 +41,17 @@ fn consumer_config(defaults: &BrokerDefaults) -> ConsumerGroupConfig {
         assignors: assignors.collect(),
         migration_policy: MigrationPolicy::named(&policy).expect("it was checked"),
         ..ConsumerGroupConfig::default()
+    }
+}
+
+/// The share coordinator's settings.
+pub fn share_config(defaults: &BrokerDefaults) -> ShareCoordinatorConfig {
+    let number = |name| defaults.number(&format!("share.coordinator.{name}"));
+    let updates = number("snapshot.update.records.per.snapshot");
+    ShareCoordinatorConfig {
+        updates_per_snapshot: u32::try_from(updates).expect("it was checked"),
+        prune_interval_ms: number("state.topic.prune.interval.ms"),
+        cold_snapshot_interval_ms: number("cold.partition.snapshot.interval.ms"),
     }
 }
 

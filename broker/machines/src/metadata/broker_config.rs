@@ -206,6 +206,14 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "ringlog.remote.storage", Text, NONE, Static;
     "ringlog.validation", Word(VALIDATIONS), "records", Dynamic;
     "security.inter.broker.protocol", Word(PROTOCOLS), "PLAINTEXT", Static;
+    "share.coordinator.cold.partition.snapshot.interval.ms", Int(1, INT_MAX), "300000", Static;
+    "share.coordinator.snapshot.update.records.per.snapshot", Int(0, 500), "500", Static;
+    "share.coordinator.state.topic.min.isr", Int(1, 32_767), "1", Static;
+    "share.coordinator.state.topic.num.partitions", Int(1, INT_MAX), "50", Static;
+    "share.coordinator.state.topic.prune.interval.ms", Int(1, INT_MAX), "300000", Static;
+    "share.coordinator.state.topic.replication.factor", Int(1, 32_767), "1", Static;
+    "share.coordinator.state.topic.segment.bytes", Int(1, INT_MAX), "104857600", Static;
+    "share.coordinator.write.timeout.ms", Int(1, INT_MAX), "5000", Static;
     "socket.request.max.bytes", Int(1024, INT_MAX), "104857600", Static;
     "super.users", Text, "", Static;
     "transaction.abort.timed.out.transaction.cleanup.interval.ms", Int(1, INT_MAX), "10000", Static;

@@ -306,6 +306,26 @@ const BROKERS: &[(&str, &str)] = &[
      "The bucket of tiered storage. This is --remote-storage for a properties file."),
     ("security.inter.broker.protocol",
      "The security protocol between brokers. It names the inter-broker listener by default."),
+    ("share.coordinator.cold.partition.snapshot.interval.ms",
+     "How often the share coordinator writes snapshots of idle share partitions, so that its \
+      log can be pruned, in milliseconds."),
+    ("share.coordinator.snapshot.update.records.per.snapshot",
+     "How many updates of a share partition the share coordinator writes between two snapshots."),
+    ("share.coordinator.state.topic.min.isr",
+     "The min.insync.replicas with which __share_group_state is created. In a cluster the default \
+      is 2."),
+    ("share.coordinator.state.topic.num.partitions",
+     "The number of partitions with which __share_group_state is created."),
+    ("share.coordinator.state.topic.prune.interval.ms",
+     "How often the share coordinator deletes the records that snapshots have replaced, in \
+      milliseconds."),
+    ("share.coordinator.state.topic.replication.factor",
+     "The number of replicas with which __share_group_state is created. In a cluster the default \
+      is 3."),
+    ("share.coordinator.state.topic.segment.bytes",
+     "The segment size with which __share_group_state is created, in bytes."),
+    ("share.coordinator.write.timeout.ms",
+     "How long the share coordinator waits for the replicas of its log, in milliseconds."),
     ("socket.request.max.bytes",
      "The size of the largest request that the broker accepts, in bytes."),
     ("super.users",

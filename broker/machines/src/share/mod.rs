@@ -3,7 +3,8 @@
 //! - The [group coordinator](crate::group) knows the members, and assigns partitions to them.
 //! - A *share partition* runs on the leader of a partition, once for each group. It hands records
 //!   out under a lock, and takes the acknowledgements.
-//! - The *share coordinator* stores the [state](state) of share partitions in the topic
+//! - The [share coordinator](coordinator) stores the [state](state) of share partitions in the topic
 //!   `__share_group_state`, so that it outlives a change of the leader.
 
+pub mod coordinator;
 pub mod state;

@@ -1,7 +1,10 @@
 //! The stored state of a share partition, and the requests with which brokers read and change it.
 
+use std::fmt;
+use std::str::FromStr;
 use std::sync::Arc;
 
+use ringlog_wire::api::share_state::StateBatch as WireBatch;
 use ringlog_wire::{ErrorCode, Uuid};
 
 /// The start offset of a share partition from which nobody has fetched yet.
@@ -16,6 +19,28 @@ pub struct ShareKey {
     pub topic: Uuid,
     /// The partition index.
     pub partition: i32,
+}
+
+/// The form `GROUP:TOPIC_ID:PARTITION`, whose hash selects the share coordinator.
+impl fmt::Display for ShareKey {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}:{}:{}", self.group, self.topic, self.partition)
+    }
+}
+
+impl FromStr for ShareKey {
+    type Err = ErrorCode;
+
+    /// Parses a key of FindCoordinator. The group id may contain colons.
+    fn from_str(text: &str) -> Result<ShareKey, ErrorCode> {
+        let mut parts = text.rsplitn(3, ':');
+        let mut parse = || {
+            let (partition, topic) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+            let group = parts.next().filter(|it| !it.trim().is_empty())?;
+            Some(ShareKey { group: group.into(), topic, partition })
+        };
+        parse().ok_or(ErrorCode::InvalidRequest)
+    }
 }
 
 /// The `delivery_state` of records that a member may acquire.
@@ -36,6 +61,25 @@ pub struct StateBatch {
     pub delivery_state: i8,
     /// How often each of the records was delivered.
     pub delivery_count: i16,
+}
+
+impl From<WireBatch> for StateBatch {
+    fn from(batch: WireBatch) -> Self {
+        let WireBatch { first_offset, last_offset, delivery_state, delivery_count } = batch;
+        Self { first_offset, last_offset, delivery_state, delivery_count }
+    }
+}
+
+impl From<StateBatch> for WireBatch {
+    fn from(batch: StateBatch) -> Self {
+        let StateBatch { first_offset, last_offset, delivery_state, delivery_count } = batch;
+        Self { first_offset, last_offset, delivery_state, delivery_count }
+    }
+}
+
+/// Converts batches to their form in messages and records, or back.
+pub fn converted<A: Clone, B: From<A>>(batches: &[A]) -> Vec<B> {
+    batches.iter().cloned().map(B::from).collect()
 }
 
 /// The state of a share partition, or a change to it.

@@ -13,6 +13,7 @@ use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_wire::error::ErrorCode;
 
+use super::share_calls::ShareStateCalls;
 use crate::api::ReplyTo;
 use crate::api::outcome::{CoordinatorAnswers, CoordinatorCall, Respond, Weight};
 use crate::config::Config;
@@ -88,12 +89,14 @@ struct Call {
     client: (ReplyTo, Respond<CoordinatorAnswers>),
 }
 
-/// The requests of one shard's clients that wait for coordinators.
+/// The requests of one shard that wait for coordinators.
 #[derive(Default)]
 pub struct CoordinatorCalls {
     calls: Slab<Call>,
     /// Memory of commits whose offsets wait for the disk, bytes.
     commit_bytes: usize,
+    /// The shard's own calls to share coordinators.
+    pub share_state: ShareStateCalls,
 }
 
 impl CoordinatorCalls {

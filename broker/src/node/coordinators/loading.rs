@@ -55,6 +55,7 @@ impl Coordinators {
             held: VecDeque::new(),
             deadline_ms: None,
             unreplicated: None,
+            pruning: None,
         };
         self.remove(slot);
         self.by_log.insert(slot, coordinator);

@@ -1,4 +1,4 @@
-//! Runs the group and transaction coordinators of one shard. Each request leads to a *decision*:
+//! Runs the coordinators whose partitions are on one shard. Each request leads to a *decision*:
 //! records to append to the coordinator's log, and commands (replies, markers) to run once those
 //! records are durable.
 //!
@@ -12,6 +12,8 @@ pub mod calls;
 mod loading;
 mod offsets;
 mod producer_ids;
+mod pruning;
+pub mod share_calls;
 mod stalls;
 mod summaries;
 
@@ -34,6 +36,8 @@ use ringlog_wire::error::ErrorCode;
 
 use self::producer_ids::ProducerIdPool;
 use crate::api::partitions::Answers;
+use crate::config::Config;
+use crate::metrics::snapshot::MemoryUse;
 use crate::node::context::{Context, random_uuid};
 use crate::node::event;
 use crate::node::memory::PoolMemory;
@@ -66,6 +70,8 @@ struct Coordinator {
     deadline_ms: Option<i64>,
     /// The oldest records that wait for other replicas, as of the last tick.
     unreplicated: Option<stalls::Unreplicated>,
+    /// The next log start offset of a share coordinator, while it waits for a flush.
+    pruning: Option<pruning::Pruning>,
 }
 
 /// The progress of loading a coordinator's log.
@@ -156,10 +162,15 @@ impl Coordinators {
         self.by_log.get(&slot).map(|coordinator| coordinator.incarnation)
     }
 
-    /// Whether the log's coordinator manages groups or transactions. Returns `None` if the log has
-    /// no coordinator.
+    /// The kind of the log's coordinator. Returns `None` if the log has no coordinator.
     fn kind_of(&self, slot: Key) -> Option<Kind> {
         self.by_log.get(&slot).map(|coordinator| coordinator.machine.kind())
+    }
+
+    /// The memory use and budget of all coordinators together.
+    pub fn memory(&self, config: &Config) -> MemoryUse {
+        let (used, budget) = (self.bytes as u64, config.coordinator_memory_per_shard() as u64);
+        MemoryUse { name: "coordinators", used, budget }
     }
 
     /// Updates the memory count of a coordinator.
@@ -241,6 +252,9 @@ impl Coordinators {
             {
                 self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
             }
+            Event::Share(..) if is_under_min_isr && event.query().is_none() => {
+                self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
+            }
             Event::Group(event @ group::Event::TxnCommit { .. }) => {
                 self.verify_offsets(cx, slot, ticket, event);
             }
@@ -285,6 +299,7 @@ impl Coordinators {
         let producer_ids = &mut self.producer_ids;
         let context = StepContext {
             clock: clock(cx),
+            end_offset: cx.logs.get(slot).map_or(0, |it| it.partition.log.end_offset()),
             topics,
             new_uuid: &mut random_uuid,
             next_producer_id: &mut || producer_ids.take(),
@@ -368,6 +383,7 @@ impl Coordinators {
 
     /// Runs the commands whose records have become durable.
     pub fn progress(&mut self, cx: &mut Context<'_>, slot: Key) {
+        self.finish_pruning(cx, slot);
         loop {
             let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
 
@@ -394,6 +410,7 @@ impl Coordinators {
                 let Some(incarnation) = self.incarnation_of(slot) else { return };
                 cx.emit(event::Event::WriteMarkers((slot, incarnation), markers));
             }
+            Command::Prune(before) => self.begin_pruning(cx, slot, before),
         }
     }
 
@@ -487,6 +504,7 @@ impl Coordinators {
                 Kind::Transactions => Event::Transaction(txn::Event::TopicsDeleted {
                     topics: names.map(|(name, _)| name).collect(),
                 }),
+                Kind::Shares => Event::SharedTopicsDeleted(topics.iter().map(|it| it.id).collect()),
             };
             self.decide(cx, slot, |machine, context| machine.step(event, context));
         }

@@ -58,9 +58,11 @@ impl Coordinators {
             (hosted.partition.high_watermark(), hosted.partition.log.durable_offset());
         coordinator.unreplicated.take_if(|it| it.end <= committed);
         if committed < end && coordinator.unreplicated.is_none() {
+            let defaults = &cx.shared.config.defaults;
             let wait_ms = match coordinator.machine.kind() {
-                Kind::Groups => cx.shared.config.defaults.number("offsets.commit.timeout.ms"),
+                Kind::Groups => defaults.number("offsets.commit.timeout.ms"),
                 Kind::Transactions => TRANSACTIONS_WAIT_MS,
+                Kind::Shares => defaults.number("share.coordinator.write.timeout.ms"),
             };
             let deadline_ms = cx.core.steady_ms() + wait_ms;
             coordinator.unreplicated = Some(Unreplicated { end, deadline_ms });

@@ -1,11 +1,12 @@
-//! A shard's requests to other brokers. A [`Follower`] replicates their partitions, and
-//! [`transactions`] sends markers and verifications. Requests from other brokers arrive like any
-//! client's requests.
+//! A shard's requests to other brokers. A [`Follower`] replicates their partitions,
+//! [`transactions`] sends markers and verifications, and [`share_state`] calls their share
+//! coordinators. Requests from other brokers arrive like any client's requests.
 //!
-//! A shard has at most three connections to each broker, however many partitions they share.
+//! A shard has at most seven connections to each broker, however many partitions they share.
 
 pub mod link;
 pub mod resolver;
+mod share_state;
 mod transactions;
 
 use std::collections::BTreeMap;
@@ -16,9 +17,10 @@ use ringlog_shard::buf::Landing;
 use ringlog_shard::{CloseReason, ConnId};
 
 use self::link::Link;
+use self::share_state::StateSender;
 use self::transactions::Sender;
 use crate::node::context::Context;
-use crate::node::event::{RemoteMarker, Verification};
+use crate::node::event::{RemoteMarker, RemoteStateCall, Verification};
 use crate::node::replication::follower::Follower;
 
 /// The connections to one broker. Markers wait for replication, so verifications have their own.
@@ -26,6 +28,7 @@ struct Peer {
     follower: Follower,
     markers: Sender<RemoteMarker>,
     verifications: Sender<Verification>,
+    share_state: StateSender,
 }
 
 impl Peer {
@@ -33,11 +36,15 @@ impl Peer {
         [&self.follower.link, &self.markers.link, &self.verifications.link]
     }
 
+    fn all_links(&self) -> impl Iterator<Item = &Link> {
+        self.links().into_iter().chain(self.share_state.links())
+    }
+
     /// Updates the broker's address. A fenced broker has no address, so pending calls fail at once
     /// and their callers look up the new leader.
     fn locate(&mut self, cx: &mut Context<'_>, id: i32) {
-        for link in [&mut self.follower.link, &mut self.markers.link, &mut self.verifications.link]
-        {
+        let links = [&mut self.follower.link, &mut self.markers.link, &mut self.verifications.link];
+        for link in links.into_iter().chain(self.share_state.links_mut()) {
             link.set_address(cx.core, cx.world.address_of(id));
         }
     }
@@ -57,6 +64,7 @@ impl Peers {
                 follower: Follower::new(link("fetcher"), id),
                 markers: Sender::new(link("markers")),
                 verifications: Sender::new(link("verifications")),
+                share_state: StateSender::new(|| link("share-state")),
             };
             peer.locate(cx, id);
             peer
@@ -92,6 +100,11 @@ impl Peers {
         self.peer(cx, id).verifications.push(cx.core.now(), verification);
     }
 
+    /// Sends a request to a share coordinator on broker `id`.
+    pub fn ask_share_state(&mut self, cx: &mut Context<'_>, id: i32, call: RemoteStateCall) {
+        self.peer(cx, id).share_state.push(call);
+    }
+
     /// Sends what can be sent, at the end of a turn.
     pub fn poll(&mut self, cx: &mut Context<'_>) {
         let cluster = &cx.shared.cluster;
@@ -99,13 +112,14 @@ impl Peers {
             peer.follower.poll(cx);
             peer.markers.poll(cx, &cluster.resolver);
             peer.verifications.poll(cx, &cluster.resolver);
+            peer.share_state.poll(cx);
         }
     }
 
     /// When [`Peers::poll`] has something to do even if nothing arrives.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         let deadlines = self.by_id.values().flat_map(|peer| {
-            let links = peer.links().map(Link::deadline).into_iter();
+            let links = peer.all_links().map(Link::deadline);
             links.chain(peer.follower.deadlines()).chain([peer.verifications.deadline(now)])
         });
         deadlines.flatten().filter(|at| *at > now).min()
@@ -113,7 +127,7 @@ impl Peers {
 
     /// Whether `conn` is a connection that this shard has made.
     pub fn owns(&self, conn: ConnId) -> bool {
-        self.by_id.values().flat_map(Peer::links).any(|link| link.owns(conn))
+        self.by_id.values().flat_map(Peer::all_links).any(|link| link.owns(conn))
     }
 
     /// Handles bytes that have arrived on a connection to another broker.
@@ -123,7 +137,7 @@ impl Peers {
                 [true, _, _] => peer.follower.received(cx, conn, bytes),
                 [_, true, _] => peer.markers.received(cx, bytes),
                 [_, _, true] => peer.verifications.received(cx, bytes),
-                _ => {}
+                _ => peer.share_state.received(cx, conn, bytes),
             }
         }
     }
@@ -142,7 +156,7 @@ impl Peers {
                 [true, _, _] => peer.follower.closed(cx, why),
                 [_, true, _] => peer.markers.closed(cx, why),
                 [_, _, true] => peer.verifications.closed(cx, why),
-                _ => {}
+                _ => peer.share_state.closed(cx, conn, why),
             }
         }
     }

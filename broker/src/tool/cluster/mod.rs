@@ -38,7 +38,7 @@ pub enum ClusterCommand {
         #[arg(long, value_name = "COUNT")]
         replication_factor: Option<usize>,
         /// Afterwards, set min.insync.replicas to this count as the default of the cluster, and for
-        /// the transaction log
+        /// the logs of transactions and share groups
         #[arg(long, value_name = "COUNT")]
         min_insync_replicas: Option<u16>,
         /// How the moves are carried out.

@@ -39,7 +39,8 @@ use crate::tool::table;
 pub const SHOWN_MAX: usize = 20;
 /// The replicas that the internal topics should have, as in Kafka's defaults.
 const INTERNAL_REPLICAS: usize = 3;
-const TRANSACTION_LOG: &str = "__transaction_state";
+/// The internal topics that are created with their own `min.insync.replicas`.
+const OWN_MIN_ISR: [&str; 2] = ["__transaction_state", "__share_group_state"];
 /// For how many polls a broker may lag behind the controller after the moves have ended.
 const CATCH_UP_POLLS: u32 = 40;
 const POLL: Duration = Duration::from_millis(250);
@@ -117,16 +118,16 @@ pub fn balance(
     Ok(())
 }
 
-/// Sets the cluster's default, and the value that the transaction log has of its own.
+/// Sets the cluster's default, and the values that internal topics have of their own.
 fn set_min_isr(bootstrap: &Bootstrap, view: &View, count: u16) -> Result<()> {
     let resource = |resource_type, name: &str| AlterConfigsResource {
         resource_type,
         resource_name: name.into(),
         configs: vec![change(MIN_INSYNC_REPLICAS.into(), Some(count.to_string()))],
     };
-    let log = view.partitions.iter().find(|it| it.topic == TRANSACTION_LOG);
-    let log = log.map(|it| resource(RESOURCE_TOPIC, &it.topic));
-    configure(bootstrap, log.into_iter().chain([resource(RESOURCE_BROKER, "")]).collect())
+    let exists = |name: &&str| view.partitions.iter().any(|it| it.topic == *name);
+    let logs = OWN_MIN_ISR.into_iter().filter(exists).map(|name| resource(RESOURCE_TOPIC, name));
+    configure(bootstrap, logs.chain([resource(RESOURCE_BROKER, "")]).collect())
 }
 
 /// Sets a setting, or deletes it if there is no value.

@@ -4,6 +4,7 @@ use ringlog_machines::coordinator;
 use ringlog_machines::metadata::names::METADATA_TOPIC;
 use ringlog_wire::DecodeError;
 use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, INFLATED_BYTES_MAX, Record};
+use ringlog_wire::records::share::ShareRecord;
 use ringlog_wire::records::{ControlRecord, GroupRecord, MetadataRecord, TransactionRecord};
 use ringlog_wire::value::Fields;
 
@@ -21,6 +22,8 @@ pub enum Decoder {
     Groups,
     /// Decode them as records of __transaction_state
     Transactions,
+    /// Decode them as records of __share_group_state
+    Shares,
 }
 
 impl Decoder {
@@ -33,6 +36,8 @@ impl Decoder {
             Decoder::Groups
         } else if topic == coordinator::Kind::Transactions.topic() {
             Decoder::Transactions
+        } else if topic == coordinator::Kind::Shares.topic() {
+            Decoder::Shares
         } else {
             Decoder::Raw
         }
@@ -51,6 +56,7 @@ impl Decoder {
             Decoder::Transactions => {
                 TransactionRecord::decode(key, record.value).map(Content::Transaction)
             }
+            Decoder::Shares => ShareRecord::decode(key, record.value).map(Content::Share),
         };
         match decoded {
             Err(DecodeError::Unknown { .. }) => Ok(Content::Raw),
@@ -66,6 +72,7 @@ pub enum Content {
     Metadata(MetadataRecord),
     Group(GroupRecord),
     Transaction(TransactionRecord),
+    Share(ShareRecord),
 }
 
 impl Content {
@@ -77,6 +84,7 @@ impl Content {
             Content::Metadata(record) => record.describe(),
             Content::Group(record) => record.describe(),
             Content::Transaction(record) => record.describe(),
+            Content::Share(record) => record.describe(),
         }
     }
 }

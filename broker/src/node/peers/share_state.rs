@@ -1,0 +1,166 @@
+//! Sends requests to the share coordinators of one other broker.
+//!
+//! A request is of one API and for one group, and its response waits for replication. So the calls
+//! of a group are batched, and several connections keep groups from waiting for each other.
+//!
+//! Invariant: every call is answered exactly once, and none is sent after its answer.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem::discriminant;
+use std::time::Duration;
+
+use ringlog_machines::coordinator::Answer;
+use ringlog_machines::share::state::{StateRequest, StateResult};
+use ringlog_machines::slab::Key;
+use ringlog_shard::{CloseReason, ConnId};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use super::link::{Link, Response};
+use crate::api::share_state::{Delete, Entry, Initialize, Read, StateApi, Summary, Write};
+use crate::node::context::Context;
+use crate::node::event::RemoteStateCall;
+use crate::node::message::{CoordinatorCaller, Message};
+
+/// The most connections. Each is made only when all those before it have a request in flight.
+const LINKS: usize = 4;
+/// How long a response may take. It exceeds the default of `share.coordinator.write.timeout.ms`.
+const TIMEOUT: Duration = Duration::from_secs(8);
+/// The most calls in one request.
+const CALLS_MAX: usize = 1000;
+
+/// A connection, with the calls of its request in flight by topic and partition.
+struct Channel {
+    link: Link,
+    sent: BTreeMap<(Uuid, i32), Key>,
+}
+
+/// The connections to one broker's share coordinators, and the calls that wait for one.
+pub struct StateSender {
+    channels: [Channel; LINKS],
+    queued: VecDeque<RemoteStateCall>,
+}
+
+fn answer(cx: &mut Context<'_>, call: Key, result: Result<StateResult, ErrorCode>) {
+    let (caller, answer) = (CoordinatorCaller::ShareState(call), result.map(Answer::Share));
+    cx.post(cx.world.shard, Message::Coordinated { caller, answer });
+}
+
+impl StateSender {
+    pub fn new(link: impl Fn() -> Link) -> StateSender {
+        let channel = |_| Channel { link: link(), sent: BTreeMap::new() };
+        StateSender { channels: std::array::from_fn(channel), queued: VecDeque::new() }
+    }
+
+    pub fn links(&self) -> impl Iterator<Item = &Link> {
+        self.channels.iter().map(|it| &it.link)
+    }
+
+    pub fn links_mut(&mut self) -> impl Iterator<Item = &mut Link> {
+        self.channels.iter_mut().map(|it| &mut it.link)
+    }
+
+    pub fn push(&mut self, call: RemoteStateCall) {
+        self.queued.push_back(call);
+    }
+
+    /// Sends the queued calls, or fails them if they have expired or the broker is unreachable.
+    pub fn poll(&mut self, cx: &mut Context<'_>) {
+        while self.queued.front().is_some_and(|it| it.expires_at <= cx.core.now())
+            && let Some(expired) = self.queued.pop_front()
+        {
+            answer(cx, expired.call, Err(ErrorCode::CoordinatorNotAvailable));
+        }
+        let mut is_needed = true;
+        for channel in &mut self.channels {
+            let has_work = is_needed && !self.queued.is_empty();
+            if channel.link.poll(cx.core, &cx.shared.cluster.resolver, has_work) {
+                channel.send_next(cx, &mut self.queued);
+            }
+            is_needed &= !channel.sent.is_empty();
+        }
+        if self.channels[0].link.is_down() {
+            for failed in self.queued.drain(..) {
+                answer(cx, failed.call, Err(ErrorCode::CoordinatorNotAvailable));
+            }
+        }
+    }
+
+    /// Handles bytes that have arrived, if `conn` is one of these connections.
+    pub fn received(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) {
+        if let Some(channel) = self.channels.iter_mut().find(|it| it.link.owns(conn))
+            && let Some(response) = channel.link.received(cx.core, bytes)
+        {
+            match response.api.key {
+                key if key == Write::API.key => channel.take::<Write>(cx, &response),
+                key if key == Read::API.key => channel.take::<Read>(cx, &response),
+                key if key == Summary::API.key => channel.take::<Summary>(cx, &response),
+                key if key == Delete::API.key => channel.take::<Delete>(cx, &response),
+                _ => channel.take::<Initialize>(cx, &response),
+            }
+            channel.link.recycle(response);
+        }
+    }
+
+    /// Handles the end of a connection, if `conn` is one of these.
+    pub fn closed(&mut self, cx: &mut Context<'_>, conn: ConnId, why: CloseReason) {
+        let Some(channel) = self.channels.iter_mut().find(|it| it.link.owns(conn)) else { return };
+        if let Some(why) = channel.link.closed(cx.core.now(), why) {
+            tracing::debug!(why, "a connection to a share coordinator has failed");
+        }
+        channel.fail_sent(cx);
+    }
+}
+
+impl Channel {
+    /// Sends the first call, with all others of its group and API that name other partitions.
+    fn send_next(&mut self, cx: &mut Context<'_>, queued: &mut VecDeque<RemoteStateCall>) {
+        let Some(first) = queued.front() else { return };
+        let (group, api) = (first.key.group.clone(), discriminant(&first.request));
+        let mut entries = Vec::new();
+        for _ in 0..queued.len() {
+            let Some(next) = queued.pop_front() else { break };
+            let (topic, index) = (next.key.topic, next.key.partition);
+            let belongs = next.key.group == group && discriminant(&next.request) == api;
+            if belongs && entries.len() < CALLS_MAX && !self.sent.contains_key(&(topic, index)) {
+                self.sent.insert((topic, index), next.call);
+                entries.push((topic, index, next.request));
+            } else {
+                queued.push_back(next);
+            }
+        }
+        entries.sort_unstable_by_key(|(topic, index, _)| (*topic, *index));
+        match entries[0].2 {
+            StateRequest::Initialize { .. } => self.send::<Initialize>(cx, &group, entries),
+            StateRequest::Read { .. } => self.send::<Read>(cx, &group, entries),
+            StateRequest::Write(_) => self.send::<Write>(cx, &group, entries),
+            StateRequest::Summary => self.send::<Summary>(cx, &group, entries),
+            StateRequest::Delete => self.send::<Delete>(cx, &group, entries),
+        }
+    }
+
+    fn send<A: StateApi>(
+        &mut self,
+        cx: &mut Context<'_>,
+        group: &str,
+        entries: Vec<Entry<StateRequest>>,
+    ) {
+        self.link.send(cx.core, A::API, TIMEOUT, |_| A::of(group, entries));
+    }
+
+    /// Answers the calls in flight. A partition that the response omits gets a retriable error.
+    fn take<A: StateApi>(&mut self, cx: &mut Context<'_>, response: &Response) {
+        let decoded = self.link.decode::<_, A::Response>(cx.core, response);
+        for (topic, index, result) in decoded.map(A::results).unwrap_or_default() {
+            if let Some(call) = self.sent.remove(&(topic, index)) {
+                answer(cx, call, Ok(result));
+            }
+        }
+        self.fail_sent(cx);
+    }
+
+    fn fail_sent(&mut self, cx: &mut Context<'_>) {
+        while let Some((_, call)) = self.sent.pop_first() {
+            answer(cx, call, Err(ErrorCode::CoordinatorNotAvailable));
+        }
+    }
+}
