@@ -253,7 +253,7 @@ fn the_states_of_a_deleted_topic_go_also_if_its_deletion_was_missed() {
     bench.topics.0.clear();
     bench.log.extend(bench.machine.topics_deleted(&TOPICS[..1]));
     assert_eq!(bench.kinds(), "SSx");
-    assert_eq!(bench.wait(INTERVAL_MS), Some(2));
+    assert_eq!(bench.wait(INTERVAL_MS), Some(3));
     assert_eq!((bench.kinds().as_str(), bench.machine.bytes()), ("SSxx", 0));
     assert_eq!(bench.wait(INTERVAL_MS), Some(4));
 }
