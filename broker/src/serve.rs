@@ -187,6 +187,7 @@ impl Starting {
             space,
             deleted_dirs,
             tier: Default::default(),
+            share_sessions: Default::default(),
             closed: Default::default(),
         });
         let mut startups: Vec<_> =

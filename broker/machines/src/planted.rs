@@ -4,6 +4,18 @@
 /// One planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bug {
+    /// A share partition lets a member acknowledge the records of another.
+    AnyMemberAcknowledges,
+    /// A share partition moves its start offset past a record that was released.
+    StartPassesReleased,
+    /// A share partition delivers a released record before its delivery count is stored.
+    RedeliverBeforeWrite,
+    /// A share partition takes a write that has failed for stored.
+    BelieveFailedWrite,
+    /// A new share partition delivers records before its start offset is stored.
+    DeliverBeforeStart,
+    /// A share partition loads its state without the delivery counts.
+    ForgetDeliveryCount,
     /// A voter gives a second candidate its vote in the same epoch.
     VoteTwice,
     /// A voter compares only the lengths of the logs, and not their last epochs.

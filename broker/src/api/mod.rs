@@ -62,6 +62,7 @@ pub mod right;
 pub mod sasl;
 pub mod scram_credentials;
 mod screens;
+pub mod share_fetch;
 pub mod share_state;
 pub mod sync_group;
 pub mod table;

@@ -10,7 +10,7 @@ use ringlog_wire::api::{self as wire, Api};
 use ringlog_wire::link;
 
 use self::Forwarding::{AfterChecks, Always, Never};
-use self::Handler::{Fetch, Plain, Produce, Stateless, Viewing};
+use self::Handler::{Fetch, Plain, Produce, Share, Stateless, Viewing};
 use super::controller::{self, Call, Handled};
 use super::right::Refuse;
 use super::right::Right::{self, Nothing, Screened, Viewed};
@@ -34,6 +34,8 @@ pub enum Handler {
     Produce,
     /// `node/data` runs the request, because it borrows from the receive buffer.
     Fetch,
+    /// `node/shares` runs the request, which is a ShareFetch or a ShareAcknowledge.
+    Share,
     /// `node/replication` runs the request, which is a report on a peer link and gets no response.
     Link,
     /// A function of the request and of the shard's view of the cluster.
@@ -51,7 +53,9 @@ impl Handler {
             Plain(handle) => handle(world, request),
             Stateless(handle) => handle(request),
             Viewing(handle) => handle(&View::new(world, request), request),
-            Produce | Fetch | Handler::Link => unreachable!("the node runs these requests itself"),
+            Produce | Fetch | Share | Handler::Link => {
+                unreachable!("the node runs these requests itself")
+            }
         }
     }
 }
@@ -116,7 +120,7 @@ const fn cluster(operations: &'static [Operation], refuse: Refuse) -> Right {
 /// A row of an API that brokers serve. The build fails if the right is left to a handler that could
 /// reach the world without a check.
 const fn row(api: &'static Api, right: Right, handler: Handler) -> Row {
-    let checks_itself = matches!(handler, Viewing(_) | Produce | Fetch);
+    let checks_itself = matches!(handler, Viewing(_) | Produce | Fetch | Share);
     assert!(checks_itself == matches!(right, Viewed(_)), "the handler must fit the right");
     assert!(!matches!(right, Right::Checked(_)), "on a broker, the handler takes a view");
     Row { handler: Some(handler), ..unserved(api, right) }
@@ -374,6 +378,9 @@ pub static TABLE: &[Row] = &[
         Plain(list_config_resources::handle)),
     row(&wire::describe_topic_partitions::API, Viewed("Describe on the topic"),
         Viewing(describe_topic_partitions::handle)),
+    row(&wire::share_fetch::API, Viewed("Read on the group and on the topic"), Share).large_reply(),
+    row(&wire::share_acknowledge::API, Viewed("Read on the group and on the topic"), Share)
+        .large_reply(),
     forwarded(&wire::add_raft_voter::API, cluster(&[Alter], denied::forwarded),
         controller::add_voter),
     forwarded(&wire::remove_raft_voter::API, cluster(&[Alter], denied::forwarded),

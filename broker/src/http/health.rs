@@ -59,6 +59,7 @@ const HEALTH_CHECKS: &[Check] = &[
     offline_replicas,
     damaged_replicas,
     stalled_tiers,
+    stalled_shares,
     full_disk,
     configuration_problems,
     tls_stores,
@@ -232,6 +233,15 @@ fn stalled_tiers(survey: &Survey) -> Vec<String> {
     by_cause.into_iter().map(problem).collect()
 }
 
+fn stalled_shares(survey: &Survey) -> Vec<String> {
+    let count: usize = survey.snapshots.iter().map(|shard| shard.stalled_shares).sum();
+    let problem = format!(
+        "Share groups stand still on {count} partitions, because their share coordinator is not \
+         available. Look at the leaders and replicas of the topic __share_group_state."
+    );
+    (count > 0).then_some(problem).into_iter().collect()
+}
+
 fn configuration_problems(survey: &Survey) -> Vec<String> {
     survey.snapshots.first().map(|shard| shard.configuration_problems.clone()).unwrap_or_default()
 }
@@ -334,6 +344,7 @@ mod tests {
             offline: Vec::new(),
             unrepaired: Vec::new(),
             stalled_tiers: Vec::new(),
+            stalled_shares: 0,
             unavailable: Default::default(),
             configuration_problems: Vec::new(),
             space: Default::default(),

@@ -17,6 +17,7 @@ pub mod histogram;
 pub mod replication;
 pub mod report;
 pub mod share_state;
+pub mod shares;
 pub mod snapshot;
 pub mod text;
 pub mod tier;

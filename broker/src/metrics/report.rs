@@ -63,6 +63,8 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     refusals(&mut text, snapshots, &info.status);
     let tier_reads: Vec<_> = shards.iter().map(|shard| shard.figures.tier_reads).collect();
     super::tier_reads::report(&mut text, &tier_reads);
+    let shares: Vec<_> = shards.iter().map(|shard| shard.figures.shares).collect();
+    super::shares::report(&mut text, &shares);
     quotas(&mut text, &shards);
     partitions(&mut text, &shards);
     replicas(&mut text, &shards);

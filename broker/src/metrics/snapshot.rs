@@ -112,6 +112,8 @@ pub struct Figures {
     pub share_state: super::share_state::ShareStateCounters,
     /// The reads from the bucket, since the start.
     pub tier_reads: super::tier_reads::TierReadCounters,
+    /// The metrics of share partitions.
+    pub shares: super::shares::ShareFigures,
     /// Replicas on this shard whose logs are open and usable, whether they lead or follow.
     pub partitions_online: usize,
     /// Partitions of this shard that cannot be used.
@@ -182,6 +184,8 @@ pub struct Snapshot {
     pub unrepaired: Vec<String>,
     /// The tiered replicas whose work keeps failing, each with the cause and its directory name.
     pub stalled_tiers: Vec<(Problem, String)>,
+    /// How many share partitions cannot reach their share coordinator.
+    pub stalled_shares: usize,
     /// The partitions that lack replicas. Only shard 0 looks for them.
     pub unavailable: Unavailable,
     /// Where the broker's configuration falls short of its cluster's. All shards say the same.

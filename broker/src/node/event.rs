@@ -10,7 +10,8 @@ use ringlog_machines::slab::Key;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
 
-use crate::api::partitions::Found;
+use crate::api::fetch::Fetched;
+use crate::api::partitions::{Found, OffsetFound};
 use crate::node::disk::read::{ColdRead, ReadFor};
 use crate::node::message::CoordinatorCaller;
 
@@ -85,6 +86,10 @@ pub enum Event {
     Read(ColdRead),
     /// A read from the disk has ended. No slices mean that there was no memory for them.
     ReadDone(ReadFor, Result<Vec<Slice>, ErrorCode>),
+    /// The share partition with this key gets what its read from this offset has found on the disk.
+    ShareRead(Key, i64, Box<Fetched>),
+    /// The share partition with this key gets the result of its search for a start offset.
+    ShareStartFound(Key, OffsetFound),
     /// A read of the log in this slot has found a damaged batch at this offset. The read has ended.
     Damaged(Key, i64, ReadFor),
     /// The log in this slot may be damaged, and should be checked.

@@ -45,6 +45,7 @@ use crate::node::disk::read::{BlockingRead, ColdRead};
 use crate::node::disk::scheduler::Ticket;
 use crate::node::disk::segment_file::SegmentFile;
 use crate::node::memory::LogMemory;
+use crate::node::share_message::ShareMessage;
 
 /// A shard's core with our messages.
 pub type ShardCore = ringlog_shard::Core<Message>;
@@ -239,6 +240,8 @@ pub enum Message {
     Wake { request: Key },
     /// The partitions at these positions of a fetch session have changed.
     Moved { session: Key, places: Vec<u32> },
+    /// Something that concerns a share partition.
+    Share(Box<ShareMessage>),
     /// Something that concerns a peer link.
     Link(LinkId, LinkMessage),
     /// Asks the owner to look up offsets. The lookup is abandoned once `wanted` has no holder.
@@ -286,6 +289,12 @@ pub enum Message {
     Groups(Box<GroupQuery>),
     /// Write what is dirty, close the logs, and stop.
     Stop,
+}
+
+impl From<ShareMessage> for Message {
+    fn from(message: ShareMessage) -> Message {
+        Message::Share(Box::new(message))
+    }
 }
 
 /// The result of a job on a helper thread.

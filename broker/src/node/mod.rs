@@ -6,6 +6,7 @@
 //! | `clients` | connections, frames, backpressure, quotas |
 //! | `data` | produces, fetches and other requests for partitions, across shards |
 //! | `coordinators` | the group and transaction coordinators of this shard's partitions |
+//! | `shares` | share sessions, share fetches, and the share partitions of this shard's logs |
 //! | `cluster` | the control thread, which talks to the controllers |
 //! | `peers` | connections to other brokers: transaction markers, and one follower for each |
 //! | `replication` | both ends of replication, by Fetch or over peer links; repair |
@@ -39,7 +40,9 @@ mod parts;
 mod peers;
 mod publish;
 mod replication;
+mod share_message;
 mod shared;
+mod shares;
 mod shutdown;
 mod snapshot;
 mod tier;
@@ -217,6 +220,7 @@ impl Service for NodeShard {
             clients.closed(cx, conn, why);
             parts.replication.links.disconnected(cx, conn);
             parts.fetches.disconnected(cx, conn);
+            parts.shares.requests.disconnected(cx, conn);
             parts.offsets.disconnected(conn);
         });
     }

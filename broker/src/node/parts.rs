@@ -46,6 +46,7 @@ use crate::node::message::{Answered, Completion, CoordinatorCaller, LinkMessage,
 use crate::node::peers::Peers;
 use crate::node::publish::Publisher;
 use crate::node::replication::{Replication, upkeep};
+use crate::node::shares::Shares;
 use crate::node::tier::{TierParts, downloads};
 use crate::offline::Cause;
 use crate::planted::Bug;
@@ -63,6 +64,7 @@ pub struct DiskParts {
 pub struct Parts {
     pub produces: Produces,
     pub fetches: Fetches,
+    pub shares: Shares,
     pub offsets: OffsetLookups,
     pub partition_calls: PartitionCalls,
     pub coordinators: Coordinators,
@@ -110,6 +112,10 @@ impl Parts {
             },
             (Ok(None), Handler::Fetch) => match api::fetch::parse(request) {
                 Ok(view) => self.fetches.begin(cx, request, &view, grant),
+                Err(outcome) => self.carry_out(cx, to, outcome),
+            },
+            (Ok(None), Handler::Share) => match api::share_fetch::parse(cx.world, request) {
+                Ok(parsed) => self.shares.begin(cx, request, parsed, grant),
                 Err(outcome) => self.carry_out(cx, to, outcome),
             },
             (Ok(None), Handler::Link) => self.replication.links.report(cx, request),
@@ -217,6 +223,7 @@ impl Parts {
     fn notify(&mut self, cx: &mut Context<'_>, slot: Key, advanced: &mut Advanced) {
         // Wake consumers first, so that an acknowledged record can be read on any connection.
         self.fetches.notify(cx, advanced);
+        self.shares.partitions.log_changed(cx, slot);
         for (waiter, error) in advanced.acknowledged.drain(..) {
             match waiter.what {
                 WaitsFor::Produce => self.produces.acknowledged(cx, slot, waiter, error),
@@ -248,6 +255,7 @@ impl Parts {
             Message::Wake { .. } if Bug::DropRemoteWake.is_planted() => {}
             Message::Wake { request } => fetches.wake_fetch(cx, request),
             Message::Moved { session, places } => fetches.session_moved(cx, session, &places),
+            Message::Share(message) => self.shares.message(cx, fetches, from, *message),
             Message::Link(link, LinkMessage::Report(report, _)) => {
                 self.replication.pushing.report(cx, link, report)
             }
@@ -308,10 +316,12 @@ impl Parts {
                 self.publisher.apply(cx, &delta, lifecycle, &mut self.checkpoints, coordinators);
                 self.peers.brokers_changed(cx);
                 self.tier.upkeep.follow(cx, &delta);
+                self.shares.metadata_changed();
                 if cx.world.config.authorizer.is_some()
                     && !Arc::ptr_eq(&delta.old.acls, &delta.new.acls)
                 {
                     self.fetches.rights_changed(cx);
+                    self.shares.requests.end_fetches(cx);
                     self.replication.links.rights_changed(cx);
                 }
                 if delta.begins_leadership_of(cx.shared.config.node_id) {
@@ -408,7 +418,10 @@ impl Parts {
                     self.offsets.resume_searches(cx, slot);
                 }
                 Event::Elected(slot) => self.coordinators.schedule_load(slot),
-                Event::Resigned(slot) => self.coordinators.unload(cx, slot),
+                Event::Resigned(slot) => {
+                    self.coordinators.unload(cx, slot);
+                    self.shares.partitions.resigned(cx, slot);
+                }
                 Event::Follow(of, leader) => self.peers.follow(cx, of, leader),
                 Event::TierRole(slot) => self.tier.replicas.role_applied(cx, slot),
                 Event::GateOpened(of) => self.lifecycle.apply_role(cx, of),
@@ -426,6 +439,12 @@ impl Parts {
                 Event::LogFailed(slot) => self.produces.log_failed(cx, slot),
                 Event::Read(read) => self.disk.reader.start_read(cx, read),
                 Event::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
+                Event::ShareRead(key, from, read) => {
+                    self.shares.partitions.read_done(cx, key, from, read)
+                }
+                Event::ShareStartFound(key, found) => {
+                    self.shares.partitions.start_found(cx, key, found)
+                }
                 Event::Damaged(slot, offset, purpose) => {
                     let waits = self.replication.repairs.found(cx, slot, offset);
                     let slices =
@@ -451,9 +470,11 @@ impl Parts {
         }
     }
 
-    fn share_state_answered(&mut self, _cx: &mut Context<'_>, to: StateCaller, _: StateResult) {
+    fn share_state_answered(&mut self, cx: &mut Context<'_>, to: StateCaller, result: StateResult) {
         match to {
-            StateCaller::Partition(_) => {}
+            StateCaller::Partition(key) => {
+                self.shares.partitions.state_answered(cx, &mut self.offsets, key, result)
+            }
         }
     }
 
@@ -506,6 +527,7 @@ impl Parts {
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
         let requests = [
             self.fetches.deadline(),
+            self.shares.deadline(cx),
             self.peers.deadline(cx.core.now()),
             self.replication.pushing.deadline(),
             self.replication.repairs.deadline(cx.core.now()),
@@ -529,6 +551,7 @@ impl Parts {
     /// Does what is due.
     pub fn timer(&mut self, cx: &mut Context<'_>) {
         self.fetches.timer(cx);
+        self.shares.timer(cx);
         self.replication.pushing.timer(cx.core.now());
         self.coordinators.timer(cx);
         self.coordinator_calls.share_state.timer(cx);
@@ -539,6 +562,7 @@ impl Parts {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.produces.expire(cx);
         self.offsets.tick(cx);
+        self.shares.partitions.tick(cx);
         self.partition_calls.tick(cx, &mut self.coordinators);
         upkeep::tick(cx);
         self.replication.links.tick(cx);

@@ -7,6 +7,7 @@ use ringlog_machines::cluster::throttle::Throttle;
 use ringlog_machines::datadir::PartitionEnd;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::quota::Buckets;
+use ringlog_machines::share::session::Sessions;
 use ringlog_shard::fs::{DataDir, Volume};
 use ringlog_storage::producer::ProducerHistory;
 
@@ -56,6 +57,8 @@ pub struct Shared {
     pub deleted_dirs: Arc<DeletedDirs>,
     /// The state of tiered storage.
     pub tier: SharedTier,
+    /// The share sessions. A connection keeps its session, and uses it without the table's lock.
+    pub share_sessions: Sessions,
     /// The closed logs that each shard hands over when it stops.
     pub closed: Mutex<Vec<Vec<ClosedLog>>>,
 }

@@ -32,6 +32,7 @@ impl Shutdown {
             return;
         }
         parts.fetches.stop(cx);
+        parts.shares.requests.end_fetches(cx);
         parts.coordinators.unload_all(cx);
         clients.connections().for_each(|conn| cx.core.pause(conn));
         for slot in cx.logs.keys().collect::<Vec<_>>() {

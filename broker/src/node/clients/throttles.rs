@@ -166,7 +166,7 @@ impl Throttles {
         }
         let (throttle, grant) = match *request.api {
             api::produce::API => (meter.produced(now_ms, bytes), Grant::ALL),
-            api::fetch::API => {
+            api::fetch::API | api::share_fetch::API => {
                 let admitted = meter.admit_fetch(now_ms);
                 (admitted.err(), admitted.map_or(Grant::Throttled, Grant::Bytes))
             }
@@ -185,9 +185,9 @@ impl Throttles {
         let worked =
             |took: Duration| metered.meter.worked(cx.core.steady_ms(), took.as_nanos() as u64);
         // A fetch was judged before it read, so its time counts only for later requests.
-        let for_time = took.and_then(worked).filter(|_| *api != api::fetch::API);
+        let for_time = took.and_then(worked).filter(|_| !is_fetch(api));
         let throttle = measured.throttle.max(for_time);
-        if throttle.is_some() || *api == api::fetch::API || is_forwarded(api) {
+        if throttle.is_some() || is_fetch(api) || is_forwarded(api) {
             metered.pending.push(Pending { sequence, api, version, throttle });
         }
         throttle.inspect(|throttle| self.hold(cx, conn, *throttle)).is_some()
@@ -209,7 +209,7 @@ impl Throttles {
         };
         let Pending { api, version, mut throttle, .. } = metered.pending.swap_remove(at);
         if let Some(reply) = reply {
-            if *api == api::fetch::API && throttle.is_none() {
+            if is_fetch(api) && throttle.is_none() {
                 return metered.meter.fetched(cx.core.steady_ms(), reply.size());
             }
             if let Some(field) = throttle::field(api, version, &mut reply.bytes) {
@@ -295,6 +295,11 @@ fn creation_limits(world: &World, listener: ListenerId) -> impl Iterator<Item = 
 
 fn is_inter_broker(world: &World, listener: ListenerId) -> bool {
     world.config.listener(listener).name == world.config.cluster.listener
+}
+
+/// Whether the size of a response counts against the quota on fetched bytes.
+fn is_fetch(api: &Api) -> bool {
+    matches!(*api, api::fetch::API | api::share_fetch::API)
 }
 
 /// Whether the controller may answer the request, and so may throttle it.

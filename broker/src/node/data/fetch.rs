@@ -15,6 +15,7 @@ mod enough;
 mod replicas;
 mod response;
 mod sessions;
+mod shares;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,7 +47,7 @@ use crate::node::replication::pushing::leader_throttle;
 use crate::node::tier::reads::{self, Blocked, Read};
 
 /// The upper limit on a fetch's `max_wait_ms`. Longer waits are shortened to this.
-const FETCH_WAIT_MAX: Duration = Duration::from_secs(300);
+pub const FETCH_WAIT_MAX: Duration = Duration::from_secs(300);
 /// A fetch with more partitions than this pauses after each pass, for [`REST_PER_PARTITION`] per
 /// partition. Otherwise it would read all partitions whenever one of them changes.
 const PARTITIONS_AT_ONCE: usize = 1000;
@@ -80,6 +81,8 @@ enum Origin {
         pass: u32,
         session: Option<Key>,
     },
+    /// The share partition with this key, on this shard.
+    Share(Key),
 }
 
 /// Which partitions the response includes (rule 49 of `wire/PROTOCOL.md`).
@@ -139,6 +142,34 @@ pub struct PendingFetch {
 }
 
 impl PendingFetch {
+    /// A fetch for another shard or for a share partition. It does not wait for new records.
+    fn part(
+        cx: &Context<'_>,
+        origin: Origin,
+        (requester, isolation): (Requester, Isolation),
+        fetches: Vec<(PartitionFetch, Result<Place, ErrorCode>)>,
+        bytes_max: usize,
+    ) -> PendingFetch {
+        PendingFetch {
+            origin,
+            requester,
+            claimant: None,
+            reader: Reader::Sessionless,
+            topics: Vec::new(),
+            bytes_max,
+            isolation,
+            fetches,
+            results: Vec::new(),
+            reading: BTreeSet::new(),
+            pass: 0,
+            bytes_min: 0,
+            deadline: cx.core.now() + MEMORY_BACKOFF,
+            rests_until: cx.core.now(),
+            woken: false,
+            is_short: false,
+        }
+    }
+
     /// Whether the fetch can be answered now (rules 45 and 46 of `wire/PROTOCOL.md`). The cheap
     /// checks come first.
     fn is_enough(&self, now: Instant) -> bool {
@@ -611,6 +642,9 @@ impl Fetches {
         if let Origin::Shard { shard, request, pass, session } = pending.origin {
             return self.answer_shard(cx, key, (shard, request, pass), session);
         }
+        if let Origin::Share(share) = pending.origin {
+            return self.answer_share(cx, key, share);
+        }
         let has_session = match pending.reader {
             Reader::Session(session) => self.sessions.get(session).is_some(),
             _ => false,
@@ -757,24 +791,9 @@ impl Fetches {
             topic.place(fetch.from.index).ok_or(ErrorCode::UnknownTopicOrPartition)
         };
         let places: Vec<_> = fetches.iter().map(place).collect();
-        let pending = PendingFetch {
-            origin: Origin::Shard { shard, request, pass, session },
-            requester,
-            claimant: None,
-            reader: Reader::Sessionless,
-            topics: Vec::new(),
-            bytes_max,
-            isolation,
-            fetches: fetches.into_iter().zip(places).collect(),
-            results: Vec::new(),
-            reading: BTreeSet::new(),
-            pass: 0,
-            bytes_min: 0,
-            deadline: cx.core.now() + MEMORY_BACKOFF,
-            rests_until: cx.core.now(),
-            woken: false,
-            is_short: false,
-        };
+        let origin = Origin::Shard { shard, request, pass, session };
+        let fetches = fetches.into_iter().zip(places).collect();
+        let pending = PendingFetch::part(cx, origin, (requester, isolation), fetches, bytes_max);
         let key = self.pending.insert(pending);
         self.fetch_pass(cx, key);
     }

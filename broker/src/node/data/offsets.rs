@@ -29,6 +29,8 @@ use crate::node::tier::reads::{self, Blocked, Step};
 enum Origin {
     Client(ReplyTo, Respond<Vec<OffsetFound>>, Arc<()>),
     Shard(usize, Key, Weak<()>),
+    /// The share partition with this key, on this shard.
+    Share(Key),
 }
 
 /// A ListOffsets request, or another shard's part of one.
@@ -60,6 +62,18 @@ impl OffsetLookups {
     ) {
         let (lookups, places) = lookups.into_iter().unzip();
         self.look_up_offsets(cx, Origin::Client(to, respond, Arc::new(())), lookups, places);
+    }
+
+    /// Begins a lookup in the log in `slot` for a share partition, which gets the result by an
+    /// event.
+    pub fn find_for_share(
+        &mut self,
+        cx: &mut Context<'_>,
+        share: Key,
+        lookup: OffsetLookup,
+        slot: Key,
+    ) {
+        self.look_up_offsets(cx, Origin::Share(share), vec![lookup], vec![Ok(Place::Leader(slot))]);
     }
 
     /// Whether that lookup is still in progress.
@@ -129,6 +143,7 @@ impl OffsetLookups {
         let wanted = match &origin {
             Origin::Client(.., wanted) => Arc::downgrade(wanted),
             Origin::Shard(.., wanted) => Weak::clone(wanted),
+            Origin::Share(_) => Weak::new(),
         };
         let wait = lookups.first().and_then(|it| it.timeout).unwrap_or(Duration::MAX);
         let wait = wait.min(PARTS_WAIT_MAX);
@@ -208,7 +223,7 @@ impl OffsetLookups {
     /// Whether the client that asked is still there.
     pub fn is_wanted(&self, request: Key) -> bool {
         match self.pending.get(request).map(|pending| &pending.origin) {
-            Some(Origin::Client(..)) => true,
+            Some(Origin::Client(..) | Origin::Share(_)) => true,
             Some(Origin::Shard(_, _, wanted)) => wanted.strong_count() > 0,
             None => false,
         }
@@ -246,6 +261,7 @@ impl OffsetLookups {
             Origin::Shard(shard, request, _) => {
                 cx.post(shard, Message::OffsetsFound { request, results });
             }
+            Origin::Share(share) => cx.emit(Event::ShareStartFound(share, results[0])),
             Origin::Client(to, respond, _) => cx.respond((to, respond), results),
         }
     }

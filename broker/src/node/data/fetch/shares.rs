@@ -1,0 +1,53 @@
+//! Reads for share partitions. They take the same path as a fetch, from memory, the disk or the
+//! bucket.
+
+use ringlog_machines::partition::{Isolation, TopicPartition};
+use ringlog_machines::slab::Key;
+use ringlog_machines::topics::Place;
+
+use super::{Fetches, Origin, PendingFetch};
+use crate::api::fetch::{Fetched, PartitionFetch, Requester};
+use crate::node::context::Context;
+use crate::node::disk::read::READ_BYTES_MAX;
+use crate::node::event::Event;
+
+impl Fetches {
+    /// Reads at least one batch and about `bytes_max` from `offset` on, from the leader's log in
+    /// `slot`. If that needs the disk, it returns `None`, and the share partition `share` gets the
+    /// records later by an event. They may then be more than `bytes_max`.
+    pub fn read_for_share(
+        &mut self,
+        cx: &mut Context<'_>,
+        share: Key,
+        (from, slot): (TopicPartition, Key),
+        (offset, bytes_max): (i64, usize),
+        isolation: Isolation,
+    ) -> Option<Fetched> {
+        let fetch = PartitionFetch {
+            entry: 0,
+            from,
+            leader_epoch: -1,
+            offset,
+            last_fetched_epoch: -1,
+            log_start: -1,
+            bytes_max: READ_BYTES_MAX,
+            place: 0,
+        };
+        let (place, reading) = (Ok(Place::Leader(slot)), (Requester::OldConsumer, isolation));
+        if let (fetched, None) = self.fetch_partition(cx, &fetch, place, reading, bytes_max, true) {
+            return Some(fetched);
+        }
+        let (origin, fetches) = (Origin::Share(share), vec![(fetch, place)]);
+        let key =
+            self.pending.insert(PendingFetch::part(cx, origin, reading, fetches, READ_BYTES_MAX));
+        self.fetch_pass(cx, key);
+        None
+    }
+
+    /// Hands the result of fetch `key` to its share partition.
+    pub(super) fn answer_share(&mut self, cx: &mut Context<'_>, key: Key, share: Key) {
+        if let Some(PendingFetch { fetches, mut results, .. }) = self.pending.remove(key) {
+            cx.emit(Event::ShareRead(share, fetches[0].0.offset, Box::new(results.remove(0))));
+        }
+    }
+}
