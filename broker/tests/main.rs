@@ -44,6 +44,7 @@ mod reference;
 mod restore;
 mod retention;
 mod security;
+mod share_fetching;
 mod share_state;
 mod switching;
 mod tiered_reads;

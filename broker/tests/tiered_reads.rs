@@ -401,3 +401,18 @@ fn a_batch_that_exceeds_the_cache_is_read_and_the_rate_limit_holds_back_the_next
     let request = FetchRequest { max_wait_ms: 300, ..fetch_request(&topic, &[(0, 1)]) };
     assert_eq!(offsets(&client.fetch_as(12, &request)), [0; 0]);
 }
+
+#[test]
+fn a_share_group_starts_at_a_time_in_the_bucket_and_reads_across_the_seam() {
+    let bucket = Bucket::new();
+    let broker = bucket.start(Dir::fresh(), 2, &["share.coordinator.state.topic.num.partitions=1"]);
+    let mut client = broker.client();
+    let topic = create(&mut client, 1, &[]);
+    fill(&mut client, &topic, 0, now_ms() - 7_200_000, 4);
+    fill(&mut client, &topic, 0, now_ms(), 40);
+    await_offset(&mut client, &topic, 0, EARLIEST_LOCAL, 40);
+    crate::configs::set(&mut client, 32, "workers", &["share.auto.offset.reset=by_duration:PT1H"]);
+    crate::share_fetching::initialize(&mut client, &topic, 1, (1, -1));
+    let jobs = crate::share_fetching::Worker::new(&broker, "ann", &topic, 1).take(40);
+    assert_eq!(jobs, Vec::from_iter((4..44).map(|offset| (0, offset, 1))));
+}

@@ -193,6 +193,7 @@ fn transactional() -> Vec<u8> {
 pub fn all() -> Vec<Case> {
     let lists = [
         data,
+        share_fetches,
         metadata,
         groups,
         offsets,
@@ -205,6 +206,38 @@ pub fn all() -> Vec<Case> {
         controllers,
     ];
     lists.into_iter().flat_map(|list| list()).collect()
+}
+
+#[rustfmt::skip]
+fn share_fetches() -> Vec<Case> {
+    use api::share_acknowledge::{self as acknowledge, *};
+    use api::share_fetch::{self as fetch, ShareFetchRequest, ShareFetchResponse};
+    let (group_id, member_id) = (|| Some(G.to_owned()), || Some("m".to_owned()));
+    let topics = |scene: &Scene, acknowledgement_batches| vec![AcknowledgeTopic {
+        topic_id: scene.topic.id,
+        partitions: vec![AcknowledgePartition { partition_index: 0, acknowledgement_batches }],
+    }];
+    let opening = move |scene: &Scene| with!(ShareFetchRequest {
+        group_id: group_id(), member_id: member_id(), max_records: 1,
+        topics: topics(scene, Vec::new()),
+    });
+    let acknowledge = move |client: &mut Client, scene: &Scene, version| {
+        client.call::<_, ShareFetchResponse>(&fetch::API, version, &opening(scene));
+        let batch = with!(AcknowledgementBatch { acknowledge_types: vec![ACK_ACCEPT] });
+        let request = with!(ShareAcknowledgeRequest {
+            group_id: group_id(), member_id: member_id(), share_session_epoch: 1,
+            topics: topics(scene, vec![batch]),
+        });
+        summary(&client.call::<_, ShareAcknowledgeResponse>(&acknowledge::API, version, &request))
+    };
+    let fetch = move |client: &mut Client, scene: &Scene, version| {
+        summary(&client.call::<_, ShareFetchResponse>(&fetch::API, version, &opening(scene)))
+    };
+    let calls: [(_, Call); 2] = [(&fetch::API, Box::new(fetch)), (&acknowledge::API, Box::new(acknowledge))];
+    calls.into_iter().map(|(api, call)| Case {
+        api, what: "", needs: vec![(Read, group(G)), (Read, topic(T))], versions: 0..=i16::MAX,
+        only_on: None, call,
+    }).collect()
 }
 
 #[rustfmt::skip]
