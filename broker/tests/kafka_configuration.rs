@@ -267,6 +267,24 @@ fn a_start_and_a_check_report_all_problems_and_create_nothing() {
 }
 
 #[test]
+fn settings_of_share_and_streams_groups_that_kafka_refuses_are_refused() {
+    for (file, problem) in [
+        ("group.share.session.timeout.ms=10000", "min.session.timeout.ms must not exceed"),
+        ("group.streams.num.standby.replicas=3", "exceed group.streams.max.standby.replicas"),
+        ("group.share.max.share.sessions=10", "group.share.max.size must not exceed"),
+        ("group.share.assignors=sticky", "simple"),
+        ("group.coordinator.rebalance.protocols=consumer", "must contain classic"),
+        (
+            "group.streams.min.session.timeout.ms=1\ngroup.streams.session.timeout.ms=5000",
+            "heartbeat.interval.ms must be below",
+        ),
+    ] {
+        let log = Place::new().refusal(file, "", &[]);
+        assert!(log.contains(problem), "{file}: {log}");
+    }
+}
+
+#[test]
 fn a_lower_limit_above_its_upper_limit_is_refused() {
     let log = Place::new().refusal("group.max.session.timeout.ms=10", "", &[]);
     let problem = "group.min.session.timeout.ms must not exceed group.max.session.timeout.ms";

@@ -187,20 +187,15 @@ fn topic_settings() -> String {
 
 fn group_settings() -> String {
     let rows = group_config::SETTINGS.iter().map(|setting| {
-        let description = setting.broker_name().and_then(|name| config_docs::of_broker(&name));
         [
             code(setting.name),
             default_cell(Some(setting.default)),
-            yes_or_no(no_effect::of_group(setting.name).is_none()),
             code_list(setting.broker_name().as_deref()),
-            description.unwrap_or_default(),
+            config_docs::of_group(setting.name).unwrap_or_default(),
         ]
     });
-    format!(
-        "\n## Group settings\n\nRinglog has no share groups or streams groups, so it only stores \
-         their settings.\n{}",
-        table(["Setting", "Default", "Has an effect", "Broker setting", "Description"], rows)
-    )
+    let header = ["Setting", "Default", "Broker setting", "Description"];
+    format!("\n## Group settings\n{}", table(header, rows))
 }
 
 #[test]

@@ -13,6 +13,9 @@ use crate::metadata::broker_config;
 use crate::metadata::config_value::parse_overrides;
 
 const ASSIGNORS: &str = "group.consumer.assignors";
+const SHARE_ASSIGNORS: &str = "group.share.assignors";
+const SIMPLE_ASSIGNOR: &str = "org.apache.kafka.coordinator.group.assignor.SimpleAssignor";
+const GROUP_PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 const OVERRIDES: &str = "max.connections.per.ip.overrides";
 
 /// The broker settings that are read at the start.
@@ -66,6 +69,11 @@ impl BrokerDefaults {
         text(&self.set, name)
     }
 
+    /// Whether `group.coordinator.rebalance.protocols` allows `consumer` or `streams`.
+    pub fn allows_group_protocol(&self, protocol: &str) -> bool {
+        self.set.get(GROUP_PROTOCOLS).is_none_or(|list| has_item(list, protocol))
+    }
+
     /// Takes settings whose values have passed [`check`].
     pub fn new(set: BTreeMap<String, String>) -> BrokerDefaults {
         let text = |name: &str| text(&set, name);
@@ -105,7 +113,20 @@ fn text(set: &BTreeMap<String, String>, name: &str) -> String {
 /// Tells the user what was expected.
 pub fn check(name: &str, value: &str) -> Result<(), String> {
     broker_config::check_one(name, value)?;
-    if name == ASSIGNORS { check_assignors(value) } else { Ok(()) }
+    match name {
+        ASSIGNORS => check_assignors(value),
+        SHARE_ASSIGNORS if !["simple", SIMPLE_ASSIGNOR].contains(&value.trim()) => {
+            Err("the only assignor of share groups is simple".into())
+        }
+        GROUP_PROTOCOLS if !has_item(value, "classic") => {
+            Err("the list must contain classic, which cannot be switched off".into())
+        }
+        _ => Ok(()),
+    }
+}
+
+fn has_item(list: &str, item: &str) -> bool {
+    list.split(',').any(|it| it.trim() == item)
 }
 
 /// Checks that the list names only built-in assignors.

@@ -36,8 +36,7 @@ pub fn handle_on_controller(
     served: impl Iterator<Item = &'static Api>,
 ) -> Handled {
     let view = ApiVersionsRequest::decode(request.version, request.body)?;
-    let response =
-        respond(call.node.image(), features::supported_as_controller(), (request, view), served);
+    let response = respond(call.node.image(), features::supported(), (request, view), served);
     Ok(Answer::Now(request.reply_to().answer(&response).bytes))
 }
 

@@ -6,7 +6,6 @@ use ringlog_machines::access::Operation::Describe;
 use ringlog_machines::access::Resource;
 use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
 use ringlog_machines::group::{Event, Response};
-use ringlog_machines::metadata::features::GROUP_VERSION;
 use ringlog_wire::api::consumer_group_describe::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
 };
@@ -27,7 +26,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
     }
     let with_operations = body.include_authorized_operations;
     let ids = each_once(body.group_ids);
-    if view.feature_level(GROUP_VERSION) == 0 {
+    if !view.has_consumer_groups() {
         let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();
         let refusal = ConsumerGroupDescribeResponse { throttle_time_ms: 0, groups };
         return Outcome::Reply(request.reply_to().answer(&refusal));

@@ -6,7 +6,6 @@
 use ringlog_machines::access::Operation::{Describe, Read};
 use ringlog_machines::access::Resource;
 use ringlog_machines::group::{Event, Response};
-use ringlog_machines::metadata::features::GROUP_VERSION;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
@@ -20,7 +19,7 @@ pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
         Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    if view.feature_level(GROUP_VERSION) == 0 {
+    if !view.has_consumer_groups() {
         let refusal = ConsumerGroupHeartbeatResponse {
             error_code: ErrorCode::UnsupportedVersion,
             ..Default::default()

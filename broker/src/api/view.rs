@@ -10,6 +10,7 @@ use std::sync::Arc;
 use ringlog_machines::access::{Operation, Principal, Resource, ResourceKind, Subject, tokens};
 use ringlog_machines::coordinator::Kind;
 use ringlog_machines::metadata::TopicImage;
+use ringlog_machines::metadata::features::GROUP_VERSION;
 use ringlog_machines::partition::{Role, TopicPartition};
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::records::DelegationTokenRecord;
@@ -55,6 +56,23 @@ impl<'a> View<'a> {
     /// A feature's finalized level, which is 0 if it is off.
     pub fn feature_level(&self, name: &str) -> i16 {
         self.world.image.feature_level(name)
+    }
+
+    /// Whether this broker serves the consumer group protocol (KIP-848).
+    pub fn has_consumer_groups(&self) -> bool {
+        self.feature_level(GROUP_VERSION) > 0
+            && self.config().defaults.allows_group_protocol("consumer")
+    }
+
+    /// Whether this broker serves share groups (KIP-932).
+    pub fn has_share_groups(&self) -> bool {
+        self.world.image.has_share_groups()
+    }
+
+    /// Whether this broker serves streams groups (KIP-1071).
+    pub fn has_streams_groups(&self) -> bool {
+        self.world.image.has_streams_groups()
+            && self.config().defaults.allows_group_protocol("streams")
     }
 
     /// As [`World::brokers`].

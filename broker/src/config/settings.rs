@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ringlog_machines::access::{self, STANDARD_AUTHORIZER};
 use ringlog_machines::defaults::{self, BrokerDefaults};
-use ringlog_machines::metadata::{broker_config, no_effect};
+use ringlog_machines::metadata::{broker_config, group_config, no_effect};
 
 use super::origin::{Report, Setting, WrittenFor};
 use super::sasl;
@@ -54,14 +54,28 @@ pub(super) fn resolve(
         report.warn(places.join(", "), reason);
     }
     let defaults = BrokerDefaults::new(set);
-    for (min, max) in LOWER_AND_UPPER {
-        if let Some(given) = sources.setting(min).or_else(|| sources.setting(max))
-            && defaults.number(min) > defaults.number(max)
-        {
-            report.problem(given.origin, format!("{min} must not exceed {max}"));
-        }
-    }
+    check_order(sources, &defaults, report);
     defaults
+}
+
+/// Reports the settings that contradict each other.
+fn check_order(sources: &Sources, defaults: &BrokerDefaults, report: &mut Report) {
+    let mut require = |lower: &str, upper: &str, holds: fn(&i64, &i64) -> bool, rule: &str| {
+        if let Some(given) = sources.setting(lower).or_else(|| sources.setting(upper))
+            && !holds(&defaults.number(lower), &defaults.number(upper))
+        {
+            report.problem(given.origin, format!("{lower} {rule} {upper}"));
+        }
+    };
+    let of_groups = group_config::ordered_pairs();
+    let of_groups = of_groups.iter().map(|(lower, upper)| (lower.as_str(), upper.as_str()));
+    for (lower, upper) in LOWER_AND_UPPER.into_iter().chain(of_groups) {
+        require(lower, upper, i64::le, "must not exceed");
+    }
+    for kind in ["share", "streams"] {
+        let heartbeat = format!("group.{kind}.heartbeat.interval.ms");
+        require(&heartbeat, &format!("group.{kind}.session.timeout.ms"), i64::lt, "must be below");
+    }
 }
 
 /// Says why the broker cannot start with a setting.

@@ -73,7 +73,7 @@ pub enum Experiment {
     Stalls(stalls::Arguments),
     /// Raise metadata.version and transaction.version under load
     Versions,
-    /// Wrong ids, foreign directories, absent controllers, unsupported features, takeovers
+    /// Wrong ids, foreign directories, absent controllers, takeovers
     BadInput,
 }
 

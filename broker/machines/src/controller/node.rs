@@ -256,8 +256,7 @@ impl ControllerNode {
     fn registration(&self) -> ControllerRegistrationRequest {
         let Endpoint { name, host, port, security_protocol } =
             self.node.controller_endpoint.clone();
-        let ranges =
-            features::supported_as_controller().into_iter().chain([features::fast_heartbeats()]);
+        let ranges = features::supported().into_iter().chain([features::fast_heartbeats()]);
         let features = ranges.map(|range| Feature {
             name: range.name,
             min_supported_version: range.min,

@@ -89,7 +89,7 @@ impl Controller {
                 let why = "The controller does not support the given upgrade type.";
                 invalid(feature, level, why)?;
             }
-            check_level(self.node.id, &features::supported_as_controller(), feature, level)?;
+            check_level(self.node.id, &features::supported(), feature, level)?;
             check_nodes(image, feature, level)?;
             check_direction(feature, current, level, direction)?;
             let metadata_version = match updates.get(METADATA_VERSION) {

@@ -16,6 +16,7 @@ use std::fmt::{self, Display, Write};
 
 use ringlog_wire::Uuid;
 
+use crate::metadata::group_config::{ShareSettings, StreamsSettings};
 use crate::metadata::names::SHARE_STATE_TOPIC;
 use crate::metadata::topic_config::ConfigSources;
 
@@ -95,6 +96,14 @@ pub trait TopicsView {
     fn group_millis(&self, _group_id: &str, _name: &str) -> Option<i32> {
         None
     }
+    /// The settings that apply to a share group now.
+    fn share_settings(&self, _group_id: &str) -> ShareSettings {
+        ShareSettings::default()
+    }
+    /// The settings that apply to a streams group now.
+    fn streams_settings(&self, _group_id: &str) -> StreamsSettings {
+        StreamsSettings::default()
+    }
 }
 
 /// The metadata image as coordinators see it.
@@ -140,6 +149,14 @@ impl TopicsView for ImageView<'_> {
 
     fn group_millis(&self, group_id: &str, name: &str) -> Option<i32> {
         crate::metadata::group_config::millis(self.metadata, group_id, name)
+    }
+
+    fn share_settings(&self, group_id: &str) -> ShareSettings {
+        crate::metadata::group_config::share_settings(self.metadata, group_id)
+    }
+
+    fn streams_settings(&self, group_id: &str) -> StreamsSettings {
+        crate::metadata::group_config::streams_settings(self.metadata, group_id)
     }
 }
 

@@ -45,6 +45,7 @@ pub const UNKNOWN_MAX: usize = 1000;
 
 const NONE: &str = "\0";
 const MIGRATIONS: &[&str] = &["bidirectional", "disabled", "downgrade", "upgrade"];
+const GROUP_PROTOCOLS: &[&str] = &["classic", "consumer", "share", "streams"];
 const AUTHORIZERS: &[&str] = &["", crate::access::STANDARD_AUTHORIZER];
 const PROTOCOLS: &[&str] = &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
@@ -119,10 +120,47 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "group.consumer.min.session.timeout.ms", Int(1, INT_MAX), "45000", Static;
     "group.consumer.regex.refresh.interval.ms", Int(10_000, INT_MAX), "600000", Static;
     "group.consumer.session.timeout.ms", Int(1, INT_MAX), "45000", Static;
+    "group.coordinator.rebalance.protocols",
+        Words(GROUP_PROTOCOLS), "classic,consumer,streams", Static;
     "group.initial.rebalance.delay.ms", Int(i32::MIN, INT_MAX), "3000", Static;
     "group.max.session.timeout.ms", Int(i32::MIN, INT_MAX), "1800000", Static;
     "group.max.size", Int(1, INT_MAX), "2147483647", Static;
     "group.min.session.timeout.ms", Int(i32::MIN, INT_MAX), "6000", Static;
+    "group.share.assignment.interval.ms", Int(0, INT_MAX), "1000", Dynamic;
+    "group.share.assignors", List, "simple", Static;
+    "group.share.delivery.count.limit", Int(2, 10), "5", Static;
+    "group.share.heartbeat.interval.ms", Int(1, INT_MAX), "5000", Static;
+    "group.share.initialize.retry.interval.ms", Int(1, INT_MAX), "30000", Static;
+    "group.share.max.assignment.interval.ms", Int(0, INT_MAX), "15000", Static;
+    "group.share.max.delivery.count.limit", Int(5, 25), "10", Static;
+    "group.share.max.heartbeat.interval.ms", Int(1, INT_MAX), "15000", Static;
+    "group.share.max.partition.max.record.locks", Int(2000, 10_000), "4000", Static;
+    "group.share.max.record.lock.duration.ms", Int(30_000, 3_600_000), "60000", Static;
+    "group.share.max.session.timeout.ms", Int(1, INT_MAX), "60000", Static;
+    "group.share.max.share.sessions", Int(1, INT_MAX), "2000", Static;
+    "group.share.max.size", Int(1, 1000), "200", Static;
+    "group.share.min.assignment.interval.ms", Int(0, INT_MAX), "0", Static;
+    "group.share.min.delivery.count.limit", Int(2, 5), "2", Static;
+    "group.share.min.heartbeat.interval.ms", Int(1, INT_MAX), "5000", Static;
+    "group.share.min.partition.max.record.locks", Int(100, 2000), "100", Static;
+    "group.share.min.record.lock.duration.ms", Int(1000, 30_000), "15000", Static;
+    "group.share.min.session.timeout.ms", Int(1, INT_MAX), "45000", Static;
+    "group.share.partition.max.record.locks", Int(100, 10_000), "2000", Static;
+    "group.share.record.lock.duration.ms", Int(1000, 3_600_000), "30000", Static;
+    "group.share.session.timeout.ms", Int(1, INT_MAX), "45000", Static;
+    "group.streams.assignment.interval.ms", Int(0, INT_MAX), "1000", Dynamic;
+    "group.streams.heartbeat.interval.ms", Int(1, INT_MAX), "5000", Static;
+    "group.streams.initial.rebalance.delay.ms", Int(0, INT_MAX), "3000", Static;
+    "group.streams.max.assignment.interval.ms", Int(0, INT_MAX), "15000", Static;
+    "group.streams.max.heartbeat.interval.ms", Int(1, INT_MAX), "15000", Static;
+    "group.streams.max.session.timeout.ms", Int(1, INT_MAX), "60000", Static;
+    "group.streams.max.size", Int(1, INT_MAX), "2147483647", Static;
+    "group.streams.max.standby.replicas", Int(0, INT_MAX), "2", Static;
+    "group.streams.min.assignment.interval.ms", Int(0, INT_MAX), "0", Static;
+    "group.streams.min.heartbeat.interval.ms", Int(1, INT_MAX), "5000", Static;
+    "group.streams.min.session.timeout.ms", Int(1, INT_MAX), "45000", Static;
+    "group.streams.num.standby.replicas", Int(0, INT_MAX), "0", Static;
+    "group.streams.session.timeout.ms", Int(1, INT_MAX), "45000", Static;
     "inter.broker.listener.name", Text, NONE, Static;
     "leader.imbalance.check.interval.seconds", Long(1, LONG_MAX), "300", Static;
     "listener.security.protocol.map",

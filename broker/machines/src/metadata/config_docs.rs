@@ -188,6 +188,9 @@ const BROKERS: &[(&str, &str)] = &[
     ("group.consumer.session.timeout.ms",
      "A member is removed from its consumer group after this many milliseconds without a \
       heartbeat."),
+    ("group.coordinator.rebalance.protocols",
+     "The group protocols that this broker serves. The list must contain classic. Share groups \
+      depend only on the feature share.version."),
     ("group.initial.rebalance.delay.ms",
      "How long an empty classic group waits for more members before its first rebalance, in \
       milliseconds."),
@@ -196,6 +199,82 @@ const BROKERS: &[(&str, &str)] = &[
     ("group.max.size", "The largest number of members in a classic group."),
     ("group.min.session.timeout.ms",
      "The shortest session timeout that a member of a classic group may ask for, in milliseconds."),
+    ("group.share.assignment.interval.ms",
+     "The shortest time between two assignments of a share group, in milliseconds."),
+    ("group.share.assignors",
+     "The assignor of share groups. Ringlog has only simple."),
+    ("group.share.delivery.count.limit",
+     "How often a share group delivers a record before it gives the record up."),
+    ("group.share.heartbeat.interval.ms",
+     "How often the members of a share group send heartbeats, in milliseconds."),
+    ("group.share.initialize.retry.interval.ms",
+     "After how many milliseconds the group coordinator asks again for the state of a share \
+      partition to be created. It waits at least offsets.commit.timeout.ms."),
+    ("group.share.max.assignment.interval.ms",
+     "The longest assignment interval that can be set for a share group, in milliseconds."),
+    ("group.share.max.delivery.count.limit",
+     "The highest delivery count limit that can be set for a share group."),
+    ("group.share.max.heartbeat.interval.ms",
+     "The longest heartbeat interval that can be set for a share group, in milliseconds."),
+    ("group.share.max.partition.max.record.locks",
+     "The highest limit of records in flight that can be set for a share group."),
+    ("group.share.max.record.lock.duration.ms",
+     "The longest lock duration that can be set for a share group, in milliseconds."),
+    ("group.share.max.session.timeout.ms",
+     "The longest session timeout that can be set for a share group, in milliseconds."),
+    ("group.share.max.share.sessions",
+     "The largest number of share sessions on one broker. Each share consumer has one session \
+      with each broker from which it fetches."),
+    ("group.share.max.size",
+     "The largest number of members in a share group."),
+    ("group.share.min.assignment.interval.ms",
+     "The shortest assignment interval that can be set for a share group, in milliseconds."),
+    ("group.share.min.delivery.count.limit",
+     "The lowest delivery count limit that can be set for a share group."),
+    ("group.share.min.heartbeat.interval.ms",
+     "The shortest heartbeat interval that can be set for a share group, in milliseconds."),
+    ("group.share.min.partition.max.record.locks",
+     "The lowest limit of records in flight that can be set for a share group."),
+    ("group.share.min.record.lock.duration.ms",
+     "The shortest lock duration that can be set for a share group, in milliseconds."),
+    ("group.share.min.session.timeout.ms",
+     "The shortest session timeout that can be set for a share group, in milliseconds."),
+    ("group.share.partition.max.record.locks",
+     "How many records of one partition a share group may have in flight, counted from its start \
+      offset."),
+    ("group.share.record.lock.duration.ms",
+     "How long a member of a share group may hold a record without acknowledging it, in \
+      milliseconds. Then the record is delivered again."),
+    ("group.share.session.timeout.ms",
+     "A member is removed from its share group after this many milliseconds without a heartbeat."),
+    ("group.streams.assignment.interval.ms",
+     "The shortest time between two assignments of a streams group, in milliseconds."),
+    ("group.streams.heartbeat.interval.ms",
+     "How often the members of a streams group send heartbeats, in milliseconds."),
+    ("group.streams.initial.rebalance.delay.ms",
+     "How long an empty streams group waits for more members before its first assignment, in \
+      milliseconds."),
+    ("group.streams.max.assignment.interval.ms",
+     "The longest assignment interval that can be set for a streams group, in milliseconds."),
+    ("group.streams.max.heartbeat.interval.ms",
+     "The longest heartbeat interval that can be set for a streams group, in milliseconds."),
+    ("group.streams.max.session.timeout.ms",
+     "The longest session timeout that can be set for a streams group, in milliseconds."),
+    ("group.streams.max.size",
+     "The largest number of members in a streams group."),
+    ("group.streams.max.standby.replicas",
+     "The highest number of standby replicas that can be set for a streams group."),
+    ("group.streams.min.assignment.interval.ms",
+     "The shortest assignment interval that can be set for a streams group, in milliseconds."),
+    ("group.streams.min.heartbeat.interval.ms",
+     "The shortest heartbeat interval that can be set for a streams group, in milliseconds."),
+    ("group.streams.min.session.timeout.ms",
+     "The shortest session timeout that can be set for a streams group, in milliseconds."),
+    ("group.streams.num.standby.replicas",
+     "How many standby tasks a streams group runs for each task that has state."),
+    ("group.streams.session.timeout.ms",
+     "A member is removed from its streams group after this many milliseconds without a \
+      heartbeat."),
     ("inter.broker.listener.name",
      "The listener through which the brokers of a cluster reach each other."),
     ("leader.imbalance.check.interval.seconds",
@@ -354,6 +433,18 @@ const BROKERS: &[(&str, &str)] = &[
      "How long the broker keeps a transactional id that no producer uses, in milliseconds."),
 ];
 
+/// The groups' settings that have no broker setting, ascending by name.
+#[rustfmt::skip]
+const GROUPS: &[(&str, &str)] = &[
+    ("share.auto.offset.reset",
+     "Where a share group begins in a partition that is new to it: earliest, latest, or a time \
+      ago, such as by_duration:PT1H."),
+    ("share.isolation.level",
+     "With read_committed, a share group gets no records of open or aborted transactions."),
+    ("share.renew.acknowledge.enable",
+     "Whether the members of a share group may renew the locks on their records."),
+];
+
 fn look_up(table: &'static [(&'static str, &'static str)], name: &str) -> Option<&'static str> {
     let at = table.binary_search_by(|(other, _)| (*other).cmp(name)).ok()?;
     table.get(at).map(|(_, text)| *text)
@@ -362,6 +453,12 @@ fn look_up(table: &'static [(&'static str, &'static str)], name: &str) -> Option
 /// The documentation of a topic setting.
 pub fn of_topic(name: &str) -> Option<&'static str> {
     look_up(TOPICS, name)
+}
+
+/// The documentation of a group setting, or of the broker setting that is its default.
+pub fn of_group(name: &str) -> Option<String> {
+    let own = look_up(GROUPS, name).map(str::to_string);
+    own.or_else(|| of_broker(&format!("group.{name}")))
 }
 
 /// The documentation of a broker setting, or of the topic setting whose default it is.
@@ -384,11 +481,11 @@ pub fn of_broker(name: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::broker_config;
+    use crate::metadata::{broker_config, group_config};
 
     #[test]
     fn every_setting_is_documented() {
-        for table in [TOPICS, BROKERS] {
+        for table in [TOPICS, BROKERS, GROUPS] {
             assert!(table.is_sorted_by(|a, b| a.0 < b.0));
         }
         assert!(
@@ -396,6 +493,9 @@ mod tests {
         );
         for setting in broker_config::SETTINGS {
             assert!(of_broker(setting.name).is_some(), "{}", setting.name);
+        }
+        for setting in group_config::SETTINGS {
+            assert!(of_group(setting.name).is_some(), "{}", setting.name);
         }
         let (documented, brokers) = (BROKERS.iter(), broker_config::SETTINGS);
         for (name, _) in documented {

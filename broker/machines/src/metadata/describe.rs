@@ -145,7 +145,7 @@ impl ConfigSources<'_> {
                 is_sensitive: false,
                 synonyms,
                 config_type: setting.kind.config_type(),
-                documentation: broker_name.and_then(|name| config_docs::of_broker(&name)),
+                documentation: config_docs::of_group(name),
             }
         };
         group_config::SETTINGS

@@ -2,10 +2,6 @@
 //!
 //! Invariant: the levels of [`FRESH`] lie within [`SUPPORTED`]. A log whose metadata.version this
 //! build does not know is refused, never read with records missing.
-//!
-//! Kafka 4.3.1 also gives a fresh cluster share.version 1 and streams.version 1. This build serves
-//! neither group type, so it does not enable them. `kafka-features` can raise them after a
-//! migration to Kafka.
 
 use super::image::{FeatureRange, Image};
 
@@ -27,6 +23,12 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 
 /// The feature that enables the consumer group protocol (KIP-848).
 pub const GROUP_VERSION: &str = "group.version";
+
+/// The feature that enables share groups (KIP-932).
+pub const SHARE_VERSION: &str = "share.version";
+
+/// The feature that enables streams groups (KIP-1071).
+pub const STREAMS_VERSION: &str = "streams.version";
 
 /// The first metadata version with metadata transactions (3.6-IV1).
 pub const TRANSACTIONS_FROM: i16 = 13;
@@ -67,19 +69,13 @@ pub fn has_log_ends(features: &[FeatureRange]) -> bool {
     features.iter().any(|range| range.name == LOG_ENDS)
 }
 
-/// The feature ranges of a controller in a quorum. It only stores the levels of share groups and
-/// streams groups, so it can serve Apache brokers that use them.
-pub fn supported_as_controller() -> Vec<FeatureRange> {
-    let stored = ["share.version", "streams.version"];
-    let stored = stored.map(|name| FeatureRange { name: name.into(), min: 0, max: 1 });
-    supported().into_iter().chain(stored).collect()
-}
-
 /// Levels of a fresh cluster, in the order Kafka writes them.
 pub const FRESH: &[(&str, i16)] = &[
     (METADATA_VERSION, METADATA_VERSION_LEVEL),
     (ELR_VERSION, 1),
     (GROUP_VERSION, 1),
+    (SHARE_VERSION, 1),
+    (STREAMS_VERSION, 1),
     (TRANSACTION_VERSION, 2),
 ];
 
@@ -89,6 +85,8 @@ pub const SUPPORTED: &[(&str, i16, i16)] = &[
     (KRAFT_VERSION, 0, 1),
     (ELR_VERSION, 0, 1),
     (GROUP_VERSION, 0, 1),
+    (SHARE_VERSION, 0, 1),
+    (STREAMS_VERSION, 0, 1),
     (TRANSACTION_VERSION, 0, 2),
 ];
 

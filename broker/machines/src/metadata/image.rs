@@ -345,6 +345,16 @@ impl Image {
         self.features.get(name).copied().unwrap_or(0)
     }
 
+    /// Whether the cluster has share groups switched on.
+    pub fn has_share_groups(&self) -> bool {
+        self.feature_level(super::features::SHARE_VERSION) > 0
+    }
+
+    /// Whether the cluster has streams groups switched on.
+    pub fn has_streams_groups(&self) -> bool {
+        self.feature_level(super::features::STREAMS_VERSION) > 0
+    }
+
     /// The value of a dynamic config that is set on this broker.
     pub fn broker_config(&self, node_id: i32, name: &str) -> Option<&str> {
         self.valid_broker_config(&node_id.to_string(), name)

@@ -29,6 +29,7 @@ pub mod image;
 pub mod map;
 pub mod names;
 pub mod no_effect;
+mod offset_reset;
 pub mod placement;
 pub mod security;
 pub mod snapshot;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::delta::Delta;
-use super::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use super::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use super::{broker_config, topic_config};
 use crate::coordinator;
 
@@ -14,7 +14,6 @@ use crate::coordinator;
 const NAMED_MAX: usize = 10;
 
 const STATIC_SASL: &str = "has no effect: SASL is configured only at the start of a node";
-const NO_GROUP_TYPE: &str = "has no effect: share and streams groups are not supported";
 const NO_PLUGINS: &str = "has no effect: tiered storage needs no plugin, only --remote-storage";
 /// How the names of the settings for Kafka's plugins of tiered storage begin.
 const OF_PLUGINS: [&str; 4] =
@@ -25,11 +24,6 @@ const UNKNOWN: &str = "has no effect: Kafka 4.3 has no broker setting of this na
 /// Why a topic setting has no effect; `None` if the broker behaves as it says.
 pub fn of_topic(name: &str) -> Option<&'static str> {
     matches!(name, "compression.lz4.level" | "preallocate").then_some(UNUSED)
-}
-
-/// Why a group setting has no effect; `None` if the broker behaves as it says.
-pub fn of_group(name: &str) -> Option<&'static str> {
-    (!name.starts_with("consumer.")).then_some(NO_GROUP_TYPE)
 }
 
 /// Why a broker setting has no effect; `None` if the broker behaves as it says.
@@ -69,7 +63,6 @@ pub fn warnings(delta: &Delta) -> Vec<String> {
                 }
                 RESOURCE_TOPIC => ("topic", of_topic(name)),
                 RESOURCE_BROKER => ("broker", of_broker(name)),
-                RESOURCE_GROUP => ("group", of_group(name)),
                 _ => continue,
             };
             let Some(reason) = reason else { continue };

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
-use super::harness::{Cluster, FIRST_CONTROLLER, Kind, require, words};
+use super::harness::{Cluster, FIRST_CONTROLLER, require, words};
 use super::tools;
 use crate::Failure;
 use crate::acceptance::promises::Promises;
@@ -178,12 +178,12 @@ fn quorum_and_features(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Re
         quorum.matches("Observer").count() as u64,
         if cluster.quorum().is_combined() { 0 } else { 3 },
     );
-    if cluster.ids().iter().any(|id| cluster.kind(*id) == Kind::Ringlog) {
-        let outcome = cluster.tool(tools::FEATURES, "upgrade --feature share.version=1");
-        let is_refused = outcome.as_ref().is_err_and(|it| it.to_string().contains("support"));
-        let found = if is_refused { "refused".into() } else { format!("{outcome:?}") };
-        promises.row("enabling a feature that Ringlog lacks", found, "refused".into(), is_refused);
-    }
+    let features = cluster.tool(tools::FEATURES, "describe")?;
+    let is_on = |name: &&str| {
+        features.lines().any(|it| it.contains(name) && it.contains("FinalizedVersionLevel: 1"))
+    };
+    let on = ["share.version", "streams.version"].into_iter().filter(is_on).count();
+    promises.exactly("features of share and streams groups that are on", on as u64, 2);
     Ok(())
 }
 

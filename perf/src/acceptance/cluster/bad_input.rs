@@ -87,13 +87,6 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     )?;
     promises.exactly("records kept", read.messages, RECORDS);
     replicas::finish(cluster, promises)?;
-
-    // Kafka's defaults for this release enable share groups and streams groups.
-    let options = Options { release: Some("4.3"), ..Options::default() };
-    let mut cluster = Cluster::start(place, &Topology::of(&[]), options)?;
-    let mistake = Mistake { name: "unsupported feature", message: "share.version", ..none() };
-    expect_refusal(&mut cluster, &mistake, promises)?;
-    drop(cluster);
     takeover::run(place, promises)
 }
 

@@ -376,20 +376,19 @@ impl<'a> Cluster<'a> {
         let file = self.folder().join(&name);
         process::write_file(&file, settings.join("\n").as_bytes())?;
         if !self.data(id).join("meta.properties").exists() {
-            let mut features = match self.options.release {
-                Some(release) => format!("--release-version {release}"),
-                None => "--feature share.version=0 --feature streams.version=0".into(),
-            };
+            let mut flags = format!("-t {CLUSTER_ID} -c {name}");
+            if let Some(release) = self.options.release {
+                flags += &format!(" --release-version {release}");
+            }
             if is_dynamic && self.controller_ids.contains(&id) {
                 let voter =
                     |id: &u8| format!("{id}@{}:{}", self.controller_address(*id), Uuid([*id; 16]));
-                features += &format!(
+                flags += &format!(
                     " --initial-controllers {}",
                     comma_separated(self.controller_ids.iter().map(voter))
                 );
             }
-            self.tools
-                .call(tools::STORAGE, &format!("format -t {CLUSTER_ID} -c {name} {features}"))?;
+            self.tools.call(tools::STORAGE, &format!("format {flags}"))?;
         }
         let mut command = match is_broker && self.options.is_benchmark {
             true => kafka::broker_words(3)?,

@@ -20,6 +20,8 @@ const UPGRADES: [&str; 8] = [
     "transaction.version=2",
     "eligible.leader.replicas.version=1",
     "metadata.version=30",
+    "share.version=1",
+    "streams.version=1",
 ];
 
 /// Runs the experiment.

@@ -35,12 +35,14 @@ fn a_new_log_begins_as_kafkas_does() {
             "4 v0 FeatureLevel metadata.version 30",
             "5 v0 FeatureLevel eligible.leader.replicas.version 1",
             "6 v0 FeatureLevel group.version 1",
-            "7 v0 FeatureLevel transaction.version 2",
-            "8 v0 Config 4: min.insync.replicas=Some(\"1\")",
-            "9 v0 EndTransaction",
-            "10 v0 RegisterController",
-            "11 v4 RegisterBroker epoch 11 fenced true",
-            "12 v0 BrokerRegistrationChange epoch 11 fenced -1 stopping 0",
+            "7 v0 FeatureLevel share.version 1",
+            "8 v0 FeatureLevel streams.version 1",
+            "9 v0 FeatureLevel transaction.version 2",
+            "10 v0 Config 4: min.insync.replicas=Some(\"1\")",
+            "11 v0 EndTransaction",
+            "12 v0 RegisterController",
+            "13 v4 RegisterBroker epoch 13 fenced true",
+            "14 v0 BrokerRegistrationChange epoch 13 fenced -1 stopping 0",
         ]
     );
 }

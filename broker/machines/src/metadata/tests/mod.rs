@@ -9,6 +9,7 @@ mod delta;
 mod describe;
 mod fold;
 mod golden;
+mod group_settings;
 mod grow;
 mod no_effect;
 mod quotas;

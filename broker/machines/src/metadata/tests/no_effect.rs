@@ -19,7 +19,6 @@ fn a_setting_without_effect_is_named_when_it_is_set_or_changed() {
         (BROKER, "1", "listener.name.a.ssl.key.pasword", "of broker \"1\": has no effect: Kafka"),
         (BROKER, "1", "num.io.treads", "of broker \"1\": has no effect: Kafka 4.3 has no"),
         (BROKER, "1", "rsm.config.dir", "of broker \"1\": has no effect: tiered storage needs no"),
-        (GROUP, "g", "share.session.timeout.ms", "of group \"g\": has no effect: share"),
     ] {
         let with = |value| image(&[(kind, resource, name, value)]);
         let lines = warnings(&image(&[]), &with("55555"));
@@ -41,6 +40,8 @@ fn settings_that_are_obeyed_are_not_named() {
         (TOPIC, "__consumer_offsets", "cleanup.policy", "compact"),
         (BROKER, "", "min.insync.replicas", "1"),
         (BROKER, "1", "max.connections", "5"),
+        (GROUP, "g", "share.session.timeout.ms", "50000"),
+        (BROKER, "", "group.streams.assignment.interval.ms", "5"),
         (GROUP, "g", "consumer.session.timeout.ms", "50000"),
     ]);
     assert_eq!(warnings(&image(&[]), &new), [""; 0]);

@@ -63,7 +63,8 @@ fn refusals() {
         ("kraft.version", 0, UNSAFE, "Can't downgrade the version of this feature.".into()),
         ("nope", 0, UP, "Feature nope not found.".into()),
         ("nope", 1, UP, "Local controller 1 does not support this feature.".into()),
-        ("share.version", 1, UP, "Broker 1 only supports versions 0-0".into()),
+        ("share.version", 2, UP, range("0-1")),
+        ("streams.version", 2, UP, range("0-1")),
     ] {
         let (mut controller, _) = serving();
         let (told, log) = update_as(&mut controller, 2, &request(&[(feature, level, direction)]));

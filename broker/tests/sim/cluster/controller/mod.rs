@@ -108,6 +108,8 @@ impl Controller {
             features.extend([
                 ("eligible.leader.replicas.version", 1),
                 ("group.version", 1),
+                ("share.version", 1),
+                ("streams.version", 1),
                 ("transaction.version", 2),
             ]);
         }
