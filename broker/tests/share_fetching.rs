@@ -164,6 +164,7 @@ fn start(partitions: i32, settings: &[&str]) -> (Broker, Client, Topic) {
     let set = vec![
         "share.coordinator.state.topic.num.partitions=2",
         "group.share.min.record.lock.duration.ms=1000",
+        "group.share.max.size=5",
         "group.share.max.share.sessions=5",
         "transaction.partition.verification.enable=false",
     ];
