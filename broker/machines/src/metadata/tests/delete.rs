@@ -48,7 +48,7 @@ fn topics_go_with_their_settings() {
     let request = by_state(vec![state(Some("a"), Uuid::ZERO), state(None, id(2))]);
     let (lines, log) = delete(&mut controller, &request);
     assert_eq!(lines, ["a NONE", "b NONE"]);
-    assert_eq!(log[1..], ["20 v0 RemoveTopic", "| epoch 1"]);
+    assert_eq!(log[1..], ["22 v0 RemoveTopic", "| epoch 1"]);
     let image = controller.staged.staged();
     assert!(image.topics.is_empty() && image.topic_ids.is_empty());
     assert_eq!(image.topic_config("a", "retention.ms"), None);
