@@ -134,6 +134,20 @@ fn empty_frame(api: &Api, version: i16) -> Vec<u8> {
         list_transactions ListTransactionsRequest
         consumer_group_heartbeat ConsumerGroupHeartbeatRequest
         consumer_group_describe ConsumerGroupDescribeRequest
+        share_group_heartbeat ShareGroupHeartbeatRequest
+        share_group_describe ShareGroupDescribeRequest
+        share_fetch ShareFetchRequest
+        share_acknowledge ShareAcknowledgeRequest
+        initialize_share_group_state InitializeShareGroupStateRequest
+        read_share_group_state ReadShareGroupStateRequest
+        write_share_group_state WriteShareGroupStateRequest
+        delete_share_group_state DeleteShareGroupStateRequest
+        read_share_group_state_summary ReadShareGroupStateSummaryRequest
+        streams_group_heartbeat StreamsGroupHeartbeatRequest
+        streams_group_describe StreamsGroupDescribeRequest
+        describe_share_group_offsets DescribeShareGroupOffsetsRequest
+        alter_share_group_offsets AlterShareGroupOffsetsRequest
+        delete_share_group_offsets DeleteShareGroupOffsetsRequest
     }
 }
 

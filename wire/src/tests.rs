@@ -2,12 +2,13 @@
 //! ([`oracle`]), every decoder against malformed input ([`hostile`]), the borrowed forms against
 //! the owned forms ([`views`]), and record batches ([`batches`]). Messages that `kafka-protocol`
 //! lacks are checked against bytes derived by hand ([`golden`]) or written by Kafka's own classes
-//! ([`kafka`]).
+//! ([`kafka`]), as are all those of share groups and streams groups ([`groups`]).
 
 pub mod arbitrary;
 mod batches;
 mod codecs;
 mod golden;
+mod groups;
 mod hostile;
 mod kafka;
 mod oracle;

@@ -19,7 +19,7 @@ use ringlog_wire::batch::Batch;
 use ringlog_wire::client::encode_request;
 use ringlog_wire::header::{RequestHeader, begin_response};
 use ringlog_wire::link::{Action, Entry, Push, Report, StreamId};
-use ringlog_wire::records::{GroupRecord, MetadataRecord, TransactionRecord};
+use ringlog_wire::records::{GroupRecord, MetadataRecord, ShareRecord, TransactionRecord};
 
 /// The maximum size of one corpus input, in bytes.
 const INPUT_BYTES_MAX: usize = 4096;
@@ -174,9 +174,11 @@ fn add_records() {
 fn add_coordinator_records() {
     let types = GroupRecord::TYPES.iter().map(|it| (checks::GROUP, it));
     let types = types.chain(TransactionRecord::TYPES.iter().map(|it| (checks::TRANSACTION, it)));
+    let types = types.chain(ShareRecord::TYPES.iter().map(|it| (checks::SHARE, it)));
     for (topic, (kind, _, version_max)) in types {
         let reads = |key: &[u8], value: Option<&[u8]>| match topic {
             checks::GROUP => GroupRecord::decode(key, value).is_ok(),
+            checks::SHARE => ShareRecord::decode(key, value).is_ok(),
             _ => TransactionRecord::decode(key, value).is_ok(),
         };
         // Pad with ones where zeros are rejected, because a compact length of 0 means null.

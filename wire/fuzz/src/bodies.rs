@@ -116,6 +116,21 @@ bodies! {
     list_transactions ListTransactionsRequest ListTransactionsResponse;
     consumer_group_heartbeat ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse;
     consumer_group_describe ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse;
+    share_group_heartbeat ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse;
+    share_group_describe ShareGroupDescribeRequest ShareGroupDescribeResponse;
+    share_fetch ShareFetchRequest ShareFetchResponse;
+    share_acknowledge ShareAcknowledgeRequest ShareAcknowledgeResponse;
+    initialize_share_group_state InitializeShareGroupStateRequest InitializeShareGroupStateResponse;
+    read_share_group_state ReadShareGroupStateRequest ReadShareGroupStateResponse;
+    write_share_group_state WriteShareGroupStateRequest WriteShareGroupStateResponse;
+    delete_share_group_state DeleteShareGroupStateRequest DeleteShareGroupStateResponse;
+    read_share_group_state_summary
+        ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse;
+    streams_group_heartbeat StreamsGroupHeartbeatRequest StreamsGroupHeartbeatResponse;
+    streams_group_describe StreamsGroupDescribeRequest StreamsGroupDescribeResponse;
+    describe_share_group_offsets DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse;
+    alter_share_group_offsets AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse;
+    delete_share_group_offsets DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse;
     unregister_broker UnregisterBrokerRequest UnregisterBrokerResponse;
     add_raft_voter AddRaftVoterRequest AddRaftVoterResponse;
     remove_raft_voter RemoveRaftVoterRequest RemoveRaftVoterResponse;

@@ -35,7 +35,9 @@ use ringlog_wire::consumer_protocol::{
 use ringlog_wire::frame::{FRAME_BYTES_MAX, SIZE_BYTES, frame_size};
 use ringlog_wire::header::{self, RequestHeader};
 use ringlog_wire::link::{ENTRIES_MAX, Push, PushDecoder, Report};
-use ringlog_wire::records::{ControlRecord, GroupRecord, MetadataRecord, TransactionRecord};
+use ringlog_wire::records::{
+    ControlRecord, GroupRecord, MetadataRecord, ShareRecord, TransactionRecord,
+};
 use ringlog_wire::{DecodeError, Reader};
 
 /// Decodes the bytes as each kind of input that a peer link has.
@@ -118,12 +120,15 @@ pub const TRANSACTION: u8 = 0xf1;
 pub const SUBSCRIPTION: u8 = 0xf2;
 /// Selects a group member's assignment in `records`.
 pub const ASSIGNMENT: u8 = 0xf3;
+/// Selects a `__share_group_state` record in `records`. An empty value makes it a tombstone.
+pub const SHARE: u8 = 0xf4;
 
 /// Checks a metadata, control or coordinator record, or a consumer protocol message.
 pub fn records(bytes: &[u8]) {
     let Some((&kind, value)) = bytes.split_first() else { return };
     match kind {
         GROUP => coordinator_record(value, GroupRecord::decode, GroupRecord::encode),
+        SHARE => coordinator_record(value, ShareRecord::decode, ShareRecord::encode),
         TRANSACTION => {
             coordinator_record(value, TransactionRecord::decode, TransactionRecord::encode);
         }

@@ -138,6 +138,31 @@ apis! {
         ConsumerGroupHeartbeatRequest ConsumerGroupHeartbeatResponse;
     consumer_group_describe: consumer_group_describe
         ConsumerGroupDescribeRequest ConsumerGroupDescribeResponse;
+    share_group_heartbeat: share_group_heartbeat
+        ShareGroupHeartbeatRequest ShareGroupHeartbeatResponse;
+    share_group_describe: share_group_describe ShareGroupDescribeRequest ShareGroupDescribeResponse;
+    share_fetch: share_fetch ShareFetchRequest ShareFetchResponse;
+    share_acknowledge: share_acknowledge ShareAcknowledgeRequest ShareAcknowledgeResponse;
+    initialize_share_group_state: initialize_share_group_state
+        InitializeShareGroupStateRequest InitializeShareGroupStateResponse;
+    read_share_group_state: read_share_group_state
+        ReadShareGroupStateRequest ReadShareGroupStateResponse;
+    write_share_group_state: write_share_group_state
+        WriteShareGroupStateRequest WriteShareGroupStateResponse;
+    delete_share_group_state: delete_share_group_state
+        DeleteShareGroupStateRequest DeleteShareGroupStateResponse;
+    read_share_group_state_summary: read_share_group_state_summary
+        ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse;
+    streams_group_heartbeat: streams_group_heartbeat
+        StreamsGroupHeartbeatRequest StreamsGroupHeartbeatResponse;
+    streams_group_describe: streams_group_describe
+        StreamsGroupDescribeRequest StreamsGroupDescribeResponse;
+    describe_share_group_offsets: describe_share_group_offsets
+        DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse;
+    alter_share_group_offsets: alter_share_group_offsets
+        AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse;
+    delete_share_group_offsets: delete_share_group_offsets
+        DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse;
     add_partitions_to_txn: add_partitions_to_txn
         AddPartitionsToTxnRequest AddPartitionsToTxnResponse;
     add_offsets_to_txn: add_offsets_to_txn AddOffsetsToTxnRequest AddOffsetsToTxnResponse;

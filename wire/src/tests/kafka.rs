@@ -629,17 +629,29 @@ fn every_group_record_survives_in_every_version() {
         6 ConsumerGroupTargetAssignmentMetadataKey ConsumerGroupTargetAssignmentMetadataValue;
         7 ConsumerGroupTargetAssignmentMemberKey ConsumerGroupTargetAssignmentMemberValue;
         8 ConsumerGroupCurrentMemberAssignmentKey ConsumerGroupCurrentMemberAssignmentValue;
+        10 ShareGroupMemberMetadataKey ShareGroupMemberMetadataValue;
+        11 ShareGroupMetadataKey ShareGroupMetadataValue;
+        12 ShareGroupTargetAssignmentMetadataKey ShareGroupTargetAssignmentMetadataValue;
+        13 ShareGroupTargetAssignmentMemberKey ShareGroupTargetAssignmentMemberValue;
+        14 ShareGroupCurrentMemberAssignmentKey ShareGroupCurrentMemberAssignmentValue;
+        15 ShareGroupStatePartitionMetadataKey ShareGroupStatePartitionMetadataValue;
         16 ConsumerGroupRegularExpressionKey ConsumerGroupRegularExpressionValue;
+        17 StreamsGroupMetadataKey StreamsGroupMetadataValue;
+        19 StreamsGroupMemberMetadataKey StreamsGroupMemberMetadataValue;
+        20 StreamsGroupTargetAssignmentMetadataKey StreamsGroupTargetAssignmentMetadataValue;
+        21 StreamsGroupTargetAssignmentMemberKey StreamsGroupTargetAssignmentMemberValue;
+        22 StreamsGroupCurrentMemberAssignmentKey StreamsGroupCurrentMemberAssignmentValue;
+        23 StreamsGroupTopologyKey StreamsGroupTopologyValue;
     }
 }
 
 #[test]
 fn records_of_other_kinds_are_kept() {
-    // A share group's epoch, a streams group's epoch and its tombstone, and an unassigned type.
+    // Kafka 4.3.1 has assigned none of these types.
     let others: [(&[u8], Option<&[u8]>); 4] = [
-        (&[0, 11, 0, 1, b'g'], Some(&[0, 0, 0, 0, 0, 9, 0])),
-        (&[0, 17, 0, 1, b'g'], Some(&[])),
-        (&[0, 17, 0, 1, b'g'], None),
+        (&[0, 9, 0, 1, b'g'], Some(&[0, 0, 0, 0, 0, 9, 0])),
+        (&[0, 18, 0, 1, b'g'], Some(&[])),
+        (&[0, 18, 0, 1, b'g'], None),
         (&[0xff, 0xff], Some(&[1])),
     ];
     for (key, value) in others {

@@ -273,6 +273,10 @@ fn headers_agree() {
             bytes.push(99);
             assert_eq!(RequestHeader::parse(api, &bytes), Ok((header, &[99][..])));
 
+            // The oracle's schemas are older than streams groups.
+            if api.name.starts_with("Streams") {
+                continue;
+            }
             let key = theirs::ApiKey::try_from(api.key).expect("a key of Kafka's");
             assert_eq!(key.request_header_version(version), 1 + i16::from(flexible));
             let mut bytes = Vec::new();
