@@ -1,4 +1,4 @@
-// One consumer group: its lag over time, its partitions and its members.
+// One group: its lag over time, its partitions and its members.
 
 import { query, useData } from '../api.js';
 import { compact, count } from '../format.js';
@@ -44,7 +44,18 @@ function Spark({ values: all }) {
     </svg>`;
 }
 
-const partitionColumns = (lags, clients) => [
+/** The members of a share group read a partition together, so they are only counted. */
+function readersColumn({ kind, members }) {
+  if (kind !== 'share') {
+    const clients = new Map(members.map((it) => [it.id, it.client_id]));
+    return { title: 'Consumer', kind: 'wide', show: (it) => clients.get(it.member) ?? '–' };
+  }
+  const readers = ({ topic, partition }) => members.filter(
+    ({ assignment }) => Object.hasOwn(assignment, topic) && assignment[topic].includes(partition));
+  return { title: 'Consumers', kind: 'number', show: (it) => count(readers(it).length) };
+}
+
+const partitionColumns = (group, lags) => [
   {
     title: 'Topic',
     kind: 'name',
@@ -52,11 +63,30 @@ const partitionColumns = (lags, clients) => [
     show: ({ topic }) => html`<a href=${link('topics', topic)}>${topic}</a>`,
   },
   numbers('Partition', 'partition', String),
-  { title: 'Consumer', kind: 'wide', show: (it) => clients.get(it.member) ?? '–' },
-  numbers('Committed', 'committed'),
+  readersColumn(group),
+  numbers(group.kind === 'share' ? 'Start offset' : 'Committed', 'committed'),
   numbers('End offset', 'end_offset'),
   numbers('Lag', 'lag'),
   { title: 'Lag over time', show: (it) => html`<${Spark} values=${lags.get(idOf(it))} />` },
+];
+
+const TASKS_SHOWN_MAX = 12;
+
+/** Kafka Streams names a task by its subtopology and its partition, as in 0_3. */
+const tasksColumn = (title, role) => ({
+  title,
+  show({ tasks }) {
+    const all = Object.entries(tasks[role])
+      .flatMap(([id, indexes]) => indexes.map((index) => `${id}_${index}`));
+    const more = all.length > TASKS_SHOWN_MAX ? ` and ${all.length - TASKS_SHOWN_MAX} more` : '';
+    return all.slice(0, TASKS_SHOWN_MAX).join(', ') + more || '–';
+  },
+});
+
+const TASK_COLUMNS = [
+  tasksColumn('Active tasks', 'active'),
+  tasksColumn('Standby tasks', 'standby'),
+  tasksColumn('Warm-up tasks', 'warmup'),
 ];
 
 const MEMBER_COLUMNS = [
@@ -77,7 +107,8 @@ const MEMBER_COLUMNS = [
 
 function Details({ group }) {
   const { times, total, lags } = useLagHistory(group);
-  const clients = new Map(group.members.map((it) => [it.id, it.client_id]));
+  const memberColumns = [...MEMBER_COLUMNS, ...group.kind === 'streams' ? TASK_COLUMNS : []];
+  const done = group.kind === 'share' ? 'acknowledged' : 'committed';
   const series = [{ label: 'All partitions', values: total, isFilled: true }];
   return html`
     ${group.problem && html`<${Notice} tone="warn" lines=${[group.problem]} />`}
@@ -87,16 +118,16 @@ function Details({ group }) {
       ['Protocol', group.kind, group.assignor],
       ['Coordinator', `Broker ${group.coordinator}`],
     ]} />
-    <${Card} title="Lag" note="Messages that are not committed yet, since you opened this page">
+    <${Card} title="Lag" note="Messages that are not ${done} yet, since you opened this page">
       <${Chart} label="Lag over time" times=${times} series=${series} format=${compact} isWhole />
     <//>
     <${Card} title="Partitions">
-      <${Table} label="Partitions" columns=${partitionColumns(lags, clients)}
+      <${Table} label="Partitions" columns=${partitionColumns(group, lags)}
         rows=${group.partitions}
-        pageSize=${25} empty=${html`<${Empty} title="No offsets are committed yet" />`} />
+        pageSize=${25} empty=${html`<${Empty} title="The group has no offsets yet" />`} />
     <//>
     <${Card} title="Members">
-      <${Table} label="Members" columns=${MEMBER_COLUMNS} rows=${group.members} pageSize=${25}
+      <${Table} label="Members" columns=${memberColumns} rows=${group.members} pageSize=${25}
         empty=${html`<${Empty} icon="groups" title="No consumer is running">
           The group keeps its offsets, and you can reset them now.
         <//>`} />
@@ -107,7 +138,7 @@ export function Group({ name }) {
   const group = useData(query('group', { name }), 2);
   const remove = (close) => html`
     <${DeleteDialog} kind="group" name=${name} onClose=${close}>
-      The group's committed offsets are deleted. This cannot be undone.
+      The group's offsets are deleted. This cannot be undone.
     <//>`;
   const reset = (close) => html`
     <${ResetDialog} group=${group.data} onDone=${group.reload} onClose=${close} />`;

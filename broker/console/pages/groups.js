@@ -1,4 +1,4 @@
-// The list of consumer groups.
+// The list of groups.
 
 import { useData } from '../api.js';
 import { plural } from '../format.js';
@@ -28,6 +28,7 @@ const COLUMNS = [
     show: ({ name }) => html`<a href=${link('groups', name)}>${name}</a>`,
   },
   { title: 'State', by: (it) => it.state, show: (it) => html`<${State} of=${it.state} />` },
+  { title: 'Type', by: (it) => it.kind, show: (it) => it.kind },
   { title: 'Topics', kind: 'wide', show: topics },
   numbers('Members', 'members'),
   numbers('Lag', 'lag'),
@@ -43,7 +44,7 @@ export function Groups() {
       <//>`;
   return html`
     <${Heading} title="Groups"
-      note=${groups.data ? plural(groups.data.length, 'consumer group') : '\u00a0'} />
+      note=${groups.data ? plural(groups.data.length, 'group') : '\u00a0'} />
     <${Loaded} from=${groups}>${(all) => html`
       <${Card} actions=${html`
         <${Search} label="Filter groups" value=${filter} onInput=${setFilter} />`}>

@@ -1,8 +1,7 @@
-//! Lists, describes and deletes groups. Classic groups and those of KIP-848 look the same here.
+//! Lists, describes and deletes groups of every type.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_machines::metadata::names::check_topic_name;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::consumer_group_describe::{
@@ -10,6 +9,10 @@ use ringlog_wire::api::consumer_group_describe::{
 };
 use ringlog_wire::api::delete_groups::{self, DeleteGroupsRequest, DeleteGroupsResponse};
 use ringlog_wire::api::describe_groups::{self, DescribeGroupsRequest, DescribeGroupsResponse};
+use ringlog_wire::api::describe_share_group_offsets::{
+    self, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsResponse,
+};
 use ringlog_wire::api::find_coordinator::{
     self, FindCoordinatorRequest, FindCoordinatorResponse, KEY_GROUP,
 };
@@ -18,12 +21,20 @@ use ringlog_wire::api::list_offsets::LATEST;
 use ringlog_wire::api::offset_fetch::{
     self, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse,
 };
-use ringlog_wire::consumer_protocol::{ConsumerProtocolAssignment, PROTOCOL_TYPE};
-use serde::Serialize;
+use ringlog_wire::api::share_group_describe::{
+    self, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+};
+use ringlog_wire::api::streams_group_describe::{
+    self, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+};
 
 use super::client::address;
-use super::error::{Error, Result, check, only};
-use super::handle::{Admin, PartitionKey, by_topic};
+use super::error::{Error, ErrorKind, Result, check, only};
+use super::group::{
+    ASSIGNMENTS_BYTES_MAX, CLASSIC, Group, GroupPartition, GroupSummary, Progress, check_group,
+    missing,
+};
+use super::handle::{Admin, by_topic, name_of};
 
 /// The versions that take many groups at once (KIP-699).
 const FIND_COORDINATOR: Api = Api { min: 4, ..find_coordinator::API };
@@ -31,209 +42,44 @@ const FIND_COORDINATOR: Api = Api { min: 4, ..find_coordinator::API };
 const OFFSET_FETCH: Api = Api { min: 8, max: 9, ..offset_fetch::API };
 /// The most groups that one request names.
 const GROUPS_PER_REQUEST_MAX: usize = 500;
-/// The most bytes of memory that the assignments in one answer may cause. A classic group's leader
-/// chooses its assignments freely, and each 4 bytes of them become a row with names.
-const ASSIGNMENTS_BYTES_MAX: usize = 64 << 20;
-/// The bytes that an assigned partition takes on its way to the answer, without its names.
-const ROW_BYTES: usize = 700;
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
-/// The state that older versions of DescribeGroups give for a group that does not exist.
-const DEAD: &str = "Dead";
-const CLASSIC: &str = "classic";
-const CONSUMER: &str = "consumer";
-
-/// A group in a list.
-#[derive(Clone, Debug, Serialize)]
-pub struct GroupSummary {
-    /// The group id.
-    pub name: String,
-    /// Kafka's name for the state, such as `Stable` or `Empty`.
-    pub state: String,
-    /// The group's type: `classic`, or `consumer` for KIP-848. Apache Kafka has further types.
-    pub kind: String,
-    /// What the members do, such as `consumer` or `connect`. It is empty if none has ever joined.
-    pub protocol_type: String,
-    /// The id of the broker that coordinates the group.
-    pub coordinator: i32,
-}
-
-/// A group with its members and its lag.
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct Group {
-    /// The group id.
-    pub name: String,
-    /// As in [`GroupSummary`].
-    pub state: String,
-    /// As in [`GroupSummary`].
-    pub kind: String,
-    /// As in [`GroupSummary`].
-    pub protocol_type: String,
-    /// The id of the broker that coordinates the group.
-    pub coordinator: i32,
-    /// The strategy that assigns the partitions. It may be empty while there are no members.
-    pub assignor: String,
-    /// The members, sorted by id.
-    pub members: Vec<Member>,
-    /// The partitions that are assigned or have a committed offset, sorted.
-    pub partitions: Vec<GroupPartition>,
-    /// The sum of the lags that are known, if there are any.
-    pub lag: Option<i64>,
-    /// Why the group could not be described, or why an end offset is not known.
-    pub problem: Option<String>,
-}
-
-/// A member of a group.
-#[derive(Clone, Debug, Serialize)]
-pub struct Member {
-    /// The member id.
-    pub id: String,
-    /// The `group.instance.id` of a static member.
-    pub instance_id: Option<String>,
-    /// The member's `client.id`.
-    pub client_id: String,
-    /// The address from which the member has connected.
-    pub host: String,
-    /// The member's partitions, by topic.
-    pub assignment: BTreeMap<String, Vec<i32>>,
-}
-
-/// How far a group has read a partition.
-#[derive(Clone, Debug, Serialize)]
-pub struct GroupPartition {
-    /// The topic's name.
-    pub topic: String,
-    /// The partition's index.
-    pub partition: i32,
-    /// The offset that the group reads next, if it has committed one.
-    pub committed: Option<i64>,
-    /// The partition's high watermark, if its leader has answered.
-    pub end_offset: Option<i64>,
-    /// The end offset minus the committed offset. It is negative for a commit beyond the end.
-    pub lag: Option<i64>,
-    /// The id of the member that the partition is assigned to.
-    pub member: Option<String>,
-}
 
 /// The result for each group that was asked for.
 type ByGroup<T> = BTreeMap<String, Result<T>>;
 
-fn missing(group: &str) -> Error {
-    Error::not_found(format!("group {group} does not exist; `ringlog group list` shows all groups"))
-}
+/// Described groups. Each is converted only when it is taken, so that its size can be limited.
+type Described = Box<dyn Iterator<Item = (String, Result<Group>)>>;
 
-/// Like [`check`], for an operation on a group.
-pub(super) fn check_group(group: &str, code: ErrorCode, message: &Option<String>) -> Result<()> {
-    let error = match code {
-        ErrorCode::GroupIdNotFound => return Err(missing(group)),
-        // The second is the answer to a commit from outside an active group.
-        ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId => {
-            Err(Error::refused("it has members. Stop its consumers first"))
-        }
-        _ => check(code, message),
-    };
-    error.map_err(|error| error.about(format_args!("group {group}")))
-}
+/// Asks a coordinator for the named groups as groups of one type.
+type Describe = fn(&mut Admin, i32, Vec<String>) -> Result<Described>;
 
-/// A member's partitions by topic, sorted. Names that no topic can have are left out.
-fn assignment(topics: impl Iterator<Item = (String, Vec<i32>)>) -> BTreeMap<String, Vec<i32>> {
-    let topics =
-        topics.filter(|(name, indexes)| !indexes.is_empty() && check_topic_name(name).is_ok());
-    let mut all: BTreeMap<_, _> = topics.collect();
-    all.values_mut().for_each(|indexes| indexes.sort_unstable());
-    all
-}
-
-impl Group {
-    fn of_classic(found: describe_groups::DescribedGroup) -> Result<Group> {
-        check_group(&found.group_id, found.error_code, &found.error_message)?;
-        if found.group_state == DEAD {
-            return Err(missing(&found.group_id));
-        }
-        let members = found.members.into_iter().map(|it| {
-            let parsed = ConsumerProtocolAssignment::from_bytes(&it.member_assignment).ok();
-            let parsed = parsed.filter(|_| found.protocol_type == PROTOCOL_TYPE);
-            let topics = parsed.into_iter().flat_map(|it| it.assigned_partitions);
-            Member {
-                id: it.member_id,
-                instance_id: it.group_instance_id,
-                client_id: it.client_id,
-                host: it.client_host.trim_start_matches('/').into(),
-                assignment: assignment(topics.map(|it| (it.topic, it.partitions))),
-            }
-        });
-        Ok(Group {
-            members: members.collect(),
-            name: found.group_id,
-            state: found.group_state,
-            kind: CLASSIC.into(),
-            protocol_type: found.protocol_type,
-            assignor: found.protocol_data,
-            ..Group::default()
-        })
-    }
-
-    fn of_consumer(found: consumer_group_describe::DescribedGroup) -> Result<Group> {
-        check_group(&found.group_id, found.error_code, &found.error_message)?;
-        let members = found.members.into_iter().map(|it| {
-            let topics = it.assignment.topic_partitions.into_iter();
-            Member {
-                id: it.member_id,
-                instance_id: it.instance_id,
-                client_id: it.client_id,
-                host: it.client_host.trim_start_matches('/').into(),
-                assignment: assignment(topics.map(|it| (it.topic_name, it.partitions))),
-            }
-        });
-        Ok(Group {
-            members: members.collect(),
-            name: found.group_id,
-            state: found.group_state,
-            kind: CONSUMER.into(),
-            protocol_type: PROTOCOL_TYPE.into(),
-            assignor: found.assignor_name,
-            ..Group::default()
-        })
-    }
-
-    /// Takes the memory for the assignments from `room`, or else drops them. A group gets at most
-    /// half of the room, so that it cannot take the place of all others.
-    fn within(mut self, room: &mut usize) -> Group {
-        let of_member = |member: &Member| -> usize {
-            let row = |topic: &String| ROW_BYTES + 5 * topic.len() + 3 * member.id.len();
-            member.assignment.iter().map(|(topic, all)| all.len() * row(topic)).sum()
-        };
-        let bytes: usize = self.members.iter().map(of_member).sum();
-        if bytes <= *room / 2 {
-            *room -= bytes;
-        } else {
-            self.members.iter_mut().for_each(|member| member.assignment.clear());
-            self.problem =
-                Some(format!("The assignments of group {} are too large to show.", self.name));
-        }
-        self
-    }
-
-    /// Fills `partitions` from the members' assignments and the committed offsets.
-    fn with_commits(mut self, commits: BTreeMap<PartitionKey, i64>) -> Group {
-        self.members.sort_by(|one, other| one.id.cmp(&other.id));
-        let mut owners: BTreeMap<_, _> = commits.keys().map(|key| (key.clone(), None)).collect();
-        for member in &self.members {
-            for (topic, indexes) in &member.assignment {
-                let owned = |index: &i32| ((topic.clone(), *index), Some(member.id.clone()));
-                owners.extend(indexes.iter().map(owned));
-            }
-        }
-        let partitions = owners.into_iter().map(|(key, member)| GroupPartition {
-            committed: commits.get(&key).copied(),
-            topic: key.0,
-            partition: key.1,
-            end_offset: None,
-            lag: None,
-            member,
-        });
-        Group { partitions: partitions.collect(), ..self }
-    }
-}
+/// One function for each type of group. A request finds only the groups of its own type.
+const DESCRIBES: [Describe; 4] = [
+    |admin, coordinator, group_ids| {
+        let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
+        let ConsumerGroupDescribeResponse { groups, .. } =
+            admin.call_at(coordinator, &consumer_group_describe::API, &request)?;
+        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), Group::of_consumer(it)))))
+    },
+    |admin, coordinator, groups| {
+        let request = DescribeGroupsRequest { groups, ..Default::default() };
+        let DescribeGroupsResponse { groups, .. } =
+            admin.call_at(coordinator, &describe_groups::API, &request)?;
+        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), Group::of_classic(it)))))
+    },
+    |admin, coordinator, group_ids| {
+        let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
+        let ShareGroupDescribeResponse { groups, .. } =
+            admin.call_at(coordinator, &share_group_describe::API, &request)?;
+        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), Group::of_share(it)))))
+    },
+    |admin, coordinator, group_ids| {
+        let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
+        let StreamsGroupDescribeResponse { groups, .. } =
+            admin.call_at(coordinator, &streams_group_describe::API, &request)?;
+        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), Group::of_streams(it)))))
+    },
+];
 
 impl Admin {
     /// The groups that the user may describe, sorted by name.
@@ -312,11 +158,12 @@ impl Admin {
         let groups = listed.into_iter().map(|it| {
             let GroupSummary { name, state, kind, protocol_type, coordinator } = it;
             found.remove(&name).unwrap_or(Err(Error::incomplete())).unwrap_or_else(|error| {
-                let problem = Some(match kind.as_str() {
-                    CLASSIC | CONSUMER => error.message,
-                    _ => {
-                        format!("group {name}: Ringlog cannot describe a group of the type {kind}")
-                    }
+                let problem = Some(match error.kind {
+                    ErrorKind::NotFound => format!(
+                        "group {name} was just deleted, or the type {kind} is switched off or \
+                         unknown to Ringlog"
+                    ),
+                    _ => error.message,
                 });
                 Group { name, state, kind, protocol_type, coordinator, problem, ..Group::default() }
             })
@@ -379,67 +226,78 @@ impl Admin {
             }
         }
         for (id, names) in by_coordinator {
-            let answers =
-                self.members(id, &names, room).and_then(|it| Ok((it, self.commits(id, &names)?)));
-            match answers {
-                Ok((members, mut commits)) => {
-                    groups.extend(members.into_iter().map(|(name, it)| {
-                        let commits = commits.remove(&name).unwrap_or(Err(Error::incomplete()));
-                        (
-                            name,
-                            it.and_then(|it| {
-                                Ok(Group { coordinator: id, ..it }.with_commits(commits?))
-                            }),
-                        )
-                    }))
-                }
+            match self.read_at(id, &names, room) {
+                Ok(found) => groups.extend(found),
                 Err(error) => groups.extend(names.into_iter().map(|it| (it, Err(error.clone())))),
             }
         }
         Ok(groups)
     }
 
-    /// Asks for the groups as groups of KIP-848, and then for the others as classic groups.
+    fn read_at(
+        &mut self,
+        coordinator: i32,
+        names: &[String],
+        room: &mut usize,
+    ) -> Result<ByGroup<Group>> {
+        let groups = self.members(coordinator, names, room)?;
+        let names = |is_share: bool| -> Vec<String> {
+            let found = groups.values().flatten().filter(|it| it.is_share() == is_share);
+            found.map(|it| it.name.clone()).collect()
+        };
+        let mut progress = self.commits(coordinator, &names(false))?;
+        progress.extend(self.start_offsets(coordinator, names(true))?);
+        let groups = groups.into_iter().map(|(name, group)| {
+            let progress = progress.remove(&name).unwrap_or(Err(Error::incomplete()));
+            (name, group.and_then(|it| Ok(Group { coordinator, ..it }.with_progress(progress?))))
+        });
+        Ok(groups.collect())
+    }
+
+    /// Asks for the groups as groups of each type in turn, until all are found.
     fn members(
         &mut self,
         coordinator: i32,
         names: &[String],
         room: &mut usize,
     ) -> Result<ByGroup<Group>> {
-        let request =
-            ConsumerGroupDescribeRequest { group_ids: names.to_vec(), ..Default::default() };
-        let response = match self.call_at(coordinator, &consumer_group_describe::API, &request) {
-            Err(Error { code: Some(ErrorCode::UnsupportedVersion), .. }) => {
-                ConsumerGroupDescribeResponse::default()
-            }
-            response => response?,
+        let is_other_type = |error: &Error| {
+            error.kind == ErrorKind::NotFound || error.code == Some(ErrorCode::UnsupportedVersion)
         };
-        let is_classic = [ErrorCode::GroupIdNotFound, ErrorCode::UnsupportedVersion];
-        let found = response.groups.into_iter().filter(|it| !is_classic.contains(&it.error_code));
-        let mut all: ByGroup<_> = found
-            .map(|it| (it.group_id.clone(), Group::of_consumer(it).map(|it| it.within(room))))
-            .collect();
-        let groups: Vec<_> =
-            names.iter().filter(|name| !all.contains_key(*name)).cloned().collect();
-        if !groups.is_empty() {
-            let request = DescribeGroupsRequest { groups, ..Default::default() };
-            let response: DescribeGroupsResponse =
-                self.call_at(coordinator, &describe_groups::API, &request)?;
-            let found = response.groups.into_iter();
-            all.extend(
-                found.map(|it| {
-                    (it.group_id.clone(), Group::of_classic(it).map(|it| it.within(room)))
-                }),
-            );
+        let (mut all, mut rest) = (ByGroup::new(), names.to_vec());
+        for describe in DESCRIBES {
+            if rest.is_empty() {
+                break;
+            }
+            let found = match describe(self, coordinator, rest.clone()) {
+                Err(error) if is_other_type(&error) => continue,
+                found => found?.filter(|(_, group)| !group.as_ref().is_err_and(is_other_type)),
+            };
+            all.extend(found.map(|(name, group)| (name, group.map(|it| it.within(room)))));
+            rest.retain(|name| !all.contains_key(name));
         }
+        all.extend(rest.iter().map(|name| (name.clone(), Err(missing(name)))));
         Ok(all)
     }
 
-    fn commits(
-        &mut self,
-        coordinator: i32,
-        names: &[String],
-    ) -> Result<ByGroup<BTreeMap<PartitionKey, i64>>> {
+    /// The start offsets and lags of share groups.
+    fn start_offsets(&mut self, coordinator: i32, names: Vec<String>) -> Result<ByGroup<Progress>> {
+        if names.is_empty() {
+            return Ok(ByGroup::new());
+        }
+        let group = |group_id| DescribeShareGroupOffsetsRequestGroup { group_id, topics: None };
+        let request =
+            DescribeShareGroupOffsetsRequest { groups: names.into_iter().map(group).collect() };
+        let response: DescribeShareGroupOffsetsResponse =
+            self.call_at(coordinator, &describe_share_group_offsets::API, &request)?;
+        let found = response.groups.into_iter();
+        Ok(found.map(|it| (it.group_id.clone(), Progress::of_share(it))).collect())
+    }
+
+    fn commits(&mut self, coordinator: i32, names: &[String]) -> Result<ByGroup<Progress>> {
+        if names.is_empty() {
+            return Ok(ByGroup::new());
+        }
         let group = |name: &String| OffsetFetchRequestGroup {
             group_id: name.clone(),
             topics: None,
@@ -454,7 +312,8 @@ impl Admin {
                 known.map(|it| ((topic.name.clone(), it.partition_index), it.committed_offset))
             });
             let checked = check_group(&group.group_id, group.error_code, &None);
-            let commits = checked.map(|()| commits.collect());
+            let commits =
+                checked.map(|()| Progress { offsets: commits.collect(), ..Progress::default() });
             (group.group_id, commits)
         });
         Ok(found.collect())
@@ -464,17 +323,25 @@ impl Admin {
     /// that keeps up has no negative lag.
     fn add_lag(&mut self, groups: &mut [Group]) -> Result<()> {
         let key = |it: &GroupPartition| (it.topic.clone(), it.partition);
-        let keys: BTreeSet<_> = groups.iter().flat_map(|it| &it.partitions).map(key).collect();
-        let topics = by_topic(keys.iter().map(|key| (&key.0, ()))).map(|(name, _)| name);
-        self.metadata(Some(&topics.collect::<Vec<_>>()))?;
-        let ends = self.offsets(&Vec::from_iter(keys), LATEST, false);
+        let keys = |groups: &[Group]| -> BTreeSet<_> {
+            groups.iter().flat_map(|it| &it.partitions).map(key).collect()
+        };
+        let all = keys(groups);
+        let topics = by_topic(all.iter().map(|key| (&key.0, ()))).map(|(name, _)| name);
+        let topics = self.metadata(Some(&topics.collect::<Vec<_>>()))?;
+        let counts = topics.iter().filter(|it| it.error_code.is_none());
+        let counts = counts.map(|it| (name_of(it), it.partitions.len() as i32)).collect();
+        groups.iter_mut().for_each(|group| group.drop_absent_inputs(&counts));
+        let ends = self.offsets(&Vec::from_iter(keys(groups)), LATEST, false);
         for group in groups {
             for it in &mut group.partitions {
                 match &ends[&key(it)] {
                     Ok(end) => it.end_offset = Some(*end),
                     Err(why) => group.problem = Some(format!("The lag is incomplete: {why}")),
                 }
-                it.lag = it.end_offset.zip(it.committed).map(|(end, at)| end.saturating_sub(at));
+                let behind =
+                    it.end_offset.zip(it.committed).map(|(end, at)| end.saturating_sub(at));
+                it.lag = it.lag.or(behind);
             }
             group.lag = group.partitions.iter().filter_map(|it| it.lag).reduce(i64::saturating_add);
         }

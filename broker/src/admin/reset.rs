@@ -1,9 +1,13 @@
-//! Moves the committed offsets of a group, in two steps: a plan that changes nothing, and its
-//! application.
+//! Moves the committed offsets of a group, or the start offsets of a share group, in two steps: a
+//! plan that changes nothing, and its application.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_wire::api::Api;
+use ringlog_wire::api::alter_share_group_offsets::{
+    self, AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
+    AlterShareGroupOffsetsRequestTopic, AlterShareGroupOffsetsResponse,
+};
 use ringlog_wire::api::offset_commit::{
     self, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     OffsetCommitResponse,
@@ -11,7 +15,7 @@ use ringlog_wire::api::offset_commit::{
 use serde::{Deserialize, Serialize};
 
 use super::error::{Error, ErrorKind, Result};
-use super::groups::check_group;
+use super::group::{Group, check_group};
 use super::handle::{Admin, PartitionKey, by_topic};
 
 /// The versions that take the names of topics.
@@ -50,6 +54,9 @@ pub struct ResetPlan {
     pub group: String,
     /// Whether the group does not exist, so that the reset would create it.
     pub is_new: bool,
+    /// Whether the group is a share group, or is to be created as one.
+    #[serde(default)]
+    pub is_share: bool,
     /// How many members the group has. The broker refuses the reset unless there are none.
     pub members: usize,
     /// The partitions, sorted.
@@ -105,6 +112,7 @@ impl Admin {
         Ok(ResetPlan {
             group: name.into(),
             is_new: group.is_none(),
+            is_share: group.as_ref().is_some_and(Group::is_share),
             members: group.map_or(0, |group| group.members.len()),
             partitions: self.retrying(|admin| admin.new_offsets(&keys, &commits, target))?,
         })
@@ -156,6 +164,36 @@ impl Admin {
     /// The group has members, or the user lacks Read on the group or on a topic. If only some
     /// topics are refused, the offsets of the others are committed.
     pub fn apply_reset(&mut self, plan: &ResetPlan) -> Result<()> {
+        self.metadata(Some(&[]))?;
+        if plan.is_share { self.alter_start_offsets(plan) } else { self.commit_offsets(plan) }
+    }
+
+    fn alter_start_offsets(&mut self, plan: &ResetPlan) -> Result<()> {
+        let start = |it: &ResetPartition| AlterShareGroupOffsetsRequestPartition {
+            partition_index: it.partition,
+            start_offset: it.new_offset,
+        };
+        let topics = by_topic(plan.partitions.iter().map(|it| (&it.topic, start(it))));
+        let topics = topics.map(|(topic_name, partitions)| AlterShareGroupOffsetsRequestTopic {
+            topic_name,
+            partitions,
+        });
+        let (group_id, topics) = (plan.group.clone(), topics.collect());
+        let request = AlterShareGroupOffsetsRequest { group_id, topics };
+        self.retrying(|admin| {
+            let coordinator = admin.coordinator(&plan.group)?;
+            let response: AlterShareGroupOffsetsResponse =
+                admin.call_at(coordinator, &alter_share_group_offsets::API, &request)?;
+            check_group(&plan.group, response.error_code, &response.error_message)?;
+            response.responses.iter().try_for_each(|topic| {
+                let mut codes = topic.partitions.iter().map(|it| it.error_code);
+                let subject = Some(format!("cannot reset topic {}", topic.topic_name));
+                codes.try_for_each(|code| check_group(&plan.group, code, &subject))
+            })
+        })
+    }
+
+    fn commit_offsets(&mut self, plan: &ResetPlan) -> Result<()> {
         let commit = |it: &ResetPartition| OffsetCommitRequestPartition {
             partition_index: it.partition,
             committed_offset: it.new_offset,
@@ -169,7 +207,6 @@ impl Admin {
         });
         let (group_id, topics) = (plan.group.clone(), topics.collect());
         let request = OffsetCommitRequest { group_id, topics, ..Default::default() };
-        self.metadata(Some(&[]))?;
         self.retrying(|admin| {
             let coordinator = admin.coordinator(&plan.group)?;
             let response: OffsetCommitResponse =

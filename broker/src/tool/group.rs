@@ -1,5 +1,7 @@
 //! The commands of `ringlog group`.
 
+use std::collections::BTreeMap;
+
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -7,7 +9,7 @@ use super::connect::ConnectArgs;
 use super::output::{each, is_confirmed, json_line, numbers, or_dash, printable, say, warn};
 use super::{table, time};
 use crate::admin::{
-    Admin, Group, GroupPartition, Member, ResetPartition, ResetPlan, ResetTarget, Result,
+    Admin, Error, Group, GroupPartition, Member, ResetPartition, ResetPlan, ResetTarget, Result,
     Selection, counted,
 };
 
@@ -36,8 +38,8 @@ pub enum GroupCommand {
         #[arg(long)]
         group: Vec<String>,
     },
-    /// Move the committed offsets of a group that has no members. The command first shows what it
-    /// will do
+    /// Move the committed offsets of a group that has no members, or the start offsets of a share
+    /// group. The command first shows what it will do
     Reset(ResetArgs),
     /// Delete a group that has no members, and its committed offsets
     Delete {
@@ -59,6 +61,9 @@ pub struct ResetArgs {
     topic: Vec<Selection>,
     #[command(flatten)]
     target: TargetArgs,
+    /// If the group does not exist, create it as a share group
+    #[arg(long)]
+    share: bool,
     /// Commit the new offsets without asking
     #[arg(long, visible_alias = "execute")]
     yes: bool,
@@ -158,22 +163,33 @@ fn list(groups: &[Group]) -> String {
     table::render(&["GROUP", "STATE", "TYPE", "MEMBERS", "LAG"], &rows)
 }
 
+/// Indexes by name, as in `orders:0,2 refunds:1`.
+fn indexes(by_name: &BTreeMap<String, Vec<i32>>) -> String {
+    let each = by_name.iter().map(|(name, all)| format!("{name}:{}", numbers(all)));
+    or_dash(each.reduce(|all, next| format!("{all} {next}")))
+}
+
+/// The heading of the column with a group's offsets.
+fn offset_heading(is_share: bool) -> &'static str {
+    if is_share { "START" } else { "COMMITTED" }
+}
+
 fn description(group: &Group) -> String {
+    let is_share = group.is_share();
     let partition = |it: &GroupPartition| {
-        vec![
-            it.topic.clone(),
-            it.partition.to_string(),
-            or_dash(it.committed),
-            or_dash(it.end_offset),
-            or_dash(it.lag),
-            or_dash(it.member.as_ref()),
-        ]
+        let mut row = vec![it.topic.clone(), it.partition.to_string()];
+        row.extend([it.committed, it.end_offset, it.lag].map(or_dash));
+        row.extend((!is_share).then(|| or_dash(it.member.as_ref())));
+        row
     };
     let member = |it: &Member| {
-        let topics = it.assignment.iter().map(|(topic, all)| format!("{topic}:{}", numbers(all)));
-        let assignment = topics.reduce(|all, next| format!("{all} {next}"));
         let instance = or_dash(it.instance_id.as_ref());
-        vec![it.id.clone(), it.client_id.clone(), instance, it.host.clone(), or_dash(assignment)]
+        let mut row = vec![it.id.clone(), it.client_id.clone(), instance, it.host.clone()];
+        match &it.tasks {
+            Some(tasks) => row.extend([&tasks.active, &tasks.standby, &tasks.warmup].map(indexes)),
+            None => row.push(indexes(&it.assignment)),
+        }
+        row
     };
     let Group { name, state, kind, coordinator, .. } = group;
     let (members, lag) = (group.members.len(), or_dash(group.lag));
@@ -186,15 +202,27 @@ fn description(group: &Group) -> String {
             text.extend(table::render(head, &rows).lines().map(|line| format!("  {line}\n")));
         }
     };
-    let head = ["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "MEMBER"];
+    let mut head = vec!["TOPIC", "PARTITION", offset_heading(is_share), "END", "LAG"];
+    head.extend((!is_share).then_some("MEMBER"));
     add(&head, group.partitions.iter().map(partition).collect());
-    let head = ["MEMBER", "CLIENT ID", "INSTANCE ID", "HOST", "PARTITIONS"];
+    let mut head = vec!["MEMBER", "CLIENT ID", "INSTANCE ID", "HOST"];
+    match group.is_streams() {
+        true => head.extend(["ACTIVE", "STANDBY", "WARM-UP"]),
+        false => head.push("PARTITIONS"),
+    }
     add(&head, group.members.iter().map(member).collect());
     text
 }
 
 fn reset(admin: &mut Admin, args: &ResetArgs, is_json: bool, out: &mut String) -> Result<()> {
-    let plan = admin.plan_reset(&args.group, &args.topic, args.target.target())?;
+    let mut plan = admin.plan_reset(&args.group, &args.topic, args.target.target())?;
+    plan.is_share |= args.share && plan.is_new;
+    if args.share && !plan.is_share {
+        return Err(Error::invalid(format!(
+            "group {} exists, and is not a share group",
+            args.group
+        )));
+    }
     if !is_json {
         say(preview(&plan).trim_end());
     }
@@ -227,7 +255,8 @@ fn preview(plan: &ResetPlan) -> String {
         ]
     };
     let rows: Vec<_> = plan.partitions.iter().map(row).collect();
-    let table = table::render(&["TOPIC", "PARTITION", "COMMITTED", "NEW OFFSET", "NEW LAG"], &rows);
+    let head = ["TOPIC", "PARTITION", offset_heading(plan.is_share), "NEW OFFSET", "NEW LAG"];
+    let table = table::render(&head, &rows);
     match plan.members {
         0 if plan.is_new => table + "The group does not exist. The reset creates it.",
         0 => table,

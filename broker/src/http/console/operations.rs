@@ -235,10 +235,17 @@ fn groups(admin: &mut Admin, _: &Call<'_>) -> Answer {
     let others = listed.split_off(listed.len().min(DESCRIBED_GROUPS_MAX));
     let described = admin.describe_listed(listed)?.into_iter().map(|it| {
         let topics: BTreeSet<_> = it.partitions.iter().map(|it| &it.topic).collect();
-        let (name, state, members, lag) = (&it.name, &it.state, it.members.len(), it.lag);
-        json!({ "name": name, "state": state, "members": members, "topics": topics, "lag": lag })
+        json!({
+            "name": it.name,
+            "kind": it.kind,
+            "state": it.state,
+            "members": it.members.len(),
+            "topics": topics,
+            "lag": it.lag,
+        })
     });
-    let others = others.iter().map(|it| json!({ "name": it.name, "state": it.state }));
+    let others =
+        others.iter().map(|it| json!({ "name": it.name, "kind": it.kind, "state": it.state }));
     json(Value::from_iter(described.chain(others)))
 }
 
