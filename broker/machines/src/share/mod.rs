@@ -10,3 +10,5 @@ pub mod coordinator;
 pub mod partition;
 pub mod session;
 pub mod state;
+#[cfg(test)]
+mod tests;

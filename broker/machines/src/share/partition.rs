@@ -267,6 +267,12 @@ impl SharePartition {
         self.start..self.end
     }
 
+    /// The number of runs, on which the memory use depends.
+    #[cfg(test)]
+    pub(super) fn run_count(&self) -> usize {
+        self.runs.len()
+    }
+
     /// Whether no record is locked and every change is stored. Then loading the state again loses
     /// nothing.
     pub fn is_at_rest(&self) -> bool {

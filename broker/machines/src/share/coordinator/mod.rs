@@ -19,6 +19,6 @@ mod machine;
 mod sim;
 mod stored;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 pub use machine::{Environment, ShareCoordinatorConfig, ShareStates, Upkeep};
