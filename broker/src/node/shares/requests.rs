@@ -34,8 +34,9 @@ const UNKNOWN_PARTITIONS_MAX: usize = 10_000;
 /// One partition of a request or of its session.
 struct Entry {
     result: ShareResult,
-    /// Whether the request names the partition. Then the response has it in any case.
-    is_named: bool,
+    /// Whether the response has the partition even without records or errors. As in Kafka, these are
+    /// the new partitions of the session, and all that a request with acknowledgements names.
+    is_listed: bool,
     /// The shard that owns the partition.
     shard: usize,
     /// See [`Portion::sent_to`].
@@ -183,8 +184,12 @@ impl ShareRequests {
             return;
         }
         let Some(Pending { to, lock_ms, entries, refusal, .. }) = self.remove(key) else { return };
-        let has_news = |it: &Entry| !it.result.error.is_none() || !it.result.acquired.is_empty();
-        let results = entries.into_iter().filter(|entry| entry.is_named || has_news(entry));
+        let has_news = |it: &Entry| {
+            !it.result.error.is_none()
+                || it.result.refusal.is_some()
+                || !it.result.acquired.is_empty()
+        };
+        let results = entries.into_iter().filter(|entry| entry.is_listed || has_news(entry));
         let results: Vec<_> = results.map(|entry| entry.result).collect();
         let reply = match refusal {
             Some(refusal) => share_fetch::refuse(to, refusal),
@@ -306,6 +311,7 @@ impl Plan<'_> {
             Grant::Throttled => None,
         });
         let fetched = if appetite.is_some() { &self.updated.all[..] } else { &[] };
+        let has_acknowledgements = parsed.named.values().any(|it| it.as_ref() != Ok(&Vec::new()));
         let mut all: BTreeMap<_, Option<Result<Vec<Acknowledgement>, Refusal>>> =
             fetched.iter().map(|of| (*of, None)).collect();
         all.extend(parsed.named.into_iter().map(|(of, named)| (of, Some(named))));
@@ -315,7 +321,8 @@ impl Plan<'_> {
             let shard = share_fetch::shard_of(cx.world, &guard, of);
             let (error, slices, acquired) = (ErrorCode::None, Vec::new(), Vec::new());
             let mut result = ShareResult { of, error, refusal: None, slices, acquired };
-            let is_named = named.is_some();
+            let is_added = self.updated.added.binary_search(&of).is_ok();
+            let is_listed = is_added || (named.is_some() && has_acknowledgements);
             match (named.unwrap_or(Ok(Vec::new())), shard) {
                 (Err(refusal), _) => result.refusal = Some(refusal),
                 // A ShareAcknowledge has no other place for the error.
@@ -328,7 +335,7 @@ impl Plan<'_> {
                     changes.push(shard, (of, change));
                 }
             }
-            if let (Ok(shard), Ok(_)) = (shard, self.updated.added.binary_search(&of)) {
+            if let (Ok(shard), true) = (shard, is_added) {
                 changes.push(shard, (of, Change::Join));
             }
             match shard {
@@ -337,7 +344,7 @@ impl Plan<'_> {
                 Err(code) => result.error = code,
             }
             let shard = shard.unwrap_or(cx.world.shard);
-            pending.entries.push(Entry { result, is_named, shard, sent_to: 0, queue: None });
+            pending.entries.push(Entry { result, is_listed, shard, sent_to: 0, queue: None });
         }
         send_changes(cx, self.session, changes);
         if let Some(appetite) = appetite.filter(|_| !to_visit.is_empty()) {
