@@ -12,6 +12,7 @@ pub mod documents;
 pub mod equality;
 pub mod exactly_once;
 pub mod hostile;
+pub mod queues;
 pub mod soak;
 pub mod tier;
 

@@ -17,6 +17,7 @@
 //! | `clients` | runs third-party clients and `kafka-dump-log` against each Ringlog configuration |
 //! | `cluster` | runs Ringlog and Apache brokers in one KRaft cluster: clients, migration, faults |
 //! | `tier` | runs tiered storage against a real S3 server, and compares it with Apache Kafka's |
+//! | `queues` | runs share groups and streams groups with real clients, beside Apache Kafka |
 //!
 //! This crate is only a client. The only Ringlog code that it calls is `loadgen` and `wire`.
 
@@ -44,7 +45,7 @@ use clap::{Parser, Subcommand};
 
 use acceptance::{
     clients, cluster, commands, compaction, crash, documents, equality, exactly_once, hostile,
-    soak, tier,
+    queues, soak, tier,
 };
 pub use failure::Failure;
 
@@ -83,6 +84,8 @@ enum Experiment {
     Cluster(cluster::Experiment),
     /// Tiered storage with a real S3 server: a small disk, faults, a restore, Kafka's answers
     Tier(tier::Arguments),
+    /// Share groups and streams groups: Kafka's answers, a mixed cluster, kills and speed
+    Queues(queues::Arguments),
     /// Run malicious and overloading clients alongside well-behaved ones
     Hostile(hostile::Arguments),
     /// Kill the broker under transactions, Kafka Streams and Kafka Connect; measure rebalances
@@ -116,6 +119,7 @@ pub fn main() -> ExitCode {
         Experiment::Clients(arguments) => clients::run(&place, &arguments),
         Experiment::Cluster(experiment) => cluster::run(&place, &experiment),
         Experiment::Tier(arguments) => tier::run(&place, &arguments),
+        Experiment::Queues(arguments) => queues::run(&place, &arguments),
         Experiment::Hostile(arguments) => hostile::run(&place, &arguments),
         Experiment::ExactlyOnce(arguments) => exactly_once::run(&place, &arguments),
         Experiment::Equality(arguments) => equality::run(&place, &arguments),

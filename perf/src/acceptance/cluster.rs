@@ -27,6 +27,7 @@ mod takeover;
 pub(super) mod tools;
 mod upgrade;
 mod versions;
+pub(super) mod word_count;
 mod workload;
 
 use std::thread::sleep;

@@ -365,14 +365,14 @@ fn is_countable(workload: &Workload, broker: &Broker) -> bool {
 
 /// Tracks whether a broker's score still improves during its warm-up.
 #[derive(Default)]
-struct WarmUp {
+pub struct WarmUp {
     best: f64,
     windows_without_rise: u32,
 }
 
 impl WarmUp {
     /// Records the score of another window. Returns whether the score has stopped improving.
-    fn is_there(&mut self, score: f64) -> bool {
+    pub fn is_there(&mut self, score: f64) -> bool {
         let rose = score > self.best * RISE_MAX;
         self.windows_without_rise = if rose { 0 } else { self.windows_without_rise + 1 };
         self.best = self.best.max(score);

@@ -83,6 +83,28 @@ pub fn exactly_once(place: &Place, python: Python) -> Result<ExactlyOnce, Failur
     Ok(ExactlyOnce { class_path, python })
 }
 
+/// The commands that print the transcripts of `cargo perf queues`.
+pub struct ShareScripts {
+    pub java: Vec<String>,
+    pub python: Vec<String>,
+}
+
+/// Brings the Java and Python programs of `queues` up to date.
+pub fn share_scripts(place: &Place, kafka: &Kafka) -> Result<ShareScripts, Failure> {
+    let installer = Installer::new(place, kafka);
+    let (_, python) = installer.python("confluent-kafka", "share.py")?;
+    Ok(ShareScripts { java: installer.with_kafka_jars("queues", "Queues")?, python })
+}
+
+/// Builds the franz-go program of `queues`, and returns its path.
+pub fn queue_program(place: &Place) -> Result<String, Failure> {
+    let (_, mut command) = Installer::new(place, &Kafka::absent()).go("queue", FRANZ_GO)?;
+    Ok(command.remove(0))
+}
+
+/// What precedes franz-go's version in `go.mod`.
+const FRANZ_GO: &str = "github.com/twmb/franz-go v";
+
 /// A client library's version, and the command that starts its program.
 type Made = Result<(String, Vec<String>), Failure>;
 
@@ -97,7 +119,7 @@ const MAKERS: [(&str, Make); 10] = [
     ("kafka-python", |installer| installer.python("kafka-python", "kafka_python.py")),
     ("aiokafka", |installer| installer.python("aiokafka", "aiokafka_client.py")),
     ("kafkajs", |installer| installer.kafkajs()),
-    ("franz-go", |installer| installer.go("franz-go", "github.com/twmb/franz-go v")),
+    ("franz-go", |installer| installer.go("franz-go", FRANZ_GO)),
     ("sarama", |installer| installer.go("sarama", "github.com/IBM/sarama v")),
     ("java", |installer| installer.java()),
     (KAFKA_CLI, |installer| installer.kafka_cli()),
@@ -252,16 +274,22 @@ impl Installer<'_> {
 
     /// Kafka's command line tools, from the same jars as the Apache broker.
     fn kafka_cli(&self) -> Made {
-        let sources = files_in(&self.sources.join("kafka-cli"))?;
+        Ok((crate::kafka::VERSION.to_string(), self.with_kafka_jars(KAFKA_CLI, "KafkaCli")?))
+    }
+
+    /// Compiles a folder of `perf/clients` against Kafka's jars. Returns the command for `class`.
+    fn with_kafka_jars(&self, name: &str, class: &str) -> Result<Vec<String>, Failure> {
+        let mut sources = files_in(&self.sources.join(name))?;
+        sources.retain(|file| file.extension().is_some_and(|it| it == "java"));
         let libraries = self.kafka.class_path();
-        let folder = self.made_from("kafka-cli", &sources, |folder| {
+        let folder = self.made_from(name, &sources, |folder| {
             let mut compiler = Command::new("javac");
             compiler.args(["-cp", &libraries, "-d"]).arg(folder).args(&sources);
             process::output_of(&mut compiler).map(drop)
         })?;
         let mut command = JVM.map(String::from).to_vec();
-        command.extend([format!("{}:{libraries}", folder.display()), "KafkaCli".to_string()]);
-        Ok((crate::kafka::VERSION.to_string(), command))
+        command.extend([format!("{}:{libraries}", folder.display()), class.to_string()]);
+        Ok(command)
     }
 }
 

@@ -2,26 +2,18 @@
 
 use std::time::Instant;
 
-use fastrand::Rng;
-
-use super::harness::{Cluster, Options, Topology, require, words};
+use super::harness::{Cluster, Options, Topology, require};
+use super::word_count::WordCount;
 use super::workload::{ClientErrors, PROTOCOLS, Workload};
 use super::{admin, replicas};
 use crate::Failure;
 use crate::acceptance::clients::install;
-use crate::acceptance::clients::install::Python;
 use crate::acceptance::clients::program::{self, Outcome, Program, Visit};
-use crate::acceptance::exactly_once::client::Client;
-use crate::acceptance::exactly_once::follower::values;
-use crate::acceptance::exactly_once::programs::Programs;
-use crate::acceptance::exactly_once::words::{self as word_count, WORDS_PER_LINE};
 use crate::acceptance::promises::Promises;
 use crate::place::Place;
-use crate::process;
 
 const SELECTOR: &str =
     "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector";
-const LINES_PER_SECOND: u64 = 5;
 
 /// The options of `cargo perf cluster clients`.
 #[derive(clap::Args)]
@@ -108,45 +100,13 @@ fn matrix(
 /// Rotates the leadership of all partitions through all brokers, which also moves the coordinators.
 fn coordinators(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "coordinators";
-    let programs = Programs::install(cluster.place, Python::CURRENT)?;
-    cluster.create_topic("words-in", "--partitions 3")?;
-    cluster.create_topic("words-out", "--partitions 3")?;
-    let (folder, address) = (&cluster.folder().join("streams"), cluster.any_address());
-    std::fs::create_dir_all(folder)?;
-    let lines = word_count::lines(&mut Rng::with_seed(1), LINES_PER_SECOND * 3600);
-    let file = folder.join("lines.txt");
-    process::write_file(&file, lines.as_bytes())?;
-    let arguments = words("--application words --source words-in --target words-out --state");
-    let mut command = programs.ours(256, folder, "count", address, &arguments);
-    command.push(folder.join("state").display().to_string());
-    let mut streams = Client::start("streams", &command, folder)?;
-    let producer = programs.produce(address, folder, "words-in", &file, LINES_PER_SECOND)?;
-    let mut counts = programs.follow(address, folder, "words-out")?;
+    let mut words = WordCount::start(cluster, "classic")?;
     let mut workload = Workload::start(cluster, PROTOCOLS)?;
-    counts.await_lines(1, || streams.check_alive())?;
-
     for _ in cluster.ids() {
         cluster.reassign(|it| it.replicas.rotate_left(1))?;
         workload.await_progress(cluster)?;
-        let seen = counts.lines()?;
-        counts.await_lines(seen + 1, || streams.check_alive())?;
+        words.await_progress()?;
     }
-
-    let sent = programs.stop_producing(producer)?;
     workload.finish(cluster, ClientErrors::Forbidden, promises)?;
-    counts.await_lines(sent * WORDS_PER_LINE, || streams.check_alive())?;
-    let counts = counts.finish()?;
-    let input: String = lines.split_inclusive('\n').take(sent as usize).collect();
-    let verdict = word_count::check(&input, &values(&counts)?);
-    promises.exactly(
-        "counts by Kafka Streams",
-        counts.lines().count() as u64,
-        sent * WORDS_PER_LINE,
-    );
-    promises.exactly(
-        "counts missing, repeated or wrong",
-        verdict.missing + verdict.unexpected + verdict.wrong,
-        0,
-    );
-    Ok(())
+    words.finish(promises)
 }

@@ -21,7 +21,9 @@ pub const IMAGE: &str = "MetadataImageDump";
 pub const OFFSETS: &str = "org.apache.kafka.tools.GetOffsetShell";
 pub const QUORUM: &str = "org.apache.kafka.tools.MetadataQuorumCommand";
 pub const REASSIGN: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
+pub const SHARE_GROUPS: &str = "org.apache.kafka.tools.consumer.group.ShareGroupCommand";
 pub const STORAGE: &str = "kafka.tools.StorageTool";
+pub const STREAMS_GROUPS: &str = "org.apache.kafka.tools.streams.StreamsGroupCommand";
 pub const TOPICS: &str = "org.apache.kafka.tools.TopicCommand";
 
 /// The JVM process, which runs `KafkaCli --serve`.

@@ -13,12 +13,13 @@ import java.util.Map;
 import java.util.Properties;
 
 /**
- * What `cargo perf exactly-once` runs on the JVM.
+ * What `cargo perf exactly-once` and `cargo perf queues` run on the JVM.
  *
  * <pre>
  * build: mvn --batch-mode --quiet compile                      (in this folder; makes target/)
  * start: java -cp 'target/classes:target/libraries/*' ringlog.ExactlyOnce \
- *          count | transfer | read | rebalance | sequences  --bootstrap HOST:PORT [--NAME VALUE ...]
+ *          count | transfer | read | rebalance | sequences | protocols \
+ *          --bootstrap HOST:PORT [--NAME VALUE ...]
  * </pre>
  *
  * It needs a JDK of 17 or later. Results go to standard output, everything else to standard error.
@@ -58,6 +59,7 @@ public final class ExactlyOnce {
                 case "read" -> Reader.run(options, out);
                 case "rebalance" -> Rebalance.run(options, out);
                 case "sequences" -> Sequences.run(options, out);
+                case "protocols" -> Protocols.run(options, out);
                 default -> throw new IllegalArgumentException(arguments[0]);
             }
         } catch (Exception failure) {

@@ -22,16 +22,8 @@ import org.apache.kafka.streams.state.KeyValueStore;
  */
 final class WordCount {
     static void run(ExactlyOnce.Options options) throws InterruptedException {
-        Serde<String> text = Serdes.String();
         StreamsBuilder builder = new StreamsBuilder();
-        builder.stream(options.text("source"), Consumed.with(text, text))
-                .flatMapValues(line -> Arrays.asList(line.split(" ")))
-                .groupBy((key, word) -> word, Grouped.with("by-word", text, text))
-                .count(Materialized.<String, Long, KeyValueStore<Bytes, byte[]>>as("counts")
-                        .withKeySerde(text).withValueSerde(Serdes.Long()))
-                .toStream()
-                .mapValues(count -> Long.toString(count))
-                .to(options.text("target"), Produced.with(text, text));
+        count(builder, options.text("source"), options.text("target"));
         KafkaStreams streams = new KafkaStreams(builder.build(), settings(options));
         CountDownLatch ended = new CountDownLatch(1);
         streams.setUncaughtExceptionHandler(failure -> {
@@ -49,15 +41,33 @@ final class WordCount {
         throw new IllegalStateException("the streams ended by themselves");
     }
 
-    private static Properties settings(ExactlyOnce.Options options) {
+    /** Adds the word count to a topology. */
+    static void count(StreamsBuilder builder, String source, String target) {
+        Serde<String> text = Serdes.String();
+        builder.stream(source, Consumed.with(text, text))
+                .flatMapValues(line -> Arrays.asList(line.split(" ")))
+                .groupBy((key, word) -> word, Grouped.with("by-word", text, text))
+                .count(Materialized.<String, Long, KeyValueStore<Bytes, byte[]>>as("counts")
+                        .withKeySerde(text).withValueSerde(Serdes.Long()))
+                .toStream()
+                .mapValues(count -> Long.toString(count))
+                .to(target, Produced.with(text, text));
+    }
+
+    /** The settings of an instance. --protocol is classic, which is the default, or streams. */
+    static Properties settings(ExactlyOnce.Options options) {
         Properties settings = ExactlyOnce.base(options);
         settings.put("application.id", options.text("application"));
         settings.put("state.dir", options.text("state"));
         settings.put("processing.guarantee", "exactly_once_v2");
         settings.put("statestore.cache.max.bytes", "0");
-        // A killed member is missed soon.
-        settings.put("session.timeout.ms", "6000");
-        settings.put("heartbeat.interval.ms", "1000");
+        String protocol = options.values().getOrDefault("protocol", "classic");
+        settings.put("group.protocol", protocol);
+        if (protocol.equals("classic")) {
+            // A killed member is missed soon. In a streams group, the broker sets these times.
+            settings.put("session.timeout.ms", "6000");
+            settings.put("heartbeat.interval.ms", "1000");
+        }
         settings.put("auto.offset.reset", "earliest");
         return settings;
     }
