@@ -271,7 +271,8 @@ impl Groups {
             return Err(ErrorCode::OffsetMetadataTooLarge);
         }
         if let Some(group) = self.groups.get(context.group_id) {
-            let checked = group.any().check_commit_of(context.who, topic.known_id, asked.partition);
+            let topic = (topic.name.as_str(), topic.known_id);
+            let checked = group.any().check_commit_of(context.who, topic, asked.partition);
             checked.map_err(|error| error_for_client(context.who, error))?;
         }
         // Store the id even for a commit by name, to tell this topic from a later one of that name.

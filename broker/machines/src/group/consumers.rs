@@ -21,7 +21,7 @@ use super::consumer::{Answer, ConsumerGroup, Context, Downgrade, GroupError, Mem
 use super::event::{Client, Output};
 use super::kind::{AnyGroup, Group};
 use super::records::{self, GroupRecord};
-use super::timers::{Timer, Timers};
+use super::rules::{self, not_found};
 use super::{Groups, Now};
 
 /// The minimum memory use of a new member in bytes, excluding its subscription.
@@ -62,10 +62,6 @@ fn known_bytes(member: &Member) -> usize {
     texts.map(|text| text.len() + TEXT_BYTES).sum()
 }
 
-fn not_found(message: String) -> GroupError {
-    GroupError::new(ErrorCode::GroupIdNotFound, message)
-}
-
 impl Groups {
     pub(super) fn consumer_heartbeat(
         &mut self,
@@ -94,18 +90,15 @@ impl Groups {
         ConsumerGroup::check_heartbeat(*version, request, &self.config.consumer)?;
         let id = &request.group_id;
         if !self.has_room_for_heartbeat(call) {
-            let message = "The group coordinator has reached its memory limit.";
-            return Err(GroupError::new(ErrorCode::CoordinatorNotAvailable, message));
+            return Err(rules::no_memory());
         }
         let joins = request.member_epoch == EPOCH_JOIN;
         match self.groups.get(id.as_str()) {
             Some(Group::Consumer(_)) => Ok(self.on_consumer(now, id, out, |group, at| {
                 group.heartbeat(at, client, *version, request, ids)
             })),
-            _ if joins => self.begin_consumers(now, call, ids, out),
-            Some(Group::Classic(_)) => {
-                Err(not_found(format!("Group {id} is not a consumer group.")))
-            }
+            Some(Group::Classic(_)) | None if joins => self.begin_consumers(now, call, ids, out),
+            Some(_) => Err(not_found(format!("Group {id} is not a consumer group."))),
             None if request.member_epoch <= EPOCH_LEAVE => {
                 Err(not_found(format!("Group {id} not found.")))
             }
@@ -122,7 +115,7 @@ impl Groups {
         let group = self.groups.get(request.group_id.as_str());
         let known = group.and_then(|group| match group {
             Group::Consumer(group) => group.members().get(&request.member_id),
-            Group::Classic(_) => None,
+            _ => None,
         });
         let subscription = COPIES * call.subscription_bytes();
         match known.map(|member| COPIES * known_bytes(member)) {
@@ -171,16 +164,10 @@ impl Groups {
         assert!(answer.downgrade.is_none(), "who joins makes no classic group");
         assert!(group.is_recorded(), "who joins is written");
         records.extend(answer.records);
-        if !records::fit(&records, self.config.batch_bytes_max) {
-            let code = ErrorCode::UnknownServerError;
-            return Err(GroupError::new(
-                code,
-                "The records for this group change exceed the maximum batch size.",
-            ));
-        }
+        rules::check_batch(&records, self.config.batch_bytes_max)?;
         self.retire(now.now_ms, id, out);
         let id: Arc<str> = id.into();
-        set_timer(&mut self.timers, &id, &group);
+        self.timers.follow(&id, group.next_deadline_ms());
         self.insert(id, Group::Consumer(Box::new(group)));
         self.position += records.len() as i64;
         out.records.extend(records);
@@ -188,7 +175,7 @@ impl Groups {
     }
 
     /// Removes a classic group and tells its waiting members to rejoin.
-    fn retire(&mut self, now_ms: i64, id: &str, out: &mut Output) {
+    pub(super) fn retire(&mut self, now_ms: i64, id: &str, out: &mut Output) {
         let Some(group) = self.groups.remove(id) else { return };
         self.groups_bytes -= group.any().bytes();
         let Group::Classic(group) = group else { unreachable!("only classic groups make way") };
@@ -215,7 +202,7 @@ impl Groups {
         let bytes = group.memory_bytes();
         let Answer { records, response, downgrade } = what(group, &at);
         self.groups_bytes = self.groups_bytes - bytes + group.memory_bytes();
-        set_timer(timers, &key, group);
+        timers.follow(&key, group.next_deadline_ms());
         self.position += records.len() as i64;
         out.records.extend(records);
         if let Some(downgrade) = downgrade {
@@ -238,7 +225,7 @@ impl Groups {
         });
     }
 
-    /// Handles [`Timer::Consumer`]. Returns true if the group was resolving regular expressions,
+    /// Handles a consumer group's timer. Returns true if the group was resolving regular expressions,
     /// which can be slow.
     pub(super) fn consumer_due(&mut self, now: Now<'_>, id: &str, out: &mut Output) -> bool {
         let Some(Group::Consumer(group)) = self.groups.get(id) else { return false };
@@ -288,14 +275,6 @@ impl Groups {
         let bytes = group.memory_bytes();
         group.replay(record);
         self.groups_bytes = self.groups_bytes - bytes + group.memory_bytes();
-    }
-}
-
-/// Registers a consumer group's earliest deadline in the partition's timers.
-pub(super) fn set_timer(timers: &mut Timers, id: &Arc<str>, group: &ConsumerGroup) {
-    match group.next_deadline_ms() {
-        Some(at_ms) => timers.set(Timer::Consumer(id.clone()), at_ms),
-        None => timers.cancel(Timer::Consumer(id.clone())),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The interface that both group types offer to offset commits, fetches, listing, deletion and
+//! The interface that all group types offer to offset commits, fetches, listing, deletion and
 //! expiration.
 
 use ringlog_wire::api::list_groups::ListedGroup;
@@ -33,7 +33,7 @@ pub(crate) enum Retention {
     Since(i64),
 }
 
-/// The operations common to both group types.
+/// The operations common to all group types.
 pub(crate) trait AnyGroup {
     /// Kafka's name for the group type.
     fn kind(&self) -> &'static str;
@@ -43,13 +43,18 @@ pub(crate) trait AnyGroup {
     fn protocol_type(&self) -> &str;
     /// Whether the group has no members.
     fn is_empty(&self) -> bool;
+    /// Whether a JoinGroup replaces this group with a classic one.
+    fn gives_way_to_classic(&self) -> bool {
+        false
+    }
     /// Whether any member subscribes to the topic.
     fn reads(&self, topic: &str) -> bool;
     /// Checks that the client may commit to this group.
     fn check_commit(&self, who: Committer) -> Result<(), ErrorCode>;
-    /// Checks that the client may commit this partition.
-    fn check_commit_of(&self, who: Committer, topic: Uuid, partition: i32)
-    -> Result<(), ErrorCode>;
+    /// Checks that the client may commit this partition of the topic with this name and id.
+    fn check_commit_of(&self, _: Committer, _: (&str, Uuid), _: i32) -> Result<(), ErrorCode> {
+        Ok(())
+    }
     /// Checks that the client may fetch offsets. `epoch` is -1 for a classic-protocol member.
     fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode>;
     /// Checks that individual offsets of the group may be deleted.
@@ -64,7 +69,7 @@ pub(crate) trait AnyGroup {
     fn bytes(&self) -> usize;
 }
 
-/// A group of either type.
+/// A group of any type.
 #[allow(clippy::large_enum_variant, reason = "most groups are classic: a box for each costs more")]
 #[derive(Debug)]
 pub(crate) enum Group {
@@ -128,10 +133,6 @@ impl AnyGroup for ClassicGroup {
         self.check_commit(who.member_id, who.instance_id, who.generation, who.transactional)
     }
 
-    fn check_commit_of(&self, _: Committer, _: Uuid, _: i32) -> Result<(), ErrorCode> {
-        Ok(())
-    }
-
     fn check_fetch(&self, _member_id: Option<&str>, _epoch: i32) -> Result<(), ErrorCode> {
         Ok(())
     }
@@ -189,6 +190,10 @@ impl AnyGroup for ConsumerGroup {
         self.state() == GroupState::Empty
     }
 
+    fn gives_way_to_classic(&self) -> bool {
+        self.members().is_empty()
+    }
+
     fn reads(&self, topic: &str) -> bool {
         self.is_subscribed_to(topic)
     }
@@ -200,10 +205,10 @@ impl AnyGroup for ConsumerGroup {
     fn check_commit_of(
         &self,
         who: Committer,
-        topic: Uuid,
+        (name, id): (&str, Uuid),
         partition: i32,
     ) -> Result<(), ErrorCode> {
-        let checked = self.check_committer(who)?.partition("", topic, partition);
+        let checked = self.check_committer(who)?.partition(name, id, partition);
         checked.map_err(|refusal| refusal.code)
     }
 

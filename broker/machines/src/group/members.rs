@@ -49,8 +49,13 @@ impl Groups {
         }
         let group = self.groups.get(group_id.as_str());
         let is_consumers = matches!(group, Some(Group::Consumer(_)));
-        // An empty consumer group is replaced by a classic one.
-        let exists = group.is_some_and(|group| !is_consumers || !group.any().is_empty());
+        let gives_way = group.is_some_and(|group| group.any().gives_way_to_classic());
+        let exists = group.is_some() && !gives_way;
+        if exists && !is_consumers && !matches!(group, Some(Group::Classic(_))) {
+            let error_code = ErrorCode::InconsistentGroupProtocol;
+            let response = JoinGroupResponse { error_code, ..Default::default() };
+            return out.reply(joining.to, Response::Join(response));
+        }
         if !exists && !id.is_empty() {
             return out.reply(joining.to, refuse(ErrorCode::UnknownMemberId));
         }
@@ -60,7 +65,7 @@ impl Groups {
         if is_consumers && exists {
             return self.join_consumers(at, joining, ids, out);
         }
-        if let Some(group) = self.groups.get(group_id.as_str()).filter(|_| is_consumers) {
+        if let Some(group) = self.groups.get(group_id.as_str()).filter(|_| gives_way) {
             let ends = group.any().tombstones();
             self.decide(ends, out);
         }
@@ -102,6 +107,7 @@ impl Groups {
                 group.member(id).map(|member| classic::protocols_bytes(&member.protocols))
             }
             Group::Consumer(group) => group.members().get(id).map(Member::classic_bytes),
+            _ => None,
         });
         let bytes = joining.bytes();
         match known {
@@ -138,7 +144,7 @@ impl Groups {
                 let response = self.on_consumer(at, &group_id, out, sync);
                 return out.reply(to, response);
             }
-            None => return out.reply(to, refuse(ErrorCode::UnknownMemberId)),
+            _ => return out.reply(to, refuse(ErrorCode::UnknownMemberId)),
         }
         let room = self.config.memory_bytes_max.saturating_sub(self.bytes());
         self.on_classic(at.now_ms, &group_id, out, |group, turn| {
@@ -167,7 +173,7 @@ impl Groups {
                 };
                 self.on_consumer(at, &request.group_id, out, beat)
             }
-            None => ErrorCode::UnknownMemberId,
+            _ => ErrorCode::UnknownMemberId,
         }
     }
 
@@ -197,7 +203,7 @@ impl Groups {
             Some(Group::Consumer(_)) => {
                 response = self.leave_consumers(at, group_id, members, out);
             }
-            None => {
+            _ => {
                 let refuse = |who: MemberIdentity| MemberResponse {
                     member_id: who.member_id,
                     group_instance_id: who.group_instance_id,

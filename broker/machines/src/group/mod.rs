@@ -29,6 +29,7 @@ mod commit;
 mod config;
 pub mod consumer;
 mod consumers;
+mod deadlines;
 mod event;
 mod expire;
 mod fetch;
@@ -37,6 +38,7 @@ mod kind;
 mod members;
 mod offsets;
 mod records;
+mod rules;
 mod summary;
 mod timers;
 
@@ -136,7 +138,7 @@ impl Groups {
                 }
                 Group::Consumer(group) => {
                     group.loaded(now_ms, config.consumer.for_group(id, topics).session_timeout_ms);
-                    consumers::set_timer(timers, id, group);
+                    timers.follow(id, group.next_deadline_ms());
                 }
             }
         }
@@ -237,20 +239,27 @@ impl Groups {
                     };
                     self.on_classic(now_ms, &id, &mut out, due);
                 }
-                Timer::Consumer(id) if !out.records.is_empty() => {
-                    // A consumer group's timer may need a whole batch, so defer it to the next
-                    // call.
-                    self.timers.set(Timer::Consumer(id), now_ms);
+                Timer::Group(id) if !out.records.is_empty() => {
+                    // This timer may need a whole batch, so defer it to the next call.
+                    self.timers.set(Timer::Group(id), now_ms);
                     break;
                 }
-                Timer::Consumer(id) => {
-                    if self.consumer_due(Now { now_ms, topics }, &id, &mut out) {
+                Timer::Group(id) => {
+                    if self.group_due(Now { now_ms, topics }, &id, &mut out) {
                         break;
                     }
                 }
             }
         }
         out
+    }
+
+    /// Handles [`Timer::Group`]. Returns true if the step may have been slow.
+    fn group_due(&mut self, now: Now<'_>, id: &str, out: &mut Output) -> bool {
+        match self.groups.get(id) {
+            Some(Group::Consumer(_)) => self.consumer_due(now, id, out),
+            Some(Group::Classic(_)) | None => false,
+        }
     }
 
     /// When [`Groups::timer`] is to be called next.
@@ -267,9 +276,9 @@ impl Groups {
             .into_values()
             .flat_map(|group| match group {
                 Group::Classic(group) => group.end(timers),
-                Group::Consumer(group) => {
-                    // A consumer group answers immediately, so it has no pending requests.
-                    timers.cancel(Timer::Consumer(group.id().into()));
+                group => {
+                    // Other groups answer immediately, so they have no pending requests.
+                    timers.cancel(Timer::Group(group.id().into()));
                     Vec::new()
                 }
             })
@@ -352,8 +361,8 @@ impl Groups {
         self.groups_bytes -= group.any().bytes();
         let waiting = match &group {
             Group::Classic(group) => group.end(&mut self.timers),
-            Group::Consumer(_) => {
-                self.timers.cancel(Timer::Consumer(id.into()));
+            _ => {
+                self.timers.cancel(Timer::Group(id.into()));
                 Vec::new()
             }
         };

@@ -33,7 +33,12 @@ pub(crate) fn bytes(record: &GroupRecord) -> usize {
     key.len() + value.len() + RECORD_OVERHEAD
 }
 
+/// An upper bound on the size of a batch with these records, in bytes.
+pub(crate) fn batch_bytes(records: &[GroupRecord]) -> usize {
+    records.iter().map(bytes).sum::<usize>() + BATCH_OVERHEAD
+}
+
 /// True when the records fit into one batch of at most `max` bytes.
 pub(crate) fn fit(records: &[GroupRecord], max: usize) -> bool {
-    records.iter().map(bytes).sum::<usize>() + BATCH_OVERHEAD <= max
+    batch_bytes(records) <= max
 }

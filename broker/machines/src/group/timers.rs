@@ -16,8 +16,8 @@ pub(crate) enum Timer {
     Sync(Arc<str>),
     /// The session timeout of a member or a pending member id: group id, member id.
     Member(Arc<str>, Arc<str>),
-    /// The earliest of a consumer group's own timers.
-    Consumer(Arc<str>),
+    /// The earliest of the own timers of a consumer, share or streams group.
+    Group(Arc<str>),
 }
 
 /// The timers of a partition's groups.
@@ -42,6 +42,14 @@ impl Timers {
             }
         }
         assert!(self.due.len() == self.at.len(), "a timer is in both maps");
+    }
+
+    /// Makes [`Timer::Group`] follow the earliest deadline of a group, if it has one.
+    pub fn follow(&mut self, id: &Arc<str>, deadline_ms: Option<i64>) {
+        match deadline_ms {
+            Some(at_ms) => self.set(Timer::Group(id.clone()), at_ms),
+            None => self.cancel(Timer::Group(id.clone())),
+        }
     }
 
     /// Cancels a timer if it is set.

@@ -7,7 +7,7 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 
 use super::member::{Epochs, Member};
 use super::{ConsumerGroup, ConsumerGroupConfig, GroupError};
-use crate::group::config::MEMBER_ID_BYTES_MAX;
+use crate::group::rules::{self, invalid, not_blank, not_long};
 
 /// From this ConsumerGroupHeartbeat version on, a member generates its own id (KIP-1082).
 const OWN_MEMBER_ID_VERSION: i16 = 1;
@@ -61,11 +61,7 @@ impl ConsumerGroup {
         if known || self.members.len() < config.members_max {
             return Ok(());
         }
-        let max = config.members_max;
-        Err(GroupError::new(
-            ErrorCode::GroupMaxSizeReached,
-            format!("The consumer group has reached its maximum capacity of {max} members."),
-        ))
+        Err(rules::full("consumer", config.members_max))
     }
 }
 
@@ -85,47 +81,14 @@ fn joins_in_full(request: &ConsumerGroupHeartbeatRequest) -> Result<(), GroupErr
     Ok(())
 }
 
-fn invalid(message: &str) -> GroupError {
-    GroupError::new(ErrorCode::InvalidRequest, message)
-}
-
-fn not_blank(value: Option<&str>, field: &str) -> Result<(), GroupError> {
-    match value {
-        Some(text) if text.trim().is_empty() => Err(invalid(&format!("{field} can't be empty."))),
-        _ => Ok(()),
-    }
-}
-
-fn not_long(value: Option<&str>, field: &str) -> Result<(), GroupError> {
-    match value {
-        Some(text) if text.len() > MEMBER_ID_BYTES_MAX => {
-            Err(invalid(&format!("{field} can't be longer than {MEMBER_ID_BYTES_MAX} bytes.")))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Checks a heartbeat's epoch. The previous epoch is accepted if the member lists only partitions
-/// that it owns, because the response with the new epoch may have been lost.
+/// Checks a heartbeat's epoch, as [`rules::check_epoch`] does.
 pub(super) fn member_epoch(
     member: &Member,
     received: i32,
     owned: Option<&[TopicPartitions]>,
 ) -> Result<(), GroupError> {
-    if received == EPOCH_JOIN || received == member.epoch {
-        return Ok(());
-    }
-    let knows_last = received == member.previous_epoch && lists_only(owned, &member.assigned);
-    if received < member.epoch && knows_last {
-        return Ok(());
-    }
-    let compared = if received > member.epoch { "greater" } else { "smaller" };
-    let message = format!(
-        "The consumer group member has a {compared} member epoch ({received}) than the one known \
-         by the group coordinator ({}). The member must abandon all its partitions and rejoin.",
-        member.epoch
-    );
-    Err(GroupError::new(ErrorCode::FencedMemberEpoch, message))
+    let epochs = (member.epoch, member.previous_epoch);
+    rules::check_epoch("consumer", received, epochs, || lists_only(owned, &member.assigned))
 }
 
 fn lists_only(owned: Option<&[TopicPartitions]>, assigned: &Epochs) -> bool {

@@ -18,9 +18,10 @@ use ringlog_wire::records::group::{ClassicMemberMetadata, ClassicProtocol};
 use super::heartbeat::MemberUpdate;
 use super::member::{Member, MemberState};
 use super::step::Context;
-use super::timers::TimerKind;
 use super::{Answer, Client, ConsumerGroup, GroupError, MigrationPolicy, check, migrate};
 use crate::access::{Operation, Resource};
+use crate::group::deadlines::TimerKind;
+use crate::group::rules;
 
 /// From this JoinGroup version on, a dynamic member must obtain its id before it can join.
 const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
@@ -78,7 +79,7 @@ impl ConsumerGroup {
             return self.join_and_downgrade(at, update);
         }
         let decided = self.decide(at, update)?;
-        self.check_batch(&decided.records, at.config)?;
+        rules::check_batch(&decided.records, at.config.batch_bytes_max)?;
         let (records, member) = self.apply_step(at, decided);
         self.expect_classic(at.now_ms, &member, &join);
         Ok(Answer { records, response: join_response(&member), downgrade: None })
@@ -142,7 +143,7 @@ impl ConsumerGroup {
         let replaced = self.static_member(instance).expect("there is one to replace");
         let tombstones = self.tombstones_with_replaced(Some((&replaced.id, &member.id)));
         records.extend(tombstones);
-        self.check_batch(&records, at.config)?;
+        rules::check_batch(&records, at.config.batch_bytes_max)?;
         let Some(mut downgrade) = self.downgraded(at, &BTreeSet::new(), Some(&member), &records)
         else {
             let message = format!("Cannot downgrade the classic group {}.", self.id);

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::member::Member;
 use super::step::Context;
-use super::timers::TimerKind;
 use super::{Answer, ConsumerGroup, GroupError, records};
+use crate::group::deadlines::{TOMBSTONE_BYTES, TimerKind};
+use crate::group::rules;
 
 impl ConsumerGroup {
     /// Takes members out of the group. When only members of the classic protocol are left, and
@@ -35,7 +36,7 @@ impl ConsumerGroup {
         }
         let after = self.subscriptions_without(&members, &regexes);
         self.write_epoch(at, &after, true, &mut records);
-        self.check_batch(&records, at.config)?;
+        rules::check_batch(&records, at.config.batch_bytes_max)?;
         self.apply(&records);
         Ok(Answer { records, response: (), downgrade: None })
     }
@@ -79,51 +80,30 @@ impl ConsumerGroup {
     /// expired, continues to resolve regular expressions. Members whose records do not fit into one
     /// batch stay due for the next call.
     pub fn timer(&mut self, at: &Context<'_>) -> Answer<()> {
-        let due = self.pop_due(at);
+        let ConsumerGroup { id: group, members, timers, .. } = self;
+        let due = timers.pop_due(at.now_ms, at.config.batch_bytes_max, |id, kind| {
+            members.get(id).filter(|it| is_due(it, kind)).map(|it| tombstone_bytes(group, it))
+        });
         if due.is_empty() {
             return Answer { records: self.resolve_turn(at), response: (), downgrade: None };
         }
         self.fence(at, &due.keys().cloned().collect()).unwrap_or_else(|_| {
-            // The batch limit is too small for these records; retry later.
-            for (id, kind) in &due {
-                self.timers.set(id, *kind, at.now_ms + RETRY_MS);
-            }
+            self.timers.retry(at.now_ms, &due);
             Answer::only(())
         })
     }
-
-    /// Takes the expired members whose tombstones fit into half a batch (at least one), each with
-    /// its earliest timer.
-    fn pop_due(&mut self, at: &Context<'_>) -> BTreeMap<String, TimerKind> {
-        let (mut due, mut bytes) = (BTreeMap::new(), 0);
-        while bytes < at.config.batch_bytes_max / 2
-            && let Some((id, kind)) = self.timers.pop(at.now_ms)
-        {
-            if self.is_due(&id, kind) && !due.contains_key(&id) {
-                bytes += self.tombstone_bytes(&self.members[&id]);
-                due.insert(id, kind);
-            }
-        }
-        due
-    }
-
-    /// The maximum size of the tombstones that remove a member and its regular expression.
-    fn tombstone_bytes(&self, member: &Member) -> usize {
-        let key = RECORD_BYTES + self.id.len();
-        3 * (key + member.id.len()) + member.regex().map_or(0, |regex| key + regex.len())
-    }
-
-    fn is_due(&self, id: &str, kind: TimerKind) -> bool {
-        let Some(member) = self.members.get(id) else { return false };
-        match kind {
-            TimerKind::Rebalance { epoch } => member.epoch == epoch,
-            TimerKind::Session => true,
-            TimerKind::Join | TimerKind::Sync => member.is_classic(),
-        }
-    }
 }
 
-/// Milliseconds until fencing is retried after its records did not fit into a batch.
-const RETRY_MS: i64 = 1_000;
-/// The bytes that a tombstone takes in a batch, excluding the names in its key.
-const RECORD_BYTES: usize = 48;
+/// The maximum size of the tombstones that remove a member and its regular expression.
+fn tombstone_bytes(group: &str, member: &Member) -> usize {
+    let key = TOMBSTONE_BYTES + group.len();
+    3 * (key + member.id.len()) + member.regex().map_or(0, |regex| key + regex.len())
+}
+
+fn is_due(member: &Member, kind: TimerKind) -> bool {
+    match kind {
+        TimerKind::Rebalance { epoch } => member.epoch == epoch,
+        TimerKind::Session => true,
+        TimerKind::Join | TimerKind::Sync => member.is_classic(),
+    }
+}

@@ -14,10 +14,11 @@ use super::reconcile::Goal;
 use super::resolving::Resolving;
 use super::step::Context;
 use super::target::{Bumped, Change};
-use super::timers::TimerKind;
-use super::{Answer, Client, ConsumerGroup, ConsumerGroupConfig, GroupError, check, records};
+use super::{Answer, Client, ConsumerGroup, GroupError, check, records};
 use crate::access::{KeptRights, Operation, Resource};
 use crate::group::assignor::Partitions;
+use crate::group::deadlines::TimerKind;
+use crate::group::rules;
 
 /// The result of a heartbeat or join, computed but not yet applied to the group.
 pub(super) struct Decided {
@@ -102,7 +103,7 @@ impl ConsumerGroup {
         let owned = request.topic_partitions.as_deref();
         let update = MemberUpdate { client, before, after, owned, records, regex_bumps: false };
         let decided = self.decide(at, update)?;
-        self.check_batch(&decided.records, at.config)?;
+        rules::check_batch(&decided.records, at.config.batch_bytes_max)?;
 
         let member = &decided.member;
         let is_full = request.rebalance_timeout_ms != -1
@@ -316,38 +317,6 @@ impl ConsumerGroup {
         let fenced = self.fence(at, &gone)?;
         Ok(Answer { records: fenced.records, response, downgrade: fenced.downgrade })
     }
-
-    /// Checks that the records fit into one batch, because an applied step cannot be undone. Fails
-    /// with UNKNOWN_SERVER_ERROR, which is also Kafka's answer to RECORD_LIST_TOO_LARGE.
-    pub(super) fn check_batch(
-        &self,
-        records: &[GroupRecord],
-        config: &ConsumerGroupConfig,
-    ) -> Result<(), GroupError> {
-        if batch_bytes(records) <= config.batch_bytes_max {
-            return Ok(());
-        }
-        let code = ErrorCode::UnknownServerError;
-        Err(GroupError::new(
-            code,
-            "The records for this group change exceed the maximum batch size.",
-        ))
-    }
-}
-
-/// A generous estimate of the size in bytes of a batch with these records.
-pub(super) fn batch_bytes(records: &[GroupRecord]) -> usize {
-    /// The bytes allowed for a record's lengths, deltas and attributes.
-    const RECORD_OVERHEAD: usize = 24;
-    /// The size of a batch header in bytes.
-    const BATCH_OVERHEAD: usize = 61;
-    let mut bytes = Vec::new();
-    for record in records {
-        let mut value = Vec::new();
-        record.encode(&mut bytes, &mut value);
-        bytes.append(&mut value);
-    }
-    bytes.len() + records.len() * RECORD_OVERHEAD + BATCH_OVERHEAD
 }
 
 /// The state of a static member after it leaves temporarily. The member keeps its assigned

@@ -13,11 +13,12 @@ use ringlog_wire::{ErrorCode, Uuid};
 use super::member::{Epochs, Member};
 use super::snapshot::{ClassicMember, ClassicSnapshot, Downgrade};
 use super::step::Context;
-use super::timers::TimerKind;
 use super::{ConsumerGroup, GroupError, records};
 use crate::access::{KeptRights, Operation, Resource};
 use crate::coordinator::TopicsView;
 use crate::group::assignor::Partitions;
+use crate::group::deadlines::TimerKind;
+use crate::group::records::batch_bytes;
 
 impl ConsumerGroup {
     /// Upgrades a classic group: returns the consumer group and its records, which must follow the
@@ -109,7 +110,7 @@ impl ConsumerGroup {
             let version = consumer_protocol::read_version(metadata).ok()?;
             member.assignment = assignment_bytes(&target, version, at.topics);
         }
-        let ends = super::heartbeat::batch_bytes(ends) + GROUP_BYTES + 2 * self.id.len();
+        let ends = batch_bytes(ends) + GROUP_BYTES + 2 * self.id.len();
         if ends + members.iter().map(about_bytes).sum::<usize>() > at.config.batch_bytes_max {
             return None;
         }

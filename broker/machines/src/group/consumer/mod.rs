@@ -43,17 +43,17 @@ mod subscription;
 mod target;
 #[cfg(test)]
 mod tests;
-mod timers;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use ringlog_wire::{ErrorCode, Uuid};
+use ringlog_wire::Uuid;
 
 use super::Client;
 use super::assignor::Partitions;
+use super::deadlines::Deadlines;
+use super::rules;
 use resolving::Resolving;
-use timers::Timers;
 
 pub use config::{ConsumerGroupConfig, MigrationPolicy};
 pub use member::{Epochs, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_EPOCH, Member, MemberState};
@@ -117,7 +117,7 @@ pub struct ConsumerGroup {
     /// The version of the topic metadata against which `metadata_hash` was last checked.
     compared_version: Option<i64>,
     resolving: Option<Resolving>,
-    timers: Timers,
+    timers: Deadlines,
 }
 
 /// A group's state, as DescribeGroups and ListGroups name it.
@@ -168,7 +168,7 @@ impl ConsumerGroup {
             bytes: 0,
             compared_version: None,
             resolving: None,
-            timers: Timers::default(),
+            timers: Deadlines::default(),
         }
     }
 
@@ -238,10 +238,7 @@ impl ConsumerGroup {
     }
 
     fn member(&self, id: &str) -> Result<&Member, GroupError> {
-        self.members.get(id).ok_or_else(|| {
-            let message = format!("Member {id} is not a member of group {}.", self.id);
-            GroupError::new(ErrorCode::UnknownMemberId, message)
-        })
+        self.members.get(id).ok_or_else(|| rules::unknown_member(&self.id, id))
     }
 
     fn static_member(&self, instance_id: &str) -> Option<&Member> {

@@ -4,9 +4,8 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::member::Member;
 use super::{ConsumerGroup, GroupError};
-
-/// The first OffsetCommit version that carries a member epoch.
-const COMMIT_WITH_EPOCH_VERSION: i16 = 9;
+use crate::group::kind::Committer;
+use crate::group::rules::{self, COMMIT_WITH_EPOCH_VERSION};
 
 /// Which partitions a client may commit.
 #[derive(Clone, Copy, Debug)]
@@ -60,12 +59,8 @@ impl ConsumerGroup {
         transactional: bool,
         version: i16,
     ) -> Result<CommitCheck<'_>, GroupError> {
-        // A non-member may commit only while the group is empty.
-        if epoch < 0 && self.members.is_empty() {
-            return Ok(CommitCheck::Any);
-        }
-        // A transactional commit may omit the member's identity.
-        if transactional && epoch == -1 && member_id.is_empty() && instance_id.is_none() {
+        let who = Committer { member_id, instance_id, generation: epoch, transactional, version };
+        if rules::needs_no_member(who, self.members.is_empty()) {
             return Ok(CommitCheck::Any);
         }
         let member = self.member(member_id)?;

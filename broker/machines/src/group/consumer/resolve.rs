@@ -15,6 +15,7 @@ use super::step::Context;
 use super::target::Change;
 use super::{ConsumerGroup, GroupError, Resolved, records, regex};
 use crate::group::event::Client;
+use crate::group::rules;
 
 /// The minimum time between two resolutions of a group's regular expressions, in milliseconds.
 const REFRESH_MS_MIN: i64 = 10_000;
@@ -130,7 +131,7 @@ impl ConsumerGroup {
         }
         let records = self.resolved_records(at, resolving.done, version, begun_ms);
         // As in Kafka, if the records do not fit into a batch, a later heartbeat tries again.
-        if self.check_batch(&records, at.config).is_err() {
+        if rules::check_batch(&records, at.config.batch_bytes_max).is_err() {
             return Vec::new();
         }
         self.apply(&records);

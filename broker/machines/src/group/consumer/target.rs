@@ -9,6 +9,7 @@ use super::step::Context;
 use super::subscription::After;
 use super::{ConsumerGroup, records};
 use crate::group::assignor::{Assignor, GroupSpec, MemberSpec, Partitions};
+use crate::group::rules;
 
 /// A member's state before and after a change.
 #[derive(Clone, Copy)]
@@ -71,10 +72,7 @@ impl ConsumerGroup {
 
     /// Whether the assignment interval has not yet passed since the target was computed.
     pub(super) fn is_target_fresh(&self, at: &Context<'_>) -> bool {
-        let interval_ms = i64::from(at.config.assignment_interval_ms);
-        // A timestamp in the future came from a process with a wrong clock.
-        let age_ms = at.now_ms.saturating_sub(self.target_ms);
-        self.target_ms != 0 && (0..interval_ms).contains(&age_ms)
+        rules::is_target_fresh(at.now_ms, self.target_ms, at.config.assignment_interval_ms)
     }
 
     /// Returns the target epoch and the changing member's target. The target is recomputed if the

@@ -163,6 +163,7 @@ impl Sim {
         let now = now.map(|group| match group {
             Group::Classic(group) => ("classic", group.written().generation),
             Group::Consumer(group) => ("consumer", group.epoch()),
+            other => panic!("nobody joins {other:?}"),
         });
         if let (Some(last), Some(now)) = (self.last, now) {
             assert!(now.1 >= last.1, "epochs grow: {last:?}, {now:?}");

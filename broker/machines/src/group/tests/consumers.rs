@@ -82,7 +82,7 @@ impl Bench {
     pub fn consumers(&self) -> &ConsumerGroup {
         match &self.groups.groups["g"] {
             Group::Consumer(group) => group,
-            Group::Classic(_) => panic!("g is a classic group"),
+            _ => panic!("g is not a consumer group"),
         }
     }
 

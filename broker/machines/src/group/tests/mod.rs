@@ -122,7 +122,7 @@ pub(super) fn written(groups: &Groups) -> BTreeMap<String, Option<GroupMetadataV
             let told = matches!(group.state().name(), "Empty" | "Stable");
             Some((group.id.to_string(), told.then(|| group.written())))
         }
-        Group::Consumer(_) => None,
+        _ => None,
     };
     groups.groups.values().filter_map(tell).collect()
 }
@@ -130,8 +130,8 @@ pub(super) fn written(groups: &Groups) -> BTreeMap<String, Option<GroupMetadataV
 /// Returns the durable state of each consumer group as text.
 pub(super) fn written_consumers(groups: &Groups) -> BTreeMap<String, String> {
     let tell = |group: &Group| match group {
-        Group::Classic(_) => None,
         Group::Consumer(group) => Some((group.id().to_owned(), group.durable())),
+        _ => None,
     };
     groups.groups.values().filter_map(tell).collect()
 }
@@ -299,7 +299,7 @@ impl Bench {
     pub fn group(&self) -> &ClassicGroup {
         match &self.groups.groups["g"] {
             Group::Classic(group) => group,
-            Group::Consumer(_) => panic!("g is a consumer group"),
+            _ => panic!("g is not a classic group"),
         }
     }
 

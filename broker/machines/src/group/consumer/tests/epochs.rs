@@ -234,7 +234,7 @@ fn rule_75_what_ends_of_members_a_batch_does_not_hold_waits_for_the_next() {
     let mut turns = 0;
     while fixture.group.next_deadline_ms().is_some_and(|due_ms| due_ms <= fixture.now_ms) {
         let records = fixture.timer();
-        assert!(super::super::heartbeat::batch_bytes(&records) <= 20_000);
+        assert!(crate::group::records::batch_bytes(&records) <= 20_000);
         turns += 1;
     }
     assert!((2..20).contains(&turns), "{turns}");

@@ -1,4 +1,4 @@
-//! The deadlines of a consumer group's members.
+//! The deadlines of the members of a consumer, share or streams group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) enum TimerKind {
     /// The member must send a heartbeat.
     Session,
-    /// The member must revoke partitions and leave this epoch.
+    /// The member must revoke partitions or tasks, and leave this epoch.
     Rebalance {
         /// The epoch that the member must leave.
         epoch: i32,
@@ -19,6 +19,10 @@ pub(super) enum TimerKind {
 }
 
 const KINDS: usize = 4;
+/// Milliseconds until fencing is retried after its records did not fit into a batch.
+const RETRY_MS: i64 = 1_000;
+/// The bytes that a tombstone takes in a batch, excluding the names in its key.
+pub(super) const TOMBSTONE_BYTES: usize = 48;
 
 impl TimerKind {
     fn slot(self) -> usize {
@@ -33,12 +37,12 @@ impl TimerKind {
 
 /// At most one timer of each kind for each member.
 #[derive(Debug, Default)]
-pub(super) struct Timers {
+pub(super) struct Deadlines {
     due: BTreeSet<(i64, String, TimerKind)>,
     of_member: BTreeMap<String, [Option<(i64, TimerKind)>; KINDS]>,
 }
 
-impl Timers {
+impl Deadlines {
     /// Sets a timer, replacing the member's earlier timer of the same kind.
     pub fn set(&mut self, member: &str, kind: TimerKind, at_ms: i64) {
         self.cancel(member, kind);
@@ -78,8 +82,37 @@ impl Timers {
         self.due.first().map(|(at_ms, _, _)| *at_ms)
     }
 
+    /// Takes the members whose timers have expired, each with its earliest timer, until their
+    /// tombstones fill half a batch. `bytes_if_due` gives the size of a member's tombstones, or
+    /// `None` if the timer no longer applies.
+    pub fn pop_due(
+        &mut self,
+        now_ms: i64,
+        batch_bytes_max: usize,
+        bytes_if_due: impl Fn(&str, TimerKind) -> Option<usize>,
+    ) -> BTreeMap<String, TimerKind> {
+        let (mut due, mut bytes) = (BTreeMap::new(), 0);
+        while bytes < batch_bytes_max / 2
+            && let Some((id, kind)) = self.pop(now_ms)
+        {
+            if let Some(more) = bytes_if_due(&id, kind).filter(|_| !due.contains_key(&id)) {
+                bytes += more;
+                due.insert(id, kind);
+            }
+        }
+        due
+    }
+
+    /// Sets the timers again whose members could not be fenced, because the batch limit is too
+    /// small for their records.
+    pub fn retry(&mut self, now_ms: i64, due: &BTreeMap<String, TimerKind>) {
+        for (id, kind) in due {
+            self.set(id, *kind, now_ms + RETRY_MS);
+        }
+    }
+
     /// Removes and returns the earliest expired timer.
-    pub fn pop(&mut self, now_ms: i64) -> Option<(String, TimerKind)> {
+    fn pop(&mut self, now_ms: i64) -> Option<(String, TimerKind)> {
         if self.next_ms()? > now_ms {
             return None;
         }
