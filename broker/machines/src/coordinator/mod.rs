@@ -175,10 +175,15 @@ impl Write for JavaHash {
 /// belongs to. As in Kafka, this is the absolute value of Java's hash of it, modulo `partitions`.
 pub fn partition_of(id: impl Display, partitions: i32) -> i32 {
     assert!(partitions > 0, "a topic has partitions");
-    let mut hash = JavaHash(0);
-    write!(hash, "{id}").expect("hashing cannot fail");
     // `i32::MIN` has no absolute value; Kafka maps it to 0.
-    hash.0.checked_abs().unwrap_or(0) % partitions
+    java_hash(id).checked_abs().unwrap_or(0) % partitions
+}
+
+/// The hash that Java gives a string.
+pub(crate) fn java_hash(text: impl Display) -> i32 {
+    let mut hash = JavaHash(0);
+    write!(hash, "{text}").expect("hashing cannot fail");
+    hash.0
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ mod classic;
 mod config;
 mod describe;
 mod fence;
-mod hash;
+pub(super) mod hash;
 mod heartbeat;
 mod member;
 mod migrate;

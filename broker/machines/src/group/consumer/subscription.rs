@@ -57,11 +57,7 @@ impl After {
 
     /// The metadata hash of the subscribed topics that exist.
     pub fn hash(&self, view: &dyn TopicsView) -> i64 {
-        let existing = self.topics.keys().filter_map(|name| {
-            let (id, partitions) = view.named(name)?;
-            Some(hash::Topic { id, name, partitions, view })
-        });
-        hash::of_group(existing)
+        hash::of_existing(self.topics.keys().map(|name| &**name), view)
     }
 }
 
