@@ -32,7 +32,7 @@ fn broker(shards: usize) -> Broker {
 }
 
 /// Returns a client that is connected to the group's coordinator.
-fn coordinator(broker: &Broker, group: &str) -> Client {
+pub fn coordinator(broker: &Broker, group: &str) -> Client {
     let request = FindCoordinatorRequest {
         key_type: KEY_GROUP,
         coordinator_keys: vec![group.into()],

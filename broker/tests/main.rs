@@ -46,6 +46,7 @@ mod retention;
 mod security;
 mod share_fetching;
 mod share_state;
+mod streams_groups;
 mod switching;
 mod tiered_reads;
 mod tls;

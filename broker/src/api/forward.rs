@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use ringlog_machines::access::Principal;
+use ringlog_machines::group::streams::TopicCreation;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::api::Api;
 use ringlog_wire::api::create_topics::{
@@ -81,13 +82,8 @@ pub fn call<R: Message>(
     body.write(version, &mut bytes);
     let mut wrapped = wrap(&Request { api, version, body: &bytes, ..*request });
     wrapped.bytes += request.body.len();
-    let decode = move |response: Vec<u8>| {
-        let (_, body) = header::parse_response(api, version, &response).ok()?;
-        R::read(version, body).ok()
-    };
     let after = move |world: &World, _: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
-        let result = result.and_then(|it| decode(it).ok_or(Failure::NoResponse));
-        Outcome::Reply(respond(world, result.map_err(explain)))
+        Outcome::Reply(respond(world, decoded((api, version), result)))
     };
     Outcome::Forward(Box::new(wrapped), Box::new(after))
 }
@@ -123,23 +119,66 @@ pub fn create_on_first_use<R: Message>(
     outcome
 }
 
+/// The request that creates a streams group's internal topics as if its member had sent it.
+pub fn for_streams_group(creation: TopicCreation) -> Wrapped {
+    let TopicCreation { subject, client_id, topics, .. } = creation;
+    let (api, version, mut body) = (&create_topics::API, CREATE_TOPICS_VERSION, Vec::new());
+    CreateTopicsRequest { topics, ..Default::default() }.write(version, &mut body);
+    let client_id = Some(client_id.as_str());
+    let header = RequestHeader { key: api.key, version, correlation_id: 0, client_id };
+    wrap_parts((api, header), &body, &subject.principal, subject.host)
+}
+
+/// The topics that [`for_streams_group`] asked for by these `names` and that do not exist now, each
+/// with the reason.
+pub fn not_created(names: Vec<String>, result: Result<Vec<u8>, Failure>) -> Vec<(String, String)> {
+    match decoded::<CreateTopicsResponse>((&create_topics::API, CREATE_TOPICS_VERSION), result) {
+        Ok(response) => (response.topics.into_iter())
+            .filter(|it| ![ErrorCode::None, ErrorCode::TopicAlreadyExists].contains(&it.error_code))
+            .map(|it| (it.name, it.error_message.unwrap_or_else(|| it.error_code.to_string())))
+            .collect(),
+        Err((_, why)) => names.into_iter().map(|name| (name, why.clone())).collect(),
+    }
+}
+
+/// The controller's response, or the error that explains why there is none.
+fn decoded<R: Message>(
+    (api, version): (&'static Api, i16),
+    result: Result<Vec<u8>, Failure>,
+) -> Result<R, (ErrorCode, String)> {
+    let decode = |response: Vec<u8>| {
+        let (_, body) = header::parse_response(api, version, &response).ok()?;
+        R::read(version, body).ok()
+    };
+    result.and_then(|it| decode(it).ok_or(Failure::NoResponse)).map_err(explain)
+}
+
 /// Wraps a request, with its client's principal and address.
 fn wrap(request: &Request<'_>) -> Wrapped {
     let &Request { api, version, correlation_id, client_id, .. } = request;
+    let header = RequestHeader { key: api.key, version, correlation_id, client_id };
+    wrap_parts((api, header), request.body, request.principal, request.peer)
+}
+
+fn wrap_parts(
+    (api, header): (&Api, RequestHeader<'_>),
+    body: &[u8],
+    principal: &Principal,
+    peer: IpAddr,
+) -> Wrapped {
     let mut request_data = Vec::new();
-    RequestHeader { key: api.key, version, correlation_id, client_id }
-        .encode(api.is_flexible(version), &mut request_data);
-    request_data.put(request.body);
-    let client_host_address = match request.peer {
+    header.encode(api.is_flexible(header.version), &mut request_data);
+    request_data.put(body);
+    let client_host_address = match peer {
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
     };
     let request_principal =
-        (!Bug::ForwardWithoutPrincipal.is_planted()).then(|| request.principal.encode());
+        (!Bug::ForwardWithoutPrincipal.is_planted()).then(|| principal.encode());
     let bytes = request_data.len();
     let envelope = EnvelopeRequest { request_data, request_principal, client_host_address };
     // A token does not give its owner a second share of the queue.
-    let principal = Principal { is_token: false, ..request.principal.clone() };
+    let principal = Principal { is_token: false, ..principal.clone() };
     Wrapped {
         envelope,
         principal,

@@ -64,6 +64,8 @@ pub mod scram_credentials;
 mod screens;
 pub mod share_fetch;
 pub mod share_state;
+pub mod streams_group_describe;
+pub mod streams_group_heartbeat;
 pub mod sync_group;
 pub mod table;
 pub mod topology;

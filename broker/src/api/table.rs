@@ -392,6 +392,12 @@ pub static TABLE: &[Row] = &[
     share_state::<share_state::Write>(),
     share_state::<share_state::Delete>(),
     share_state::<share_state::Summary>(),
+    row(&wire::streams_group_heartbeat::API,
+        Viewed("Read on the group, Describe on its topology's topics, and Create on missing ones"),
+        Viewing(super::streams_group_heartbeat::handle)),
+    row(&wire::streams_group_describe::API,
+        Viewed("Describe on the group and on its topology's topics"),
+        Viewing(super::streams_group_describe::handle)).large_reply(),
 ];
 
 /// The row of an API of the share coordinator.

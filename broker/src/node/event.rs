@@ -4,6 +4,7 @@
 use std::time::Instant;
 
 use ringlog_machines::coordinator::Markers;
+use ringlog_machines::group::streams::TopicCreation;
 use ringlog_machines::partition::{Advanced, TopicPartition};
 use ringlog_machines::share::state::{ShareKey, StateRequest, StateResult};
 use ringlog_machines::slab::Key;
@@ -102,6 +103,8 @@ pub enum Event {
     SearchDone { request: Key, at: usize, found: Found },
     /// The coordinator of (slot, incarnation) has decided a transaction.
     WriteMarkers((Key, u64), Markers),
+    /// The coordinator in this slot needs the internal topics of a streams group.
+    CreateTopics(Key, Box<TopicCreation>),
     /// A file could not be opened for lack of descriptors.
     OutOfDescriptors,
 }

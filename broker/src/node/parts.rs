@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_machines::coordinator;
+use ringlog_machines::group::streams::TopicCreation;
 use ringlog_machines::partition::{Advanced, WaitsFor};
 use ringlog_machines::share::state::StateResult;
 use ringlog_machines::slab::{Key, Slab};
@@ -23,6 +24,7 @@ use crate::node::cluster::handle::{Control, Forward};
 use crate::node::context::Context;
 use crate::node::coordinators::Coordinators;
 use crate::node::coordinators::calls::CoordinatorCalls;
+use crate::node::coordinators::creations::AskedTopics;
 use crate::node::coordinators::share_calls::CREATION;
 use crate::node::data::fetch::Fetches;
 use crate::node::data::offsets::OffsetLookups;
@@ -59,6 +61,14 @@ pub struct DiskParts {
     pub space: SpaceMonitor,
 }
 
+/// Who waits for the controller's response to a forwarded request.
+pub enum Forwarder {
+    /// A client, with the function that decides what it gets.
+    Client(ReplyTo, AfterForward),
+    /// A streams group that needs its internal topics.
+    Group(AskedTopics),
+}
+
 /// All components of a shard except its client connections.
 #[derive(Default)]
 pub struct Parts {
@@ -69,8 +79,8 @@ pub struct Parts {
     pub partition_calls: PartitionCalls,
     pub coordinators: Coordinators,
     pub coordinator_calls: CoordinatorCalls,
-    /// Clients' requests that wait for the controller.
-    pub forwarded: Slab<(ReplyTo, AfterForward)>,
+    /// The requests that wait for the controller.
+    pub forwarded: Slab<Forwarder>,
     pub publisher: Publisher,
     pub peers: Peers,
     pub replication: Replication,
@@ -136,7 +146,8 @@ impl Parts {
             Outcome::FindOffsets(lookups, respond) => self.offsets.begin(cx, to, lookups, respond),
             Outcome::Forward(wrapped, after) => {
                 let mut wrapped = *wrapped;
-                let (shard, key) = (cx.world.shard, self.forwarded.insert((to, after)));
+                let (shard, key) =
+                    (cx.world.shard, self.forwarded.insert(Forwarder::Client(to, after)));
                 match wrapped.check.take() {
                     Some(check) => {
                         cx.spawn_unordered(move || Completion::Checked(key, wrapped, check()))
@@ -150,6 +161,13 @@ impl Parts {
                 self.coordinators.producer_ids.serve(cx, (to, respond))
             }
         }
+    }
+
+    /// Forwards the request of the coordinator in `slot` for a streams group's internal topics.
+    fn create_topics(&mut self, cx: &mut Context<'_>, slot: Key, creation: TopicCreation) {
+        let key = self.forwarded.insert(Forwarder::Group(AskedTopics::new(slot, &creation)));
+        let (shard, wrapped) = (cx.world.shard, api::forward::for_streams_group(creation));
+        cx.shared.cluster.post(Control::Forward(Forward { shard, key, wrapped }));
     }
 
     /// Group commit, at the end of a turn. Every log that was touched acknowledges its newly
@@ -303,11 +321,13 @@ impl Parts {
             Message::Forwarded(CREATION, _, result) => {
                 self.coordinator_calls.share_state.creation_ended(cx, result)
             }
-            Message::Forwarded(key, envelope, result) => {
-                if let Some((to, after)) = self.forwarded.remove(key) {
+            Message::Forwarded(key, envelope, result) => match self.forwarded.remove(key) {
+                Some(Forwarder::Client(to, after)) => {
                     self.carry_out(cx, to, after(cx.world, &envelope, result));
                 }
-            }
+                Some(Forwarder::Group(asked)) => coordinators.topics_created(cx, asked, result),
+                None => {}
+            },
             Message::IsrChangeRefused(of, change) => upkeep::isr_change_refused(cx, of, &change),
             Message::CheckpointsSaved(of, is_saved) => {
                 lifecycle.checkpoints_saved(cx, of, is_saved)
@@ -457,6 +477,7 @@ impl Parts {
                 Event::SearchDone { request, at, found } => {
                     self.offsets.offset_search_done(cx, request, at, Ok(found));
                 }
+                Event::CreateTopics(slot, creation) => self.create_topics(cx, slot, *creation),
                 Event::WriteMarkers(coordinator, markers) => {
                     self.partition_calls.write_markers(
                         cx,

@@ -28,6 +28,8 @@ const DOOMED: &str = "topic-d";
 const OTHER: &str = "topic-o";
 /// A consumer group that is assigned `T`.
 const CONSUMERS: &str = "group-c";
+/// A streams group that reads `T`.
+const STREAMS: &str = "group-streams";
 /// A transactional id that cases may change.
 const Y: &str = "txn-y";
 
@@ -143,6 +145,9 @@ impl Scene {
             });
             admin.call::<_, DeleteTopicsResponse>(&API, 5, &request);
             self.doomed = admin.create(DOOMED, 1);
+        } else if *api == api::streams_group_describe::API {
+            use api::streams_group_heartbeat::*;
+            insist::<StreamsGroupHeartbeatResponse>(admin, &API, 0, &streams_join(STREAMS));
         } else if *api == api::consumer_group_describe::API {
             use api::consumer_group_heartbeat::*;
             let request = with!(ConsumerGroupHeartbeatRequest {
@@ -164,6 +169,18 @@ fn commit_of(topics: &[&Topic]) -> api::offset_commit::OffsetCommitRequest {
         name: it.name.clone(), topic_id: it.id, partitions: vec![Default::default()],
     });
     with!(OffsetCommitRequest { group_id: G.into(), topics: topics.collect() })
+}
+
+#[rustfmt::skip]
+fn streams_join(group_id: &str) -> impl Message {
+    use api::streams_group_heartbeat::*;
+    let reads = with!(Subtopology { subtopology_id: "0".into(), source_topics: vec![T.into()] });
+    let none = || Some(Vec::new());
+    with!(StreamsGroupHeartbeatRequest {
+        group_id: group_id.into(), member_id: "m".into(), rebalance_timeout_ms: 60_000,
+        topology: Some(Topology { epoch: 0, subtopologies: vec![reads] }),
+        active_tasks: none(), standby_tasks: none(), warmup_tasks: none(),
+    })
 }
 
 fn added(names: &[&str]) -> Vec<api::add_partitions_to_txn::AddPartitionsToTxnTopic> {
@@ -360,6 +377,13 @@ fn groups() -> Vec<Case> {
             |_| ListGroupsRequest::default()),
         case!(delete_groups DeleteGroupsResponse "" [(Delete, group("group-u"))]
             |_| DeleteGroupsRequest { groups_names: vec!["group-u".into()] }),
+        case!(streams_group_heartbeat StreamsGroupHeartbeatResponse ""
+            [(Read, group(STREAMS)), (Describe, topic(T))] |_| streams_join(STREAMS)),
+        case!(streams_group_describe StreamsGroupDescribeResponse ""
+            [(Describe, group(STREAMS)), (Describe, topic(T))]
+            |_| StreamsGroupDescribeRequest {
+                group_ids: vec![STREAMS.into()], include_authorized_operations: true,
+            }),
         case!(consumer_group_heartbeat ConsumerGroupHeartbeatResponse ""
             [(Read, group("group-u")), (Describe, topic(T))]
             |_| with!(ConsumerGroupHeartbeatRequest {

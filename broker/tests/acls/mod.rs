@@ -6,6 +6,7 @@ mod cases;
 mod holes;
 mod matrix;
 mod quotas;
+mod streams;
 mod transactions;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};

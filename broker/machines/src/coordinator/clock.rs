@@ -94,6 +94,9 @@ fn times_of_group(record: &mut GroupRecord) -> (Option<&mut i64>, Option<&mut i6
         GroupRecord::GroupMetadata { value: Some(value), .. } => {
             (Some(&mut value.current_state_timestamp), None)
         }
+        GroupRecord::StreamsGroupTargetAssignmentMetadata { value: Some(value), .. } => {
+            (Some(&mut value.assignment_timestamp), None)
+        }
         GroupRecord::ConsumerGroupTargetAssignmentMetadata { value: Some(value), .. } => {
             (Some(&mut value.assignment_timestamp), None)
         }

@@ -50,6 +50,9 @@ impl Event {
     pub fn query(&self) -> Option<QueryKind> {
         use group::Event::{ConsumerDescribe, Describe, Fetch, List};
         match self {
+            Event::Group(group::Event::Streams(group::streams::Event::Describe(..))) => {
+                Some(QueryKind::Lookup)
+            }
             Event::Group(List { .. }) | Event::Transaction(txn::Event::List { .. }) => {
                 Some(QueryKind::List)
             }
@@ -137,6 +140,8 @@ pub struct StepContext<'a> {
 /// An action that runs once a decision's records are durable.
 #[derive(Debug)]
 pub enum Command {
+    /// Ask the controller for the internal topics of a streams group.
+    CreateTopics(group::streams::TopicCreation),
     /// Send a response.
     Reply {
         /// The request to answer.
@@ -413,6 +418,7 @@ fn of_groups(mut output: group::Output, clock: Clock) -> Decision {
     let group::Output { records, transactional, commands } = output;
     let records = records.iter().map(|record| encoded(|key, value| record.encode(key, value)));
     let commands = commands.into_iter().map(|command| match command {
+        group::Command::CreateTopics(creation) => Command::CreateTopics(creation),
         group::Command::Reply { to, response } => {
             Command::Reply { to, answer: Answer::Group(response) }
         }

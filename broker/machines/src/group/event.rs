@@ -19,10 +19,13 @@ use ringlog_wire::api::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse
 use ringlog_wire::api::offset_fetch::{
     OffsetFetchRequestGroup, OffsetFetchResponseGroup, OffsetFetchResponseTopics,
 };
+use ringlog_wire::api::streams_group_describe;
+use ringlog_wire::api::streams_group_heartbeat::StreamsGroupHeartbeatResponse;
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::api::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 use super::records::GroupRecord;
+use super::streams;
 use crate::access::KeptRights;
 use crate::coordinator::Ticket;
 
@@ -41,7 +44,10 @@ impl Filters {
         let lower = |names: &[String]| -> BTreeSet<String> {
             names.iter().map(|name| name.to_lowercase().trim().to_owned()).collect()
         };
-        Filters { states: lower(&request.states_filter), kinds: lower(&request.types_filter) }
+        // Kafka's coordinator spells one state of streams groups differently from its clients.
+        let states = lower(&request.states_filter).into_iter();
+        let states = states.map(|it| if it == "not_ready" { "notready".to_owned() } else { it });
+        Filters { states: states.collect(), kinds: lower(&request.types_filter) }
     }
 }
 
@@ -120,6 +126,8 @@ pub enum Event {
         /// The group id.
         group_id: String,
     },
+    /// An event for a streams group.
+    Streams(streams::Event),
     /// OffsetCommit.
     Commit {
         /// The request to answer.
@@ -208,6 +216,10 @@ pub enum Response {
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
     /// The result for one group of a ConsumerGroupDescribe.
     ConsumerDescribe(consumer_group_describe::DescribedGroup),
+    /// The response to StreamsGroupHeartbeat.
+    StreamsHeartbeat(StreamsGroupHeartbeatResponse),
+    /// The result for one group of a StreamsGroupDescribe.
+    StreamsDescribe(streams_group_describe::DescribedGroup),
     /// The response to OffsetCommit.
     Commit(OffsetCommitResponse),
     /// The response to TxnOffsetCommit.
@@ -230,6 +242,7 @@ impl Response {
     pub fn bytes(&self) -> usize {
         let more = match self {
             Response::Fetch(told) => told.topics.iter().map(fetched_bytes).sum(),
+            Response::StreamsDescribe(told) => streams::described_bytes(told),
             Response::Describe(told) => told.members.iter().map(described_bytes).sum(),
             Response::ConsumerDescribe(told) => told.members.iter().map(consumer_bytes).sum(),
             _ => 0,
@@ -274,6 +287,8 @@ fn consumer_bytes(member: &consumer_group_describe::Member) -> usize {
 /// An action for the runtime to take once the step's records and all earlier records are durable.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
+    /// Asks the controller for the internal topics of a streams group.
+    CreateTopics(streams::TopicCreation),
     /// Answers a request.
     Reply {
         /// The request to answer.

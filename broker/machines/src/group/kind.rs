@@ -8,6 +8,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 use super::classic::{ClassicGroup, State};
 use super::consumer::{CommitCheck, ConsumerGroup, GroupState};
 use super::records::{self, GroupRecord};
+use super::streams::StreamsGroup;
 
 /// The identity that an offset commit claims.
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +76,8 @@ pub(crate) trait AnyGroup {
 pub(crate) enum Group {
     /// A classic group, or a group that only stores offsets.
     Classic(Box<ClassicGroup>),
+    /// A streams group (KIP-1071).
+    Streams(Box<StreamsGroup>),
     /// A consumer group (KIP-848); some members may use the classic protocol.
     Consumer(Box<ConsumerGroup>),
 }
@@ -83,6 +86,7 @@ impl Group {
     /// The group, whatever its kind.
     pub fn any(&self) -> &dyn AnyGroup {
         match self {
+            Group::Streams(group) => &**group,
             Group::Classic(group) => &**group,
             Group::Consumer(group) => &**group,
         }
@@ -91,6 +95,7 @@ impl Group {
     /// The group's id.
     pub fn id(&self) -> &str {
         match self {
+            Group::Streams(group) => group.id(),
             Group::Classic(group) => &group.id,
             Group::Consumer(group) => group.id(),
         }

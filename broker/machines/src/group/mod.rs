@@ -8,6 +8,7 @@
 //!
 //! * [`classic`], [`consumer`]: the state machines of one group; [`kind`]: a group of any kind.
 //! * [`members`], [`consumers`]: route members' requests to their group.
+//! * [`streams`]: streams groups, with their requests.
 //! * [`offsets`], [`commit`], [`fetch`], [`expire`]: offsets, from commit to expiration.
 //! * [`admin`]: lists, descriptions, deletions.
 //!
@@ -39,6 +40,7 @@ mod members;
 mod offsets;
 mod records;
 mod rules;
+pub mod streams;
 mod summary;
 mod timers;
 
@@ -136,6 +138,10 @@ impl Groups {
                 Group::Classic(group) => {
                     group.loaded(&mut Turn { now_ms, config, timers, out: &mut out });
                 }
+                Group::Streams(group) => {
+                    group.loaded(now_ms, topics.streams_settings(id).session_timeout_ms);
+                    timers.follow(id, group.next_deadline_ms());
+                }
                 Group::Consumer(group) => {
                     group.loaded(now_ms, config.consumer.for_group(id, topics).session_timeout_ms);
                     timers.follow(id, group.next_deadline_ms());
@@ -182,6 +188,7 @@ impl Groups {
                 let response = self.describe_consumers(now, group_id);
                 out.reply(to, Response::ConsumerDescribe(response));
             }
+            Event::Streams(event) => self.streams_step(now, event, &mut out),
             Event::Commit { to, version, request } => {
                 self.commit(now_ms, (to, version), request, topics, &mut out);
             }
@@ -258,6 +265,10 @@ impl Groups {
     fn group_due(&mut self, now: Now<'_>, id: &str, out: &mut Output) -> bool {
         match self.groups.get(id) {
             Some(Group::Consumer(_)) => self.consumer_due(now, id, out),
+            Some(Group::Streams(_)) => {
+                self.streams_due(now, id, out);
+                false
+            }
             Some(Group::Classic(_)) | None => false,
         }
     }
@@ -328,10 +339,8 @@ impl Groups {
                 self.insert(id.clone(), Group::Classic(Box::new(ClassicGroup::read(id, value))));
             }
             GroupRecord::GroupMetadata { key, value: None } => self.remove_group(&key.group),
+            record if streams::group_of(&record).is_some() => self.apply_streams(&record),
             GroupRecord::ShareGroupMetadata { key, value } => {
-                self.apply_foreign(&key.group_id, value.is_some());
-            }
-            GroupRecord::StreamsGroupMetadata { key, value } => {
                 self.apply_foreign(&key.group_id, value.is_some());
             }
             record => self.apply_consumer(&record),

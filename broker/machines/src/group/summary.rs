@@ -63,6 +63,7 @@ impl Groups {
         view: &dyn TopicsView,
     ) -> GroupSummary {
         let (members, epoch) = match group {
+            Group::Streams(group) => (group.member_count(), group.epoch()),
             Group::Classic(group) => (group.members().count(), group.generation()),
             Group::Consumer(group) => (group.members().len(), group.epoch()),
         };

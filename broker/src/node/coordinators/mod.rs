@@ -9,6 +9,7 @@
 
 mod backups;
 pub mod calls;
+pub mod creations;
 mod loading;
 mod offsets;
 mod producer_ids;
@@ -405,6 +406,7 @@ impl Coordinators {
 
     fn run_command(&mut self, cx: &mut Context<'_>, slot: Key, command: Command) {
         match command {
+            Command::CreateTopics(it) => cx.emit(event::Event::CreateTopics(slot, Box::new(it))),
             Command::Reply { to, answer } => self.answer_caller(cx, to, Ok(answer)),
             Command::WriteMarkers(markers) => {
                 let Some(incarnation) = self.incarnation_of(slot) else { return };

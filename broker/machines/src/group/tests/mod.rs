@@ -127,13 +127,22 @@ pub(super) fn written(groups: &Groups) -> BTreeMap<String, Option<GroupMetadataV
     groups.groups.values().filter_map(tell).collect()
 }
 
-/// Returns the durable state of each consumer group as text.
+/// Returns the durable state of each group that is not classic, as text.
 pub(super) fn written_consumers(groups: &Groups) -> BTreeMap<String, String> {
     let tell = |group: &Group| match group {
+        Group::Streams(group) => Some((group.id().to_owned(), group.durable())),
         Group::Consumer(group) => Some((group.id().to_owned(), group.durable())),
         _ => None,
     };
     groups.groups.values().filter_map(tell).collect()
+}
+
+/// The request and the response of a command that must be a reply.
+pub(super) fn reply(command: Command) -> (Ticket, Response) {
+    match command {
+        Command::Reply { to, response } => (to, response),
+        other => panic!("{other:?} is not a reply"),
+    }
 }
 
 /// The group coordinator of one partition, without a broker around it.
@@ -171,7 +180,7 @@ impl Bench {
         let producer = out.transactional;
         assert!(producer.is_none() || !out.records.is_empty(), "a transaction of nothing");
         self.log.extend(out.records.into_iter().map(|record| Entry::record(record, producer)));
-        for Command::Reply { to, response } in out.commands {
+        for (to, response) in out.commands.into_iter().map(reply) {
             assert!(to.0 <= self.tickets, "{to:?} was never given out");
             assert!(self.answers.insert(to, response).is_none(), "{to:?} is answered twice");
         }

@@ -16,6 +16,9 @@ use crate::metadata::names::{check_topic_name, is_internal, shown};
 
 /// The most subtopologies, and the most mentions of topics, in a request's topology.
 pub(super) const NAMES_MAX: usize = 20_000;
+/// The most settings of all internal topics together. With the topics, they fit into one request to
+/// the controller.
+const SETTINGS_MAX: usize = 80_000;
 /// The maximum length of a subtopology's id in bytes. Each assignment repeats the id. Kafka Streams
 /// uses small numbers.
 pub(super) const SUBTOPOLOGY_ID_BYTES_MAX: usize = 249;
@@ -37,13 +40,17 @@ pub fn topic_names(topology: &RequestTopology) -> Vec<&str> {
     mentions(topology).filter(|name| seen.insert(*name)).collect()
 }
 
-/// Fails with STREAMS_INVALID_TOPOLOGY if the topology has too many names, or names an invalid
+/// Fails with STREAMS_INVALID_TOPOLOGY if the topology is too large, or names an invalid
 /// topic or one of Kafka's internal topics. This check comes before the check of rights.
 pub fn check_names(topology: &RequestTopology) -> Result<(), GroupError> {
     if topology.subtopologies.len().max(mentions(topology).count()) > NAMES_MAX {
         return Err(invalid(format!(
             "The topology has more than {NAMES_MAX} subtopologies or topic names."
         )));
+    }
+    let internal = topology.subtopologies.iter().flat_map(internal_topics);
+    if internal.map(|topic| topic.topic_configs.len()).sum::<usize>() > SETTINGS_MAX {
+        return Err(invalid(format!("The topology has more than {SETTINGS_MAX} topic settings.")));
     }
     let names = topic_names(topology);
     let those = |is_bad: fn(&str) -> bool| {

@@ -8,7 +8,7 @@ use ringlog_wire::ErrorCode;
 use super::member::{Member, PARTITIONS, Phase};
 use super::model::Model;
 use crate::coordinator::Ticket;
-use crate::group::tests::{Entry, Topics, compacted, read, uuid, written};
+use crate::group::tests::{Entry, Topics, compacted, read, reply, uuid, written};
 use crate::group::{Command, Event, GroupConfig, Groups, Output, Response};
 
 /// Counts the events of a simulation.
@@ -184,7 +184,7 @@ impl World {
         for _ in 0..self.random.below(self.flight.len() as u64 + 1) {
             let Some((end, commands)) = self.flight.pop_front() else { break };
             self.durable = end;
-            for Command::Reply { to, response } in commands {
+            for (to, response) in commands.into_iter().map(reply) {
                 let wait = self.waits.remove(&to);
                 let wait = wait.ok_or_else(|| format!("one answer: {to:?} is answered twice"))?;
                 self.told(end, wait, response)?;
@@ -301,7 +301,7 @@ impl World {
             if place < kept {
                 end = upto;
             }
-            let tickets = commands.into_iter().map(|Command::Reply { to, .. }| to);
+            let tickets = commands.into_iter().map(|command| reply(command).0);
             tickets.into_iter().try_for_each(&mut left_twice)?;
         }
         self.figures.lost += (self.log.len() - end) as u64;

@@ -1,0 +1,264 @@
+//! StreamsGroupHeartbeat: a member joins, stays alive, reports its tasks, or leaves.
+
+use std::borrow::Cow;
+
+use ringlog_wire::api::streams_group_heartbeat::{
+    EPOCH_JOIN, EPOCH_LEAVE, STATUS_ASSIGNMENT_DELAYED, STATUS_SHUTDOWN_APPLICATION,
+    STATUS_STALE_TOPOLOGY, Status, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+};
+use ringlog_wire::records::group::GroupRecord;
+
+use super::member::{self, Member};
+use super::reconcile::Goal;
+use super::replay::target_bytes;
+use super::target::Layout;
+use super::tasks::Owned;
+use super::topology::Configured;
+use super::{Context, Effects, Heartbeat, StreamsGroup, check, records};
+use crate::group::consumer::GroupError;
+use crate::group::deadlines::TimerKind;
+use crate::group::rules;
+
+/// The result of a heartbeat, computed but not yet applied to the group.
+#[derive(Default)]
+struct Decided {
+    records: Vec<GroupRecord>,
+    /// The bytes of memory that the records add to the group, and those that they free.
+    added: usize,
+    freed: usize,
+    /// How the topology fits the topics, if that was worked out anew.
+    configured: Option<Configured>,
+    /// Why the target assignment has to wait.
+    delay: Option<&'static str>,
+    /// Whether the member's epoch, state or tasks change.
+    reconciled: bool,
+    /// Whether the tasks that are assigned to the member change.
+    assignment_changed: bool,
+}
+
+impl StreamsGroup {
+    /// Handles a heartbeat that has passed [`check::request`]. `effects` may already have records,
+    /// which share the step's batch. It is changed only if the heartbeat is accepted.
+    pub(super) fn heartbeat(
+        &mut self,
+        at: &Context<'_>,
+        call: &Heartbeat,
+        effects: &mut Effects,
+    ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
+        let (request, id) = (&call.request, call.request.member_id.as_str());
+        if request.member_epoch == EPOCH_LEAVE {
+            return self.leave(at, request, effects);
+        }
+        let decided = self.decide(at, call, effects.records.clone())?;
+        let room = if self.members.contains_key(id) { at.room } else { at.room_for_new };
+        if decided.added.saturating_sub(decided.freed) > room {
+            return Err(rules::no_memory());
+        }
+        rules::check_batch(&decided.records, at.batch_bytes_max)?;
+
+        self.delayed_until_ms = self.delay_end_ms(at);
+        decided.records.iter().for_each(|record| self.replay(record));
+        effects.records = decided.records;
+        self.configured = decided.configured.or(self.configured.take());
+        self.compared_version = Some(at.topics.version());
+        let session_ms = at.now_ms + i64::from(at.settings.session_timeout_ms);
+        self.deadlines.set(id, TimerKind::Session, session_ms);
+        if decided.reconciled {
+            self.expect_revocation(at.now_ms, id);
+        }
+        self.note_shutdown(request);
+        let status = Some(self.statuses(at, call, decided.delay, effects));
+        Ok(StreamsGroupHeartbeatResponse {
+            status,
+            ..self.response(at, request, decided.assignment_changed)
+        })
+    }
+
+    /// The member that a heartbeat comes from, or `None` if it is new.
+    fn sender(
+        &self,
+        at: &Context<'_>,
+        request: &StreamsGroupHeartbeatRequest,
+    ) -> Result<Option<&Member>, GroupError> {
+        if request.member_epoch == EPOCH_JOIN && !self.members.contains_key(&request.member_id) {
+            let is_full = self.members.len() >= at.settings.max_size;
+            return if is_full {
+                Err(rules::full("streams", at.settings.max_size))
+            } else {
+                Ok(None)
+            };
+        }
+        let member = self.member(&request.member_id)?;
+        let current = &member.current;
+        let lists_only_own = || {
+            Owned::of(request).is_some_and(|it| it.iter().all(|it| current.assigned.contains(it)))
+        };
+        let epochs = (current.epoch, current.previous_epoch);
+        rules::check_epoch("streams", request.member_epoch, epochs, lists_only_own)?;
+        Ok(Some(member))
+    }
+
+    /// Computes the records of a heartbeat: member, topology, group epoch, target and current
+    /// assignment. They follow `records`.
+    fn decide(
+        &self,
+        at: &Context<'_>,
+        call: &Heartbeat,
+        records: Vec<GroupRecord>,
+    ) -> Result<Decided, GroupError> {
+        let (request, member_id) = (&call.request, call.request.member_id.as_str());
+        let (known, new) = (self.sender(at, request)?, Member::default());
+        let before = known.unwrap_or(&new);
+        let (layout, owned) = (self.layout(at, request)?, Owned::of(request));
+        if let (Some(owned), Some(counts)) = (owned, layout.configured.tasks()) {
+            check::tasks_exist(owned, &before.current, counts)?;
+        }
+        let mut step = Decided { records, ..Decided::default() };
+        let metadata = member::updated(&before.metadata, call);
+        let member_changed = known.is_none() || metadata != before.metadata;
+        if member_changed {
+            step.added += member::metadata_bytes(member_id, &metadata);
+            step.freed += known.map_or(0, |it| member::metadata_bytes(member_id, &it.metadata));
+            step.records.push(records::member(&self.id, member_id, Some(metadata.clone())));
+        }
+        let group_epoch = self.write_epoch(at, &layout, member_changed, &mut step);
+
+        step.delay = self.delay(at, group_epoch);
+        let (process_id, mut epoch, mut own) = (&*metadata.process_id, self.target_epoch, None);
+        if step.delay.is_none() && epoch < group_epoch {
+            let mut targets = self.changed_targets(at, &layout.configured, (member_id, process_id));
+            for (id, target) in &targets {
+                step.added += target_bytes(id, target);
+                step.freed += self.target.get(id).map_or(0, |old| target_bytes(id, old));
+                step.records.push(records::target(&self.id, id, Some(target)));
+            }
+            step.records.push(records::target_epoch(&self.id, Some((group_epoch, at.now_ms))));
+            (epoch, own) = (group_epoch, targets.remove(member_id));
+        }
+        let target = own.as_ref().unwrap_or_else(|| self.target_of(member_id));
+        let has_moved = process_id != before.metadata.process_id;
+        let goal = Goal { group: self, member_id, process_id, has_moved, epoch, target, owned };
+        if let Some(next) = goal.reconcile(&before.current)? {
+            step.added += next.bytes();
+            step.freed += before.current.bytes();
+            step.reconciled = true;
+            step.assignment_changed = next.assigned != before.current.assigned;
+            step.records.push(records::current(&self.id, member_id, Some(&next)));
+        }
+        if let Cow::Owned(configured) = layout.configured {
+            step.configured = Some(configured);
+        }
+        Ok(step)
+    }
+
+    /// Adds the records of a new topology and of a new group epoch. Returns the group's epoch.
+    fn write_epoch(
+        &self,
+        at: &Context<'_>,
+        layout: &Layout<'_>,
+        member_changed: bool,
+        step: &mut Decided,
+    ) -> i32 {
+        if let Cow::Owned(topology) = &layout.topology {
+            step.added += topology.bytes();
+            step.records.push(records::topology(&self.id, Some(topology.record().clone())));
+        }
+        let Some(next) = self.next_epoch(at, layout, member_changed) else { return self.epoch() };
+        let epoch = next.epoch;
+        step.records.push(records::group(&self.id, Some(next)));
+        epoch
+    }
+
+    /// The response to an accepted heartbeat, without its statuses.
+    fn response(
+        &self,
+        at: &Context<'_>,
+        request: &StreamsGroupHeartbeatRequest,
+        assignment_changed: bool,
+    ) -> StreamsGroupHeartbeatResponse {
+        let current = &self.members[&request.member_id].current;
+        // A client reports its tasks after a failed request. If they are not those that are
+        // assigned, it may have missed the response that had the change.
+        let is_behind = Owned::of(request).is_some_and(|owned| {
+            owned.iter().count() != current.assigned.iter().count()
+                || owned.iter().any(|task| !current.assigned.contains(task))
+        });
+        let tells = request.member_epoch == EPOCH_JOIN || assignment_changed || is_behind;
+        let [active_tasks, standby_tasks, warmup_tasks] =
+            if tells { current.assigned.lists().map(Some) } else { [None, None, None] };
+        let endpoint_information_epoch = self.endpoints_epoch();
+        let knows_endpoints = request.endpoint_information_epoch == endpoint_information_epoch;
+        StreamsGroupHeartbeatResponse {
+            member_id: request.member_id.clone(),
+            member_epoch: current.epoch,
+            heartbeat_interval_ms: at.settings.heartbeat_interval_ms,
+            active_tasks,
+            standby_tasks,
+            warmup_tasks,
+            endpoint_information_epoch,
+            partitions_by_user_endpoint: (!knows_endpoints).then(|| self.endpoints(at.topics)),
+            ..Default::default()
+        }
+    }
+
+    /// The statuses of an accepted heartbeat. This also starts the creation of missing topics.
+    fn statuses(
+        &mut self,
+        at: &Context<'_>,
+        call: &Heartbeat,
+        delay: Option<&str>,
+        effects: &mut Effects,
+    ) -> Vec<Status> {
+        let mut all = Vec::new();
+        let mut add = |status_code, status_detail| all.push(Status { status_code, status_detail });
+        let known = self.members[&call.request.member_id].metadata.topology_epoch;
+        if let Some(epoch) = self.topology.as_ref().map(|it| it.epoch()).filter(|it| known < *it) {
+            let detail = format!(
+                "The member's topology epoch {known} is behind the group's topology epoch {epoch}."
+            );
+            add(STATUS_STALE_TOPOLOGY, detail);
+        }
+        if let Some(detail) = delay {
+            add(STATUS_ASSIGNMENT_DELAYED, detail.to_owned());
+        }
+        match &self.configured {
+            Some(Configured::Waiting(waiting)) => {
+                let obstacle = self.creation.proceed(at.now_ms, call, &waiting.create, effects);
+                add(waiting.status_code, waiting.detail.clone() + &obstacle);
+            }
+            _ => self.creation.reset(),
+        }
+        if let Some(id) = &self.shutdown_by {
+            let detail = format!(
+                "Streams group member {id} encountered a fatal error and requested a shutdown for \
+                 the entire application."
+            );
+            add(STATUS_SHUTDOWN_APPLICATION, detail);
+        }
+        all
+    }
+
+    /// Remembers the first request to shut the application down, until the group is empty.
+    fn note_shutdown(&mut self, request: &StreamsGroupHeartbeatRequest) {
+        if request.shutdown_application && self.shutdown_by.is_none() && !self.members.is_empty() {
+            self.shutdown_by = Some(request.member_id.clone());
+        }
+    }
+
+    fn leave(
+        &mut self,
+        at: &Context<'_>,
+        request: &StreamsGroupHeartbeatRequest,
+        effects: &mut Effects,
+    ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
+        self.member(&request.member_id)?;
+        effects.records = self.fence(at, [&request.member_id])?;
+        self.note_shutdown(request);
+        Ok(StreamsGroupHeartbeatResponse {
+            member_id: request.member_id.clone(),
+            member_epoch: request.member_epoch,
+            status: Some(Vec::new()),
+            ..Default::default()
+        })
+    }
+}

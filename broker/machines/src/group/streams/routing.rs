@@ -1,0 +1,155 @@
+//! Routes requests, timers and records to the streams groups of a partition.
+//!
+//! A group changes between the classic and the streams type only while it is empty, and keeps its
+//! offsets. Kafka 4.3 has no migration of a running application.
+
+use std::sync::Arc;
+
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::streams_group_describe::DescribedGroup;
+use ringlog_wire::api::streams_group_heartbeat::{EPOCH_JOIN, StreamsGroupHeartbeatResponse};
+use ringlog_wire::records::group::GroupRecord;
+
+use super::{Context, Effects, Event, Heartbeat, StreamsGroup, check, group_of};
+use crate::group::consumer::GroupError;
+use crate::group::kind::{AnyGroup, Group};
+use crate::group::rules::not_found;
+use crate::group::{Command, Groups, Now, Output, Response};
+
+impl Groups {
+    pub(in crate::group) fn streams_step(&mut self, now: Now<'_>, event: Event, out: &mut Output) {
+        match event {
+            Event::Heartbeat(to, call) => {
+                let response = self.streams_heartbeat(now, &call, out);
+                out.reply(to, Response::StreamsHeartbeat(response));
+            }
+            Event::Describe(to, group_id) => {
+                out.reply(to, Response::StreamsDescribe(self.describe_streams(group_id)));
+            }
+            Event::TopicsCreated { group_id, failures } => {
+                if let Some(Group::Streams(group)) = self.groups.get_mut(group_id.as_str()) {
+                    let interval_ms = now.topics.streams_settings(&group_id).heartbeat_interval_ms;
+                    group.creation.ended(now.now_ms, interval_ms, &failures);
+                }
+            }
+        }
+    }
+
+    fn streams_heartbeat(
+        &mut self,
+        now: Now<'_>,
+        call: &Heartbeat,
+        out: &mut Output,
+    ) -> StreamsGroupHeartbeatResponse {
+        let (id, epoch) = (call.request.group_id.as_str(), call.request.member_epoch);
+        let answer = check::request(&call.request).and_then(|()| match self.groups.get(id) {
+            Some(Group::Streams(_)) => self
+                .on_streams(now, id, out, |group, at, effects| group.heartbeat(at, call, effects)),
+            Some(old @ Group::Classic(_)) if epoch == EPOCH_JOIN && old.any().is_empty() => {
+                let records = old.any().tombstones();
+                self.begin_streams(now, call, Effects { records, creation: None }, out)
+            }
+            Some(_) => Err(not_found(format!("Group {id} is not a streams group."))),
+            None if epoch == EPOCH_JOIN => self.begin_streams(now, call, Effects::default(), out),
+            None if epoch < EPOCH_JOIN => Err(not_found(format!("Group {id} not found."))),
+            None => Err(not_found(format!("Streams group {id} not found."))),
+        });
+        answer.unwrap_or_else(|GroupError { code, message }| StreamsGroupHeartbeatResponse {
+            error_code: code,
+            error_message: Some(message),
+            ..Default::default()
+        })
+    }
+
+    /// Creates a group for its first member, if the heartbeat is accepted. `effects` has the
+    /// tombstone of the classic group that it replaces, if there is one.
+    fn begin_streams(
+        &mut self,
+        now: Now<'_>,
+        call: &Heartbeat,
+        mut effects: Effects,
+        out: &mut Output,
+    ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
+        let id: Arc<str> = call.request.group_id.as_str().into();
+        let (mut group, mut at) = (StreamsGroup::new(&id), self.streams_context(now, &id));
+        at.room_for_new = at.room_for_new.saturating_sub(group.bytes());
+        let response = group.heartbeat(&at, call, &mut effects)?;
+        self.retire(now.now_ms, &id, out);
+        self.timers.follow(&id, group.next_deadline_ms());
+        self.insert(id, Group::Streams(Box::new(group)));
+        self.emit(effects, out);
+        Ok(response)
+    }
+
+    fn streams_context<'a>(&self, Now { now_ms, topics }: Now<'a>, id: &str) -> Context<'a> {
+        Context {
+            now_ms,
+            topics,
+            settings: topics.streams_settings(id),
+            batch_bytes_max: self.config.batch_bytes_max,
+            room: self.config.memory_bytes_max.saturating_sub(self.bytes()),
+            room_for_new: self.config.memory_bytes_for_new().saturating_sub(self.bytes()),
+        }
+    }
+
+    /// Runs a step on an existing streams group, and updates its timer and the memory count.
+    fn on_streams<R>(
+        &mut self,
+        now: Now<'_>,
+        id: &str,
+        out: &mut Output,
+        what: impl FnOnce(&mut StreamsGroup, &Context<'_>, &mut Effects) -> R,
+    ) -> R {
+        let (at, mut effects) = (self.streams_context(now, id), Effects::default());
+        let key = self.groups.get_key_value(id).map(|(key, _)| key.clone());
+        let (Some(key), Some(Group::Streams(group))) = (key, self.groups.get_mut(id)) else {
+            unreachable!("it was looked up")
+        };
+        let bytes = group.bytes();
+        let result = what(group, &at, &mut effects);
+        self.groups_bytes = self.groups_bytes - bytes + group.bytes();
+        self.timers.follow(&key, group.next_deadline_ms());
+        self.emit(effects, out);
+        result
+    }
+
+    fn emit(&mut self, Effects { records, creation }: Effects, out: &mut Output) {
+        self.position += records.len() as i64;
+        out.records.extend(records);
+        out.commands.extend(creation.map(Command::CreateTopics));
+    }
+
+    /// Handles the timer of an existing streams group.
+    pub(in crate::group) fn streams_due(&mut self, now: Now<'_>, id: &str, out: &mut Output) {
+        self.on_streams(now, id, out, |group, at, effects| effects.records = group.timer(at));
+    }
+
+    /// Describes one group for StreamsGroupDescribe.
+    fn describe_streams(&self, group_id: String) -> DescribedGroup {
+        let code = ErrorCode::GroupIdNotFound;
+        let (error_code, error_message) = match self.groups.get(group_id.as_str()) {
+            _ if group_id.is_empty() => (ErrorCode::InvalidGroupId, None),
+            Some(Group::Streams(group)) => return group.describe(),
+            Some(_) => (code, Some(format!("Group {group_id} is not a streams group."))),
+            None => (code, Some(format!("Group {group_id} not found."))),
+        };
+        DescribedGroup { group_id, error_code, error_message, ..Default::default() }
+    }
+
+    /// Replays a streams group's record. A value creates the group if necessary, replacing any
+    /// other group with this id. A tombstone for an unknown group is ignored.
+    pub(in crate::group) fn apply_streams(&mut self, record: &GroupRecord) {
+        let Some((id, has_value)) = group_of(record) else { return };
+        if has_value && !matches!(self.groups.get(id), Some(Group::Streams(_))) {
+            self.remove_group(id);
+            self.insert(id.into(), Group::Streams(Box::new(StreamsGroup::new(id))));
+        }
+        let Some(Group::Streams(group)) = self.groups.get_mut(id) else { return };
+        if matches!(record, GroupRecord::StreamsGroupMetadata { value: None, .. }) {
+            return self.remove_group(id);
+        }
+        let bytes = group.bytes();
+        group.replay(record);
+        self.groups_bytes = self.groups_bytes - bytes + group.bytes();
+    }
+}
