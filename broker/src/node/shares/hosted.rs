@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use ringlog_machines::metadata::group_config::ShareSettings;
-use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::partition::{Isolation, TopicPartition};
 use ringlog_machines::share::partition::{
     Acquired, Holder, LogBatch, Refusal, SharePartition, Tally, Turn,
 };
@@ -213,6 +213,8 @@ impl Hosted {
                 portion.error = fetched.error;
                 break;
             }
+            // A read from the bucket lists aborted transactions at every isolation level.
+            fetched.aborted.retain(|_| self.settings.isolation_level == Isolation::Committed);
             fetched.aborted.sort_unstable_by_key(|txn| (txn.producer_id, txn.last_offset));
             let mut is_cut = false;
             let batches = batches(&fetched, from, *appetite, &mut is_cut);
