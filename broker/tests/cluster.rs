@@ -432,6 +432,7 @@ fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_
             format!("listener.name.peers.{login}"),
             format!("listener.name.controller.{login}"),
             "connections.max.reauth.ms=2000".into(),
+            "share.coordinator.state.topic.num.partitions=3".into(),
         ];
         cluster.start(id, &[1, 2, 3]);
     };
@@ -444,6 +445,8 @@ fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_
     let commit = |id| commit_all(&mut Client::connect(cluster.address(id)), "g", "orders", 3, 0);
     eventually("a commit", || (1..=3).any(commit).then_some(()));
     cluster.await_lag(cluster.records(&topic));
+    let nodes = [1, 2, 3].map(|id| cluster.address(id));
+    crate::share_groups::await_lag_on_all(&nodes, "orders", cluster.records(&topic).into());
     cluster.kill(3);
     start(&mut cluster, 3, "wrong");
     eventually("the reason", || cluster.log(3).contains("login with PLAIN failed").then_some(()));

@@ -269,34 +269,6 @@ fn rule_76_what_cannot_be_read_costs_no_group() {
     assert_eq!(committed(&mut coordinator(&broker, "g"), "g").0, 9);
 }
 
-/// Apache Kafka's coordinator cannot load a log in which one group id has two group types.
-#[test]
-fn the_id_of_a_share_or_streams_group_is_not_given_to_another_group() {
-    let mut broker = Broker::start_with(options(1));
-    broker.client().create("t", 1);
-    assert_eq!(commit(&mut coordinator(&broker, "g"), "g", None, 7), ErrorCode::None);
-    let write = |broker: Broker, key: &[u8], value: Option<&[u8]>| {
-        let mut batch = BatchBuilder::new(BatchOptions::default());
-        batch.push(0, Some(key), value, &[]);
-        let topic = Topic { name: "__consumer_offsets".into(), id: Uuid::ZERO };
-        let (mut client, request) =
-            (broker.client(), produce_request(-1, &topic, 3, batch.finish()));
-        let id = client.send_as("__admin_client", &produce::API, 9, &request);
-        let _: ProduceResponse = client.receive(&produce::API, 9, id);
-        broker.restart()
-    };
-    for key in [b"\0\x0b\0\x01g", b"\0\x11\0\x01g"] {
-        broker = write(broker, key, Some(b"\0\0 a group"));
-        let mut client = coordinator(&broker, "g");
-        assert_eq!(join(&mut client, "g", "").error_code, ErrorCode::InconsistentGroupProtocol);
-        assert_eq!(commit(&mut client, "g", None, 8), ErrorCode::GroupIdNotFound);
-        assert_eq!(committed(&mut client, "g").0, 7);
-
-        broker = write(broker, key, None);
-        assert_eq!(commit(&mut coordinator(&broker, "g"), "g", None, 7), ErrorCode::None);
-    }
-}
-
 #[test]
 fn rule_74_groups_are_listed_described_and_deleted() {
     let broker = Broker::start_with(options(2));

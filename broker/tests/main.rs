@@ -45,6 +45,7 @@ mod restore;
 mod retention;
 mod security;
 mod share_fetching;
+mod share_groups;
 mod share_state;
 mod streams_groups;
 mod switching;

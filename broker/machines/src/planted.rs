@@ -52,6 +52,10 @@ pub(crate) enum Bug {
     ForgetLeaderEpoch,
     /// A late write of a share partition's state replaces a higher delivery count.
     LaterStateWins,
+    /// A share group assigns partitions whose state is still being initialized.
+    AssignInitializing,
+    /// A share group repeats an initialization with the same state epoch.
+    RepeatStateEpoch,
 }
 
 #[cfg(test)]

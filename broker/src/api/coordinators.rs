@@ -145,7 +145,7 @@ impl Request<'_> {
     }
 
     /// Like [`Request::respond`], for a response that depends on the client's rights.
-    fn respond_in<A: 'static, R: Message>(
+    pub(super) fn respond_in<A: 'static, R: Message>(
         &self,
         view: &View<'_>,
         respond: impl FnOnce(&View<'_>, A) -> R + 'static,

@@ -14,6 +14,7 @@ use ringlog_wire::api::envelope::EnvelopeRequest;
 use ringlog_wire::codec::DecodeError;
 use ringlog_wire::message::Message;
 
+use super::describe_share_group_offsets::ShareOffsetsCall;
 use super::partitions::{Answers, OffsetFound, OffsetLookup, PartitionRequests};
 use super::request::{ELEMENTS_MAX, PARTITIONS_MAX, Reply, Request};
 use super::world::World;
@@ -40,6 +41,8 @@ pub enum Outcome {
     CallPartitions(PartitionCall),
     /// Look up offsets in partitions, which may take reads from the disk.
     FindOffsets(Vec<(OffsetLookup, Result<Place, ErrorCode>)>, Respond<Vec<OffsetFound>>),
+    /// Read the offsets and the lag of share groups.
+    ReadShareOffsets(ShareOffsetsCall),
     /// Send a request to the active controller.
     Forward(Box<Wrapped>, AfterForward),
     /// Take an unused producer id.

@@ -26,6 +26,9 @@ use super::{
     offset_for_leader_epoch, sasl, scram_credentials, screens, sync_group, txn_offset_commit,
     write_txn_markers,
 };
+use super::{
+    describe_share_group_offsets, share_group_describe, share_group_heartbeat, share_group_offsets,
+};
 
 /// The code that handles the requests of an API.
 #[derive(Clone, Copy, Debug)]
@@ -378,6 +381,12 @@ pub static TABLE: &[Row] = &[
         Plain(list_config_resources::handle)),
     row(&wire::describe_topic_partitions::API, Viewed("Describe on the topic"),
         Viewing(describe_topic_partitions::handle)),
+    row(&wire::share_group_heartbeat::API,
+        Viewed("Read on the group, and Describe on the subscribed topics"),
+        Viewing(share_group_heartbeat::handle)),
+    row(&wire::share_group_describe::API,
+        Viewed("Describe on the group and on its assigned topics"),
+        Viewing(share_group_describe::handle)).large_reply(),
     row(&wire::share_fetch::API, Viewed("Read on the group and on the topic"), Share).large_reply(),
     row(&wire::share_acknowledge::API, Viewed("Read on the group and on the topic"), Share)
         .large_reply(),
@@ -398,6 +407,13 @@ pub static TABLE: &[Row] = &[
     row(&wire::streams_group_describe::API,
         Viewed("Describe on the group and on its topology's topics"),
         Viewing(super::streams_group_describe::handle)).large_reply(),
+    row(&wire::describe_share_group_offsets::API, Viewed("Describe on the group and on the topic"),
+        Viewing(describe_share_group_offsets::handle)).large_reply(),
+    row(&wire::alter_share_group_offsets::API, Viewed("Read on the group and on the topic"),
+        Viewing(share_group_offsets::alter)).large_reply(),
+    row(&wire::delete_share_group_offsets::API,
+        Viewed("Delete on the group, and Read on the topic"),
+        Viewing(share_group_offsets::delete)).large_reply(),
 ];
 
 /// The row of an API of the share coordinator.

@@ -1,9 +1,11 @@
 //! Events, which let one component of a shard notify another without depending on it. `parts.rs`
 //! delivers all events before the shard takes its next request, message or completion.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use ringlog_machines::coordinator::Markers;
+use ringlog_machines::group::share::PartitionId;
 use ringlog_machines::group::streams::TopicCreation;
 use ringlog_machines::partition::{Advanced, TopicPartition};
 use ringlog_machines::share::state::{ShareKey, StateRequest, StateResult};
@@ -41,6 +43,18 @@ pub struct RemoteMarker {
 pub enum StateCaller {
     /// The share partition with this key.
     Partition(Key),
+    /// The call of a share group with this key, for one of its partitions.
+    Group(Key, PartitionId),
+    /// A DescribeShareGroupOffsets request, with the positions of a group and of its partition.
+    Offsets(Key, usize, usize),
+}
+
+/// Asks the leader of some partitions for their high watermarks.
+pub struct EndLookup {
+    /// The key of the DescribeShareGroupOffsets request that gets the answer.
+    pub call: Key,
+    /// The partitions with the names of their topics, sorted by topic.
+    pub partitions: Vec<(Arc<str>, TopicPartition)>,
 }
 
 /// A request to a share coordinator that runs on another broker.
@@ -81,6 +95,8 @@ pub enum Event {
     ShareStateAnswered(StateCaller, StateResult),
     /// A request to a share coordinator must be sent to the broker with this id.
     SendShareState(i32, RemoteStateCall),
+    /// The broker with this id, which may be this one, must be asked for the ends of its logs.
+    FindEnds(i32, EndLookup),
     /// An operation of the log in this slot has failed.
     LogFailed(Key),
     /// Asks the disk reader to read batches.

@@ -205,7 +205,12 @@ pub enum CoordinatorCaller {
     OffsetCommit(Key),
     /// A call of this node to a share coordinator.
     ShareState(Key),
+    /// A DescribeShareGroupOffsets request, and the position of the group within that request.
+    ShareOffsets(Key, usize),
 }
+
+/// The high watermark of each partition, or why its leader has not told it.
+pub type Ends = Vec<(TopicPartition, Result<i64, ErrorCode>)>;
 
 /// The end of an attempt to open a partition's log.
 pub type Opened = Result<(Log<LogMemory>, RecoveryReport), OpenError>;
@@ -248,6 +253,8 @@ pub enum Message {
     Offsets { request: Key, lookups: Vec<OffsetLookup>, wanted: Weak<()> },
     /// The answer to [`Message::Offsets`].
     OffsetsFound { request: Key, results: Vec<OffsetFound> },
+    /// The one answer to `Event::FindEnds`. A shard sends it only to itself.
+    EndsFound { request: Key, ends: Ends },
     /// Requests to partitions that the receiving shard owns.
     Subrequests { request: Key, entries: Vec<RequestEntry> },
     /// The answers to [`Message::Subrequests`], in any order.

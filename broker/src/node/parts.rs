@@ -144,6 +144,9 @@ impl Parts {
                 self.partition_calls.begin(cx, &mut self.coordinators, to, call)
             }
             Outcome::FindOffsets(lookups, respond) => self.offsets.begin(cx, to, lookups, respond),
+            Outcome::ReadShareOffsets(call) => {
+                self.coordinator_calls.share_offsets.begin(cx, to, call)
+            }
             Outcome::Forward(wrapped, after) => {
                 let mut wrapped = *wrapped;
                 let (shard, key) =
@@ -287,6 +290,9 @@ impl Parts {
             Message::OffsetsFound { request, results } => {
                 offsets.offsets_found(cx, request, results);
             }
+            Message::EndsFound { request, ends } => {
+                self.coordinator_calls.share_offsets.ends_found(cx, request, ends);
+            }
             Message::Subrequests { request, entries } => {
                 partition_calls.serve_shard(cx, coordinators, from, request, &entries);
             }
@@ -307,6 +313,9 @@ impl Parts {
                 CoordinatorCaller::ShareState(key) => {
                     let result = coordinator::Answer::state_result(answer);
                     self.coordinator_calls.share_state.answered(cx, key, result);
+                }
+                CoordinatorCaller::ShareOffsets(key, at) => {
+                    self.coordinator_calls.share_offsets.listed(cx, (key, at), answer);
                 }
             },
             message => self.control_message(cx, from, message),
@@ -456,6 +465,10 @@ impl Parts {
                 }
                 Event::ShareStateAnswered(to, result) => self.share_state_answered(cx, to, result),
                 Event::SendShareState(broker, call) => self.peers.ask_share_state(cx, broker, call),
+                Event::FindEnds(leader, lookup) if leader == cx.world.config.node_id => {
+                    self.offsets.find_ends(cx, lookup)
+                }
+                Event::FindEnds(leader, lookup) => self.peers.find_ends(cx, leader, lookup),
                 Event::LogFailed(slot) => self.produces.log_failed(cx, slot),
                 Event::Read(read) => self.disk.reader.start_read(cx, read),
                 Event::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
@@ -495,6 +508,12 @@ impl Parts {
         match to {
             StateCaller::Partition(key) => {
                 self.shares.partitions.state_answered(cx, &mut self.offsets, key, result)
+            }
+            StateCaller::Group(call, of) => {
+                self.coordinators.state_answered(cx, (call, of), result)
+            }
+            StateCaller::Offsets(call, at, entry) => {
+                self.coordinator_calls.share_offsets.state_read(cx, (call, at, entry), result)
             }
         }
     }

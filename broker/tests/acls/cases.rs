@@ -30,6 +30,8 @@ const OTHER: &str = "topic-o";
 const CONSUMERS: &str = "group-c";
 /// A streams group that reads `T`.
 const STREAMS: &str = "group-streams";
+/// A share group that is assigned `T`.
+const SHARERS: &str = "group-q";
 /// A transactional id that cases may change.
 const Y: &str = "txn-y";
 
@@ -158,6 +160,16 @@ impl Scene {
                 let response: ConsumerGroupHeartbeatResponse = insist(admin, &API, 1, &request);
                 response.assignment.filter(|it| !it.topic_partitions.is_empty())
             });
+        } else if *api == api::share_group_describe::API {
+            use api::share_group_heartbeat::*;
+            let request = with!(ShareGroupHeartbeatRequest {
+                group_id: SHARERS.into(), member_id: "m".into(),
+                subscribed_topic_names: Some(vec![T.into()]),
+            });
+            eventually("an assignment", || {
+                let response: ShareGroupHeartbeatResponse = insist(admin, &API, 1, &request);
+                response.assignment.filter(|it| !it.topic_partitions.is_empty())
+            });
         }
     }
 }
@@ -216,6 +228,7 @@ pub fn all() -> Vec<Case> {
         offsets,
         transactions,
         share_state,
+        share_groups,
         topics,
         settings,
         cluster,
@@ -485,6 +498,49 @@ fn transactions() -> Vec<Case> {
             |_| DescribeTransactionsRequest { transactional_ids: vec![X.into()] }),
         case!(list_transactions ListTransactionsResponse "" [(Describe, txn(X))]
             |_| ListTransactionsRequest::default()),
+    ]
+}
+
+#[rustfmt::skip]
+fn share_groups() -> Vec<Case> {
+    fn offsets_of(topic: Option<&str>) -> impl Message + use<> {
+        use api::describe_share_group_offsets::*;
+        let topics = topic.map(|name| vec![DescribeShareGroupOffsetsRequestTopic {
+            topic_name: name.into(), partitions: vec![0],
+        }]);
+        let group = DescribeShareGroupOffsetsRequestGroup { group_id: SHARERS.into(), topics };
+        DescribeShareGroupOffsetsRequest { groups: vec![group] }
+    }
+    // Each case leaves what the next one needs.
+    vec![
+        case!(share_group_heartbeat ShareGroupHeartbeatResponse ""
+            [(Read, group("group-u")), (Describe, topic(T))]
+            |_| with!(ShareGroupHeartbeatRequest {
+                group_id: "group-u".into(), member_id: "m".into(), member_epoch: 7,
+                subscribed_topic_names: Some(vec![T.into()]),
+            })),
+        case!(share_group_describe ShareGroupDescribeResponse ""
+            [(Describe, group(SHARERS)), (Describe, topic(T))]
+            |_| ShareGroupDescribeRequest {
+                group_ids: vec![SHARERS.into()], include_authorized_operations: true,
+            }),
+        case!(describe_share_group_offsets DescribeShareGroupOffsetsResponse "one topic"
+            [(Describe, group(SHARERS)), (Describe, topic(T))] |_| offsets_of(Some(T))),
+        case!(describe_share_group_offsets DescribeShareGroupOffsetsResponse "all topics"
+            [(Describe, group(SHARERS)), (Describe, topic(T))] |_| offsets_of(None)),
+        case!(alter_share_group_offsets AlterShareGroupOffsetsResponse ""
+            [(Read, group("group-r")), (Read, topic(T))]
+            |_| AlterShareGroupOffsetsRequest {
+                group_id: "group-r".into(), topics: vec![AlterShareGroupOffsetsRequestTopic {
+                    topic_name: T.into(), partitions: vec![Default::default()],
+                }],
+            }),
+        case!(delete_share_group_offsets DeleteShareGroupOffsetsResponse ""
+            [(Delete, group("group-r")), (Read, topic(OTHER))]
+            |_| DeleteShareGroupOffsetsRequest {
+                group_id: "group-r".into(),
+                topics: vec![DeleteShareGroupOffsetsRequestTopic { topic_name: OTHER.into() }],
+            }),
     ]
 }
 

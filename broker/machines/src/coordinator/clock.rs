@@ -100,6 +100,9 @@ fn times_of_group(record: &mut GroupRecord) -> (Option<&mut i64>, Option<&mut i6
         GroupRecord::ConsumerGroupTargetAssignmentMetadata { value: Some(value), .. } => {
             (Some(&mut value.assignment_timestamp), None)
         }
+        GroupRecord::ShareGroupTargetAssignmentMetadata { value: Some(value), .. } => {
+            (Some(&mut value.assignment_timestamp), None)
+        }
         GroupRecord::ConsumerGroupRegularExpression { value: Some(value), .. } => {
             (Some(&mut value.timestamp), None)
         }

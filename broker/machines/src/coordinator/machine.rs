@@ -59,6 +59,7 @@ impl Event {
             Event::Group(Describe { .. } | ConsumerDescribe { .. } | Fetch { .. })
             | Event::Share(_, _, StateRequest::Summary)
             | Event::Transaction(txn::Event::Describe { .. }) => Some(QueryKind::Lookup),
+            Event::Group(group::Event::Share(it)) if it.is_query() => Some(QueryKind::Lookup),
             _ => None,
         }
     }
@@ -153,6 +154,8 @@ pub enum Command {
     WriteMarkers(Markers),
     /// The records below this offset are no longer needed.
     Prune(i64),
+    /// A share group's requests go to the share coordinator.
+    CallState(group::share::StateCall),
 }
 
 /// A transaction's markers.
@@ -260,14 +263,6 @@ impl Machine {
             State::Groups(groups) => groups.suspend_expiration(is_suspended),
             State::Transactions(transactions) => transactions.suspend_expiration(is_suspended),
             State::Shares(_) => {}
-        }
-    }
-
-    /// The group id and the error, if `event` is refused by [`Groups::foreign_refusal`].
-    pub fn foreign_refusal<'a>(&self, event: &'a Event) -> Option<(&'a str, ErrorCode)> {
-        match (&self.state, event) {
-            (State::Groups(groups), Event::Group(event)) => groups.foreign_refusal(event),
-            _ => None,
         }
     }
 
@@ -422,6 +417,7 @@ fn of_groups(mut output: group::Output, clock: Clock) -> Decision {
         group::Command::Reply { to, response } => {
             Command::Reply { to, answer: Answer::Group(response) }
         }
+        group::Command::CallState(call) => Command::CallState(call),
     });
     Decision { records: records.collect(), transactional, commands: commands.collect() }
 }

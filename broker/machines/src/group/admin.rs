@@ -11,12 +11,12 @@ use ringlog_wire::api::offset_delete::{
     OffsetDeleteResponseTopic,
 };
 
-use super::Groups;
 use super::classic::{ClassicGroup, Member, State};
-use super::event::{Filters, Output};
+use super::event::{Filters, Output, Response};
 use super::kind::Group;
 use super::records::{self, GroupRecord};
-use crate::coordinator::TopicsView;
+use super::{Groups, Now};
+use crate::coordinator::{Ticket, TopicsView};
 
 /// From this DescribeGroups version on, an unknown group gives GROUP_ID_NOT_FOUND instead of the
 /// state "Dead".
@@ -46,6 +46,15 @@ impl Groups {
             ),
             None => not_described(version, format!("Group {group_id} not found."), group_id),
         }
+    }
+
+    /// Handles one group of a DeleteGroups.
+    pub(super) fn delete_any(&mut self, now: Now<'_>, to: Ticket, id: String, out: &mut Output) {
+        if let Some(Group::Share(_)) = self.groups.get(id.as_str()) {
+            return self.delete_share_group(now, to, &id, out);
+        }
+        let response = self.delete(id, out);
+        out.reply(to, Response::Delete(response));
     }
 
     /// Deletes an empty group and its offsets.

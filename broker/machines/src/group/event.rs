@@ -25,7 +25,7 @@ use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::api::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 use super::records::GroupRecord;
-use super::streams;
+use super::{share, streams};
 use crate::access::KeptRights;
 use crate::coordinator::Ticket;
 
@@ -199,6 +199,8 @@ pub enum Event {
     },
     /// Topics were deleted, so their offsets must be deleted too.
     TopicsDeleted(Vec<DeletedTopic>),
+    /// An event for a share group.
+    Share(share::Event),
 }
 
 /// The group coordinator's response to a request.
@@ -234,6 +236,8 @@ pub enum Response {
     Delete(DeletableGroupResult),
     /// The response to OffsetDelete.
     DeleteOffsets(OffsetDeleteResponse),
+    /// The response of a share group.
+    Share(share::Response),
 }
 
 impl Response {
@@ -245,6 +249,7 @@ impl Response {
             Response::StreamsDescribe(told) => streams::described_bytes(told),
             Response::Describe(told) => told.members.iter().map(described_bytes).sum(),
             Response::ConsumerDescribe(told) => told.members.iter().map(consumer_bytes).sum(),
+            Response::Share(told) => told.bytes(),
             _ => 0,
         };
         size_of::<Response>() + more
@@ -267,11 +272,12 @@ fn described_bytes(member: &DescribedGroupMember) -> usize {
     size_of_val(member) + texts + member.member_metadata.len() + member.member_assignment.len()
 }
 
+pub(super) fn assignment_bytes(assignment: &consumer_group_describe::Assignment) -> usize {
+    let topics = assignment.topic_partitions.iter();
+    topics.map(|t| size_of_val(t) + t.topic_name.len() + 4 * t.partitions.len()).sum()
+}
+
 fn consumer_bytes(member: &consumer_group_describe::Member) -> usize {
-    let assigned = |assignment: &consumer_group_describe::Assignment| -> usize {
-        let topics = assignment.topic_partitions.iter();
-        topics.map(|t| size_of_val(t) + t.topic_name.len() + 4 * t.partitions.len()).sum()
-    };
     let names = member.subscribed_topic_names.iter();
     let names: usize = names.map(|name| size_of_val(name) + name.len()).sum();
     let optional = [&member.instance_id, &member.rack_id, &member.subscribed_topic_regex];
@@ -280,8 +286,8 @@ fn consumer_bytes(member: &consumer_group_describe::Member) -> usize {
         + names
         + text_bytes(texts)
         + text_bytes(optional.into_iter().flatten())
-        + assigned(&member.assignment)
-        + assigned(&member.target_assignment)
+        + assignment_bytes(&member.assignment)
+        + assignment_bytes(&member.target_assignment)
 }
 
 /// An action for the runtime to take once the step's records and all earlier records are durable.
@@ -296,6 +302,8 @@ pub enum Command {
         /// The answer.
         response: Response,
     },
+    /// Sends a share group's requests to the share coordinator.
+    CallState(share::StateCall),
 }
 
 /// What a step decided.

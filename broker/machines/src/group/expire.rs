@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use ringlog_wire::Uuid;
 
-use super::Groups;
 use super::event::{DeletedTopic, Output};
-use super::kind::Retention;
+use super::kind::{Group, Retention};
 use super::offsets::Committed;
 use super::records::{self, GroupRecord};
 use super::timers::Timer;
+use super::{Groups, Now};
 
 /// The most groups that one step of a sweep visits.
 const GROUPS_PER_STEP: usize = 2_000;
@@ -63,7 +63,8 @@ impl Groups {
     }
 
     /// Runs the next step of the sweep.
-    pub(super) fn sweep(&mut self, now_ms: i64, out: &mut Output) {
+    pub(super) fn sweep(&mut self, now: Now<'_>, out: &mut Output) {
+        let now_ms = now.now_ms;
         if !self.sweep.in_progress {
             self.sweep.in_progress = true;
             self.sweep.topics.clear();
@@ -87,7 +88,12 @@ impl Groups {
         let mut last = None;
         for id in ids {
             let mut full = false;
-            for record in self.expired_records(now_ms, &id) {
+            let expired = match self.groups.get(&id) {
+                // A share group never expires.
+                Some(Group::Share(group)) => group.forget_deleted_topics(now.topics),
+                _ => self.expired_records(now_ms, &id),
+            };
+            for record in expired {
                 bytes += records::bytes(&record);
                 if bytes > room && !ends.is_empty() {
                     full = true;
@@ -115,8 +121,7 @@ impl Groups {
 
     /// The tombstones of a group's expired offsets, followed by the group's own if nothing remains.
     fn expired_records(&self, now_ms: i64, id: &Arc<str>) -> Vec<GroupRecord> {
-        let own = self.groups.get(id).filter(|_| !self.foreign.contains(&**id));
-        let Some(group) = own else { return Vec::new() };
+        let Some(group) = self.groups.get(id) else { return Vec::new() };
         let group = group.any();
         let retention = group.retention();
         let (mut ends, mut left) = (Vec::new(), 0);

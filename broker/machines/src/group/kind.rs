@@ -8,6 +8,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 use super::classic::{ClassicGroup, State};
 use super::consumer::{CommitCheck, ConsumerGroup, GroupState};
 use super::records::{self, GroupRecord};
+use super::share::ShareGroup;
 use super::streams::StreamsGroup;
 
 /// The identity that an offset commit claims.
@@ -80,6 +81,8 @@ pub(crate) enum Group {
     Streams(Box<StreamsGroup>),
     /// A consumer group (KIP-848); some members may use the classic protocol.
     Consumer(Box<ConsumerGroup>),
+    /// A share group (KIP-932).
+    Share(Box<ShareGroup>),
 }
 
 impl Group {
@@ -89,6 +92,7 @@ impl Group {
             Group::Streams(group) => &**group,
             Group::Classic(group) => &**group,
             Group::Consumer(group) => &**group,
+            Group::Share(group) => &**group,
         }
     }
 
@@ -98,6 +102,7 @@ impl Group {
             Group::Streams(group) => group.id(),
             Group::Classic(group) => &group.id,
             Group::Consumer(group) => group.id(),
+            Group::Share(group) => group.id(),
         }
     }
 
@@ -115,7 +120,7 @@ impl Group {
 
 impl AnyGroup for ClassicGroup {
     fn kind(&self) -> &'static str {
-        "Classic"
+        "classic"
     }
 
     fn state_name(&self) -> &'static str {
@@ -180,7 +185,7 @@ impl AnyGroup for ClassicGroup {
 
 impl AnyGroup for ConsumerGroup {
     fn kind(&self) -> &'static str {
-        "Consumer"
+        "consumer"
     }
 
     fn state_name(&self) -> &'static str {

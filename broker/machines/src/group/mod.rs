@@ -7,6 +7,7 @@
 //! ```
 //!
 //! * [`classic`], [`consumer`]: the state machines of one group; [`kind`]: a group of any kind.
+//! * [`share`]: share groups, with their requests.
 //! * [`members`], [`consumers`]: route members' requests to their group.
 //! * [`streams`]: streams groups, with their requests.
 //! * [`offsets`], [`commit`], [`fetch`], [`expire`]: offsets, from commit to expiration.
@@ -34,12 +35,12 @@ mod deadlines;
 mod event;
 mod expire;
 mod fetch;
-mod foreign;
 mod kind;
 mod members;
 mod offsets;
 mod records;
 mod rules;
+pub mod share;
 pub mod streams;
 mod summary;
 mod timers;
@@ -47,7 +48,7 @@ mod timers;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringlog_wire::Uuid;
@@ -85,8 +86,6 @@ pub struct Groups {
     offsets: Offsets,
     timers: Timers,
     sweep: expire::Sweep,
-    /// The ids of the share groups and streams groups in the log.
-    foreign: BTreeSet<Box<str>>,
     /// Whether offsets stay beyond [`GroupConfig::offsets_retention_ms`].
     is_expiration_suspended: bool,
     /// The log position of the last applied record.
@@ -103,7 +102,6 @@ impl Groups {
             offsets: Offsets::default(),
             timers: Timers::default(),
             sweep: expire::Sweep::default(),
-            foreign: BTreeSet::new(),
             is_expiration_suspended: false,
             position: -1,
         }
@@ -146,6 +144,7 @@ impl Groups {
                     group.loaded(now_ms, config.consumer.for_group(id, topics).session_timeout_ms);
                     timers.follow(id, group.next_deadline_ms());
                 }
+                Group::Share(group) => group.loaded(now_ms, topics, timers),
             }
         }
         self.position += out.records.len() as i64;
@@ -203,10 +202,7 @@ impl Groups {
             Event::Describe { to, version, group_id } => {
                 out.reply(to, Response::Describe(self.describe(version, group_id)));
             }
-            Event::Delete { to, group_id } => {
-                let response = self.delete(group_id, &mut out);
-                out.reply(to, Response::Delete(response));
-            }
+            Event::Delete { to, group_id } => self.delete_any(now, to, group_id, &mut out),
             Event::DeleteOffsets { to, request } => {
                 let response = self.delete_offsets(request, topics, &mut out);
                 out.reply(to, Response::DeleteOffsets(response));
@@ -216,6 +212,7 @@ impl Groups {
                 self.offsets.end_transaction(producer_id, committed);
             }
             Event::TopicsDeleted(deleted) => self.topics_deleted(now_ms, deleted),
+            Event::Share(event) => self.share_step(now, event, &mut out),
         }
         out
     }
@@ -234,7 +231,7 @@ impl Groups {
             let Some(timer) = self.timers.pop(now_ms) else { break };
             match timer {
                 Timer::Sweep => {
-                    self.sweep(now_ms, &mut out);
+                    self.sweep(Now { now_ms, topics }, &mut out);
                     // A sweep can fill a whole batch.
                     break;
                 }
@@ -269,6 +266,10 @@ impl Groups {
                 self.streams_due(now, id, out);
                 false
             }
+            Some(Group::Share(_)) => {
+                self.share_due(now, id, out);
+                false
+            }
             Some(Group::Classic(_)) | None => false,
         }
     }
@@ -288,9 +289,10 @@ impl Groups {
             .flat_map(|group| match group {
                 Group::Classic(group) => group.end(timers),
                 group => {
-                    // Other groups answer immediately, so they have no pending requests.
                     timers.cancel(Timer::Group(group.id().into()));
-                    Vec::new()
+                    // Apart from an operator's request to a share group, nothing waits in these.
+                    let Group::Share(group) = group else { return Vec::new() };
+                    Vec::from_iter(group.waiting())
                 }
             })
             .collect()
@@ -340,9 +342,7 @@ impl Groups {
             }
             GroupRecord::GroupMetadata { key, value: None } => self.remove_group(&key.group),
             record if streams::group_of(&record).is_some() => self.apply_streams(&record),
-            GroupRecord::ShareGroupMetadata { key, value } => {
-                self.apply_foreign(&key.group_id, value.is_some());
-            }
+            record if Self::is_of_share_group(&record) => self.apply_share(record),
             record => self.apply_consumer(&record),
         }
     }

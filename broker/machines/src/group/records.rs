@@ -2,8 +2,10 @@
 
 pub use ringlog_wire::records::group::{
     GroupMetadataKey, GroupMetadataValue, GroupRecord, MemberMetadata, OffsetCommitKey,
-    OffsetCommitValue,
+    OffsetCommitValue, TopicPartition,
 };
+
+use super::assignor::Partitions;
 
 /// The most bytes that a record needs besides its key and value: lengths, attributes and deltas.
 const RECORD_OVERHEAD: usize = 32;
@@ -24,6 +26,20 @@ pub(crate) fn offset(
 /// The record of a classic group, or its tombstone if `value` is `None`.
 pub(crate) fn group(group: &str, value: Option<GroupMetadataValue>) -> GroupRecord {
     GroupRecord::GroupMetadata { key: GroupMetadataKey { group: group.to_owned() }, value }
+}
+
+/// An assignment in the form that records have.
+pub(crate) fn stored_partitions(partitions: &Partitions) -> Vec<TopicPartition> {
+    let topics = partitions.iter().map(|(id, indexes)| TopicPartition {
+        topic_id: *id,
+        partitions: indexes.iter().copied().collect(),
+    });
+    topics.collect()
+}
+
+/// The assignment that a record has.
+pub(crate) fn read_partitions(topics: &[TopicPartition]) -> Partitions {
+    topics.iter().map(|it| (it.topic_id, it.partitions.iter().copied().collect())).collect()
 }
 
 /// An upper bound on the bytes that a record takes in a batch.

@@ -1,12 +1,18 @@
 //! The rules that consumer, share and streams groups have in common. The members of all three
 //! send one kind of heartbeat, and the coordinator computes their assignments.
 
-use ringlog_wire::ErrorCode;
+use std::collections::BTreeSet;
 
+use ringlog_wire::api::consumer_group_describe::{Assignment, TopicPartitions};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use super::assignor::Partitions;
 use super::config::MEMBER_ID_BYTES_MAX;
 use super::consumer::GroupError;
 use super::kind::Committer;
 use super::records::{self, GroupRecord};
+use crate::access::{KeptRights, Operation, Resource};
+use crate::coordinator::TopicsView;
 
 /// The first OffsetCommit version that carries a member epoch.
 pub(super) const COMMIT_WITH_EPOCH_VERSION: i16 = 9;
@@ -101,4 +107,32 @@ pub(super) fn is_target_fresh(now_ms: i64, target_ms: i64, interval_ms: i32) -> 
 pub(super) fn needs_no_member(who: Committer, is_empty: bool) -> bool {
     let is_nameless = who.generation == -1 && who.member_id.is_empty() && who.instance_id.is_none();
     (who.generation < 0 && is_empty) || (who.transactional && is_nameless)
+}
+
+/// Whether a client with these `rights` may describe the topic.
+pub(super) fn may_see(rights: Option<&KeptRights>, topic: &str) -> bool {
+    rights.is_none_or(|it| it.allows(Operation::Describe, Resource::topic(topic)))
+}
+
+/// Checks that a member may be sent an assignment of these topics. Fails with
+/// TOPIC_AUTHORIZATION_FAILED.
+pub(super) fn may_see_all(
+    rights: Option<&KeptRights>,
+    topics: &BTreeSet<String>,
+) -> Result<(), GroupError> {
+    if topics.iter().all(|name| may_see(rights, name)) {
+        return Ok(());
+    }
+    let message = "The member may not describe all topics of its subscription.";
+    Err(GroupError::new(ErrorCode::TopicAuthorizationFailed, message))
+}
+
+/// An assignment as the description of a group shows it. Topics that are gone are left out.
+pub(super) fn described_assignment(partitions: &Partitions, topics: &dyn TopicsView) -> Assignment {
+    let of_topic = |(id, of): (&Uuid, &BTreeSet<i32>)| {
+        let (name, _) = topics.with_id(*id)?;
+        let partitions = of.iter().copied().collect();
+        Some(TopicPartitions { topic_id: *id, topic_name: name.to_string(), partitions })
+    };
+    Assignment { topic_partitions: partitions.iter().filter_map(of_topic).collect() }
 }

@@ -23,7 +23,7 @@ pub struct GroupSummary {
     pub state: &'static str,
     /// The number of members.
     pub members: usize,
-    /// The generation of a classic group, or the epoch of a consumer group (KIP-848).
+    /// The generation of a classic group, or the epoch of another kind of group.
     pub epoch: i32,
     /// Whether the group has members, or has committed an offset in the last 24 hours.
     pub is_active: bool,
@@ -66,6 +66,7 @@ impl Groups {
             Group::Streams(group) => (group.member_count(), group.epoch()),
             Group::Classic(group) => (group.members().count(), group.generation()),
             Group::Consumer(group) => (group.members().len(), group.epoch()),
+            Group::Share(group) => (group.size(), group.epoch()),
         };
         let (mut topics, mut is_active) = (Vec::new(), members > 0);
         for (name, partitions) in self.offsets.of_group(id).into_iter().flatten() {

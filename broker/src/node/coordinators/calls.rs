@@ -14,6 +14,7 @@ use ringlog_machines::slab::{Key, Slab};
 use ringlog_wire::error::ErrorCode;
 
 use super::share_calls::ShareStateCalls;
+use super::share_offsets::ShareOffsetCalls;
 use crate::api::ReplyTo;
 use crate::api::outcome::{CoordinatorAnswers, CoordinatorCall, Respond, Weight};
 use crate::config::Config;
@@ -97,6 +98,8 @@ pub struct CoordinatorCalls {
     commit_bytes: usize,
     /// The shard's own calls to share coordinators.
     pub share_state: ShareStateCalls,
+    /// The DescribeShareGroupOffsets requests.
+    pub share_offsets: ShareOffsetCalls,
 }
 
 impl CoordinatorCalls {

@@ -15,6 +15,8 @@ mod offsets;
 mod producer_ids;
 mod pruning;
 pub mod share_calls;
+mod share_groups;
+mod share_offsets;
 mod stalls;
 mod summaries;
 
@@ -110,6 +112,8 @@ pub struct Coordinators {
     callers: Slab<PendingCaller>,
     /// Transactional commits that wait for their transaction's coordinator.
     verifying: Slab<offsets::Verification>,
+    /// The calls of share groups that wait for share coordinators.
+    group_calls: Slab<share_groups::GroupCall>,
     /// Producer ids for transactional and idempotent producers.
     pub producer_ids: ProducerIdPool,
     /// The metadata offset of the last change to any topic.
@@ -235,17 +239,6 @@ impl Coordinators {
         }
         self.keep_query(cx, ticket, &event);
         let is_under_min_isr = cx.logs.get(slot).is_some_and(|it| it.partition.is_under_min_isr());
-        let foreign = self.by_log.get(&slot).and_then(|it| it.machine.foreign_refusal(&event));
-        if let Some((group, code)) = foreign {
-            if cx.lines.allow() {
-                tracing::warn!(
-                    group,
-                    "a request is refused, because its id belongs to a share or streams group: \
-                     delete that group while an Apache broker coordinates it"
-                );
-            }
-            return self.answer_caller(cx, ticket, Err(code));
-        }
         match event {
             // A commit's records would stall the log, and so the heartbeats of all its groups.
             Event::Group(group::Event::Commit { .. } | group::Event::TxnCommit { .. })
@@ -412,6 +405,7 @@ impl Coordinators {
                 let Some(incarnation) = self.incarnation_of(slot) else { return };
                 cx.emit(event::Event::WriteMarkers((slot, incarnation), markers));
             }
+            Command::CallState(call) => self.call_state(cx, slot, call),
             Command::Prune(before) => self.begin_pruning(cx, slot, before),
         }
     }

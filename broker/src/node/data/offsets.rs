@@ -21,7 +21,7 @@ use crate::node::context::Context;
 use crate::node::data::PARTS_WAIT_MAX;
 use crate::node::disk::read::{ColdRead, ReadFor};
 use crate::node::disk::reader::DiskReader;
-use crate::node::event::Event;
+use crate::node::event::{EndLookup, Event};
 use crate::node::message::Message;
 use crate::node::tier::reads::{self, Blocked, Step};
 
@@ -31,6 +31,8 @@ enum Origin {
     Shard(usize, Key, Weak<()>),
     /// The share partition with this key, on this shard.
     Share(Key),
+    /// A DescribeShareGroupOffsets request, which needs no search.
+    Lag(Key),
 }
 
 /// A ListOffsets request, or another shard's part of one.
@@ -74,6 +76,20 @@ impl OffsetLookups {
         slot: Key,
     ) {
         self.look_up_offsets(cx, Origin::Share(share), vec![lookup], vec![Ok(Place::Leader(slot))]);
+    }
+
+    /// Looks up the high watermarks of partitions that this broker leads.
+    pub fn find_ends(&mut self, cx: &mut Context<'_>, EndLookup { call, partitions }: EndLookup) {
+        let lookups = (0..).zip(partitions).map(|(entry, (_, of))| OffsetLookup {
+            entry,
+            of,
+            leader_epoch: -1,
+            timestamp: LATEST,
+            isolation: Isolation::Uncommitted,
+            is_for_any_replica: false,
+            timeout: None,
+        });
+        self.place_and_look_up(cx, Origin::Lag(call), lookups.collect());
     }
 
     /// Whether that lookup is still in progress.
@@ -143,7 +159,7 @@ impl OffsetLookups {
         let wanted = match &origin {
             Origin::Client(.., wanted) => Arc::downgrade(wanted),
             Origin::Shard(.., wanted) => Weak::clone(wanted),
-            Origin::Share(_) => Weak::new(),
+            Origin::Share(_) | Origin::Lag(_) => Weak::new(),
         };
         let wait = lookups.first().and_then(|it| it.timeout).unwrap_or(Duration::MAX);
         let wait = wait.min(PARTS_WAIT_MAX);
@@ -223,7 +239,7 @@ impl OffsetLookups {
     /// Whether the client that asked is still there.
     pub fn is_wanted(&self, request: Key) -> bool {
         match self.pending.get(request).map(|pending| &pending.origin) {
-            Some(Origin::Client(..) | Origin::Share(_)) => true,
+            Some(Origin::Client(..) | Origin::Share(_) | Origin::Lag(_)) => true,
             Some(Origin::Shard(_, _, wanted)) => wanted.strong_count() > 0,
             None => false,
         }
@@ -254,7 +270,8 @@ impl OffsetLookups {
     }
 
     fn answer(&mut self, cx: &mut Context<'_>, request: Key) {
-        let Some(PendingOffsets { origin, results, .. }) = self.pending.remove(request) else {
+        let Some(PendingOffsets { origin, lookups, results, .. }) = self.pending.remove(request)
+        else {
             return;
         };
         match origin {
@@ -263,6 +280,13 @@ impl OffsetLookups {
             }
             Origin::Share(share) => cx.emit(Event::ShareStartFound(share, results[0])),
             Origin::Client(to, respond, _) => cx.respond((to, respond), results),
+            Origin::Lag(request) => {
+                let end = |it: OffsetFound| {
+                    if it.error.is_none() { Ok(it.offset) } else { Err(it.error) }
+                };
+                let ends = lookups.iter().map(|it| it.of).zip(results.into_iter().map(end));
+                cx.post(cx.world.shard, Message::EndsFound { request, ends: ends.collect() });
+            }
         }
     }
 
@@ -274,12 +298,21 @@ impl OffsetLookups {
         (request, wanted): (Key, Weak<()>),
         lookups: Vec<OffsetLookup>,
     ) {
+        self.place_and_look_up(cx, Origin::Shard(from, request, wanted), lookups);
+    }
+
+    fn place_and_look_up(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        lookups: Vec<OffsetLookup>,
+    ) {
         let place = |lookup: &OffsetLookup| {
             let place = cx.world.place(lookup.of);
             place.ok_or(ErrorCode::UnknownTopicOrPartition)
         };
         let places = lookups.iter().map(place).collect();
-        self.look_up_offsets(cx, Origin::Shard(from, request, wanted), lookups, places);
+        self.look_up_offsets(cx, origin, lookups, places);
     }
 
     /// Another shard has found its part.

@@ -2,8 +2,9 @@
 //! [`transactions`] sends markers and verifications, and [`share_state`] calls their share
 //! coordinators. Requests from other brokers arrive like any client's requests.
 //!
-//! A shard has at most seven connections to each broker, however many partitions they share.
+//! A shard has at most eight connections to each broker, however many partitions they share.
 
+mod ends;
 pub mod link;
 pub mod resolver;
 mod share_state;
@@ -20,7 +21,7 @@ use self::link::Link;
 use self::share_state::StateSender;
 use self::transactions::Sender;
 use crate::node::context::Context;
-use crate::node::event::{RemoteMarker, RemoteStateCall, Verification};
+use crate::node::event::{EndLookup, RemoteMarker, RemoteStateCall, Verification};
 use crate::node::replication::follower::Follower;
 
 /// The connections to one broker. Markers wait for replication, so verifications have their own.
@@ -28,12 +29,13 @@ struct Peer {
     follower: Follower,
     markers: Sender<RemoteMarker>,
     verifications: Sender<Verification>,
+    ends: Sender<EndLookup>,
     share_state: StateSender,
 }
 
 impl Peer {
-    fn links(&self) -> [&Link; 3] {
-        [&self.follower.link, &self.markers.link, &self.verifications.link]
+    fn links(&self) -> [&Link; 4] {
+        [&self.follower.link, &self.markers.link, &self.verifications.link, &self.ends.link]
     }
 
     fn all_links(&self) -> impl Iterator<Item = &Link> {
@@ -43,8 +45,10 @@ impl Peer {
     /// Updates the broker's address. A fenced broker has no address, so pending calls fail at once
     /// and their callers look up the new leader.
     fn locate(&mut self, cx: &mut Context<'_>, id: i32) {
-        let links = [&mut self.follower.link, &mut self.markers.link, &mut self.verifications.link];
-        for link in links.into_iter().chain(self.share_state.links_mut()) {
+        let Peer { follower, markers, verifications, ends, share_state } = self;
+        let links =
+            [&mut follower.link, &mut markers.link, &mut verifications.link, &mut ends.link];
+        for link in links.into_iter().chain(share_state.links_mut()) {
             link.set_address(cx.core, cx.world.address_of(id));
         }
     }
@@ -64,6 +68,7 @@ impl Peers {
                 follower: Follower::new(link("fetcher"), id),
                 markers: Sender::new(link("markers")),
                 verifications: Sender::new(link("verifications")),
+                ends: Sender::new(link("share-lag")),
                 share_state: StateSender::new(|| link("share-state")),
             };
             peer.locate(cx, id);
@@ -105,6 +110,11 @@ impl Peers {
         self.peer(cx, id).share_state.push(call);
     }
 
+    /// Asks broker `id` for the high watermarks of partitions that it leads.
+    pub fn find_ends(&mut self, cx: &mut Context<'_>, id: i32, lookup: EndLookup) {
+        self.peer(cx, id).ends.push(cx.core.now(), lookup);
+    }
+
     /// Sends what can be sent, at the end of a turn.
     pub fn poll(&mut self, cx: &mut Context<'_>) {
         let cluster = &cx.shared.cluster;
@@ -112,6 +122,7 @@ impl Peers {
             peer.follower.poll(cx);
             peer.markers.poll(cx, &cluster.resolver);
             peer.verifications.poll(cx, &cluster.resolver);
+            peer.ends.poll(cx, &cluster.resolver);
             peer.share_state.poll(cx);
         }
     }
@@ -134,9 +145,10 @@ impl Peers {
     pub fn received(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) {
         for peer in self.by_id.values_mut() {
             match peer.links().map(|link| link.owns(conn)) {
-                [true, _, _] => peer.follower.received(cx, conn, bytes),
-                [_, true, _] => peer.markers.received(cx, bytes),
-                [_, _, true] => peer.verifications.received(cx, bytes),
+                [true, ..] => peer.follower.received(cx, conn, bytes),
+                [_, true, ..] => peer.markers.received(cx, bytes),
+                [.., true, _] => peer.verifications.received(cx, bytes),
+                [.., true] => peer.ends.received(cx, bytes),
                 _ => peer.share_state.received(cx, conn, bytes),
             }
         }
@@ -153,9 +165,10 @@ impl Peers {
     pub fn closed(&mut self, cx: &mut Context<'_>, conn: ConnId, why: CloseReason) {
         for peer in self.by_id.values_mut() {
             match peer.links().map(|link| link.owns(conn)) {
-                [true, _, _] => peer.follower.closed(cx, why),
-                [_, true, _] => peer.markers.closed(cx, why),
-                [_, _, true] => peer.verifications.closed(cx, why),
+                [true, ..] => peer.follower.closed(cx, why),
+                [_, true, ..] => peer.markers.closed(cx, why),
+                [.., true, _] => peer.verifications.closed(cx, why),
+                [.., true] => peer.ends.closed(cx, why),
                 _ => peer.share_state.closed(cx, conn, why),
             }
         }

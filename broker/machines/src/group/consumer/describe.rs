@@ -1,18 +1,16 @@
 //! A group as ConsumerGroupDescribe and ListGroups show it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use ringlog_wire::Uuid;
 use ringlog_wire::api::consumer_group_describe::{
-    Assignment, DescribedGroup, MEMBER_CLASSIC, MEMBER_CONSUMER, Member as DescribedMember,
-    TopicPartitions,
+    DescribedGroup, MEMBER_CLASSIC, MEMBER_CONSUMER, Member as DescribedMember,
 };
 
 use super::ConsumerGroup;
 use super::Context;
 use super::member::Member;
-use crate::coordinator::TopicsView;
 use crate::group::assignor::Partitions;
+use crate::group::rules::described_assignment;
 
 impl ConsumerGroup {
     /// The group, its members, and their current and target assignments. Topics that are gone are
@@ -52,13 +50,4 @@ impl ConsumerGroup {
             member_type: if member.is_classic() { MEMBER_CLASSIC } else { MEMBER_CONSUMER },
         }
     }
-}
-
-fn described_assignment(partitions: &Partitions, topics: &dyn TopicsView) -> Assignment {
-    let of_topic = |(id, of): (&Uuid, &BTreeSet<i32>)| {
-        let (name, _) = topics.with_id(*id)?;
-        let partitions = of.iter().copied().collect();
-        Some(TopicPartitions { topic_id: *id, topic_name: name.to_string(), partitions })
-    };
-    Assignment { topic_partitions: partitions.iter().filter_map(of_topic).collect() }
 }

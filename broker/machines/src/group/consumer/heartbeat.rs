@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_wire::Uuid;
 use ringlog_wire::api::consumer_group_heartbeat::{
     Assignment, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, EPOCH_JOIN,
     EPOCH_LEAVE, EPOCH_LEAVE_STATIC, TopicPartitions,
 };
 use ringlog_wire::records::group::GroupRecord;
-use ringlog_wire::{ErrorCode, Uuid};
 
 use super::member::{LEAVE_GROUP_STATIC_EPOCH, Member, MemberState};
 use super::reconcile::Goal;
@@ -15,7 +15,7 @@ use super::resolving::Resolving;
 use super::step::Context;
 use super::target::{Bumped, Change};
 use super::{Answer, Client, ConsumerGroup, GroupError, check, records};
-use crate::access::{KeptRights, Operation, Resource};
+use crate::access::KeptRights;
 use crate::group::assignor::Partitions;
 use crate::group::deadlines::TimerKind;
 use crate::group::rules;
@@ -115,9 +115,8 @@ impl ConsumerGroup {
         let always_tells = rights.is_some() && member.regex().is_some();
         let tells = joins || is_full || decided.assignment_changed || always_tells;
         // Other members get an assignment only once, so they would never learn what it leaves out.
-        if tells && !always_tells && !member.topics.iter().all(|name| may_see(rights, name)) {
-            let message = "The member may not describe all topics of its subscription.";
-            return Err(GroupError::new(ErrorCode::TopicAuthorizationFailed, message));
+        if tells && !always_tells {
+            rules::may_see_all(rights, &member.topics)?;
         }
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(member.id.clone()),
@@ -350,14 +349,11 @@ fn updated(before: &Member, client: &Client, request: &ConsumerGroupHeartbeatReq
     member
 }
 
-fn may_see(rights: Option<&KeptRights>, topic: &str) -> bool {
-    rights.is_none_or(|it| it.allows(Operation::Describe, Resource::topic(topic)))
-}
-
 /// The member's assignment, without the topics that `rights` hide. Its regular expression may have
 /// been resolved, or its group upgraded, with the rights of another member.
 fn assignment(at: &Context<'_>, member: &Member, rights: Option<&KeptRights>) -> Assignment {
-    let is_visible = |id| at.topics.with_id(id).is_some_and(|(name, _)| may_see(rights, name));
+    let is_visible =
+        |id| at.topics.with_id(id).is_some_and(|(name, _)| rules::may_see(rights, name));
     let shown = member.assigned.iter().filter(|(id, _)| rights.is_none() || is_visible(**id));
     let of_topic = |(topic, of): (&Uuid, &BTreeMap<i32, i32>)| TopicPartitions {
         topic_id: *topic,

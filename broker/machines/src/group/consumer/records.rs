@@ -1,20 +1,18 @@
 //! The records that a consumer group writes, exactly those of Kafka 4.3.
 
-use std::collections::BTreeSet;
-
-use ringlog_wire::Uuid;
 use ringlog_wire::records::group::{
     ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupMemberMetadataKey,
     ConsumerGroupMetadataKey, ConsumerGroupMetadataValue, ConsumerGroupPartitionMetadataKey,
     ConsumerGroupRegularExpressionKey, ConsumerGroupRegularExpressionValue,
     ConsumerGroupTargetAssignmentMemberKey, ConsumerGroupTargetAssignmentMemberValue,
     ConsumerGroupTargetAssignmentMetadataKey, ConsumerGroupTargetAssignmentMetadataValue,
-    GroupRecord, TopicPartition,
+    GroupRecord,
 };
 
 use super::member::Member;
 use super::{ConsumerGroup, Resolved};
 use crate::group::assignor::Partitions;
+use crate::group::records::stored_partitions;
 
 pub(super) fn group_epoch(group: &str, epoch: i32, metadata_hash: i64) -> GroupRecord {
     let key = ConsumerGroupMetadataKey { group_id: group.to_string() };
@@ -67,11 +65,7 @@ fn target_key(group: &str, member: &str) -> ConsumerGroupTargetAssignmentMemberK
 }
 
 pub(super) fn target(group: &str, member: &str, partitions: &Partitions) -> GroupRecord {
-    let of_topic = |(topic, of): (&Uuid, &BTreeSet<i32>)| TopicPartition {
-        topic_id: *topic,
-        partitions: of.iter().copied().collect(),
-    };
-    let topic_partitions = partitions.iter().map(of_topic).collect();
+    let topic_partitions = stored_partitions(partitions);
     let value = Some(ConsumerGroupTargetAssignmentMemberValue { topic_partitions });
     GroupRecord::ConsumerGroupTargetAssignmentMember { key: target_key(group, member), value }
 }

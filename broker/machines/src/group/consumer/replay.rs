@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
-use ringlog_wire::records::group::{ConsumerGroupTargetAssignmentMemberValue, GroupRecord};
+use ringlog_wire::records::group::GroupRecord;
 
 use super::member::{Epochs, Member};
 use super::{ConsumerGroup, Resolved, Subscribers};
 use crate::group::assignor::Partitions;
+use crate::group::records::read_partitions;
 
 impl ConsumerGroup {
     /// Applies one record. Records of other group types are ignored.
@@ -45,7 +46,9 @@ impl ConsumerGroup {
                 (self.target_epoch, self.target_ms) = epoch_and_time.unwrap_or((-1, 0));
             }
             GroupRecord::ConsumerGroupTargetAssignmentMember { key, value } => match value {
-                Some(value) => self.put_target(&key.member_id, Some(target(value))),
+                Some(value) => {
+                    self.put_target(&key.member_id, Some(read_partitions(&value.topic_partitions)))
+                }
                 None => self.put_target(&key.member_id, None),
             },
             GroupRecord::ConsumerGroupCurrentMemberAssignment { key, value: Some(value) } => {
@@ -232,11 +235,6 @@ fn decrement(counts: &mut BTreeMap<String, usize>, key: &str) {
     if *count.get() == 0 {
         count.remove();
     }
-}
-
-fn target(value: &ConsumerGroupTargetAssignmentMemberValue) -> Partitions {
-    let topics = value.topic_partitions.iter();
-    topics.map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect())).collect()
 }
 
 fn is_tombstone(record: &GroupRecord) -> bool {

@@ -184,7 +184,7 @@ fn a_heartbeat_that_is_refused_leaves_nothing() {
     assert_eq!((bench.groups.bytes(), bench.log.len(), bench.kind()), (0, 0, None));
     bench.commit(8, commits("a", &[(0, 1)]));
     assert_eq!(bench.beat(&bad).error_code, ErrorCode::InvalidRegularExpression);
-    assert_eq!(bench.kind(), Some("Classic"));
+    assert_eq!(bench.kind(), Some("classic"));
     assert_eq!(bench.beat(&alive("one", 5)).error_code, ErrorCode::GroupIdNotFound);
 }
 
@@ -425,7 +425,7 @@ fn offsets_of_deleted_topics_go_from_groups_with_members() {
     bench.step(Event::TopicsDeleted(vec![DeletedTopic { name: "a".to_owned(), id }]));
     bench.pass(1);
     assert_eq!(bench.fetch("a", &[0], true), [(-1, NONE)]);
-    assert_eq!(bench.kind(), Some("Consumer"));
+    assert_eq!(bench.kind(), Some("consumer"));
     bench.check_log();
 }
 

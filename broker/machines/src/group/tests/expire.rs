@@ -78,7 +78,8 @@ fn in_a_stable_group_only_what_nobody_reads_expires() {
     // While a group rebalances nothing expires.
     commit_as(&mut bench, &members[0], "b");
     bench.newcomer();
-    bench.groups.sweep(bench.now_ms + 5_000, &mut Output::default());
+    let now = Now { now_ms: bench.now_ms + 5_000, topics: &bench.topics };
+    bench.groups.sweep(now, &mut Output::default());
     assert_eq!(bench.fetch("b", &[0], true), [(7, NONE)]);
 }
 
@@ -191,19 +192,5 @@ fn a_topic_does_not_inherit_offsets_when_the_coordinator_missed_the_deletion() {
     bench.commit(8, commits("a", &[(0, 7)]));
     bench.topics.0.insert("a".to_owned(), (uuid(77), 4));
     bench.restart();
-    assert_eq!(bench.fetch("a", &[0], true), [(-1, NONE)]);
-}
-
-#[test]
-fn offsets_of_a_streams_group_stay_until_the_group_is_deleted() {
-    let mut bench = Bench::new();
-    let request = commits("a", &[(0, 7)]);
-    let id = request.group_id.clone();
-    bench.commit(8, request);
-    bench.groups.apply_foreign(&id, true);
-    bench.pass(2 * RETENTION);
-    assert_eq!(bench.fetch("a", &[0], true), [(7, NONE)]);
-    bench.groups.apply_foreign(&id, false);
-    bench.pass(2 * CHECK);
     assert_eq!(bench.fetch("a", &[0], true), [(-1, NONE)]);
 }

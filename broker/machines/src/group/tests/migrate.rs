@@ -82,7 +82,7 @@ fn a_classic_group_that_nobody_is_in_makes_place() {
     let mut bench = Bench::of_consumers();
     bench.commit(8, commits("a", &[(0, 7)]));
     let told = bench.good_beat(&first("one", &["a"]));
-    assert_eq!((told.member_epoch, bench.kind()), (2, Some("Consumer")));
+    assert_eq!((told.member_epoch, bench.kind()), (2, Some("consumer")));
     let expected = ["-group", "member", "epoch", "target", "target epoch", "current"];
     assert_eq!(last_kinds(&bench, 6), expected);
     assert_eq!(bench.fetch("a", &[0], true), [(7, NONE)], "its offsets stay");
@@ -95,9 +95,9 @@ fn a_consumer_group_that_nobody_is_in_makes_place() {
     bench.good_beat(&first("one", &["a"]));
     bench.good_beat(&alive("one", -1));
     assert_eq!(bench.join_error(asks("one")), ErrorCode::UnknownMemberId);
-    assert_eq!(bench.kind(), Some("Consumer"));
+    assert_eq!(bench.kind(), Some("consumer"));
     assert_eq!(bench.join_error(asks("")), ErrorCode::MemberIdRequired);
-    assert_eq!(bench.kind(), Some("Classic"));
+    assert_eq!(bench.kind(), Some("classic"));
     assert_eq!(last_kinds(&bench, 4), ["-target epoch", "-partitions", "-epoch", "group"]);
     bench.check_log();
     bench.restart();
@@ -189,7 +189,7 @@ fn a_group_that_cannot_be_converted_stays() {
         let waits = bench.newcomer();
         let (log, told) = (bench.log.clone(), bench.beat(&first("new", &["a"])));
         assert_eq!(told.error_code, ErrorCode::GroupIdNotFound);
-        assert!(bench.waits(waits) && bench.log == log && bench.kind() == Some("Classic"));
+        assert!(bench.waits(waits) && bench.log == log && bench.kind() == Some("classic"));
         assert_eq!(bench.heartbeat(&members[0]), ErrorCode::RebalanceInProgress);
     }
     // A group is not upgraded if its members' assignments cannot be decoded.
@@ -224,7 +224,7 @@ fn when_the_last_consumer_leaves_a_classic_group_is_left() {
             bench.good_beat(&alive("new", epoch));
             bench.pass(1);
         }
-        assert_eq!((bench.kind(), bench.state()), (Some("Classic"), "PreparingRebalance"));
+        assert_eq!((bench.kind(), bench.state()), (Some("classic"), "PreparingRebalance"));
         let expected = ["-partitions", "-epoch", "group"];
         assert_eq!(last_kinds(&bench, 3), expected);
         for member in &last {
@@ -247,7 +247,7 @@ fn without_leave_to_go_back_a_consumer_group_stays_one() {
     let members = two(&mut bench);
     bench.good_beat(&first("new", &["a"]));
     bench.good_beat(&alive("new", -1));
-    assert_eq!((bench.kind(), bench.consumers().members().len()), (Some("Consumer"), 2));
+    assert_eq!((bench.kind(), bench.consumers().members().len()), (Some("consumer"), 2));
     for member in &members {
         again(&mut bench, &member.member_id);
     }
@@ -270,7 +270,7 @@ fn without_leave_to_go_back_a_consumer_group_stays_one() {
     assert!(told.members.iter().all(|told| told.error_code.is_none()) && told.members.len() == 2);
     assert_eq!(bench.consumers().state().name(), "Empty");
     assert_eq!(bench.join_error(asks("")), ErrorCode::MemberIdRequired);
-    assert_eq!(bench.kind(), Some("Classic"));
+    assert_eq!(bench.kind(), Some("classic"));
     bench.check_log();
 }
 
@@ -285,7 +285,7 @@ fn a_static_member_that_returns_to_the_classic_protocol_ends_the_consumer_group(
     bench.good_beat(&away);
     let ticket = bench.join(asks("").instance("i"));
     let told = bench.joined(ticket);
-    assert_eq!((told.error_code, bench.kind()), (NONE, Some("Classic")));
+    assert_eq!((told.error_code, bench.kind()), (NONE, Some("classic")));
     assert_eq!(bench.group().members().count(), 1);
     bench.check_log();
     let ticket = bench.sync(&told, &[]);

@@ -132,6 +132,7 @@ pub(super) fn written_consumers(groups: &Groups) -> BTreeMap<String, String> {
     let tell = |group: &Group| match group {
         Group::Streams(group) => Some((group.id().to_owned(), group.durable())),
         Group::Consumer(group) => Some((group.id().to_owned(), group.durable())),
+        Group::Share(group) => Some((group.id().to_owned(), group.durable())),
         _ => None,
     };
     groups.groups.values().filter_map(tell).collect()

@@ -1,0 +1,173 @@
+//! Members, their epochs and their assignments.
+
+use ringlog_wire::api::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use ringlog_wire::api::join_group::JoinGroupRequest;
+use ringlog_wire::api::offset_delete::OffsetDeleteRequest;
+
+use super::*;
+use crate::group::tests::commits;
+
+#[test]
+fn partitions_are_assigned_once_their_states_exist() {
+    let mut it = Fixture::new();
+    let joined = it.beat("m", 0, &["a", "missing"]);
+    assert_eq!((joined.member_epoch, joined.heartbeat_interval_ms), (2, 5_000));
+    assert_eq!(assigned(&joined), Some(vec![]));
+    assert_eq!(it.types_since(0), [10, 11, 13, 12, 14, 15], "Kafka's records in Kafka's order");
+    assert_eq!(assigned(&it.beat("m", 2, &[])), None);
+    it.finish(&[]);
+    assert_eq!(it.states[&a(3)], (2, -1));
+
+    let told = it.beat("m", 2, &[]);
+    assert_eq!((told.member_epoch, assigned(&told)), (3, Some((0..4).map(a).collect())));
+    it.restart();
+    let written = it.log.len();
+    assert_eq!(assigned(&it.beat("m", 3, &[])), None);
+    assert_eq!((it.log.len(), &it.call), (written, &None), "a restart changes nothing");
+
+    assert_eq!(it.beat("m", -1, &[]).member_epoch, -1);
+    assert_eq!(it.types_since(written), [-14, -13, -10, 11]);
+}
+
+#[test]
+fn bad_heartbeats_get_kafkas_errors() {
+    use ErrorCode::*;
+    let mut it = Fixture::new();
+    it.world.settings.max_size = 2;
+    let mut refusal = |request| {
+        let response = it.beat_with(request);
+        (response.error_code, response.error_message.unwrap_or_default())
+    };
+    let topics = Some(vec!["a".to_owned()]);
+    let join = |id| ShareGroupHeartbeatRequest {
+        subscribed_topic_names: topics.clone(),
+        ..heartbeat(id, 0)
+    };
+    let invalid = [
+        (heartbeat(" ", 1), "MemberId can't be empty."),
+        (
+            ShareGroupHeartbeatRequest { group_id: "".into(), ..join("m") },
+            "GroupId can't be empty.",
+        ),
+        (
+            ShareGroupHeartbeatRequest { rack_id: Some("".into()), ..join("m") },
+            "RackId can't be empty.",
+        ),
+        (heartbeat("m", 0), "SubscribedTopicNames must be set in first request."),
+        (heartbeat("m", -2), "MemberEpoch is invalid."),
+    ];
+    for (request, message) in invalid {
+        assert_eq!(refusal(request), (InvalidRequest, message.into()));
+    }
+    assert_eq!(refusal(heartbeat("m", 1)), (GroupIdNotFound, "Share group g not found.".into()));
+    assert_eq!(refusal(heartbeat("m", -1)), (GroupIdNotFound, "Group g not found.".into()));
+    assert_eq!(refusal(join("m")).0, None);
+    assert_eq!(refusal(heartbeat("x", 1)).0, UnknownMemberId);
+    assert_eq!(refusal(heartbeat("x", -1)).0, UnknownMemberId);
+    assert_eq!(refusal(heartbeat("m", 1)).0, FencedMemberEpoch);
+    assert_eq!(refusal(heartbeat("m", 3)).0, FencedMemberEpoch);
+    assert_eq!(refusal(join("n")).0, None);
+    assert_eq!(refusal(join("x")).0, GroupMaxSizeReached);
+    assert_eq!(refusal(join("m")).0, None, "a member of a full group may join again");
+}
+
+#[test]
+fn a_member_that_missed_a_response_gets_its_assignment_again() {
+    let mut it = Fixture::new();
+    it.beat("m", 0, &["b"]);
+    it.finish(&[]);
+    let lost = it.beat("m", 2, &[]);
+    assert_eq!((lost.member_epoch, assigned(&lost)), (3, Some(vec![b()])));
+    assert_eq!(it.beat("m", 2, &[]), lost);
+}
+
+#[test]
+fn a_silent_member_loses_its_partitions_after_its_session() {
+    let mut it = Fixture::new();
+    it.beat("m", 0, &["a"]);
+    it.finish(&[]);
+    let epoch = it.beat("n", 0, &["a"]).member_epoch;
+    it.pass(30_000);
+    it.restart();
+    it.pass(44_999);
+    assert_eq!(assigned(&it.beat("n", epoch, &["a"])).map(|it| it.len()), Some(2));
+    it.pass(1);
+    assert_eq!(assigned(&it.beat("n", epoch, &[])).map(|it| it.len()), Some(4));
+    assert_eq!(it.beat("m", 2, &[]).error_code, ErrorCode::UnknownMemberId);
+    it.pass(30 * 24 * 3_600_000);
+    assert_eq!(it.group().map(ShareGroup::size), Some(0), "an empty group stays");
+}
+
+#[test]
+fn a_dropped_topic_is_taken_away_before_the_next_target_is_due() {
+    let mut it = Fixture::new();
+    it.beat("m", 0, &["a", "b"]);
+    it.finish(&[]);
+    it.beat("m", 2, &[]);
+    it.world.settings.assignment_interval_ms = 1_000;
+    let told = it.beat("m", 3, &["b"]);
+    assert_eq!((told.member_epoch, assigned(&told)), (3, Some(vec![b()])));
+    it.pass(1_000);
+    assert_eq!(it.beat("m", 3, &[]).member_epoch, 4);
+}
+
+#[test]
+fn memory_is_bounded_and_known_members_go_on() {
+    let mut it = Fixture::new();
+    it.groups.limit_bytes(64 << 10);
+    let code = |n| it.beat(&format!("m{n}"), 0, &["missing"]).error_code;
+    assert_eq!((0..100).map(code).find(|code| !code.is_none()), Some(UNAVAILABLE));
+    assert!(it.groups.bytes() <= 48 << 10);
+    assert_eq!(it.beat("m0", 0, &["a"]).error_code, NONE);
+    it.set_topic("huge", 10_000);
+    it.finish(&[]);
+    assert_eq!(it.beat("m0", 0, &["huge"]).error_code, UNAVAILABLE);
+
+    it.groups.limit_bytes(usize::MAX);
+    it.groups.config.batch_bytes_max = 60_000;
+    assert_eq!(it.beat("m0", 0, &["huge"]).error_code, ErrorCode::UnknownServerError);
+}
+
+#[test]
+fn an_id_belongs_to_one_kind_of_group() {
+    use group::{Event, Response};
+    let mut it = Fixture::new();
+    it.beat("m", 0, &["missing"]);
+    it.beat("m", -1, &[]);
+    let (written, client, group_id) = (it.log.len(), Client::default, || "g".to_owned());
+
+    let request =
+        JoinGroupRequest { group_id: group_id(), session_timeout_ms: 9_000, ..Default::default() };
+    let join = it.ask(|to| Event::Join { to, client: client(), version: 5, request });
+    assert!(
+        matches!(join, Response::Join(it) if it.error_code == ErrorCode::InconsistentGroupProtocol)
+    );
+    let request = ConsumerGroupHeartbeatRequest {
+        group_id: group_id(),
+        member_id: "c".into(),
+        rebalance_timeout_ms: 1,
+        subscribed_topic_names: Some(vec![]),
+        topic_partitions: Some(vec![]),
+        ..Default::default()
+    };
+    let delete = OffsetDeleteRequest { group_id: group_id(), topics: vec![] };
+    for response in [
+        it.ask(|to| Event::ConsumerHeartbeat { to, client: client(), version: 1, request }),
+        it.ask(|to| Event::ConsumerDescribe { to, group_id: group_id() }),
+        it.ask(|to| Event::Describe { to, version: 6, group_id: group_id() }),
+        it.ask(|to| Event::Commit { to, version: 8, request: commits("a", &[(0, 7)]) }),
+        it.ask(|to| Event::DeleteOffsets { to, request: delete }),
+    ] {
+        assert!(format!("{response:?}").contains("GroupIdNotFound"), "{response:?}");
+    }
+    assert_eq!(it.log.len(), written);
+
+    let deleted = it.delete_group();
+    assert_eq!(it.outcome(deleted), Some(NONE));
+    it.ask(|to| Event::Commit { to, version: 8, request: commits("a", &[(0, 7)]) });
+    let refused = it.beat("m", 0, &["a"]);
+    assert_eq!(refused.error_message.as_deref(), Some("Group g is not a share group."));
+    for ticket in [it.alter(&[(a(0), 1)]), it.delete_offsets(&[a(0).0])] {
+        assert_eq!(it.outcome(ticket), Some(ErrorCode::GroupIdNotFound));
+    }
+}

@@ -1,0 +1,73 @@
+//! Sends the requests of share groups to the share coordinators, and gives each group all results
+//! of its call at once.
+
+use std::sync::Arc;
+
+use ringlog_machines::coordinator::Event;
+use ringlog_machines::group;
+use ringlog_machines::group::share::{self, PartitionId, StateCall, StateResults};
+use ringlog_machines::share::state::{ShareKey, StateResult};
+use ringlog_machines::slab::Key;
+
+use super::Coordinators;
+use crate::node::context::Context;
+use crate::node::event::{self, StateCaller};
+
+/// A share group's call that waits for results.
+pub(super) struct GroupCall {
+    /// The log and the incarnation of the group's coordinator.
+    coordinator: (Key, u64),
+    group_id: Arc<str>,
+    outstanding: usize,
+    results: StateResults,
+}
+
+impl Coordinators {
+    pub(super) fn call_state(&mut self, cx: &mut Context<'_>, slot: Key, call: StateCall) {
+        let Some(incarnation) = self.incarnation_of(slot) else { return };
+        let StateCall { group, requests } = call;
+        let call = self.group_calls.insert(GroupCall {
+            coordinator: (slot, incarnation),
+            group_id: group.clone(),
+            outstanding: requests.len(),
+            results: StateResults::new(),
+        });
+        for (id @ (topic, partition), request) in requests {
+            let key = ShareKey { group: group.clone(), topic, partition };
+            cx.emit(event::Event::AskShareState(StateCaller::Group(call, id), key, request));
+        }
+    }
+
+    /// A share coordinator has answered for one partition of a share group's call.
+    pub fn state_answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        (key, partition): (Key, PartitionId),
+        result: StateResult,
+    ) {
+        let Some(call) = self.group_calls.get_mut(key) else { return };
+        call.results.insert(partition, result.map(drop));
+        call.outstanding -= 1;
+        if call.outstanding > 0 {
+            return;
+        }
+        let Some(call) = self.group_calls.remove(key) else { return };
+        let GroupCall { coordinator: (slot, incarnation), group_id, results, .. } = call;
+        if self.incarnation_of(slot) != Some(incarnation) {
+            // The coordinator was reloaded meanwhile, and its log says what is unfinished.
+            return;
+        }
+        if let Some(error) = results.values().find_map(|it| it.as_ref().err())
+            && cx.lines.allow()
+        {
+            tracing::warn!(
+                group = &*group_id,
+                code = %error.code,
+                why = error.message.as_deref(),
+                "the state of a share group's partitions cannot be initialized or deleted"
+            );
+        }
+        let event = group::Event::Share(share::Event::StateAnswered { group_id, results });
+        self.decide(cx, slot, |machine, context| machine.step(Event::Group(event), context));
+    }
+}
