@@ -11,6 +11,7 @@ use twox_hash::XxHash3_64;
 
 use super::StreamsGroup;
 use super::member::Member;
+use super::tasks::Role;
 use crate::coordinator::TopicsView;
 
 /// Partitions by topic name.
@@ -46,18 +47,24 @@ impl StreamsGroup {
     /// process share an entry, because a client keeps only the last entry of an endpoint.
     pub(super) fn endpoints(&self, view: &dyn TopicsView) -> Vec<EndpointToPartitions> {
         let mut all: BTreeMap<(&str, u16), [Partitions<'_>; 2]> = BTreeMap::new();
+        // Sorting the tasks first saves a look at each topic for each member.
+        let mut by_subtopology: BTreeMap<&str, BTreeSet<_>> = BTreeMap::new();
         for member in self.members.values() {
             let Some(Endpoint { host, port }) = &member.metadata.user_endpoint else { continue };
-            let by_role = all.entry((host, *port)).or_default();
-            for (partitions, tasks) in by_role.iter_mut().zip(&member.current.assigned.0) {
-                for (subtopology, of) in tasks {
-                    for topic in self.topology.iter().flat_map(|it| it.input_topics(subtopology)) {
-                        // A topic may have fewer partitions than its subtopology has tasks.
-                        let count = view.named(topic).map_or(0, |(_, count)| count);
-                        for (partition, _) in of.range(..count) {
-                            partitions.entry(topic).or_default().insert(*partition);
-                        }
-                    }
+            let endpoint = (host.as_str(), *port);
+            all.entry(endpoint).or_default();
+            for (task, _) in member.current.assigned.iter().filter(|it| it.0.role != Role::Warmup) {
+                let tasks = by_subtopology.entry(task.subtopology).or_default();
+                tasks.insert((task.partition, task.role, endpoint));
+            }
+        }
+        for (subtopology, tasks) in by_subtopology {
+            for topic in self.topology.iter().flat_map(|it| it.input_topics(subtopology)) {
+                // A topic may have fewer partitions than its subtopology has tasks.
+                let count = view.named(topic).map_or(0, |(_, count)| count);
+                for &(partition, role, endpoint) in tasks.iter().take_while(|it| it.0 < count) {
+                    let partitions = &mut all.entry(endpoint).or_default()[role as usize];
+                    partitions.entry(topic).or_default().insert(partition);
                 }
             }
         }

@@ -1,6 +1,7 @@
 //! The test fixture: a coordinator with its log, and members that behave like Kafka Streams.
 
 mod assignment;
+mod junk;
 mod offsets;
 mod refusals;
 mod topics;
