@@ -172,7 +172,7 @@ fn the_previous_member_becomes_the_standby() {
 
 #[test]
 fn previous_targets_that_contradict_each_other_or_the_topology_do_no_harm() {
-    let mut group = Group::new(&[4], "aab", usize::MAX);
+    let mut group = Group::new(&[4], "aab", 1_000_000);
     for (_, target) in &mut group.members {
         target.active = of_zero(&[i32::MIN, -1, 0, 1, 4, i32::MAX]);
         target.active.insert("unknown".to_owned(), BTreeSet::from([0]));

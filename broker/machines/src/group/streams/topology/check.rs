@@ -127,6 +127,10 @@ fn validate_subtopology(subtopology: &Subtopology) -> Result<(), String> {
     if let Some(name) = repeated(internal_topics(subtopology).map(|topic| &topic.name)) {
         return Err(format!("defines the internal topic {name} more than once"));
     }
+    // The list of endpoints would repeat its work for each mention, in every heartbeat.
+    if let Some(name) = repeated(subtopology.source_topics.iter()) {
+        return Err(format!("reads the source topic {name} more than once"));
+    }
     for topic in internal_topics(subtopology) {
         let name = shown(&topic.name);
         if topic.partitions < 0 {

@@ -164,7 +164,7 @@ fn topics_that_cannot_be_copartitioned_are_reported() {
 
 #[test]
 fn invalid_topologies_get_precise_errors() {
-    let cases: [(&[&str], &str); 8] = [
+    let cases: [(&[&str], &str); 9] = [
         (&["__consumer_offsets a/b"], "Use of Kafka internal topics __consumer_offsets in a"),
         (&["a/b >.. +c"], "Topic names a/b,.. are not valid topic names."),
         (
@@ -175,6 +175,7 @@ fn invalid_topologies_get_precise_errors() {
         (&["a", "<r"], "never used as a sink topic"),
         (&["a", "+c"], "No source topics found for subtopology 1"),
         (&["a +c +c"], "Subtopology 0 defines the internal topic c more than once."),
+        (&["a b a"], "Subtopology 0 reads the source topic a more than once."),
         (&["<r:-1"], "Subtopology 0 gives topic r a negative partition count."),
     ];
     for (subtopologies, expected) in cases {
@@ -281,5 +282,5 @@ fn random_topologies_are_refused_or_get_what_they_ask_for() {
             assert_eq!(Some(count.tasks), most, "seed {seed}");
         }
     }
-    assert!(ready > 300, "only {ready} topologies were ready");
+    assert!(ready > 200, "only {ready} topologies were ready");
 }
