@@ -1,5 +1,5 @@
-//! Bugs that are planted on purpose, to show that the simulators of this crate
-//! find such bugs. Outside this crate's tests, [`Bug::is_planted`] is always `false`.
+//! Bugs that are planted on purpose, to show that the simulators of this crate find such bugs.
+//! Outside this crate's tests, [`Bug::is_planted`] is always `false`.
 
 /// One planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +56,12 @@ pub(crate) enum Bug {
     AssignInitializing,
     /// A share group repeats an initialization with the same state epoch.
     RepeatStateEpoch,
+    /// A member of a streams group counts as having given up a task that it still reports.
+    ReleaseUnrevokedTask,
+    /// A member of a streams group gets a task of which another member of its process has a copy.
+    TaskTwiceInProcess,
+    /// A member of a streams group is not told its tasks again after it has missed a response.
+    AssignmentSentOnce,
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use super::{Context, Effects, Heartbeat, StreamsGroup, check, records};
 use crate::group::consumer::GroupError;
 use crate::group::deadlines::TimerKind;
 use crate::group::rules;
+use crate::planted::Bug;
 
 /// The result of a heartbeat, computed but not yet applied to the group.
 #[derive(Default)]
@@ -183,6 +184,7 @@ impl StreamsGroup {
             owned.iter().count() != current.assigned.iter().count()
                 || owned.iter().any(|task| !current.assigned.contains(task))
         });
+        let is_behind = Bug::AssignmentSentOnce.corrupt(is_behind, false);
         let tells = request.member_epoch == EPOCH_JOIN || assignment_changed || is_behind;
         let [active_tasks, standby_tasks, warmup_tasks] =
             if tells { current.assigned.lists().map(Some) } else { [None, None, None] };

@@ -18,6 +18,7 @@ use super::StreamsGroup;
 use super::member::Current;
 use super::tasks::{Held, Owned, Role, Target, Task};
 use crate::group::consumer::GroupError;
+use crate::planted::Bug;
 
 /// The inputs for reconciling one member.
 pub(super) struct Goal<'a> {
@@ -59,7 +60,8 @@ impl Goal<'_> {
 
     /// Whether the member may still own any of these tasks.
     fn owns_any(&self, tasks: &Held) -> bool {
-        self.owned.is_none_or(|owned| owned.iter().any(|task| tasks.contains(task)))
+        let owns = self.owned.is_none_or(|owned| owned.iter().any(|task| tasks.contains(task)));
+        Bug::ReleaseUnrevokedTask.corrupt(owns, self.owned.is_none())
     }
 
     fn next(&self, member: &Current, epoch_while_revoking: i32) -> Current {
@@ -88,8 +90,9 @@ impl Goal<'_> {
     fn is_free(&self, task: Task<'_>) -> bool {
         let mut others = self.group.holders.of(task).filter(|(_, id)| *id != self.member_id);
         !others.any(|(role, id)| {
+            let shares_process = self.group.members[id].metadata.process_id == self.process_id;
             (role == Role::Active && task.role == Role::Active)
-                || self.group.members[id].metadata.process_id == self.process_id
+                || Bug::TaskTwiceInProcess.corrupt(shares_process, false)
         })
     }
 }

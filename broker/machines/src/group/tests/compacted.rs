@@ -49,6 +49,15 @@ fn cleanable(log: &[Entry]) -> Vec<Option<Keyed>> {
 }
 
 impl Cleaning {
+    /// Draws a compaction of the log below `end`.
+    fn random(random: &mut Random, end: usize) -> Cleaning {
+        // The ends of the log are drawn more often than other offsets.
+        let mut cuts = [(); 4].map(|()| random.index(2 * end + 1).saturating_sub(end / 2).min(end));
+        cuts.sort_unstable();
+        let [expired, from, to, mapped] = cuts;
+        Cleaning { expired, overtaken: from..to, mapped }
+    }
+
     /// Returns the offsets that survive compaction of a log that ends at `end`.
     fn left(&self, cleanable: &[Option<Keyed>], end: usize) -> Vec<usize> {
         let records = cleanable[..self.mapped].iter().enumerate();
@@ -84,17 +93,18 @@ fn load(log: &[Entry], offsets: Vec<usize>) -> impl PartialEq + std::fmt::Debug 
     (classic, written_consumers(&groups), groups.offsets.all())
 }
 
+/// Compacts `log` in one random way, and returns the offsets that are left.
+pub fn sample(log: &[Entry], random: &mut Random) -> Vec<usize> {
+    let cleanable = cleanable(log);
+    Cleaning::random(random, cleanable.len()).left(&cleanable, log.len())
+}
+
 /// Compacts `log` in several random ways, and asserts that each loads as the whole log does.
 pub fn check(log: &[Entry]) {
     let mut random = Random::new(log.len() as u64);
     let (expected, cleanable) = (load(log, (0..log.len()).collect()), cleanable(log));
-    let end = cleanable.len();
     for _ in 0..SAMPLES {
-        // The ends of the log are drawn more often than other offsets.
-        let mut cuts = [(); 4].map(|()| random.index(2 * end + 1).saturating_sub(end / 2).min(end));
-        cuts.sort_unstable();
-        let [expired, from, to, mapped] = cuts;
-        let cleaning = Cleaning { expired, overtaken: from..to, mapped };
+        let cleaning = Cleaning::random(&mut random, cleanable.len());
         assert_eq!(load(log, cleaning.left(&cleanable, log.len())), expected, "{cleaning:?}");
     }
 }

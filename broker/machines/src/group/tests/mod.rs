@@ -14,6 +14,7 @@ mod offsets;
 mod replay;
 mod sim;
 mod statics;
+mod streams_sim;
 mod sync;
 mod txn;
 
