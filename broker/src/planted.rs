@@ -39,6 +39,8 @@ pub enum Bug {
     IgnoreMarkerError,
     /// A group's coordinator takes an abort marker for a commit.
     CommitAbortedOffsets,
+    /// A share partition loads only its start offset.
+    ForgetShareBatches,
     /// Break 1: a fetch session drops the follower's last epoch, so no divergence is found.
     SessionForgetsEpoch,
     /// Break 2: metadata of a version that is newer than Ringlog's controllers write is skipped.
@@ -98,6 +100,7 @@ impl Bug {
         Bug::DecideEarly,
         Bug::IgnoreMarkerError,
         Bug::CommitAbortedOffsets,
+        Bug::ForgetShareBatches,
     ];
 
     /// Whether the simulation on this thread runs with this bug.

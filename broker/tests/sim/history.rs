@@ -49,6 +49,8 @@ pub struct History {
     pub scans: Vec<Scan>,
     /// The scans that ended in a storage error.
     pub unreadable_scans: Vec<Span>,
+    /// Present if the seed has a share group.
+    pub queue: Option<Queue>,
     /// The partitions that exist at the end of the run.
     pub final_partitions: BTreeSet<Partition>,
     /// From this time on no client writes, and everything is read once more.
@@ -179,7 +181,49 @@ pub struct Scan {
     pub records: BTreeMap<i64, usize>,
 }
 
+/// What the members of the share group have seen.
+#[derive(Default)]
+pub struct Queue {
+    pub read_committed: bool,
+    /// The ports of the brokers that know the group's settings.
+    pub configured: BTreeSet<u16>,
+    /// When each broker port got its first share fetch for a partition.
+    pub first_fetches: BTreeMap<(Partition, u16), Duration>,
+    pub deliveries: Vec<Delivery>,
+}
+
+/// A member of the share group has acquired one record.
+#[derive(Debug)]
+pub struct Delivery {
+    pub partition: Partition,
+    pub offset: i64,
+    /// The delivery count.
+    pub count: i16,
+    /// An index into [`History::batches`], and the checksum with which that batch has arrived.
+    pub batch: usize,
+    pub crc: u32,
+    /// The port of the broker that answered.
+    pub port: u16,
+    pub span: Span,
+    /// Whether that broker may have been replaced as the leader.
+    pub may_be_stale: bool,
+    /// The last acknowledge type that was sent.
+    pub verdict: Option<i8>,
+    /// When an acknowledgement other than a renewal was confirmed.
+    pub confirmed: Option<Duration>,
+}
+
 impl History {
+    /// Gives the seed a share group.
+    pub fn add_queue(&mut self) {
+        let read_committed = ringlog_shard::sim::random().percent(50);
+        self.queue = Some(Queue { read_committed, ..Queue::default() });
+    }
+
+    pub fn queue(&mut self) -> &mut Queue {
+        self.queue.as_mut().expect("the seed has a queue")
+    }
+
     pub fn new(durability: Durability) -> History {
         History {
             durability,
@@ -200,6 +244,7 @@ impl History {
             updates: Vec::new(),
             scans: Vec::new(),
             unreadable_scans: Vec::new(),
+            queue: None,
             final_partitions: BTreeSet::new(),
             final_reads_from: Duration::MAX,
         }

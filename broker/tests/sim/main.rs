@@ -20,6 +20,9 @@
 //! The planted bugs (`broker/src/planted.rs`) are deliberate defects in the production code, which
 //! are enabled one at a time. Within 500 seeds, each bug must fail a seed that passes without it.
 //!
+//! In each kind of simulation, every fifth seed also runs a share group (`clients::worker`). If
+//! `RINGLOG_ONLY_QUEUES` is set, the other seeds are skipped.
+//!
 //! Not covered: classic groups, compression, memory pressure, and topics whose durability differs
 //! from their node's.
 //!
@@ -72,38 +75,47 @@ const FAILURES_MAX: usize = 20;
 
 /// A kind of simulation: single nodes or a cluster.
 struct Scenario {
-    main: fn() -> Pin<Box<dyn Future<Output = ()>>>,
+    /// Its argument says whether the seed has a queue.
+    main: fn(bool) -> Pin<Box<dyn Future<Output = ()>>>,
     /// The `cargo test` filter that selects the scenario's main test.
     test: &'static str,
     /// The environment variable that sets the number of seeds, and the default number.
     seeds: (&'static str, u64),
 }
 
-const NODES: Scenario =
-    Scenario { main: || Box::pin(exercise_nodes()), test: "seeds", seeds: ("RINGLOG_SEEDS", 50) };
+const NODES: Scenario = Scenario {
+    main: |has_queue| Box::pin(exercise_nodes(has_queue)),
+    test: "seeds",
+    seeds: ("RINGLOG_SEEDS", 50),
+};
 
 const CLUSTER: Scenario = Scenario {
-    main: || Box::pin(cluster::exercise()),
+    main: |has_queue| Box::pin(cluster::exercise(has_queue)),
     test: "clusters",
     seeds: ("RINGLOG_CLUSTER_SEEDS", 20),
 };
 
 const QUORUM: Scenario = Scenario {
-    main: || Box::pin(quorum::exercise()),
+    main: |has_queue| Box::pin(quorum::exercise(has_queue)),
     test: "quorums",
     seeds: ("RINGLOG_QUORUM_SEEDS", 20),
 };
 
 const TIER: Scenario = Scenario {
-    main: || Box::pin(tier::exercise()),
+    main: |has_queue| Box::pin(tier::exercise(has_queue)),
     test: "tiered_seeds",
     seeds: ("RINGLOG_TIER_SEEDS", 10),
 };
 
+/// Whether a seed also runs a share group. Only every fifth does, because that takes time.
+fn has_queue(seed: u64) -> bool {
+    seed % 5 == 1
+}
+
 /// Runs one seed, with the planted bug that has the number `bug`. The error is the message of a
 /// violated invariant or of any other panic.
 fn simulate(scenario: &Scenario, seed: u64, bug: Option<u32>) -> Result<Trace, String> {
-    let exercise = (scenario.main)();
+    let exercise = (scenario.main)(has_queue(seed));
     let main = async move {
         if let Some(bug) = bug {
             sim::plant(bug);
@@ -118,9 +130,9 @@ fn simulate(scenario: &Scenario, seed: u64, bug: Option<u32>) -> Result<Trace, S
 }
 
 /// Runs one node, or a few independent nodes that share only the thread and the network.
-async fn exercise_nodes() {
+async fn exercise_nodes(has_queue: bool) {
     let count = if sim::random().percent(5) { sim::random().range(2..4) } else { 1 };
-    let nodes: Vec<_> = (0..count).map(|_| Rc::new(Node::draw())).collect();
+    let nodes: Vec<_> = (0..count).map(|_| Rc::new(Node::draw(has_queue))).collect();
     nodes.iter().for_each(|node| sim::spawn(exercise(node.clone())));
     // Every task holds a reference to its node, so this waits for all tasks to end.
     while nodes.iter().any(|node| Rc::strong_count(node) > 1) {
@@ -169,8 +181,9 @@ fn check_invariants(scenario: &Scenario) {
         eprintln!("{}", replay_line(seed, scenario.test));
         Some(format!("FAILED {why}   {}", replay_line(seed, scenario.test)))
     };
-    let failures: Vec<_> =
-        chosen_seeds(scenario, 1).filter_map(failure).take(FAILURES_MAX).collect();
+    let only_queues = std::env::var_os("RINGLOG_ONLY_QUEUES").is_some();
+    let seeds = chosen_seeds(scenario, 1).filter(|seed| has_queue(*seed) || !only_queues);
+    let failures: Vec<_> = seeds.filter_map(failure).take(FAILURES_MAX).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 

@@ -10,7 +10,7 @@ use ringlog_shard::sim::{self, Crash, Machine};
 use ringlog_storage::Durability;
 
 use crate::FAULTY_SPAN;
-use crate::clients::Target;
+use crate::clients::{Target, worker};
 use crate::history::{History, Loss};
 
 /// The port on which the broker listens.
@@ -38,7 +38,7 @@ pub struct Node {
 
 impl Node {
     /// Creates a node with random settings, without starting it.
-    pub fn draw() -> Node {
+    pub fn draw(has_queue: bool) -> Node {
         let (machine, mut random) = (Machine::add(), sim::random());
         let (flag, durability) = match random.range(0..10) {
             0 => (DurabilityFlag::Memory, Durability::Memory),
@@ -67,7 +67,7 @@ impl Node {
             ("log.index.interval.bytes", random.pick(&[200, 4096])),
             ("log.message.timestamp.after.max.ms", i64::MAX as u64),
         ];
-        let flags = Flags {
+        let mut flags = Flags {
             data_dir: Some("/data".into()),
             listen: Some(format!("{}:{PORT}", machine.ip())),
             durability: Some(flag),
@@ -76,9 +76,14 @@ impl Node {
             set: settings.iter().map(|(name, value)| format!("{name}={value}")).collect(),
             ..Flags::default()
         };
+        let mut history = History { retention, ..History::new(durability) };
+        if has_queue {
+            history.add_queue();
+            flags.set.extend(worker::draw_settings());
+        }
         Node {
             machine,
-            history: RefCell::new(History { retention, ..History::new(durability) }),
+            history: RefCell::new(history),
             clients: Cell::new(0),
             planned_crash: Cell::new(None),
             had_disk_faults: Cell::new(false),

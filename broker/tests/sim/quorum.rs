@@ -25,7 +25,7 @@ use ringlog_wire::api::quorum::{Listener, StatusResponse};
 use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
 
 use crate::clients::{self, Client, Target, member, pause};
-use crate::cluster::broker::{Broker, DATA_DIR};
+use crate::cluster::broker::{Broker, DATA_DIR, add_queue};
 use crate::history::{History, Loss};
 use crate::invariants::{self, liveness};
 
@@ -64,7 +64,7 @@ impl Nodes {
     }
 
     /// Creates `count` nodes with random settings, without starting them.
-    pub fn draw(count: i32) -> Rc<Nodes> {
+    pub fn draw(count: i32, has_queue: bool) -> Rc<Nodes> {
         let mut random = sim::random();
         let is_synced = random.percent(50);
         let node = |id| {
@@ -83,7 +83,11 @@ impl Nodes {
             drop(flags);
             node
         };
-        Nodes::of((1..=count).map(node).collect())
+        let cluster = Nodes::of((1..=count).map(node).collect());
+        if has_queue {
+            add_queue(&cluster.nodes, &mut cluster.history.borrow_mut());
+        }
+        cluster
     }
 
     /// Keeps the nodes running.
@@ -198,8 +202,8 @@ pub fn flip_metadata(node: &Broker, end: &str) {
 }
 
 /// The main task of one seed.
-pub async fn exercise() {
-    let cluster = Nodes::draw(sim::random().pick(&[1, 2, 3, 3, 3, 4, 5]));
+pub async fn exercise(has_queue: bool) {
+    let cluster = Nodes::draw(sim::random().pick(&[1, 2, 3, 3, 3, 4, 5]), has_queue);
     cluster.launch();
     clients::spawn_all(&cluster);
     member::spawn_all(&cluster);

@@ -28,6 +28,7 @@ use crate::node::context::Context;
 use crate::node::data::fetch::Fetches;
 use crate::node::data::offsets::OffsetLookups;
 use crate::node::share_message::{Change, ShareMessage, Visit};
+use crate::planted::Bug;
 
 /// The most share partitions on one shard. Each takes about 1 KiB, unless its records in flight
 /// have many different states.
@@ -296,7 +297,8 @@ impl SharePartitions {
             }
             // Java's consumer would throw COORDINATOR_NOT_AVAILABLE from `poll`.
             (_, Err(_)) => hosted.stage = Stage::Failed(error.filter(|_| !hosted.is_stalled)),
-            (_, Ok(state)) if state.start_offset >= 0 => {
+            (_, Ok(mut state)) if state.start_offset >= 0 => {
+                state.batches = Bug::ForgetShareBatches.corrupt(state.batches, Vec::new());
                 hosted.stage = Stage::Ready(Box::new(SharePartition::load(&state)));
             }
             (_, Ok(state)) => seek(cx, offsets, hosted, state.state_epoch),

@@ -9,6 +9,7 @@ pub mod offsets;
 pub mod producer;
 pub mod table;
 pub mod transactional;
+pub mod worker;
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -89,6 +90,7 @@ pub fn spawn_all(node: &Rc<impl Target + 'static>) {
         let mut consumer = consumer::Consumer::new(read_committed);
         spawn(node, 3, async move |client| consumer.act(client).await);
     }
+    worker::spawn_all(node);
 }
 
 /// Starts a client that repeats `act`, with pauses of up to `beats_max` beats.

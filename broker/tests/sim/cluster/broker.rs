@@ -10,6 +10,8 @@ use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim::{self, Crash, Machine, Signal};
 
 use super::controller::{CLUSTER_ID, server};
+use crate::clients::worker;
+use crate::history::History;
 use crate::tier::bucket;
 
 /// The data directory, relative to the root of the machine's file system.
@@ -39,6 +41,13 @@ pub struct Broker {
     pub is_in_story: bool,
     /// The error message of the last process that exited with an error.
     pub exit_error: RefCell<Option<String>>,
+}
+
+/// Gives the seed a share group, and its brokers the settings for that.
+pub fn add_queue(brokers: &[Broker], history: &mut History) {
+    history.add_queue();
+    let settings = worker::draw_settings();
+    brokers.iter().for_each(|it| it.flags.borrow_mut().set.extend_from_slice(&settings));
 }
 
 impl Broker {

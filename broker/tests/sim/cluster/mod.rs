@@ -17,7 +17,7 @@ use std::time::Duration;
 use ringlog_shard::sim;
 use ringlog_storage::Durability;
 
-use crate::clients::{self, Client, Target};
+use crate::clients::{self, Client, Target, worker};
 use crate::history::History;
 use crate::invariants::{self, liveness};
 use broker::Broker;
@@ -45,8 +45,8 @@ pub struct Cluster {
 }
 
 /// The main task of one seed.
-pub async fn exercise() {
-    let cluster = Rc::new(Cluster::draw());
+pub async fn exercise(has_queue: bool) {
+    let cluster = Rc::new(Cluster::draw(has_queue));
     cluster.launch();
     clients::spawn_all(&cluster);
     faults::inject(&cluster, &faults::draw(), FAULTY_SPAN).await;
@@ -62,12 +62,28 @@ pub async fn exercise() {
 
 impl Cluster {
     /// Creates a cluster with random settings, without starting it.
-    pub fn draw() -> Cluster {
+    pub fn draw(has_queue: bool) -> Cluster {
         let (controller, mut random) = (Controller::draw(), sim::random());
         let needs_cluster_id = controller.metadata_version < VERSION_DESCRIBING;
         let (count, synced_percent) = (random.pick(&[3, 3, 4]), random.pick(&[0, 0, 50, 100]));
         let broker = |id| Broker::draw(id, random.percent(synced_percent), needs_cluster_id);
-        Cluster::new((1..=count).map(broker).collect(), controller)
+        let cluster = Cluster::new((1..=count).map(broker).collect(), controller);
+        if has_queue && cluster.controller.borrow().is_modern {
+            cluster.add_queue();
+        }
+        cluster
+    }
+
+    /// The model of the controllers changes no settings for clients, so the group has its own from
+    /// the beginning.
+    fn add_queue(&self) {
+        let (mut history, mut controller) =
+            (self.history.borrow_mut(), self.controller.borrow_mut());
+        broker::add_queue(&self.brokers, &mut history);
+        let queue = history.queue();
+        queue.configured = self.brokers.iter().map(|it| it.address.port()).collect();
+        worker::group_settings(queue).into_iter().for_each(|it| controller.write_lasting(it));
+        controller.commit();
     }
 
     /// Creates a cluster without starting it. The brokers have the ids 1, 2, 3 and so on.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_machines::metadata::names::SHARE_STATE_TOPIC;
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim;
 use ringlog_wire::batch::{Batch, BatchHeader};
@@ -134,6 +135,10 @@ pub fn difference(cluster: &Cluster) -> Option<String> {
     for partition in controller.partitions() {
         let (topic, index) = (&controller.topics[&partition.topic_id].name, partition.partition_id);
         let (name, from) = (format!("{topic}-{index}"), history.deleted_before(topic, index));
+        // Each replica of the share coordinator's log deletes pruned segments at its own pace.
+        let firsts = partition.replicas.iter().filter(|_| topic == SHARE_STATE_TOPIC);
+        let from =
+            firsts.filter_map(|id| first_segment(cluster.broker(*id), &name)).fold(from, i64::max);
         let is_compacted = controller.topics[&partition.topic_id].is_compacted();
         let logs: Vec<_> = partition
             .replicas

@@ -66,6 +66,7 @@ pub async fn check_service(client: &mut Client) {
     }
     client.history().final_reads_from = sim::elapsed();
     read_everything(client).await;
+    super::queue::drain(client).await;
 }
 
 /// Repeats `attempt` until it succeeds. `what` describes it.

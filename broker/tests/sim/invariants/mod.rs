@@ -13,6 +13,7 @@ pub mod liveness;
 mod log_start;
 mod ownership;
 mod producer_ids;
+pub mod queue;
 mod repeatable_reads;
 mod topics;
 
@@ -42,4 +43,5 @@ pub fn check(history: &History) {
     compaction::check(history);
     atomicity::check(history);
     committed_offsets::check(history);
+    queue::check(history);
 }

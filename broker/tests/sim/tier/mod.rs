@@ -71,8 +71,8 @@ struct Tiered {
 }
 
 /// The main task of one seed.
-pub async fn exercise() {
-    let cluster = Rc::new(Tiered::draw());
+pub async fn exercise(has_queue: bool) {
+    let cluster = Rc::new(Tiered::draw(has_queue));
     match &cluster.control {
         Control::Model(cluster) => cluster.launch(),
         Control::Own(nodes) => nodes.launch(),
@@ -111,6 +111,7 @@ fn spawn_clients(cluster: &Rc<Tiered>) {
         let mut consumer = Consumer::new(read_committed);
         clients::spawn(cluster, 1, async move |client| rewind(&mut consumer, client).await);
     }
+    clients::worker::spawn_all(cluster);
 }
 
 /// Consumes, and often goes back to records that may have left the disks.
@@ -123,16 +124,16 @@ async fn rewind(consumer: &mut Consumer, client: &mut Client) -> Outcome {
 }
 
 impl Tiered {
-    fn draw() -> Tiered {
+    fn draw(has_queue: bool) -> Tiered {
         let mut random = sim::random();
         let (control, target): (_, Rc<dyn Target>) =
             match random.pick(&[0, 0, 0, 0, 0, 1, 1, 1, 2, 3]) {
                 0 => {
-                    let cluster = Rc::new(Cluster::draw());
+                    let cluster = Rc::new(Cluster::draw(has_queue));
                     (Control::Model(cluster.clone()), cluster)
                 }
                 count => {
-                    let nodes = Nodes::draw(count);
+                    let nodes = Nodes::draw(count, has_queue);
                     (Control::Own(nodes.clone()), nodes)
                 }
             };
@@ -180,6 +181,7 @@ impl Tiered {
         copies.compare(self);
         client.history().final_reads_from = sim::elapsed();
         liveness::read_records(client).await;
+        invariants::queue::drain(client).await;
     }
 
     /// Lets all topics move their records to the bucket. Describes what is left to do, if anything.
@@ -223,6 +225,10 @@ impl Target for Tiered {
 
     fn has_transactions_v2(&self) -> bool {
         self.control.target().has_transactions_v2()
+    }
+
+    fn may_be_deposed(&self, port: u16, since: Duration) -> bool {
+        self.control.target().may_be_deposed(port, since)
     }
 
     fn acknowledged(&self) {
