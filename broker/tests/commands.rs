@@ -65,12 +65,12 @@ impl Cli {
     }
 
     #[track_caller]
-    fn json(&self, words: &str) -> Value {
+    pub fn json(&self, words: &str) -> Value {
         serde_json::from_str(&self.out(&format!("{words} --json"))).expect("JSON")
     }
 
     #[track_caller]
-    fn fails(&self, words: &str, expected: i32, advice: &str) {
+    pub fn fails(&self, words: &str, expected: i32, advice: &str) {
         let (code, _, err) = self.run(words, b"x\n");
         assert!(code == expected && err.contains(advice), "{words}: {code}: {err}");
     }

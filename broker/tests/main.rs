@@ -23,6 +23,7 @@ mod disk;
 mod fetch_sessions;
 mod fetching;
 mod full_disk;
+mod group_types;
 mod groups;
 mod kafka_configuration;
 mod landing;

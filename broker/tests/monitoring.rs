@@ -46,7 +46,7 @@ fn start() -> Broker {
     Broker::start_with(Options { http: "127.0.0.1:0", set, ..Options::two_shards() })
 }
 
-fn await_page(broker: &Broker, what: &str, check: impl Fn(&Page) -> bool) -> Page {
+pub fn await_page(broker: &Broker, what: &str, check: impl Fn(&Page) -> bool) -> Page {
     eventually(what, || Some(scrape(broker)).filter(&check))
 }
 
@@ -67,7 +67,7 @@ fn the_metrics_follow_a_group_until_its_topic_is_deleted() {
     assert_eq!(page.sum("ringlog_groups", &[]), 1.0);
     // On a slow machine the member's session may have ended, which is one more rebalance.
     let value = |name| page.sum(name, &labels[..1]);
-    let is_stable = page.get("ringlog_group_state", &[labels[0], ("state", "Stable")]).is_some();
+    let is_stable = page.sum("ringlog_group_state", &[labels[0], ("state", "Stable")]) > 0.0;
     let expected = if is_stable { (1.0, 1.0) } else { (0.0, 2.0) };
     assert_eq!((value("ringlog_group_members"), value("ringlog_group_rebalances_total")), expected);
 
@@ -109,7 +109,16 @@ fn a_limit_of_zero_keeps_groups_private() {
 fn group(id: &str, is_active: bool, offsets: &[i64]) -> GroupSummary {
     let offsets = (0..).zip(offsets.iter().copied()).collect();
     let topics = vec![TopicOffsets { name: Arc::from("t"), id: Uuid::ZERO, offsets }];
-    GroupSummary { id: id.into(), state: "Empty", members: 0, epoch: 0, is_active, topics }
+    GroupSummary {
+        id: id.into(),
+        kind: "classic",
+        state: "Empty",
+        members: 0,
+        epoch: 0,
+        is_active,
+        topics,
+        share_partitions: Vec::new(),
+    }
 }
 
 /// The page of these groups. Partitions 0 and 1 of `t` end at offset 100, and others are unknown.

@@ -108,7 +108,7 @@ impl Worker {
         jobs(&self.call(|it| it.max_wait_ms = 100))
     }
 
-    fn acknowledge(&mut self, batches: &[(Range<i64>, &[i8])]) -> ErrorCode {
+    pub fn acknowledge(&mut self, batches: &[(Range<i64>, &[i8])]) -> ErrorCode {
         let request = ShareAcknowledgeRequest {
             group_id: Some(GROUP.into()),
             member_id: Some(self.name.into()),

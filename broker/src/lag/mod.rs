@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! scrape ──► thread "ringlog-lag" ──1. groups and committed offsets──► this broker's shards
-//!                                 ──2. high watermarks───────────────► this broker's shards
-//!                                 ──2. ListOffsets───────────────────► the other leaders
+//!                                 ──2. the progress of share groups──► shards ──► coordinators
+//!                                 ──3. high watermarks───────────────► this broker's shards
+//!                                 ──3. ListOffsets───────────────────► the other leaders
 //! ```
 //!
 //! Invariants: nothing runs unless somebody scrapes. One collection runs at a time, and it asks for
@@ -11,6 +12,7 @@
 //! cannot make it fail.
 
 mod leaders;
+mod shares;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -23,6 +25,7 @@ use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::{Remote, ShardId};
 
 use self::leaders::Leaders;
+use self::shares::Shares;
 use crate::clocks::Clocks;
 use crate::config::Config;
 use crate::metrics::groups::{self, EndOffsets, GroupQuery};
@@ -64,6 +67,7 @@ impl GroupMetrics {
             series_max: config.group_series,
             leaders: Leaders::new(&config.cluster, clocks),
             ends: EndOffsets::new(),
+            shares: Shares::default(),
         };
         let ((requests, asked), (answer, results)) = (channel(), channel());
         let run = move || {
@@ -113,6 +117,7 @@ struct Collector {
     /// The last known end of each partition. It stands in while the partition has no leader that
     /// answers, so that an election does not make the lag drop and reset an alert.
     ends: EndOffsets,
+    shares: Shares,
 }
 
 impl Collector {
@@ -131,13 +136,14 @@ impl Collector {
                 }
             }
         }
-        let (groups, image): (Vec<_>, _) = (by_id.into_values().collect(), image?);
+        let (mut groups, image): (Vec<_>, _) = (by_id.into_values().collect(), image?);
+        let unknown = self.shares.fill_in(remote, &image, &mut groups);
         let wanted = partitions_of(&groups);
         let found = self.find_ends(remote, &image, &wanted)?;
         let unanswered = wanted.iter().filter(|of| !found.contains_key(*of)).count();
         self.ends.extend(found);
         self.ends.retain(|of, _| wanted.contains(of));
-        Some(groups::page(&groups, &self.ends, unanswered, self.series_max))
+        Some(groups::page(&groups, &self.ends, unanswered + unknown, self.series_max))
     }
 
     /// Asks the leaders of `wanted` for their high watermarks.

@@ -11,6 +11,7 @@ use std::sync::mpsc::Sender;
 use ringlog_machines::group::{GroupSummary, TopicOffsets};
 use ringlog_machines::metadata::Image;
 use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::share::state::ShareKey;
 use ringlog_machines::slab::Key;
 
 use super::text::{Kind, Text};
@@ -19,15 +20,26 @@ use super::text::{Kind, Text};
 const NAME_BYTES_MAX: usize = 255;
 /// The series of a group itself: its state, its members and its rebalances.
 const SERIES_PER_GROUP: usize = 3;
-/// The states of classic groups and of consumer groups. Each is counted, even if no group is in it.
-const STATES: [&str; 6] =
-    ["Empty", "Stable", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling"];
+/// The states of all types of group. Each is counted, even if no group is in it.
+const STATES: [&str; 7] = [
+    "Empty",
+    "Stable",
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Assigning",
+    "Reconciling",
+    "NotReady",
+];
 
 /// The last group of a page: the slot of its coordinator's log, and its id.
 pub type GroupCursor = (Key, Arc<str>);
 
 /// The high watermarks of partitions.
 pub type EndOffsets = HashMap<TopicPartition, i64>;
+
+/// A share partition, and its start offset plus the number of later records that are done. This
+/// sum takes the place of a committed offset. It is `None` before the group's first fetch.
+pub type ShareProgress = (ShareKey, Option<i64>);
 
 /// Some of the groups of one shard.
 #[derive(Debug)]
@@ -47,6 +59,9 @@ pub enum GroupQuery {
     Groups(Option<GroupCursor>, Sender<GroupPage>),
     /// Asks for the high watermarks of those of these partitions that the shard leads.
     Ends(Vec<TopicPartition>, Sender<Vec<(TopicPartition, i64)>>),
+    /// Has the shard ask the share coordinators about these share partitions. Each result is sent
+    /// by itself, and a failure sends nothing. The channel closes after the last one.
+    Shares(Vec<ShareKey>, Sender<ShareProgress>),
 }
 
 /// A group's progress in one topic.
@@ -120,7 +135,7 @@ fn choose<'a>(
 }
 
 /// Renders the metrics of `groups`, whose ids must differ. At most `series_max` series name a
-/// group. `unanswered` is the number of partitions whose leader has not told their end this time.
+/// group. `unanswered` is the number of partitions whose end or share state is unknown this time.
 pub fn page(
     groups: &[GroupSummary],
     ends: &EndOffsets,
@@ -136,8 +151,8 @@ pub fn page(
     }
     let help = "Series of groups that are left out, because of --group-series or the group's name.";
     text.single("ringlog_group_series_not_listed", Kind::Gauge, help, left_out);
-    let help = "Partitions with committed offsets whose leader has not told their end. The lag \
-                there may be larger than reported.";
+    let help = "Partitions whose leader has not told their end, or whose share coordinator has not \
+                told a group's progress. The lag there may be larger than reported.";
     text.single("ringlog_group_lag_unknown_partitions", Kind::Gauge, help, unanswered);
     states(&mut text, &listed);
     lags(&mut text, &listed);
@@ -145,15 +160,16 @@ pub fn page(
 }
 
 fn states(text: &mut Text, listed: &Listed<'_>) {
-    text.family("ringlog_group_state", Kind::Gauge, "Always 1. The label tells the group's state.");
+    let help = "Always 1. The labels tell the group's state and its type.";
+    text.family("ringlog_group_state", Kind::Gauge, help);
     for (id, (group, _)) in listed {
-        text.sample(&[("group", id), ("state", group.state)], 1);
+        text.sample(&[("group", id), ("state", group.state), ("type", group.kind)], 1);
     }
     text.family("ringlog_group_members", Kind::Gauge, "The members of the group.");
     for (id, (group, _)) in listed {
         text.sample(&[("group", id)], group.members);
     }
-    let help = "The generation of a classic group, or the epoch of a consumer group.";
+    let help = "The generation of a classic group, or the epoch of any other group.";
     text.family("ringlog_group_rebalances_total", Kind::Counter, help);
     for (id, (group, _)) in listed {
         text.sample(&[("group", id)], group.epoch.max(0));
@@ -166,12 +182,13 @@ fn lags(text: &mut Text, listed: &Listed<'_>) {
         (
             "ringlog_group_lag",
             "Offsets between the group's commits and the high watermarks, summed over the topic's \
-             partitions.",
+             partitions. For a share group, the records that are not done.",
             |progress| progress.lag,
         ),
         (
             "ringlog_group_committed_offsets",
-            "The sum of the group's committed offsets in the topic. It rises as the group reads.",
+            "The sum of the group's committed offsets in the topic. It rises as the group reads. \
+             A share group has its start offsets here, plus the later records that are done.",
             |progress| Some(progress.committed),
         ),
     ];

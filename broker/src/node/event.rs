@@ -43,6 +43,8 @@ pub struct RemoteMarker {
 pub enum StateCaller {
     /// The share partition with this key.
     Partition(Key),
+    /// The question of the metrics that has this key.
+    Metrics(Key),
     /// The call of a share group with this key, for one of its partitions.
     Group(Key, PartitionId),
     /// A DescribeShareGroupOffsets request, with the positions of a group and of its partition.

@@ -506,6 +506,7 @@ impl Parts {
 
     fn share_state_answered(&mut self, cx: &mut Context<'_>, to: StateCaller, result: StateResult) {
         match to {
+            StateCaller::Metrics(call) => self.coordinators.progress_answered(call, result),
             StateCaller::Partition(key) => {
                 self.shares.partitions.state_answered(cx, &mut self.offsets, key, result)
             }

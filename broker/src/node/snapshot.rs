@@ -112,11 +112,12 @@ pub fn totals(cx: &mut Context<'_>) -> Totals {
 }
 
 /// Answers a question for the metrics of groups. The thread that asks may have given up waiting.
-pub fn answer_about_groups(cx: &Context<'_>, parts: &Parts, query: GroupQuery) {
+pub fn answer_about_groups(cx: &mut Context<'_>, parts: &mut Parts, query: GroupQuery) {
     match query {
         GroupQuery::Groups(after, to) => {
             let _ = to.send(parts.coordinators.page_of_groups(cx, after.as_ref()));
         }
+        GroupQuery::Shares(keys, to) => parts.coordinators.ask_progress(cx, keys, &to),
         GroupQuery::Ends(partitions, to) => {
             let ends = partitions.into_iter().filter_map(|of| Some((of, end_offset(cx, of)?)));
             let _ = to.send(ends.collect());

@@ -19,16 +19,22 @@ const ACTIVE_MS: i64 = 24 * 60 * 60 * 1000;
 pub struct GroupSummary {
     /// The group id.
     pub id: Arc<str>,
+    /// Kafka's name of the group's type.
+    pub kind: &'static str,
     /// Kafka's name of the group's state.
     pub state: &'static str,
     /// The number of members.
     pub members: usize,
     /// The generation of a classic group, or the epoch of another kind of group.
     pub epoch: i32,
-    /// Whether the group has members, or has committed an offset in the last 24 hours.
+    /// Whether the group has members, or has committed an offset in the last 24 hours. A share
+    /// group commits nothing, and is active while it has partitions.
     pub is_active: bool,
     /// The existing topics in which the group has committed offsets.
     pub topics: Vec<TopicOffsets>,
+    /// The topic ids and indexes, in order, of the partitions for which a share group has state.
+    /// The share coordinators know how far the group has come in them.
+    pub share_partitions: Vec<(Uuid, i32)>,
 }
 
 /// The offsets that a group has committed in one topic.
@@ -68,7 +74,11 @@ impl Groups {
             Group::Consumer(group) => (group.members().len(), group.epoch()),
             Group::Share(group) => (group.size(), group.epoch()),
         };
-        let (mut topics, mut is_active) = (Vec::new(), members > 0);
+        let share_partitions = match group {
+            Group::Share(group) => group.partitions(view),
+            _ => Vec::new(),
+        };
+        let (mut topics, mut is_active) = (Vec::new(), members > 0 || !share_partitions.is_empty());
         for (name, partitions) in self.offsets.of_group(id).into_iter().flatten() {
             let Some((topic_id, _)) = view.named(name) else { continue };
             let mut offsets = Vec::with_capacity(partitions.len());
@@ -82,7 +92,16 @@ impl Groups {
                 topics.push(TopicOffsets { name: name.clone(), id: topic_id, offsets });
             }
         }
-        let state = group.any().state_name();
-        GroupSummary { id: id.clone(), state, members, epoch, is_active, topics }
+        let (kind, state) = (group.any().kind(), group.any().state_name());
+        GroupSummary {
+            id: id.clone(),
+            kind,
+            state,
+            members,
+            epoch,
+            is_active,
+            topics,
+            share_partitions,
+        }
     }
 }

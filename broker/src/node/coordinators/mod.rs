@@ -114,6 +114,8 @@ pub struct Coordinators {
     verifying: Slab<offsets::Verification>,
     /// The calls of share groups that wait for share coordinators.
     group_calls: Slab<share_groups::GroupCall>,
+    /// The calls to share coordinators that the metrics wait for.
+    progress_calls: Slab<summaries::ProgressCall>,
     /// Producer ids for transactional and idempotent producers.
     pub producer_ids: ProducerIdPool,
     /// The metadata offset of the last change to any topic.

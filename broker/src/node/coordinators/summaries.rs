@@ -1,16 +1,47 @@
 //! Copies this shard's groups for the metrics, one bounded page at a time.
 
 use std::ops::Bound;
+use std::sync::mpsc::Sender;
+
+use ringlog_machines::share::state::{ShareKey, StateRequest, StateResult};
+use ringlog_machines::slab::Key;
 
 use super::Coordinators;
-use crate::metrics::groups::{GroupCursor, GroupPage};
+use crate::metrics::groups::{GroupCursor, GroupPage, ShareProgress};
 use crate::node::context::Context;
+use crate::node::event::{Event, StateCaller};
 
 /// A page ends with the group that brings it to this many groups, members and offsets. That bounds
 /// how long one page keeps the shard from its clients.
 const PAGE_ENTRIES: usize = 2000;
 
+/// A share partition about which the metrics have asked, and the channel for the answer.
+pub(super) type ProgressCall = (ShareKey, Sender<ShareProgress>);
+
 impl Coordinators {
+    /// Asks the share coordinators how far the groups have come in these share partitions.
+    pub fn ask_progress(
+        &mut self,
+        cx: &mut Context<'_>,
+        keys: Vec<ShareKey>,
+        to: &Sender<ShareProgress>,
+    ) {
+        for key in keys {
+            let caller =
+                StateCaller::Metrics(self.progress_calls.insert((key.clone(), to.clone())));
+            cx.emit(Event::AskShareState(caller, key, StateRequest::Summary));
+        }
+    }
+
+    /// Passes a share coordinator's answer on. The thread that asked may have given up waiting.
+    pub fn progress_answered(&mut self, call: Key, result: StateResult) {
+        let (Some((key, to)), Ok(state)) = (self.progress_calls.remove(call), result) else {
+            return;
+        };
+        let done = state.start_offset.saturating_add(state.delivery_complete_count.max(0).into());
+        let _ = to.send((key, (state.start_offset >= 0).then_some(done)));
+    }
+
     /// The groups that follow `after`. A coordinator that is still loading is left out.
     pub fn page_of_groups(&self, cx: &Context<'_>, after: Option<&GroupCursor>) -> GroupPage {
         let mut page = GroupPage { groups: Vec::new(), next: None, image: cx.world.image.clone() };
@@ -22,7 +53,7 @@ impl Coordinators {
             let after = after.filter(|(at, _)| at == slot).map(|(_, id)| &**id);
             for group in groups.summaries(cx.core.steady_ms(), after, &topics) {
                 let offsets: usize = group.topics.iter().map(|topic| topic.offsets.len()).sum();
-                entries += 1 + group.members + offsets;
+                entries += 1 + group.members + offsets + group.share_partitions.len();
                 page.next = (entries >= PAGE_ENTRIES).then(|| (*slot, group.id.clone()));
                 page.groups.push(group);
                 if page.next.is_some() {

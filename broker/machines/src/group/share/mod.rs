@@ -151,6 +151,11 @@ impl ShareGroup {
         self.members.len()
     }
 
+    /// The existing partitions for which the group has state, in order.
+    pub fn partitions(&self, view: &dyn TopicsView) -> Vec<PartitionId> {
+        self.states.existing(view)
+    }
+
     /// The request that waits for the share coordinator, if there is one.
     pub fn waiting(&self) -> Option<Ticket> {
         match self.in_flight? {
