@@ -27,10 +27,10 @@ final class Story {
     /** How long a story waits for a state that it then prints, whether it was reached or not. */
     private static final long SETTLE_MS = 15_000;
     private static final Set<String> OMITTED =
-            Set.of("throttleTimeMs", "errorMessage", "acknowledgeErrorMessage", "statusDetail", "host", "port");
+            Set.of("throttleTimeMs", "errorMessage", "acknowledgeErrorMessage", "statusDetail", "host", "port", "endpointInformationEpoch");
     /** These epochs count steps whose number depends on timing. */
     private static final Set<String> EPOCHS =
-            Set.of("memberEpoch", "groupEpoch", "assignmentEpoch", "stateEpoch", "endpointInformationEpoch");
+            Set.of("memberEpoch", "groupEpoch", "assignmentEpoch", "stateEpoch");
 
     final String bootstrap;
     final Admin admin;

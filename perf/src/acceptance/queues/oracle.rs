@@ -45,7 +45,14 @@ const SETTINGS: [&str; 20] = [
     "group.streams.max.size=3",
 ];
 /// The questions to which Ringlog gives another answer on purpose, with that answer.
-const DIFFERENCES: [(&str, &str); 0] = [];
+const DIFFERENCES: [(&str, &str); 3] = [
+    // Apache Kafka also delivers the deleted records of the batch that holds the log's start.
+    ("deleted-records: after DeleteRecords before offset 6", "[6x1, 7x1, 8x1, 9x1, 10x1, 11x1]"),
+    // Apache Kafka fails the whole request with UNKNOWN_SERVER_ERROR.
+    ("session-partitions: an unknown topic", UNKNOWN_TOPIC),
+    ("session-partitions: a deleted topic in the session", UNKNOWN_TOPIC),
+];
+const UNKNOWN_TOPIC: &str = "lock 30000 [partition 0 UNKNOWN_TOPIC_ID ack NONE]";
 /// The calls of both tools. `GROUP` has a member, `GROUP-idle` has none, and both read `TOPIC`.
 const TOOL_CALLS: [&str; 14] = [
     "--list",
