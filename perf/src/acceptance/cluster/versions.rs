@@ -11,7 +11,7 @@ use crate::place::Place;
 
 /// Metadata version 7, with transaction version 0.
 const OLDEST_RELEASE: &str = "3.3-IV3";
-const UPGRADES: [&str; 8] = [
+const UPGRADES: [&str; 10] = [
     "metadata.version=19",
     "metadata.version=21",
     "metadata.version=25",
