@@ -318,6 +318,17 @@ fn aborted_deleted_and_old_records_are_skipped_also_on_the_disk() {
 }
 
 #[test]
+fn a_backlog_on_the_disk_is_read_from_many_partitions() {
+    let (broker, mut client, topic) = start(40, &[]);
+    client.append_to_all(&topic, 0..40, &batch(5));
+    let broker = broker.restart();
+    let mut ann = Worker::new(&broker, "ann", &topic, 40);
+    let mut all = BTreeSet::from_iter(ann.take(100));
+    all.extend(jobs(&ann.call(|it| it.max_records = 100)));
+    assert_eq!(all.len(), 200);
+}
+
+#[test]
 fn a_new_session_finds_a_reset_offset_and_a_new_group_keeps_its_first() {
     let (broker, mut client, topic) = start(1, &[]);
     client.append(&topic, 0, batch(3));

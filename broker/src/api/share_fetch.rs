@@ -41,6 +41,9 @@ pub struct Appetite {
     pub bytes_missing: usize,
     /// Whether it has a batch.
     pub has_records: bool,
+    /// Whether it has begun a read from the disk, and was not woken since. A fetch begins one at a
+    /// time, because the first will probably fill it.
+    pub awaits_disk: bool,
 }
 
 impl Appetite {
@@ -52,6 +55,17 @@ impl Appetite {
     /// Whether the fetch may be answered without waiting.
     pub fn is_satisfied(&self) -> bool {
         self.is_full() || self.bytes_missing == 0
+    }
+
+    /// Whether the fetch may begin a read from the disk.
+    pub fn may_read_disk(&self) -> bool {
+        !(self.awaits_disk || (self.has_records && self.is_satisfied()))
+    }
+
+    /// Whether the fetch leaves its other partitions alone, and waits for its read. Otherwise the
+    /// partitions that are in memory would always come first.
+    pub fn stops_for_disk(&self) -> bool {
+        self.awaits_disk && !self.is_satisfied()
     }
 }
 
@@ -114,6 +128,7 @@ pub fn parse(world: &World, request: &Request<'_>) -> Result<ShareRequest, Outco
         bytes_left,
         bytes_missing: if body.max_wait_ms > 0 { at_least_0(body.min_bytes) } else { 0 },
         has_records: false,
+        awaits_disk: false,
     };
     let forgotten = body.forgotten_topics_data.iter().flat_map(|topic| {
         topic.partitions.iter().map(|index| TopicPartition { topic: topic.topic_id, index: *index })

@@ -203,7 +203,9 @@ impl Hosted {
                 break;
             }
             let bytes_max = (FIRST_READ_BYTES << reads).min(READ_BYTES_MAX);
-            let Some(mut fetched) = self.read(cx, fetches, from, bytes_max) else { continue };
+            let Some(mut fetched) = self.read(cx, fetches, appetite, (from, bytes_max)) else {
+                continue;
+            };
             if fetched.error == ErrorCode::OffsetOutOfRange {
                 let log_start =
                     cx.logs.get(self.slot).map_or(0, |it| it.partition.earliest_offset());
@@ -239,8 +241,8 @@ impl Hosted {
         &mut self,
         cx: &mut Context<'_>,
         fetches: &mut Fetches,
-        from: i64,
-        bytes_max: usize,
+        appetite: &mut Appetite,
+        (from, bytes_max): (i64, usize),
     ) -> Option<Fetched> {
         if let DiskRead::Done { offsets, fetched, is_used } = &mut self.disk_read
             && offsets.contains(&from)
@@ -253,9 +255,10 @@ impl Hosted {
             return Some(fetched);
         }
         let (place, isolation) = ((self.of(), self.slot), self.settings.isolation_level);
-        let fetched = fetches.read_for_share(cx, self.key, place, (from, bytes_max), isolation);
-        if fetched.is_none() {
-            self.disk_read = DiskRead::Open;
+        let waiter = appetite.may_read_disk().then_some(self.key);
+        let fetched = fetches.read_for_share(cx, waiter, place, (from, bytes_max), isolation);
+        if fetched.is_none() && waiter.is_some() {
+            (self.disk_read, appetite.awaits_disk) = (DiskRead::Open, true);
         }
         fetched
     }

@@ -212,6 +212,8 @@ impl SharePartitions {
         for (at, portion) in portions.iter_mut().enumerate() {
             if appetite.is_full() {
                 break;
+            } else if appetite.stops_for_disk() && portion.queue.is_none() {
+                continue;
             }
             let asker = Asker { shard: from, request: *request, entry: portion.entry };
             match self.find_or_load(cx, (&session.group, settings), portion.of) {

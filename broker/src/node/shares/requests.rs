@@ -172,7 +172,11 @@ impl ShareRequests {
         if let Some(fetch) = &mut pending.fetch {
             if fetch.is_visiting {
                 return;
-            } else if !fetch.to_visit.is_empty() && !fetch.appetite.is_full() {
+            }
+            let is_woken = |entry: &u32| pending.entries[*entry as usize].queue.is_some();
+            fetch.appetite.awaits_disk &= !fetch.to_visit.front().is_some_and(is_woken);
+            let may_visit = !fetch.appetite.is_full() && !fetch.appetite.stops_for_disk();
+            if may_visit && !fetch.to_visit.is_empty() {
                 return fetch.visit_next_shard(cx, key, &pending.entries);
             } else if !fetch.appetite.is_satisfied() && !is_late {
                 return;
@@ -229,6 +233,9 @@ impl ShareRequests {
         for mut portion in portions {
             let entry = &mut entries[portion.entry as usize];
             (entry.sent_to, entry.queue) = (portion.sent_to, portion.queue);
+            if appetite.stops_for_disk() && portion.queue.is_none() {
+                fetch.to_visit.push_back(portion.entry);
+            }
             entry.result.slices.append(&mut portion.slices);
             entry.result.acquired.append(&mut portion.acquired);
             // A client ignores records that come with an error. The next fetch meets it again.
@@ -242,7 +249,7 @@ impl ShareRequests {
     /// It is the fetch's turn at the partition of this entry.
     pub fn wake(&mut self, cx: &mut Context<'_>, key: Key, entry: u32) {
         if let Some(Pending { fetch: Some(fetch), .. }) = self.pending.get_mut(key) {
-            fetch.to_visit.push_back(entry);
+            fetch.to_visit.push_front(entry);
             self.proceed(cx, key);
         }
     }
@@ -361,6 +368,7 @@ impl Fetch {
     fn visit_next_shard(&mut self, cx: &mut Context<'_>, request: Key, entries: &[Entry]) {
         let shard = entries[self.to_visit[0] as usize].shard;
         let mut portions: Vec<Portion> = Vec::new();
+        // An entry may have been woken twice.
         let mut seen = BTreeSet::new();
         self.to_visit.retain(|&entry| {
             let Entry { result, shard: owner, sent_to, queue, .. } = &entries[entry as usize];

@@ -8,17 +8,19 @@ use ringlog_machines::topics::Place;
 use super::{Fetches, Origin, PendingFetch};
 use crate::api::fetch::{Fetched, PartitionFetch, Requester};
 use crate::node::context::Context;
-use crate::node::disk::read::READ_BYTES_MAX;
 use crate::node::event::Event;
+
+/// The least that a read from the disk asks for. What one fetch leaves over serves the next ones.
+const DISK_BYTES_MIN: usize = 256 << 10;
 
 impl Fetches {
     /// Reads at least one batch and about `bytes_max` from `offset` on, from the leader's log in
-    /// `slot`. If that needs the disk, it returns `None`, and the share partition `share` gets the
-    /// records later by an event. They may then be more than `bytes_max`.
+    /// `slot`. If that needs the disk, it returns `None`. If `waiter` names a share partition, the read begins,
+    /// and that share partition gets [`DISK_BYTES_MIN`] or more by an event.
     pub fn read_for_share(
         &mut self,
         cx: &mut Context<'_>,
-        share: Key,
+        waiter: Option<Key>,
         (from, slot): (TopicPartition, Key),
         (offset, bytes_max): (i64, usize),
         isolation: Isolation,
@@ -30,16 +32,16 @@ impl Fetches {
             offset,
             last_fetched_epoch: -1,
             log_start: -1,
-            bytes_max: READ_BYTES_MAX,
+            bytes_max: bytes_max.max(DISK_BYTES_MIN),
             place: 0,
         };
         let (place, reading) = (Ok(Place::Leader(slot)), (Requester::OldConsumer, isolation));
         if let (fetched, None) = self.fetch_partition(cx, &fetch, place, reading, bytes_max, true) {
             return Some(fetched);
         }
-        let (origin, fetches) = (Origin::Share(share), vec![(fetch, place)]);
+        let (origin, fetches) = (Origin::Share(waiter?), vec![(fetch, place)]);
         let key =
-            self.pending.insert(PendingFetch::part(cx, origin, reading, fetches, READ_BYTES_MAX));
+            self.pending.insert(PendingFetch::part(cx, origin, reading, fetches, fetch.bytes_max));
         self.fetch_pass(cx, key);
         None
     }
