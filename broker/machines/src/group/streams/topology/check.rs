@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use ringlog_wire::ErrorCode;
+use ringlog_wire::records::group::{GroupRecord, StreamsGroupTopologyValue};
 
 use super::{
     RequestTopology, Subtopology, Topology, counts, inputs, internal_topics, invalid, listed,
@@ -14,7 +15,8 @@ use super::{
 use crate::group::consumer::GroupError;
 use crate::metadata::names::{check_topic_name, is_internal, shown};
 
-/// The most subtopologies, and the most mentions of topics, in a request's topology.
+/// The most subtopologies, the most mentions of topics, and the most copartition groups and their
+/// indexes together, in a request's topology.
 pub(super) const NAMES_MAX: usize = 20_000;
 /// The most settings of all internal topics together. With the topics, they fit into one request to
 /// the controller.
@@ -52,6 +54,17 @@ pub fn check_names(topology: &RequestTopology) -> Result<(), GroupError> {
     if internal.map(|topic| topic.topic_configs.len()).sum::<usize>() > SETTINGS_MAX {
         return Err(invalid(format!("The topology has more than {SETTINGS_MAX} topic settings.")));
     }
+    let groups = topology.subtopologies.iter().flat_map(|it| &it.copartition_groups);
+    let entries = groups.map(|it| {
+        1 + it.source_topics.len()
+            + it.source_topic_regex.len()
+            + it.repartition_source_topics.len()
+    });
+    if entries.sum::<usize>() > NAMES_MAX {
+        return Err(invalid(format!(
+            "The topology has more than {NAMES_MAX} copartition groups and indexes."
+        )));
+    }
     let names = topic_names(topology);
     let those = |is_bad: fn(&str) -> bool| {
         let bad: Vec<&str> = names.iter().filter(|it| is_bad(it)).map(|it| shown(it)).collect();
@@ -77,8 +90,8 @@ pub fn check_supported(topology: &RequestTopology) -> Result<(), GroupError> {
     Err(GroupError::new(ErrorCode::InvalidRequest, message))
 }
 
-/// Fails with STREAMS_INVALID_TOPOLOGY if no set of topics could make the topology work. A topology
-/// with regular expressions gets the error of [`check_supported`].
+/// Fails with STREAMS_INVALID_TOPOLOGY if no set of topics could make the topology work, or if it
+/// reads a topic twice. A topology with regular expressions gets the error of [`check_supported`].
 pub fn check(topology: &RequestTopology) -> Result<(), GroupError> {
     let mut changelogs = topology.subtopologies.iter().flat_map(|it| &it.state_changelog_topics);
     if let Some(topic) = changelogs.find(|topic| topic.partitions != 0) {
@@ -89,7 +102,26 @@ pub fn check(topology: &RequestTopology) -> Result<(), GroupError> {
         )));
     }
     check_supported(topology)?;
-    Topology::from_request(topology).validate()
+    let topology = Topology::from_request(topology);
+    topology.validate()?;
+    // Kafka Streams cannot build such a topology. Without it, the existing partitions bound the
+    // tasks and the list of endpoints.
+    if let Some(name) = repeated(topology.by_id().flat_map(inputs)) {
+        return Err(invalid(format!("Topic {name} is read more than once.")));
+    }
+    check_loadable(topology.record)
+}
+
+/// Fails if the next coordinator could not read the record. The decoder limits the memory for each
+/// byte of its input, and a request can stay within that limit by the size of its other fields.
+fn check_loadable(value: StreamsGroupTopologyValue) -> Result<(), GroupError> {
+    let record = GroupRecord::StreamsGroupTopology { key: Default::default(), value: Some(value) };
+    let (mut key, mut value) = (Vec::new(), Vec::new());
+    record.encode(&mut key, &mut value);
+    match GroupRecord::decode(&key, Some(&value)) {
+        Ok(_) => Ok(()),
+        Err(_) => Err(invalid("The topology has too many empty lists to be stored.")),
+    }
 }
 
 impl Topology {
@@ -99,7 +131,7 @@ impl Topology {
             return Err(invalid("Topology epoch must be non-negative."));
         }
         let subtopologies = self.in_kafka_order();
-        if let Some(id) = repeated(subtopologies.iter().map(|it| &it.subtopology_id)) {
+        if let Some(id) = repeated(subtopologies.iter().map(|it| &*it.subtopology_id)) {
             return Err(invalid(format!("Subtopology {id} is defined more than once.")));
         }
         for subtopology in &subtopologies {
@@ -124,19 +156,15 @@ fn validate_subtopology(subtopology: &Subtopology) -> Result<(), String> {
     if subtopology.subtopology_id.len() > SUBTOPOLOGY_ID_BYTES_MAX {
         return Err(format!("has an id of more than {SUBTOPOLOGY_ID_BYTES_MAX} bytes"));
     }
-    if let Some(name) = repeated(internal_topics(subtopology).map(|topic| &topic.name)) {
+    if let Some(name) = repeated(internal_topics(subtopology).map(|topic| &*topic.name)) {
         return Err(format!("defines the internal topic {name} more than once"));
-    }
-    // The list of endpoints would repeat its work for each mention, in every heartbeat.
-    if let Some(name) = repeated(subtopology.source_topics.iter()) {
-        return Err(format!("reads the source topic {name} more than once"));
     }
     for topic in internal_topics(subtopology) {
         let name = shown(&topic.name);
         if topic.partitions < 0 {
             return Err(format!("gives topic {name} a negative partition count"));
         }
-        if let Some(key) = repeated(topic.topic_configs.iter().map(|config| &config.key)) {
+        if let Some(key) = repeated(topic.topic_configs.iter().map(|config| &*config.key)) {
             return Err(format!("sets {key} more than once for topic {name}"));
         }
     }
@@ -161,7 +189,7 @@ fn validate_subtopology(subtopology: &Subtopology) -> Result<(), String> {
 }
 
 /// The first name that occurs twice, shortened for a message.
-fn repeated<'a>(mut names: impl Iterator<Item = &'a String>) -> Option<&'a str> {
+fn repeated<'a>(mut names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let mut seen = BTreeSet::new();
-    names.find(|name| !seen.insert(*name)).map(|name| shown(name))
+    names.find(|name| !seen.insert(*name)).map(shown)
 }

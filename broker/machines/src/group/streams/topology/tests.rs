@@ -164,7 +164,7 @@ fn topics_that_cannot_be_copartitioned_are_reported() {
 
 #[test]
 fn invalid_topologies_get_precise_errors() {
-    let cases: [(&[&str], &str); 9] = [
+    let cases: [(&[&str], &str); 10] = [
         (&["__consumer_offsets a/b"], "Use of Kafka internal topics __consumer_offsets in a"),
         (&["a/b >.. +c"], "Topic names a/b,.. are not valid topic names."),
         (
@@ -175,7 +175,8 @@ fn invalid_topologies_get_precise_errors() {
         (&["a", "<r"], "never used as a sink topic"),
         (&["a", "+c"], "No source topics found for subtopology 1"),
         (&["a +c +c"], "Subtopology 0 defines the internal topic c more than once."),
-        (&["a b a"], "Subtopology 0 reads the source topic a more than once."),
+        (&["a b a"], "Topic a is read more than once."),
+        (&["a >r", "<r", "<r"], "Topic r is read more than once."),
         (&["<r:-1"], "Subtopology 0 gives topic r a negative partition count."),
     ];
     for (subtopologies, expected) in cases {
@@ -212,6 +213,13 @@ fn regular_expressions_are_not_supported() {
 #[test]
 fn sizes_are_bounded() {
     assert!(refusal(&request(&["a ".repeat(NAMES_MAX + 1)])).contains("more than 20000"));
+    let with_groups = |count| {
+        let mut request = request(&["a"]);
+        request.subtopologies[0].copartition_groups = vec![CopartitionGroup::default(); count];
+        refusal(&request)
+    };
+    assert!(with_groups(NAMES_MAX + 1).contains("copartition groups"));
+    assert!(with_groups(1_000).contains("to be stored"));
     let names: String = (0..100).map(|n| format!("{n}{} ", "?".repeat(1_000))).collect();
     assert!(refusal(&request(&[names])).len() < 6_000);
     let error = topology(&["<r:2147483647", "<s:2147483647"]).configure(&topics(&[])).unwrap_err();
@@ -266,7 +274,9 @@ fn random_topologies_are_refused_or_get_what_they_ask_for() {
         let topology = Topology::from_request(&request);
         let mut topics = topics(&[("a", 2), ("b", random.i32(1..4)), ("c", 2)]);
         let first = topology.configure(&topics);
-        assert_eq!(first.as_ref().err(), check(&request).err().as_ref(), "seed {seed}");
+        if let Err(error) = &first {
+            assert_eq!(check(&request).as_ref(), Err(error), "seed {seed}");
+        }
         if let Ok(Configured::Waiting(waiting)) = first {
             waiting.create.iter().for_each(|it| create(&mut topics, &it.name, it.num_partitions));
         }
@@ -282,5 +292,5 @@ fn random_topologies_are_refused_or_get_what_they_ask_for() {
             assert_eq!(Some(count.tasks), most, "seed {seed}");
         }
     }
-    assert!(ready > 200, "only {ready} topologies were ready");
+    assert!(ready > 300, "only {ready} topologies were ready");
 }

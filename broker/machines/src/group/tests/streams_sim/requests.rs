@@ -49,6 +49,10 @@ impl Sim {
         if !self.fault(1, 3) {
             self.threads[index].revoke();
         }
+        // The Java client never rejoins from another process, but the protocol allows it.
+        if self.threads[index].epoch == EPOCH_JOIN && self.fault(1, 4) {
+            self.threads[index].process = self.random.range(1..4) as u16;
+        }
         let mut request = self.threads[index].request();
         if request.member_epoch != EPOCH_JOIN && self.fault(1, 40) {
             request.member_epoch = (request.member_epoch + self.random.pick(&[-2, -1, 1])).max(1);
