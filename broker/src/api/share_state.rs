@@ -10,6 +10,7 @@
 //! coordinator. [`StateApi`] converts the messages in both directions, because this broker also
 //! sends them.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind};
@@ -40,9 +41,9 @@ pub trait StateApi {
     /// Its key and versions.
     const API: &'static Api;
     /// Its request.
-    type Request: Message;
+    type Request: Message + Debug;
     /// Its response.
-    type Response: Message;
+    type Response: Message + Debug;
 
     /// Builds the request. All entries must be requests of this API.
     fn of(group: &str, entries: Vec<Entry<StateRequest>>) -> Self::Request;

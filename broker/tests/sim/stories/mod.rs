@@ -25,6 +25,7 @@ pub mod records;
 mod repair;
 mod replication;
 mod restarts;
+mod share_state;
 mod switching;
 mod tiering;
 
