@@ -595,7 +595,7 @@ impl Parts {
         self.shares.timer(cx);
         self.replication.pushing.timer(cx.core.now());
         self.coordinators.timer(cx);
-        self.coordinator_calls.share_state.timer(cx);
+        self.coordinator_calls.share_state.timer(cx, |it| self.coordinators.has_abandoned(it));
         self.cleaner.resume(cx);
     }
 

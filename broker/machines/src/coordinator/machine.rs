@@ -257,6 +257,13 @@ impl Machine {
         }
     }
 
+    /// See [`ShareStates::limit_creation`]. It does nothing for other kinds of coordinator.
+    pub fn limit_creation(&mut self, bytes_max: usize) {
+        if let State::Shares(shares) = &mut self.state {
+            shares.limit_creation(bytes_max);
+        }
+    }
+
     /// Suspends or resumes the expiration of committed offsets or of transactional ids.
     pub fn suspend_expiration(&mut self, is_suspended: bool) {
         match &mut self.state {

@@ -108,6 +108,8 @@ pub struct Coordinators {
     by_log: BTreeMap<Key, Coordinator>,
     /// The memory use of all coordinators together, in bytes.
     bytes: usize,
+    /// The part of `bytes` that share coordinators use.
+    share_bytes: usize,
     deadlines: BTreeSet<(i64, Key)>,
     callers: Slab<PendingCaller>,
     /// Transactional commits that wait for their transaction's coordinator.
@@ -185,15 +187,21 @@ impl Coordinators {
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
         let bytes = coordinator.machine.bytes();
         self.bytes = self.bytes - coordinator.bytes + bytes;
+        if coordinator.machine.kind() == Kind::Shares {
+            self.share_bytes = self.share_bytes - coordinator.bytes + bytes;
+        }
         coordinator.bytes = bytes;
     }
 
     /// Takes a coordinator out; says whether there was one.
     fn remove(&mut self, slot: Key) -> bool {
         self.set_deadline(slot, None);
-        let removed = self.by_log.remove(&slot);
-        self.bytes -= removed.as_ref().map_or(0, |coordinator| coordinator.bytes);
-        removed.is_some()
+        let Some(removed) = self.by_log.remove(&slot) else { return false };
+        self.bytes -= removed.bytes;
+        if removed.machine.kind() == Kind::Shares {
+            self.share_bytes -= removed.bytes;
+        }
+        true
     }
 
     fn set_deadline(&mut self, slot: Key, at: Option<i64>) {
@@ -302,8 +310,11 @@ impl Coordinators {
         };
         let is_of_transactions = coordinator.machine.kind() == Kind::Transactions;
         let others = self.bytes - coordinator.bytes;
-        let bytes_max = cx.shared.config.coordinator_memory_per_shard().saturating_sub(others);
-        coordinator.machine.limit_bytes(bytes_max);
+        let budget = cx.shared.config.coordinator_memory_per_shard();
+        coordinator.machine.limit_bytes(budget.saturating_sub(others));
+        // The states of share partitions leave half of the memory to groups and transactions.
+        let for_states = (budget / 2 + coordinator.bytes).saturating_sub(self.share_bytes);
+        coordinator.machine.limit_creation(for_states);
         let (sources, kind) = (cx.world.config_sources(), coordinator.machine.kind());
         coordinator.machine.suspend_expiration(cx.world.holds.suspends_expiration(sources, kind));
         let decision = event(&mut coordinator.machine, context);

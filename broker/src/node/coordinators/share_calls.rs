@@ -5,6 +5,7 @@
 //! - Every call is answered exactly once. After a retriable error it may have taken effect.
 //! - Calls that initialize or delete the same share partition run one at a time, in their order.
 //!   No epoch would keep a retried deletion from removing the state that was created after it.
+//! - For the same reason, a group's call is not retried once its group coordinator has moved.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -29,6 +30,9 @@ use crate::node::peers::link::backoff;
 
 /// For how long a call is retried. It covers the failover of a broker and the load of its logs.
 const RETRY_SPAN: Duration = Duration::from_secs(10);
+/// How long an initialization or deletion waits for a connection before it counts as a failed
+/// attempt. That bounds how late it can be sent after its group coordinator has moved.
+const ORDERED_WAIT: Duration = Duration::from_millis(250);
 /// The pause after an attempt to create the topic.
 const CREATION_PAUSE: Duration = Duration::from_secs(1);
 
@@ -109,6 +113,10 @@ impl ShareStateCalls {
         }
         match of.ok().and_then(|of| cx.world.remote_leader(of)) {
             Some(broker) => {
+                let expires_at = match is_ordered(&request) {
+                    true => expires_at.min(cx.core.now() + ORDERED_WAIT),
+                    false => expires_at,
+                };
                 let remote = RemoteStateCall { call, key, request, expires_at };
                 cx.emit(Event::SendShareState(broker, remote));
             }
@@ -139,12 +147,16 @@ impl ShareStateCalls {
                 tracing::warn!(share_partition, %code, why, "the share coordinator is unavailable");
             }
         }
+        self.finish(cx, call, result);
+    }
+
+    fn finish(&mut self, cx: &mut Context<'_>, call: Key, result: StateResult) {
         let Some(Call { caller, key, request, .. }) = self.calls.remove(call) else { return };
         cx.counters.share_state.calls += 1;
         cx.emit(Event::ShareStateAnswered(caller, result));
         if is_ordered(&request) {
             match self.ordered.get_mut(&key).and_then(VecDeque::pop_front) {
-                Some(next) => self.send(cx, next),
+                Some(next) => _ = self.retries.insert((cx.core.now(), next)),
                 None => drop(self.ordered.remove(&key)),
             }
         }
@@ -155,12 +167,17 @@ impl ShareStateCalls {
         self.retries.first().map(|(at, _)| *at)
     }
 
-    /// Sends the calls again whose back-off is over.
-    pub fn timer(&mut self, cx: &mut Context<'_>) {
+    /// Sends the calls again whose back-off is over, unless their callers have abandoned them.
+    pub fn timer(&mut self, cx: &mut Context<'_>, has_abandoned: impl Fn(StateCaller) -> bool) {
         while self.deadline().is_some_and(|at| at <= cx.core.now())
             && let Some((_, call)) = self.retries.pop_first()
         {
-            self.send(cx, call);
+            if self.calls.get(call).is_some_and(|it| has_abandoned(it.caller)) {
+                let error = StateError { code: ErrorCode::NotCoordinator, message: None };
+                self.finish(cx, call, Err(error));
+            } else {
+                self.send(cx, call);
+            }
         }
     }
 

@@ -38,6 +38,13 @@ impl Coordinators {
         }
     }
 
+    /// Whether `caller` is a share group whose coordinator has been unloaded since its call.
+    pub fn has_abandoned(&self, caller: StateCaller) -> bool {
+        let StateCaller::Group(key, _) = caller else { return false };
+        let coordinator = self.group_calls.get(key).map(|call| call.coordinator);
+        coordinator.is_none_or(|(slot, incarnation)| self.incarnation_of(slot) != Some(incarnation))
+    }
+
     /// A share coordinator has answered for one partition of a share group's call.
     pub fn state_answered(
         &mut self,

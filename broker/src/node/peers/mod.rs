@@ -69,7 +69,7 @@ impl Peers {
                 markers: Sender::new(link("markers")),
                 verifications: Sender::new(link("verifications")),
                 ends: Sender::new(link("share-lag")),
-                share_state: StateSender::new(|| link("share-state")),
+                share_state: StateSender::default(),
             };
             peer.locate(cx, id);
             peer
@@ -118,12 +118,12 @@ impl Peers {
     /// Sends what can be sent, at the end of a turn.
     pub fn poll(&mut self, cx: &mut Context<'_>) {
         let cluster = &cx.shared.cluster;
-        for peer in self.by_id.values_mut() {
+        for (id, peer) in &mut self.by_id {
             peer.follower.poll(cx);
             peer.markers.poll(cx, &cluster.resolver);
             peer.verifications.poll(cx, &cluster.resolver);
             peer.ends.poll(cx, &cluster.resolver);
-            peer.share_state.poll(cx);
+            peer.share_state.poll(cx, *id);
         }
     }
 

@@ -21,11 +21,12 @@ use crate::node::context::Context;
 use crate::node::event::RemoteStateCall;
 use crate::node::message::{CoordinatorCaller, Message};
 
-/// The most connections. Each is made only when all those before it have a request in flight.
-const LINKS: usize = 4;
+/// The most connections for reads and writes, for initializations and deletions, and for summaries.
+/// Each kind has its own queue, so that administrators and metrics cannot delay acknowledgements.
+const LINKS_MAX: [usize; 3] = [16, 2, 2];
 /// How long a response may take. It exceeds the default of `share.coordinator.write.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// The most calls in one request.
+/// How many calls are looked at for one request. The others keep their place in the queue.
 const CALLS_MAX: usize = 1000;
 
 /// A connection, with the calls of its request in flight by topic and partition.
@@ -34,10 +35,18 @@ struct Channel {
     sent: BTreeMap<(Uuid, i32), Key>,
 }
 
-/// The connections to one broker's share coordinators, and the calls that wait for one.
-pub struct StateSender {
-    channels: [Channel; LINKS],
+/// The calls of one kind that wait, and their connections. A connection is made only when all those
+/// before it have a request in flight.
+#[derive(Default)]
+struct Pool {
+    channels: Vec<Channel>,
     queued: VecDeque<RemoteStateCall>,
+}
+
+/// The connections to one broker's share coordinators, and the calls that wait for one.
+#[derive(Default)]
+pub struct StateSender {
+    pools: [Pool; LINKS_MAX.len()],
 }
 
 fn answer(cx: &mut Context<'_>, call: Key, result: Result<StateResult, ErrorCode>) {
@@ -45,49 +54,43 @@ fn answer(cx: &mut Context<'_>, call: Key, result: Result<StateResult, ErrorCode
     cx.post(cx.world.shard, Message::Coordinated { caller, answer });
 }
 
-impl StateSender {
-    pub fn new(link: impl Fn() -> Link) -> StateSender {
-        let channel = |_| Channel { link: link(), sent: BTreeMap::new() };
-        StateSender { channels: std::array::from_fn(channel), queued: VecDeque::new() }
-    }
+fn fail(cx: &mut Context<'_>, call: Key) {
+    answer(cx, call, Err(ErrorCode::CoordinatorNotAvailable));
+}
 
+impl StateSender {
     pub fn links(&self) -> impl Iterator<Item = &Link> {
-        self.channels.iter().map(|it| &it.link)
+        self.pools.iter().flat_map(|it| &it.channels).map(|it| &it.link)
     }
 
     pub fn links_mut(&mut self) -> impl Iterator<Item = &mut Link> {
-        self.channels.iter_mut().map(|it| &mut it.link)
+        self.channels_mut().map(|it| &mut it.link)
+    }
+
+    fn channels_mut(&mut self) -> impl Iterator<Item = &mut Channel> {
+        self.pools.iter_mut().flat_map(|it| &mut it.channels)
     }
 
     pub fn push(&mut self, call: RemoteStateCall) {
-        self.queued.push_back(call);
+        let pool = match call.request {
+            StateRequest::Read { .. } | StateRequest::Write(_) => 0,
+            StateRequest::Initialize { .. } | StateRequest::Delete => 1,
+            StateRequest::Summary => 2,
+        };
+        self.pools[pool].queued.push_back(call);
     }
 
-    /// Sends the queued calls, or fails them if they have expired or the broker is unreachable.
-    pub fn poll(&mut self, cx: &mut Context<'_>) {
-        while self.queued.front().is_some_and(|it| it.expires_at <= cx.core.now())
-            && let Some(expired) = self.queued.pop_front()
-        {
-            answer(cx, expired.call, Err(ErrorCode::CoordinatorNotAvailable));
-        }
-        let mut is_needed = true;
-        for channel in &mut self.channels {
-            let has_work = is_needed && !self.queued.is_empty();
-            if channel.link.poll(cx.core, &cx.shared.cluster.resolver, has_work) {
-                channel.send_next(cx, &mut self.queued);
-            }
-            is_needed &= !channel.sent.is_empty();
-        }
-        if self.channels[0].link.is_down() {
-            for failed in self.queued.drain(..) {
-                answer(cx, failed.call, Err(ErrorCode::CoordinatorNotAvailable));
-            }
+    /// Sends the queued calls to broker `id`, or fails them if they have expired or the broker is
+    /// unreachable.
+    pub fn poll(&mut self, cx: &mut Context<'_>, id: i32) {
+        for (pool, links_max) in self.pools.iter_mut().zip(LINKS_MAX) {
+            pool.poll(cx, id, links_max);
         }
     }
 
     /// Handles bytes that have arrived, if `conn` is one of these connections.
     pub fn received(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) {
-        if let Some(channel) = self.channels.iter_mut().find(|it| it.link.owns(conn))
+        if let Some(channel) = self.channels_mut().find(|it| it.link.owns(conn))
             && let Some(response) = channel.link.received(cx.core, bytes)
         {
             match response.api.key {
@@ -103,7 +106,7 @@ impl StateSender {
 
     /// Handles the end of a connection, if `conn` is one of these.
     pub fn closed(&mut self, cx: &mut Context<'_>, conn: ConnId, why: CloseReason) {
-        let Some(channel) = self.channels.iter_mut().find(|it| it.link.owns(conn)) else { return };
+        let Some(channel) = self.channels_mut().find(|it| it.link.owns(conn)) else { return };
         if let Some(why) = channel.link.closed(cx.core.now(), why) {
             tracing::debug!(why, "a connection to a share coordinator has failed");
         }
@@ -111,23 +114,54 @@ impl StateSender {
     }
 }
 
+impl Pool {
+    fn poll(&mut self, cx: &mut Context<'_>, id: i32, links_max: usize) {
+        let mut is_needed = true;
+        for at in 0..links_max {
+            while self.queued.front().is_some_and(|it| it.expires_at <= cx.core.now())
+                && let Some(expired) = self.queued.pop_front()
+            {
+                fail(cx, expired.call);
+            }
+            let has_work = is_needed && !self.queued.is_empty();
+            if has_work && at == self.channels.len() {
+                let mut link = Link::to_broker("share-state", cx.shared.config.node_id);
+                link.set_address(cx.core, cx.world.address_of(id));
+                self.channels.push(Channel { link, sent: BTreeMap::new() });
+            }
+            let Some(channel) = self.channels.get_mut(at) else { break };
+            if channel.link.poll(cx.core, &cx.shared.cluster.resolver, has_work) {
+                channel.send_next(cx, &mut self.queued);
+            }
+            is_needed &= !channel.sent.is_empty();
+        }
+        if self.channels.first().is_some_and(|it| it.link.is_down()) {
+            self.queued.drain(..).for_each(|failed| fail(cx, failed.call));
+        }
+    }
+}
+
 impl Channel {
     /// Sends the first call, with all others of its group and API that name other partitions.
+    /// The first call has not expired.
     fn send_next(&mut self, cx: &mut Context<'_>, queued: &mut VecDeque<RemoteStateCall>) {
         let Some(first) = queued.front() else { return };
         let (group, api) = (first.key.group.clone(), discriminant(&first.request));
-        let mut entries = Vec::new();
-        for _ in 0..queued.len() {
-            let Some(next) = queued.pop_front() else { break };
+        let (mut entries, mut others) = (Vec::new(), Vec::new());
+        for next in queued.drain(..queued.len().min(CALLS_MAX)) {
             let (topic, index) = (next.key.topic, next.key.partition);
             let belongs = next.key.group == group && discriminant(&next.request) == api;
-            if belongs && entries.len() < CALLS_MAX && !self.sent.contains_key(&(topic, index)) {
+            if belongs
+                && cx.core.now() < next.expires_at
+                && !self.sent.contains_key(&(topic, index))
+            {
                 self.sent.insert((topic, index), next.call);
                 entries.push((topic, index, next.request));
             } else {
-                queued.push_back(next);
+                others.push(next);
             }
         }
+        others.into_iter().rev().for_each(|it| queued.push_front(it));
         entries.sort_unstable_by_key(|(topic, index, _)| (*topic, *index));
         match entries[0].2 {
             StateRequest::Initialize { .. } => self.send::<Initialize>(cx, &group, entries),
@@ -160,7 +194,7 @@ impl Channel {
 
     fn fail_sent(&mut self, cx: &mut Context<'_>) {
         while let Some((_, call)) = self.sent.pop_first() {
-            answer(cx, call, Err(ErrorCode::CoordinatorNotAvailable));
+            fail(cx, call);
         }
     }
 }

@@ -173,6 +173,26 @@ fn a_call_fails_in_bounded_time_while_the_share_coordinator_is_dead_or_silent() 
 }
 
 #[test]
+fn a_call_is_not_retried_after_its_group_coordinator_has_moved() {
+    tell(Setup::default(), async |story| {
+        prepare(&story, &[3]).await;
+        assert_eq!(reset(&story, "g", 10).await, Ok(()));
+        story.stop(3).await;
+        let caller = story.clone();
+        sim::spawn(async move {
+            assert_eq!(reset(&caller, "g", 20).await, Err(ErrorCode::NotCoordinator));
+        });
+        sim::sleep(seconds(1)).await;
+        story.elect(OFFSETS_TOPIC, 2);
+        sim::sleep(seconds(2)).await;
+        let retries = story.metric(1, "ringlog_share_state_retries_total").await;
+        sim::sleep(seconds(2)).await;
+        assert!(retries > 0);
+        assert_eq!(story.metric(1, "ringlog_share_state_retries_total").await, retries);
+    });
+}
+
+#[test]
 fn acknowledgements_outlive_the_leader_and_the_share_coordinator() {
     tell(Setup::default(), async |story| {
         prepare(&story, &[2, 3]).await;

@@ -1,6 +1,7 @@
 //! The share coordinator's requests and timers.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use ringlog_wire::records::share::ShareRecord;
 use ringlog_wire::{ErrorCode, Uuid};
@@ -67,6 +68,8 @@ pub struct ShareStates {
     pub(super) states: BTreeMap<ShareKey, Stored>,
     bytes: usize,
     bytes_max: usize,
+    /// A lower limit, which applies only to the creation of states.
+    creation_bytes_max: usize,
     /// The log end offset after the last round of cold snapshots. A snapshot below it is cold.
     cold_below: i64,
     /// When the next round of cold snapshots is due, on the steady clock.
@@ -96,8 +99,8 @@ fn check_leader_epoch(stored: &Stored, epoch: i32) -> Result<(), StateError> {
     Ok(())
 }
 
-fn check_state_epoch(stored: &Stored, epoch: i32) -> Result<(), StateError> {
-    if epoch != ANY_EPOCH && epoch < stored.state_epoch {
+fn check_state_epoch(epoch: i32, allowed: RangeInclusive<i32>) -> Result<(), StateError> {
+    if epoch != ANY_EPOCH && !allowed.contains(&epoch) {
         let message = "The share coordinator rejected the request because the share-group state \
                        epoch did not match.";
         return Err(refusal(ErrorCode::FencedStateEpoch, message));
@@ -126,6 +129,7 @@ impl ShareStates {
             states: BTreeMap::new(),
             bytes: 0,
             bytes_max: usize::MAX,
+            creation_bytes_max: usize::MAX,
             cold_below: 0,
             cold_at_ms: i64::MAX,
             prune_at_ms: i64::MAX,
@@ -140,6 +144,12 @@ impl ShareStates {
     /// Sets the memory limit. Existing state is kept even if it exceeds the limit.
     pub fn limit_bytes(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
+    }
+
+    /// Sets the memory use in bytes up to which states are created. States never expire, so they
+    /// must not take all the memory that the coordinators of a shard have together.
+    pub fn limit_creation(&mut self, bytes_max: usize) {
+        self.creation_bytes_max = bytes_max;
     }
 
     /// Applies the record at `offset` of the log. A pruned log can begin with updates whose
@@ -218,9 +228,10 @@ impl ShareStates {
         start_offset: i64,
     ) -> Served {
         let known = self.states.get(key);
-        known.map_or(Ok(()), |stored| check_state_epoch(stored, state_epoch))?;
+        known.map_or(Ok(()), |it| check_state_epoch(state_epoch, it.state_epoch..=i32::MAX))?;
         check_exists(env, key)?;
-        if known.is_none() && self.bytes + weight(key, 0) > self.bytes_max {
+        let bytes_max = self.bytes_max.min(self.creation_bytes_max);
+        if known.is_none() && self.bytes + weight(key, 0) > bytes_max {
             return Err(out_of_memory());
         }
         let state_epoch = known.map_or(state_epoch, |it| it.state_epoch.max(state_epoch));
@@ -264,7 +275,9 @@ impl ShareStates {
     fn write(&mut self, env: Environment<'_>, key: &ShareKey, change: StoredState) -> Served {
         let stored = self.states.get(key).ok_or_else(|| uninitialized("Write"))?;
         check_leader_epoch(stored, change.leader_epoch)?;
-        check_state_epoch(stored, change.state_epoch)?;
+        // Kafka accepts a higher epoch. But a leader has only the epoch that it has read, so a
+        // higher one belongs to a group of the same id that was deleted since.
+        check_state_epoch(change.state_epoch, stored.state_epoch..=stored.state_epoch)?;
         check_exists(env, key)?;
         let mut update = Update {
             leader_epoch: stored.leader_epoch,

@@ -94,10 +94,11 @@ fn expect(
         StateRequest::Write(change) => (true, change.leader_epoch, change.state_epoch),
         StateRequest::Summary | StateRequest::Delete => (false, -1, -1),
     };
+    let is_ahead = needs_state && state_epoch != -1 && state_epoch > it.state_epoch;
     let refusals = [
         (needs_state && known.is_none(), ErrorCode::InvalidRequest),
         ((0..it.leader_epoch).contains(&leader_epoch), ErrorCode::FencedLeaderEpoch),
-        ((0..it.state_epoch).contains(&state_epoch), ErrorCode::FencedStateEpoch),
+        (is_ahead || (0..it.state_epoch).contains(&state_epoch), ErrorCode::FencedStateEpoch),
         (!has_topic, ErrorCode::UnknownTopicOrPartition),
     ];
     refusals.iter().try_for_each(|(applies, code)| if *applies { Err(*code) } else { Ok(()) })?;

@@ -196,6 +196,7 @@ fn refusals_come_in_kafkas_order() {
         (0, Read { leader_epoch: -1 }, OK),
         (0, write((4, 2), 0, &[]), FencedLeaderEpoch),
         (0, write((4, 3), 0, &[]), FencedStateEpoch),
+        (0, write((6, 3), 0, &[]), FencedStateEpoch),
     ] {
         assert_eq!(bench.code(&key(partition), request.clone()), code, "{request:?}");
     }
@@ -278,8 +279,11 @@ fn cold_snapshots_are_written_in_batches_of_bounded_size() {
 fn without_memory_a_share_partition_still_makes_progress() {
     let mut bench = Bench::new(500);
     bench.code(&key(0), init(1, 0));
-    bench.machine.limit_bytes(0);
+    bench.machine.limit_creation(0);
     assert_eq!(bench.code(&key(1), init(1, 0)), CoordinatorNotAvailable);
+    assert_eq!(bench.code(&key(0), write((1, 0), 0, &scattered(0, 100))), OK);
+    assert_eq!(bench.code(&key(0), init(1, 0)), OK);
+    bench.machine.limit_bytes(0);
     assert_eq!(bench.code(&key(0), write((1, 0), 0, &scattered(0, BATCHES_RESERVED))), OK);
     assert_eq!(bench.code(&key(0), write((1, 0), 0, &scattered(900, 1))), CoordinatorNotAvailable);
     assert_eq!(bench.code(&key(0), write((1, 0), 1, &scattered(900, 1))), OK);
