@@ -2,7 +2,8 @@
 //! [`transactions`] sends markers and verifications, and [`share_state`] calls their share
 //! coordinators. Requests from other brokers arrive like any client's requests.
 //!
-//! A shard has at most eight connections to each broker, however many partitions they share.
+//! A shard has at most four connections to each broker, however many partitions they share. Share
+//! groups add up to 20, depending on how many groups are busy at the same time.
 
 mod ends;
 pub mod link;
