@@ -28,6 +28,7 @@ pub mod defaults;
 pub mod fetch_session;
 pub mod gather;
 pub mod group;
+mod isolation;
 pub mod metadata;
 pub mod partition;
 mod planted;

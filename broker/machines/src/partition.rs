@@ -38,6 +38,7 @@ use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES};
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::link::StreamId;
 
+pub use crate::isolation::Isolation;
 use crate::metadata::PartitionImage;
 use crate::metadata::image::NO_LEADER;
 use crate::rules::TopicRules;
@@ -117,25 +118,6 @@ pub enum Acks {
     Leader,
     /// `acks=-1`: the write must be durable on every in-sync replica.
     All,
-}
-
-/// Which records a reader wants to see.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Isolation {
-    /// All records below the high watermark.
-    #[default]
-    Uncommitted,
-    /// Only records below the last stable offset, with the list of aborted transactions.
-    Committed,
-    /// For followers: everything that is durable here, replicated or not.
-    Replica,
-}
-
-impl Isolation {
-    /// Converts a request's isolation level, in which 1 means read_committed.
-    pub fn of(level: i8) -> Isolation {
-        if level == 1 { Isolation::Committed } else { Isolation::Uncommitted }
-    }
 }
 
 /// The kind of request that waits for an acknowledgement.

@@ -11,7 +11,7 @@ use super::config_value::{INT_MAX, Kind, check_size, check_value, is_true, trim}
 use super::image::{Image, RESOURCE_GROUP};
 pub use super::offset_reset::OffsetReset;
 use super::topic_config::ConfigSources;
-use crate::partition::Isolation;
+use crate::isolation::Isolation;
 
 use Kind::*;
 
