@@ -51,5 +51,6 @@ fn admit(view: &View<'_>, body: &StreamsGroupHeartbeatRequest) -> Result<(), Ref
 }
 
 fn refused((error_code, error_message): Refusal) -> StreamsGroupHeartbeatResponse {
-    StreamsGroupHeartbeatResponse { error_code, error_message, ..Default::default() }
+    let status = Some(Vec::new());
+    StreamsGroupHeartbeatResponse { error_code, error_message, status, ..Default::default() }
 }

@@ -57,6 +57,7 @@ impl Groups {
         answer.unwrap_or_else(|GroupError { code, message }| StreamsGroupHeartbeatResponse {
             error_code: code,
             error_message: Some(message),
+            status: Some(Vec::new()),
             ..Default::default()
         })
     }
