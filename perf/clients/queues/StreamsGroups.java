@@ -25,6 +25,7 @@ final class StreamsGroups {
         final String group;
         final String id;
         int epoch;
+        int endpointsEpoch;
         List<TaskIds> active = List.of();
         List<TaskIds> standby = List.of();
 
@@ -35,7 +36,8 @@ final class StreamsGroups {
         }
 
         StreamsGroupHeartbeatRequestData request(int memberEpoch) {
-            return new StreamsGroupHeartbeatRequestData().setGroupId(group).setMemberId(id).setMemberEpoch(memberEpoch);
+            return new StreamsGroupHeartbeatRequestData().setGroupId(group).setMemberId(id).setMemberEpoch(memberEpoch)
+                    .setEndpointInformationEpoch(endpointsEpoch);
         }
 
         StreamsGroupHeartbeatRequestData owning(int memberEpoch) {
@@ -49,8 +51,12 @@ final class StreamsGroups {
 
         StreamsGroupHeartbeatResponseData send(StreamsGroupHeartbeatRequestData request) throws Exception {
             StreamsGroupHeartbeatResponseData response = story.call(request);
-            epoch = response.errorCode() == 0 ? response.memberEpoch() : epoch;
-            if (response.errorCode() == 0 && response.activeTasks() != null) {
+            if (response.errorCode() != 0) {
+                return response;
+            }
+            epoch = response.memberEpoch();
+            endpointsEpoch = response.endpointInformationEpoch();
+            if (response.activeTasks() != null) {
                 active = owned(response.activeTasks());
                 standby = owned(response.standbyTasks());
             }

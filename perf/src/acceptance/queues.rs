@@ -36,8 +36,8 @@ pub struct Arguments {
     /// Seed for the victims and the times of the kills
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// The numbers of consumers in the part speed
-    #[arg(long, value_delimiter = ',', default_value = "1,10,100")]
+    /// The numbers of consumers in the part speed; the first also warms up Apache Kafka
+    #[arg(long, value_delimiter = ',', default_value = "100,10,1")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=200))]
     consumers: Vec<u32>,
     /// How many jobs each of them asks for at once

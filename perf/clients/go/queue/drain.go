@@ -13,7 +13,7 @@ import (
 
 // drain keeps its consumers in the group until its input ends. For each number on its input, they
 // take and accept that many jobs. It then prints the seconds that this took, the consumers that got
-// jobs, and the faults: errors, surplus jobs and redeliveries.
+// jobs, and the faults: errors, redeliveries, and surplus or missing jobs.
 func drain() {
 	var faults atomic.Int64
 	fault := func(err error) {
@@ -30,7 +30,7 @@ func drain() {
 		if _, err := fmt.Scan(&wanted); err != nil {
 			break
 		}
-		round, end := context.WithCancel(background)
+		round, end := context.WithTimeout(background, 2*time.Minute)
 		var done, busy atomic.Int64
 		began := time.Now()
 		each(clients, func(client *kgo.Client) {
@@ -55,7 +55,7 @@ func drain() {
 		// The last acknowledgements may wait behind a fetch of the empty queue, so the clock stops here.
 		seconds := time.Since(began).Seconds()
 		each(clients, func(client *kgo.Client) { check(client.FlushAcks(background)) })
-		fmt.Println(seconds, busy.Load(), faults.Swap(0)+done.Load()-wanted)
+		fmt.Println(seconds, busy.Load(), faults.Swap(0)+max(done.Load()-wanted, wanted-done.Load()))
 	}
 	each(clients, (*kgo.Client).Close)
 }

@@ -17,6 +17,8 @@ use crate::place::Place;
 
 /// The controller misses a killed broker soon, so that many kills fit into a few minutes.
 const SESSION: [&str; 2] = ["broker.session.timeout.ms=3000", "broker.heartbeat.interval.ms=500"];
+/// A worker holds its jobs for most of the time, so that a kill finds some in flight.
+const WORK_MS: u32 = 40;
 
 /// Runs the part.
 pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
@@ -25,14 +27,14 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
     let settings = [&workers::SETTINGS[..], &SESSION].concat();
     let mut cluster = Cluster::start(place, &topology, Options { settings, ..Options::default() })?;
-    let mut workers = Workers::start(&mut cluster)?;
+    let mut workers = Workers::start(&cluster, WORK_MS)?;
     let (mut random, began) = (Rng::with_seed(arguments.seed), Instant::now());
     for kill in 1..=kills {
         let share = (jobs - workers.ledger.written()) / (kills + 1 - kill);
         workers.fill(share)?;
         workers.await_jobs(&mut cluster, random.u32(share / 4..=share * 3 / 4))?;
         let victim = if kill % 2 == 1 {
-            workers.replace(&cluster, random.usize(..Workers::COUNT))?;
+            workers.replace_one(&cluster)?;
             "a worker".into()
         } else {
             let (id, killed) = (random.u8(1..=3), now_ms());

@@ -64,6 +64,11 @@ impl Ledger {
         self.jobs.len() as u32
     }
 
+    /// The worker that has most recently taken jobs and not yet acknowledged them.
+    pub fn newest_holder(&self) -> Option<usize> {
+        self.pending.iter().max_by_key(|(_, delivery)| **delivery).map(|((worker, _), _)| *worker)
+    }
+
     /// Takes one line of a worker. Fails if it is malformed, or names a job that nobody wrote.
     pub fn push(&mut self, worker: usize, line: &str) -> Result<(), Failure> {
         let malformed = || format!("worker {worker} has written a wrong line: {line}");

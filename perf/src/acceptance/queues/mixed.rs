@@ -20,6 +20,8 @@ const STEPS: [[u8; 3]; 8] =
 /// Kafka Streams notices a new coordinator soon.
 const STREAMS_SETTINGS: [&str; 2] =
     ["group.streams.min.heartbeat.interval.ms=1000", "group.streams.heartbeat.interval.ms=1000"];
+/// The workers do at most 1,200 jobs per second, so that they are busy while a role moves.
+const WORK_MS: u32 = 1000;
 
 /// Runs the part.
 pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
@@ -35,9 +37,9 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
         let mut words = line.split_whitespace().skip_while(|it| *it != "FinalizedVersionLevel:");
         promises.exactly(feature, words.nth(1).unwrap_or_default().parse()?, 1);
     }
-    let mut workers = Workers::start(&mut cluster)?;
+    let mut workers = Workers::start(&cluster, WORK_MS)?;
     let mut words = WordCount::start(&mut cluster, "streams")?;
-    let jobs = arguments.size(10_000, 60_000);
+    let jobs = arguments.size(8000, 24_000);
     for brokers in [[APACHE; 3]].into_iter().chain(STEPS) {
         workers.fill(jobs)?;
         workers.await_jobs(&mut cluster, jobs - 1)?;
@@ -47,13 +49,14 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
             partition.replicas.sort_by_key(|id| *id != leader);
         })?;
         workers.outage_since(began);
+        let waiting = workers.waiting()?;
         workers.fill(jobs / 10)?;
         workers.await_jobs(&mut cluster, 0)?;
         words.await_progress()?;
         require_stable(&mut cluster)?;
         let place = |(role, id)| format!("{role} on {:?}", cluster.kind(id));
         let places: Vec<_> = ROLES.into_iter().zip(brokers).map(place).collect();
-        promises.note("both work with", places.join(", "));
+        promises.note(&places.join(", "), format!("both work; {waiting} jobs waited at the move"));
     }
     words.finish(promises)?;
     workers.finish(&mut cluster, promises)?;

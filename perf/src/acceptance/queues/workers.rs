@@ -33,12 +33,11 @@ pub const SETTINGS: [&str; 8] = [
     "group.share.delivery.count.limit=10",
 ];
 /// There are more workers than partitions, so that they share partitions.
+const WORKERS: usize = 6;
 const PARTITIONS: u32 = 3;
-/// A worker holds its jobs for most of the time, so that a kill usually finds some in flight.
-const WORK: &str = "work --records 200 --work 40ms";
 /// The queue is stuck if no new job is done for this long.
 const PROGRESS_WAIT_MAX: Duration = Duration::from_secs(90);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The command lines of `perf/clients/go/queue` for one queue.
 pub struct Queue {
@@ -79,6 +78,8 @@ struct Worker {
 /// The running workers, and what they have reported.
 pub struct Workers {
     queue: Queue,
+    /// The command line of a worker.
+    command: Vec<String>,
     running: Vec<Worker>,
     started: usize,
     outages: Vec<RangeInclusive<i64>>,
@@ -86,30 +87,30 @@ pub struct Workers {
 }
 
 impl Workers {
-    /// How many workers run at any time.
-    pub const COUNT: usize = 6;
-
-    /// Creates the queue and starts the workers.
-    pub fn start(cluster: &mut Cluster<'_>) -> Result<Self, Failure> {
+    /// Creates the queue and starts the workers. Each takes 200 jobs, and holds them for `work_ms`.
+    pub fn start(cluster: &Cluster<'_>, work_ms: u32) -> Result<Self, Failure> {
         let queue = Queue::new(cluster.place, cluster.bootstrap(), JOBS)?;
         queue.run(&format!("create --partitions {PARTITIONS}"))?;
         let (running, outages, ledger) = Default::default();
-        let mut workers = Self { queue, running, started: 0, outages, ledger };
-        (0..Self::COUNT).try_for_each(|_| workers.start_worker(cluster))?;
+        let command = queue.command(&format!("work --records 200 --work {work_ms}ms"));
+        let mut workers = Self { queue, command, running, started: 0, outages, ledger };
+        (0..WORKERS).try_for_each(|_| workers.start_worker(cluster))?;
         Ok(workers)
     }
 
     fn start_worker(&mut self, cluster: &Cluster<'_>) -> Result<(), Failure> {
         self.started += 1;
-        let (number, command) = (self.started, self.queue.command(WORK));
-        let client = Client::start(&format!("worker-{number}"), &command, cluster.folder())?;
+        let number = self.started;
+        let client = Client::start(&format!("worker-{number}"), &self.command, cluster.folder())?;
         let output = BufReader::new(File::open(client.output())?);
         self.running.push(Worker { number, client, output, partial: String::new() });
         Ok(())
     }
 
-    /// Kills a worker with `kill -9`, and starts another one.
-    pub fn replace(&mut self, cluster: &Cluster<'_>, index: usize) -> Result<(), Failure> {
+    /// Kills a worker with `kill -9`, if possible one that holds jobs, and starts another one.
+    pub fn replace_one(&mut self, cluster: &Cluster<'_>) -> Result<(), Failure> {
+        let holder = self.ledger.newest_holder();
+        let index = self.running.iter().position(|it| Some(it.number) == holder).unwrap_or(0);
         let Worker { number, client, mut output, mut partial } = self.running.remove(index);
         client.kill()?;
         read(number, &mut output, &mut partial, &mut self.ledger)?;
@@ -125,6 +126,12 @@ impl Workers {
     /// Records that a broker was away, or that a role was moving, from `began_ms` until now.
     pub fn outage_since(&mut self, began_ms: i64) {
         self.outages.push(began_ms..=now_ms());
+    }
+
+    /// How many jobs have not been done yet.
+    pub fn waiting(&mut self) -> Result<u32, Failure> {
+        self.read_all()?;
+        Ok(self.ledger.written() - self.ledger.done)
     }
 
     fn read_all(&mut self) -> Result<(), Failure> {
