@@ -41,6 +41,9 @@ pub type EndOffsets = HashMap<TopicPartition, i64>;
 /// sum takes the place of a committed offset. It is `None` before the group's first fetch.
 pub type ShareProgress = (ShareKey, Option<i64>);
 
+/// A share partition about which the metrics have asked, and the channel for the answer.
+pub type ProgressCall = (ShareKey, Sender<ShareProgress>);
+
 /// Some of the groups of one shard.
 #[derive(Debug)]
 pub struct GroupPage {

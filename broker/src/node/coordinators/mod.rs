@@ -40,6 +40,7 @@ use ringlog_wire::error::ErrorCode;
 use self::producer_ids::ProducerIdPool;
 use crate::api::partitions::Answers;
 use crate::config::Config;
+use crate::metrics::groups::ProgressCall;
 use crate::metrics::snapshot::MemoryUse;
 use crate::node::context::{Context, random_uuid};
 use crate::node::event;
@@ -117,7 +118,7 @@ pub struct Coordinators {
     /// The calls of share groups that wait for share coordinators.
     group_calls: Slab<share_groups::GroupCall>,
     /// The calls to share coordinators that the metrics wait for.
-    progress_calls: Slab<summaries::ProgressCall>,
+    progress_calls: Slab<ProgressCall>,
     /// Producer ids for transactional and idempotent producers.
     pub producer_ids: ProducerIdPool,
     /// The metadata offset of the last change to any topic.

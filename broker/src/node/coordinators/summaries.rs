@@ -15,9 +15,6 @@ use crate::node::event::{Event, StateCaller};
 /// how long one page keeps the shard from its clients.
 const PAGE_ENTRIES: usize = 2000;
 
-/// A share partition about which the metrics have asked, and the channel for the answer.
-pub(super) type ProgressCall = (ShareKey, Sender<ShareProgress>);
-
 impl Coordinators {
     /// Asks the share coordinators how far the groups have come in these share partitions.
     pub fn ask_progress(
