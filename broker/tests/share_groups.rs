@@ -196,7 +196,7 @@ fn offsets_are_altered_described_and_deleted() {
     let codes = alter(&mut client, "jobs", &[(0, 0), (1, 1), (2, 3), (3, -2), (4, 0), (-1, 0)]);
     assert_eq!(codes, [NONE, NONE, NONE, ErrorCode::InvalidRequest, UNKNOWN, UNKNOWN]);
     assert_eq!(lags(&mut client, None), Ok(vec![(0, 3), (1, 2), (3, 0)]));
-    let named = lags(&mut client, Some(("jobs", &[3, 1, 9, -1])));
+    let named = lags(&mut client, Some(("jobs", &[3, 1, 9, -1, 1])));
     assert_eq!(named, Ok(vec![(-1, -1), (1, 2), (-1, -1), (-1, -1)]));
     assert_eq!(lags(&mut client, Some(("missing", &[0]))), Ok(vec![(-1, -1)]));
 

@@ -30,7 +30,7 @@ use super::{Outcome, PARTITIONS_MAX, Request, View};
 pub enum Wanted {
     /// All that have a state, according to the group coordinator of this partition.
     All(TopicPartition),
-    /// These partitions.
+    /// These partitions, each once and in order.
     These(Vec<PartitionId>),
 }
 
@@ -72,9 +72,9 @@ pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
     if topics.map(|it| it.partitions.len().max(1)).sum::<usize>() > PARTITIONS_MAX {
         return Outcome::too_many_partitions(request.api);
     }
-    // Repeating a request for all topics would let the response grow beyond the state it describes.
+    // A group that is named twice is answered once, as in the other APIs that describe groups.
     let mut seen = HashSet::new();
-    body.groups.retain(|it| it.topics.is_some() || seen.insert(it.group_id.clone()));
+    body.groups.retain(|it| seen.insert(it.group_id.clone()));
 
     let (mut groups, mut responses) = (Vec::new(), Vec::new());
     for asked in body.groups {
@@ -119,6 +119,8 @@ fn wanted(
         list.push(Topic { topic_name, topic_id: Uuid::ZERO, partitions });
     }
     answered.append(&mut forbidden);
+    partitions.sort_unstable();
+    partitions.dedup();
     Ok(Wanted::These(partitions))
 }
 

@@ -29,12 +29,15 @@ use crate::node::message::{CoordinatorCaller, Ends};
 
 /// The most partitions that all requests of a shard read at a time. Each takes a few hundred bytes.
 const ENTRIES_MAX: usize = 2 * PARTITIONS_MAX;
+/// A partition counts once more for this many bytes of its group's id, which is hashed to find the
+/// partition's share coordinator.
+const ID_BYTES_PER_ENTRY: usize = 128;
 
 struct Call {
     client: (ReplyTo, Respond<ShareOffsets>),
     ids: Vec<Arc<str>>,
     offsets: ShareOffsets,
-    /// The number of partitions in `offsets`.
+    /// What the partitions in `offsets` count towards [`ENTRIES_MAX`].
     entries: usize,
     /// The offsets whose lag can be computed: the group's position, the position in the group, and
     /// the start offset plus the number of later records that are done.
@@ -49,7 +52,7 @@ struct Call {
 #[derive(Default)]
 pub struct ShareOffsetCalls {
     calls: Slab<Call>,
-    /// The number of partitions in all calls.
+    /// The sum of the entries of all calls.
     entries: usize,
 }
 
@@ -103,18 +106,23 @@ impl ShareOffsetCalls {
         partitions: Result<Vec<PartitionId>, ErrorCode>,
     ) {
         let Some(call) = self.calls.get_mut(key) else { return };
+        let count = partitions.as_ref().map_or(0, Vec::len);
+        let entries = count * (1 + call.ids[at].len() / ID_BYTES_PER_ENTRY);
         call.offsets[at] = match partitions {
             Err(code) => Err(code),
             // Clients do not retry the first of these errors.
-            Ok(all) if call.entries + all.len() > ENTRIES_MAX => Err(ErrorCode::UnknownServerError),
-            Ok(all) if self.entries + all.len() > ENTRIES_MAX => {
+            Ok(_) if call.entries + entries > ENTRIES_MAX => Err(ErrorCode::UnknownServerError),
+            Ok(_) if self.entries + entries > ENTRIES_MAX => {
                 Err(ErrorCode::CoordinatorLoadInProgress)
             }
             Ok(all) => {
-                self.entries += all.len();
-                call.entries += all.len();
-                call.outstanding += all.len();
+                self.entries += entries;
+                call.entries += entries;
                 for (entry, &(topic, partition)) in all.iter().enumerate() {
+                    if cx.world.image.partition(topic, partition).is_none() {
+                        continue;
+                    }
+                    call.outstanding += 1;
                     let of = ShareKey { group: call.ids[at].clone(), topic, partition };
                     let caller = StateCaller::Offsets(key, at, entry);
                     cx.emit(Event::AskShareState(caller, of, StateRequest::Summary));

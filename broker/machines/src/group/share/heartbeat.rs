@@ -99,7 +99,7 @@ impl ShareGroup {
         }
         if !missing.is_empty() {
             let offsets = missing.into_iter().map(|partition| (partition, NO_START_OFFSET));
-            self.initialize(now.topics, epoch, offsets, &mut change);
+            self.initialize(now.topics, epoch, offsets, &mut change)?;
         }
 
         // A member that sends its previous epoch has missed a response.

@@ -9,13 +9,17 @@ use super::heartbeat::Change;
 use super::{PartitionId, Purpose, ShareGroup, StateResults, records};
 use crate::coordinator::TopicsView;
 use crate::group::consumer::GroupError;
-use crate::group::{GroupRecord, Now};
+use crate::group::{GroupRecord, Now, rules};
 use crate::planted::Bug;
 use crate::share::state::StateRequest;
 
 /// Milliseconds before a failed initialization is repeated. Each attempt writes records, so the
 /// pause doubles with each failure in a row, up to `group.share.initialize.retry.interval.ms`.
 const RETRY_MS: i64 = 1_000;
+
+/// The most bytes that the copies of a group's id may take in the share coordinator, which stores
+/// the id once for each partition. An id of 40 bytes allows 100,000 partitions.
+const ID_COPIES_BYTES_MAX: usize = 4 << 20;
 
 /// An error after which all clients send their request again.
 fn try_again(message: &str) -> GroupError {
@@ -52,7 +56,7 @@ impl ShareGroup {
         state_epoch: i32,
         offsets: impl Iterator<Item = (PartitionId, i64)>,
         change: &mut Change,
-    ) {
+    ) -> Result<(), GroupError> {
         let mut states = self.states.clone();
         for (partition, start_offset) in offsets {
             let (name, _) = view.with_id(partition.0).expect("the topic was looked up");
@@ -61,7 +65,12 @@ impl ShareGroup {
                 .requests
                 .push((partition, StateRequest::Initialize { state_epoch, start_offset }));
         }
+        let count = states.count();
+        if count > self.states.count() && count * self.id.len() > ID_COPIES_BYTES_MAX {
+            return Err(rules::invalid(&format!("GroupId is too long for {count} partitions.")));
+        }
         change.set_states(self, &states);
+        Ok(())
     }
 
     /// Decides an AlterShareGroupOffsets.
@@ -78,7 +87,7 @@ impl ShareGroup {
         }
         let mut change = Change::default();
         let epoch = self.epoch_after(offsets.keys().copied().collect(), &mut change);
-        self.initialize(view, epoch, offsets.into_iter(), &mut change);
+        self.initialize(view, epoch, offsets.into_iter(), &mut change)?;
         Ok(change)
     }
 

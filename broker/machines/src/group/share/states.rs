@@ -75,6 +75,14 @@ impl States {
         topics.chain(self.deleting.values().map(|name| topic_bytes(name, 0))).sum()
     }
 
+    /// The number of partitions that have a state or are getting one.
+    pub fn count(&self) -> usize {
+        let begun = self.initializing.iter();
+        let begun = begun.flat_map(|(id, (_, indexes))| indexes.iter().map(move |it| (*id, *it)));
+        let initialized = self.initialized.values().map(|(_, indexes)| indexes.len());
+        begun.filter(|it| !self.is_initialized(*it)).count() + initialized.sum::<usize>()
+    }
+
     pub fn is_initializing(&self, partition: PartitionId) -> bool {
         has(&self.initializing, partition)
     }

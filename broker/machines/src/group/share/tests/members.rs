@@ -129,6 +129,18 @@ fn memory_is_bounded_and_known_members_go_on() {
 }
 
 #[test]
+fn a_long_id_cannot_fill_the_share_coordinator() {
+    let mut it = Fixture::new();
+    for (partitions, code) in [(257, ErrorCode::InvalidRequest), (256, NONE)] {
+        it.set_topic("a", partitions);
+        let (group_id, subscribed_topic_names) = ("g".repeat(16 << 10), Some(vec!["a".into()]));
+        let request =
+            ShareGroupHeartbeatRequest { group_id, subscribed_topic_names, ..heartbeat("m", 0) };
+        assert_eq!(it.beat_with(request).error_code, code);
+    }
+}
+
+#[test]
 fn an_id_belongs_to_one_kind_of_group() {
     use group::{Event, Response};
     let mut it = Fixture::new();
