@@ -12,8 +12,9 @@ use ringlog_wire::api::txn_offset_commit::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
+use super::any::Committer;
 use super::event::{Output, Response};
-use super::kind::{Committer, Group};
+use super::kind::Group;
 use super::records::{self, GroupRecord, OffsetCommitValue};
 use super::{Groups, classic};
 use crate::coordinator::{OPEN_TRANSACTIONS_BYTES, Ticket, TopicsView};

@@ -16,10 +16,12 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
+use super::any::AnyGroup;
+use super::any::Client;
 use super::classic::{ClassicGroup, Turn};
 use super::consumer::{Answer, ConsumerGroup, Context, Downgrade, GroupError, Member};
-use super::event::{Client, Output};
-use super::kind::{AnyGroup, Group};
+use super::event::Output;
+use super::kind::Group;
 use super::records::{self, GroupRecord};
 use super::rules::{self, not_found};
 use super::{Groups, Now};

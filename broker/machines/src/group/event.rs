@@ -24,9 +24,10 @@ use ringlog_wire::api::streams_group_heartbeat::StreamsGroupHeartbeatResponse;
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::api::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
+use super::any::Client;
 use super::records::GroupRecord;
+use super::rules::assignment_bytes;
 use super::{share, streams};
-use crate::access::KeptRights;
 use crate::coordinator::Ticket;
 
 /// The filters of ListGroups. A listed group must pass both filters. Case is ignored.
@@ -49,17 +50,6 @@ impl Filters {
         let states = states.map(|it| if it == "not_ready" { "notready".to_owned() } else { it });
         Filters { states: states.collect(), kinds: lower(&request.types_filter) }
     }
-}
-
-/// The sender of a request.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Client {
-    /// The header's client id; empty for null.
-    pub id: String,
-    /// The address as Kafka writes it: a slash and the IP address.
-    pub host: String,
-    /// The sender's rights, if the broker has an authorizer.
-    pub rights: Option<Arc<KeptRights>>,
 }
 
 /// A deleted topic.
@@ -270,11 +260,6 @@ fn described_bytes(member: &DescribedGroupMember) -> usize {
     let texts = [&member.member_id, &member.client_id, &member.client_host];
     let texts = text_bytes(texts) + text_bytes(&member.group_instance_id);
     size_of_val(member) + texts + member.member_metadata.len() + member.member_assignment.len()
-}
-
-pub(super) fn assignment_bytes(assignment: &consumer_group_describe::Assignment) -> usize {
-    let topics = assignment.topic_partitions.iter();
-    topics.map(|t| size_of_val(t) + t.topic_name.len() + 4 * t.partitions.len()).sum()
 }
 
 fn consumer_bytes(member: &consumer_group_describe::Member) -> usize {

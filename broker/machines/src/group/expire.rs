@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use ringlog_wire::Uuid;
 
+use super::any::Retention;
 use super::event::{DeletedTopic, Output};
-use super::kind::{Group, Retention};
+use super::kind::Group;
 use super::offsets::Committed;
 use super::records::{self, GroupRecord};
 use super::timers::Timer;

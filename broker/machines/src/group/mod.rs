@@ -24,6 +24,7 @@
 //!   JoinGroup and one pending SyncGroup.
 
 mod admin;
+mod any;
 pub mod assignor;
 mod backup;
 mod classic;
@@ -54,11 +55,12 @@ use std::sync::Arc;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::heartbeat::HeartbeatResponse;
 
+pub use any::Client;
 pub use backup::OffsetsCursor;
 use classic::{ClassicGroup, Joining, Turn};
 pub use config::GroupConfig;
 use consumers::HeartbeatCall;
-pub use event::{Client, Command, DeletedTopic, Event, Filters, Output, Response};
+pub use event::{Command, DeletedTopic, Event, Filters, Output, Response};
 use kind::Group;
 use offsets::{Committed, Offsets};
 pub use records::GroupRecord;

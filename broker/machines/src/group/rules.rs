@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 use ringlog_wire::api::consumer_group_describe::{Assignment, TopicPartitions};
 use ringlog_wire::{ErrorCode, Uuid};
 
+use super::any::Committer;
 use super::assignor::Partitions;
 use super::config::MEMBER_ID_BYTES_MAX;
 use super::consumer::GroupError;
-use super::kind::Committer;
 use super::records::{self, GroupRecord};
 use crate::access::{KeptRights, Operation, Resource};
 use crate::coordinator::TopicsView;
@@ -135,4 +135,10 @@ pub(super) fn described_assignment(partitions: &Partitions, topics: &dyn TopicsV
         Some(TopicPartitions { topic_id: *id, topic_name: name.to_string(), partitions })
     };
     Assignment { topic_partitions: partitions.iter().filter_map(of_topic).collect() }
+}
+
+/// The approximate memory use of a described assignment, in bytes.
+pub(super) fn assignment_bytes(assignment: &Assignment) -> usize {
+    let topics = assignment.topic_partitions.iter();
+    topics.map(|t| size_of_val(t) + t.topic_name.len() + 4 * t.partitions.len()).sum()
 }

@@ -11,9 +11,9 @@ use ringlog_wire::{ErrorCode, Uuid};
 use super::member::protocols_bytes;
 use super::{ClassicGroup, Member, State, Turn};
 use crate::coordinator::Ticket;
+use crate::group::any::Client;
 use crate::group::config::GroupConfig;
 use crate::group::config::MEMBER_ID_BYTES_MAX;
-use crate::group::event::Client;
 use crate::group::timers::Timer;
 
 /// From this JoinGroup version on, a new dynamic member first gets its id with MEMBER_ID_REQUIRED,

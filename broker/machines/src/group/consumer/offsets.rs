@@ -4,7 +4,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::member::Member;
 use super::{ConsumerGroup, GroupError};
-use crate::group::kind::Committer;
+use crate::group::any::Committer;
 use crate::group::rules::{self, COMMIT_WITH_EPOCH_VERSION};
 
 /// Which partitions a client may commit.

@@ -14,7 +14,7 @@ use super::resolving::{Current, Resolving};
 use super::step::Context;
 use super::target::Change;
 use super::{ConsumerGroup, GroupError, Resolved, records, regex};
-use crate::group::event::Client;
+use crate::group::any::Client;
 use crate::group::rules;
 
 /// The minimum time between two resolutions of a group's regular expressions, in milliseconds.

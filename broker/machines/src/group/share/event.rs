@@ -12,6 +12,7 @@ use ringlog_wire::api::share_group_heartbeat::{
 use crate::coordinator::Ticket;
 use crate::group::Client;
 use crate::group::consumer::GroupError;
+use crate::group::rules::assignment_bytes;
 use crate::share::state::{StateError, StateRequest};
 
 /// A topic id and a partition index.
@@ -118,5 +119,5 @@ fn described_bytes(member: &Member) -> usize {
     let texts = texts.chain(&member.rack_id).chain(&member.subscribed_topic_names);
     size_of_val(member)
         + texts.map(|text| size_of_val(text) + text.len()).sum::<usize>()
-        + crate::group::event::assignment_bytes(&member.assignment)
+        + assignment_bytes(&member.assignment)
 }

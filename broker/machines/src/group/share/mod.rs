@@ -35,9 +35,9 @@ use std::sync::Arc;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::share_group_describe::{DescribedGroup, Member as DescribedMember};
 
+use super::any::{AnyGroup, Committer, Retention};
 use super::assignor::Partitions;
 use super::deadlines::Deadlines;
-use super::kind::{AnyGroup, Committer, Retention};
 use super::{GroupRecord, rules};
 use crate::coordinator::{Ticket, TopicsView};
 use states::States;

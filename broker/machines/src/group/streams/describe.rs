@@ -6,7 +6,7 @@ use ringlog_wire::api::streams_group_describe::{
 
 use super::StreamsGroup;
 use super::member::Member;
-use crate::group::kind::AnyGroup;
+use crate::group::any::AnyGroup;
 
 impl StreamsGroup {
     /// The group, its topology, its members, and their current and target assignments.

@@ -7,7 +7,7 @@ use super::member::Current;
 use super::tasks::{Role, Task};
 use super::topology::Topology;
 use super::{StreamsGroup, records};
-use crate::group::kind::{AnyGroup, Committer, Retention};
+use crate::group::any::{AnyGroup, Committer, Retention};
 use crate::group::rules::{self, COMMIT_WITH_EPOCH_VERSION};
 
 impl AnyGroup for StreamsGroup {

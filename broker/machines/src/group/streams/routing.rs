@@ -11,8 +11,9 @@ use ringlog_wire::api::streams_group_heartbeat::{EPOCH_JOIN, StreamsGroupHeartbe
 use ringlog_wire::records::group::GroupRecord;
 
 use super::{Context, Effects, Event, Heartbeat, StreamsGroup, check, group_of};
+use crate::group::any::AnyGroup;
 use crate::group::consumer::GroupError;
-use crate::group::kind::{AnyGroup, Group};
+use crate::group::kind::Group;
 use crate::group::rules::not_found;
 use crate::group::{Command, Groups, Now, Output, Response};
 
