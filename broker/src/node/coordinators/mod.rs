@@ -103,6 +103,15 @@ struct PendingCaller {
     query: Option<Box<Event>>,
 }
 
+/// A share group's call that waits for results.
+struct GroupCall {
+    /// The log and the incarnation of the group's coordinator.
+    coordinator: (Key, u64),
+    group_id: Arc<str>,
+    outstanding: usize,
+    results: group::share::StateResults,
+}
+
 /// The coordinators whose partitions are on this shard.
 #[derive(Default)]
 pub struct Coordinators {
@@ -116,7 +125,7 @@ pub struct Coordinators {
     /// Transactional commits that wait for their transaction's coordinator.
     verifying: Slab<offsets::Verification>,
     /// The calls of share groups that wait for share coordinators.
-    group_calls: Slab<share_groups::GroupCall>,
+    group_calls: Slab<GroupCall>,
     /// The calls to share coordinators that the metrics wait for.
     progress_calls: Slab<ProgressCall>,
     /// Producer ids for transactional and idempotent producers.

@@ -1,26 +1,15 @@
 //! Sends the requests of share groups to the share coordinators, and gives each group all results
 //! of its call at once.
 
-use std::sync::Arc;
-
 use ringlog_machines::coordinator::Event;
 use ringlog_machines::group;
 use ringlog_machines::group::share::{self, PartitionId, StateCall, StateResults};
 use ringlog_machines::share::state::{ShareKey, StateResult};
 use ringlog_machines::slab::Key;
 
-use super::Coordinators;
+use super::{Coordinators, GroupCall};
 use crate::node::context::Context;
 use crate::node::event::{self, StateCaller};
-
-/// A share group's call that waits for results.
-pub(super) struct GroupCall {
-    /// The log and the incarnation of the group's coordinator.
-    coordinator: (Key, u64),
-    group_id: Arc<str>,
-    outstanding: usize,
-    results: StateResults,
-}
 
 impl Coordinators {
     pub(super) fn call_state(&mut self, cx: &mut Context<'_>, slot: Key, call: StateCall) {
