@@ -157,6 +157,15 @@ fn a_topology_may_not_use_kafkas_own_topics_or_invalid_names() {
 }
 
 #[test]
+fn a_heartbeat_that_could_never_be_stored_is_refused_before_it_is_read() {
+    let broker = broker(&[]);
+    let mut member = Member::new(&broker, "x", "compact");
+    let tag = KeyValue { key: "k".into(), value: "v".repeat(30_000) };
+    member.next.client_tags = Some(vec![tag; 100]);
+    assert_eq!(member.beat().error_code, ErrorCode::InvalidRequest);
+}
+
+#[test]
 fn both_apis_are_refused_where_the_protocol_is_switched_off() {
     let broker = broker(&["group.coordinator.rebalance.protocols=classic,consumer"]);
     let mut member = Member::new(&broker, "x", "compact");

@@ -15,8 +15,16 @@ use ringlog_wire::api::streams_group_heartbeat::{
 
 use super::{Outcome, Request, View};
 
+/// The largest request, in bytes. What a larger one says could never be stored in one batch.
+const REQUEST_BYTES_MAX: usize = 2 << 20;
+
 /// Answers a StreamsGroupHeartbeat request.
 pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    if request.body.len() > REQUEST_BYTES_MAX {
+        let message = format!("The heartbeat has more than {REQUEST_BYTES_MAX} bytes.");
+        let refusal = refused((ErrorCode::InvalidRequest, Some(message)));
+        return Outcome::Reply(request.reply_to().answer(&refusal));
+    }
     let body = match StreamsGroupHeartbeatRequest::decode(request.version, request.body) {
         Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),

@@ -13,6 +13,9 @@ use super::topology;
 use crate::group::consumer::GroupError;
 use crate::group::rules::{invalid, not_blank, not_long};
 
+/// The most client tags of a member. Kafka Streams allows 5 for rack awareness.
+const TAGS_MAX: usize = 1_000;
+
 /// Checks that a heartbeat is well formed, before the group is looked up. Fails with
 /// INVALID_REQUEST or STREAMS_INVALID_TOPOLOGY.
 pub(super) fn request(request: &StreamsGroupHeartbeatRequest) -> Result<(), GroupError> {
@@ -22,6 +25,10 @@ pub(super) fn request(request: &StreamsGroupHeartbeatRequest) -> Result<(), Grou
     not_blank(request.rack_id.as_deref(), "RackId")?;
     not_long(Some(&request.member_id), "MemberId")?;
     not_long(request.process_id.as_deref(), "ProcessId")?;
+    not_long(request.user_endpoint.as_ref().map(|it| it.host.as_str()), "Host")?;
+    if request.client_tags.as_ref().is_some_and(|tags| tags.len() > TAGS_MAX) {
+        return Err(invalid(&format!("ClientTags can't have more than {TAGS_MAX} entries.")));
+    }
     match request.member_epoch {
         EPOCH_JOIN => return joins_in_full(request),
         EPOCH_LEAVE_STATIC => return Err(invalid("InstanceId can't be null.")),

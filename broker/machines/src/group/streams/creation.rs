@@ -10,6 +10,11 @@ use crate::access::{Operation, Resource, Subject};
 
 /// Milliseconds after which a request without a result counts as lost. The runtime gives up sooner.
 const IN_FLIGHT_MS_MAX: i64 = 30_000;
+/// Milliseconds between a successful request and the next, in which the new topics become known.
+const SUCCESS_PAUSE_MS: i64 = 500;
+/// The most topics, settings and partitions together in one request. A controller refuses a whole
+/// request that would write more than 10,000 records.
+const RECORDS_MAX: usize = 5_000;
 /// How many failures a status names, as in Kafka.
 const FAILURES_NAMED: usize = 3;
 /// How many topics a status names that the member may not create.
@@ -68,17 +73,19 @@ impl Creation {
                 group_id: request.group_id.clone(),
                 subject: subject.clone(),
                 client_id: client.id.clone(),
-                topics: missing.to_vec(),
+                topics: first_request(missing),
             });
         }
         self.failure.clone()
     }
 
     /// Takes the result of a request: the name and the reason of each topic that was not created.
-    /// The next request waits for 2 heartbeat intervals, as in Kafka.
+    /// After a failure, the next request waits for 2 heartbeat intervals, as in Kafka.
     pub fn ended(&mut self, now_ms: i64, interval_ms: i32, failures: &[(String, String)]) {
         let Some(until_ms) = &mut self.paused_until_ms else { return };
-        *until_ms = now_ms + 2 * i64::from(interval_ms);
+        let pause_ms =
+            if failures.is_empty() { SUCCESS_PAUSE_MS } else { 2 * i64::from(interval_ms) };
+        *until_ms = now_ms + pause_ms;
         let each =
             failures.iter().map(|(name, why)| format!("{name} ({why:.REASON_CHARACTERS_MAX$})"));
         self.failure = match failures {
@@ -91,6 +98,16 @@ impl Creation {
     pub fn reset(&mut self) {
         *self = Creation::default();
     }
+}
+
+/// The first topics that fit into one request, and at least one.
+fn first_request(missing: &[CreatableTopic]) -> Vec<CreatableTopic> {
+    let mut records = 0;
+    let fitting = missing.iter().take_while(|topic| {
+        records += 1 + topic.configs.len() + topic.num_partitions.unsigned_abs() as usize;
+        records <= RECORDS_MAX
+    });
+    missing.iter().take(fitting.count().max(1)).cloned().collect()
 }
 
 /// Lists the first `max` items, and counts the others.

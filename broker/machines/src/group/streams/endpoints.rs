@@ -46,31 +46,32 @@ impl StreamsGroup {
     /// The input partitions of the active and standby tasks at each endpoint. The threads of one
     /// process share an entry, because a client keeps only the last entry of an endpoint.
     pub(super) fn endpoints(&self, view: &dyn TopicsView) -> Vec<EndpointToPartitions> {
-        let mut all: BTreeMap<(&str, u16), [Partitions<'_>; 2]> = BTreeMap::new();
+        let (mut all, mut places) = (Vec::new(), BTreeMap::new());
         // Sorting the tasks first saves a look at each topic for each member.
         let mut by_subtopology: BTreeMap<&str, BTreeSet<_>> = BTreeMap::new();
         for member in self.members.values() {
-            let Some(Endpoint { host, port }) = &member.metadata.user_endpoint else { continue };
-            let endpoint = (host.as_str(), *port);
-            all.entry(endpoint).or_default();
+            let Some(endpoint) = &member.metadata.user_endpoint else { continue };
+            let place = *places.entry((&endpoint.host, endpoint.port)).or_insert_with(|| {
+                all.push((endpoint, [Partitions::new(), Partitions::new()]));
+                all.len() - 1
+            });
             for (task, _) in member.current.assigned.iter().filter(|it| it.0.role != Role::Warmup) {
                 let tasks = by_subtopology.entry(task.subtopology).or_default();
-                tasks.insert((task.partition, task.role, endpoint));
+                tasks.insert((task.partition, task.role, place));
             }
         }
         for (subtopology, tasks) in by_subtopology {
             for topic in self.topology.iter().flat_map(|it| it.input_topics(subtopology)) {
                 // A topic may have fewer partitions than its subtopology has tasks.
                 let count = view.named(topic).map_or(0, |(_, count)| count);
-                for &(partition, role, endpoint) in tasks.iter().take_while(|it| it.0 < count) {
-                    let partitions = &mut all.entry(endpoint).or_default()[role as usize];
-                    partitions.entry(topic).or_default().insert(partition);
+                for &(partition, role, place) in tasks.iter().take_while(|it| it.0 < count) {
+                    all[place].1[role as usize].entry(topic).or_default().insert(partition);
                 }
             }
         }
-        let entries = all.into_iter().map(|((host, port), by_role)| {
+        let entries = all.into_iter().map(|(endpoint, by_role)| {
             let [active_partitions, standby_partitions] = by_role.map(listed);
-            let user_endpoint = Endpoint { host: host.to_owned(), port };
+            let user_endpoint = endpoint.clone();
             EndpointToPartitions { user_endpoint, active_partitions, standby_partitions }
         });
         entries.collect()

@@ -20,6 +20,9 @@ use crate::group::deadlines::TimerKind;
 use crate::group::rules;
 use crate::planted::Bug;
 
+/// Milliseconds until an assignment that has exceeded a limit is computed again.
+const RETRY_MS: i64 = 1_000;
+
 /// The result of a heartbeat, computed but not yet applied to the group.
 #[derive(Default)]
 struct Decided {
@@ -30,7 +33,7 @@ struct Decided {
     /// How the topology fits the topics, if that was worked out anew.
     configured: Option<Configured>,
     /// Why the target assignment has to wait.
-    delay: Option<&'static str>,
+    delay: Option<String>,
     /// Whether the member's epoch, state or tasks change.
     reconciled: bool,
     /// Whether the tasks that are assigned to the member change.
@@ -50,12 +53,7 @@ impl StreamsGroup {
         if request.member_epoch == EPOCH_LEAVE {
             return self.leave(at, request, effects);
         }
-        let decided = self.decide(at, call, effects.records.clone())?;
-        let room = if self.members.contains_key(id) { at.room } else { at.room_for_new };
-        if decided.added.saturating_sub(decided.freed) > room {
-            return Err(rules::no_memory());
-        }
-        rules::check_batch(&decided.records, at.batch_bytes_max)?;
+        let decided = self.decide_within_limits(at, call, &effects.records)?;
 
         self.delayed_until_ms = self.delay_end_ms(at);
         decided.records.iter().for_each(|record| self.replay(record));
@@ -73,6 +71,46 @@ impl StreamsGroup {
             status,
             ..self.response(at, request, decided.assignment_changed)
         })
+    }
+
+    /// Decides a step that fits into the memory and into one batch. If new tasks do not fit, the
+    /// members keep their sessions and their old tasks, and the assignment is tried again later.
+    fn decide_within_limits(
+        &mut self,
+        at: &Context<'_>,
+        call: &Heartbeat,
+        records: &[GroupRecord],
+    ) -> Result<Decided, GroupError> {
+        self.held_back.take_if(|(until_ms, _)| *until_ms <= at.now_ms);
+        let attempt = |group: &StreamsGroup| {
+            let step = group.decide(at, call, records.to_vec())?;
+            Ok((group.check_limits(at, call, &step), step))
+        };
+        match attempt(self)? {
+            (Err(limit), _) if self.held_back.is_none() => {
+                self.held_back = Some((at.now_ms + RETRY_MS, limit.message));
+                let step = attempt(self).and_then(|(fits, step)| fits.map(|()| step));
+                // A refused member must not keep tasks from the others.
+                step.inspect_err(|_| self.held_back = None)
+            }
+            (fits, step) => fits.map(|()| step),
+        }
+    }
+
+    /// Fails with COORDINATOR_NOT_AVAILABLE if the step does not fit into the memory, and as
+    /// [`rules::check_batch`] does.
+    fn check_limits(
+        &self,
+        at: &Context<'_>,
+        call: &Heartbeat,
+        step: &Decided,
+    ) -> Result<(), GroupError> {
+        let is_known = self.members.contains_key(&call.request.member_id);
+        let room = if is_known { at.room } else { at.room_for_new };
+        match step.added.saturating_sub(step.freed) <= room {
+            true => rules::check_batch(&step.records, at.batch_bytes_max),
+            false => Err(rules::no_memory()),
+        }
     }
 
     /// The member that a heartbeat comes from, or `None` if it is new.
@@ -123,6 +161,8 @@ impl StreamsGroup {
             step.records.push(records::member(&self.id, member_id, Some(metadata.clone())));
         }
         let group_epoch = self.write_epoch(at, &layout, member_changed, &mut step);
+        // The assignor does not run for a member that cannot be accepted anyway.
+        self.check_limits(at, call, &step)?;
 
         step.delay = self.delay(at, group_epoch);
         let (process_id, mut epoch, mut own) = (&*metadata.process_id, self.target_epoch, None);
@@ -138,7 +178,9 @@ impl StreamsGroup {
         }
         let target = own.as_ref().unwrap_or_else(|| self.target_of(member_id));
         let has_moved = process_id != before.metadata.process_id;
-        let goal = Goal { group: self, member_id, process_id, has_moved, epoch, target, owned };
+        let may_grow = self.held_back.is_none();
+        let goal =
+            Goal { group: self, member_id, process_id, has_moved, may_grow, epoch, target, owned };
         if let Some(next) = goal.reconcile(&before.current)? {
             step.added += next.bytes();
             step.freed += before.current.bytes();
@@ -208,7 +250,7 @@ impl StreamsGroup {
         &mut self,
         at: &Context<'_>,
         call: &Heartbeat,
-        delay: Option<&str>,
+        delay: Option<String>,
         effects: &mut Effects,
     ) -> Vec<Status> {
         let mut all = Vec::new();
@@ -221,7 +263,7 @@ impl StreamsGroup {
             add(STATUS_STALE_TOPOLOGY, detail);
         }
         if let Some(detail) = delay {
-            add(STATUS_ASSIGNMENT_DELAYED, detail.to_owned());
+            add(STATUS_ASSIGNMENT_DELAYED, detail);
         }
         match &self.configured {
             Some(Configured::Waiting(waiting)) => {

@@ -96,7 +96,7 @@ impl Current {
 
     /// The approximate memory use of the tasks, in bytes.
     pub fn bytes(&self) -> usize {
-        self.assigned.bytes() + self.revoking.bytes()
+        self.assigned.bytes(&Held::default()) + self.revoking.bytes(&self.assigned)
     }
 }
 

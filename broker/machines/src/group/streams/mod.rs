@@ -17,7 +17,7 @@
 //!   down, and the creation of topics are not stored, as in Kafka.
 //! * No two members have one active task (`assigned` or `revoking`). No member is given a task of
 //!   which another member of its process has a copy, because the two would share a directory.
-//! * A step that is refused changes nothing.
+//! * A step that is refused changes nothing that is stored.
 
 pub mod assignor;
 mod check;
@@ -137,6 +137,8 @@ pub(crate) struct StreamsGroup {
     compared_version: Option<i64>,
     /// The end of the initial rebalance delay, in milliseconds.
     delayed_until_ms: i64,
+    /// Until this time no tasks are assigned, because the last attempt has exceeded this limit.
+    held_back: Option<(i64, String)>,
     /// The member that has asked all members to shut down.
     shutdown_by: Option<String>,
     creation: Creation,
@@ -160,6 +162,7 @@ impl StreamsGroup {
             configured: None,
             compared_version: None,
             delayed_until_ms: i64::MIN,
+            held_back: None,
             shutdown_by: None,
             creation: Creation::default(),
             deadlines: Deadlines::default(),

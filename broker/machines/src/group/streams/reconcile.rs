@@ -27,6 +27,8 @@ pub(super) struct Goal<'a> {
     pub process_id: &'a str,
     /// Whether the member had another process id before this heartbeat.
     pub has_moved: bool,
+    /// Whether there is room for more tasks. Tasks are revoked also without room.
+    pub may_grow: bool,
     /// The target's epoch.
     pub epoch: i32,
     /// The member's part of the target.
@@ -77,7 +79,7 @@ impl Goal<'_> {
             if next.assigned.contains(task) {
                 continue;
             }
-            match self.is_free(task) {
+            match self.may_grow && self.is_free(task) {
                 true => next.assigned.insert(task, self.epoch),
                 false => next.state = MEMBER_UNRELEASED_TASKS,
             }

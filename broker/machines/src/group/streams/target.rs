@@ -87,14 +87,16 @@ impl StreamsGroup {
     }
 
     /// Why the target for `group_epoch` is not computed yet, as the status tells the member.
-    pub(super) fn delay(&self, at: &Context<'_>, group_epoch: i32) -> Option<&'static str> {
+    pub(super) fn delay(&self, at: &Context<'_>, group_epoch: i32) -> Option<String> {
         let interval_ms = at.settings.assignment_interval_ms;
-        if at.now_ms < self.delay_end_ms(at) {
-            Some("Assignment delayed due to the configured initial rebalance delay.")
+        if let Some((_, limit)) = &self.held_back {
+            Some(format!("Assignment delayed. {limit}"))
+        } else if at.now_ms < self.delay_end_ms(at) {
+            Some("Assignment delayed due to the configured initial rebalance delay.".into())
         } else if self.target_epoch < group_epoch
             && rules::is_target_fresh(at.now_ms, self.target_ms, interval_ms)
         {
-            Some("Assignment delayed due to the configured assignment interval.")
+            Some("Assignment delayed due to the configured assignment interval.".into())
         } else {
             None
         }

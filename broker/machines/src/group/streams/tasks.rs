@@ -176,10 +176,18 @@ impl Held {
         self.0.iter().all(BTreeMap::is_empty)
     }
 
-    /// The approximate memory use in bytes, including the entries in [`Holders`].
-    pub fn bytes(&self) -> usize {
-        let all = self.0.iter().flatten();
-        all.map(|(id, of)| 2 * (MAP_BYTES + id.len()) + HELD_TASK_BYTES * of.len()).sum()
+    /// The approximate memory use in bytes, including the entries in [`Holders`]. A subtopology
+    /// pays for its assigned and its revoked tasks at once, so that a revocation never needs more
+    /// memory. The subtopologies in `paid` have done so already.
+    pub fn bytes(&self, paid: &Held) -> usize {
+        let mut bytes = 0;
+        for (tasks, paid) in self.0.iter().zip(&paid.0) {
+            for (id, of) in tasks {
+                let maps = if paid.contains_key(id) { 0 } else { 3 };
+                bytes += maps * (MAP_BYTES + id.len()) + HELD_TASK_BYTES * of.len();
+            }
+        }
+        bytes
     }
 }
 

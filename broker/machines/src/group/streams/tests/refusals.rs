@@ -11,7 +11,7 @@ use super::*;
 fn malformed_heartbeats_get_kafkas_messages() {
     let mut bench = Bench::new();
     type Change = fn(&mut Request);
-    let changes: [(Change, &str); 13] = [
+    let changes: [(Change, &str); 14] = [
         (|it| it.instance_id = Some("i".into()), "Static membership"),
         (|it| it.task_offsets = Some(Vec::new()), "TaskOffsets are not"),
         (|it| it.task_end_offsets = Some(Vec::new()), "TaskEndOffsets are not"),
@@ -19,6 +19,7 @@ fn malformed_heartbeats_get_kafkas_messages() {
         (|it| it.member_id.clear(), "MemberId can't be empty"),
         (|it| it.group_id = " ".into(), "GroupId can't be empty"),
         (|it| it.process_id = Some("p".repeat(2_000)), "ProcessId can't be longer"),
+        (|it| it.client_tags = Some(vec![KeyValue::default(); 1_001]), "ClientTags can't"),
         (|it| it.rebalance_timeout_ms = -1, "RebalanceTimeoutMs must"),
         (|it| it.standby_tasks = None, "StandbyTasks must be empty"),
         (|it| it.topology = None, "Topology must be non-null"),
@@ -73,21 +74,33 @@ fn a_full_group_takes_only_its_own_members_back() {
 }
 
 #[test]
-fn tasks_must_fit_into_the_memory_and_into_a_batch() {
-    for (memory_bytes_max, batch_bytes_max, code) in
-        [(1 << 20, 1 << 20, CoordinatorNotAvailable), (32 << 20, 100_000, UnknownServerError)]
+fn tasks_that_do_not_fit_into_the_memory_or_a_batch_wait_while_the_member_stays() {
+    for (memory_bytes_max, batch_bytes_max, limit) in
+        [(1 << 20, 1 << 20, "memory limit"), (32 << 20, 100_000, "batch size")]
     {
         let mut bench =
             Bench::with(GroupConfig { memory_bytes_max, batch_bytes_max, ..Default::default() });
         let mut x = Thread::new("x");
         x.topology.subtopologies[0].state_changelog_topics.clear();
+        bench.beat(&mut x);
         bench.create("a", 10_000);
-        assert_eq!(bench.refusal(x.request()).0, code);
-        assert_eq!(bench.groups.bytes(), 0);
+        for _ in 0..3 {
+            let status = bench.beat(&mut x).status.unwrap().remove(0);
+            assert!(status.status_detail.contains(limit), "{status:?}");
+            assert_eq!(x.active().len(), 4);
+            bench.pass(30_000);
+        }
         bench.create("a", 3_000);
         bench.beat(&mut x);
         assert_eq!(x.active().len(), 3_000);
     }
+}
+
+#[test]
+fn a_member_that_does_not_fit_into_a_batch_is_refused() {
+    let mut bench = Bench::with(GroupConfig { batch_bytes_max: 10_000, ..Default::default() });
+    let request = Request { rack_id: Some("r".repeat(10_000)), ..Thread::new("x").request() };
+    assert_eq!((bench.refusal(request).0, bench.groups.bytes()), (UnknownServerError, 0));
 }
 
 #[test]
@@ -102,5 +115,5 @@ fn new_members_are_refused_at_the_memory_limit_and_known_ones_go_on() {
     });
     assert_eq!(refused.last(), Some(CoordinatorNotAvailable));
     assert!(bench.groups.bytes() <= 150_000);
-    bench.beat(&mut x);
+    assert!(statuses(&bench.beat(&mut x)).is_empty());
 }

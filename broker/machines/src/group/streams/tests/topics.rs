@@ -61,6 +61,24 @@ fn one_creation_is_in_flight_and_a_failed_one_is_reported_and_repeated_after_a_p
 }
 
 #[test]
+fn more_partitions_than_a_controller_creates_at_once_take_several_requests() {
+    let (mut bench, mut x) = (Bench::new(), Thread::new("x"));
+    let stores = (0..5).map(|it| TopicInfo { name: format!("s{it}"), ..Default::default() });
+    x.topology.subtopologies[0].state_changelog_topics = stores.collect();
+    bench.create("a", 2_000);
+    for count in [2, 2, 1] {
+        bench.beat(&mut x);
+        let topics = bench.creations.pop().unwrap().topics;
+        assert_eq!(topics.len(), count);
+        topics.iter().for_each(|topic| bench.create(&topic.name, topic.num_partitions));
+        end_creation(&mut bench, Vec::new());
+        bench.pass(500);
+    }
+    bench.beat(&mut x);
+    assert_eq!(x.active().len(), 2_000);
+}
+
+#[test]
 fn only_a_member_with_an_older_epoch_may_bring_another_topology() {
     let mut bench = Bench::new();
     let with = |id, epoch, topic: &str| {
