@@ -1,6 +1,6 @@
 //! Kills brokers and workers in turn, while the workers empty a queue on three Ringlog nodes.
 //!
-//! A part of the jobs is written before each kill, so that no kill finds the queue empty.
+//! A part of the jobs is written for each kill, which comes while the workers do that part.
 
 use std::time::Instant;
 
@@ -31,7 +31,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     let (mut random, began) = (Rng::with_seed(arguments.seed), Instant::now());
     for kill in 1..=kills {
         let share = (jobs - workers.ledger.written()) / (kills + 1 - kill);
-        workers.fill(share)?;
+        workers.fill(&cluster, share)?;
         workers.await_jobs(&mut cluster, random.u32(share / 4..=share * 3 / 4))?;
         let victim = if kill % 2 == 1 {
             workers.replace_one(&cluster)?;

@@ -41,7 +41,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     let mut words = WordCount::start(&mut cluster, "streams")?;
     let jobs = arguments.size(8000, 24_000);
     for brokers in [[APACHE; 3]].into_iter().chain(STEPS) {
-        workers.fill(jobs)?;
+        workers.fill(&cluster, jobs)?;
         workers.await_jobs(&mut cluster, jobs - 1)?;
         let began = now_ms();
         cluster.reassign(|partition| {
@@ -50,13 +50,16 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
         })?;
         workers.outage_since(began);
         let waiting = workers.waiting()?;
-        workers.fill(jobs / 10)?;
+        workers.fill(&cluster, jobs / 10)?;
         workers.await_jobs(&mut cluster, 0)?;
         words.await_progress()?;
         require_stable(&mut cluster)?;
         let place = |(role, id)| format!("{role} on {:?}", cluster.kind(id));
         let places: Vec<_> = ROLES.into_iter().zip(brokers).map(place).collect();
-        promises.note(&places.join(", "), format!("both work; {waiting} jobs waited at the move"));
+        promises.note(
+            &places.join(", "),
+            format!("both work; {waiting} jobs were left after the move"),
+        );
     }
     words.finish(promises)?;
     workers.finish(&mut cluster, promises)?;

@@ -81,6 +81,7 @@ pub struct Workers {
     /// The command line of a worker.
     command: Vec<String>,
     running: Vec<Worker>,
+    producer: Option<Client>,
     started: usize,
     outages: Vec<RangeInclusive<i64>>,
     pub ledger: Ledger,
@@ -91,9 +92,9 @@ impl Workers {
     pub fn start(cluster: &Cluster<'_>, work_ms: u32) -> Result<Self, Failure> {
         let queue = Queue::new(cluster.place, cluster.bootstrap(), JOBS)?;
         queue.run(&format!("create --partitions {PARTITIONS}"))?;
-        let (running, outages, ledger) = Default::default();
+        let (running, producer, outages, ledger) = Default::default();
         let command = queue.command(&format!("work --records 200 --work {work_ms}ms"));
-        let mut workers = Self { queue, command, running, started: 0, outages, ledger };
+        let mut workers = Self { queue, command, running, producer, started: 0, outages, ledger };
         (0..WORKERS).try_for_each(|_| workers.start_worker(cluster))?;
         Ok(workers)
     }
@@ -117,10 +118,13 @@ impl Workers {
         self.start_worker(cluster)
     }
 
-    /// Writes more jobs.
-    pub fn fill(&mut self, jobs: u32) -> Result<(), Failure> {
+    /// Starts a producer that writes more jobs, once the previous producer has ended.
+    pub fn fill(&mut self, cluster: &Cluster<'_>, jobs: u32) -> Result<(), Failure> {
+        self.producer.take().map(|it| it.finish(PROGRESS_WAIT_MAX)).transpose()?;
         let first = self.ledger.add_jobs(jobs);
-        self.queue.run(&format!("fill --first {first} --jobs {jobs}"))
+        let command = self.queue.command(&format!("fill --first {first} --jobs {jobs}"));
+        self.producer = Some(Client::start("fill", &command, cluster.folder())?);
+        Ok(())
     }
 
     /// Records that a broker was away, or that a role was moving, from `began_ms` until now.
