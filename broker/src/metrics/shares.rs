@@ -39,8 +39,8 @@ pub(super) fn report(text: &mut Text, shards: &[ShareFigures]) {
     for (name, kind, help, value) in SUMS {
         text.single(name, kind, help, shards.iter().map(value).sum::<u64>());
     }
-    let help = "Records of share groups by what has happened to them. `expired` means that the lock \
-                ran out, and `exhausted` that the record was archived at the delivery limit.";
+    let help = "Records of share groups by what has happened to them. `expired` means that the \
+                lock ran out, and `exhausted` that the record was archived at the delivery limit.";
     text.family("ringlog_share_records_total", Kind::Counter, help);
     let mut sample = |event: &str, value: fn(&Tally) -> u64| {
         text.sample(&[("event", event)], shards.iter().map(|it| value(&it.records)).sum::<u64>());

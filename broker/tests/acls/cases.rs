@@ -263,7 +263,8 @@ fn share_fetches() -> Vec<Case> {
     let fetch = move |client: &mut Client, scene: &Scene, version| {
         summary(&client.call::<_, ShareFetchResponse>(&fetch::API, version, &opening(scene)))
     };
-    let calls: [(_, Call); 2] = [(&fetch::API, Box::new(fetch)), (&acknowledge::API, Box::new(acknowledge))];
+    let calls: [(_, Call); 2] =
+        [(&fetch::API, Box::new(fetch)), (&acknowledge::API, Box::new(acknowledge))];
     calls.into_iter().map(|(api, call)| Case {
         api, what: "", needs: vec![(Read, group(G)), (Read, topic(T))], versions: 0..=i16::MAX,
         only_on: None, call,

@@ -46,15 +46,21 @@ pub struct History {
     pub record_deletions: Vec<RecordDeletion>,
     /// The records sent to the compacted topic. A record's index in this list is its value.
     pub updates: Vec<Update>,
-    pub scans: Vec<Scan>,
-    /// The scans that ended in a storage error.
-    pub unreadable_scans: Vec<Span>,
+    pub scans: Scans,
     /// Present if the seed has a share group.
     pub queue: Option<Queue>,
     /// The partitions that exist at the end of the run.
     pub final_partitions: BTreeSet<Partition>,
     /// From this time on no client writes, and everything is read once more.
     pub final_reads_from: Duration,
+}
+
+/// The attempts to read the whole compacted topic.
+#[derive(Default)]
+pub struct Scans {
+    pub complete: Vec<Scan>,
+    /// The scans that ended in a storage error.
+    pub unreadable: Vec<Span>,
 }
 
 /// A crash or a period of disk errors. Data written with a durability below `survives` may be lost.
@@ -242,8 +248,7 @@ impl History {
             topics: BTreeMap::new(),
             record_deletions: Vec::new(),
             updates: Vec::new(),
-            scans: Vec::new(),
-            unreadable_scans: Vec::new(),
+            scans: Scans::default(),
             queue: None,
             final_partitions: BTreeSet::new(),
             final_reads_from: Duration::MAX,

@@ -227,8 +227,8 @@ impl Groups {
         });
     }
 
-    /// Handles a consumer group's timer. Returns true if the group was resolving regular expressions,
-    /// which can be slow.
+    /// Handles a consumer group's timer. Returns true if the group was resolving regular
+    /// expressions, which can be slow.
     pub(super) fn consumer_due(&mut self, now: Now<'_>, id: &str, out: &mut Output) -> bool {
         let Some(Group::Consumer(group)) = self.groups.get(id) else { return false };
         let resolves = group.is_resolving();

@@ -1,11 +1,11 @@
 //! A share partition: the delivery state of one partition's records for one share group.
 //!
 //! ```text
-//!                  ┌─────────── release, or the lock runs out ───────────┐
-//!                  ▼                                                     │
-//!  new record ─► Available ── acquire: the delivery count rises ─► Acquired ── accept ─► Acknowledged
-//!                                                                        │
-//!                            reject, or a release at the delivery limit  └─► Archived
+//!                 ┌──── release, or the lock runs out ────┐
+//!                 ▼                                       │
+//! new record ─► Available ─── acquire, and count it ─► Acquired ─── accept ─► Acknowledged
+//!                                                         │
+//!          reject, or a release at the delivery limit     └─────────────────► Archived
 //! ```
 //!
 //! Records below the *start offset* are done, and records from the *end offset* on were never
@@ -72,7 +72,8 @@ pub type Refusal = (ErrorCode, &'static str);
 pub struct LogBatch {
     /// Its offsets.
     pub offsets: Range<i64>,
-    /// False for a marker, for an empty batch, and for aborted records that the group does not read.
+    /// False for a marker, for an empty batch, and for aborted records that the group does not
+    /// read.
     pub is_deliverable: bool,
 }
 
@@ -253,8 +254,8 @@ impl SharePartition {
         partition
     }
 
-    /// A share partition from which nobody has fetched yet. It delivers from `start_offset` on, once
-    /// that offset is stored.
+    /// A share partition from which nobody has fetched yet. It delivers from `start_offset` on,
+    /// once that offset is stored.
     pub fn starting_at(state_epoch: i32, start_offset: i64) -> SharePartition {
         let stored = StoredState { state_epoch, start_offset, ..StoredState::default() };
         let mut partition = SharePartition::load(&stored);
@@ -621,7 +622,8 @@ impl SharePartition {
     ) -> u64 {
         let mut total = 0;
         for (first, run) in &mut self.runs {
-            if matches!(&run.status, Status::Acquired { holder, until_ms } if is_over(holder, *until_ms))
+            if let Status::Acquired { holder, until_ms } = &run.status
+                && is_over(holder, *until_ms)
             {
                 let count = (run.end - first) as u64;
                 run.status = released(turn, run.delivery_count, count);

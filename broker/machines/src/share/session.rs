@@ -110,8 +110,8 @@ struct Table {
 }
 
 impl Sessions {
-    /// Opens a session that expects [`SESSION_OPEN`]. It replaces the member's earlier session, whose
-    /// records stay locked.
+    /// Opens a session that expects [`SESSION_OPEN`]. It replaces the member's earlier session,
+    /// whose records stay locked.
     ///
     /// # Errors
     /// SHARE_SESSION_LIMIT_REACHED if there are `sessions_max` other sessions.

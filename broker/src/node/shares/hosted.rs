@@ -72,7 +72,8 @@ pub enum DiskRead {
     None,
     /// It is under way.
     Open,
-    /// Its result serves the fetches of these offsets. It is dropped when it was not used for a tick.
+    /// Its result serves the fetches of these offsets. It is dropped when it was not used for a
+    /// tick.
     Done { offsets: Range<i64>, fetched: Box<Fetched>, is_used: bool },
 }
 

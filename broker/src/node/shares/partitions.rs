@@ -439,6 +439,7 @@ fn log_failure(cx: &mut Context<'_>, hosted: &Hosted, StateError { code, message
         let group: String = hosted.name.group.chars().take(200).collect();
         let action = if let Stage::Ready(_) = hosted.stage { "write" } else { "read" };
         let (partition, why) = (hosted.name.partition, message.as_deref().unwrap_or_default());
-        tracing::warn!(group, topic, partition, %code, why, "cannot {action} a share partition's state");
+        let line = format!("cannot {action} a share partition's state");
+        tracing::warn!(group, topic, partition, %code, why, "{line}");
     }
 }

@@ -1,8 +1,8 @@
 //! The ShareFetch and ShareAcknowledge requests of one shard's connections, and their sessions.
 //!
 //! Invariants: a connection has one such request in progress at a time. A request is answered when
-//! all its acknowledgements are answered and its fetch has ended. A fetch leaves every queue that it
-//! has joined, also when its connection ends.
+//! all its acknowledgements are answered and its fetch has ended. A fetch leaves every queue that
+//! it has joined, also when its connection ends.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -34,8 +34,8 @@ const UNKNOWN_PARTITIONS_MAX: usize = 10_000;
 /// One partition of a request or of its session.
 struct Entry {
     result: ShareResult,
-    /// Whether the response has the partition even without records or errors. As in Kafka, these are
-    /// the new partitions of the session, and all that a request with acknowledgements names.
+    /// Whether the response has the partition even without records or errors. As in Kafka, these
+    /// are the new partitions of the session, and all that a request with acknowledgements names.
     is_listed: bool,
     /// The shard that owns the partition.
     shard: usize,

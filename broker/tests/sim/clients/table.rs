@@ -87,7 +87,7 @@ async fn scan(client: &mut Client, port: u16) -> Outcome<usize> {
         let data = &response.responses[0].partitions[0];
         let is_unreadable =
             matches!(data.error_code, ErrorCode::KafkaStorageError | ErrorCode::CorruptMessage);
-        client.history().unreadable_scans.extend(is_unreadable.then(|| began..sim::elapsed()));
+        client.history().scans.unreadable.extend(is_unreadable.then(|| began..sim::elapsed()));
         Failure::of(data.error_code)?;
         high_watermark = data.high_watermark;
         let mut rest = data.records.as_deref().unwrap_or_default();
@@ -104,6 +104,6 @@ async fn scan(client: &mut Client, port: u16) -> Outcome<usize> {
         }
     }
     let count = records.len();
-    client.history().scans.push(Scan { span: began..sim::elapsed(), records });
+    client.history().scans.complete.push(Scan { span: began..sim::elapsed(), records });
     Ok(count)
 }

@@ -4,9 +4,9 @@
 use crate::history::History;
 
 pub fn check(history: &History) {
-    for (index, scan) in history.scans.iter().enumerate() {
+    for (index, scan) in history.scans.complete.iter().enumerate() {
         // Before the faults are over, a replica may show an old high watermark.
-        let may_end_early = history.is_replicated && index + 1 < history.scans.len();
+        let may_end_early = history.is_replicated && index + 1 < history.scans.complete.len();
         for (id, update) in history.updates.iter().enumerate() {
             let Some(offset) = update.offset else { continue };
             if update.sent >= scan.span.start || history.may_lose(update.sent..scan.span.end) {
@@ -25,7 +25,7 @@ pub fn check(history: &History) {
             );
         }
     }
-    for span in &history.unreadable_scans {
+    for span in &history.scans.unreadable {
         let mut faults = history.losses.iter().map(|loss| &loss.span);
         let is_excused = faults.any(|fault| fault.start <= span.end && span.start <= fault.end);
         assert!(is_excused, "compaction: a read fails on a sound disk at {span:?}");

@@ -75,7 +75,8 @@ impl StreamsGroup {
         };
         // A log may hold any epoch, so saturate.
         let epoch = now.epoch.saturating_add(1);
-        (member_changed || now != self.metadata).then(|| StreamsGroupMetadataValue { epoch, ..now })
+        (member_changed || now != self.metadata)
+            .then_some(StreamsGroupMetadataValue { epoch, ..now })
     }
 
     /// The end of the initial rebalance delay, which the first member of an empty group starts.

@@ -15,8 +15,8 @@ const DISK_BYTES_MIN: usize = 256 << 10;
 
 impl Fetches {
     /// Reads at least one batch and about `bytes_max` from `offset` on, from the leader's log in
-    /// `slot`. If that needs the disk, it returns `None`. If `waiter` names a share partition, the read begins,
-    /// and that share partition gets [`DISK_BYTES_MIN`] or more by an event.
+    /// `slot`. If that needs the disk, it returns `None`. If `waiter` names a share partition, the
+    /// read begins, and that share partition gets [`DISK_BYTES_MIN`] or more by an event.
     pub fn read_for_share(
         &mut self,
         cx: &mut Context<'_>,

@@ -260,8 +260,8 @@ impl Script {
         self.alter(stream.topic, "retention.bytes=4000000")?;
         self.await_above(stream.topic, EARLIEST, 0)?;
         self.note_log("retention.bytes", &stream)?;
-        // The limit on bytes goes first. During the next upload, Kafka may count a segment twice and
-        // delete too much (KAFKA-20732).
+        // The limit on bytes goes first. During the next upload, Kafka may count a segment twice
+        // and delete too much (KAFKA-20732).
         self.alter(stream.topic, "retention.bytes")?;
         sleep(SETTLING);
         self.alter(stream.topic, "local.retention.ms=1000")?;
