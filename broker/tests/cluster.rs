@@ -458,7 +458,8 @@ fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_
     cluster.await_healthy(3);
     cluster.kill(1);
     cluster.assert_holds(&topic, &["first", "second"]);
-    cluster.await_lag(cluster.records(&topic));
+    // The consumer group and the share group each lag by all records.
+    cluster.await_lag(2 * cluster.records(&topic));
 }
 
 #[test]

@@ -169,9 +169,9 @@ fn the_files_of_formatting() {
     let mut dir = Dir::default();
     steps.iter().for_each(|step| dir.carry_out(step));
     let size = |path: &str| dir.file(path).expect("written").len();
-    // Kafka's files have 241 and 411 bytes. The second has two more features (27 and 29 bytes).
+    // Kafka's files have the same sizes.
     assert_eq!(size("__cluster_metadata-0/00000000000000000000-0000000000.checkpoint"), 241);
-    assert_eq!(size("bootstrap.checkpoint"), 411 - 27 - 29);
+    assert_eq!(size("bootstrap.checkpoint"), 411);
     let files = OwnedFiles { meta: dir.file("meta.properties"), ..Default::default() };
     let root = open(1, &files, None).expect("ours");
     assert_eq!((root.cluster_id.as_str(), root.directory), ("lLfJmTdgQ3Gd5eBVDUgyIw", id(0xd1)));
