@@ -314,6 +314,10 @@ fn aborted_deleted_and_old_records_are_skipped_also_on_the_disk() {
     let broker = broker.restart();
     let mut ann = Worker::new(&broker, "ann", &topic, 1);
     assert_eq!(ann.take(4), delivery(1, [2, 6, 7, 9]));
+    // The share partition still has these records from its read of the disk.
+    crate::deleting::delete(&mut broker.client(), &topic, 0, 7);
+    assert_eq!(ann.acknowledge(&[(2..3, &[ACK_RELEASE]), (6..8, &[ACK_RELEASE])]), None);
+    assert_eq!(ann.take(1), delivery(2, [7]));
     assert_eq!(ann.glance(), []);
 }
 

@@ -191,6 +191,8 @@ impl Hosted {
         (holder, appetite): (&Holder, &mut Appetite),
         portion: &mut Portion,
     ) -> bool {
+        let log_start = cx.logs.get(self.slot).map_or(0, |it| it.partition.earliest_offset());
+        self.run(cx, tally, |machine, _| machine.skip_to(log_start));
         let mut previous = None;
         for reads in 0..READS_MAX {
             let Some(from) = self.next_offset(cx) else { return reads > 0 };
@@ -208,9 +210,7 @@ impl Hosted {
                 continue;
             };
             if fetched.error == ErrorCode::OffsetOutOfRange {
-                let log_start =
-                    cx.logs.get(self.slot).map_or(0, |it| it.partition.earliest_offset());
-                self.run(cx, tally, |machine, _| machine.skip_to(log_start));
+                // The log start has moved during a read. The next visit skips to it.
                 continue;
             } else if !fetched.error.is_none() {
                 portion.error = fetched.error;
