@@ -134,6 +134,9 @@ impl Coordinators {
         }
     }
 
+    /// Replays the batches from offset `from` on. Returns whether the load should read on at once.
+    /// It must not after a read without batches, which happens when the high watermark lies in a
+    /// gap that compaction has left. The same read would be repeated for ever.
     fn replay(&mut self, cx: &mut Context<'_>, slot: Key, from: i64, slices: &[Slice]) -> bool {
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return false };
         let Some(reader) = &mut coordinator.reader else { return false };
@@ -145,7 +148,7 @@ impl Coordinators {
                 reader.next = replayed.next;
                 self.weigh(slot);
                 self.log_skipped(cx, slot, &replayed);
-                true
+                replayed.next > from
             }
             Err(why) => {
                 self.loading_failed(cx, slot, &why);

@@ -327,7 +327,10 @@ impl SharePartitions {
     pub fn read_done(&mut self, cx: &mut Context<'_>, key: Key, from: i64, fetched: Box<Fetched>) {
         if let Some(hosted) = self.all.get_mut(key) {
             hosted.read_done(from, fetched);
-            hosted.wake_first(cx);
+            // After a read without batches, a fetch would only repeat it. The tick wakes that one.
+            if matches!(hosted.disk_read, DiskRead::Done { .. }) {
+                hosted.wake_first(cx);
+            }
         }
     }
 
