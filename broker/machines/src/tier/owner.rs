@@ -77,6 +77,9 @@ fn object_in<T: DeserializeOwned>(
 #[serde(deny_unknown_fields)]
 struct Members {
     generation: u32,
+    /// The offset of the metadata from which the ids were taken.
+    #[serde(default)]
+    metadata_offset: i64,
     ids: BTreeSet<String>,
 }
 
@@ -318,7 +321,9 @@ impl Ownership {
             Step::ReadMembers { .. } => Request::get(MEMBERS_KEY.into()),
             Step::WriteMembers { generation } => {
                 let ids = member_ids(view.image, MEMBERS_OF_A_KIND);
-                Request::put(MEMBERS_KEY.into(), manifest::encode(&Members { generation, ids }))
+                let members =
+                    Members { generation, metadata_offset: view.image.applied.offset, ids };
+                Request::put(MEMBERS_KEY.into(), manifest::encode(&members))
             }
         })
     }
@@ -378,12 +383,17 @@ impl Ownership {
             },
             Step::ReadMembers { generation } => {
                 let members = object_in::<Members>(MEMBERS_KEY, answer)?;
-                let ids = members.filter(|it| it.generation == generation).map(|it| it.ids);
-                let is_current = ids == Some(member_ids(image, MEMBERS_OF_A_KIND));
+                let members = members.filter(|it| it.generation == generation);
+                // A broker whose metadata lags may know none of the ids yet. That must not cost it
+                // the bucket for good, and it must not replace the ids with older ones.
+                let is_newer =
+                    members.as_ref().is_some_and(|it| it.metadata_offset > image.applied.offset);
+                let ids = members.map(|it| it.ids);
+                let is_current = is_newer || ids == Some(member_ids(image, MEMBERS_OF_A_KIND));
                 let is_other = |ids: BTreeSet<String>| {
                     !ids.is_empty() && ids.is_disjoint(&member_ids(image, usize::MAX))
                 };
-                if !is_current && ids.is_some_and(is_other) {
+                if ids.is_some_and(is_other) && !(is_newer && self.generation.is_some()) {
                     return Err(OwnerProblem::Refounded);
                 } else if self.proof.is_some() {
                     Step::Prove

@@ -140,6 +140,23 @@ fn the_bucket_of_another_cluster_is_only_read() {
 }
 
 #[test]
+fn a_broker_whose_metadata_lags_keeps_the_bucket() {
+    let (stale, mut bucket) = (cluster("a", 10), MemoryBucket::default());
+    let mut ownership = start(&stale, &mut bucket);
+    for (offset, mut image) in
+        [(1, with_topic(cluster("a", 10), TIERED)), (2, with_topic(cluster("a", 20), TIERED))]
+    {
+        image.applied.offset = stale.applied.offset + offset;
+        assert_eq!(start(&image, &mut bucket).generation(), Some(1));
+    }
+    let objects = bucket.objects.clone();
+    check(&mut ownership, &view(&stale, 2), &mut bucket);
+    assert_eq!((ownership.generation(), ownership.problem()), (Some(1), None));
+    assert_eq!(bucket.objects, objects);
+    assert_eq!(refusal(&stale, &mut bucket), OwnerProblem::Refounded, "a new broker has to wait");
+}
+
+#[test]
 fn a_restore_stops_the_old_cluster_for_good() {
     let (old, mut bucket) = (cluster("a", 10), MemoryBucket::default());
     let mut ownership = start(&old, &mut bucket);

@@ -212,6 +212,8 @@ async fn strand(cluster: &Cluster, broker: &Broker) {
     cluster.decide(|controller| controller.expel(broker.id));
     sim::sleep(span - span / 4 - NOTICE_SPAN).await;
     elect_uncleanly(cluster, Some(broker.id));
+    // No unfencing will end the outage of the partitions that had only this broker in their ISR.
+    cluster.decide(|controller| controller.elect_where_leaderless());
 }
 
 async fn isolate(cluster: &Cluster, broker: &Broker) {

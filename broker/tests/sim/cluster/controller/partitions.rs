@@ -172,7 +172,7 @@ impl Controller {
         self.remove_from_isrs(id, true);
     }
 
-    pub(super) fn elect_where_leaderless(&mut self) {
+    pub fn elect_where_leaderless(&mut self) {
         for partition in self.select(|it| it.leader == NO_LEADER) {
             self.change(partition, None);
         }
