@@ -110,11 +110,16 @@ impl<M: Memory> Log<M> {
     /// A tiered log keeps those of its records in the bucket. So a file that begins before the
     /// first segment is the sign of such a log.
     pub(super) fn trim_epochs(&mut self) {
-        // A tiered log writes the file before it retires deleted segments. Otherwise a crash could
-        // make them look like segments that it has left to the bucket, and that are missing there.
-        let first = self.config.tiering.map_or(0, |_| self.segment_for(self.log_start));
+        let first = self.first_with_epochs();
         if self.epochs.truncate_from_start(self.segments[first].base_offset.min(self.log_start)) {
             (self.checkpoints.epochs_dirty, self.checkpoints.epochs_trimmed) = (true, true);
         }
+    }
+
+    /// The index of the first segment whose leader epochs are kept. A tiered log drops those of
+    /// deleted segments from the file before it retires the segments. Otherwise a crash could make
+    /// them look like segments that it has left to the bucket, and that are missing there.
+    pub(super) fn first_with_epochs(&self) -> usize {
+        self.config.tiering.map_or(0, |_| self.segment_for(self.log_start))
     }
 }

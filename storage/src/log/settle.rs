@@ -130,6 +130,8 @@ impl<M: Memory> Log<M> {
                 self.checkpointed_file(index);
                 true
             }
+            // A tiered log must not retire deleted segments before their epochs have left the file.
+            Purpose::Epochs if self.first_with_epochs() > 0 => false,
             Purpose::Epochs if writers.all(|writer| writer.seal.is_none()) => {
                 (self.checkpoints.epochs_dirty, self.checkpoints.epochs_in_flight) = (true, false);
                 let writer = self.active_mut().writer.as_mut();

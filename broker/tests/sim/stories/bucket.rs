@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringlog_machines::tier::bucket::Request;
 use ringlog_machines::tier::layout::{self, Keys};
 use ringlog_machines::tier::manifest::Manifest;
-use ringlog_shard::sim::{self, Crash};
+use ringlog_shard::sim::{self, Crash, DiskFault};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_records::{
     self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
@@ -39,7 +39,7 @@ pub const THREE: Setup = Setup {
     has_bucket: true,
     ..Setup::DEFAULT
 };
-const ONE: Setup = Setup { brokers: 1, ..THREE };
+pub const ONE: Setup = Setup { brokers: 1, ..THREE };
 /// With this setting, each record leaves the disks as soon as it can.
 pub const FREE_AT_ONCE: (&str, &str) = ("local.retention.ms", "1");
 /// A span that outlasts any story.
@@ -428,5 +428,31 @@ fn uploads_go_on_after_a_crash_during_a_deletion_of_records_that_were_never_uplo
             story.start(1).await;
         }
         story.wait_for_local_start(&[1], 48).await;
+    });
+}
+
+/// Leader epochs that begin before the first segment are the sign of records in the bucket.
+#[test]
+fn records_that_expire_while_the_disk_refuses_writes_are_not_missed_in_the_bucket() {
+    const SETTINGS: &[&str] =
+        &[BROKER_SETTINGS[0], BROKER_SETTINGS[1], "log.retention.check.interval.ms=1000"];
+    tell(Setup { settings: SETTINGS, ..ONE }, async |story| {
+        story.cut_off_bucket();
+        let paused = [("remote.log.copy.disable", "true"), ("retention.ms", "60000")];
+        story.create_tiered(&[1], &paused);
+        story.append(&["expired"]).await;
+        sim::sleep(seconds(50)).await;
+        story.append(&["kept"]).await;
+        sim::sleep(seconds(5)).await;
+        story.broker(1).machine.fail_disk(DiskFault::Write, 100, seconds(11));
+        sim::sleep(seconds(10)).await;
+        story.kill(1);
+        sim::sleep(seconds(2)).await;
+
+        story.bucket().heal();
+        story.start(1).await;
+        story.configure_topic(TOPIC, &[("remote.log.copy.disable", "false"), FREE_AT_ONCE]);
+        story.wait_for_upload(2).await;
+        assert_eq!(story.consume_committed(1).await, ["kept"]);
     });
 }
