@@ -5,7 +5,7 @@ use ringlog_shard::sim;
 use super::records::{of_producer, record};
 use super::{Setup, Story, seconds, tell};
 
-const SETUP: Setup = Setup {
+pub const SETUP: Setup = Setup {
     settings: &[
         "log.cleaner.backoff.ms=1000",
         "log.cleaner.dedupe.buffer.size=65536",
@@ -13,7 +13,7 @@ const SETUP: Setup = Setup {
     ],
     ..Setup::DEFAULT
 };
-const TOPIC_SETTINGS: [(&str, &str); 4] = [
+pub const TOPIC_SETTINGS: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
     ("delete.retention.ms", "1000"),
     ("segment.ms", "1000"),

@@ -16,6 +16,7 @@ use ringlog_wire::api::{
 use ringlog_wire::message::Message;
 
 use super::{Setup, Story, seconds, tell};
+use crate::cluster::replicas::read_log;
 
 /// Group or transactional ids that map to coordinator partition 0, with replicas on brokers 1 and
 /// 2.
@@ -197,6 +198,35 @@ fn a_new_leader_that_cannot_tell_what_is_committed_returns_no_offset() {
         story.start(1).await;
         sim::sleep(seconds(20)).await;
         assert_eq!(fetch_offset(&story, 2, OLD).await, Ok(2));
+    });
+}
+
+/// If the load repeats its read at once, the shard never ends its turn, and this test hangs.
+#[test]
+fn a_load_waits_if_the_high_watermark_lies_in_a_gap_of_the_compacted_log() {
+    tell(super::compaction::SETUP, async |story| {
+        prepare(&story).await;
+        story.configure_topic(OFFSETS_TOPIC, &super::compaction::TOPIC_SETTINGS);
+        for (offset, group) in (0..).zip([NEW, OLD, OLD, OLD, OLD, OLD, OLD]) {
+            assert_eq!(commit(&story, group, offset).await, ErrorCode::None);
+            sim::sleep(seconds(2)).await;
+        }
+        let log = || read_log(story.broker(1), &format!("{OFFSETS_TOPIC}-0"), 0);
+        story.wait_until("the log has a gap", || log().into_keys().eq([0, 5, 6])).await;
+        story.stop(2).await;
+        story.stop(1).await;
+        // A crash can leave such an old checkpoint. Below min.insync.replicas it stays in force.
+        let old = format!("0\n1\n{OFFSETS_TOPIC} 0 3\n");
+        story
+            .in_data_dir(1, |data| data.replace("replication-offset-checkpoint", old.as_bytes()))
+            .expect("no fault strikes");
+        story.start(1).await;
+        sim::sleep(seconds(10)).await;
+        assert!(fetch_offset(&story, 1, OLD).await.is_err());
+
+        story.start(2).await;
+        sim::sleep(seconds(20)).await;
+        assert_eq!(fetch_offset(&story, 1, OLD).await, Ok(6));
     });
 }
 
