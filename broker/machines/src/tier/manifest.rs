@@ -45,6 +45,21 @@ pub struct Page {
     /// Its entries, oldest first. They are empty until the page has been read.
     #[serde(skip)]
     pub segments: Arc<[RemoteSegment]>,
+    /// The size of all of its segments in bytes.
+    #[serde(skip)]
+    bytes: u64,
+}
+
+impl Page {
+    /// A page with these entries, oldest first.
+    pub fn new(name: String, segments: Arc<[RemoteSegment]>) -> Page {
+        Page { name, bytes: segments.iter().map(|segment| segment.bytes).sum(), segments }
+    }
+}
+
+/// The entries of a list that reach beyond `offset`.
+fn beyond(list: &[RemoteSegment], offset: i64) -> &[RemoteSegment] {
+    &list[list.partition_point(|it| it.end_offset <= offset)..]
 }
 
 /// See the module.
@@ -93,8 +108,7 @@ impl Manifest {
     /// The segments that reach beyond both `offset` and the log start offset, oldest first.
     pub fn segments_from(&self, offset: i64) -> impl DoubleEndedIterator<Item = &RemoteSegment> {
         let offset = offset.max(self.log_start);
-        self.lists()
-            .flat_map(move |list| &list[list.partition_point(|it| it.end_offset <= offset)..])
+        self.lists().flat_map(move |list| beyond(list, offset))
     }
 
     /// The names of all segments and pages that must stay in the bucket.
@@ -104,7 +118,19 @@ impl Manifest {
 
     /// The size of all segments in bytes.
     pub fn bytes(&self) -> u64 {
-        self.segments().map(|segment| segment.bytes).sum()
+        self.bytes_from(self.log_start)
+    }
+
+    /// The size of [`Manifest::segments_from`] in bytes. Each scrape asks for it on a shard, so it
+    /// does not visit the entries of whole pages.
+    pub fn bytes_from(&self, offset: i64) -> u64 {
+        let offset = offset.max(self.log_start);
+        let of_list = |list| beyond(list, offset).iter().map(|it| it.bytes).sum::<u64>();
+        let of_pages = self.pages.iter().map(|page| match page.segments.first() {
+            Some(first) if first.end_offset > offset => page.bytes,
+            _ => of_list(&page.segments),
+        });
+        of_pages.sum::<u64>() + of_list(&self.recent)
     }
 
     /// The leader epochs of the records.

@@ -86,7 +86,7 @@ impl ManifestReader {
                 let segments = manifest::decode::<Vec<RemoteSegment>>(&bytes);
                 let segments = segments.filter(|it| !it.is_empty()).ok_or(unreadable)?;
                 if let Some(page) = manifest.pages.iter_mut().find(|it| it.segments.is_empty()) {
-                    page.segments = segments.into();
+                    *page = Page::new(page.name.clone(), segments.into());
                 }
                 (manifest, version)
             }

@@ -88,6 +88,8 @@ impl Bucket {
         assert_eq!(self.entries(), named.collect());
         let mut offsets = Vec::new();
         for segment in manifest.segments() {
+            let later = manifest.segments_from(segment.base_offset).map(|it| it.bytes);
+            assert_eq!(manifest.bytes_from(segment.base_offset), later.sum::<u64>());
             let index = &self.objects[&keys().index(&segment.name)].0;
             let index = RemoteIndex::decode(segment.base_offset..segment.end_offset, index);
             for chunk in index.unwrap().chunks {

@@ -59,7 +59,7 @@ impl<M: Memory> Replica<'_, M> {
             let segments = &manifest.recent[..around.page_segments];
             let name = layout::new_name(segments[0].base_offset, epoch, around.random);
             let request = Request::put(self.tier.keys.page(&name), manifest::encode(segments));
-            self.ask(Task::WritePage(Page { name, segments: segments.into() }), request);
+            self.ask(Task::WritePage(Page::new(name, segments.into())), request);
         } else if !is_paused && let Some(upload) = self.log.plan_upload(manifest.end_offset, stable)
         {
             let name = layout::new_name(manifest.end_offset, epoch, around.random);
