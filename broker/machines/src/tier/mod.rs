@@ -23,7 +23,8 @@
 //! - T4: The bucket's history is never taken back. A leader that may lack a part of it claims
 //!   before it serves, and continues at the manifest's end if its own log does not reach or match
 //!   that. But a log with records of a later epoch than the last claim is never replaced.
-//! - T5: A follower whose log ends before the manifest does skips ahead, and copies only the rest.
+//! - T5: A follower that lacks more of the bucket's bytes than it has on its disk skips ahead to
+//!   the manifest's end, and copies only the rest.
 //! - T6: A leader deletes the objects that its manifest does not name, unless a later leader has
 //!   written them. The [`janitor`] deletes those of topics that are gone or no longer tiered.
 //! - T7: A broker uses the bucket only while its cluster is the [`owner`].

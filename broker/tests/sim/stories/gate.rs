@@ -188,3 +188,18 @@ fn a_follower_that_cannot_reach_the_bucket_gets_its_records_through_the_leader()
         assert_eq!(codes, [ErrorCode::None]);
     });
 }
+
+#[test]
+fn a_follower_that_has_missed_only_a_little_keeps_its_segments() {
+    tell(TWO, async |story| {
+        story.create_tiered(&[1, 2], &[]);
+        story.append(&["a", "b", "c"]).await;
+        story.stop(2).await;
+        story.append(&["d", "e"]).await;
+        story.wait_for_upload(4).await;
+        sim::partition(story.broker(1).machine.ip(), story.broker(2).machine.ip(), seconds(20));
+        story.start(2).await;
+        story.wait_for_isr(TOPIC, &[1, 2]).await;
+        assert_eq!(story.stored(2, "orders-0"), ["a", "b", "c", "d", "e"]);
+    });
+}

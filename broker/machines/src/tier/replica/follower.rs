@@ -64,5 +64,12 @@ impl<M: Memory> Replica<'_, M> {
         self.relation(manifest) == Relation::Behind
             && !self.tier.standing.is_in_sync
             && manifest.leader_epoch == self.tier.standing.leader_epoch
+            && self.lacks_more_than_it_has(manifest)
+    }
+
+    /// A skip discards all local segments. Without this condition, a rolling restart could empty
+    /// the disks, and consumers of recent records would have to read them from the bucket.
+    fn lacks_more_than_it_has(&self, manifest: &Manifest) -> bool {
+        manifest.bytes_from(self.log.end_offset()) > self.log.size_bytes()
     }
 }
