@@ -27,6 +27,9 @@ use super::settings::{SECOND_SWEEP_INTERVALS, SWEEP_INTERVALS};
 use crate::metadata::image::RESOURCE_TOPIC;
 use crate::metadata::{Delta, Image, tiering};
 
+/// The most segments that are deleted at the same time.
+const DELETIONS_MAX: usize = 16;
+
 /// Why a round has left objects behind. Another round follows after a task interval.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JanitorProblem {
@@ -62,8 +65,10 @@ enum Step {
     /// The last of [`Round::partitions`].
     ListPartition,
     ReadManifest(Uuid, i32),
-    /// One of [`Round::changes`].
-    Change,
+    /// The put or the deletion of the manifest, from [`Round::changes`].
+    ChangeManifest,
+    /// This many deletions of segments, from [`Round::changes`].
+    DeleteSegments(usize),
 }
 
 /// One pass over the bucket. Each list is worked off from its end.
@@ -73,12 +78,13 @@ struct Round {
     partitions: Vec<(Uuid, i32)>,
     /// The listing of the present partition.
     entries: Vec<String>,
-    /// The puts and deletions for that partition. Each is sent only if those before have succeeded.
+    /// The puts and deletions for that partition. Each is sent only if those before have succeeded,
+    /// except that deletions of segments do not wait for each other.
     changes: Vec<Request>,
     problem: Option<JanitorProblem>,
 }
 
-/// See the module. It has one request in flight at a time.
+/// See the module. It has one request in flight at a time, or several deletions of segments.
 #[derive(Debug)]
 pub struct Janitor {
     round: Option<Round>,
@@ -117,11 +123,15 @@ impl Janitor {
         }
     }
 
-    /// Returns the request that is due. Call this about once a second, and after each answer, but
-    /// only while the cluster owns the bucket.
+    /// Returns the next request that is due. Call this until it returns `None`: about once a
+    /// second, and after each answer, but only while the cluster owns the bucket.
     pub fn poll(&mut self, view: &BrokerView<'_>) -> Option<Request> {
-        if self.in_flight.is_some() {
-            return None;
+        match &mut self.in_flight {
+            None => {}
+            Some(Step::DeleteSegments(count @ ..DELETIONS_MAX)) => {
+                return self.round.as_mut()?.next_deletion().inspect(|_| *count += 1);
+            }
+            Some(_) => return None,
         }
         let (step, request) = match &mut self.round {
             None => self.begin_round(view)?,
@@ -163,10 +173,13 @@ impl Janitor {
         self.due_ms = self.due_ms.min(view.now_ms + intervals * view.interval_ms);
     }
 
-    /// Takes the answer to the request from [`Janitor::poll`]. The cluster owns the bucket with
+    /// Takes the answer to a request from [`Janitor::poll`]. The cluster owns the bucket with
     /// `generation`.
     pub fn answered(&mut self, image: &Image, generation: u32, answer: Answer) {
         let (Some(step), Some(round)) = (self.in_flight.take(), &mut self.round) else { return };
+        if let Step::DeleteSegments(count @ 2..) = step {
+            self.in_flight = Some(Step::DeleteSegments(count - 1));
+        }
         if let Err(problem) = round.answered(image, generation, step, answer) {
             round.entries.clear();
             round.changes.clear();
@@ -176,9 +189,16 @@ impl Janitor {
 }
 
 impl Round {
+    fn next_deletion(&mut self) -> Option<Request> {
+        self.changes.pop_if(|change| matches!(change, Request::DeleteAll { .. }))
+    }
+
     fn next(&mut self, image: &Image) -> Option<(Step, Request)> {
+        if let Some(request) = self.next_deletion() {
+            return Some((Step::DeleteSegments(1), request));
+        }
         if let Some(request) = self.changes.pop() {
-            return Some((Step::Change, request));
+            return Some((Step::ChangeManifest, request));
         }
         if !self.entries.is_empty() {
             let (topic, index) = self.partitions.pop()?;
@@ -231,7 +251,9 @@ impl Round {
                 self.changes.reverse();
             }
             // A put can fail by its own earlier attempt, so even that needs another round.
-            Step::Change => _ = answer.map_err(JanitorProblem::Bucket)?,
+            Step::ChangeManifest | Step::DeleteSegments(_) => {
+                _ = answer.map_err(JanitorProblem::Bucket)?
+            }
         }
         Ok(())
     }

@@ -199,10 +199,14 @@ fn manifest_in(bucket: &MemoryBucket) -> Manifest {
 /// Runs what is due, and returns the number of requests.
 fn sweep(janitor: &mut Janitor, view: &BrokerView<'_>, bucket: &mut MemoryBucket) -> u64 {
     let before = bucket.requests;
-    while let Some(request) = janitor.poll(view) {
+    let mut in_flight = Vec::new();
+    loop {
+        in_flight.extend(std::iter::from_fn(|| janitor.poll(view)));
+        let are_deletions = in_flight.iter().all(|it| matches!(it, Request::DeleteAll { .. }));
+        assert!(in_flight.len() == 1 || are_deletions, "{in_flight:?} may overtake each other");
+        let Some(request) = in_flight.pop() else { return bucket.requests - before };
         janitor.answered(view.image, 1, bucket.answer(request));
     }
-    bucket.requests - before
 }
 
 fn swept(image: &Image, mut bucket: MemoryBucket) -> MemoryBucket {

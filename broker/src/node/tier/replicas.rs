@@ -23,9 +23,13 @@ use crate::planted;
 
 /// No replica begins a task while the shard's replicas have this many requests in flight.
 const REQUESTS_MAX: usize = 32;
+/// The most deletions in flight. They have a limit of their own, because a shorter retention can
+/// cause hours of them, and claims and uploads must go on meanwhile.
+const DELETIONS_MAX: usize = 16;
 /// The most replicas that are polled in one turn. A poll that finds nothing takes about 100 ns.
 const POLLS_PER_TURN: usize = 256;
-/// How long a leader waits for the bucket behind a gate that is ajar, in milliseconds.
+/// How long the leaders behind gates that are ajar wait for a bucket that answers none of them, in
+/// milliseconds.
 const AJAR_MS_MAX: i64 = 3000;
 /// Failures are reported when they have lasted for this many milliseconds. Shorter ones are normal
 /// during a change of leaders.
@@ -42,7 +46,13 @@ pub struct TieredReplicas {
     uploading: VecDeque<Key>,
     /// Since when each leader has waited behind a gate that is ajar, in steady milliseconds.
     ajar: BTreeMap<Key, i64>,
+    /// When the bucket last answered one of those leaders. The others may only be queued behind it.
+    ajar_answered_ms: i64,
+    /// The requests in flight, apart from deletions.
     requests: usize,
+    /// The deletions in flight, and those that wait for their turn.
+    deletions: usize,
+    queued_deletions: VecDeque<(Key, Ticket, Request)>,
     /// The parts that are being read or sent.
     parts: usize,
     /// When the log last said that replicas are stalled, if they still are.
@@ -91,7 +101,7 @@ impl TieredReplicas {
         let now_ms = cx.core.steady_ms();
         self.ajar.retain(|&slot, since_ms| {
             let is_ajar = tier_in(cx, slot).is_some_and(|tier| *tier.gate() == Gate::Ajar);
-            if is_ajar && now_ms - *since_ms >= AJAR_MS_MAX {
+            if is_ajar && now_ms - self.ajar_answered_ms.max(*since_ms) >= AJAR_MS_MAX {
                 open_gate(cx, slot);
             }
             is_ajar
@@ -185,10 +195,29 @@ impl TieredReplicas {
         part_bytes: usize,
     ) {
         let (ticket, request) = asked;
-        self.requests += 1;
+        if !ticket.is_deletion {
+            self.requests += 1;
+        } else if self.deletions < DELETIONS_MAX {
+            self.deletions += 1;
+        } else {
+            return self.queued_deletions.push_back((slot, ticket, request));
+        }
         cx.ask_bucket(request, move |answer| {
             Completion::Tier(slot, TierJob::Answered { ticket, part_bytes, answer })
         });
+    }
+
+    fn end_request(&mut self, cx: &mut Context<'_>, ticket: Ticket) {
+        if !ticket.is_deletion {
+            self.requests -= 1;
+            return;
+        }
+        self.deletions -= 1;
+        // A broker that has lost the bucket to a restore never gets it back.
+        let may_send = cx.shared.tier.generation().is_some() && !cx.world.stopping;
+        if may_send && let Some((slot, ticket, request)) = self.queued_deletions.pop_front() {
+            self.send(cx, slot, (ticket, request), 0);
+        }
     }
 
     /// Lets the oldest uploads read their next parts, as far as memory and the throttle allow.
@@ -226,8 +255,11 @@ impl TieredReplicas {
     /// A request or a read of the replica in `slot` has ended. The replica may be gone.
     pub fn job_done(&mut self, cx: &mut Context<'_>, slot: Key, job: TierJob) {
         match &job {
-            TierJob::Answered { part_bytes, answer, .. } => {
-                self.requests -= 1;
+            TierJob::Answered { ticket, part_bytes, answer } => {
+                self.end_request(cx, *ticket);
+                if self.ajar.contains_key(&slot) && !matches!(answer, Err(BucketError::Failed(_))) {
+                    self.ajar_answered_ms = cx.core.steady_ms();
+                }
                 self.parts -= usize::from(*part_bytes > 0);
                 match answer {
                     Ok(_) => cx.counters.tier.uploaded_bytes += *part_bytes as u64,

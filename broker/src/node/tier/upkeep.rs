@@ -1,6 +1,8 @@
 //! Runs the broker's [`Ownership`] of the bucket and its [`Janitor`] on shard 0, and reports their
 //! problems to the log and to `/health`.
 
+use std::iter;
+
 use ringlog_machines::metadata::Delta;
 use ringlog_machines::tier::janitor::Janitor;
 use ringlog_machines::tier::owner::{BrokerView, Ownership};
@@ -39,11 +41,12 @@ impl BucketUpkeep {
         let may_clean = ownership.generation().is_some()
             && ownership.problem().is_none()
             && cx.shared.status.lock().controller_outage.is_none();
-        let for_janitor = may_clean.then(|| janitor.poll(&view)).flatten();
+        let for_janitor =
+            Vec::from_iter(iter::from_fn(|| may_clean.then(|| janitor.poll(&view))?));
         if let Some(request) = ownership.poll(&view) {
             cx.ask_bucket(request, |answer| Completion::Bucket(BucketJob::Owner(answer)));
         }
-        if let Some(request) = for_janitor {
+        for request in for_janitor {
             cx.ask_bucket(request, |answer| Completion::Bucket(BucketJob::Janitor(answer)));
         }
         report(cx, ownership, janitor);

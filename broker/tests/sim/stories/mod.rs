@@ -12,6 +12,7 @@
 //! ```
 
 mod bucket;
+mod bucket_scale;
 mod compaction;
 mod deadlines;
 mod fetching;

@@ -82,7 +82,9 @@ pub enum Gate {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
     pub(super) serial: u64,
-    pub(super) is_deletion: bool,
+    /// Whether the request deletes objects that nobody needs. It may be put off for any time, and
+    /// a replica has at most one such request.
+    pub is_deletion: bool,
 }
 
 /// What the caller has to do for a [`Tier`].
