@@ -1,4 +1,4 @@
-//! The bucket of tiered storage: its stores, who owns it, its janitor, and the topic settings.
+//! The bucket of tiered storage: a directory, who owns it, its janitor, and the topic settings.
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has files and sockets")]
 
 use std::collections::BTreeMap;
@@ -127,73 +127,6 @@ fn racing_conditional_puts_to_a_directory_lose_no_update() {
         }
     });
     assert_eq!(fs::read(dir.path().join("n")).unwrap().len(), 40);
-}
-
-#[cfg(feature = "cloud")]
-#[test]
-fn only_a_missing_key_is_not_found_and_errors_quote_no_secret() {
-    use std::io::{BufRead, BufReader, Write};
-
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let variables = [
-        ("AWS_ENDPOINT_URL", format!("http://{}", listener.local_addr().unwrap())),
-        ("AWS_ALLOW_HTTP", "true".into()),
-        ("AWS_ACCESS_KEY_ID", "id\n".into()),
-        ("AWS_SECRET_ACCESS_KEY", "hush".into()),
-        ("AWS_SESSION_TOKEN", "psst".into()),
-    ];
-    let variables = variables.map(|(name, value)| (name.to_string(), value)).into();
-    let store = bucket::open("s3://b/p/", &variables).unwrap();
-    let failed = |text: &str| BucketError::Failed(text.into());
-    for (status, body, expected) in [
-        ("404 Not Found", "<Code>NoSuchKey</Code>", BucketError::NotFound),
-        ("404 Not Found", "<Code>NoSuchBucket</Code>", failed("404 Not Found: NoSuchBucket")),
-        ("404 Not Found", "<html>some web server</html>", failed("404 Not Found")),
-        (
-            "403 Forbidden",
-            "<Code>Denied</Code><Message>psst is old</Message><Request>other</Request>",
-            failed(r#"403 Forbidden: Denied (message: "[hidden] is old")"#),
-        ),
-    ] {
-        std::thread::scope(|scope| {
-            let answer = scope.spawn(|| ask(&*store, Request::get("k".into())));
-            let (mut stream, _) = listener.accept().unwrap();
-            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
-            let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
-            assert_eq!(head[0], "GET /b/p/k HTTP/1.1");
-            let headers = format!("connection: close\r\ncontent-length: {}", body.len());
-            write!(stream, "HTTP/1.1 {status}\r\n{headers}\r\n\r\n{body}").unwrap();
-            assert_eq!(answer.join().unwrap(), Err(expected));
-        });
-    }
-}
-
-#[cfg(feature = "cloud")]
-#[test]
-fn malformed_urls_and_variables_are_refused_at_once() {
-    for (url, name, value, words) in [
-        ("/mnt/a", "", "", "expected s3://"),
-        ("file://a", "", "", "absolute path"),
-        ("s3://id:hush@b/p", "", "", "Credentials and an endpoint"),
-        ("gs://b/p/../q", "", "", "a prefix"),
-        ("s3://b", "AWS_ENDPOINT_URL", "minio:9000", "must be a URL"),
-        ("s3://b", "AWS_ENDPOINT_URL", "https://minio:99999", "must be a URL"),
-        ("s3://b", "AWS_ENDPOINT_URL", "http://minio", "AWS_ALLOW_HTTP"),
-        ("s3://b", "AWS_REGION", "eu west", "region"),
-        ("s3://b", "AWS_SESSION_TOKEN", "hush\nhush", "line break"),
-        ("s3://b", "AWS_SECRET_ACCESS_KEY", "hush", "AccessKeyId"),
-        ("gs://b", "GOOGLE_APPLICATION_CREDENTIALS", r#"{"key": "hush"}"#, "cannot be read"),
-        ("gs://b", "GOOGLE_SERVICE_ACCOUNT", "hush", "Check GOOGLE_SERVICE_ACCOUNT,"),
-        ("gs://b", "GOOGLE_SERVICE_ACCOUNT_KEY", r#""\u0068ush""#, "malformed"),
-    ] {
-        let error = bucket::open(url, &[(name.into(), value.into())].into()).unwrap_err();
-        assert!(error.contains(words) && !error.contains("hush"), "{url} {name}: {error}");
-    }
-    for value in ["", "false"] {
-        let variables = [("AWS_ENDPOINT_URL", "http://minio"), ("AWS_ALLOW_HTTP", value)];
-        let variables = variables.map(|(name, value)| (name.into(), value.into())).into();
-        assert!(bucket::open("s3://b", &variables).unwrap_err().contains("AWS_ALLOW_HTTP=true"));
-    }
 }
 
 fn start(bucket: &Dir) -> Process {

@@ -10,6 +10,7 @@ mod backends;
 mod bucket;
 mod caches;
 mod clock;
+mod cloud;
 mod cluster;
 mod commands;
 mod compaction;

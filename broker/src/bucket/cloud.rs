@@ -18,23 +18,30 @@ use object_store::{
 };
 use ringlog_machines::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
 use ringlog_shard::uring;
+use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{self, UnboundedSender};
 use tracing::Dispatch;
 
-use super::{Done, MESSAGE_END, MESSAGE_START, Store};
+use super::{Done, MESSAGE_END, MESSAGE_START, REQUESTS_MAX, Store};
 
-/// One attempt ends after 30 seconds, unless `AWS_TIMEOUT` or `GOOGLE_TIMEOUT` says otherwise. The
-/// callers repeat what has failed, so a few quick retries are enough for throttling.
+/// One attempt ends after 30 seconds, unless `AWS_TIMEOUT` or `GOOGLE_TIMEOUT` says otherwise. A
+/// failed put costs the upload of a whole segment, so the retries outlast one hung connection. They
+/// also span more than a second, because GCS takes only one write a second for each object.
 const RETRIES: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
-        init_backoff: Duration::from_millis(50),
+        init_backoff: Duration::from_millis(250),
         max_backoff: Duration::from_secs(1),
-        base: 3.0,
+        base: 4.0,
     },
-    max_retries: 3,
-    retry_timeout: Duration::from_secs(10),
+    max_retries: 5,
+    retry_timeout: Duration::from_secs(40),
 };
-/// The limit for a request with all of its pages, and with the wait for credentials.
+/// The most puts of [`LARGE_BYTES`] or more in flight. With more of them, the uploads of many shards
+/// would share a slow link until all of them time out.
+const LARGE_PUTS_MAX: usize = 16;
+const LARGE_BYTES: usize = 1 << 20;
+/// The limit for a request with all of its pages, and with the waits for its turn and for
+/// credentials.
 const DEADLINE: Duration = Duration::from_secs(300);
 /// The most bytes that one get may return. No object of ours is that large.
 const OBJECT_BYTES_MAX: u64 = 2 << 30;
@@ -206,6 +213,8 @@ struct Client {
     /// GCS compares generation numbers, and S3 compares ETags.
     is_gcs: bool,
     secrets: Secrets,
+    requests: Semaphore,
+    large_puts: Semaphore,
 }
 
 impl Client {
@@ -235,7 +244,8 @@ impl Client {
             }
             false => Box::new(s3(bucket, variables)?.build().map_err(failed)?),
         };
-        Ok(Client { store, prefix, is_gcs, secrets })
+        let (requests, large_puts) = (Semaphore::new(REQUESTS_MAX), Semaphore::new(LARGE_PUTS_MAX));
+        Ok(Client { store, prefix, is_gcs, secrets, requests, large_puts })
     }
 
     async fn answer(&self, request: Request) -> Answer {
@@ -280,6 +290,9 @@ impl Client {
     }
 
     async fn carry_out(&self, request: Request) -> Result<Answer, Error> {
+        let is_large = matches!(&request, Request::Put { bytes, .. } if bytes.len() >= LARGE_BYTES);
+        let _large = if is_large { Some(self.large_puts.acquire().await) } else { None };
+        let _turn = self.requests.acquire().await;
         match request {
             Request::Get { key, range } => self.get(self.path(&key)?, range).await,
             Request::Put { key, bytes, condition } => {

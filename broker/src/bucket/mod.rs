@@ -12,6 +12,10 @@ use std::sync::{Arc, mpsc};
 
 use ringlog_machines::tier::bucket::{Answer, BucketError, Request};
 
+/// The most requests that a store runs at the same time, for all shards together. Each takes a
+/// socket or a file, so the broker reserves that many file descriptors.
+pub const REQUESTS_MAX: usize = 128;
+
 const FORMS: &str = "expected s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or file:///DIRECTORY";
 /// These enclose a server's own words in an error. Those words have no double quotes.
 const MESSAGE_START: &str = " (message: \"";
