@@ -4,12 +4,15 @@
 //! A relay adds the delay. The plain client is `curl`, which gets whole objects through the same
 //! relay. The S3 server, the relay and the consumer stand for other machines, so they run at idle
 //! priority when speed is judged.
+//!
+//! They still share the cores and the disk with the broker. To show how much that costs, the same
+//! producer is also measured on a second broker, which has nothing to do with the consumer.
 
 use std::net::SocketAddr;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::large::{Large, TOPIC, create_on_first};
+use super::large::{Large, TOPIC, create_on};
 use crate::Failure;
 use crate::acceptance::cluster::harness::{Kind, words};
 use crate::acceptance::cluster::relay;
@@ -28,7 +31,7 @@ const P99_RATIO_MAX: f64 = 1.2;
 const PLAIN_REQUESTS: usize = 8;
 const PLAIN_OBJECTS: usize = 200;
 /// The producer sends 1,000 requests a second.
-const PRODUCER: &str = "--topic steady --connections 1 --batch-messages 10 --rate 10k --warmup 1";
+const PRODUCER: &str = "--connections 1 --batch-messages 10 --rate 10k --warmup 1";
 
 /// What to measure.
 #[derive(Clone, Copy)]
@@ -46,6 +49,8 @@ struct Pair {
     consumer: f64,
     alone: f64,
     beside: f64,
+    /// The ratio of `beside` to `alone` on the second broker.
+    control: f64,
 }
 
 /// Measures the pairs. The first broker reaches the bucket through the relay from now on.
@@ -58,20 +63,28 @@ pub fn run(large: &mut Large<'_>, plan: Plan, promises: &mut Promises) -> Result
     large.connect_to_leader(1)?;
     let kept = large.sizes.disk_bytes / 32;
     let settings = format!("segment.bytes={kept} retention.bytes={kept} file.delete.delay.ms=0");
-    create_on_first(&mut large.cluster, "steady", &settings)?;
+    for id in [1, 2] {
+        create_on(&mut large.cluster, id, &format!("steady-{id}"), &settings)?;
+    }
 
     let mut pairs = Vec::new();
     for number in 1..=plan.pairs {
         let plain = plain_rate(large.s3.as_ref().expect("it is tiered"), distant)?;
-        // The order alternates, so that a drift of the machine favours neither side.
-        let first = number.is_multiple_of(2).then(|| producer_p99(large, plan)).transpose()?;
-        let (consumer, beside) = read_beside_producer(large, plan, is_judged)?;
-        let alone = first.map_or_else(|| producer_p99(large, plan), Ok)?;
+        let measure = |id| -> Result<_, Failure> {
+            let alone = || producer_p99(large, id, plan);
+            // The order alternates, so that a drift of the machine favours neither side.
+            let first = number.is_multiple_of(2).then(alone).transpose()?;
+            let (consumer, beside) = read_beside_producer(large, id, plan, is_judged)?;
+            Ok((consumer, beside, first.map_or_else(alone, Ok)?))
+        };
+        let (consumer, beside, alone) = measure(1)?;
+        let (_, other_beside, other_alone) = measure(2)?;
         println!(
             "    pair {number}: {consumer:.0} MB/s, the plain client {plain:.0} MB/s; \
-             p99 {beside:.0} µs, alone {alone:.0} µs"
+             p99 {beside:.0} µs, alone {alone:.0} µs; \
+             on the other broker {other_beside:.0} µs, alone {other_alone:.0} µs"
         );
-        pairs.push(Pair { plain, consumer, alone, beside });
+        pairs.push(Pair { plain, consumer, alone, beside, control: other_beside / other_alone });
     }
     let spread = |figure: fn(&Pair) -> f64| Spread::of(pairs.iter().map(figure)).ok_or("no pair");
     let (plain, consumer) = (spread(|it| it.plain)?, spread(|it| it.consumer)?);
@@ -80,6 +93,7 @@ pub fn run(large: &mut Large<'_>, plan: Plan, promises: &mut Promises) -> Result
     promises.note(&format!("a plain client with {PLAIN_REQUESTS} requests, MB/s"), plain.text());
     promises.note("the producer's p99 alone, µs", spread(|it| it.alone)?.text());
     promises.note("its p99 beside the consumer, µs", spread(|it| it.beside)?.text());
+    promises.note("p99 ratio on a broker that has no consumer", spread(|it| it.control)?.text());
     promises.of_speed(|promises| {
         let least = RATE_MIN.min(SHARE_MIN * plain.median);
         let is_fast = consumer.median >= least;
@@ -116,17 +130,18 @@ fn plain_rate(s3: &S3, distant: SocketAddr) -> Result<f64, Failure> {
     Ok(bytes as f64 / 1e6 / began.elapsed().as_secs_f64())
 }
 
-fn producer_p99(large: &Large<'_>, plan: Plan) -> Result<f64, Failure> {
-    let arguments = format!("{PRODUCER} --duration {}", plan.seconds);
+fn producer_p99(large: &Large<'_>, id: u8, plan: Plan) -> Result<f64, Failure> {
+    let arguments = format!("{PRODUCER} --topic steady-{id} --duration {}", plan.seconds);
     let report =
-        large.cluster.loadgen.run("produce", large.cluster.address(1), &words(&arguments))?;
+        large.cluster.loadgen.run("produce", large.cluster.address(id), &words(&arguments))?;
     Ok(report.latency.ok_or("the producer has measured nothing")?.p99_us)
 }
 
-/// Returns the consumer's rate, and the producer's p99 meanwhile. The consumer has a Kafka client's
-/// default sizes. It begins at the start of the log, and again if it reaches the end.
+/// Returns the consumer's rate, and the p99 of a producer on broker `id` meanwhile. The consumer
+/// has a Kafka client's default sizes. It begins at the start of the log, and again at its end.
 fn read_beside_producer(
     large: &Large<'_>,
+    id: u8,
     plan: Plan,
     is_judged: bool,
 ) -> Result<(f64, f64), Failure> {
@@ -137,6 +152,6 @@ fn read_beside_producer(
         command = process::at_idle_priority(&command);
     }
     let consumer = Running::start(&mut command)?;
-    let p99 = producer_p99(large, plan)?;
+    let p99 = producer_p99(large, id, plan)?;
     Ok((consumer.stop()?.ok_or("the consumer has failed")?.megabytes_per_second, p99))
 }

@@ -1,7 +1,7 @@
 //! One large partition. With tiering, its broker has a file system that is much smaller.
 
 use std::net::Ipv4Addr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ringlog_loadgen::options::Isolation;
 use ringlog_wire::api::list_offsets::{EARLIEST_LOCAL, LATEST_TIERED};
@@ -63,7 +63,7 @@ impl<'a> Large<'a> {
             let local = sizes.segment_bytes();
             settings += &format!(" remote.storage.enable=true local.retention.bytes={local}");
         }
-        create_on_first(&mut cluster, TOPIC, &settings)?;
+        create_on(&mut cluster, 1, TOPIC, &settings)?;
         let mut large = Self { cluster, s3, stream: Stream::new(TOPIC, BATCH_RECORDS), sizes };
         let (mut connection, began) = (large.connect(1)?, Instant::now());
         for tenth in 1..=10 {
@@ -117,6 +117,8 @@ impl<'a> Large<'a> {
 
     /// How many requests of one kind the first broker has sent to the bucket since its start.
     fn requests(&self, kind: &str) -> Result<f64, Failure> {
+        // The broker updates these counters once a second.
+        std::thread::sleep(Duration::from_millis(1200));
         let name = format!("ringlog_bucket_requests_total{{kind=\"{kind}\"}} ");
         let page = self.cluster.http_get(1, "/metrics")?;
         let count = page.lines().find_map(|line| line.strip_prefix(&name));
@@ -136,7 +138,7 @@ impl<'a> Large<'a> {
             ("batches verified from the beginning", Isolation::ReadUncommitted),
             ("batches verified with read_committed", Isolation::ReadCommitted),
         ] {
-            let (began, gets) = (Instant::now(), self.requests("get")?);
+            let (gets, began) = (self.requests("get")?, Instant::now());
             let count = self.stream.check(&mut connection, isolation)?;
             let (time, gets) = (began.elapsed(), self.requests("get")? - gets);
             let found = format!("{count}, in {time:.1?} and with {gets} gets");
@@ -159,13 +161,14 @@ impl<'a> Large<'a> {
     }
 }
 
-/// Creates a topic whose only replica is on broker 1. `settings` are `key=value` words.
-pub fn create_on_first(
+/// Creates a topic whose only replica is on broker `id`. `settings` are `key=value` words.
+pub fn create_on(
     cluster: &mut Cluster<'_>,
+    id: u8,
     topic: &str,
     settings: &str,
 ) -> Result<(), Failure> {
     let settings: String = settings.split(' ').map(|it| format!(" --config {it}")).collect();
-    let arguments = format!("--replica-assignment 1 --config min.insync.replicas=1{settings}");
+    let arguments = format!("--replica-assignment {id} --config min.insync.replicas=1{settings}");
     cluster.create_topic(topic, &arguments).map(drop)
 }
