@@ -336,6 +336,7 @@ fn a_damaged_or_deleted_object_is_reported_until_it_is_back() {
     let consume = format!("consume --topic {} --offset 20", topic.name);
     let (code, _, told) = Cli::of(&broker).run(&consume, b"");
     assert!(code == 1 && told.contains("at offset 20 are damaged"), "{code}: {told}");
+    Cli::of(&broker).fails("consume --topic tiered --since 1h", 1, "ringlog log verify");
     let (status, text) = get(&broker, "/health");
     assert!(status != 200 && text.contains("(2 in all") && text.contains("/0.log"), "{text}");
 
@@ -343,6 +344,28 @@ fn a_damaged_or_deleted_object_is_reported_until_it_is_back() {
     delete_records(&mut client, &topic, 20);
     eventually("the read", || fetch(&mut client, &topic, 20).error_code.is_none().then_some(()));
     eventually("the recovery", || (get(&broker, "/health").0 == 200).then_some(()));
+}
+
+#[test]
+fn the_commands_name_the_offsets_that_are_missing_in_a_wrong_bucket() {
+    let broker = Bucket::new().start(Dir::fresh(), 1, &[]);
+    let mut client = broker.client();
+    let topic = create(&mut client, 1, &[]);
+    fill(&mut client, &topic, 0, now_ms(), 24);
+    let first = broker.dir().path().join("tiered-0/00000000000000000000.log");
+    eventually("the first segment to leave the disk", || (!first.exists()).then_some(()));
+    Cli::of(&broker).out("topic describe --unhealthy");
+
+    let broker = Bucket::new().start(broker.stop(), 1, &[]);
+    let cli = Cli::of(&broker);
+    eventually("the description", || {
+        let (code, out, _) = cli.run("topic describe --unhealthy", b"");
+        (code == 1 && out.contains("cannot read the offsets 0 to 19")).then_some(())
+    });
+    eventually("the consumer's error", || {
+        let (code, _, told) = cli.run("consume --topic tiered --timeout 2", b"");
+        (code == 8 && told.contains("tiered-0 at offset 0")).then_some(())
+    });
 }
 
 #[test]

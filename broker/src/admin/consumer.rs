@@ -157,12 +157,22 @@ impl Consumer {
             return Ok(());
         }
         if now() >= *self.failing_since.get_or_insert(began) + admin.timeout() {
-            let topic = &self.options.topic;
-            let stalled = format!("topic {topic}: the brokers do not send the remaining messages");
-            return Err(failures.pop().unwrap_or(Error::new(ErrorKind::Unavailable, stalled)));
+            return Err(failures.pop().unwrap_or_else(|| self.stalled()));
         }
         std::thread::sleep(RETRY_PAUSE);
         Ok(())
+    }
+
+    /// The error for leaders that send neither the remaining messages nor an error code.
+    fn stalled(&self) -> Error {
+        let topic = &self.options.topic;
+        let place = match self.cursors.iter().find(|(_, cursor)| !cursor.is_done()) {
+            Some((index, cursor)) => format!("{topic}-{index} at offset {}", cursor.position),
+            None => format!("topic {topic}"),
+        };
+        let why = "the leader does not send the remaining messages. Its /health shows whether its \
+                   disk or its bucket has failed";
+        Error::new(ErrorKind::Unavailable, why).about(place)
     }
 
     fn keys(&self, indexes: impl IntoIterator<Item = i32>) -> Vec<PartitionKey> {

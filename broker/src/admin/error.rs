@@ -9,7 +9,7 @@ use serde::Serialize;
 pub type Result<T> = std::result::Result<T, Error>;
 
 /// The advice at the end of a message about something that is not available.
-const SEE_STATUS: &str = "; `ringlog cluster status` shows what is wrong";
+const SEE_STATUS: &str = "; `ringlog cluster status` or the brokers' /health shows what is wrong";
 
 /// The kinds of failure that a caller can tell apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -74,6 +74,7 @@ impl Error {
                 "; start the stopped brokers, or lower the topic's min.insync.replicas"
             }
             (ErrorCode::MessageTooLarge, _) => "; raise the topic's max.message.bytes",
+            (ErrorCode::CorruptMessage, _) => "; `ringlog log verify` finds damaged records",
             (ErrorCode::SecurityDisabled, _) => "; set authorizer.class.name on every node",
             (_, ErrorKind::NotAuthorized) => {
                 "; log in as another user, or ask an administrator for an ACL"
@@ -164,6 +165,7 @@ fn kind_of(code: ErrorCode) -> ErrorKind {
         | Code::FencedLeaderEpoch
         | Code::UnknownLeaderEpoch
         | Code::OffsetNotAvailable => ErrorKind::Unavailable,
+        Code::CorruptMessage => ErrorKind::Other,
         _ => ErrorKind::Refused,
     }
 }

@@ -11,6 +11,8 @@ pub enum Health {
     Healthy,
     /// A replica is not in sync, but the partition takes writes.
     UnderReplicated,
+    /// The leader does not find some records that have left its disk for the bucket.
+    PartlyUnreadable,
     /// Fewer replicas are in sync than `min.insync.replicas`, so writes with `acks=all` fail.
     BelowMinIsr,
     /// The partition has no leader that can use its log.

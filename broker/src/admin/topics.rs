@@ -149,6 +149,23 @@ impl Topic {
     }
 }
 
+impl Partition {
+    /// Reports the offsets that the leader finds neither on its disk nor in the bucket.
+    fn judge_tiers(&mut self) {
+        let gap = self.remote_end_offset.or(self.start_offset).zip(self.local_start_offset);
+        let Some((from, upto)) = gap.filter(|(from, upto)| from < upto) else { return };
+        if self.health < Health::PartlyUnreadable {
+            self.health = Health::PartlyUnreadable;
+            self.problem = Some(format!(
+                "The leader cannot read the offsets {from} to {} from the bucket. See the /health \
+                 and the log of broker {}.",
+                upto - 1,
+                self.leader.unwrap_or(-1)
+            ));
+        }
+    }
+}
+
 /// Whether a leader has answered ListOffsets with an error that its readers get too. A new leader
 /// that only waits for its high watermark (KIP-207) serves them.
 fn is_refusal(why: &Error) -> bool {
@@ -226,6 +243,10 @@ impl Admin {
             let last = remote[key].as_ref().ok().zip(partition.start_offset);
             partition.remote_end_offset =
                 last.map(|(last, start)| last.saturating_add(1).max(start));
+            // A new leader of Apache Kafka answers -1 until it has looked at its remote store.
+            if remote[key].as_ref().map_or_else(is_refusal, |last| *last >= 0) {
+                partition.judge_tiers();
+            }
         }
     }
 

@@ -179,6 +179,7 @@ fn in_words(health: Health) -> &'static str {
     match health {
         Health::Healthy => "healthy",
         Health::UnderReplicated => "under-replicated",
+        Health::PartlyUnreadable => "partly unreadable",
         Health::BelowMinIsr => "below min.insync.replicas",
         Health::Offline => "offline",
     }
