@@ -103,11 +103,12 @@ fn segments(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(paths)
 }
 
-/// The base offset of a replica's first segment.
+/// The base offset of a replica's first segment. A log that was never written has no segment yet,
+/// and begins at 0.
 fn first_segment(folder: &Path) -> Result<i64, Failure> {
     let paths = segments(folder)?;
     let stem = paths.first().and_then(|path| path.file_stem()?.to_str());
-    Ok(stem.ok_or("a replica has no segment")?.parse()?)
+    Ok(stem.map_or(Ok(0), str::parse)?)
 }
 
 fn last_offset(batch: &[u8]) -> Result<i64, Failure> {
