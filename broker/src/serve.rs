@@ -427,8 +427,7 @@ fn connection_limits(config: &Config) -> connections::Limits {
     let wanted = config.defaults.max_connections as u64;
     let files = probe::raise_open_files();
     let per_shard = DESCRIPTORS_PER_SHARD + config.listeners.len() as u64;
-    let for_bucket = if config.has_bucket() { crate::bucket::REQUESTS_MAX as u64 } else { 0 };
-    let fixed = DESCRIPTORS_FIXED + for_bucket + per_shard * config.shards as u64;
+    let fixed = DESCRIPTORS_FIXED + config.tier.descriptors() + per_shard * config.shards as u64;
     let room = files.saturating_sub(fixed).max(files / 2);
     if room < wanted {
         tracing::warn!(

@@ -36,8 +36,8 @@ const RETRIES: RetryConfig = RetryConfig {
     max_retries: 5,
     retry_timeout: Duration::from_secs(40),
 };
-/// The most puts of [`LARGE_BYTES`] or more in flight. With more of them, the uploads of many shards
-/// would share a slow link until all of them time out.
+/// The most puts of [`LARGE_BYTES`] or more in flight. With more of them, the uploads of many
+/// shards would share a slow link until all of them time out.
 const LARGE_PUTS_MAX: usize = 16;
 const LARGE_BYTES: usize = 1 << 20;
 /// The limit for a request with all of its pages, and with the waits for its turn and for

@@ -26,6 +26,13 @@ pub struct TierConfig {
     pub page_segments: usize,
 }
 
+impl TierConfig {
+    /// The number of file descriptors to reserve for requests to the bucket.
+    pub fn descriptors(&self) -> u64 {
+        if self.store.is_some() { bucket::REQUESTS_MAX as u64 } else { 0 }
+    }
+}
+
 impl Default for TierConfig {
     fn default() -> TierConfig {
         TierConfig { store: None, url: String::new(), part_bytes: 8 << 20, page_segments: 256 }
