@@ -7,9 +7,6 @@
 //!
 //! They still share the cores and the disk with the broker. To show how much that costs, the same
 //! producer is also measured on a second broker, which has nothing to do with the consumer.
-//!
-//! The producer polls to keep its schedule, which takes a whole core. So the consumer's rate is
-//! judged without the producer, as the plain client's is.
 
 use std::net::SocketAddr;
 use std::thread;
@@ -35,9 +32,6 @@ const PLAIN_REQUESTS: usize = 8;
 const PLAIN_OBJECTS: usize = 200;
 /// The producer sends 1,000 requests a second.
 const PRODUCER: &str = "--connections 1 --batch-messages 10 --rate 10k --warmup 1";
-/// The consumer has a Kafka client's default sizes. It begins at the start of the log, and again if
-/// it reaches the end.
-const CONSUMER: &str = "--connections 1 --inflight 1 --repeat";
 
 /// What to measure.
 #[derive(Clone, Copy)]
@@ -53,7 +47,6 @@ pub struct Plan {
 struct Pair {
     plain: f64,
     consumer: f64,
-    consumer_beside: f64,
     alone: f64,
     beside: f64,
     /// The ratio of `beside` to `alone` on the second broker.
@@ -84,37 +77,27 @@ pub fn run(large: &mut Large<'_>, plan: Plan, promises: &mut Promises) -> Result
             let (consumer, beside) = read_beside_producer(large, id, plan, is_judged)?;
             Ok((consumer, beside, first.map_or_else(alone, Ok)?))
         };
-        let consumer = consumer_rate(large, plan)?;
-        let (consumer_beside, beside, alone) = measure(1)?;
+        let (consumer, beside, alone) = measure(1)?;
         let (_, other_beside, other_alone) = measure(2)?;
         println!(
             "    pair {number}: {consumer:.0} MB/s, the plain client {plain:.0} MB/s; \
              p99 {beside:.0} µs, alone {alone:.0} µs; \
              on the other broker {other_beside:.0} µs, alone {other_alone:.0} µs"
         );
-        pairs.push(Pair {
-            plain,
-            consumer,
-            consumer_beside,
-            alone,
-            beside,
-            control: other_beside / other_alone,
-        });
+        pairs.push(Pair { plain, consumer, alone, beside, control: other_beside / other_alone });
     }
     let spread = |figure: fn(&Pair) -> f64| Spread::of(pairs.iter().map(figure)).ok_or("no pair");
     let (plain, consumer) = (spread(|it| it.plain)?, spread(|it| it.consumer)?);
     let ratio = spread(|it| it.beside / it.alone)?;
     promises.note("added to each request", format!("{} ms", plan.delay_ms));
     promises.note(&format!("a plain client with {PLAIN_REQUESTS} requests, MB/s"), plain.text());
-    promises
-        .note("the consumer beside the producer, MB/s", spread(|it| it.consumer_beside)?.text());
     promises.note("the producer's p99 alone, µs", spread(|it| it.alone)?.text());
     promises.note("its p99 beside the consumer, µs", spread(|it| it.beside)?.text());
     promises.note("p99 ratio on a broker that has no consumer", spread(|it| it.control)?.text());
     promises.of_speed(|promises| {
         let least = RATE_MIN.min(SHARE_MIN * plain.median);
         let is_fast = consumer.median >= least;
-        promises.row("the consumer alone, MB/s", consumer.text(), format!("≥ {least:.0}"), is_fast);
+        promises.row("one consumer, MB/s", consumer.text(), format!("≥ {least:.0}"), is_fast);
         let is_kept = ratio.median <= P99_RATIO_MAX;
         promises.row("p99 ratio of a pair", ratio.text(), format!("≤ {P99_RATIO_MAX}"), is_kept);
     });
@@ -147,11 +130,6 @@ fn plain_rate(s3: &S3, distant: SocketAddr) -> Result<f64, Failure> {
     Ok(bytes as f64 / 1e6 / began.elapsed().as_secs_f64())
 }
 
-fn consumer_rate(Large { cluster, .. }: &Large<'_>, plan: Plan) -> Result<f64, Failure> {
-    let arguments = format!("--topic {TOPIC} {CONSUMER} --duration {}", plan.seconds);
-    Ok(cluster.loadgen.run("consume", cluster.address(1), &words(&arguments))?.megabytes_per_second)
-}
-
 fn producer_p99(large: &Large<'_>, id: u8, plan: Plan) -> Result<f64, Failure> {
     let arguments = format!("{PRODUCER} --topic steady-{id} --duration {}", plan.seconds);
     let report =
@@ -159,14 +137,15 @@ fn producer_p99(large: &Large<'_>, id: u8, plan: Plan) -> Result<f64, Failure> {
     Ok(report.latency.ok_or("the producer has measured nothing")?.p99_us)
 }
 
-/// Returns the consumer's rate, and the p99 of a producer on broker `id` meanwhile.
+/// Returns the consumer's rate, and the p99 of a producer on broker `id` meanwhile. The consumer
+/// has a Kafka client's default sizes. It begins at the start of the log, and again at its end.
 fn read_beside_producer(
     large: &Large<'_>,
     id: u8,
     plan: Plan,
     is_judged: bool,
 ) -> Result<(f64, f64), Failure> {
-    let arguments = format!("--topic {TOPIC} {CONSUMER} --duration 600");
+    let arguments = format!("--topic {TOPIC} --connections 1 --inflight 1 --repeat --duration 600");
     let Large { cluster, .. } = large;
     let mut command = cluster.loadgen.command("consume", cluster.address(1), &words(&arguments));
     if is_judged {
