@@ -1,15 +1,16 @@
 //! The event loop of one worker. It polls the sockets, steps the engine and handles Ctrl-C.
 //!
-//! If the engine's next step is less than `SPIN` away, the loop polls without sleeping. The poll's
-//! timeout has a resolution of 1 ms, and an open-loop run must not send that late. While it spins,
-//! the loop yields its core to other work, such as the kernel's completion of the broker's writes.
-//! Otherwise it would measure delays that it causes itself.
+//! An open-loop run must not send late. So if the engine's next step is less than `--spin-micros`
+//! away, the loop polls without sleeping. While it spins, the loop yields its core to other work,
+//! such as the kernel's completion of the broker's writes. Otherwise it would measure delays that
+//! it causes itself.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use mio::{Events, Poll};
+use rustix::event::{PollFd, PollFlags, Timespec};
 
 use crate::client::Readiness;
 use crate::error::Error;
@@ -19,7 +20,6 @@ use crate::workers::Worker;
 /// The longest sleep of the loop, and the interval at which deadlines and backoffs are checked.
 pub const TICK: Duration = Duration::from_millis(10);
 
-const SPIN: Duration = Duration::from_micros(1_500);
 const EVENTS_MAX: usize = 1024;
 /// How long an interrupted run waits for its requests in flight.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -55,9 +55,9 @@ pub fn drive(poll: &mut Poll, engine: &mut impl Engine, worker: &Worker<'_>) -> 
         if engine.is_finished() || give_up_at.is_some_and(|at| now >= at) {
             return Ok(());
         }
-        let wait = next.map_or(TICK, |at| at.saturating_duration_since(now)).min(TICK);
-        let wait = wait.checked_sub(SPIN).unwrap_or_default();
-        match poll.poll(&mut events, Some(wait)) {
+        let until = |at: Instant| at.saturating_duration_since(now).saturating_sub(worker.spin);
+        let wait = next.map_or(TICK, until).min(TICK);
+        match wait_for_events(poll, &mut events, wait) {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             Err(error) => return Err(Error::io("poll", error)),
@@ -68,5 +68,36 @@ pub fn drive(poll: &mut Poll, engine: &mut impl Engine, worker: &Worker<'_>) -> 
         for event in &events {
             engine.ready(event.token().0, event.into())?;
         }
+    }
+}
+
+/// Waits for at most `wait`. mio rounds a timeout up to whole milliseconds, which would make a
+/// request late, so any other timeout is given to `ppoll`.
+fn wait_for_events(poll: &mut Poll, events: &mut Events, wait: Duration) -> io::Result<()> {
+    if wait.subsec_nanos().is_multiple_of(1_000_000) {
+        return poll.poll(events, Some(wait));
+    }
+    let timeout = Timespec::try_from(wait).expect("the wait is short");
+    rustix::event::poll(&mut [PollFd::new(poll.registry(), PollFlags::IN)], Some(&timeout))?;
+    poll.poll(events, Some(Duration::ZERO))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_is_not_rounded_up_and_ends_with_an_event() {
+        let (mut poll, mut events) = (Poll::new().unwrap(), Events::with_capacity(1));
+        let waker = mio::Waker::new(poll.registry(), mio::Token(0)).unwrap();
+        let mut wait = |micros| {
+            let began = Instant::now();
+            wait_for_events(&mut poll, &mut events, Duration::from_micros(micros)).unwrap();
+            (began.elapsed().as_micros(), events.iter().count())
+        };
+        // A busy machine may be late often, but not every time.
+        assert!((0..10_000).any(|_| matches!(wait(100), (100..1000, 0))));
+        waker.wake().unwrap();
+        assert!(matches!(wait(600_000_001), (..600_000_000, 1)));
     }
 }

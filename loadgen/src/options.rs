@@ -204,6 +204,10 @@ pub struct Common {
     /// connections, the rate and the messages among them, and consumers divide the partitions
     #[arg(long, value_name = "N", conflicts_with = "cpu")]
     pub cores: Option<usize>,
+    /// With --rate, poll without sleeping for this long before each request. 0 leaves the core to
+    /// other programs, but the time to wake up then counts as latency
+    #[arg(long, default_value_t = 1500, value_name = "MICROS")]
+    pub spin_micros: u64,
     /// Print one JSON object instead of the report
     #[arg(long)]
     pub json: bool,

@@ -9,7 +9,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Condvar, Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ringlog_shard::placement::{self, Cpus};
 use serde::Serialize;
@@ -31,6 +31,8 @@ pub struct Worker<'a> {
     pub count: usize,
     /// The id that distinguishes this worker's messages from those of other workers and runs.
     pub id: u64,
+    /// How long the worker polls without sleeping before a step that is due at a fixed time.
+    pub spin: Duration,
     gate: &'a Gate,
     /// Takes each second that a meter closes, and `None` when the worker has ended.
     collector: Sender<(usize, Option<Closed>)>,
@@ -117,7 +119,9 @@ pub fn run<O: Serialize + Send>(
         let work = &work;
         let start = move |(index, cpu): (usize, Option<usize>)| {
             let (id, collector) = (id + index as u64, sender.clone());
-            let mut worker = Worker { index, count, id, gate, collector, has_succeeded: false };
+            let spin = Duration::from_micros(common.spin_micros);
+            let mut worker =
+                Worker { index, count, id, spin, gate, collector, has_succeeded: false };
             scope.spawn(move || {
                 let report = pin(cpu).and_then(|()| work(&worker));
                 worker.has_succeeded = report.as_ref().is_ok_and(|it| it.failure.is_none());
@@ -170,7 +174,15 @@ mod tests {
         let (gate, (collector, _seconds)) = (&Gate::default(), channel());
         let worker = |index| {
             let collector = collector.clone();
-            Worker { index, count: 2, id: 0, gate, collector, has_succeeded: false }
+            Worker {
+                index,
+                count: 2,
+                id: 0,
+                spin: Duration::ZERO,
+                gate,
+                collector,
+                has_succeeded: false,
+            }
         };
         let (first, second) = (worker(0), worker(1));
         assert_eq!([first.part_of(5), second.part_of(5)], [3, 2]);
