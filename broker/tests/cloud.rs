@@ -27,6 +27,11 @@ struct Received {
 
 impl Scripted {
     fn open(url: &str) -> Scripted {
+        Scripted::with_timeout(url, "5m")
+    }
+
+    /// `timeout` limits each attempt of a request.
+    fn with_timeout(url: &str, timeout: &str) -> Scripted {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
@@ -36,6 +41,8 @@ impl Scripted {
             ("AWS_ACCESS_KEY_ID", "id\n"),
             ("AWS_SECRET_ACCESS_KEY", "hush"),
             ("AWS_SESSION_TOKEN", "psst"),
+            ("AWS_TIMEOUT", timeout),
+            ("GOOGLE_TIMEOUT", timeout),
             ("GOOGLE_BASE_URL", &endpoint),
             ("GOOGLE_BEARER_TOKEN", "shush"),
         ];
@@ -122,6 +129,39 @@ fn a_put_outlasts_a_second_of_throttling() {
         request.respond("200 OK", "");
         answer.recv().unwrap().expect(url);
     }
+}
+
+#[test]
+fn a_request_on_a_hung_connection_is_repeated() {
+    let mut hung = Vec::new();
+    for url in ["s3://b", "gs://b"] {
+        for request in [Request::get("k".into()), Request::put("k".into(), vec![1])] {
+            let server = Scripted::with_timeout(url, "3s");
+            server.send(request);
+            hung.push((server.receive(), server));
+        }
+    }
+    for (first, server) in &hung {
+        assert_eq!(server.receive().head[0], first.head[0]);
+    }
+}
+
+#[test]
+fn requests_beyond_the_limit_wait_for_their_turn() {
+    let server = Scripted::open("s3://b");
+    let send = |key: &str| {
+        server.send(Request::get(key.into()));
+    };
+    let send_and_receive = |_| {
+        send("early");
+        server.receive()
+    };
+    let mut gets = Vec::from_iter((0..bucket::REQUESTS_MAX).map(send_and_receive));
+    send("late");
+    std::thread::sleep(Duration::from_millis(200));
+    assert!(server.listener.accept().is_err(), "no further connection is opened");
+    gets.remove(0).respond("404 Not Found", "<Code>NoSuchKey</Code>");
+    assert_eq!(server.receive().head[0], "GET /b/late HTTP/1.1");
 }
 
 #[test]
