@@ -192,7 +192,8 @@ pub struct Snapshot {
     pub configuration_problems: Vec<String>,
     /// The disk space of the data directory. Every shard reports the same values.
     pub space: SpaceFigures,
-    /// The keys of the objects in the bucket that readers have found missing or damaged.
+    /// The keys of the objects in the bucket that readers or listings have found missing or
+    /// damaged.
     pub damaged_objects: Vec<String>,
     /// Rights that were refused to clients, since the start.
     pub refusals: u64,

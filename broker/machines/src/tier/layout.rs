@@ -2,6 +2,9 @@
 
 use ringlog_wire::Uuid;
 
+/// The manifest's entry in the listing of a partition.
+pub const MANIFEST: &str = "manifest";
+
 /// The keys of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keys(String);
@@ -19,7 +22,7 @@ impl Keys {
 
     /// The manifest.
     pub fn manifest(&self) -> String {
-        format!("{}manifest", self.0)
+        format!("{}{MANIFEST}", self.0)
     }
 
     /// The prefix of the objects of a segment or a page.

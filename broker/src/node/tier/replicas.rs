@@ -69,6 +69,13 @@ pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a Probl
     })
 }
 
+/// The keys and prefixes that the leaders' listings have lacked.
+pub fn missing_objects<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = &'a str> {
+    let hosted = cx.logs.keys().filter_map(|slot| cx.logs.get(slot).filter(|it| !it.deleted));
+    let tiers = hosted.filter_map(|hosted| hosted.partition.tier.as_ref());
+    tiers.flat_map(|tier| tier.missing()).map(String::as_str)
+}
+
 fn tier_in<'a>(cx: &'a mut Context<'_>, slot: Key) -> Option<&'a mut Tier> {
     cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted)?.partition.tier.as_deref_mut()
 }
@@ -165,7 +172,8 @@ impl TieredReplicas {
         slot: Key,
         answer: Option<(Ticket, Answer)>,
     ) {
-        let Some(was_uploading) = tier_in(cx, slot).map(|tier| tier.is_uploading()) else { return };
+        let Some(tier) = tier_in(cx, slot) else { return };
+        let (was_uploading, was_whole) = (tier.is_uploading(), tier.missing().is_empty());
         let Some(partition) = cx.logs.get_mut(slot).map(|it| &mut it.partition) else { return };
         let marks = |log: &ringlog_storage::Log<_>| {
             (log.log_start_offset(), log.local_start_offset(), log.segments_count())
@@ -182,8 +190,17 @@ impl TieredReplicas {
         if tier.is_uploading() && !was_uploading && !self.uploading.contains(&slot) {
             self.uploading.push_back(slot);
         }
+        let newly_missing = tier.missing().first().filter(|_| was_whole).cloned();
         if matches!(tier.gate(), Gate::Opening(_)) {
             open_gate(cx, slot);
+        }
+        if let Some(object) = newly_missing
+            && cx.lines.allow()
+        {
+            tracing::error!(
+                object,
+                "an object has vanished from the bucket; check the bucket's lifecycle rules"
+            );
         }
     }
 

@@ -290,6 +290,35 @@ fn a_missing_manifest_is_not_taken_for_an_empty_one() {
 }
 
 #[test]
+fn an_idle_leader_reports_vanished_objects_and_keeps_its_copy_of_their_records() {
+    tell(ONE, async |story| {
+        story.create_tiered(&[1], &[]);
+        story.append(&["a", "b", "c", "d"]).await;
+        story.wait_for_upload(3).await;
+        let (bucket, keys) = (story.bucket(), Keys::new(story.topic_id(TOPIC), 0));
+        let (folder, all) = (keys.folder(&story.manifest().recent[1].name), &bucket.objects);
+        let whole = all.borrow().clone();
+        all.borrow_mut().retain(|key, _| !key.starts_with(&folder) && *key != keys.manifest());
+        // The leader's second sweep comes 20 task intervals after its claim.
+        sim::sleep(seconds(12)).await;
+        let both = format!("2 in all: {folder}, {}", keys.manifest());
+        assert_problems(&story, 1, &[&both]).await;
+
+        all.borrow_mut().insert(keys.manifest(), whole[&keys.manifest()].clone());
+        story.configure_topic(TOPIC, &[FREE_AT_ONCE]);
+        sim::sleep(seconds(12)).await;
+        assert_problems(&story, 1, &[&format!("1 in all: {folder}")]).await;
+        assert_eq!(story.local_start(1), 1);
+        assert_eq!(story.consume_committed(0).await, ["a", "b", "c", "d"]);
+
+        all.borrow_mut().extend(whole.into_iter().filter(|(key, _)| key.starts_with(&folder)));
+        story.wait_for_local_start(&[1], 4).await;
+        assert_problems(&story, 1, &[]).await;
+        assert_eq!(story.consume_committed(0).await, ["a", "b", "c", "d"]);
+    });
+}
+
+#[test]
 fn writes_go_on_while_the_bucket_is_away_for_hours() {
     // The task interval is the default here.
     tell(Setup { settings: &BROKER_SETTINGS[..1], ..ONE }, async |story| {

@@ -8,13 +8,18 @@ use ringlog_storage::remote_index::RemoteIndex;
 use ringlog_storage::transaction::{AbortedTxn, Marker};
 
 use super::problem::Problem;
-use super::state::{Command, Gate, Relation, Replica, Task, Ticket, Uploading, producers_in};
+use super::state::{
+    Command, Gate, Missing, Relation, Replica, Task, Ticket, Uploading, producers_in,
+};
 use crate::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
 use crate::tier::layout;
 use crate::tier::manifest::{self, Manifest, Page};
 use crate::tier::planted::TierBug;
 use crate::tier::reader::Read;
 use crate::tier::settings::{SECOND_SWEEP_INTERVALS, SWEEP_INTERVALS};
+
+/// The most missing keys that a leader remembers for the log and `/health`.
+const MISSING_KEYS_MAX: usize = 8;
 
 impl<M: Memory> Replica<'_, M> {
     pub(super) fn poll_leader(&mut self) {
@@ -283,12 +288,29 @@ impl<M: Memory> Replica<'_, M> {
         let epoch = self.around.corrupt(TierBug::SweepLaterEpochs, epoch, i32::MAX);
         let folders = entries.iter().filter_map(|entry| layout::parse_folder(entry));
         let orphans = folders.filter(|(name, of)| *of <= epoch && !named.contains(name));
+        self.tier.missing = self.find_missing(manifest, entries);
         let deletions = &mut self.tier.deletions;
         deletions.names = orphans.map(|(name, _)| name.to_string()).collect();
         deletions.problem.take_if(|_| deletions.names.is_empty());
+        let is_whole = self.tier.missing.keys.is_empty();
+        let intervals = if is_whole { SWEEP_INTERVALS } else { SECOND_SWEEP_INTERVALS };
         deletions.next_sweep_ms = match listed_ms < deletions.settled_ms {
             true => deletions.settled_ms,
-            false => listed_ms + SWEEP_INTERVALS * self.around.interval_ms,
+            false => listed_ms + intervals * self.around.interval_ms,
         };
+    }
+
+    /// Compares the listing of a sweep with `manifest`. Without this, a loss would show only when
+    /// somebody needs the records, and by then the bucket may have dropped their old versions.
+    fn find_missing(&self, manifest: &Manifest, entries: &[String]) -> Missing {
+        let listed = BTreeSet::from_iter(entries.iter().map(|it| it.trim_end_matches('/')));
+        let keys = &self.tier.keys;
+        let own = (!listed.contains(layout::MANIFEST)).then(|| keys.manifest());
+        let folders = manifest.names().filter(|it| !listed.contains(it)).map(|it| keys.folder(it));
+        let mut local = manifest.segments_from(self.log.local_start_offset());
+        Missing {
+            keys: own.into_iter().chain(folders).take(MISSING_KEYS_MAX).collect(),
+            local_from: local.find(|it| !listed.contains(&*it.name)).map(|it| it.base_offset),
+        }
     }
 }

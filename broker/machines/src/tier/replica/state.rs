@@ -138,6 +138,15 @@ pub(super) struct Deletions {
     pub problem: Option<Problem>,
 }
 
+/// What a leader's last listing has lacked, although the manifest names it.
+#[derive(Debug, Default)]
+pub(super) struct Missing {
+    /// The first few keys and prefixes.
+    pub keys: Vec<String>,
+    /// The base offset of the first missing segment whose records are still on the disk.
+    pub local_from: Option<i64>,
+}
+
 /// One replica's dealings with the bucket.
 #[derive(Debug)]
 pub struct Tier {
@@ -159,6 +168,7 @@ pub struct Tier {
     /// A segment whose objects are complete, and that the manifest may not name yet.
     pub(super) uploaded: Option<RemoteSegment>,
     pub(super) deletions: Deletions,
+    pub(super) missing: Missing,
     pub(super) next_expiry_ms: i64,
     /// Whether a reader has found a follower's manifest outdated.
     pub(super) wants_manifest: bool,
@@ -181,6 +191,7 @@ impl Tier {
             problem: None,
             uploaded: None,
             deletions: Deletions::default(),
+            missing: Missing::default(),
             next_expiry_ms: i64::MIN,
             wants_manifest: false,
         }
@@ -216,6 +227,12 @@ impl Tier {
         self.problem.as_ref().map(|(problem, since_ms)| (problem, *since_ms)).or(deletion)
     }
 
+    /// The first few keys and prefixes that this leader's last listing has lacked. Something other
+    /// than Ringlog has deleted them, for example a lifecycle rule.
+    pub fn missing(&self) -> &[String] {
+        &self.missing.keys
+    }
+
     /// Whether an elected leader may serve.
     pub fn gate(&self) -> &Gate {
         &self.gate
@@ -238,6 +255,7 @@ impl Tier {
             (self.resumes_ms, self.pauses, self.problem) = (i64::MIN, 0, None);
             (self.uploaded, self.deletions.problem) = (None, None);
             self.deletions.names.clear();
+            self.missing = Missing::default();
         }
     }
 
@@ -432,6 +450,7 @@ impl<M: Memory> Replica<'_, M> {
     /// Deletes the local segments that a manifest which agrees with the log makes dispensable.
     pub fn free_local(&mut self, manifest: &Manifest) -> bool {
         let uploaded = self.around.corrupt(TierBug::FreeUnlisted, manifest.end_offset, i64::MAX);
+        let uploaded = uploaded.min(self.tier.missing.local_from.unwrap_or(i64::MAX));
         self.log.free_local(self.around.wall_ms, uploaded.min(self.high_watermark))
     }
 
