@@ -294,9 +294,11 @@ fn an_idle_leader_reports_vanished_objects_and_keeps_its_copy_of_their_records()
     tell(ONE, async |story| {
         story.create_tiered(&[1], &[]);
         story.append(&["a", "b", "c", "d"]).await;
-        story.wait_for_upload(3).await;
+        // After the third upload, the leader moves two entries to a page. Only then is it idle.
+        story.wait_until("the manifest has a page", || !story.manifest().pages.is_empty()).await;
         let (bucket, keys) = (story.bucket(), Keys::new(story.topic_id(TOPIC), 0));
-        let (folder, all) = (keys.folder(&story.manifest().recent[1].name), &bucket.objects);
+        let second = story.manifest().segments().nth(1).expect("it is uploaded").name.clone();
+        let (folder, all) = (keys.folder(&second), &bucket.objects);
         let whole = all.borrow().clone();
         all.borrow_mut().retain(|key, _| !key.starts_with(&folder) && *key != keys.manifest());
         // The leader's second sweep comes 20 task intervals after its claim.
@@ -307,6 +309,13 @@ fn an_idle_leader_reports_vanished_objects_and_keeps_its_copy_of_their_records()
         all.borrow_mut().insert(keys.manifest(), whole[&keys.manifest()].clone());
         story.configure_topic(TOPIC, &[FREE_AT_ONCE]);
         sim::sleep(seconds(12)).await;
+        assert_problems(&story, 1, &[&format!("1 in all: {folder}")]).await;
+        assert_eq!(story.local_start(1), 1);
+
+        // An operator's first remedy must not delete the only copy.
+        story.stop(1).await;
+        story.start(1).await;
+        sim::sleep(seconds(5)).await;
         assert_problems(&story, 1, &[&format!("1 in all: {folder}")]).await;
         assert_eq!(story.local_start(1), 1);
         assert_eq!(story.consume_committed(0).await, ["a", "b", "c", "d"]);

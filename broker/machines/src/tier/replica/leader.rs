@@ -30,7 +30,10 @@ impl<M: Memory> Replica<'_, M> {
         let claimed = claimed.filter(|_| self.tier.gate == Gate::Open);
         if let Some((manifest, _)) = &claimed {
             self.log.advance_log_start(manifest.log_start.min(self.high_watermark));
-            self.free_local(manifest);
+            // The listing that follows each claim may show that the disk has the only copy.
+            if self.tier.deletions.next_sweep_ms > i64::MIN {
+                self.free_local(manifest);
+            }
             self.log.roll_for_upload(self.around.wall_ms, self.high_watermark);
         }
         if !self.tier.deletions.is_in_flight

@@ -131,7 +131,8 @@ pub(super) enum Task {
 pub(super) struct Deletions {
     pub names: VecDeque<String>,
     pub is_in_flight: bool,
-    /// When the leader next lists its prefix to find orphans.
+    /// When the leader next lists its prefix to find orphans. It is `i64::MIN` from a claim until
+    /// the first listing has ended.
     pub next_sweep_ms: i64,
     /// When the puts that were sent before the claim can no longer arrive.
     pub settled_ms: i64,
