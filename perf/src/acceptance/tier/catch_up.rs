@@ -30,8 +30,9 @@ const P99_RATIO_MAX: f64 = 1.2;
 /// The plain client's requests in flight, and the most objects that it gets in one run.
 const PLAIN_REQUESTS: usize = 8;
 const PLAIN_OBJECTS: usize = 200;
-/// The producer sends 1,000 requests a second.
-const PRODUCER: &str = "--connections 1 --batch-messages 10 --rate 10k --warmup 1";
+/// The producer sends 1,000 requests a second. It sleeps between them, because it would otherwise
+/// take a whole core from the broker, the S3 server and the consumer.
+const PRODUCER: &str = "--connections 1 --batch-messages 10 --rate 10k --warmup 1 --spin-micros 0";
 
 /// What to measure.
 #[derive(Clone, Copy)]
