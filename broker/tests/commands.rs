@@ -133,6 +133,8 @@ fn messages_keep_their_bytes_with_every_codec_and_through_json() {
     let cut = cli.out("consume --topic t --json --max-bytes 2");
     let (code, _, err) = cli.run("produce --topic copy --input json", cut.as_bytes());
     assert!(code == 2 && err.contains("line 1: the message was cut"), "{err}");
+    let (code, _, err) = cli.run("produce --topic copy --input json", br#" [0, 0, 5, "a"]"#);
+    assert!(code == 2 && err.contains("found an array"), "{err}");
     let (code, out, err) = cli.run("produce --topic t --key-separator =", b"a=1\nb\nc=3\n");
     assert_eq!((code, &*out), (2, "wrote 1 message to topic t\n"));
     assert!(err.contains("line 2"), "{err}");

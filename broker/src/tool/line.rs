@@ -81,6 +81,10 @@ impl Line {
     /// # Errors
     /// The line is not such an object, or it holds only a part of a message.
     pub fn parse(text: &[u8]) -> Result<NewMessage> {
+        // serde would also take an array for the fields in their order, and `[]` for a tombstone.
+        if text.trim_ascii_start().starts_with(b"[") {
+            return Err(Error::invalid("expected a message as a JSON object, but found an array"));
+        }
         let line: Line = serde_json::from_slice(text)
             .map_err(|why| Error::invalid(format!("expected a message as a JSON object: {why}")))?;
         if line.is_cut {
