@@ -338,7 +338,7 @@ fn a_damaged_or_deleted_object_is_reported_until_it_is_back() {
     assert!(code == 1 && told.contains("at offset 20 are damaged"), "{code}: {told}");
     Cli::of(&broker).fails("consume --topic tiered --since 1h", 1, "ringlog log verify");
     let (status, text) = get(&broker, "/health");
-    assert!(status != 200 && text.contains("(2 in all") && text.contains("/0.log"), "{text}");
+    assert!(status != 200 && text.contains("(at least 2:") && text.contains("/0.log"), "{text}");
 
     std::fs::write(&deleted, kept).unwrap();
     delete_records(&mut client, &topic, 20);

@@ -196,9 +196,9 @@ fn damaged_objects(survey: &Survey) -> Vec<String> {
     let mut damaged = PartitionList::default();
     BTreeSet::from_iter(keys).into_iter().for_each(|key| damaged.push(key));
     let text = format!(
-        "Objects in the bucket are missing or damaged ({} in all: {damaged}). Readers who need \
-         their records get CORRUPT_MESSAGE. Put the objects back if the bucket keeps old versions, \
-         or delete their records.",
+        "Objects in the bucket are missing or damaged (at least {}: {damaged}). Readers who \
+         need their records get CORRUPT_MESSAGE. Put the objects back if the bucket keeps old \
+         versions, or delete their records.",
         damaged.count()
     );
     problem_if(damaged.count() > 0, &text)

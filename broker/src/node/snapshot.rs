@@ -23,7 +23,7 @@ use crate::node::disk::read::READING_SHARE;
 use crate::node::logs::outages::Outages;
 use crate::node::logs::producers::ProducerUpkeep;
 use crate::node::parts::Parts;
-use crate::node::tier::replicas::{missing_objects, stalled_tiers};
+use crate::node::tier::replicas::{damaged_objects, stalled_tiers};
 
 /// The health of this shard, and its figures if `detail` asks for them.
 pub fn snapshot(
@@ -89,12 +89,7 @@ pub fn snapshot(
         unavailable,
         configuration_problems: cx.world.configuration_problems(),
         space: cx.shared.space.figures(),
-        damaged_objects: cx
-            .downloads
-            .damaged()
-            .chain(missing_objects(cx))
-            .map(String::from)
-            .collect(),
+        damaged_objects: damaged_objects(cx),
         figures,
     }
 }

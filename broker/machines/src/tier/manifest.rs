@@ -6,6 +6,7 @@
 //!
 //! Invariant: the segments cover the offsets from the log start to the end, without gap or overlap.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringlog_storage::epochs::EpochCache;
@@ -114,6 +115,12 @@ impl Manifest {
     /// The names of all segments and pages that must stay in the bucket.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.segments().map(|it| &*it.name).chain(self.pages.iter().map(|page| &*page.name))
+    }
+
+    /// Those of [`Manifest::names`] that are not among the `entries` of the partition's listing.
+    pub fn names_missing_in<'a>(&'a self, entries: &'a [String]) -> impl Iterator<Item = &'a str> {
+        let listed = BTreeSet::from_iter(entries.iter().filter_map(|it| it.strip_suffix('/')));
+        self.names().filter(move |name| !listed.contains(name))
     }
 
     /// The size of all segments in bytes.

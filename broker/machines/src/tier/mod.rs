@@ -19,7 +19,7 @@
 //! - T2: The objects are written first, then the manifest, and local segments are deleted last. To
 //!   expire records, the leader writes the log start offset first, and deletes objects afterwards.
 //! - T3: A replica deletes only those local segments that it has seen in a manifest whose leader
-//!   epochs agree with its own. A leader also keeps those that its last listing has lacked.
+//!   epochs agree with its own, and whose index and parts it has just found in the bucket.
 //! - T4: The bucket's history is never taken back. A leader that may lack a part of it claims
 //!   before it serves, and continues at the manifest's end if its own log does not reach or match
 //!   that. But a log with records of a later epoch than the last claim is never replaced.

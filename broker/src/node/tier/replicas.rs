@@ -10,7 +10,9 @@ use std::path::Path;
 use ringlog_machines::partition::Advanced;
 use ringlog_machines::slab::Key;
 use ringlog_machines::tier::bucket::{Answer, BucketError, Request};
-use ringlog_machines::tier::replica::{Command, Gate, Problem, Surroundings, Ticket, Tier};
+use ringlog_machines::tier::replica::{
+    Command, Gate, Problem, Purpose, Surroundings, Ticket, Tier,
+};
 use ringlog_machines::tier::settings::TierSettings;
 use ringlog_storage::{Piece, UploadError};
 
@@ -23,9 +25,9 @@ use crate::planted;
 
 /// No replica begins a task while the shard's replicas have this many requests in flight.
 const REQUESTS_MAX: usize = 32;
-/// The most deletions in flight. They have a limit of their own, because a shorter retention can
-/// cause hours of them, and claims and uploads must go on meanwhile.
-const DELETIONS_MAX: usize = 16;
+/// The most deletions in flight, and the most checks. Each kind has a limit of its own, because a
+/// shorter retention can cause hours of them, and the other work must go on meanwhile.
+const BACKGROUND_REQUESTS_MAX: usize = 16;
 /// The most replicas that are polled in one turn. A poll that finds nothing takes about 100 ns.
 const POLLS_PER_TURN: usize = 256;
 /// How long the leaders behind gates that are ajar wait for a bucket that answers none of them, in
@@ -36,6 +38,13 @@ const AJAR_MS_MAX: i64 = 3000;
 const STALLED_AFTER_MS: i64 = 5000;
 /// The pause between two log lines about stalled replicas, in milliseconds.
 const REMINDER_MS: i64 = 60_000;
+
+/// The requests of one [`Purpose`] that may be put off.
+#[derive(Default)]
+struct RequestQueue {
+    in_flight: usize,
+    waiting: VecDeque<(Key, Ticket, Request)>,
+}
 
 /// The tiered replicas of one shard.
 #[derive(Default)]
@@ -48,11 +57,10 @@ pub struct TieredReplicas {
     ajar: BTreeMap<Key, i64>,
     /// When the bucket last answered one of those leaders. The others may only be queued behind it.
     ajar_answered_ms: i64,
-    /// The requests in flight, apart from deletions.
+    /// The requests in flight, apart from deletions and checks.
     requests: usize,
-    /// The deletions in flight, and those that wait for their turn.
-    deletions: usize,
-    queued_deletions: VecDeque<(Key, Ticket, Request)>,
+    deletions: RequestQueue,
+    checks: RequestQueue,
     /// The parts that are being read or sent.
     parts: usize,
     /// When the log last said that replicas are stalled, if they still are.
@@ -69,11 +77,13 @@ pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a Probl
     })
 }
 
-/// The keys and prefixes that the leaders' listings have lacked.
-pub fn missing_objects<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = &'a str> {
+/// The keys that readers have found missing or damaged, and the prefixes that the leaders'
+/// listings have lacked.
+pub fn damaged_objects(cx: &Context<'_>) -> Vec<String> {
     let hosted = cx.logs.keys().filter_map(|slot| cx.logs.get(slot).filter(|it| !it.deleted));
     let tiers = hosted.filter_map(|hosted| hosted.partition.tier.as_ref());
-    tiers.flat_map(|tier| tier.missing()).map(String::as_str)
+    let missing = tiers.flat_map(|tier| tier.missing()).cloned();
+    cx.downloads.damaged().map(String::from).chain(missing).collect()
 }
 
 fn tier_in<'a>(cx: &'a mut Context<'_>, slot: Key) -> Option<&'a mut Tier> {
@@ -212,27 +222,33 @@ impl TieredReplicas {
         part_bytes: usize,
     ) {
         let (ticket, request) = asked;
-        if !ticket.is_deletion {
-            self.requests += 1;
-        } else if self.deletions < DELETIONS_MAX {
-            self.deletions += 1;
-        } else {
-            return self.queued_deletions.push_back((slot, ticket, request));
+        match self.queue_for(ticket) {
+            None => self.requests += 1,
+            Some(queue) if queue.in_flight < BACKGROUND_REQUESTS_MAX => queue.in_flight += 1,
+            Some(queue) => return queue.waiting.push_back((slot, ticket, request)),
         }
         cx.ask_bucket(request, move |answer| {
             Completion::Tier(slot, TierJob::Answered { ticket, part_bytes, answer })
         });
     }
 
+    fn queue_for(&mut self, ticket: Ticket) -> Option<&mut RequestQueue> {
+        match ticket.purpose {
+            Purpose::Task => None,
+            Purpose::Deletion => Some(&mut self.deletions),
+            Purpose::Check => Some(&mut self.checks),
+        }
+    }
+
     fn end_request(&mut self, cx: &mut Context<'_>, ticket: Ticket) {
-        if !ticket.is_deletion {
+        let Some(queue) = self.queue_for(ticket) else {
             self.requests -= 1;
             return;
-        }
-        self.deletions -= 1;
+        };
+        queue.in_flight -= 1;
         // A broker that has lost the bucket to a restore never gets it back.
         let may_send = cx.shared.tier.generation().is_some() && !cx.world.stopping;
-        if may_send && let Some((slot, ticket, request)) = self.queued_deletions.pop_front() {
+        if may_send && let Some((slot, ticket, request)) = queue.waiting.pop_front() {
             self.send(cx, slot, (ticket, request), 0);
         }
     }

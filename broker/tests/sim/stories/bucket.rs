@@ -289,42 +289,85 @@ fn a_missing_manifest_is_not_taken_for_an_empty_one() {
     });
 }
 
+/// Uploads three of four records, and keeps all on the disks. Returns the second segment's prefix.
+async fn upload_and_keep(story: &Story, replicas: &[i32]) -> String {
+    story.create_tiered(replicas, &[]);
+    story.append(&["a", "b", "c", "d"]).await;
+    // After the third upload, the leader moves two entries to a page. Only then is it idle.
+    story.wait_until("the manifest has a page", || !story.manifest().pages.is_empty()).await;
+    Keys::new(story.topic_id(TOPIC), 0).folder(&story.manifest().pages[0].segments[1].name)
+}
+
+/// Removes the objects whose keys begin with `prefix`. Returns a function that puts them back.
+fn hide_objects<'a>(story: &'a Story, prefix: &str) -> impl FnOnce() + use<'a> {
+    let objects = &story.bucket().objects;
+    let mut hidden = objects.borrow().clone();
+    hidden.retain(|key, _| key.starts_with(prefix));
+    assert!(!hidden.is_empty(), "no key begins with {prefix}");
+    objects.borrow_mut().retain(|key, _| !hidden.contains_key(key));
+    move || objects.borrow_mut().extend(hidden)
+}
+
 #[test]
 fn an_idle_leader_reports_vanished_objects_and_keeps_its_copy_of_their_records() {
     tell(ONE, async |story| {
-        story.create_tiered(&[1], &[]);
-        story.append(&["a", "b", "c", "d"]).await;
-        // After the third upload, the leader moves two entries to a page. Only then is it idle.
-        story.wait_until("the manifest has a page", || !story.manifest().pages.is_empty()).await;
-        let (bucket, keys) = (story.bucket(), Keys::new(story.topic_id(TOPIC), 0));
-        let second = story.manifest().segments().nth(1).expect("it is uploaded").name.clone();
-        let (folder, all) = (keys.folder(&second), &bucket.objects);
-        let whole = all.borrow().clone();
-        all.borrow_mut().retain(|key, _| !key.starts_with(&folder) && *key != keys.manifest());
+        let folder = upload_and_keep(&story, &[1]).await;
+        let put_segment_back = hide_objects(&story, &folder);
         // The leader's second sweep comes 20 task intervals after its claim.
         sim::sleep(seconds(12)).await;
-        let both = format!("2 in all: {folder}, {}", keys.manifest());
-        assert_problems(&story, 1, &[&both]).await;
+        assert_problems(&story, 1, &[&format!("at least 1: {folder}")]).await;
 
-        all.borrow_mut().insert(keys.manifest(), whole[&keys.manifest()].clone());
-        story.configure_topic(TOPIC, &[FREE_AT_ONCE]);
+        let manifest = Keys::new(story.topic_id(TOPIC), 0).manifest();
+        let put_manifest_back = hide_objects(&story, &manifest);
         sim::sleep(seconds(12)).await;
-        assert_problems(&story, 1, &[&format!("1 in all: {folder}")]).await;
-        assert_eq!(story.local_start(1), 1);
+        story.configure_topic(TOPIC, &[FREE_AT_ONCE]);
+        sim::sleep(seconds(6)).await;
+        assert_problems(&story, 1, &[&folder, "manifest is missing"]).await;
+        assert_eq!(story.local_start(1), 0);
 
-        // An operator's first remedy must not delete the only copy.
-        story.stop(1).await;
-        story.start(1).await;
-        sim::sleep(seconds(5)).await;
-        assert_problems(&story, 1, &[&format!("1 in all: {folder}")]).await;
+        put_manifest_back();
+        sim::sleep(seconds(12)).await;
         assert_eq!(story.local_start(1), 1);
         assert_eq!(story.consume_committed(0).await, ["a", "b", "c", "d"]);
 
-        all.borrow_mut().extend(whole.into_iter().filter(|(key, _)| key.starts_with(&folder)));
+        put_segment_back();
         story.wait_for_local_start(&[1], 4).await;
+        sim::sleep(seconds(12)).await;
         assert_problems(&story, 1, &[]).await;
         assert_eq!(story.consume_committed(0).await, ["a", "b", "c", "d"]);
     });
+}
+
+#[test]
+fn all_replicas_keep_a_segment_with_a_vanished_object_through_restarts_and_failed_listings() {
+    for object in ["0.log", "index"] {
+        tell(THREE, async move |story| {
+            let key = upload_and_keep(&story, &[1, 2, 3]).await + object;
+            let put_back = hide_objects(&story, &key);
+            story.configure_topic(TOPIC, &[FREE_AT_ONCE]);
+            story.wait_for_local_start(&[1, 2, 3], 1).await;
+            story.bucket().disturb(FOREVER, |_, request| {
+                matches!(request, Request::List { .. }).then_some(Mishap::Refused)
+            });
+            for id in [1, 2, 3] {
+                story.stop(id).await;
+                story.start(id).await;
+                story.wait_for_isr(TOPIC, &[1, 2, 3]).await;
+            }
+            sim::sleep(seconds(5)).await;
+            story.bucket().heal();
+            sim::sleep(seconds(12)).await;
+            for id in [1, 2, 3] {
+                assert_eq!(story.local_start(id), 1);
+                assert_problems(&story, id, &[&format!("{key} is missing")]).await;
+            }
+            assert_eq!(story.consume_committed(0).await, ["a", "b", "c", "d"]);
+
+            put_back();
+            story.wait_for_local_start(&[1, 2, 3], 4).await;
+            assert_problems(&story, 2, &[]).await;
+        });
+    }
 }
 
 #[test]

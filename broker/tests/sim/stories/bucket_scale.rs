@@ -57,6 +57,26 @@ fn long_deletions_in_many_partitions_do_not_hold_up_an_upload() {
 }
 
 #[test]
+fn the_disk_is_freed_while_hundreds_of_deletions_wait() {
+    tell(ONE, async |story| {
+        let all = create_wide(&story, 400).await;
+        story.stop(1).await;
+        all.iter().for_each(|keys| plant_orphans(&story, keys, 10));
+        story.bucket().latency.set(DISTANT);
+        story.start(1).await;
+        sim::sleep(seconds(40)).await;
+
+        story.create_tiered(&[1], &[FREE_AT_ONCE]);
+        story.produce(TOPIC, "a").await;
+        story.wait_for_upload(1).await;
+        let before = count_objects(&story, &all);
+        story.wait_for_local_start(&[1], 1).await;
+        let deleted = before - count_objects(&story, &all);
+        assert!((1..all.len()).contains(&deleted), "{deleted} deletions came first");
+    });
+}
+
+#[test]
 fn after_a_crash_no_leader_skips_its_comparison_with_a_bucket_that_answers() {
     tell(ONE, async |story| {
         let (indexes, batch) = (Vec::from_iter(0..400), record(None, Some("b")));

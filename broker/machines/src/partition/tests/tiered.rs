@@ -57,7 +57,7 @@ impl Bucket {
                 self.objects.insert(key, (bytes, version.clone()));
                 Ok(Response::Stored(version))
             }
-            Request::List { .. } => Ok(Response::Names(self.entries().into_iter().collect())),
+            Request::List { prefix } => Ok(Response::Names(Vec::from_iter(self.list(&prefix)))),
             Request::Delete { key: prefix } | Request::DeleteAll { prefix } => {
                 self.objects.retain(|key, _| !key.starts_with(&prefix));
                 Ok(Response::Deleted)
@@ -66,7 +66,11 @@ impl Bucket {
     }
 
     fn entries(&self) -> BTreeSet<String> {
-        let names = self.objects.keys().filter_map(|key| key.strip_prefix(&keys().prefix()));
+        self.list(&keys().prefix())
+    }
+
+    fn list(&self, prefix: &str) -> BTreeSet<String> {
+        let names = self.objects.keys().filter_map(|key| key.strip_prefix(prefix));
         names.filter_map(|name| name.split_inclusive('/').next()).map(String::from).collect()
     }
 
@@ -284,6 +288,24 @@ fn a_new_leader_continues_inside_its_segment_and_fences_the_old_one() {
     new.apply(PartitionImage::single(1, 2));
     new.run(&mut bucket);
     bucket.assert_sound();
+}
+
+#[test]
+fn a_local_segment_stays_until_the_bucket_has_all_of_its_records_at_once() {
+    let (mut old, mut new, mut bucket) = (Tiered::leader(4), Tiered::leader(8), Bucket::default());
+    old.append(9);
+    old.run(&mut bucket);
+    new.append(9);
+    new.apply(PartitionImage::single(1, 1));
+    for segment in bucket.manifest().segments().rev() {
+        let (key, part) = bucket.objects.remove_entry(&keys().part(&segment.name, 1)).unwrap();
+        new.run(&mut bucket);
+        assert_eq!(new.offsets(), [0, 0, 9]);
+        assert_eq!(new.problem(), Some(Problem::Unreadable(key.clone())));
+        bucket.objects.insert(key, part);
+    }
+    new.run(&mut bucket);
+    assert_eq!((new.offsets(), new.problem()), ([0, 8, 9], None));
 }
 
 #[test]

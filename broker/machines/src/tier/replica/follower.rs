@@ -18,9 +18,13 @@ impl<M: Memory> Replica<'_, M> {
             return;
         }
         let has_excess = self.log.local_excess(self.around.wall_ms, self.high_watermark).is_some();
-        if has_excess || !self.tier.standing.is_in_sync || self.tier.wants_manifest {
+        if !has_excess {
+            self.tier.checks.forget();
+        }
+        let wants_to_free = has_excess && self.tier.checks.in_flight.is_none();
+        if wants_to_free || !self.tier.standing.is_in_sync || self.tier.wants_manifest {
             self.begin_reading();
-        } else {
+        } else if !has_excess {
             self.tier.note_progress();
         }
     }
@@ -49,12 +53,22 @@ impl<M: Memory> Replica<'_, M> {
     fn follow(&mut self, manifest: &Arc<Manifest>) {
         let before = self.tier.manifest.replace(Arc::clone(manifest));
         (self.tier.wants_manifest, self.tier.problem) = (false, None);
-        let has_freed = self.relation(manifest) == Relation::Agrees && self.free_local(manifest);
-        if has_freed || before.is_none_or(|before| before.counter != manifest.counter) {
+        self.free_as_follower();
+        if before.is_none_or(|before| before.counter != manifest.counter) {
             self.tier.note_progress();
         }
         if self.may_skip(manifest) {
             self.ask_for_producers(manifest);
+        }
+    }
+
+    /// Frees the disk. The caller has just read the manifest, or checked one of its segments.
+    pub(super) fn free_as_follower(&mut self) {
+        if let Some(manifest) = self.tier.manifest.clone()
+            && self.relation(&manifest) == Relation::Agrees
+            && self.free_local(&manifest)
+        {
+            self.tier.note_progress();
         }
     }
 

@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringlog_storage::Memory;
-use ringlog_storage::remote_index::RemoteIndex;
 use ringlog_storage::transaction::{AbortedTxn, Marker};
 
 use super::problem::Problem;
 use super::state::{
-    Command, Gate, Missing, Relation, Replica, Task, Ticket, Uploading, producers_in,
+    Command, Gate, Purpose, Relation, Replica, Task, Ticket, Uploading, producers_in,
 };
-use crate::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use crate::tier::bucket::{Answer, Condition, Request, Response, Version};
 use crate::tier::layout;
 use crate::tier::manifest::{self, Manifest, Page};
 use crate::tier::planted::TierBug;
@@ -30,17 +29,14 @@ impl<M: Memory> Replica<'_, M> {
         let claimed = claimed.filter(|_| self.tier.gate == Gate::Open);
         if let Some((manifest, _)) = &claimed {
             self.log.advance_log_start(manifest.log_start.min(self.high_watermark));
-            // The listing that follows each claim may show that the disk has the only copy.
-            if self.tier.deletions.next_sweep_ms > i64::MIN {
-                self.free_local(manifest);
-            }
+            self.free_local(manifest);
             self.log.roll_for_upload(self.around.wall_ms, self.high_watermark);
         }
         if !self.tier.deletions.is_in_flight
             && let Some(name) = self.tier.deletions.names.pop_front()
         {
             self.tier.deletions.is_in_flight = true;
-            let ticket = Ticket { is_deletion: true, ..self.tier.ticket() };
+            let ticket = Ticket { purpose: Purpose::Deletion, ..self.tier.ticket() };
             let prefix = self.tier.keys.folder(&name);
             self.out.push(Command::Ask(ticket, Request::DeleteAll { prefix }));
         }
@@ -141,6 +137,9 @@ impl<M: Memory> Replica<'_, M> {
                 }
             }
             (Task::ListOrphans(asked_ms), Ok(Response::Names(names))) => {
+                if !names.iter().any(|entry| entry == layout::MANIFEST) {
+                    return Err(Problem::NoManifest);
+                }
                 self.sweep(&names, asked_ms)
             }
             (Task::ListOrphans(_), Err(error)) => self.tier.postpone_deletions(self.around, error),
@@ -255,14 +254,7 @@ impl<M: Memory> Replica<'_, M> {
         let Some(last) = manifest.as_ref().and_then(|it| it.segments().next_back()) else {
             return Ok(());
         };
-        let index = match answer {
-            Ok(Response::Object(bytes, _)) => {
-                RemoteIndex::decode(last.base_offset..last.end_offset, &bytes)
-            }
-            Ok(_) | Err(BucketError::NotFound) => None,
-            Err(error) => return Err(error.into()),
-        };
-        let index = index.ok_or_else(|| Problem::Unreadable(self.tier.keys.index(&last.name)))?;
+        let index = self.index_in(last, answer)?;
         let producers = self.log.producers();
         let lost = producers.open_transactions().filter(|(first, _)| *first < last.end_offset);
         let markers = lost.filter_map(|(first_offset, producer_id)| {
@@ -291,29 +283,18 @@ impl<M: Memory> Replica<'_, M> {
         let epoch = self.around.corrupt(TierBug::SweepLaterEpochs, epoch, i32::MAX);
         let folders = entries.iter().filter_map(|entry| layout::parse_folder(entry));
         let orphans = folders.filter(|(name, of)| *of <= epoch && !named.contains(name));
-        self.tier.missing = self.find_missing(manifest, entries);
+        // Without this report, a loss would show only when somebody needs the records. By then the
+        // bucket may have dropped their old versions.
+        let missing = manifest.names_missing_in(entries).take(MISSING_KEYS_MAX);
+        self.tier.missing = missing.map(|name| self.tier.keys.folder(name)).collect();
         let deletions = &mut self.tier.deletions;
         deletions.names = orphans.map(|(name, _)| name.to_string()).collect();
         deletions.problem.take_if(|_| deletions.names.is_empty());
-        let is_whole = self.tier.missing.keys.is_empty();
+        let is_whole = self.tier.missing.is_empty();
         let intervals = if is_whole { SWEEP_INTERVALS } else { SECOND_SWEEP_INTERVALS };
         deletions.next_sweep_ms = match listed_ms < deletions.settled_ms {
             true => deletions.settled_ms,
             false => listed_ms + intervals * self.around.interval_ms,
         };
-    }
-
-    /// Compares the listing of a sweep with `manifest`. Without this, a loss would show only when
-    /// somebody needs the records, and by then the bucket may have dropped their old versions.
-    fn find_missing(&self, manifest: &Manifest, entries: &[String]) -> Missing {
-        let listed = BTreeSet::from_iter(entries.iter().map(|it| it.trim_end_matches('/')));
-        let keys = &self.tier.keys;
-        let own = (!listed.contains(layout::MANIFEST)).then(|| keys.manifest());
-        let folders = manifest.names().filter(|it| !listed.contains(it)).map(|it| keys.folder(it));
-        let mut local = manifest.segments_from(self.log.local_start_offset());
-        Missing {
-            keys: own.into_iter().chain(folders).take(MISSING_KEYS_MAX).collect(),
-            local_from: local.find(|it| !listed.contains(&*it.name)).map(|it| it.base_offset),
-        }
     }
 }

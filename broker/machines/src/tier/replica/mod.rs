@@ -1,17 +1,19 @@
 //! One replica's dealings with the bucket, as a state machine. [`Tier::poll`] begins the next task,
 //! and [`Tier::answered`] continues it. `leader.rs` and `follower.rs` have the rules of each role.
 //!
-//! Invariants: a replica works on one task at a time. Only the deletion of objects that no manifest
-//! can name any more runs beside it. After any failure, a leader claims the manifest anew, because
-//! that is the only way to learn the outcome of a put and to keep a late put from taking effect.
+//! Invariants: a replica works on one task at a time. Only two things run beside it: the deletion
+//! of objects that no manifest can name any more, and the checks of `freeing.rs`. After a task has
+//! failed, a leader claims the manifest anew, because that is the only way to learn the outcome of
+//! a put and to keep a late put from taking effect.
 
 mod follower;
+mod freeing;
 mod leader;
 mod problem;
 mod state;
 
 pub use self::problem::Problem;
-pub use self::state::{Command, Gate, Standing, Surroundings, Ticket, Tier};
+pub use self::state::{Command, Gate, Purpose, Standing, Surroundings, Ticket, Tier};
 
 use ringlog_storage::{Log, Memory};
 
@@ -38,20 +40,28 @@ impl Tier {
         (ticket, answer): (Ticket, Answer),
         out: &mut Vec<Command>,
     ) {
-        if ticket.is_deletion {
-            return self.deleted(around, answer);
-        }
-        if ticket.serial != self.serial {
-            return;
-        }
-        let task = std::mem::replace(&mut self.task, Task::None);
+        let leads = self.standing.leads;
         let mut replica = Replica { tier: self, around, log, high_watermark, out };
-        let result = match replica.tier.standing.leads {
-            true => replica.continue_leader(task, answer),
-            false => replica.continue_follower(task, answer),
-        };
-        if let Err(problem) = result {
-            self.fail(around, problem);
+        match ticket.purpose {
+            Purpose::Deletion => self.deleted(around, answer),
+            Purpose::Check => {
+                replica.check_answered(ticket, answer);
+                // A leader frees its disk in each poll.
+                if !leads && replica.tier.problem.is_none() {
+                    replica.free_as_follower();
+                }
+            }
+            Purpose::Task if ticket.serial != replica.tier.serial => {}
+            Purpose::Task => {
+                let task = std::mem::replace(&mut replica.tier.task, Task::None);
+                let result = match leads {
+                    true => replica.continue_leader(task, answer),
+                    false => replica.continue_follower(task, answer),
+                };
+                if let Err(problem) = result {
+                    self.fail(around, problem);
+                }
+            }
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ringlog_storage::producer::ProducerTable;
+use ringlog_storage::remote_index::RemoteIndex;
 use ringlog_storage::transaction::Marker;
 use ringlog_storage::{Log, Memory, Piece, Resume, Upload, UploadError};
 
@@ -15,7 +16,7 @@ use crate::tier::planted::TierBug;
 use crate::tier::reader::{ManifestReader, Read};
 
 /// The pause after the first failure, in milliseconds. It doubles up to the task interval.
-const PAUSE_MS_MIN: i64 = 250;
+pub(super) const PAUSE_MS_MIN: i64 = 250;
 /// The longest pause of a leader that does not serve yet, in milliseconds.
 const PAUSE_MS_MAX_AT_GATE: i64 = 1000;
 
@@ -82,9 +83,20 @@ pub enum Gate {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
     pub(super) serial: u64,
-    /// Whether the request deletes objects that nobody needs. It may be put off for any time, and
-    /// a replica has at most one such request.
-    pub is_deletion: bool,
+    /// What the request is for.
+    pub purpose: Purpose,
+}
+
+/// What a request is for. A replica has at most one deletion and one check in flight, and the
+/// caller may put both off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    /// The replica's present task, such as a claim or an upload.
+    Task,
+    /// It deletes objects that nobody needs.
+    Deletion,
+    /// It checks a segment's objects, before the segment leaves the disk.
+    Check,
 }
 
 /// What the caller has to do for a [`Tier`].
@@ -131,21 +143,39 @@ pub(super) enum Task {
 pub(super) struct Deletions {
     pub names: VecDeque<String>,
     pub is_in_flight: bool,
-    /// When the leader next lists its prefix to find orphans. It is `i64::MIN` from a claim until
-    /// the first listing has ended.
+    /// When the leader next lists its prefix to find orphans.
     pub next_sweep_ms: i64,
     /// When the puts that were sent before the claim can no longer arrive.
     pub settled_ms: i64,
     pub problem: Option<Problem>,
 }
 
-/// What a leader's last listing has lacked, although the manifest names it.
+/// The check that the bucket still has a segment, before its records leave the disk.
+#[derive(Debug)]
+pub(super) struct Check {
+    pub ticket: Ticket,
+    pub segment: RemoteSegment,
+    /// The number of its parts, once the index is read.
+    pub parts: Option<u32>,
+}
+
+/// The progress of a replica's checks.
 #[derive(Debug, Default)]
-pub(super) struct Missing {
-    /// The first few keys and prefixes.
-    pub keys: Vec<String>,
-    /// The base offset of the first missing segment whose records are still on the disk.
-    pub local_from: Option<i64>,
+pub(super) struct Checks {
+    pub in_flight: Option<Check>,
+    /// The segments below this offset have just passed their checks.
+    pub passed_below: i64,
+    /// No check begins before this time.
+    pub resumes_ms: i64,
+    /// The last failure, and the time of the first since a segment has left the disk.
+    pub problem: Option<(Problem, i64)>,
+}
+
+impl Checks {
+    /// Nothing is left to delete. The results would be outdated by the time of the next deletion.
+    pub fn forget(&mut self) {
+        (self.passed_below, self.problem) = (0, None);
+    }
 }
 
 /// One replica's dealings with the bucket.
@@ -169,7 +199,8 @@ pub struct Tier {
     /// A segment whose objects are complete, and that the manifest may not name yet.
     pub(super) uploaded: Option<RemoteSegment>,
     pub(super) deletions: Deletions,
-    pub(super) missing: Missing,
+    pub(super) checks: Checks,
+    pub(super) missing: Vec<String>,
     pub(super) next_expiry_ms: i64,
     /// Whether a reader has found a follower's manifest outdated.
     pub(super) wants_manifest: bool,
@@ -192,7 +223,8 @@ impl Tier {
             problem: None,
             uploaded: None,
             deletions: Deletions::default(),
-            missing: Missing::default(),
+            checks: Checks::default(),
+            missing: Vec::new(),
             next_expiry_ms: i64::MIN,
             wants_manifest: false,
         }
@@ -225,13 +257,14 @@ impl Tier {
     /// at which the failures began.
     pub fn problem(&self) -> Option<(&Problem, i64)> {
         let deletion = self.deletions.problem.as_ref().map(|problem| (problem, i64::MIN));
-        self.problem.as_ref().map(|(problem, since_ms)| (problem, *since_ms)).or(deletion)
+        let failure = self.problem.as_ref().or(self.checks.problem.as_ref());
+        failure.map(|(problem, since_ms)| (problem, *since_ms)).or(deletion)
     }
 
-    /// The first few keys and prefixes that this leader's last listing has lacked. Something other
+    /// The first few prefixes that this leader's last listing has lacked. Something other
     /// than Ringlog has deleted them, for example a lifecycle rule.
     pub fn missing(&self) -> &[String] {
-        &self.missing.keys
+        &self.missing
     }
 
     /// Whether an elected leader may serve.
@@ -256,7 +289,7 @@ impl Tier {
             (self.resumes_ms, self.pauses, self.problem) = (i64::MIN, 0, None);
             (self.uploaded, self.deletions.problem) = (None, None);
             self.deletions.names.clear();
-            self.missing = Missing::default();
+            self.missing.clear();
         }
     }
 
@@ -268,10 +301,11 @@ impl Tier {
     fn abandon(&mut self) {
         (self.task, self.claim) = (Task::None, None);
         self.serial += 1;
+        self.checks.passed_below = 0;
     }
 
     pub(super) fn ticket(&self) -> Ticket {
-        Ticket { serial: self.serial, is_deletion: false }
+        Ticket { serial: self.serial, purpose: Purpose::Task }
     }
 
     pub(super) fn pause(&mut self, around: &Surroundings) {
@@ -448,11 +482,20 @@ impl<M: Memory> Replica<'_, M> {
         }
     }
 
-    /// Deletes the local segments that a manifest which agrees with the log makes dispensable.
-    pub fn free_local(&mut self, manifest: &Manifest) -> bool {
-        let uploaded = self.around.corrupt(TierBug::FreeUnlisted, manifest.end_offset, i64::MAX);
-        let uploaded = uploaded.min(self.tier.missing.local_from.unwrap_or(i64::MAX));
-        self.log.free_local(self.around.wall_ms, uploaded.min(self.high_watermark))
+    /// Decodes the answer to a request for the index of `segment`.
+    pub fn index_in(
+        &self,
+        segment: &RemoteSegment,
+        answer: Answer,
+    ) -> Result<RemoteIndex, Problem> {
+        let index = match answer {
+            Ok(Response::Object(bytes, _)) => {
+                RemoteIndex::decode(segment.base_offset..segment.end_offset, &bytes)
+            }
+            Ok(_) | Err(BucketError::NotFound) => None,
+            Err(error) => return Err(error.into()),
+        };
+        index.ok_or_else(|| Problem::Unreadable(self.tier.keys.index(&segment.name)))
     }
 
     /// Asks for the producer snapshot at the end of `manifest`. Returns false if it has none.

@@ -1,0 +1,82 @@
+//! Rule T3: how leaders and followers free their disks.
+//!
+//! Hours may pass between the upload of a segment and the end of its local retention, and a
+//! lifecycle rule or a person may delete objects meanwhile. So each replica checks a segment just
+//! before it deletes its own copy: it reads the index, and lists the parts that the index names.
+//! Nothing is remembered for long, so a restart or an election cannot undo this protection.
+
+use std::collections::BTreeSet;
+
+use ringlog_storage::Memory;
+
+use super::problem::Problem;
+use super::state::{Check, Command, PAUSE_MS_MIN, Purpose, Replica, Ticket};
+use crate::tier::bucket::{Answer, Request, Response};
+use crate::tier::manifest::Manifest;
+use crate::tier::planted::TierBug;
+
+impl<M: Memory> Replica<'_, M> {
+    /// Deletes the local segments that have passed their local retention and are checked, and
+    /// begins the next check. `manifest` must agree with the log. Returns whether any were deleted.
+    pub(super) fn free_local(&mut self, manifest: &Manifest) -> bool {
+        let (around, committed) = (self.around, self.high_watermark);
+        let uploaded = around.corrupt(TierBug::FreeUnlisted, manifest.end_offset, i64::MAX);
+        let Some(excess) = self.log.local_excess(around.wall_ms, uploaded.min(committed)) else {
+            self.tier.checks.forget();
+            return false;
+        };
+        let checks = &self.tier.checks;
+        let from = checks.passed_below.max(self.log.local_start_offset());
+        let unchecked = manifest.segments_from(from).next().filter(|it| it.base_offset < excess);
+        if let Some(segment) = unchecked
+            && checks.in_flight.is_none()
+            && checks.resumes_ms <= around.now_ms
+        {
+            let ticket = Ticket { purpose: Purpose::Check, ..self.tier.ticket() };
+            let request = Request::get(self.tier.keys.index(&segment.name));
+            self.ask_for_check(Check { ticket, segment: segment.clone(), parts: None }, request);
+        }
+        let checked = unchecked.map_or(excess, |it| it.base_offset);
+        let has_freed = self.log.free_local(around.wall_ms, checked);
+        self.tier.checks.problem.take_if(|_| has_freed);
+        has_freed
+    }
+
+    fn ask_for_check(&mut self, check: Check, request: Request) {
+        self.out.push(Command::Ask(check.ticket, request));
+        self.tier.checks.in_flight = Some(check);
+    }
+
+    /// Takes the answer to a request of a check. A failure stops no upload.
+    pub(super) fn check_answered(&mut self, ticket: Ticket, answer: Answer) {
+        if let Some(check) = self.tier.checks.in_flight.take_if(|it| it.ticket == ticket)
+            && let Err(problem) = self.continue_check(check, answer)
+        {
+            let (checks, now_ms) = (&mut self.tier.checks, self.around.now_ms);
+            let since_ms = checks.problem.take().map_or(now_ms, |(_, since_ms)| since_ms);
+            let pause_ms = (now_ms - since_ms).max(PAUSE_MS_MIN).min(self.around.interval_ms);
+            (checks.problem, checks.resumes_ms) = (Some((problem, since_ms)), now_ms + pause_ms);
+            // The failure may last for days, and the earlier results would be outdated by then.
+            checks.passed_below = 0;
+        }
+    }
+
+    fn continue_check(&mut self, check: Check, answer: Answer) -> Result<(), Problem> {
+        let (keys, name) = (&self.tier.keys, &check.segment.name);
+        let prefix = keys.folder(name);
+        let Some(parts) = check.parts else {
+            let index = self.index_in(&check.segment, answer)?;
+            let parts = Some(index.chunks.last().map_or(0, |last| last.part.saturating_add(1)));
+            self.ask_for_check(Check { parts, ..check }, Request::List { prefix });
+            return Ok(());
+        };
+        let Response::Names(entries) = answer? else { unreachable!("a listing gives names") };
+        let listed = BTreeSet::from_iter(entries.iter().map(|entry| format!("{prefix}{entry}")));
+        let mut needed = (0..parts).map(|number| keys.part(name, number));
+        if let Some(key) = needed.find(|key| !listed.contains(key)) {
+            return Err(Problem::Unreadable(key));
+        }
+        self.tier.checks.passed_below = check.segment.end_offset;
+        Ok(())
+    }
+}
