@@ -421,6 +421,12 @@ fn a_lost_folder_and_the_segments_beyond_an_old_manifest_are_named() {
     assert!(!plan.contains("DELETES") && !plan.contains("nothing in the bucket"), "{plan}");
 
     let beyond = format!("{}{}/", folder(0), bucket.manifest(&orders, 0).unwrap().recent[1].name);
+    assert!(!plan.contains("missing or damaged"), "{plan}");
+    let aside = bucket.path("aside");
+    fs::rename(bucket.path(&beyond), &aside).unwrap();
+    assert_told(new.restore(""), 0, &[&format!("missing or damaged (1 found, such as {beyond})")]);
+    fs::rename(aside, bucket.path(&beyond)).unwrap();
+
     fs::write(manifest, early).unwrap();
     fs::remove_dir_all(bucket.path(&folder(1))).unwrap();
     let lines = ["orders-1 has nothing in the bucket", &beyond, "an old version", "damage=1"];

@@ -7,6 +7,8 @@ use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::tier::backup::OFFSETS_PREFIX;
 use ringlog_machines::tier::bucket::{BucketError, Request};
 use ringlog_machines::tier::layout::{self, Keys};
+use ringlog_machines::tier::manifest::Manifest;
+use ringlog_machines::tier::reader::{ManifestError, ManifestReader, Read};
 use ringlog_wire::Uuid;
 
 use super::{Store, ask};
@@ -27,6 +29,33 @@ pub fn partitions(store: &dyn Store, topic: Uuid) -> Result<BTreeSet<TopicPartit
     let names = names(store, layout::topic_prefix(topic))?;
     let indexes = names.iter().filter_map(|name| layout::parse_partition(name));
     Ok(indexes.map(|index| TopicPartition { topic, index }).collect())
+}
+
+/// Reads a manifest with its pages. A page can expire meanwhile, so this tries twice.
+pub fn manifest(store: &dyn Store, keys: &Keys) -> Result<Option<Manifest>, ManifestError> {
+    let attempt = || {
+        let mut reader = ManifestReader::new(keys.clone(), None);
+        loop {
+            match reader.answered(ask(store, reader.request()))? {
+                Read::More => {}
+                Read::Missing => return Ok(None),
+                Read::Found(manifest, _) => return Ok(Some(manifest)),
+            }
+        }
+    };
+    attempt().or_else(|_: ManifestError| attempt())
+}
+
+/// The folders that a partition's manifest names and that are gone, or the key of a page that
+/// cannot be read. The listing comes last, so that a new upload is not taken for a loss.
+pub fn vanished(store: &dyn Store, keys: &Keys) -> Result<Vec<String>, BucketError> {
+    let manifest = match manifest(store, keys) {
+        Ok(manifest) => manifest.unwrap_or_default(),
+        Err(ManifestError::Unreadable(key)) => return Ok(vec![key]),
+        Err(ManifestError::Bucket(error)) => return Err(error),
+    };
+    let entries = Vec::from_iter(names(store, keys.prefix())?);
+    Ok(manifest.names_missing_in(&entries).map(|name| keys.folder(name)).collect())
 }
 
 /// The names of the segments among a partition's `entries` that begin at or beyond `end_offset`,

@@ -118,6 +118,14 @@ pub(super) fn doubts(found: &Found) -> Vec<String> {
             Vec::from_iter(named).join(", ")
         ));
     }
+    if let Some(first) = found.vanished.first() {
+        lines.push(format!(
+            "The records of objects that a manifest names, but that are missing or damaged ({} \
+             found, such as {first}). They cannot be read until the objects are put back. \
+             `ringlog log verify` lists them.",
+            found.vanished.len()
+        ));
+    }
     if !found.beyond.is_empty() {
         lines.push(format!(
             "The records in these segments, which lie beyond the END in their manifest: {}. The \

@@ -52,6 +52,8 @@ pub(super) struct Found {
     pub absent: Vec<TopicPartition>,
     /// The folders of the restored partitions' [`contents::segments_beyond`].
     pub beyond: Vec<String>,
+    /// What has [vanished](contents::vanished) of the restored partitions.
+    pub vanished: Vec<String>,
 }
 
 /// What the bucket holds of one partition. See [`Found`].
@@ -60,6 +62,7 @@ struct FoundPartition {
     holding: Option<Holding>,
     is_absent: bool,
     beyond: Vec<String>,
+    vanished: Vec<String>,
 }
 
 /// One pass over the bucket.
@@ -86,6 +89,7 @@ impl Survey<'_> {
         })?;
         let absent = held.iter().filter(|it| it.is_absent).map(|it| it.of).collect();
         let beyond = held.iter().flat_map(|it| it.beyond.clone()).collect();
+        let vanished = held.iter().flat_map(|it| it.vanished.clone()).collect();
         let holdings: Holdings =
             held.into_iter().filter_map(|it| Some((it.of, it.holding?))).collect();
         let seed = restore::seed(&old, &holdings, self.new)
@@ -98,7 +102,7 @@ impl Survey<'_> {
             let key = backup::offsets_key(*index);
             self.update(&key, |bytes| self.offsets(*index, bytes, &metadata, (&seed, &holdings)))
         })?;
-        Ok(Found { metadata, old, seed, holdings, offsets, absent, beyond })
+        Ok(Found { metadata, old, seed, holdings, offsets, absent, beyond, vanished })
     }
 
     /// Reads an object, and replaces it as `change` says unless it has changed in between.
@@ -148,15 +152,16 @@ impl Survey<'_> {
         };
         let is_absent = is_restored && !entries.iter().any(is_ours);
         let holding = self.holding(&keys, is_restored)?;
-        let beyond = match &holding {
-            Some(Holding::Manifest(manifest)) if is_restored => {
+        let (beyond, vanished) = match &holding {
+            Some(Holding::Manifest(manifest)) if is_restored => (
                 contents::segments_beyond(self.store, &keys, &entries, manifest.end_offset)
-                    .map_err(cannot_list)?
-            }
-            _ => Vec::new(),
+                    .map_err(cannot_list)?,
+                contents::vanished(self.store, &keys).map_err(cannot_list)?,
+            ),
+            _ => Default::default(),
         };
         let beyond = beyond.into_iter().map(|name| keys.folder(name)).collect();
-        Ok(FoundPartition { of, holding, is_absent, beyond })
+        Ok(FoundPartition { of, holding, is_absent, beyond, vanished })
     }
 
     fn holding(&self, keys: &Keys, is_restored: bool) -> Result<Option<Holding>, String> {

@@ -16,7 +16,7 @@ use ringlog_machines::tier::bucket::{BucketError, Request, Response};
 use ringlog_machines::tier::layout::{self, Keys};
 use ringlog_machines::tier::manifest::{self, Manifest, RemoteSegment};
 use ringlog_machines::tier::owner::{OWNER_KEY, Owner};
-use ringlog_machines::tier::reader::{ManifestError, ManifestReader, Read};
+use ringlog_machines::tier::reader::ManifestError;
 use ringlog_machines::tier::restore::{is_restored, restored_partitions};
 use ringlog_storage::producer::ProducerTable;
 use ringlog_storage::remote_index::{RemoteChunk, RemoteIndex};
@@ -103,21 +103,6 @@ impl Check<'_> {
         Some(content)
     }
 
-    /// Reads a manifest with its pages. A page can expire meanwhile, so this tries twice.
-    fn manifest(&self, keys: &Keys) -> Result<Option<Manifest>, ManifestError> {
-        let attempt = || {
-            let mut reader = ManifestReader::new(keys.clone(), None);
-            loop {
-                match reader.answered(ask(self.store, reader.request()))? {
-                    Read::More => {}
-                    Read::Missing => return Ok(None),
-                    Read::Found(manifest, _) => return Ok(Some(manifest)),
-                }
-            }
-        };
-        attempt().or_else(|_: ManifestError| attempt())
-    }
-
     /// A leader writes its manifest before it has anything to upload, so each tiered partition
     /// should have one.
     fn report_absent(&mut self, absent: &[TopicPartition], image: &Image) {
@@ -137,7 +122,7 @@ impl Check<'_> {
         let keys = Keys::new(of.topic, of.index);
         let listed = contents::names(self.store, keys.prefix()).map_err(failed)?;
         let folders = || listed.iter().filter_map(|it| layout::parse_folder(it)).map(|it| it.0);
-        let manifest = match self.manifest(&keys) {
+        let manifest = match contents::manifest(self.store, &keys) {
             Ok(Some(manifest)) => manifest,
             Ok(None) if folders().next().is_none() => return Ok(false),
             Ok(None) => return Err(invalid("it has segments, but its manifest is missing")),
@@ -152,7 +137,7 @@ impl Check<'_> {
             }
         }
         if !findings.is_empty()
-            && let Ok(now) = self.manifest(&keys)
+            && let Ok(now) = contents::manifest(self.store, &keys)
         {
             let named: BTreeSet<_> = now.iter().flat_map(Manifest::names).collect();
             findings.retain(|(name, _)| named.contains(name));
