@@ -8,6 +8,7 @@ mod acls;
 mod admin;
 mod backends;
 mod bucket;
+mod busy_machine;
 mod caches;
 mod clock;
 mod cloud;

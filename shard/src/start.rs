@@ -387,7 +387,7 @@ fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> Result<Core<M>, StartErro
         (ring.duplicate_descriptor(), seam::Ring::Uring(ring))
     };
     bus.publish_ring(doorbell.map_err(failed)?);
-    pool.touch_ahead().map_err(failed)?;
+    pool.touch_ahead(run_in_background).map_err(failed)?;
     let limits = Limits::of(&config);
     Ok(Core::new(Parts { ring, bus, mailbox, helpers, pool, listening, limits }))
 }

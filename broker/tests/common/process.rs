@@ -15,6 +15,8 @@ use super::{Client, Dir, eventually, free_ports};
 pub struct Launch {
     /// Flags, separated by spaces.
     pub flags: &'static str,
+    /// A command that executes the broker under its own process id, separated by spaces.
+    pub wrapper: &'static str,
     /// The limit of open files.
     pub descriptors: Option<usize>,
     pub environment: Vec<(&'static str, String)>,
@@ -67,7 +69,9 @@ impl Launch {
         let log = fs::File::create(scratch.path().join("log")).expect("a file");
         Command::new("prlimit")
             .args(self.descriptors.map(|count| format!("--nofile={count}")))
-            .args(["--", binary.as_deref().unwrap_or(env!("CARGO_BIN_EXE_ringlog"))])
+            .arg("--")
+            .args(self.wrapper.split_whitespace())
+            .arg(binary.as_deref().unwrap_or(env!("CARGO_BIN_EXE_ringlog")))
             .args(["--cpus", "none", "--data-dir"])
             .arg(self.data.clone().unwrap_or(scratch.path().join("data")))
             .args(["--listen", &address.to_string()])
@@ -86,6 +90,10 @@ impl Process {
     fn await_ready(&self) {
         eventually("the start", || TcpStream::connect(self.address).ok());
         eventually("readiness", || (self.get("/ready").0 == 200).then_some(()));
+    }
+
+    pub fn id(&self) -> u32 {
+        self.child.id()
     }
 
     pub fn client(&self) -> Client {

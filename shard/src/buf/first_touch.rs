@@ -25,9 +25,8 @@ pub(super) struct Prefaulter {
 }
 
 impl Prefaulter {
-    /// Starts the thread on the caller's core, so that the memory is local to that core. The thread
-    /// runs only while the core is otherwise idle.
-    pub(super) fn start(shared: Arc<Shared>) -> io::Result<Prefaulter> {
+    /// Starts the thread on the caller's core, so that the memory is local to that core.
+    pub(super) fn start(shared: Arc<Shared>, lower_priority: fn()) -> io::Result<Prefaulter> {
         let (targets, queue) = channel();
         let (done, touched) = channel();
         let thread = std::thread::Builder::new().name("ringlog-memory".into());
@@ -62,19 +61,3 @@ fn touch_next(shared: &Shared, target: usize) -> Option<u32> {
     }
     Some(at)
 }
-
-/// Lowers this thread's priority so that any other thread preempts it.
-#[cfg(not(miri))]
-fn lower_priority() {
-    let priority = libc::sched_param { sched_priority: 0 };
-    // The system call itself: musl's function of that name refuses to make it.
-    // SAFETY: it reads the structure and changes how this thread is scheduled. If it fails, the
-    // thread competes with its shard for some milliseconds.
-    unsafe {
-        libc::syscall(libc::SYS_sched_setscheduler, 0, libc::SCHED_IDLE, &raw const priority)
-    };
-}
-
-/// Miri has no scheduler.
-#[cfg(miri)]
-fn lower_priority() {}

@@ -121,9 +121,10 @@ impl Pool {
     }
 
     /// Enables pre-faulting: from the first allocation on, a background thread faults in memory
-    /// ahead of its use. A first page fault takes milliseconds on some machines.
-    pub fn touch_ahead(&mut self) -> io::Result<()> {
-        self.prefaulter = Some(Prefaulter::start(self.shared.clone())?);
+    /// ahead of its use. A first page fault takes milliseconds on some machines. The thread first
+    /// calls `lower_priority`.
+    pub fn touch_ahead(&mut self, lower_priority: fn()) -> io::Result<()> {
+        self.prefaulter = Some(Prefaulter::start(self.shared.clone(), lower_priority)?);
         Ok(())
     }
 

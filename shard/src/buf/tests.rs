@@ -67,7 +67,7 @@ fn the_budget_is_a_limit_and_comes_back() {
 #[test]
 fn memory_counts_as_touched_room_only_after_its_first_use() {
     let mut pool = Pool::new("test", 64 << 20).unwrap();
-    pool.touch_ahead().unwrap();
+    pool.touch_ahead(|| ()).unwrap();
     assert!(pool.has_room(1 << 20) && !pool.has_touched_room(1));
     drop(pool.take(1 << 20));
     assert!(pool.has_touched_room(1 << 20) && !pool.has_touched_room(32 << 20));
@@ -77,7 +77,7 @@ fn memory_counts_as_touched_room_only_after_its_first_use() {
 fn memory_that_is_touched_ahead_is_all_there() {
     let megabytes = 40;
     let mut pool = Pool::new("test", megabytes << 20).unwrap();
-    pool.touch_ahead().unwrap();
+    pool.touch_ahead(|| ()).unwrap();
     pool.touch_all();
     let mut held: Vec<_> = std::iter::from_fn(|| pool.take(1 << 20)).collect();
     assert_eq!(held.len(), megabytes);

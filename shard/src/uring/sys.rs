@@ -39,7 +39,8 @@ pub(super) fn enter(ring: &IoUring, queued: u32, wait: Wait) -> io::Result<()> {
 
 /// Gives the calling thread a low priority, and keeps it from preempting others when it
 /// wakes. Beside a busy shard it still gets a tenth of the core. `SCHED_IDLE` would give it
-/// almost none, and put its disk requests into a class that can starve.
+/// almost none, and put its disk requests into a class that can starve. A killed process would
+/// also keep its ports for many seconds on busy cores, because each thread must run to exit.
 pub fn run_in_background() {
     let priority = libc::sched_param { sched_priority: 0 };
     // SAFETY: the calls read the structure and change how this thread is scheduled (on Linux a nice

@@ -233,7 +233,7 @@ fn serve(options: &Options) -> io::Result<()> {
     let mut ring =
         Ring::new(RingConfig { entries: 1024, large: RECEIVE_BUFFERS, small: (1, 4096) })?;
     let mut pool = Pool::new("chunks", MEMORY_BYTES)?;
-    pool.touch_ahead()?;
+    pool.touch_ahead(ringlog_shard::uring::run_in_background)?;
     ring.register_pool(&pool, MEMORY_BYTES);
     ring.accept(0, listener.as_raw_fd());
     let store = Store::open(&options.dir)?;
