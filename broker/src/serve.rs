@@ -31,8 +31,9 @@ use std::time::{Duration, Instant};
 
 use ringlog_machines::cluster::admission;
 use ringlog_machines::datadir::{self, PRODUCER_HISTORIES, PartitionEnd, Root, Step};
+use ringlog_machines::metadata::Image;
+use ringlog_machines::metadata::placement::Placement;
 use ringlog_machines::metadata::topic_config::ConfigSources;
-use ringlog_machines::metadata::{Image, placement};
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::quota::{Buckets, Window};
 use ringlog_shard::fs::{DataDir, Lock, Volume};
@@ -161,8 +162,9 @@ impl Starting {
             .for_each(|line| tracing::warn!("{line}"));
         let progress = Progress::new(&status, clocks);
         let deleted_dirs = Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space)));
+        let placement = &cluster.placement;
         let (logs, is_intact) =
-            open_logs(&config, &data, &mut root, image, &deleted_dirs, &progress)?;
+            open_logs(&config, &data, &mut root, image, placement, &deleted_dirs, &progress)?;
         let ends = write_recovery_points(&data, &root, image, &logs)?;
         let partitions: usize = logs.iter().map(Vec::len).sum();
         let growth = probe_volume(&mut config, &data);
@@ -277,6 +279,7 @@ fn open_logs(
     data: &DataDir,
     root: &mut Root,
     image: &Arc<Image>,
+    placement: &Placement,
     deleted_dirs: &DeletedDirs,
     progress: &Progress<'_>,
 ) -> Result<(Vec<Vec<OpenedLog>>, bool), String> {
@@ -334,7 +337,8 @@ fn open_logs(
             let epochs = opened.epochs().latest().zip(known);
             is_intact &= epochs.is_none_or(|(latest, known)| latest.epoch <= known.leader_epoch);
         }
-        homes[placement::shard_of(log.of.topic, log.of.index, config.shards)].push(log);
+        let topic = image.topic(log.of.topic).expect("only the logs of the image are opened");
+        homes[placement.place(topic)[log.of.index as usize]].push(log);
     }
     Ok((homes, is_intact))
 }

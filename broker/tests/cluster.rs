@@ -188,13 +188,15 @@ impl Cluster {
         });
     }
 
+    fn scrape(&self, id: u16) -> Option<Page> {
+        let request = b"GET /metrics HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n";
+        let (head, body) = exchange(self.http_address(id), request);
+        head.starts_with("HTTP/1.1 200").then(|| Page::read(&body))
+    }
+
     /// Waits until the nodes together report this lag for all groups, and know all ends.
     fn await_lag(&self, lag: i32) {
-        let scrape = |id: &u16| {
-            let request = b"GET /metrics HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n";
-            let (head, body) = exchange(self.http_address(*id), request);
-            head.starts_with("HTTP/1.1 200").then(|| Page::read(&body))
-        };
+        let scrape = |id: &u16| self.scrape(*id);
         eventually("the lag", || {
             let pages: Vec<_> = self.running.keys().map(scrape).collect::<Option<_>>()?;
             let sum = |name| pages.iter().map(|page| page.sum(name, &[])).sum::<f64>();
@@ -220,6 +222,25 @@ impl Cluster {
             found.dedup();
             found.iter().eq(expected.iter().map(|it| it.as_bytes())).then_some(())
         });
+    }
+}
+
+#[test]
+fn two_brokers_of_two_shards_lead_on_all_four_shards() {
+    let mut cluster = Cluster::new();
+    cluster.has_http = true;
+    // Nodes with odd ids have two shards.
+    let ids = [1, 3];
+    ids.iter().for_each(|id| cluster.start(*id, &ids));
+    cluster.await_healthy(2);
+    Client::connect(cluster.address(1)).create("orders", 48);
+    for id in ids {
+        let leaders = eventually("24 leaders", || {
+            let page = cluster.scrape(id)?;
+            let led_by = |shard| page.sum("ringlog_shard_leaders", &[("shard", shard)]);
+            Some(["0", "1"].map(led_by)).filter(|[first, second]| first + second == 24.0)
+        });
+        assert_eq!(leaders, [12.0, 12.0]);
     }
 }
 

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_machines::group::GroupSummary;
 use ringlog_machines::metadata::Image;
-use ringlog_machines::metadata::placement::shard_of;
+use ringlog_machines::metadata::placement::Placement;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::{Remote, ShardId};
 
@@ -124,22 +124,23 @@ impl Collector {
     /// Renders the metrics. Returns `None` if a shard does not answer.
     fn collect(&mut self, remote: &Remote<Message>) -> Option<String> {
         // A group can appear twice if its coordinator is reloaded between two pages.
-        let (mut by_id, mut image) = (BTreeMap::new(), None);
+        let (mut by_id, mut metadata) = (BTreeMap::new(), None);
         for shard in 0..remote.shards() {
             let mut after = None;
             loop {
                 let page = ask(remote, shard, |to| GroupQuery::Groups(after.take(), to))?;
                 by_id.extend(page.groups.into_iter().map(|group| (group.id.clone(), group)));
-                (after, image) = (page.next, Some(page.image));
+                (after, metadata) = (page.next, Some((page.image, page.placement)));
                 if after.is_none() {
                     break;
                 }
             }
         }
-        let (mut groups, image): (Vec<_>, _) = (by_id.into_values().collect(), image?);
+        let (image, placement) = metadata?;
+        let mut groups: Vec<_> = by_id.into_values().collect();
         let unknown = self.shares.fill_in(remote, &image, &mut groups);
         let wanted = partitions_of(&groups);
-        let found = self.find_ends(remote, &image, &wanted)?;
+        let found = self.find_ends(remote, &image, &placement, &wanted)?;
         let unanswered = wanted.iter().filter(|of| !found.contains_key(*of)).count();
         self.ends.extend(found);
         self.ends.retain(|of, _| wanted.contains(of));
@@ -151,6 +152,7 @@ impl Collector {
         &mut self,
         remote: &Remote<Message>,
         image: &Image,
+        placement: &Placement,
         wanted: &BTreeSet<TopicPartition>,
     ) -> Option<EndOffsets> {
         let mut by_shard: BTreeMap<usize, Vec<_>> = BTreeMap::new();
@@ -158,7 +160,7 @@ impl Collector {
         for &of in wanted {
             match image.partition(of.topic, of.index).map(|partition| partition.leader) {
                 Some(leader) if leader == self.node_id => {
-                    let shard = shard_of(of.topic, of.index, remote.shards());
+                    let Some(shard) = placement.shard_of(of.topic, of.index) else { continue };
                     by_shard.entry(shard).or_default().push(of);
                 }
                 Some(leader) => by_broker.entry(leader).or_default().push(of),

@@ -10,6 +10,7 @@ use std::sync::mpsc::Sender;
 
 use ringlog_machines::group::{GroupSummary, TopicOffsets};
 use ringlog_machines::metadata::Image;
+use ringlog_machines::metadata::placement::Placement;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::share::state::ShareKey;
 use ringlog_machines::slab::Key;
@@ -53,6 +54,8 @@ pub struct GroupPage {
     pub next: Option<GroupCursor>,
     /// The shard's metadata, which names the partitions' leaders.
     pub image: Arc<Image>,
+    /// Says which shard to ask about a partition that this broker leads.
+    pub placement: Arc<Placement>,
 }
 
 /// A question to a shard, and the channel for its answer.

@@ -34,7 +34,8 @@ pub struct ReplicationFigures {
     pub isr_refusals: u64,
     /// Partitions of the cluster that have no leader; shard 0 counts them.
     pub leaderless: u64,
-    leaders: u64,
+    /// The partitions that this shard leads.
+    pub leaders: u64,
     under_replicated: u64,
     under_min_isr: u64,
     lag_max: u64,

@@ -572,7 +572,7 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
     for shard in shards {
         text.sample(&[("shard", &shard.name)], shard.figures.core.cpu.as_secs_f64());
     }
-    let each: [Row<Figures>; 7] = [
+    let each: [Row<Figures>; 8] = [
         (
             "ringlog_shard_turns_total",
             Kind::Counter,
@@ -609,6 +609,9 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
             "Messages from other shards that wait to be processed.",
             |figures| figures.core.messages_waiting as u64,
         ),
+        ("ringlog_shard_leaders", Kind::Gauge, "Partitions that the shard leads.", |figures| {
+            figures.replication.leaders
+        }),
         (
             "ringlog_shard_bus_held",
             Kind::Gauge,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ringlog_machines::cluster::holds::Holds;
 use ringlog_machines::coordinator::Kind;
-use ringlog_machines::metadata::{Delta, TopicImage, no_effect, placement};
+use ringlog_machines::metadata::{Delta, TopicImage, no_effect};
 use ringlog_machines::partition::{TopicName, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
@@ -57,6 +57,7 @@ impl Publisher {
         let names: Vec<_> = gone.iter().filter_map(named).collect();
         for id in gone {
             lifecycle.drop_topic(cx, id);
+            cx.shared.cluster.placement.forget(id);
         }
         coordinators.note_topics_version(delta);
         if !names.is_empty() {
@@ -130,11 +131,10 @@ fn log_new_problems(cx: &Context<'_>, before: &[String]) {
 
 /// Adds a topic or its new partitions, without logs so far.
 fn add_topic(cx: &mut Context<'_>, topic: &TopicImage) {
-    let shards = cx.shared.config.shards;
+    let owners = cx.shared.cluster.placement.place(topic);
     let name = TopicName { name: (&*topic.name).into(), id: topic.id };
     let entry = cx.world.topics.add(Arc::new(name));
-    for index in entry.places.len() as i32..topic.partitions.len() as i32 {
-        let home = placement::shard_of(topic.id, index, shards);
+    for &home in owners[..topic.partitions.len()].iter().skip(entry.places.len()) {
         entry.places.push(match home == cx.world.shard {
             true => Place::NoReplica,
             false => Place::OtherShard(home),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use ringlog_machines::cluster::admission;
 use ringlog_machines::cluster::membership::Membership;
 use ringlog_machines::datadir::{self, Identity, Root};
+use ringlog_machines::metadata::placement::Placement;
 use ringlog_machines::metadata::{Image, features};
 use ringlog_shard::fs::{DataDir, Lock};
 use ringlog_wire::Uuid;
@@ -185,7 +186,9 @@ fn start_control(
     };
     let interval_ms = settings.heartbeat_interval_ms;
 
-    let (cluster, (report, reports)) = (Arc::new(Cluster::new(settings, own)), channel());
+    let placement = Placement::new(config.node_id, config.shards);
+    let cluster = Arc::new(Cluster::new(settings, own, placement));
+    let (report, reports) = channel();
     let start = ControlStart {
         cluster: Arc::clone(&cluster),
         node_id: config.node_id,

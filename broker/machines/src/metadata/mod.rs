@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - An [`Image`] depends only on the log's records up to its position. Which shard owns a
-//!   partition is not in the log, and is computed instead ([`placement`]).
+//!   partition is not in the log, and each node chooses it ([`placement`]).
 //! - The cost of a change is proportional to its size: images share their unchanged entries, and a
 //!   [`Delta`] lists the changed ones.
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use ringlog_machines::cluster::throttle::Throttle;
+use ringlog_machines::metadata::placement::Placement;
 use ringlog_machines::partition::{IsrChange, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_shard::{Remote, ShardId};
@@ -61,6 +62,8 @@ pub enum Control {
 pub struct Cluster {
     pub settings: ClusterConfig,
     pub resolver: Resolver,
+    /// Which shard owns each partition.
+    pub placement: Arc<Placement>,
     pub leader_throttle: Throttle,
     pub follower_throttle: Throttle,
     control: OnceLock<Remote<Control>>,
@@ -68,10 +71,15 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn new(settings: ClusterConfig, own: Option<OwnController>) -> Cluster {
+    pub fn new(
+        settings: ClusterConfig,
+        own: Option<OwnController>,
+        placement: Placement,
+    ) -> Cluster {
         Cluster {
             resolver: Resolver::new(&settings, own),
             settings,
+            placement: Arc::new(placement),
             leader_throttle: Throttle::default(),
             follower_throttle: Throttle::default(),
             control: OnceLock::new(),

@@ -358,7 +358,7 @@ impl Service for ControlThread {
             }
             _ if self.surveyor.link.owns(conn) => self.surveyor.received(core, bytes),
             Some(shards) if self.requests.link.owns(conn) => {
-                self.requests.received(core, &shards.remote, bytes)
+                self.requests.received(core, &shards.remote, &self.start.cluster.placement, bytes)
             }
             Some(shards) => self.forwarding.received(core, &shards.remote, bytes),
             None => {}

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use ringlog_machines::cluster::isr_changes::IsrChanges;
-use ringlog_machines::metadata::placement;
+use ringlog_machines::metadata::placement::Placement;
 use ringlog_shard::{Remote, ShardId};
 use ringlog_wire::api::allocate_producer_ids::{
     self, AllocateProducerIdsRequest, AllocateProducerIdsResponse,
@@ -84,9 +84,15 @@ impl Requests {
     }
 
     /// Takes bytes from the controller.
-    pub fn received(&mut self, core: &mut ControlCore, shards: &Remote<Message>, bytes: &[u8]) {
+    pub fn received(
+        &mut self,
+        core: &mut ControlCore,
+        shards: &Remote<Message>,
+        placement: &Placement,
+        bytes: &[u8],
+    ) {
         if let Some(response) = self.link.received(core, bytes)
-            && self.apply(core, shards, &response).is_none()
+            && self.apply(core, shards, placement, &response).is_none()
         {
             self.link.pause(core.now() + RETRY_PAUSE);
         }
@@ -98,6 +104,7 @@ impl Requests {
         &mut self,
         core: &mut ControlCore,
         shards: &Remote<Message>,
+        placement: &Placement,
         response: &Response,
     ) -> Option<()> {
         match *response.api {
@@ -105,7 +112,7 @@ impl Requests {
                 let refused = self.isr_changes.answered(&self.link.decode(core, response)?);
                 let is_done = refused.is_empty() && !self.isr_changes.has_unanswered();
                 for (of, change) in refused {
-                    let shard = placement::shard_of(of.topic, of.index, shards.shards());
+                    let Some(shard) = placement.shard_of(of.topic, of.index) else { continue };
                     shards.post(ShardId(shard as u16), Message::IsrChangeRefused(of, change));
                 }
                 return is_done.then_some(());

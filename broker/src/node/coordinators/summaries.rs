@@ -41,7 +41,8 @@ impl Coordinators {
 
     /// The groups that follow `after`. A coordinator that is still loading is left out.
     pub fn page_of_groups(&self, cx: &Context<'_>, after: Option<&GroupCursor>) -> GroupPage {
-        let mut page = GroupPage { groups: Vec::new(), next: None, image: cx.world.image.clone() };
+        let (image, placement) = (cx.world.image.clone(), cx.shared.cluster.placement.clone());
+        let mut page = GroupPage { groups: Vec::new(), next: None, image, placement };
         let (topics, mut entries) = (self.topics(cx), 0);
         let first = after.map_or(Bound::Unbounded, |(slot, _)| Bound::Included(*slot));
         for (slot, coordinator) in self.by_log.range((first, Bound::Unbounded)) {

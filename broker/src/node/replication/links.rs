@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringlog_machines::access::{Operation, Resource, Subject};
-use ringlog_machines::metadata::placement::shard_of;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::partition::pusher::LinkId;
+use ringlog_machines::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::link::{API, Entry, PUSH_BYTES, Push, Report, Terms};
@@ -69,10 +69,14 @@ impl Links {
         cx.outbox.to_clients.push_back((conn, ToClient::Reply(request.sequence, None)));
         let mut by_owner = BTreeMap::<usize, Vec<Entry>>::new();
         for entry in entries {
-            // The owner may have a stream of a topic that this shard does not know, or no longer
-            // knows.
-            let TopicPartition { topic, index } = entry.stream.into();
-            let owner = shard_of(topic, index.max(0), cx.shared.config.shards);
+            let of: TopicPartition = entry.stream.into();
+            let other = match cx.world.place(of) {
+                Some(Place::OtherShard(shard)) => Some(shard),
+                Some(_) => None,
+                // The owner may already know a partition that this shard does not know yet.
+                None => cx.shared.cluster.placement.shard_of(of.topic, of.index),
+            };
+            let owner = other.unwrap_or(cx.world.shard);
             link.owners.insert(owner);
             by_owner.entry(owner).or_default().push(entry);
         }
