@@ -13,6 +13,7 @@ use fastrand::Rng;
 
 use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Quorum, Topology, require};
 use super::sandbox::{self, host};
+use super::saturation::BusyLoops;
 use super::secured::{self, Secrets};
 use super::workload::{ClientErrors, PROTOCOLS, TOPICS, Workload};
 use super::{replicas, tools};
@@ -37,6 +38,8 @@ const FAULT_MS_MIN: u64 = 8000;
 const FAULT_MS_MAX: u64 = 12_000;
 /// The slow-disk fault repeatedly blocks writes for this long, with short gaps in between.
 const DISK_STALL: Duration = Duration::from_millis(1500);
+/// An outage of the whole network that is shorter than the session of an Apache broker.
+const BLACKOUT: Duration = Duration::from_secs(4);
 /// Stalls that differ by less than this count as equal. It is the producer's request timeout, after
 /// which the producer looks for another leader.
 const RESOLUTION_SECONDS: f64 = 2.0;
@@ -55,6 +58,9 @@ pub struct Arguments {
     /// Only these faults
     #[arg(long, value_delimiter = ',')]
     faults: Vec<Fault>,
+    /// Run this many busy loops beside the cluster during the faults
+    #[arg(long, default_value_t = 0)]
+    busy_loops: usize,
     /// Then run the same faults on Apache brokers, and compare the stalls
     #[arg(long)]
     compare: bool,
@@ -71,7 +77,32 @@ impl Arguments {
     pub fn tiered(minutes: u64, seed: u64) -> Self {
         let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
         let faults = Vec::new();
-        Self { topology, minutes, seed, faults, compare: false, secure: false, tiered: true }
+        Self {
+            topology,
+            minutes,
+            seed,
+            faults,
+            busy_loops: 0,
+            compare: false,
+            secure: false,
+            tiered: true,
+        }
+    }
+
+    /// What the options lack for this fault, if anything.
+    fn lacks(&self, fault: Fault) -> Option<&'static str> {
+        let has_apache = self.compare || self.topology.brokers.contains(&Kind::Kafka);
+        match fault {
+            Fault::KillS3 | Fault::PauseS3 | Fault::KillS3AndBroker => {
+                (!self.tiered).then_some("--tiered")
+            }
+            Fault::FrozenDisk | Fault::FullDisk => has_apache.then_some("Ringlog on all brokers"),
+            Fault::NewAddresses | Fault::SwappedAddresses => {
+                (has_apache || self.secure || self.topology.quorum != Quorum::Combined)
+                    .then_some("--quorum combined, Ringlog on all nodes, and no --secure")
+            }
+            _ => None,
+        }
     }
 }
 
@@ -93,6 +124,18 @@ enum Fault {
     Loss,
     /// Writes to the broker's disk take up to 1.5 s
     SlowDisk,
+    /// The broker's disk takes no write until the other brokers have taken over
+    FrozenDisk,
+    /// The broker's disk is full until the other brokers have taken over
+    FullDisk,
+    /// The broker gets 5 ms of CPU time in every 200 ms
+    Starve,
+    /// No packet gets anywhere for 4 s
+    Blackout,
+    /// Each node in turn is stopped, and started with a new IP address under its old name
+    NewAddresses,
+    /// Two nodes are stopped, and each is started with the other's IP address
+    SwappedAddresses,
     /// Each broker in turn is stopped and started
     RollingRestart,
     /// kill -9 of the S3 server, and a later restart (needs --tiered)
@@ -101,12 +144,6 @@ enum Fault {
     PauseS3,
     /// The broker is killed and restarted while the S3 server is down (needs --tiered)
     KillS3AndBroker,
-}
-
-impl Fault {
-    fn needs_s3(self) -> bool {
-        matches!(self, Fault::KillS3 | Fault::PauseS3 | Fault::KillS3AndBroker)
-    }
 }
 
 struct Step {
@@ -128,8 +165,9 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
         let has_apache = arguments.topology.brokers.contains(&Kind::Kafka);
         require(!has_apache, "--tiered needs Ringlog on all brokers")?;
         s3::install(place)?;
-    } else {
-        require(!arguments.faults.iter().any(|it| it.needs_s3()), "this fault needs --tiered")?;
+    }
+    if let Some(lacking) = arguments.faults.iter().find_map(|it| arguments.lacks(*it)) {
+        return Err(format!("this fault needs {lacking}").into());
     }
     sandbox::enter(if arguments.secure { secured::environment(place)? } else { Vec::new() })?;
     let secrets = arguments.secure.then(|| Secrets::new(place)).transpose()?.map(Rc::new);
@@ -138,7 +176,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     let steps = schedule(arguments)
         .take_while(|_| began.get_or_insert_with(Instant::now).elapsed() < length);
     let s3 = arguments.tiered.then(|| S3::start(place, host(sandbox::CLIENTS))).transpose()?;
-    let ours = play(place, &arguments.topology, secrets.clone(), s3, steps, promises)?;
+    let ours = play(place, arguments, &arguments.topology, secrets.clone(), s3, steps, promises)?;
     if !arguments.compare {
         return Ok(());
     }
@@ -149,7 +187,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
         topology.quorum = Quorum::Apache;
     }
     let steps = schedule(arguments).take(ours.values().map(Vec::len).sum());
-    let theirs = play(place, &topology, secrets, None, steps, promises)?;
+    let theirs = play(place, arguments, &topology, secrets, None, steps, promises)?;
 
     promises.part = "comparison";
     let median = |stalls: &[f64]| Spread::of(stalls.iter().copied()).map_or(0.0, |it| it.median);
@@ -171,7 +209,7 @@ fn schedule(arguments: &Arguments) -> impl Iterator<Item = Step> {
         if round.is_empty() {
             round = <Fault as clap::ValueEnum>::value_variants().to_vec();
             round.retain(|it| arguments.faults.is_empty() || arguments.faults.contains(it));
-            round.retain(|it| arguments.tiered || !it.needs_s3());
+            round.retain(|it| arguments.lacks(*it).is_none());
         }
         Step {
             fault: round.swap_remove(random.usize(..round.len())),
@@ -204,13 +242,15 @@ fn options(topology: &Topology, secrets: Option<Rc<Secrets>>, s3: Option<&S3>) -
 
 fn play(
     place: &Place,
+    arguments: &Arguments,
     topology: &Topology,
     secrets: Option<Rc<Secrets>>,
     mut s3: Option<S3>,
     steps: impl Iterator<Item = Step>,
     promises: &mut Promises,
 ) -> Result<Stalls, Failure> {
-    let options = options(topology, secrets.clone(), s3.as_ref());
+    let uses_names = arguments.lacks(Fault::NewAddresses).is_none();
+    let options = Options { uses_names, ..options(topology, secrets.clone(), s3.as_ref()) };
     let mut cluster = Cluster::start(place, topology, options)?;
     if secrets.is_some() {
         secured::admit_workload(&mut cluster)?;
@@ -221,11 +261,12 @@ fn play(
     }
     let mut stalls = Stalls::new();
     let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).map(|it| it.as_millis() as u64);
+    let busy_loops = BusyLoops::start(arguments.busy_loops);
     for step in steps {
         let Step { fault, victim, duration } = step;
         println!("  {fault:?}, {:?} {victim}, {duration:.1?}", cluster.kind(victim));
         let began = now_ms()?;
-        inject(&mut cluster, s3.as_mut(), &step)?;
+        inject(&mut cluster, &mut workload, s3.as_mut(), &step)?;
         let healed = Instant::now();
         cluster.elect_preferred()?;
         let recovery = healed.elapsed();
@@ -237,6 +278,7 @@ fn play(
             secured::change_certificates(&mut cluster, secrets)?;
         }
     }
+    drop(busy_loops);
     if let Some(secrets) = &secrets {
         secured::check_stranger(&mut cluster, secrets, promises)?;
     }
@@ -270,9 +312,16 @@ fn await_uploads(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<(
 }
 
 /// Injects a fault and returns when it is over.
-fn inject(cluster: &mut Cluster<'_>, s3: Option<&mut S3>, step: &Step) -> Result<(), Failure> {
+fn inject(
+    cluster: &mut Cluster<'_>,
+    workload: &mut Workload,
+    s3: Option<&mut S3>,
+    step: &Step,
+) -> Result<(), Failure> {
     let Step { fault, victim, duration } = *step;
-    let [from, to] = ["saddr", "daddr"].map(|field| format!("ip {field} {}", host(victim)));
+    let next = victim % cluster.ids().len() as u8 + 1;
+    let addresses = |id| cluster.sandbox().addresses(id);
+    let [from, to] = ["saddr", "daddr"].map(|field| format!("ip {field} {}", addresses(victim)));
     let drop_packets = |matches: &[String]| cluster.sandbox().drop_packets(matches, duration);
     match fault {
         Fault::Kill | Fault::KillAndRestart => {
@@ -289,10 +338,8 @@ fn inject(cluster: &mut Cluster<'_>, s3: Option<&mut S3>, step: &Step) -> Result
             cluster.signal(victim, "-CONT")
         }
         Fault::Cut => drop_packets(&[from, to]),
-        Fault::OneWayCut => {
-            let next = victim % cluster.ids().len() as u8 + 1;
-            drop_packets(&[format!("{from} ip daddr {}", host(next))])
-        }
+        Fault::OneWayCut => drop_packets(&[format!("{from} ip daddr {}", addresses(next))]),
+        Fault::Blackout => cluster.sandbox().drop_packets(&["ether type ip".into()], BLACKOUT),
         Fault::ControllerCut if cluster.quorum().is_combined() => drop_packets(&[format!(
             "{from} tcp dport {}",
             cluster.controller_address(victim).port()
@@ -304,29 +351,80 @@ fn inject(cluster: &mut Cluster<'_>, s3: Option<&mut S3>, step: &Step) -> Result
         Fault::Loss => drop_packets(&[from, to].map(|it| it + " numgen random mod 100 < 20")),
         Fault::SlowDisk => (0..duration.as_millis() / DISK_STALL.as_millis()).try_for_each(|_| {
             sleep(DISK_STALL / 10);
-            cluster.sandbox().stall_disk(victim, DISK_STALL)
+            cluster.sandbox().freeze_disk(victim).map(|_frozen| sleep(DISK_STALL))
         }),
-        Fault::RollingRestart => cluster.ids().into_iter().try_for_each(|id| {
-            let kind = cluster.kind(id);
-            cluster.stop_broker(id)?;
-            cluster.start_broker(id, kind)?;
-            cluster.await_full_isrs().map(drop)
-        }),
-        Fault::PauseS3 => {
-            let id = s3.expect("the fault needs it").id();
-            process::run("kill", ["-STOP", &id])?;
-            sleep(duration);
-            process::run("kill", ["-CONT", &id]).map(drop)
+        Fault::FrozenDisk => {
+            let _frozen = cluster.sandbox().freeze_disk(victim)?;
+            await_takeover(cluster, workload, victim, next)
         }
-        Fault::KillS3 | Fault::KillS3AndBroker => {
-            let s3 = s3.expect("the fault needs it");
-            s3.kill()?;
-            if fault == Fault::KillS3AndBroker {
-                cluster.kill_broker(victim)?;
-                cluster.start_broker(victim, Kind::Ringlog)?;
-            }
-            sleep(duration);
-            s3.restart()
+        Fault::FullDisk => {
+            let _full = cluster.sandbox().fill_disk(victim)?;
+            await_takeover(cluster, workload, victim, next)
+        }
+        Fault::Starve => {
+            sandbox::starve(cluster.server(victim).id()).map(|_starved| sleep(duration))
+        }
+        Fault::RollingRestart | Fault::NewAddresses => restart_each(cluster, fault),
+        Fault::SwappedAddresses => swap_addresses(cluster, [victim, next]),
+        Fault::PauseS3 | Fault::KillS3 | Fault::KillS3AndBroker => {
+            inject_into_s3(cluster, s3.expect("the fault needs it"), step)
         }
     }
+}
+
+/// Waits until the broker `witness` says that `victim` leads nothing, and all clients work again.
+fn await_takeover(
+    cluster: &mut Cluster<'_>,
+    workload: &mut Workload,
+    victim: u8,
+    witness: u8,
+) -> Result<(), Failure> {
+    let took = cluster.wait_until("the other brokers lead all partitions", |cluster| {
+        let mut left = cluster.partitions_at(witness)?;
+        left.retain(|it| it.leader.is_none_or(|leader| leader == victim));
+        require(left.is_empty(), format!("these are left: {left:?}"))
+    })?;
+    println!("    the other brokers led all partitions after {took:.1?}");
+    workload.await_progress(cluster)
+}
+
+fn restart_each(cluster: &mut Cluster<'_>, fault: Fault) -> Result<(), Failure> {
+    for id in cluster.ids() {
+        let kind = cluster.kind(id);
+        cluster.stop_broker(id)?;
+        if fault == Fault::NewAddresses {
+            let address = cluster.sandbox().unused_address(id);
+            cluster.sandbox_mut().set_named_address(id, address)?;
+        }
+        cluster.start_broker(id, kind)?;
+        cluster.await_full_isrs()?;
+    }
+    Ok(())
+}
+
+fn swap_addresses(cluster: &mut Cluster<'_>, ids: [u8; 2]) -> Result<(), Failure> {
+    let addresses = ids.map(|id| cluster.sandbox().named_address(id));
+    ids.into_iter().try_for_each(|id| cluster.stop_broker(id).map(drop))?;
+    // The detour ensures that two brokers never have the same address.
+    let detour = cluster.sandbox().unused_address(ids[0]);
+    for (id, address) in [(ids[0], detour), (ids[1], addresses[0]), (ids[0], addresses[1])] {
+        cluster.sandbox_mut().set_named_address(id, address)?;
+    }
+    ids.into_iter().try_for_each(|id| cluster.spawn_broker(id, Kind::Ringlog))?;
+    ids.into_iter().try_for_each(|id| cluster.await_serving(id).map(drop))
+}
+
+fn inject_into_s3(cluster: &mut Cluster<'_>, s3: &mut S3, step: &Step) -> Result<(), Failure> {
+    if step.fault == Fault::PauseS3 {
+        process::run("kill", ["-STOP", &s3.id()])?;
+        sleep(step.duration);
+        return process::run("kill", ["-CONT", &s3.id()]).map(drop);
+    }
+    s3.kill()?;
+    if step.fault == Fault::KillS3AndBroker {
+        cluster.kill_broker(step.victim)?;
+        cluster.start_broker(step.victim, Kind::Ringlog)?;
+    }
+    sleep(step.duration);
+    s3.restart()
 }

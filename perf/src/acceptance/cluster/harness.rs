@@ -128,6 +128,9 @@ pub struct Options {
     pub has_two_log_dirs: bool,
     /// Each broker has a network namespace and a file system of its own.
     pub is_sandboxed: bool,
+    /// The combined Ringlog nodes of a sandbox reach each other by [`sandbox::name`]. Clients
+    /// keep using fixed addresses.
+    pub uses_names: bool,
     /// Brokers are set up for speed and not for a small footprint.
     pub is_benchmark: bool,
     /// The Ringlog brokers that replicate with Fetch requests, and not over peer links.
@@ -279,11 +282,11 @@ impl<'a> Cluster<'a> {
             if self.options.is_benchmark { (1, "2G") } else { (2 - id % 2, "512M") };
         let mut flags = format!("--node-id {id} --http-listen {}:{HTTP_PORT}", address.ip());
         if self.controller_ids.contains(&id) {
-            flags += &format!(
-                " --voters {} --controller-listen {}",
-                self.voters(),
-                self.controller_address(id)
-            );
+            let mut listen = self.controller_address(id);
+            if self.options.uses_names {
+                listen.set_ip(self.sandbox().named_address(id).into());
+            }
+            flags += &format!(" --voters {} --controller-listen {listen}", self.voters());
             flags.extend(CONTROLLER_SETTINGS.map(|it| format!(" --set {it}")));
         } else {
             flags += &format!(" --join {}", self.controller_addresses());
@@ -315,16 +318,19 @@ impl<'a> Cluster<'a> {
 
     fn listener_flags(&self, id: u8) -> String {
         let address = self.address(id);
-        let listeners = |port| format!("PLAINTEXT://{address},PEERS://{}:{port}", address.ip());
-        match self.options.peer_delay {
-            None => format!("--listen {address}"),
-            Some(_) => format!(
-                "--listen {} --set advertised.listeners={} --set inter.broker.listener.name=PEERS \
-                 --set listener.security.protocol.map=PLAINTEXT:PLAINTEXT,PEERS:PLAINTEXT",
-                listeners(PEERS_PORT),
-                listeners(RELAY_PORT)
-            ),
-        }
+        let (bound, advertised) = if self.options.uses_names {
+            (self.sandbox().named_address(id).into(), format!("{}:{PEERS_PORT}", sandbox::name(id)))
+        } else if self.options.peer_delay.is_some() {
+            (address.ip(), format!("{}:{RELAY_PORT}", address.ip()))
+        } else {
+            return format!("--listen {address}");
+        };
+        format!(
+            "--listen PLAINTEXT://{address},PEERS://{bound}:{PEERS_PORT} \
+             --set advertised.listeners=PLAINTEXT://{address},PEERS://{advertised} \
+             --set inter.broker.listener.name=PEERS \
+             --set listener.security.protocol.map=PLAINTEXT:PLAINTEXT,PEERS:PLAINTEXT"
+        )
     }
 
     fn settings(&self, id: u8) -> Vec<String> {
@@ -510,7 +516,10 @@ impl Cluster<'_> {
 
     /// The value of `--voters`.
     fn voters(&self) -> String {
-        let voter = |id: &u8| format!("{id}@{}", self.controller_address(*id));
+        let voter = |id: &u8| match self.options.uses_names {
+            true => format!("{id}@{}:{COMBINED_PORT}", sandbox::name(*id)),
+            false => format!("{id}@{}", self.controller_address(*id)),
+        };
         comma_separated(self.controller_ids.iter().map(voter))
     }
 
@@ -541,6 +550,11 @@ impl Cluster<'_> {
     /// The network and the disks of a cluster with [`Options::is_sandboxed`].
     pub fn sandbox(&self) -> &Sandbox {
         self.sandbox.as_ref().expect("the cluster is sandboxed")
+    }
+
+    /// Like [`Cluster::sandbox`], for changing addresses.
+    pub fn sandbox_mut(&mut self) -> &mut Sandbox {
+        self.sandbox.as_mut().expect("the cluster is sandboxed")
     }
 }
 

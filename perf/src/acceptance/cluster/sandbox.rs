@@ -3,14 +3,16 @@
 //! Invariant: the machine's own interfaces, packet filter and mounts are never touched. `perf`
 //! first moves into its own network and mount namespaces, which the kernel removes even if `perf`
 //! crashes. Inside them, clients and controllers use a bridge. Each broker has its own network
-//! namespace attached to that bridge, and an ext4 file system on a loop device.
+//! namespace attached to that bridge, and an ext4 file system on a loop device. A limit on CPU
+//! time needs a control group of the machine, which exists only during that fault.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::io::Read;
 use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use crate::Failure;
@@ -20,12 +22,19 @@ use crate::process;
 const OUTER_NAMESPACE: &str = "PERF_OUTER_NAMESPACE";
 /// The size of a broker's disk, which is a sparse file.
 const DISK_BYTES: u64 = 16 << 30;
+/// The file that stands in for `/etc/hosts`. It is on the sandbox's own tmpfs.
+const HOSTS: &str = "/run/netns/hosts";
 /// The last byte of the clients' address.
 pub const CLIENTS: u8 = 254;
 
 /// The address of a node.
 pub fn host(id: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 92, 0, id)
+}
+
+/// The name of a broker's second address, which [`Sandbox::set_named_address`] can change.
+pub fn name(id: u8) -> String {
+    format!("node-{id}.ringlog.test")
 }
 
 fn is_entered() -> Result<bool, Failure> {
@@ -77,10 +86,63 @@ impl Drop for Disk {
     }
 }
 
+/// A fault that lasts until this value is dropped. A shell in a process group of its own ends the
+/// fault when its input closes, so that also happens if `perf` is interrupted.
+pub struct Held(Child);
+
+impl Held {
+    /// Runs the script `begin`, and later the script `end`. Both get `argument` as `$0`.
+    fn begin(begin: &str, end: &str, argument: &Path) -> Result<Self, Failure> {
+        let mut shell = Command::new("sh");
+        shell.arg("-c").arg(format!("{begin} && echo && read _; {end}")).arg(argument);
+        shell.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
+        let mut held = Self(shell.spawn()?);
+        let output = held.0.stdout.as_mut().expect("the output is piped");
+        output.read_exact(&mut [0]).map_err(|_| format!("this has failed: {begin}"))?;
+        Ok(held)
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        // Waiting closes the shell's input first.
+        let _ = self.0.wait();
+    }
+}
+
+/// Limits a process to 5 ms of CPU time in every 200 ms, as a container's quota does.
+pub fn starve(pid: u32) -> Result<Held, Failure> {
+    let groups = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
+    let group_of = |controller: &str| {
+        groups.lines().find_map(|line| {
+            let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+            controllers.split(',').any(|it| it == controller).then_some(path)
+        })
+    };
+    // Version 1 of control groups has a hierarchy for the CPU, and version 2 has one for all.
+    let (root, former, limit) = match group_of("cpu") {
+        Some(former) => (
+            "/sys/fs/cgroup/cpu",
+            former,
+            "echo 200000 >$0/cpu.cfs_period_us && echo 5000 >$0/cpu.cfs_quota_us",
+        ),
+        None => ("/sys/fs/cgroup", group_of("").unwrap_or("/"), "echo 5000 200000 >$0/cpu.max"),
+    };
+    Held::begin(
+        &format!("mkdir $0 && {limit} && echo {pid} >$0/cgroup.procs"),
+        &format!("echo {pid} >'{root}{former}/cgroup.procs'; rmdir $0"),
+        &Path::new(root).join(format!("ringlog-perf-{pid}")),
+    )
+}
+
 /// The bridge, and the brokers' namespaces and disks.
 pub struct Sandbox {
     /// The disks by broker id.
     disks: BTreeMap<u8, Disk>,
+    /// The address that each broker's [`name`] stands for.
+    named: BTreeMap<u8, Ipv4Addr>,
+    /// The machine's own `/etc/hosts`.
+    machine_hosts: String,
 }
 
 impl Sandbox {
@@ -92,7 +154,10 @@ impl Sandbox {
         ip("link add switch0 address 02:00:00:00:00:01 type bridge")?;
         ip(&format!("address add {}/24 dev switch0", host(CLIENTS)))?;
         ip("link set switch0 up")?;
-        Ok(Self { disks: BTreeMap::new() })
+        let machine_hosts = fs::read_to_string("/etc/hosts")?;
+        process::write_file(Path::new(HOSTS), machine_hosts.as_bytes())?;
+        process::run("mount", ["--bind", HOSTS, "/etc/hosts"])?;
+        Ok(Self { disks: BTreeMap::new(), named: BTreeMap::new(), machine_hosts })
     }
 
     /// Adds a controller's address to the bridge.
@@ -109,7 +174,38 @@ impl Sandbox {
         ip(&format!("-n broker{id} link set eth0 up"))?;
         ip(&format!("-n broker{id} link set lo up"))?;
         self.disks.insert(id, Disk::mount(disk, DISK_BYTES)?);
-        Ok(())
+        self.set_named_address(id, Ipv4Addr::new(10, 92, 1, id))
+    }
+
+    /// The address that a broker's [`name`] stands for.
+    pub fn named_address(&self, id: u8) -> Ipv4Addr {
+        self.named[&id]
+    }
+
+    /// The next address after a broker's named one that no broker has.
+    pub fn unused_address(&self, id: u8) -> Ipv4Addr {
+        let [.., last] = self.named[&id].octets();
+        let mut all = (last..CLIENTS).chain(1..last).map(|it| Ipv4Addr::new(10, 92, 1, it));
+        all.find(|it| !self.named.values().any(|used| used == it)).expect("brokers are few")
+    }
+
+    /// Moves a broker's [`name`] to another address, as Kubernetes does when it replaces a pod.
+    pub fn set_named_address(&mut self, id: u8, address: Ipv4Addr) -> Result<(), Failure> {
+        if let Some(former) = self.named.insert(id, address) {
+            ip(&format!("-n broker{id} address delete {former}/24 dev eth0"))?;
+        }
+        ip(&format!("-n broker{id} address add {address}/24 dev eth0"))?;
+        let mut hosts = String::new();
+        for (id, its_address) in &self.named {
+            ip(&format!("-n broker{id} neighbour flush to {address}"))?;
+            hosts += &format!("{its_address} {}\n", name(*id));
+        }
+        process::write_file(Path::new(HOSTS), (hosts + &self.machine_hosts).as_bytes())
+    }
+
+    /// Both addresses of a broker, as a set of nftables.
+    pub fn addresses(&self, id: u8) -> String {
+        format!("{{ {}, {} }}", host(id), self.named[&id])
     }
 
     /// The prefix that runs a command in a broker's network namespace, without forking.
@@ -128,13 +224,16 @@ impl Sandbox {
         process::run("nft", ["delete table bridge faults"]).map(drop)
     }
 
-    /// Blocks all writes to a broker's disk for this long, buffered and direct ones alike.
-    pub fn stall_disk(&self, id: u8, duration: Duration) -> Result<(), Failure> {
-        // In a process group of its own, the shell thaws the disk even if `perf` is interrupted.
-        let mut shell = Command::new("sh");
-        shell.args(["-c", r#"fsfreeze --freeze "$0" && sleep "$1" && fsfreeze --unfreeze "$0""#]);
-        shell.arg(&self.disks[&id].0).arg(duration.as_secs_f64().to_string());
-        process::output_of(shell.process_group(0)).map(drop)
+    /// Blocks all writes to a broker's disk, buffered and direct ones alike.
+    pub fn freeze_disk(&self, id: u8) -> Result<Held, Failure> {
+        Held::begin(r#"fsfreeze --freeze "$0""#, r#"fsfreeze --unfreeze "$0""#, &self.disks[&id].0)
+    }
+
+    /// Takes all free space of a broker's disk.
+    pub fn fill_disk(&self, id: u8) -> Result<Held, Failure> {
+        // The call fails for lack of space, but ext4 keeps what it has allocated until then.
+        let fill = format!(r#"! fallocate --length {DISK_BYTES} "$0" 2>/dev/null && test -s "$0""#);
+        Held::begin(&fill, r#"rm "$0""#, &self.disks[&id].0.join("ballast"))
     }
 }
 
@@ -145,5 +244,6 @@ impl Drop for Sandbox {
             let _ = ip(&format!("netns delete broker{id}"));
         }
         let _ = ip("link delete switch0");
+        let _ = process::run("umount", ["/etc/hosts"]);
     }
 }

@@ -4,6 +4,7 @@
 use std::fs;
 use std::hint::spin_loop;
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{available_parallelism, scope, sleep};
 use std::time::{Duration, Instant};
@@ -34,6 +35,32 @@ pub struct Arguments {
     busy_loops: Option<usize>,
 }
 
+/// Threads that use all the CPU time that they can get, until this value is dropped.
+pub struct BusyLoops {
+    is_over: Arc<AtomicBool>,
+}
+
+impl BusyLoops {
+    /// Starts `count` threads.
+    pub fn start(count: usize) -> Self {
+        let is_over = Arc::<AtomicBool>::default();
+        for is_over in std::iter::repeat_n(Arc::clone(&is_over), count) {
+            std::thread::spawn(move || {
+                while !is_over.load(Ordering::Relaxed) {
+                    spin_loop()
+                }
+            });
+        }
+        Self { is_over }
+    }
+}
+
+impl Drop for BusyLoops {
+    fn drop(&mut self) {
+        self.is_over.store(true, Ordering::Relaxed);
+    }
+}
+
 /// Runs the experiment.
 pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "saturation";
@@ -49,14 +76,8 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     let (began, length) = (Instant::now(), Duration::from_secs(60 * arguments.minutes));
     let target = format!("of={}", cluster.folder().join("ballast").display());
     let loops = arguments.busy_loops.unwrap_or(available_parallelism()?.get());
+    let busy_loops = BusyLoops::start(loops);
     let written_mib = scope(|threads| {
-        for _ in 0..loops {
-            threads.spawn(|| {
-                while is_running() {
-                    spin_loop()
-                }
-            });
-        }
         let writer = threads.spawn(|| {
             let options = [
                 "if=/dev/zero",
@@ -74,6 +95,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
         is_over.store(true, Ordering::Relaxed);
         changed.map(|()| writer.join().expect("the writer does not panic"))
     })?;
+    drop(busy_loops);
     let after = cpu_ticks()?;
     let busy = 1.0 - (after.0 - before.0) as f64 / (after.1 - before.1) as f64;
     promises.note("minutes", (began.elapsed().as_secs() / 60).to_string());
