@@ -2,8 +2,10 @@
 //! its entry; every shard reads them to answer Metadata.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI8, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use ringlog_machines::cluster::fitness::Fitness;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_storage::{DiskError, DiskErrorKind, Failure, OpenError};
 use ringlog_wire::Uuid;
@@ -89,7 +91,10 @@ impl Cause {
 
 /// The table of offline partitions. It is never locked on the data path.
 #[derive(Debug, Default)]
-pub struct Offline(Mutex<BTreeMap<TopicPartition, Cause>>);
+pub struct Offline {
+    partitions: Mutex<BTreeMap<TopicPartition, Cause>>,
+    fitness: AtomicI8,
+}
 
 impl Offline {
     /// Records why a partition is offline, or with `None` that it no longer is.
@@ -110,7 +115,17 @@ impl Offline {
         self.lock().clone()
     }
 
+    /// Whether the broker as a whole can write.
+    pub fn fitness(&self) -> Fitness {
+        Fitness::of_code(self.fitness.load(Ordering::Relaxed))
+    }
+
+    /// Records the control thread's judgement of that.
+    pub fn set_fitness(&self, fitness: Fitness) {
+        self.fitness.store(fitness as i8, Ordering::Relaxed);
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Cause>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.partitions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

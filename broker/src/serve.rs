@@ -211,7 +211,8 @@ impl Starting {
             serving.lock().has_served = true;
         });
         let (shards, offline) = (handle.remote(), Arc::clone(&shared.offline));
-        shared.cluster.post(Control::Serve { shards, offline, is_intact, on_ready });
+        let space = Arc::clone(&shared.space);
+        shared.cluster.post(Control::Serve { shards, offline, space, is_intact, on_ready });
         Ok(Server { handle, shared, http, status, control, _watcher: self.watcher })
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use ringlog_machines::cluster::fitness::Fitness;
 use ringlog_shard::Backend;
 
 /// The broker cannot reach an active controller.
@@ -181,6 +182,8 @@ pub struct ProcessStatus {
     pub opening: OpeningProgress,
     /// Whether the broker has been unfenced since its start, and so reads its clients' requests.
     pub has_served: bool,
+    /// Whether the broker can write.
+    pub fitness: Fitness,
     /// What the shards use, or the controller while there are no shards.
     pub io_backend: Option<Backend>,
     /// The listeners with TLS that this node has or connects to.

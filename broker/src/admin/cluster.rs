@@ -4,21 +4,26 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringlog_machines::access::Operation;
+use ringlog_machines::cluster::fitness::Fitness;
+use ringlog_shard::threads;
 use ringlog_wire::api::describe_cluster::{
     self, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
+use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ringlog_wire::api::describe_quorum::ReplicaState;
 use serde::Serialize;
 
-use super::client::Client;
+use super::client::{Bootstrap, Client};
 use super::error::{ErrorKind, Result, check};
-use super::handle::Admin;
+use super::handle::{Admin, now};
 use super::health::Health;
 use super::topics::{Partition, Topic};
 use super::view::{Quorum, address_of, describe_brokers};
 
 /// A voter counts as unreachable if it has not fetched for this many milliseconds.
 const SILENT_MS: i64 = 3000;
+/// How long a broker may take to say whether it can write.
+const FITNESS_TIMEOUT: Duration = Duration::from_secs(3);
 /// The most partitions that one sentence names.
 const NAMED_MAX: usize = 5;
 /// The pause between two looks at the quorum.
@@ -183,14 +188,21 @@ impl Admin {
         self.status_with(quorum)
     }
 
-    /// Like [`Admin::cluster_status`], but waits for a new sign of life from each controller. That
-    /// takes up to 3 seconds.
+    /// Like [`Admin::cluster_status`], but waits for a new sign of life from each controller, and
+    /// asks each broker whether it can write. Each step takes up to 3 seconds.
     ///
     /// # Errors
     /// No broker answers.
     pub fn confirmed_cluster_status(&mut self) -> Result<ClusterStatus> {
         let quorum = self.with_any(Quorum::read_confirmed);
-        self.status_with(quorum)
+        let mut status = self.status_with(quorum)?;
+        let running: Vec<_> = status.brokers.iter().filter(|it| !it.is_fenced).collect();
+        let bootstrap = &self.bootstrap;
+        let mut problems = threads::map(running.len(), running, |it| write_problem(bootstrap, it));
+        problems.sort();
+        status.problems.splice(..0, problems.into_iter().flatten());
+        status.is_healthy = status.problems.is_empty();
+        Ok(status)
     }
 
     /// Whether the user has the right Describe on the cluster (KIP-700).
@@ -224,7 +236,8 @@ impl Admin {
             let id = it.broker_id;
             format!(
                 "Broker {id} is stopped, starting or cut off. Start it, or if it is gone for good, \
-                 run `ringlog cluster decommission {id}`."
+                 run `ringlog cluster decommission {id}`. If it runs, its disk may be frozen: see \
+                 its /health."
             )
         }));
         problems.extend(shortage(&topics, "no leader", |it| it.leader.is_none()));
@@ -252,6 +265,22 @@ impl Admin {
             unhealthy_partitions: unhealthy.collect(),
         })
     }
+}
+
+/// Asks a broker whether it can write, and returns a sentence if it cannot.
+fn write_problem(bootstrap: &Bootstrap, Broker { id, address, .. }: &Broker) -> Option<String> {
+    let (direct, began) = (bootstrap.at(address.clone()).with_timeout(FITNESS_TIMEOUT), now());
+    let answer: Result<DescribeLogDirsResponse> = Client::connect_to(direct)
+        .and_then(|mut it| it.call(&describe_log_dirs::API, &DescribeLogDirsRequest::default()));
+    let what = match answer {
+        Ok(it) => format!("cannot write, because {}", Fitness::of_code(it.fitness).problem()?),
+        Err(_) if now() >= began + FITNESS_TIMEOUT => {
+            format!("does not answer at {address}. Its disk may be frozen, or a shard stuck")
+        }
+        // The advertised address may not be meant for this machine.
+        Err(_) => return None,
+    };
+    Some(format!("Broker {id} {what}. See its /health."))
 }
 
 /// All partitions, each with the name of its topic.

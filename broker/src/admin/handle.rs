@@ -25,7 +25,7 @@ pub(super) type PartitionKey = (String, i32);
 /// it again after a failure.
 #[derive(Debug)]
 pub struct Admin {
-    bootstrap: Bootstrap,
+    pub(super) bootstrap: Bootstrap,
     /// The open connections, by address.
     clients: BTreeMap<String, Client>,
     /// The address that gets the requests which any broker can answer.

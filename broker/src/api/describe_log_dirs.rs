@@ -59,7 +59,11 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
     });
     let subrequests: Vec<_> = subrequests.collect();
     let dir = world.config.data_dir.display().to_string();
-    let respond = request.respond(|answers| response(dir, asked, answers));
+    let fitness = world.offline.fitness() as i8;
+    let respond = request.respond(move |answers| DescribeLogDirsResponse {
+        fitness,
+        ..response(dir, asked, answers)
+    });
     Outcome::CallPartitions(PartitionCall { subrequests, with_volume: true, respond })
 }
 
@@ -99,9 +103,5 @@ fn response(dir: String, asked: Vec<NamedPartition>, answers: Answers) -> Descri
         usable_bytes: volume.1,
         is_cordoned: false,
     };
-    DescribeLogDirsResponse {
-        throttle_time_ms: 0,
-        error_code: ErrorCode::None,
-        results: vec![result],
-    }
+    DescribeLogDirsResponse { results: vec![result], ..Default::default() }
 }

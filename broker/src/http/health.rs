@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
 use ringlog_machines::cluster::availability::{PartitionList, Shortage};
+use ringlog_machines::cluster::fitness::Fitness;
 use ringlog_machines::tier::replica::Problem;
 use serde_json::{Value, json};
 
@@ -52,6 +53,7 @@ type Check = fn(&Survey) -> Vec<String>;
 /// The problems that make `/health` answer 503.
 const HEALTH_CHECKS: &[Check] = &[
     silent_shards,
+    stalled,
     own_controller,
     missing_controller,
     fenced,
@@ -148,6 +150,15 @@ fn silent_shards(survey: &Survey) -> Vec<String> {
     silent.map(problem).collect()
 }
 
+fn stalled(survey: &Survey) -> Vec<String> {
+    problem_if(
+        survey.status.fitness == Fitness::Stalled,
+        "This broker's writes do not complete, or one of its shards is stuck. It hands its \
+         partitions to the replicas that can write, and returns by itself. Check whether the disk \
+         is frozen or failing (dmesg).",
+    )
+}
+
 fn failed_only_controller(survey: &Survey) -> Vec<String> {
     Vec::from_iter(survey.status.final_failure().map(str::to_string))
 }
@@ -170,7 +181,8 @@ fn missing_controller(survey: &Survey) -> Vec<String> {
 
 fn fenced(survey: &Survey) -> Vec<String> {
     problem_if(
-        survey.any_shard(|shard| shard.is_fenced && !shard.is_leaving),
+        survey.any_shard(|shard| shard.is_fenced && !shard.is_leaving)
+            && stalled(survey).is_empty(),
         "This broker is fenced, so it leads no partitions. That is normal for a moment after a \
          start. If it lasts, the controller does not get this broker's heartbeats: check the \
          network and the broker's log.",

@@ -195,6 +195,11 @@ fn standing(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
             u64::from(snapshots.iter().any(|shard| shard.is_fenced)),
         ),
         (
+            "ringlog_cluster_broker_cannot_write",
+            "1 while a full or frozen disk or a stuck shard makes this broker give up partitions.",
+            u64::from(status.fitness.problem().is_some()),
+        ),
+        (
             "ringlog_configuration_problems",
             "Problems in /health about missing retention settings or unenforced ACLs.",
             snapshots.first().map_or(0, |shard| shard.configuration_problems.len() as u64),

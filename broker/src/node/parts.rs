@@ -43,6 +43,7 @@ use crate::node::logs::cleaner::LogCleaner;
 use crate::node::logs::flushes::FlushTimers;
 use crate::node::logs::lifecycle::Lifecycle;
 use crate::node::logs::producers::ProducerUpkeep;
+use crate::node::logs::pulse::Pulse;
 use crate::node::logs::retention::RetentionChecks;
 use crate::node::message::{Answered, Completion, CoordinatorCaller, LinkMessage, Message};
 use crate::node::peers::Peers;
@@ -59,6 +60,7 @@ pub struct DiskParts {
     pub writer: DiskWriter,
     pub reader: DiskReader,
     pub space: SpaceMonitor,
+    pub pulse: Pulse,
 }
 
 /// Who waits for the controller's response to a forwarded request.
@@ -609,6 +611,7 @@ impl Parts {
         self.replication.links.tick(cx);
         self.replication.repairs.tick(cx);
         self.disk.space.tick(cx);
+        self.disk.pulse.tick(cx);
         self.tier.upkeep.poll(cx);
         self.disk.writer.tick(cx);
         self.producers.tick(cx);

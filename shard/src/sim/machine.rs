@@ -181,6 +181,13 @@ impl Machine {
         }
     }
 
+    /// Stalls the shard that was started last for `span`.
+    pub fn stall_last_shard(self, span: Duration) {
+        if let Some(index) = self.change(|state| state.shards.last().copied()) {
+            with(|world| world.shard(index).stalled_until = after(span));
+        }
+    }
+
     /// Stalls all shards for `span`, as between SIGSTOP and SIGCONT.
     pub fn pause(self, span: Duration) {
         for index in self.change(|state| state.shards.clone()) {

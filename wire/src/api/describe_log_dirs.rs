@@ -34,6 +34,9 @@ messages! {
         error_code: ErrorCode => 3+ ignorable;
         /// One entry for each log directory.
         results: Vec<DescribeLogDirsResult> => 0+;
+        /// Ringlog's own field, which Kafka ignores: 0 if the broker can write, 1 if that is in
+        /// doubt, 2 if its disk is full, and 3 if it is stalled.
+        fitness: i8 => 2+ ignorable, tag 10010;
     }
 
     /// A directory.

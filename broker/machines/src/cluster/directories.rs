@@ -5,15 +5,19 @@
 //! replicas on a replaced disk are reported anew. And a replica whose log keeps failing is reported
 //! as lost until it works again. The controller then takes it out of the ISR, and moves the
 //! leadership if it led. Otherwise producers with acks=all would wait `replica.lag.time.max.ms`.
+//!
+//! A broker that [cannot write](Fitness) reports its replicas as lost too, but only those that have
+//! a fit broker in their ISR. So nothing moves when all disks are slow or full.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_wire::Uuid;
 use ringlog_wire::api::assign_replicas_to_dirs::{Directory, Partition, Topic};
 
 use super::by_topic;
+use super::fitness::Fitness;
 use crate::metadata::image::NO_LEADER;
-use crate::metadata::{Image, tiering};
+use crate::metadata::{Image, names, tiering};
 use crate::partition::TopicPartition;
 
 /// Kafka's id for the directory of a replica that cannot be used.
@@ -47,13 +51,29 @@ pub struct Directories {
     directory: Uuid,
     has_bucket: bool,
     watched: BTreeMap<TopicPartition, Watch>,
+    fitness: Fitness,
+    /// The other brokers that are known to be fit, while this one cannot write.
+    fit_brokers: BTreeSet<i32>,
 }
 
 impl Directories {
     /// For the broker `node_id`, whose only log directory is `directory`. `has_bucket` says whether
     /// it has `--remote-storage`.
     pub fn new(node_id: i32, directory: Uuid, has_bucket: bool) -> Directories {
-        Directories { node_id, directory, has_bucket, watched: BTreeMap::new() }
+        let (watched, fitness, fit_brokers) = Default::default();
+        Directories { node_id, directory, has_bucket, watched, fitness, fit_brokers }
+    }
+
+    /// Notes whether this broker can write, and which other brokers can.
+    pub fn set_fitness(&mut self, image: &Image, fitness: Fitness, fit_brokers: BTreeSet<i32>) {
+        if fitness != self.fitness && fitness.problem().is_some() {
+            for topic in image.topics.values() {
+                for &index in topic.partitions.keys() {
+                    self.watch(TopicPartition { topic: topic.id, index });
+                }
+            }
+        }
+        (self.fitness, self.fit_brokers) = (fitness, fit_brokers);
     }
 
     /// Notes a partition that has changed or is offline.
@@ -76,6 +96,22 @@ impl Directories {
             let Some(recorded) = replica.map(|at| partition.directories[at]) else { return false };
             let is_withheld = |name| tiering::is_withheld(image, name, self.has_bucket);
             let is_tiered = || image.topic(of.topic).is_some_and(|it| is_withheld(&it.name));
+            let can_write = self.fitness.problem().is_none();
+            let is_successor =
+                |id: &i32| *id != self.node_id && (can_write || self.fit_brokers.contains(id));
+            let can_leave =
+                partition.isr.contains(&self.node_id) && partition.isr.iter().any(is_successor);
+            let stands_back = match self.fitness {
+                Fitness::Fit => false,
+                Fitness::Stalled => true,
+                // A leader that serves only reads is better than none.
+                _ if partition.leader == NO_LEADER => false,
+                Fitness::Doubtful => recorded == DIRECTORY_LOST,
+                // The coordinators go on writing into the margin of the disk.
+                Fitness::Full => {
+                    image.topic(of.topic).is_some_and(|it| !names::is_internal(&it.name))
+                }
+            };
             match (is_offline(of), *watch) {
                 // It will not come back, so it must not be elected from outside the ISR either. The
                 // last eligible replica stays, or nobody would be elected when it is usable again.
@@ -85,11 +121,14 @@ impl Directories {
                     lost.extend((has_successor && recorded != DIRECTORY_LOST).then_some(of));
                 }
                 (true, Watch::OfflineSince(since_ms)) => {
-                    let can_leave =
-                        partition.isr.contains(&self.node_id) && partition.isr.len() > 1;
                     lost.extend((can_leave && now_ms - since_ms >= RESIGN_AFTER_MS).then_some(of));
                 }
                 (true, _) => *watch = Watch::OfflineSince(now_ms),
+                // An Apache leader takes a lost replica back while its partition is idle. To report
+                // it again would change the ISR every second.
+                (false, _) if stands_back => {
+                    lost.extend((can_leave && recorded != DIRECTORY_LOST).then_some(of));
+                }
                 (false, _) if recorded != self.directory => {
                     *watch = Watch::Reported;
                     here.push(of);

@@ -89,6 +89,8 @@ pub struct Membership {
     duplicate_since_ms: Option<i64>,
     /// The ends of this broker's logs whose partitions have no leader.
     log_ends: BTreeMap<(Uuid, i32), LogEnd>,
+    /// Whether the running broker asks to be fenced, because it cannot serve.
+    pub stands_aside: bool,
 }
 
 impl Membership {
@@ -108,6 +110,7 @@ impl Membership {
             shutdown_heartbeats: 0,
             duplicate_since_ms: None,
             log_ends: BTreeMap::new(),
+            stands_aside: false,
         }
     }
 
@@ -152,7 +155,7 @@ impl Membership {
                     || self.last_heartbeat.should_shut_down
             }
             Phase::Loading => true,
-            Phase::Running => !self.last_heartbeat.is_fenced && !is_awaited,
+            Phase::Running => self.last_heartbeat.is_fenced == self.stands_aside && !is_awaited,
         };
         let has_caught_up = self.epoch.is_some_and(|it| self.reported_offset < it && it <= applied);
         let has_news = has_caught_up || self.phase > self.reported_phase.max(Phase::Loading);
@@ -205,7 +208,7 @@ impl Membership {
             broker_id: self.registration.broker_id,
             broker_epoch,
             current_metadata_offset: applied,
-            want_fence: self.phase < Phase::Running,
+            want_fence: self.phase < Phase::Running || self.stands_aside,
             want_shut_down: self.phase == Phase::ShuttingDown,
             log_ends: self.wanted_log_ends(image),
             ..BrokerHeartbeatRequest::default()

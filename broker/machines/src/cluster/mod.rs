@@ -6,6 +6,7 @@ pub mod availability;
 pub mod changes;
 pub mod directories;
 pub mod fair_queue;
+pub mod fitness;
 pub mod holds;
 pub mod isr_changes;
 pub mod membership;

@@ -17,6 +17,7 @@ use ringlog_wire::batch::Batch;
 use ringlog_wire::error::ErrorCode;
 
 use super::{FetchPosition, Partition, State};
+use crate::cluster::directories::DIRECTORY_LOST;
 use crate::metadata::{BrokerImage, PartitionImage};
 
 /// An offset or broker epoch of a follower that has not fetched in this leader epoch.
@@ -45,6 +46,9 @@ pub struct Replica {
     /// Whether the follower keeps up but is not in the ISR yet. The high watermark waits for such a
     /// follower, which could otherwise never reach the high watermark under a steady load.
     is_joining: bool,
+    /// Whether its broker has reported the replica as lost. It may not join the ISR then, although
+    /// it keeps up for as long as there is nothing to write.
+    is_lost: bool,
     /// When the follower last had all of the leader's records.
     caught_up_ms: Option<i64>,
     /// An earlier time, and the leader's durable offset at that time, which the follower has yet to
@@ -61,6 +65,7 @@ impl Replica {
             log_start: UNKNOWN,
             broker_epoch: UNKNOWN,
             is_joining: false,
+            is_lost: false,
             caught_up_ms: None,
             goal: None,
         }
@@ -79,9 +84,13 @@ impl Replica {
             let reached = self.goal.replace((now_ms, leader_end));
             self.caught_up_ms = self.caught_up_ms.max(reached.map(|(then_ms, _)| then_ms));
         }
-        self.is_joining = !self.is_in_sync && fetch.is_eligible() && self.keeps_up(now_ms);
+        self.is_joining = self.may_join(fetch) && self.keeps_up(now_ms);
         (self.durable_offset, self.log_start) = (offset, log_start);
         self.broker_epoch = fetch.broker_epoch;
+    }
+
+    fn may_join(&self, fetch: &FollowerFetch<'_>) -> bool {
+        !self.is_in_sync && !self.is_lost && fetch.is_eligible()
     }
 
     fn keeps_up(&self, now_ms: i64) -> bool {
@@ -171,7 +180,9 @@ impl Leader {
             let known = self.followers.iter().find(|follower| follower.id == id);
             // A follower that has left the ISR may return with fewer records, so forget its offset.
             let known = known.filter(|known| is_in_sync || !known.is_in_sync);
-            Replica { is_in_sync, ..known.copied().unwrap_or(Replica::new(id)) }
+            let mut directories = metadata.replicas.iter().zip(&metadata.directories);
+            let is_lost = directories.any(|it| it == (&id, &DIRECTORY_LOST));
+            Replica { is_in_sync, is_lost, ..known.copied().unwrap_or(Replica::new(id)) }
         };
         let followers = metadata.replicas.iter().filter(|id| **id != metadata.leader);
         self.followers = followers.map(replica).collect();
@@ -308,7 +319,7 @@ impl<M: Memory> Partition<M> {
         }
         follower.fetched(now_ms, fetch, self.log.durable_offset());
         let has_all_committed = offset >= self.high_watermark.max(leader.start_offset);
-        if !follower.is_in_sync && has_all_committed && fetch.is_eligible() {
+        if has_all_committed && follower.may_join(fetch) {
             follower.caught_up_ms = Some(now_ms);
             leader.propose(|it| it.is_in_sync || it.id == fetch.replica_id);
         }

@@ -2,9 +2,10 @@
 
 use std::io;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ringlog_machines::cluster::throttle::Throttle;
+use ringlog_machines::metadata::Image;
 use ringlog_machines::metadata::placement::Placement;
 use ringlog_machines::partition::{IsrChange, TopicPartition};
 use ringlog_machines::slab::Key;
@@ -13,6 +14,7 @@ use ringlog_wire::api::broker_heartbeat::LogEnd;
 
 use crate::api::outcome::Wrapped;
 use crate::config::cluster::ClusterConfig;
+use crate::node::disk::space::DiskSpace;
 use crate::node::message::Message;
 use crate::node::own_controller::{BrokerMessage, OwnController};
 use crate::node::peers::resolver::Resolver;
@@ -37,11 +39,14 @@ pub enum Control {
     Serve {
         shards: Remote<Message>,
         offline: Arc<Offline>,
+        space: Arc<DiskSpace>,
         is_intact: bool,
         on_ready: Box<dyn FnOnce() + Send>,
     },
     /// A shard has applied the last delta.
     DeltaApplied,
+    /// The shard with this number, or the probe of the disk, gets its writes done.
+    Pulse(usize),
     /// A leader proposes a new ISR.
     ChangeIsr(TopicPartition, IsrChange),
     /// Where a log ends whose partition has no leader.
@@ -68,6 +73,7 @@ pub struct Cluster {
     pub follower_throttle: Throttle,
     control: OnceLock<Remote<Control>>,
     broker_epoch: AtomicI64,
+    stalled_image: Mutex<Option<Arc<Image>>>,
 }
 
 impl Cluster {
@@ -84,6 +90,7 @@ impl Cluster {
             follower_throttle: Throttle::default(),
             control: OnceLock::new(),
             broker_epoch: AtomicI64::new(-1),
+            stalled_image: Mutex::default(),
         }
     }
 
@@ -107,6 +114,11 @@ impl Cluster {
     /// The epoch under which this broker fetches, while it is registered.
     pub fn broker_epoch(&self) -> Option<i64> {
         Some(self.broker_epoch.load(Ordering::Relaxed)).filter(|epoch| *epoch >= 0)
+    }
+
+    /// The newest metadata, while the broker is stalled. Its shards may get no deltas then.
+    pub fn stalled_image(&self) -> MutexGuard<'_, Option<Arc<Image>>> {
+        self.stalled_image.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn set_broker_epoch(&self, epoch: Option<i64>) {

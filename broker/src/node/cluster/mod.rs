@@ -8,6 +8,7 @@ pub mod handle;
 mod quorum;
 mod requests;
 mod surveyor;
+mod watchdog;
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_machines::cluster::admission::{self, Applicant};
 use ringlog_machines::cluster::directories::Directories;
+use ringlog_machines::cluster::fitness::Fitness;
 use ringlog_machines::cluster::membership::{Membership, Phase, Request};
 use ringlog_machines::cluster::survey::Answers;
 use ringlog_machines::metadata::{Delta, DeltaQueue, Image};
@@ -32,14 +34,16 @@ use self::forwarding::Forwarding;
 use self::quorum::Quorum;
 use self::requests::Requests;
 use self::surveyor::Surveyor;
+use self::watchdog::Watchdog;
 use crate::api::outcome::Failure;
 use crate::node::change_log::log_brokers;
 use crate::node::cluster::handle::{Cluster, Control, ControlCore};
 use crate::node::context::TICK;
+use crate::node::disk::space::DiskSpace;
 use crate::node::message::Message;
 use crate::node::own_controller::BrokerMessage;
 use crate::node::peers::link::Link;
-use crate::offline::Offline;
+use crate::offline::{Cause, Offline};
 use crate::planted::Bug;
 use crate::status::SharedStatus;
 
@@ -78,6 +82,7 @@ pub struct ControlStart {
 struct Shards {
     remote: Remote<Message>,
     offline: Arc<Offline>,
+    space: Arc<DiskSpace>,
     /// Present until the shards serve clients.
     on_ready: Option<Box<dyn FnOnce() + Send>>,
     /// The offset of the first image in which the broker was unfenced.
@@ -123,6 +128,7 @@ pub struct ControlThread {
     forwarding: Forwarding,
     directories: Directories,
     surveyor: Surveyor,
+    watchdog: Watchdog,
     /// The newest committed metadata.
     image: Arc<Image>,
     /// The deltas since the image with which the logs were opened.
@@ -149,6 +155,7 @@ impl ControlThread {
         ControlThread {
             quorum,
             surveyor: Surveyor::new(node_id, start.data.clone(), start.answers.clone()),
+            watchdog: Watchdog::new(node_id, start.shards),
             start,
             membership,
             heartbeats: Link::to_controller("heartbeats", node_id),
@@ -182,6 +189,7 @@ impl ControlThread {
         self.links().into_iter().for_each(|link| link.set_address(core, active.clone()));
         let Some(delta) = delta else { return Ok(()) };
         self.image = Arc::clone(&delta.new);
+        self.watchdog.has_news |= self.watchdog.fitness.problem().is_some();
         // Do not log the old changes that a starting broker catches up with.
         if self.deltas.is_some() {
             log_brokers(&delta, self.start.node_id, self.stop_at.is_some());
@@ -270,6 +278,35 @@ impl ControlThread {
         core.now() + Duration::from_millis(wait_ms as u64)
     }
 
+    /// Finds the replicas that this broker has to give up or may take back.
+    fn poll_replicas(&mut self, core: &mut ControlCore, is_tick: bool) {
+        let Some(shards) = &self.shards else { return };
+        let (image, start, watchdog) = (&self.image, &self.start, &mut self.watchdog);
+        if !std::mem::take(&mut watchdog.has_news) && !is_tick {
+            return;
+        }
+        let offline = shards.offline.all();
+        if is_tick && shards.on_ready.is_none() && !shards.are_stopping {
+            let is_full =
+                shards.space.is_full() || offline.values().any(|it| *it == Cause::DiskFull);
+            watchdog.tick(core, &start.data, image, is_full);
+            shards.offline.set_fitness(watchdog.fitness);
+            start.status.lock().fitness = watchdog.fitness;
+        }
+        let (is_stalled, fit_brokers) =
+            (watchdog.fitness == Fitness::Stalled, watchdog.fit_brokers());
+        *start.cluster.stalled_image() = is_stalled.then(|| Arc::clone(image));
+        // Clients and new partitions avoid a fenced broker, but it can lead nothing.
+        let mut partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
+        self.membership.stands_aside = is_stalled
+            && (self.membership.stands_aside || !fit_brokers.is_empty())
+            && !partitions.any(|it| it.isr.contains(&start.node_id));
+        self.directories.set_fitness(image, watchdog.fitness, fit_brokers);
+        offline.keys().for_each(|of| self.directories.watch(*of));
+        let is_offline = |of| offline.contains_key(&of);
+        self.requests.directories = self.directories.missing(core.steady_ms(), image, is_offline);
+    }
+
     /// The part of a turn that needs the shards.
     fn poll_serving(&mut self, core: &mut ControlCore, is_tick: bool) {
         let (applied_offset, outage) = (self.applied_offset(), self.outage());
@@ -282,13 +319,6 @@ impl ControlThread {
             shards.broadcast(|| Message::Holds(Arc::clone(&holds)));
         }
         shards.begin_serving(&self.image, self.membership.is_unfenced(&self.image), applied_offset);
-        if is_tick {
-            let offline = shards.offline.all();
-            offline.keys().for_each(|of| self.directories.watch(*of));
-            let is_offline = |of| offline.contains_key(&of);
-            self.requests.directories =
-                self.directories.missing(core.steady_ms(), &self.image, is_offline);
-        }
         if let Some(epoch) = self.membership.epoch() {
             self.requests.poll(core, &cluster.resolver, self.start.node_id, epoch);
         }
@@ -357,6 +387,7 @@ impl Service for ControlThread {
                 self.failure = self.heartbeat_received(core, bytes).err()
             }
             _ if self.surveyor.link.owns(conn) => self.surveyor.received(core, bytes),
+            _ if self.watchdog.owns(conn) => self.watchdog.received(core, conn, bytes),
             Some(shards) if self.requests.link.owns(conn) => {
                 self.requests.received(core, &shards.remote, &self.start.cluster.placement, bytes)
             }
@@ -371,6 +402,9 @@ impl Service for ControlThread {
         if self.surveyor.link.owns(conn) {
             return drop(self.surveyor.link.closed(core.now(), why));
         }
+        if self.watchdog.owns(conn) {
+            return self.watchdog.closed(core, conn, why);
+        }
         // What was in flight on the other links is still queued, and is sent again.
         let link = self.links().into_iter().find(|link| link.owns(conn));
         match link {
@@ -383,10 +417,16 @@ impl Service for ControlThread {
 
     fn message(&mut self, core: &mut ControlCore, _: ShardId, message: Control) {
         match (message, &self.shards) {
-            (Control::Serve { shards: remote, offline, is_intact, on_ready }, _) => {
+            (Control::Serve { shards: remote, offline, space, is_intact, on_ready }, _) => {
                 let (on_ready, unfenced_offset) = (Some(on_ready), None);
-                let shards =
-                    Shards { remote, offline, on_ready, unfenced_offset, are_stopping: false };
+                let shards = Shards {
+                    remote,
+                    offline,
+                    space,
+                    on_ready,
+                    unfenced_offset,
+                    are_stopping: false,
+                };
                 (self.shards, self.next_tick) = (Some(shards), None);
                 if self.membership.loaded(is_intact) {
                     tracing::warn!(
@@ -403,6 +443,7 @@ impl Service for ControlThread {
             (Control::DeltaApplied, _) => {
                 self.unsent = self.deltas.as_mut().and_then(DeltaQueue::shard_applied);
             }
+            (Control::Pulse(source), _) => self.watchdog.pulse(source),
             (Control::ChangeIsr(of, change), _) => self.requests.isr_changes.propose(of, change),
             (Control::LogEnd(end), _) => self.membership.note_log_end(end),
             (Control::WantProducerIds(shard), _) => self.requests.wanting_ids.push_back(shard),
@@ -446,11 +487,14 @@ impl Service for ControlThread {
             self.next_tick = Some(now + TICK);
         }
         self.quorum.poll(core, &self.start.cluster.resolver);
+        self.poll_replicas(core, is_tick);
+        self.watchdog.poll(core, &self.start.cluster, &self.image);
         self.poll_serving(core, is_tick);
         let own = [Some(self.poll_membership(core)), self.quorum.deadline(), self.next_tick];
         let own =
             own.into_iter().chain([self.surveyor.link.deadline(), self.forwarding.deadline()]);
         let deadlines = self.links().map(|link| link.deadline()).into_iter().chain(own);
+        let deadlines = deadlines.chain(self.watchdog.links().map(Link::deadline));
         core.wake_at(deadlines.flatten().filter(|at| *at > now).min());
     }
 }

@@ -8,5 +8,6 @@ pub mod flushes;
 pub mod lifecycle;
 pub mod outages;
 pub mod producers;
+pub mod pulse;
 pub mod retention;
 pub mod table;

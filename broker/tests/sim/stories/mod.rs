@@ -18,6 +18,7 @@ mod deadlines;
 mod fetching;
 mod files;
 mod gate;
+pub mod handover;
 mod health;
 mod links;
 mod listeners;

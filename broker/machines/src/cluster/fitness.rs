@@ -1,0 +1,84 @@
+//! Judges whether this broker can write.
+//!
+//! Each shard sends a *pulse* once a second unless one of its logs waits for the disk, and so does a
+//! probe of the disk. Silence is counted in the ticks of the control thread and not in time, so a
+//! pause of the whole process counts as one tick.
+
+/// After this many ticks without a pulse, the broker does not offer to take over partitions. That is
+/// well before [`STALLED_TICKS`], so brokers that stall together know of each other.
+const DOUBTFUL_TICKS: u32 = 3;
+/// After this many ticks without a pulse, the broker is stalled.
+const STALLED_TICKS: u32 = 6;
+/// After this many ticks without space, the disk counts as full. Retention may help before that.
+const FULL_TICKS: u32 = 4;
+/// After this many ticks without a symptom, the broker is fit again.
+const RECOVERY_TICKS: u32 = 5;
+
+/// Whether a broker can write. The numbers are those in a DescribeLogDirs response.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fitness {
+    /// It can write.
+    #[default]
+    Fit = 0,
+    /// It has had a symptom lately. It neither gives up partitions nor takes any back.
+    Doubtful = 1,
+    /// Its disk has no space or no inodes left.
+    Full = 2,
+    /// Its disk or one of its shards does not answer.
+    Stalled = 3,
+}
+
+impl Fitness {
+    /// The fitness with this number. An unknown number is doubtful.
+    pub fn of_code(code: i8) -> Fitness {
+        let mut known = [Fitness::Fit, Fitness::Full, Fitness::Stalled].into_iter();
+        known.find(|it| *it as i8 == code).unwrap_or(Fitness::Doubtful)
+    }
+
+    /// Why the broker cannot write, if it cannot.
+    pub fn problem(self) -> Option<&'static str> {
+        match self {
+            Fitness::Fit | Fitness::Doubtful => None,
+            Fitness::Full => Some("its disk has no space or no inodes left"),
+            Fitness::Stalled => Some("its writes do not complete, or one of its shards is stuck"),
+        }
+    }
+}
+
+/// Counts for how long each symptom has lasted.
+pub struct Symptoms {
+    /// For each source of pulses, the ticks since its last one.
+    silent_ticks: Vec<u32>,
+    full_ticks: u32,
+    /// How many more ticks must pass without a symptom.
+    recovery_ticks: u32,
+}
+
+impl Symptoms {
+    /// A fit broker with this many sources of pulses.
+    pub fn new(sources: usize) -> Symptoms {
+        Symptoms { silent_ticks: vec![0; sources], full_ticks: 0, recovery_ticks: 0 }
+    }
+
+    /// Takes a pulse.
+    pub fn pulse(&mut self, source: usize) {
+        self.silent_ticks[source] = 0;
+    }
+
+    /// Judges the broker. Call it once a second.
+    pub fn tick(&mut self, is_full: bool) -> Fitness {
+        self.silent_ticks.iter_mut().for_each(|ticks| *ticks += 1);
+        self.full_ticks = if is_full { self.full_ticks + 1 } else { 0 };
+        let silent_ticks = self.silent_ticks.iter().copied().max().unwrap_or(0);
+        self.recovery_ticks = match is_full || silent_ticks >= DOUBTFUL_TICKS {
+            true => RECOVERY_TICKS,
+            false => self.recovery_ticks.saturating_sub(1),
+        };
+        match self.recovery_ticks {
+            0 => Fitness::Fit,
+            _ if silent_ticks >= STALLED_TICKS => Fitness::Stalled,
+            _ if self.full_ticks >= FULL_TICKS => Fitness::Full,
+            _ => Fitness::Doubtful,
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! A broker that cannot write hands its partitions to brokers that can.
+
+use std::time::Duration;
+
+use ringlog_broker::http::health::health;
+use ringlog_shard::sim::{self, DiskFault, Machine};
+use ringlog_wire::ErrorCode;
+
+use super::health::{assert_problems, survey};
+use super::records::record;
+use super::{Setup, Story, seconds, tell};
+
+type Strike = fn(Machine, Duration);
+
+/// The ways in which a broker becomes unable to write, each with words from its `/health`.
+pub const FAULTS: [(Strike, &str); 4] = [
+    (Machine::stall_disk, "writes do not complete"),
+    (Machine::stall_last_shard, "writes do not complete"),
+    (|machine, span| machine.fill_disk(10 << 20, span), "disk full"),
+    (|machine, span| machine.fail_disk(DiskFault::NoSpace, 100, span), "disk full"),
+];
+
+async fn create(story: &Story, topic: &str, replicas: &[i32]) {
+    story.create_topic(topic, 4, replicas, &[]);
+    story.produce(topic, "first").await;
+}
+
+#[test]
+fn a_broker_that_cannot_write_leaves_once_and_returns_by_itself() {
+    for (strike, reason) in FAULTS {
+        tell(Setup::DEFAULT, async move |story| {
+            create(&story, "led", &[1, 2, 3]).await;
+            create(&story, "followed", &[2, 1, 3]).await;
+            create(&story, "alone", &[1]).await;
+            strike(story.broker(1).machine, seconds(25));
+            sim::sleep(seconds(8)).await;
+            assert_eq!(story.leader("led"), 2, "{reason}");
+            assert!(story.produce("followed", "second").await < seconds(1));
+            let answer = health(&survey(&story, 1).await).line();
+            assert!(answer.contains(reason), "{answer}");
+
+            let idle = story.partitions("led");
+            sim::sleep(seconds(15)).await;
+            assert_eq!(story.partitions("led"), idle);
+            assert!(idle.iter().all(|it| it.isr == [2, 3]));
+
+            story.wait_for_isr("led", &[1, 2, 3]).await;
+            story.wait_for_isr("followed", &[1, 2, 3]).await;
+            story.elect("followed", 1);
+            sim::sleep(seconds(1)).await;
+            assert_eq!(story.leader("followed"), 1);
+            assert_eq!(story.consume("followed", 0).await, ["first", "second"]);
+            assert!(story.partitions("alone").iter().all(|it| it.partition_epoch == 0));
+            assert_problems(&story, 1, &[]).await;
+        });
+    }
+}
+
+#[test]
+fn nothing_moves_when_no_broker_can_write() {
+    for (strike, reason) in FAULTS {
+        tell(Setup::DEFAULT, async move |story| {
+            create(&story, "orders", &[1, 2, 3]).await;
+            let before = story.partitions("orders");
+            for (id, span) in [(1, 15), (2, 13), (3, 12)] {
+                strike(story.broker(id).machine, seconds(span));
+            }
+            story.produce("orders", "second").await;
+            sim::sleep(seconds(25)).await;
+            assert_eq!(story.partitions("orders"), before, "{reason}");
+        });
+    }
+}
+
+#[test]
+fn a_shard_beside_a_stuck_one_stops_leading_although_it_gets_no_metadata() {
+    tell(Setup::DEFAULT, async |story| {
+        create(&story, "orders", &[1, 2, 3]).await;
+        story.broker(1).machine.stall_last_shard(seconds(600));
+        // All later metadata waits until the stuck shard has applied this change.
+        story.create_topic("other", 1, &[2], &[]);
+        sim::sleep(seconds(10)).await;
+        // Only the requests whose connection and partition are on the working shard get an answer.
+        let (answers, codes) = std::sync::mpsc::channel();
+        for attempt in 0..40 {
+            let (story, answers) = (story.clone(), answers.clone());
+            sim::spawn(async move {
+                let batch = record(None, Some("lost"));
+                let codes = story.try_produce(1, ("orders", &[attempt % 4]), 1, &batch).await;
+                answers.send(codes[0]).expect("the story waits");
+            });
+        }
+        sim::sleep(seconds(2)).await;
+        let mut codes: Vec<_> = codes.try_iter().collect();
+        codes.dedup();
+        assert_eq!(codes, [ErrorCode::NotLeaderOrFollower]);
+        assert!(!story.cluster.serves(story.broker(1)), "clients are not sent to it any more");
+    });
+}
+
+#[test]
+fn a_full_broker_serves_reads_again_when_its_successor_dies() {
+    tell(Setup { brokers: 2, ..Setup::DEFAULT }, async |story| {
+        create(&story, "orders", &[1, 2]).await;
+        story.broker(1).machine.fill_disk(10 << 20, seconds(600));
+        story.wait_for_isr("orders", &[2]).await;
+        story.kill(2);
+        story.wait_for_isr("orders", &[1]).await;
+        assert_eq!(story.consume("orders", 0).await, ["first"]);
+    });
+}
