@@ -221,13 +221,17 @@ fn a_clean_stop_leaves_what_kafka_understands() {
         "ringlog.producers",
         "ringlog.properties",
         "ringlog.reserve",
+        "ringlog.spare",
     ];
     let partition = ["leader-epoch-checkpoint", "partition.metadata"];
     let endings = [".log", ".index", ".timeindex", ".snapshot", ".checkpoint"];
     for (name, size) in dir.files() {
         let known = match name.split_once('/') {
             None => root.contains(&name.as_str()),
-            Some(("__cluster_metadata-0", "quorum-state" | "ringlog.flushed")) => true,
+            Some((
+                "__cluster_metadata-0",
+                "quorum-state" | "ringlog.flushed" | "ringlog.spare",
+            )) => true,
             Some((_, file)) => {
                 partition.contains(&file) || endings.iter().any(|end| file.ends_with(end))
             }

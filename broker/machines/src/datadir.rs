@@ -9,6 +9,7 @@
 //!                         state=restoring                `ringlog restore` has not ended
 //! ringlog.producers       what a clean stop knew of idempotent producers beyond Kafka's snapshots
 //! ringlog.reserve         no content: disk space to give up when the volume is full
+//! ringlog.spare           any content: an inode to use when the volume has none left
 //! ringlog.survey          in a cluster: the retention settings that other brokers have told
 //! ```
 //!
@@ -51,6 +52,9 @@ pub const RINGLOG_PROPERTIES: &str = "ringlog.properties";
 pub const PRODUCER_HISTORIES: &str = "ringlog.producers";
 /// The private file that holds disk space in reserve; see [`crate::space`].
 pub const RESERVE: &str = "ringlog.reserve";
+/// The private file whose inode lets the other files of its directory be replaced when the volume
+/// has no inodes left. The root and the metadata log each have one.
+pub const SPARE: &str = "ringlog.spare";
 /// A directory at the root of every ext4 file system; it is ignored.
 pub const LOST_AND_FOUND: &str = "lost+found";
 /// The version of the directory's layout that this build reads and writes.

@@ -15,7 +15,8 @@
 //! | `load`, `store` | Read and write the files of the metadata log. |
 //!
 //! Invariant: after a failed write the controller takes no further part until it is restarted. The
-//! broker of the same process goes on with the other controllers.
+//! broker of the same process goes on with the other controllers. A write that only lacks space,
+//! inodes or file descriptors is repeated instead, and the quorum treats it like a slow disk.
 
 pub mod founding;
 mod inbound;
@@ -197,16 +198,11 @@ impl ControllerThread {
     }
 
     fn written(&mut self, core: &mut ControllerCore, result: io::Result<()>) {
-        use io::ErrorKind::{QuotaExceeded, StorageFull};
         self.is_writing = false;
         let was_interrupted = self.interruption.take().is_some();
-        // A voter with a full disk leaves the work to the others, if there are any.
-        let waits_for_space = |error: &io::Error| {
-            matches!(error.kind(), StorageFull | QuotaExceeded) && self.node.quorum.is_only_voter()
-        };
         match result {
             Ok(()) => self.node.quorum.disk_done(core.steady_ms()),
-            Err(error) if is_out_of_descriptors(&error) || waits_for_space(&error) => {
+            Err(error) if is_out_of_descriptors(&error) || store::is_out_of_space(&error) => {
                 if !was_interrupted {
                     tracing::warn!(%error, "the metadata log cannot be written: retrying");
                 }

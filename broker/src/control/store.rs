@@ -12,7 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ringlog_machines::datadir::METADATA_DIR;
+use ringlog_machines::datadir::{METADATA_DIR, SPARE};
 use ringlog_machines::metadata::snapshot::{self, SnapshotId};
 use ringlog_machines::metadata::snapshot_schedule::{SnapshotFile, SnapshotSchedule};
 use ringlog_machines::metadata::{Image, Position};
@@ -122,6 +122,10 @@ impl Store {
         if self.marked_epoch != Some(flushed.epoch) {
             self.replace_mark(flushed)?;
         }
+        if self.open_mark.is_none() {
+            // The next epoch tries again.
+            let _ = self.data.open_buffered(path(SPARE), OpenMode::Create);
+        }
         let file = open(&self.data, &mut self.open_mark, path(FLUSHED_FILE))?;
         self.space.with_reserve(|| file.write_at(0, &render_flushed(flushed)))
     }
@@ -134,7 +138,7 @@ impl Store {
     }
 
     fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
-        self.space.with_reserve(|| self.data.replace(path(name), bytes))
+        self.space.with_reserve(|| self.data.replace_with_spare(path(name), bytes, SPARE))
     }
 
     fn last(&mut self) -> &mut (i64, u64) {
@@ -156,7 +160,18 @@ impl Store {
             (count, end_offset, self.rolling.is_due) = (count + 1, entry.last.offset + 1, false);
         }
         if count == 0 {
-            return self.add_segment(self.end_offset).map(|()| 0);
+            match (self.add_segment(end_offset), &ops[0]) {
+                // Without a free inode the segment grows on, so that a topic can still be deleted.
+                (Err(error), DiskOp::Append(entry))
+                    if is_out_of_space(&error)
+                        && !self.data.exists(segment_path(end_offset))? =>
+                {
+                    // A crash must not bring back the file of an earlier attempt.
+                    self.data.sync_dir(METADATA_DIR)?;
+                    (bytes, count, end_offset) = (entry.bytes.to_vec(), 1, entry.last.offset + 1);
+                }
+                (added, _) => return added.map(|()| 0),
+            }
         }
         let file = open(&self.data, &mut self.open_segment, segment_path(base_offset))?;
         self.space.with_reserve(|| file.write_at(size, &bytes))?;
@@ -172,7 +187,9 @@ impl Store {
         // If this fails halfway, no batch may go behind `base_offset` in the previous segment.
         (self.rolling.is_due, self.open_segment) = (true, None);
         let create = || self.data.open_buffered(segment_path(base_offset), OpenMode::Create);
-        let file = self.space.with_reserve(create)?;
+        // The reserve has no inodes to give, so it is used only if there is no other segment.
+        let file =
+            if self.segments.is_empty() { self.space.with_reserve(create) } else { create() }?;
         if let Err(error) = self.data.sync_dir(METADATA_DIR) {
             // The next attempt must create the file anew, and may choose another offset.
             return self.data.remove(segment_path(base_offset)).and(Err(error));
@@ -285,6 +302,11 @@ impl Store {
         }
         Ok(())
     }
+}
+
+/// Whether the volume has no blocks or no inodes left for this process.
+pub(super) fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Returns the file in `slot`, after opening it there if the slot is empty.

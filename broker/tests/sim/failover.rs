@@ -1,6 +1,8 @@
 //! Written scenarios on a simulated cluster of Ringlog's own controllers, with default settings.
 //! Their times are simulated, so they do not depend on the speed of this machine.
 
+mod disks;
+
 use std::rc::Rc;
 use std::time::Duration;
 

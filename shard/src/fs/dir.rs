@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Mutex;
 
-use rustix::fs::{Advice, FlockOperation};
+use rustix::fs::{Advice, CWD, FlockOperation, RenameFlags};
 
 use super::{File, OpenMode};
 use crate::seam::simulated;
@@ -215,6 +215,35 @@ impl DataDir {
         sync_dir(path.parent().unwrap_or(&self.0))
     }
 
+    /// Like [`DataDir::replace`], but also works on a volume without free inodes if the file's
+    /// directory has a file named `spare`. That file then gets the bytes, and the two swap their
+    /// names. Only one thread at a time may use a spare.
+    pub fn replace_with_spare(
+        &self,
+        path: impl AsRef<Path>,
+        bytes: &[u8],
+        spare: &str,
+    ) -> io::Result<()> {
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        let error = match self.replace(&path, bytes) {
+            Err(error) if matches!(error.kind(), QuotaExceeded | StorageFull) => error,
+            result => return result,
+        };
+        let path = self.path(path);
+        let (dir, spare) = (path.parent().unwrap_or(&self.0), path.with_file_name(spare));
+        // Until an earlier swap is durable, a crash could give the spare its old name back.
+        sync_dir(dir)?;
+        let swap = || {
+            let file = File::open_buffered(&spare, OpenMode::Write)?;
+            file.write_at(0, bytes)?;
+            file.set_size(bytes.len() as u64)?;
+            file.sync_all()?;
+            exchange(&spare, &path)
+        };
+        swap().map_err(|_| error)?;
+        sync_dir(dir)
+    }
+
     /// Sets a file's modification time, in milliseconds since 1970.
     pub fn set_modified(&self, path: impl AsRef<Path>, modified_ms: i64) -> io::Result<()> {
         simulated!(Ok(()));
@@ -324,6 +353,11 @@ fn create_dir_all(path: &Path) -> io::Result<()> {
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     simulated!(sim::disk::with(|disk| disk.rename(from, to)));
     fs::rename(from, to)
+}
+
+fn exchange(one: &Path, other: &Path) -> io::Result<()> {
+    simulated!(sim::disk::with(|disk| disk.exchange(one, other)));
+    Ok(rustix::fs::renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)?)
 }
 
 fn remove_file(path: &Path) -> io::Result<()> {

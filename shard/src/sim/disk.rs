@@ -27,9 +27,15 @@ pub enum DiskFault {
     Directory,
     /// ENOSPC from writing, allocating and creating.
     NoSpace,
+    /// ENOSPC from creating files and directories only.
+    NoInodes,
     /// EMFILE from opening files and directories, accepting and connecting.
     NoDescriptors,
 }
+
+/// The faults that keep a file or a directory from being created.
+const CREATION_FAULTS: &[DiskFault] =
+    &[DiskFault::Directory, DiskFault::NoSpace, DiskFault::NoInodes];
 
 /// A file that a simulated process has opened.
 #[derive(Clone, Copy, Debug)]
@@ -123,7 +129,7 @@ impl Disk {
         tracing::trace!(?fault, "the operation fails");
         self.errors += 1;
         error(match fault {
-            DiskFault::NoSpace => libc::ENOSPC,
+            DiskFault::NoSpace | DiskFault::NoInodes => libc::ENOSPC,
             DiskFault::NoDescriptors => libc::EMFILE,
             _ => libc::EIO,
         })
@@ -231,7 +237,7 @@ impl Disk {
                 Some(Inode::Dir(inner)) => inner,
                 Some(Inode::File(_)) => return error(libc::EEXIST),
                 None => {
-                    self.begin_change(&[DiskFault::Directory, DiskFault::NoSpace])?;
+                    self.begin_change(CREATION_FAULTS)?;
                     let inner = self.dirs.len();
                     self.dirs.push(DirNode::default());
                     self.dirs[dir].change(&[(name, Some(Inode::Dir(inner)))]);
@@ -260,6 +266,15 @@ impl Disk {
             self.dirs[source].change(&[(old, None)]);
             self.dirs[target].change(&[(new, Some(inode))]);
         }
+        Ok(())
+    }
+
+    /// Swaps the names of two files in the same directory.
+    pub(crate) fn exchange(&mut self, one: &Path, other: &Path) -> io::Result<()> {
+        let ((dir, first), (_, second)) = (self.locate(one)?, self.locate(other)?);
+        let swapped = [(first, Some(self.find(other)?)), (second, Some(self.find(one)?))];
+        self.begin_change(&[DiskFault::Directory])?;
+        self.dirs[dir].change(&swapped);
         Ok(())
     }
 
@@ -322,7 +337,7 @@ impl Disk {
             (Some(Inode::File(index)), _) => index,
             (None, OpenMode::Read | OpenMode::Write) => return error(libc::ENOENT),
             (None, OpenMode::Create | OpenMode::CreateNew) => {
-                self.begin_change(&[DiskFault::Directory, DiskFault::NoSpace])?;
+                self.begin_change(CREATION_FAULTS)?;
                 self.dirs[dir].change(&[(name, Some(Inode::File(self.files.len())))]);
                 self.files.push(FileNode::default());
                 self.files.len() - 1

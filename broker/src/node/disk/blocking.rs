@@ -4,7 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ringlog_machines::datadir::Step;
+use ringlog_machines::datadir::{SPARE, Step};
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::{DirEntry, Disk, DiskError, DiskErrorKind, deleted_name};
 
@@ -142,7 +142,7 @@ pub fn carry_out(data: &DataDir, step: &Step) -> std::io::Result<()> {
             }
             data.sync_dir("")
         }
-        Step::Replace(path, bytes) => data.replace(path, bytes),
+        Step::Replace(path, bytes) => data.replace_with_spare(path, bytes, SPARE),
         Step::Remove(path) => match data.remove(path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
             removed => removed.and_then(|()| data.sync_dir("")),

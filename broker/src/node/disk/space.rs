@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use ringlog_machines::datadir::RESERVE;
+use ringlog_machines::datadir::{RESERVE, SPARE};
 use ringlog_machines::slab::Key;
 use ringlog_machines::space::Usage;
 use ringlog_shard::fs::{DataDir, OpenMode};
@@ -84,6 +84,10 @@ impl DiskSpace {
         if let Some(usage) = self.usage().filter(|it| it.reserve_wanted() != it.reserved) {
             // The next measurement tries again; the metrics show a reserve that is too small.
             let _ = self.resize_reserve(usage.reserve_wanted());
+        }
+        if !self.data.exists(SPARE).unwrap_or(true) {
+            // The next measurement tries again.
+            let _ = self.data.open_buffered(SPARE, OpenMode::Create);
         }
         let settled = self.settled.load(Acquire);
         let unlimited = Usage { total: 0, free: i64::MAX as u64, reserved: 0 };

@@ -167,8 +167,11 @@ async fn assert_refused(story: &Story, id: i32, words: &str) {
     assert!(why.contains(words), "{why}");
     assert_eq!(registration(), registered);
     let now = story.copy_files(id);
-    // The reserve file is empty space and is not flushed, so a power loss may shrink it.
-    let paths = files.keys().chain(now.keys()).filter(|path| *path != "ringlog.reserve");
+    // The reserve and the spare hold no data and are not flushed, so a power loss may change them.
+    let paths = files
+        .keys()
+        .chain(now.keys())
+        .filter(|path| !["ringlog.reserve", "ringlog.spare"].contains(&path.as_str()));
     let changed: Vec<_> = paths.filter(|path| files.get(*path) != now.get(*path)).collect();
     assert!(changed.is_empty(), "the start has changed {changed:?}");
 }
