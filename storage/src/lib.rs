@@ -48,7 +48,7 @@ pub use config::{
 pub use log::{
     AbortedPlan, AbortedSearch, AppendError, Appended, Batches, CHECK_STEP_BYTES, Checked, Cut,
     CutReason, DiskPlan, Expired, FailedOperation, Failure, IndexPlan, Log, LookBack, OpenBatch,
-    OpenError, Piece, ReadError, ReadPlan, RecoveryHint, RecoveryReport, Resume,
+    OpenError, Piece, ReadError, ReadPlan, RecoveryHint, RecoveryReport, Refill, Resume,
     SEALED_INDEXES_MAX, SegmentCheck, TimeAnswer, TimePlan, TimeStep, Truncation, Upload,
     UploadEnd, UploadError,
 };

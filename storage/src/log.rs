@@ -22,6 +22,7 @@ mod compact;
 mod failure;
 mod flush;
 mod follow;
+mod gaps;
 mod look_back;
 mod memory;
 mod open;
@@ -49,6 +50,7 @@ use std::path::{Path, PathBuf};
 
 pub use append::{AppendError, Appended};
 pub use failure::{FailedOperation, Failure};
+pub use gaps::Refill;
 pub use look_back::LookBack;
 pub use open::{Cut, CutReason, OpenError, RecoveryHint, RecoveryReport};
 pub use read::{Batches, DiskPlan, IndexPlan, ReadError, ReadPlan, SEALED_INDEXES_MAX};

@@ -56,6 +56,8 @@ pub enum Requester {
     Consumer(Option<(i32, ListenerId)>),
     /// A follower's node id and broker epoch.
     Follower(i32, i64),
+    /// A broker that repairs its replica. It reads like a consumer, but never waits at a gap.
+    Repairer,
 }
 
 impl Requester {
@@ -73,6 +75,7 @@ impl Requester {
         }
         let requester = match world.config.cluster.selects_by_rack {
             _ if view.version() < 11 => Requester::OldConsumer,
+            _ if view.cluster_id().is_some() => Requester::Repairer,
             true => {
                 let mut brokers = world.image.brokers.values();
                 Requester::Consumer(

@@ -111,6 +111,8 @@ pub enum Event {
     ShareStartFound(Key, OffsetFound),
     /// A read of the log in this slot has found a damaged batch at this offset. The read has ended.
     Damaged(Key, i64, ReadFor),
+    /// A read has found no records before the next segment, which begins at this offset.
+    Gap(ColdRead, i64),
     /// The log in this slot may be damaged, and should be checked.
     Verify(Key),
     /// A damaged segment of the log in this slot was repaired.

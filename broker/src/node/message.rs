@@ -28,7 +28,7 @@ use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::cleaner::{CleanError, Cleaner, Swap, Traffic};
 use ringlog_storage::{
-    AbortedPlan, AbortedSearch, Checked, DiskError, Log, OpenError, Piece, RecoveryReport,
+    AbortedPlan, AbortedSearch, Checked, DiskError, Log, OpenError, Piece, RecoveryReport, Refill,
     SegmentCheck, Upload, UploadError,
 };
 use ringlog_wire::api::envelope::EnvelopeRequest;
@@ -383,6 +383,8 @@ pub enum RepairJob {
     Checked(Result<Checked, DiskError>),
     /// Whether the damage was overwritten.
     Patched(Result<bool, DiskError>),
+    /// The segment that was written into a gap.
+    Refilled(Result<Box<Refill>, DiskError>),
 }
 
 /// The bucket's answer to a request that belongs to no partition.

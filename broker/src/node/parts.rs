@@ -48,7 +48,7 @@ use crate::node::logs::retention::RetentionChecks;
 use crate::node::message::{Answered, Completion, CoordinatorCaller, LinkMessage, Message};
 use crate::node::peers::Peers;
 use crate::node::publish::Publisher;
-use crate::node::replication::{Replication, upkeep};
+use crate::node::replication::{Replication, repair, upkeep};
 use crate::node::shares::Shares;
 use crate::node::tier::{TierParts, downloads};
 use crate::offline::Cause;
@@ -486,6 +486,7 @@ impl Parts {
                         if waits { Ok(Vec::new()) } else { Err(ErrorCode::CorruptMessage) };
                     self.read_done(cx, purpose, slices);
                 }
+                Event::Gap(read, end) => self.gap_found(cx, read, end),
                 Event::Verify(slot) => self.replication.repairs.verify(cx, slot),
                 Event::Repaired(slot) => self.cleaner.repaired(slot),
                 Event::Search(read) => self.search(cx, read),
@@ -503,6 +504,17 @@ impl Parts {
                 }
                 Event::OutOfDescriptors => self.lifecycle.outages.out_of_descriptors(cx.core.now()),
             }
+        }
+    }
+
+    /// Lets a read wait for the records before `end`, or skip them. Another broker's repair always
+    /// skips, or two replicas with the same gap would wait for each other.
+    fn gap_found(&mut self, cx: &mut Context<'_>, read: ColdRead, end: i64) {
+        match read.purpose.range().filter(|_| !self.fetches.is_for_repair(read.purpose)) {
+            Some((from, ..)) if repair::must_fill(cx, read.slot, from..end) => {
+                cx.emit(Event::Damaged(read.slot, end - 1, read.purpose))
+            }
+            _ => self.disk.reader.skip_to(cx, read, end),
         }
     }
 

@@ -23,6 +23,8 @@ pub(super) struct Cleaning {
     pub is_running: bool,
     /// Counts the swaps since the log was opened.
     pub swaps: u64,
+    /// The ends of the gaps that readers may skip although compaction does not explain them.
+    pub accepted_gaps: Vec<i64>,
 }
 
 impl<M: Memory> Log<M> {

@@ -94,6 +94,8 @@ pub struct RecoveryReport {
     pub snapshot: Option<i64>,
     /// `leader-epoch-checkpoint` was rebuilt from the batches.
     pub epochs_rebuilt: bool,
+    /// A segment before the last one is empty, or only its indexes were left.
+    pub may_lack_segment: bool,
 }
 
 impl RecoveryReport {
@@ -324,7 +326,13 @@ impl<M: Memory> Log<M> {
             refuse_old_format(disk, dir.join(file_name(base_offset, "log")), position)?;
         }
         outcome.make_cut(disk, &dir, &listing)?;
-        let (log, report) = Log::assemble(occasion, disk, dir, config, hint, topic_id, outcome)?;
+        let (log, mut report) =
+            Log::assemble(occasion, disk, dir, config, hint, topic_id, outcome)?;
+        let mut orphans = listing.strays.iter().filter_map(|name| parse_name(name, "index"));
+        let is_lost =
+            |base| (log.local_start..log.end).contains(&base) && log.is_gap_suspect(base + 1);
+        report.may_lack_segment =
+            orphans.any(is_lost) || (0..log.segments.len()).any(|it| log.is_emptied(it));
         for name in &listing.strays {
             let path = log.dir.join(name);
             // A temporary file from a crash is already gone if recovery rewrote its target.

@@ -16,7 +16,7 @@ use ringlog_wire::batch::BatchHeader;
 use super::Log;
 use super::walk::{Found, TailWalk, damage, look};
 use crate::index::SegmentIndexes;
-use crate::ops::{Chunk, FileId, Memory};
+use crate::ops::{BLOCK_BYTES, Chunk, FileId, Memory};
 use crate::segment::{Indexes, Segment, decode_indexes, file_name};
 use crate::tail::{block_ceil, block_floor};
 
@@ -95,7 +95,8 @@ pub enum ReadError {
     },
     /// The bytes do not contain the requested batch. Read this range instead.
     NeedMore(DiskPlan),
-    /// Compaction has removed the rest of this segment. Read again where the next one begins.
+    /// The rest of this segment has no records. Read again where the next one begins, unless
+    /// [`Log::is_gap_suspect`].
     Continue {
         /// Where the next segment begins.
         from: i64,
@@ -189,7 +190,9 @@ impl<M: Memory> Log<M> {
         }
         // Compaction may leave segments empty.
         let mut later = self.segment_for(from)..self.segments.len();
-        let Some(index) = later.find(|&index| self.segments[index].size > 0) else {
+        let Some(index) =
+            later.find(|&index| self.segments[index].size > 0 || self.is_emptied(index))
+        else {
             return Ok(ReadPlan::Empty);
         };
         let segment = &self.segments[index];
@@ -200,6 +203,11 @@ impl<M: Memory> Log<M> {
                 Some(plan) => Ok(plan),
                 None => self.read(end_offset, upto, bytes_max, min_one),
             };
+        }
+        if segment.size == 0 {
+            // This read ends with `ReadError::Continue`, as at any other gap.
+            let bytes = BLOCK_BYTES as usize;
+            return Ok(ReadPlan::Disk(DiskPlan { bytes, ..self.disk_plan(index, 0, 0) }));
         }
         Ok(match segment.loaded() {
             Some(indexes) => {

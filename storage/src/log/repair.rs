@@ -72,6 +72,12 @@ impl SegmentCheck {
         self.offsets.end
     }
 
+    /// The offsets between the last batch and the next segment, if the check is at such a gap.
+    pub fn gap(&self) -> Option<Range<i64>> {
+        Some(self.offset()..self.offsets.end)
+            .filter(|it| self.position == self.size && !it.is_empty())
+    }
+
     /// Checks about [`CHECK_STEP_BYTES`] more bytes. This blocks.
     ///
     /// # Errors
@@ -180,7 +186,8 @@ impl<M: Memory> Log<M> {
                 u64::from(indexes.offset.lookup_position(entry.saturating_sub(1)).position)
             });
             let position = if position < written.end_position { position } else { 0 };
-            (written.end_position > 0 && written.end_offset > offset).then(|| SegmentCheck {
+            let is_wanted = written.end_position > 0 || self.is_emptied(index);
+            (is_wanted && written.end_offset > offset).then(|| SegmentCheck {
                 file: segment.file,
                 path: self.dir.join(written.path),
                 offsets: segment.base_offset..written.end_offset,

@@ -37,6 +37,8 @@ pub struct Upload {
     /// Where the next batch begins in the file, and the lowest offset that it may have.
     position: u64,
     next_offset: i64,
+    /// See [`Log::is_gap_suspect`].
+    is_gap_suspect: bool,
     chunks: Vec<RemoteChunk>,
     /// By the base offset of this segment, and of the later ones that have aborted transactions.
     aborted: Vec<(i64, Aborted)>,
@@ -72,6 +74,8 @@ pub enum UploadError {
     Disk(PathBuf, DiskError),
     /// A file is damaged.
     Damaged(PathBuf),
+    /// These offsets are missing before the next segment. Another replica may have them.
+    Gap(Range<i64>),
 }
 
 impl std::fmt::Display for UploadError {
@@ -79,6 +83,7 @@ impl std::fmt::Display for UploadError {
         match self {
             UploadError::Disk(path, error) => write!(out, "{}: {error}", path.display()),
             UploadError::Damaged(path) => write!(out, "{} is damaged", path.display()),
+            UploadError::Gap(offsets) => write!(out, "the offsets {offsets:?} are missing"),
         }
     }
 }
@@ -108,6 +113,7 @@ impl<M: Memory> Log<M> {
             segment: segment.base_offset,
             size: segment.size,
             aborted: aborted.collect(),
+            is_gap_suspect: self.is_gap_suspect(offsets.end),
             offsets,
             position: 0,
             next_offset: segment.base_offset,
@@ -137,6 +143,9 @@ impl Upload {
     pub fn step(&mut self, disk: &mut dyn Disk, part_bytes: usize) -> Result<Piece, UploadError> {
         let path = self.dir.join(file_name(self.segment, "log"));
         if self.position == self.size {
+            if self.is_gap_suspect && self.next_offset < self.offsets.end {
+                return Err(UploadError::Gap(self.next_offset..self.offsets.end));
+            }
             return self.end(disk).map(Piece::End);
         }
         let mut bytes = self.read(disk, &path, part_bytes)?;

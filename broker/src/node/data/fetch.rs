@@ -594,6 +594,12 @@ impl Fetches {
         (result, cold)
     }
 
+    /// Whether a read is for another broker's repair.
+    pub fn is_for_repair(&self, purpose: ReadFor) -> bool {
+        let ReadFor::Fetch { request, .. } = purpose else { return false };
+        self.pending.get(request).is_some_and(|it| it.requester == Requester::Repairer)
+    }
+
     /// A read from files, for a fetch, has ended.
     pub fn fetch_read_done(
         &mut self,

@@ -249,15 +249,7 @@ impl DiskReader {
                 read.plan = ReadPlan::Disk(plan);
                 self.start_read(cx, read);
             }
-            ReadError::Continue { from: next } => {
-                if let ReadFor::Fetch { from, .. }
-                | ReadFor::Push { from, .. }
-                | ReadFor::Load { from, .. } = &mut read.purpose
-                {
-                    *from = next;
-                }
-                self.read_again(cx, read);
-            }
+            ReadError::Continue { from } => cx.emit(Event::Gap(read, from)),
             ReadError::Stale => self.read_again(cx, read),
             error => {
                 self.corruptions.report(cx, read.slot, &error);
@@ -269,6 +261,17 @@ impl DiskReader {
                 }
             }
         }
+    }
+
+    /// Continues a read behind a gap, at offset `next`.
+    pub fn skip_to(&mut self, cx: &mut Context<'_>, mut read: ColdRead, next: i64) {
+        if let ReadFor::Fetch { from, .. }
+        | ReadFor::Push { from, .. }
+        | ReadFor::Load { from, .. } = &mut read.purpose
+        {
+            *from = next;
+        }
+        self.read_again(cx, read);
     }
 
     /// Slices with a copy of `bytes`, for what did not fit a read buffer.

@@ -113,6 +113,9 @@ impl Lifecycle {
         let slot = cx.logs.insert(hosted);
         cx.disk.handles.reserve(cx.shared, cx.logs.len());
         lead_or_follow(cx, slot);
+        if report.may_lack_segment {
+            cx.emit(Event::Verify(slot));
+        }
         Ok(())
     }
 

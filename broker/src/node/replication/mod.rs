@@ -19,7 +19,7 @@ pub mod follower;
 pub mod links;
 pub mod pushing;
 mod receiving;
-mod repair;
+pub mod repair;
 pub mod upkeep;
 
 use crate::node::context::Context;

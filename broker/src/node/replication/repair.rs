@@ -5,17 +5,21 @@
 //! damaged bytes. It then checks the whole log in the background, and asks the other replicas to
 //! check theirs. The replica keeps its role meanwhile, and its readers wait.
 //!
+//! A gap between two segments that compaction does not explain is [refilled](Refill)
+//! in the same way. Readers skip it only when all other replicas have said that they lack it too.
+//!
 //! The other replicas are asked with a consumer's Fetch request. So they send only committed
 //! records, and they may be Apache brokers.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::slab::Key;
 use ringlog_shard::{CloseReason, ConnId};
-use ringlog_storage::{CHECK_STEP_BYTES, Checked, DiskError, Log, SegmentCheck};
-use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchTopic, ResponseView};
+use ringlog_storage::{CHECK_STEP_BYTES, Checked, DiskError, Log, Refill, SegmentCheck};
+use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use ringlog_wire::link::{self, Action, Entry, Report};
 
 use crate::node::context::Context;
@@ -65,13 +69,21 @@ struct Task {
     patched: Option<i64>,
 }
 
+/// The batches that another replica has sent.
+struct Fetched {
+    broker: i32,
+    batches: Vec<u8>,
+    /// The producer id and the first offset of their aborted transactions, if they are for a gap.
+    aborted: Vec<(i64, i64)>,
+}
+
 enum Stage {
     /// A helper thread is checking or patching.
     Job,
     /// The replicas in `brokers` are asked for their batches, the last one first.
-    Fetching { brokers: Vec<i32>, copies: Vec<Vec<u8>> },
+    Fetching { brokers: Vec<i32>, copies: Vec<Fetched> },
     /// The patch waits until its segment is sealed and no compaction runs.
-    Sealing { copies: Vec<Vec<u8>> },
+    Sealing { copies: Vec<Fetched> },
 }
 
 /// The repairs of one shard. It runs one task at a time.
@@ -92,6 +104,29 @@ fn repairable<'a>(cx: &'a Context<'_>, slot: Key) -> Option<&'a Log<LogMemory>> 
     let hosted = cx.logs.get(slot).filter(|it| !it.deleted && !cx.world.stopping)?;
     let replicas = &cx.world.image.partition(hosted.of.topic, hosted.of.index)?.replicas;
     Some(&hosted.partition.log).filter(|log| replicas.len() > 1 && !log.is_failed())
+}
+
+/// Whether a reader has to wait at a gap between two segments, because it may be refilled.
+pub fn must_fill(cx: &mut Context<'_>, slot: Key, gap: Range<i64>) -> bool {
+    let is_suspect = cx.logs.get(slot).is_some_and(|it| it.partition.log.is_gap_suspect(gap.end));
+    if is_suspect && other_replicas(cx, slot).is_empty() {
+        give_up(cx, slot, gap);
+        return false;
+    }
+    is_suspect
+}
+
+/// Lets readers skip offsets that no replica has.
+fn give_up(cx: &mut Context<'_>, slot: Key, offsets: Range<i64>) {
+    let Some(log) = cx.logs.get_mut(slot).map(|it| &mut it.partition.log) else { return };
+    log.accept_gap(offsets.end);
+    cx.counters.faults.corrupt_reads += 1;
+    tracing::error!(
+        partition = %log.dir().display(),
+        ?offsets,
+        "no replica has these offsets, so readers skip them. Unless the topic was once compacted, \
+         a segment was lost"
+    );
 }
 
 impl Repairs {
@@ -215,6 +250,9 @@ impl Repairs {
         }
         let stage = match stage {
             Stage::Fetching { brokers, copies } => self.fetch(cx, &task, brokers, copies),
+            Stage::Sealing { copies } if task.check.gap().is_some() => {
+                return self.refill(cx, task, copies);
+            }
             Stage::Sealing { copies } if copies.is_empty() => {
                 return self.fail(cx, task, &"no other replica has sent the damaged batch");
             }
@@ -230,7 +268,7 @@ impl Repairs {
         cx: &mut Context<'_>,
         task: &Task,
         mut brokers: Vec<i32>,
-        copies: Vec<Vec<u8>>,
+        copies: Vec<Fetched>,
     ) -> Stage {
         let link =
             self.link.get_or_insert_with(|| Link::to_broker("repair", cx.shared.config.node_id));
@@ -260,8 +298,16 @@ impl Repairs {
             let (max_wait_ms, min_bytes) = (500, 1);
             // The cluster's id exempts the request from the quotas of consumers.
             let cluster_id = Some(cx.world.image.cluster_id.to_string());
-            let request =
-                FetchRequest { cluster_id, topics, max_wait_ms, min_bytes, ..Default::default() };
+            // Only read_committed lists the aborted transactions, which a new segment needs.
+            let isolation_level = i8::from(task.check.gap().is_some());
+            let request = FetchRequest {
+                cluster_id,
+                isolation_level,
+                topics,
+                max_wait_ms,
+                min_bytes,
+                ..Default::default()
+            };
             link.send(cx.core, &fetch::API, FETCH_TIMEOUT, |_| request);
         } else if link.failures() > failures {
             // The broker's host name is not resolved yet.
@@ -284,11 +330,75 @@ impl Repairs {
             return;
         };
         let Some((task, Stage::Fetching { brokers, copies })) = &mut self.running else { return };
-        brokers.pop();
-        let Ok(view) = ResponseView::parse(response.version, response.body()) else { return };
-        let records = view.topics().flat_map(|it| it.partitions()).next().map(|it| it.records);
-        let shared = records.zip(repairable(cx, task.slot)).map(|(it, log)| log.shared_batches(it));
-        copies.extend(shared.filter(|batches| !batches.is_empty()).map(<[u8]>::to_vec));
+        let (Some(broker), Some(log)) = (brokers.pop(), repairable(cx, task.slot)) else { return };
+        let Ok(response) = FetchResponse::decode(response.version, response.body()) else { return };
+        let Some(data) = response.responses.first().and_then(|it| it.partitions.first()) else {
+            return;
+        };
+        let batches = log.shared_batches(data.records.as_deref().unwrap_or_default()).to_vec();
+        let aborted = data.aborted_transactions.iter().flatten();
+        let aborted = aborted.map(|it| (it.producer_id, it.first_offset)).collect();
+        copies.extend((!batches.is_empty()).then_some(Fetched { broker, batches, aborted }));
+    }
+
+    /// Starts to write the best of `copies` into the task's gap, if the log allows that now.
+    fn refill(&mut self, cx: &mut Context<'_>, task: Task, copies: Vec<Fetched>) {
+        let (gap, others) =
+            (task.check.offset()..task.check.end_offset(), other_replicas(cx, task.slot));
+        let partition = &mut cx.logs.get_mut(task.slot).expect("it is repairable").partition;
+        let plan = |it: &Fetched| partition.log.plan_refill(gap.clone(), &it.batches, &it.aborted);
+        let best = copies.iter().filter_map(plan).min_by_key(|it| it.first_offset());
+        let absent = gap.start..best.as_ref().map_or(gap.end, |it| it.first_offset());
+        let lacks_them = |id: &i32| {
+            // A new follower has nothing to send, and waits at this very gap.
+            let mut followers = partition.followers().iter();
+            followers.any(|it| it.id == *id && (0..=gap.start).contains(&it.durable_offset))
+                || copies.iter().any(|it| it.broker == *id)
+        };
+        if !absent.is_empty() && !others.iter().all(lacks_them) {
+            return self.fail(
+                cx,
+                task,
+                &format_args!("no other replica has sent the missing offsets {absent:?}"),
+            );
+        }
+        if best.is_some() && !partition.log.begin_patch(&task.check) {
+            self.running = Some((task, Stage::Sealing { copies }));
+            return;
+        }
+        if !absent.is_empty() {
+            give_up(cx, task.slot, absent);
+        }
+        let Some(refill) = best else { return self.continue_in_gap(cx, task, gap.end) };
+        let (check, mut disk) = (task.check.clone(), BlockingDisk(cx.shared.data.clone()));
+        cx.spawn_flush(move || {
+            let written = refill.write(&mut disk).map(|()| Box::new(refill));
+            Completion::Repair(check, RepairJob::Refilled(written))
+        });
+        self.running = Some((task, Stage::Job));
+    }
+
+    /// Continues a task that has made progress with its gap. The readers' wait begins anew.
+    fn continue_in_gap(&mut self, cx: &Context<'_>, task: Task, offset: i64) {
+        if let Some(damage) = self.damaged.get_mut(&task.slot) {
+            (damage.has_failed, damage.since_ms) = (false, cx.core.steady_ms());
+        }
+        let (wanted, patched) =
+            (task.wanted.map(|_| task.check.end_offset() - 1), Some(task.check.offset()));
+        self.continue_at(cx, Task { wanted, warns_others: false, patched, ..task }, offset);
+    }
+
+    fn refilled(&mut self, cx: &mut Context<'_>, task: Task, refill: &Refill) {
+        let log =
+            &mut cx.logs.get_mut(task.slot).expect("a log stays during its patch").partition.log;
+        log.finish_refill(refill);
+        cx.counters.replication.repairs += 1;
+        let (partition, offset) = (log.dir().display(), task.check.offset());
+        if cx.lines.allow() {
+            let what = "fetched missing records from another replica: check this disk";
+            tracing::warn!(%partition, offset, "{what}");
+        }
+        self.continue_in_gap(cx, task, offset);
     }
 
     /// The connection has ended. If that was a failure, the next replica is asked.
@@ -303,7 +413,7 @@ impl Repairs {
     /// A job on a helper thread has ended.
     pub fn job_done(&mut self, cx: &mut Context<'_>, mut check: SegmentCheck, job: RepairJob) {
         let (task, _) = self.running.take().expect("a job belongs to the running task");
-        if let RepairJob::Patched(_) = job {
+        if let RepairJob::Patched(_) | RepairJob::Refilled(_) = job {
             let hosted = cx.logs.get_mut(task.slot).expect("a log stays during its patch");
             hosted.partition.log.end_patch(&mut check);
             cx.disk.handles.close_readers(task.slot);
@@ -311,7 +421,10 @@ impl Repairs {
         }
         let task = Task { check, ..task };
         let (offset, end_offset) = (task.check.offset(), task.check.end_offset());
+        let is_at_gap = task.check.gap().is_some()
+            && repairable(cx, task.slot).is_some_and(|log| log.is_gap_suspect(end_offset));
         match job {
+            RepairJob::Refilled(Ok(refill)) => self.refilled(cx, task, &refill),
             // The next poll finds that the check is stale, and plans a new one.
             _ if repairable(cx, task.slot).is_none_or(|it| it.is_check_stale(&task.check)) => {
                 self.queue(task)
@@ -319,11 +432,13 @@ impl Repairs {
             RepairJob::Checked(Ok(Checked::Damaged)) if task.patched == Some(offset) => {
                 self.fail(cx, task, &"the disk does not keep the repaired bytes")
             }
-            RepairJob::Checked(Ok(Checked::Damaged)) => {
+            RepairJob::Checked(Ok(Checked::Intact)) if !is_at_gap => {
+                self.continue_at(cx, task, end_offset)
+            }
+            RepairJob::Checked(Ok(Checked::Damaged | Checked::Intact)) => {
                 let brokers = other_replicas(cx, task.slot);
                 self.running = Some((task, Stage::Fetching { brokers, copies: Vec::new() }));
             }
-            RepairJob::Checked(Ok(Checked::Intact)) => self.continue_at(cx, task, end_offset),
             RepairJob::Checked(Ok(Checked::More)) if task.wanted.is_some_and(|it| it < offset) => {
                 self.end(cx, &task)
             }
@@ -332,9 +447,9 @@ impl Repairs {
             RepairJob::Patched(Ok(false)) => {
                 self.fail(cx, task, &"the other replicas' batches do not fit the damaged place")
             }
-            RepairJob::Checked(Err(error)) | RepairJob::Patched(Err(error)) => {
-                self.fail(cx, task, &error)
-            }
+            RepairJob::Checked(Err(error))
+            | RepairJob::Patched(Err(error))
+            | RepairJob::Refilled(Err(error)) => self.fail(cx, task, &error),
         }
     }
 
@@ -391,7 +506,7 @@ fn check(cx: &mut Context<'_>, task: &Task) -> Stage {
 }
 
 /// Starts to patch the segment with the first of `copies` that fits, if the log allows that now.
-fn patch(cx: &mut Context<'_>, task: &Task, copies: Vec<Vec<u8>>) -> Stage {
+fn patch(cx: &mut Context<'_>, task: &Task, copies: Vec<Fetched>) -> Stage {
     cx.logs.touch(task.slot);
     let log = cx.logs.get_mut(task.slot).map(|hosted| &mut hosted.partition.log);
     if !log.is_some_and(|log| log.begin_patch(&task.check)) {
@@ -399,7 +514,7 @@ fn patch(cx: &mut Context<'_>, task: &Task, copies: Vec<Vec<u8>>) -> Stage {
     }
     let (mut check, mut disk) = (task.check.clone(), BlockingDisk(cx.shared.data.clone()));
     cx.spawn_flush(move || {
-        let mut results = copies.iter().map(|copy| check.patch(&mut disk, copy));
+        let mut results = copies.iter().map(|copy| check.patch(&mut disk, &copy.batches));
         let result: Option<Result<bool, DiskError>> = results.find(|it| *it != Ok(false));
         Completion::Repair(check, RepairJob::Patched(result.unwrap_or(Ok(false))))
     });

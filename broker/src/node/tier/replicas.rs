@@ -21,6 +21,7 @@ use crate::node::disk::blocking::BlockingDisk;
 use crate::node::event::Event;
 use crate::node::memory::PoolMemory;
 use crate::node::message::{Completion, TierJob};
+use crate::node::replication::repair::must_fill;
 use crate::planted;
 
 /// No replica begins a task while the shard's replicas have this many requests in flight.
@@ -316,7 +317,11 @@ impl TieredReplicas {
         if let Some(rate) = TierSettings::of(cx.world.config_sources()).upload_rate {
             cx.shared.tier.upload_throttle.record(around.now_ms, part_bytes, rate);
         }
-        if let Err(UploadError::Damaged(_)) = piece {
+        let needs_repair = match &piece {
+            Err(UploadError::Gap(gap)) => must_fill(cx, slot, gap.clone()),
+            other => matches!(other, Err(UploadError::Damaged(_))),
+        };
+        if needs_repair {
             cx.emit(Event::Verify(slot));
         }
         let Some(tier) = tier_in(cx, slot) else { return };

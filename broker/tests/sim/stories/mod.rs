@@ -17,6 +17,7 @@ mod compaction;
 mod deadlines;
 mod fetching;
 mod files;
+mod gaps;
 mod gate;
 pub mod handover;
 mod health;

@@ -44,7 +44,7 @@ pub(super) fn admit(
             }
             cx.logs.touch(slot);
         }
-        (Requester::Consumer(_), Err(ErrorCode::NotLeaderOrFollower))
+        (Requester::Consumer(_) | Requester::Repairer, Err(ErrorCode::NotLeaderOrFollower))
             if is_readable(cx.world, ask) => {}
         (_, checked) => {
             checked?;

@@ -1,0 +1,133 @@
+//! Segments that are missing from the middle of a log are fetched from other replicas.
+
+use ringlog_shard::fs::DataDir;
+use ringlog_shard::sim;
+use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+
+use super::health::{assert_logged, assert_problems, tell_with_log};
+use super::records::of_producer;
+use super::{Setup, Story, seconds, tell};
+
+const SETUP: Setup =
+    Setup { settings: &["transaction.partition.verification.enable=false"], ..Setup::DEFAULT };
+const ALL: [&str; 6] = ["a", "b", "c", "aborted", "d", "e"];
+const MIDDLE: &str = "orders-0/00000000000000000002";
+
+type Damage = fn(&DataDir);
+
+fn remove_log(data: &DataDir) {
+    data.remove(format!("{MIDDLE}.log")).expect("it is there");
+}
+
+fn empty_log(data: &DataDir) {
+    data.truncate(format!("{MIDDLE}.log"), 0).expect("it is there");
+}
+
+fn remove_all_files(data: &DataDir) {
+    for suffix in ["log", "index", "timeindex", "txnindex", "snapshot"] {
+        data.remove(format!("{MIDDLE}.{suffix}")).expect("it is there");
+    }
+}
+
+/// Writes segments that begin at offsets 0, 2, 5 and 6, and damages the second on the `victims`.
+async fn write_and_damage(story: &Story, replicas: &[i32], victims: &[i32], damage: Damage) {
+    story.create_topic("orders", 1, replicas, &[("segment.ms", "1000")]);
+    for value in ALL {
+        if value == "aborted" {
+            story.produce_batch("orders", &of_producer(0, true, None, value)).await;
+            story.end_transaction("orders", false).await;
+        } else {
+            sim::sleep(seconds(if value == "b" { 0 } else { 2 })).await;
+            story.produce("orders", value).await;
+        }
+    }
+    for &id in victims {
+        story.stop(id).await;
+        story.in_data_dir(id, damage);
+        story.start(id).await;
+        story.wait_for_isr("orders", replicas).await;
+    }
+    story.elect("orders", 1);
+    sim::sleep(seconds(1)).await;
+}
+
+/// The first offsets of the aborted transactions of which broker 1 tells a reader at offset 2.
+async fn aborted(story: &Story) -> Vec<i64> {
+    let partitions = vec![FetchPartition {
+        fetch_offset: 2,
+        partition_max_bytes: 1 << 20,
+        ..Default::default()
+    }];
+    let topics = vec![FetchTopic { topic: "orders".into(), partitions, ..Default::default() }];
+    let request = FetchRequest { topics, isolation_level: 1, ..Default::default() };
+    let response: FetchResponse = story.call(1, &fetch::API, 12, &request).await.expect("answered");
+    let aborted = response.responses[0].partitions[0].aborted_transactions.iter().flatten();
+    aborted.map(|it| it.first_offset).collect()
+}
+
+#[test]
+fn a_consumer_gets_the_records_of_a_missing_or_empty_segment() {
+    for damage in [remove_log, empty_log, remove_all_files] {
+        tell(SETUP, async move |story| {
+            write_and_damage(&story, &[1, 2, 3], &[1, 3], damage).await;
+            assert_eq!(story.consume("orders", 0).await, ALL);
+            assert_eq!(aborted(&story).await, [3]);
+            story.kill(1);
+            story.start(1).await;
+            story.wait_for_isr("orders", &[1, 2, 3]).await;
+            assert_eq!(aborted(&story).await, [3]);
+            (1..=3).for_each(|id| assert_eq!(story.stored(id, "orders-0"), ALL));
+            assert_problems(&story, 1, &[]).await;
+        });
+    }
+}
+
+#[test]
+fn a_follower_that_finds_traces_of_a_lost_segment_needs_no_reader() {
+    for damage in [remove_log, empty_log] {
+        tell(SETUP, async move |story| {
+            write_and_damage(&story, &[1, 2, 3], &[2], damage).await;
+            story.wait_until("broker 2 is whole", || story.stored(2, "orders-0") == ALL).await;
+        });
+    }
+}
+
+#[test]
+fn a_consumer_waits_for_a_stopped_replica_that_may_have_the_segment() {
+    tell(SETUP, async |story| {
+        write_and_damage(&story, &[1, 2, 3], &[1, 2], remove_all_files).await;
+        story.stop(3).await;
+        let later = story.clone();
+        sim::spawn(async move {
+            sim::sleep(seconds(10)).await;
+            assert_problems(&later, 1, &["could not be repaired"]).await;
+            later.launch(3);
+        });
+        assert_eq!(story.consume("orders", 0).await, ALL);
+    });
+}
+
+#[test]
+fn offsets_that_no_replica_has_are_skipped_with_an_error_in_the_log() {
+    for replicas in [&[1][..], &[1, 2, 3]] {
+        tell_with_log(SETUP, async move |story, log| {
+            write_and_damage(&story, replicas, replicas, remove_all_files).await;
+            assert_eq!(story.consume("orders", 0).await, ["a", "b", "d", "e"]);
+            assert_logged(&log.take(), &["ERROR", "no replica has", "2..5"]);
+        });
+    }
+}
+
+#[test]
+fn a_gap_is_filled_before_it_reaches_the_bucket() {
+    tell(super::bucket::THREE, async |story| {
+        write_and_damage(&story, &[1, 2, 3], &[1], remove_all_files).await;
+        let id = story.topic_id("orders");
+        for (name, value) in [("remote.storage.enable", "true"), super::bucket::FREE_AT_ONCE] {
+            story.cluster.decide(|controller| controller.set_topic_config(id, name, Some(value)));
+        }
+        let is_freed = |id| story.stored(id, "orders-0").len() <= 1;
+        story.wait_until("only the bucket has the records", || (1..=3).all(is_freed)).await;
+        assert_eq!(story.consume("orders", 0).await, ALL);
+    });
+}
