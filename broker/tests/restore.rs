@@ -18,6 +18,7 @@ use crate::common::client::Topic;
 use crate::common::exposition::exchange;
 use crate::common::records::{batch_at, read};
 use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports, now_ms};
+use crate::configs::{BROKER, set};
 use crate::monitoring::commit_all;
 
 const RINGLOG: &str = env!("CARGO_BIN_EXE_ringlog");
@@ -96,6 +97,8 @@ struct Nodes {
     dir: Dir,
     first_port: u16,
     url: String,
+    /// The flags that set the retention.
+    retention: &'static str,
 }
 
 impl Drop for Nodes {
@@ -114,7 +117,8 @@ impl Nodes {
     fn new(bucket: &Bucket, ids: &[u16]) -> Nodes {
         let (dir, first_port) = (Dir::fresh(), free_ports(3 * ids.len()).port());
         fs::create_dir_all(dir.path()).unwrap();
-        Nodes { ids: ids.to_vec(), running: Vec::new(), dir, first_port, url: bucket.url() }
+        let (url, retention) = (bucket.url(), "--set log.retention.hours=-1");
+        Nodes { ids: ids.to_vec(), running: Vec::new(), dir, first_port, url, retention }
     }
 
     /// The addresses of a node for clients, for controllers and for HTTP.
@@ -132,13 +136,13 @@ impl Nodes {
         let ([clients, _, http], mut command) = (self.addresses(id), Command::new(RINGLOG));
         let flags = format!(
             "{words} --node-id {id} --listen {clients} --http-listen {http} --shards {} \
-             --cpus none --memory 128M --spin-micros 0 --remote-storage {} \
-             --set log.retention.ms=-1 \
+             --cpus none --memory 128M --spin-micros 0 --remote-storage {} {} \
              --set remote.log.manager.task.interval.ms=100 --set offsets.topic.num.partitions=2 \
              --set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer \
              --set super.users=User:ANONYMOUS",
             1 + id % 2,
-            self.url
+            self.url,
+            self.retention
         );
         command.args(flags.split_whitespace()).arg("--data-dir").arg(self.data(id));
         if self.ids.len() > 1 {
@@ -435,4 +439,48 @@ fn a_lost_folder_and_the_segments_beyond_an_old_manifest_are_named() {
         (format!("empty: orders-1 ({}).", folder(1)), format!(": {beyond}. The"));
     assert_told(new.restore(""), 0, &[&absent, &beyond, "DELETES"]);
     assert_told(new.restore("--yes"), 0, &[&absent, &beyond, "this restore loses data"]);
+}
+
+#[test]
+fn a_restored_node_keeps_old_records_without_the_lost_nodes_settings() {
+    let bucket = Bucket::new();
+    let old = Nodes::new(&bucket, &[1]).start();
+    let orders = old.create("orders", TIERED);
+    let month_ago_ms = now_ms() - 30 * 86_400_000;
+    for letter in *b"abc" {
+        let records = batch_at(month_ago_ms, &[&[letter; VALUE_BYTES]]);
+        Client::connect(old.addresses(1)[0]).append(&orders, 0, records);
+    }
+    old.commit("billing", "orders", 1, 1);
+    bucket.await_end(&orders, 0, 2);
+    bucket.await_backups("orders", 1, 1);
+    drop(old);
+
+    let mut new = Nodes::new(&bucket, &[2]);
+    new.retention = "--set log.initial.task.delay.ms=0 --set log.retention.check.interval.ms=100";
+    let report = new.restore("--yes");
+    let new = new.start();
+    // The records of this topic show when retention has run.
+    let brief = new.create("brief", &format!("{TIERED} --config retention.ms=1"));
+    new.write(&brief, 0, "xy");
+    eventually("the retention", || bucket.manifest(&brief, 0).filter(|it| it.log_start > 0));
+    assert_eq!(bucket.manifest(&orders, 0).unwrap().log_start, 0);
+    assert_eq!(new.read(&orders, 0), "ab");
+    assert_told(report, 0, &["- log.retention.ms=-1"]);
+}
+
+#[test]
+fn a_dynamic_key_does_not_reach_the_bucket() {
+    const KEY: &str = "listener.name.outside.ssl.keystore.key";
+    let bucket = Bucket::new();
+    let old = Nodes::new(&bucket, &[1]).start();
+    set(&mut Client::connect(old.addresses(1)[0]), BROKER, "1", &[&format!("{KEY}=very-secret")]);
+    old.create("orders", TIERED);
+    old.commit("billing", "orders", 1, 0);
+    bucket.await_backups("orders", 1, 0);
+    drop(old);
+    for (key, bytes) in bucket.objects() {
+        assert!(!String::from_utf8_lossy(&bytes).contains("very-secret"), "{key} has the key");
+    }
+    assert_told(Nodes::new(&bucket, &[1]).restore(""), 0, &[&format!("set them again: {KEY}.")]);
 }

@@ -55,7 +55,8 @@ pub fn run(
         founder: bootstrap::voter(config.node_id, directory, &controller.listener, address),
         brokers: choose_brokers(config, controller, brokers)?,
     };
-    let found = Survey { store, new: &new, mode: Mode::Read }.run()?;
+    let survey = |mode| Survey { store, new: &new, statics: &config.statics, mode }.run();
+    let found = survey(Mode::Read)?;
     // An interrupted restore may have written the given id already.
     if new.cluster_id == found.metadata.cluster_id
         || (new.cluster_id == owner.cluster_id && !was_interrupted)
@@ -68,7 +69,7 @@ pub fn run(
         return Ok(format!(
             "{}\nNothing was changed. With --yes, a new cluster takes the bucket over, and cluster \
              {} can never use it again.\n",
-            report::render(config, &found, &new, wall_ms),
+            report::render(&found, &new, wall_ms),
             owner.cluster_id
         ));
     }
@@ -80,7 +81,7 @@ pub fn run(
     check_directory(&data).and_then(|_| begin(&data)).map_err(in_dir(config))?;
     let again = |why: String| format!("{why}. The restore is not complete: run it again");
     take_over(store, &new, version).map_err(again)?;
-    let found = Survey { store, new: &new, mode: Mode::Fence }.run().map_err(again)?;
+    let found = survey(Mode::Fence).map_err(again)?;
     fill(&data, &found, &new, wall_ms).map_err(in_dir(config)).map_err(again)?;
     if let Some(why) = admission::unenforced_acls(&found.seed, config.is_authorizer_decided()) {
         tracing::warn!("this node will not start as it is configured, because {why}");
@@ -88,7 +89,7 @@ pub fn run(
     let others = if new.brokers.len() > 1 { ", and the others with empty directories" } else { "" };
     Ok(format!(
         "{}\nThe bucket now belongs to the new cluster {}. Start this node{others}.\n",
-        report::render(config, &found, &new, wall_ms),
+        report::render(&found, &new, wall_ms),
         new.cluster_id
     ))
 }

@@ -3,18 +3,17 @@
 use std::collections::BTreeSet;
 
 use ringlog_machines::coordinator::{Kind, OFFSETS_TOPIC};
-use ringlog_machines::datadir::takeover;
 use ringlog_machines::metadata::TopicImage;
 use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::tier::backup::settings;
 use ringlog_machines::tier::restore::{Holding, NewCluster, is_restored};
 
 use super::survey::{Found, FoundOffsets};
-use crate::config::Config;
 use crate::tool::output::{numbers, or_dash};
 use crate::tool::{table, time};
 
 /// `wall_ms` is the present time, in milliseconds since 1970.
-pub(super) fn render(config: &Config, found: &Found, new: &NewCluster, wall_ms: i64) -> String {
+pub(super) fn render(found: &Found, new: &NewCluster, wall_ms: i64) -> String {
     let Found { metadata, seed, offsets, .. } = found;
     let users: BTreeSet<_> = seed.security.scram_credentials("").map(|it| &it.name).collect();
     let kept = || offsets.iter().filter(|it| has_place(found, it));
@@ -34,6 +33,11 @@ pub(super) fn render(config: &Config, found: &Found, new: &NewCluster, wall_ms: 
         numbers(&new.brokers),
     );
     out += &table::render(&["TOPIC", "PARTITION", "START", "END", "LAST RECORD"], &rows(found));
+    if !found.defaults.is_empty() {
+        out += "\nThe new cluster gets these dynamic defaults, so that it keeps the restored \
+                records. They override the nodes' own settings:\n";
+        out.extend(found.defaults.iter().map(|(name, value)| format!("- {name}={value}\n")));
+    }
     out += "\nWhat is lost:\n";
     let always = [
         "The records of each partition from its END on. New records get their offsets.",
@@ -42,7 +46,7 @@ pub(super) fn render(config: &Config, found: &Found, new: &NewCluster, wall_ms: 
         "The last deletions of records, if they had not reached the bucket. Those records return.",
     ];
     let lines = always.map(String::from).into_iter().chain(losses(found, new));
-    let lines = lines.chain(doubts(found)).chain(default_retention(config, found));
+    let lines = lines.chain(doubts(found));
     out.extend(lines.map(|line| format!("- {line}\n")));
     out
 }
@@ -86,22 +90,6 @@ fn rows(found: &Found) -> Vec<Vec<String>> {
         }
     }
     rows
-}
-
-/// The backup lacks the old nodes' static settings, which may have kept records for years.
-fn default_retention(config: &Config, found: &Found) -> Option<String> {
-    let seed = &found.seed;
-    let has_default = takeover::has_explicit_retention(&config.statics)
-        || seed.cluster_config("log.retention.ms").is_some();
-    let tiered = topics(found).filter(|it| !has_default && is_restored(seed, it.id));
-    let unset = tiered.filter(|it| seed.topic_config(&it.name, "retention.ms").is_none());
-    let names = Vec::from_iter(unset.map(|it| &*it.name)).join(", ");
-    (!names.is_empty()).then(|| {
-        format!(
-            "Records older than 7 days, in the topics that set no retention.ms: {names}. If the \
-             old nodes had log.retention.*, give it to the new nodes BEFORE you start them."
-        )
-    })
 }
 
 /// The losses that may come from a damaged bucket, and that the operator can then still prevent.
@@ -165,6 +153,9 @@ fn losses(found: &Found, new: &NewCluster) -> Vec<String> {
     let cut = old.topics_by_name().map(|it| &**it).filter(is_cut);
     let text = "Replicas of these topics, because the new cluster has too few brokers";
     list(text, cut.map(|it| it.name.to_string()).collect());
+    let text = "These dynamic broker settings, because a backup holds no keys and no passwords. \
+                The nodes' own settings apply until you set them again";
+    list(text, settings::omitted(old).map(|it| it.escape_debug().to_string()).collect());
     let is_lost = |it: &&FoundOffsets| match has_place(found, it) {
         true => it.taken_ms.is_none(),
         false => !it.entries.is_empty(),

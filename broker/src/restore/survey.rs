@@ -3,7 +3,7 @@
 //! The order matters while the old cluster still runs. The metadata decides which manifests are
 //! restored, and the fenced manifests decide where the committed offsets are cut.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_machines::coordinator::OFFSETS_TOPIC;
 use ringlog_machines::metadata::Image;
@@ -46,6 +46,8 @@ pub(super) struct Found {
     pub old: Image,
     /// The metadata of the new cluster.
     pub seed: Image,
+    /// The dynamic defaults with which the new cluster keeps as much as the old one.
+    pub defaults: BTreeMap<String, String>,
     pub holdings: Holdings,
     pub offsets: Vec<FoundOffsets>,
     /// The tiered partitions of the backup that had neither a manifest nor a segment.
@@ -69,6 +71,8 @@ struct FoundPartition {
 pub(super) struct Survey<'a> {
     pub store: &'a dyn Store,
     pub new: &'a NewCluster,
+    /// The static settings that the restore was given.
+    pub statics: &'a BTreeMap<String, String>,
     pub mode: Mode,
 }
 
@@ -78,6 +82,9 @@ type Update<T> = Result<(T, Option<Vec<u8>>), String>;
 impl Survey<'_> {
     pub fn run(&self) -> Result<Found, String> {
         let (metadata, old) = self.update(METADATA_KEY, |bytes| self.metadata(bytes))?;
+        let refused = |why: String| format!("`{METADATA_KEY}` cannot be restored: {why}");
+        let defaults =
+            backup::settings::defaults_to_restore(&old, self.statics).map_err(refused)?;
         let topics = contents::topics(self.store).map_err(cannot_list)?;
         let listed =
             in_parallel(&topics, |id| contents::partitions(self.store, *id).map_err(cannot_list))?;
@@ -92,8 +99,8 @@ impl Survey<'_> {
         let vanished = held.iter().flat_map(|it| it.vanished.clone()).collect();
         let holdings: Holdings =
             held.into_iter().filter_map(|it| Some((it.of, it.holding?))).collect();
-        let seed = restore::seed(&old, &holdings, self.new)
-            .map_err(|why| format!("`{METADATA_KEY}` cannot be restored: {why}"))?;
+        let mut seed = restore::seed(&old, &holdings, self.new).map_err(refused)?;
+        backup::settings::restore(&mut seed, &defaults);
         let mut indexes = contents::offset_backups(self.store).map_err(cannot_list)?;
         if let Some(topic) = seed.topic_named(OFFSETS_TOPIC) {
             indexes.extend(topic.partitions.keys());
@@ -102,7 +109,7 @@ impl Survey<'_> {
             let key = backup::offsets_key(*index);
             self.update(&key, |bytes| self.offsets(*index, bytes, &metadata, (&seed, &holdings)))
         })?;
-        Ok(Found { metadata, old, seed, holdings, offsets, absent, beyond, vanished })
+        Ok(Found { metadata, old, seed, defaults, holdings, offsets, absent, beyond, vanished })
     }
 
     /// Reads an object, and replaces it as `change` says unless it has changed in between.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use ringlog_machines::group::OffsetsCursor;
 use ringlog_machines::metadata::Image;
+use ringlog_machines::metadata::topic_config::ConfigSources;
 use ringlog_machines::slab::Key;
 use ringlog_machines::tier::backup::{
     self, Backup, CommittedOffsets, Draft, Head, Next, Stamp, Writer,
@@ -86,7 +87,11 @@ impl Backups {
         let is_free = self.round.is_none() && !cx.world.stopping;
         let Some(generation) = cx.shared.tier.generation().filter(|_| is_free) else { return };
         let now_ms = cx.core.steady_ms();
-        let due = self.writers.iter_mut().filter(|(_, writer)| writer.due_ms() <= now_ms);
+        // The backup of the metadata notes the other brokers' retention, unless they stay silent.
+        let is_surveyed = !cx.world.holds.is_incomplete || !cx.world.holds.overdue.is_empty();
+        let due = self.writers.iter_mut().filter(|(subject, writer)| {
+            writer.due_ms() <= now_ms && (is_surveyed || **subject != Subject::Metadata)
+        });
         let Some((&subject, writer)) = due.min_by_key(|(_, writer)| writer.due_ms()) else {
             return;
         };
@@ -141,8 +146,13 @@ impl Backups {
         let (subject, image) = self.round.clone().expect("a round is under way");
         let seal = |draft: Draft, body| BackupJob::Sealed(Box::new(draft.seal(body)));
         let Subject::Offsets(slot, incarnation) = subject else {
-            let job = move || Completion::Backup(seal(*draft, Backup::body_of_metadata(&image)));
-            return cx.spawn_unordered(job);
+            let ConfigSources { statics, node_id, .. } = cx.world.config_sources();
+            let (statics, holds) = (statics.clone(), Arc::clone(&cx.world.holds));
+            return cx.spawn_unordered(move || {
+                let own = ConfigSources { image: &image, statics: &statics, node_id };
+                let image = backup::settings::image_to_back_up(own, &holds);
+                Completion::Backup(seal(*draft, Backup::body_of_metadata(&image)))
+            });
         };
         let Some((page, next)) =
             coordinators.page_of_offsets(cx, (slot, incarnation), after.as_ref())

@@ -10,6 +10,7 @@
 //!
 //! Invariant: a backup changes only by a conditional put, and only to one with a greater [`Stamp`].
 
+pub mod settings;
 #[cfg(test)]
 mod tests;
 mod writer;
