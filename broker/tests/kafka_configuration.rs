@@ -16,6 +16,7 @@ use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 
 use crate::common::records::batch;
 use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports};
+use crate::configs::{BROKER, alter};
 
 /// The settings common to all 3 sample files of Kafka 4.3, with `log.dirs` changed for the test.
 const SAMPLE_COMMON: &str = "controller.quorum.bootstrap.servers=localhost:$CONTROLLER
@@ -289,4 +290,26 @@ fn a_lower_limit_above_its_upper_limit_is_refused() {
     let log = Place::new().refusal("group.max.session.timeout.ms=10", "", &[]);
     let problem = "group.min.session.timeout.ms must not exceed group.max.session.timeout.ms";
     assert!(log.contains("server.properties:1") && log.contains(problem), "{log}");
+}
+
+#[test]
+fn a_node_with_a_bucket_refuses_the_encryption_of_a_plugin() {
+    let place = Place::new();
+    let bucket = place.dir.path().join("bucket");
+    fs::create_dir(&bucket).unwrap();
+    let common = format!(
+        "listeners=PLAINTEXT://127.0.0.1:$ONE\nlog.dirs=data\nringlog.remote.storage=file://{}\n",
+        bucket.display()
+    );
+    for asked in [
+        "rsm.config.encryption.enabled=true",
+        "rsm.config.storage.s3.sse.kms.key.id=key",
+        "own.encryption.enabled=true\nremote.log.storage.manager.impl.prefix=own.",
+    ] {
+        let log = place.refusal(&format!("{common}{asked}"), "", &[]);
+        assert!(log.contains("server.properties:4") && log.contains("does not encrypt"), "{log}");
+    }
+    let _running = place.serve(&format!("{common}rsm.config.encryption.enabled=false"), "", &[]);
+    let told = alter(&mut client(place.one), BROKER, "", &["rsm.config.encryption.enabled=true"]);
+    assert!(!told.0.is_none());
 }

@@ -1,10 +1,10 @@
 //! The configuration of tiered storage.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringlog_machines::metadata::config_value::is_true;
-use ringlog_machines::metadata::tiering::SYSTEM_ENABLE;
+use ringlog_machines::metadata::tiering::{PLUGIN_PREFIX, SYSTEM_ENABLE, is_for_encryption};
 
 use super::origin::Report;
 use super::sources::{self, Sources};
@@ -61,10 +61,26 @@ pub(super) fn resolve(
         let why = format!("this conflicts with {}. Remove one of them", url.origin);
         report.problem(enable.origin, why);
     }
+    refuse_encryption(sources, report);
     statics.insert(SYSTEM_ENABLE.into(), "true".into());
     statics.insert(URL_SETTING.into(), url.value.clone());
     // A node that is only a controller sends no request, so it needs no credentials.
     let store = is_broker.then(|| bucket::open(&url.value, &sources.variables));
     let store = store.and_then(|store| report.check(&url.origin, store));
     TierConfig { store, url: url.value, ..TierConfig::default() }
+}
+
+/// Refuses the settings with which Kafka's plugin for tiered storage would encrypt its objects.
+fn refuse_encryption(sources: &Sources, report: &mut Report) {
+    let chosen = sources.setting("remote.log.storage.manager.impl.prefix");
+    let prefix = chosen.as_ref().map_or(PLUGIN_PREFIX, |it| it.value.as_str());
+    let names: BTreeSet<&str> = sources.settings.iter().map(|it| it.name.as_str()).collect();
+    let names = names.into_iter().filter(|name| is_for_encryption(prefix, name));
+    for given in names.filter_map(|name| sources.setting(name)) {
+        if !["", "false", "none"].contains(&given.value.trim().to_lowercase().as_str()) {
+            let why = "Ringlog does not encrypt the objects that it writes to the bucket. Turn on \
+                       the bucket's own encryption, and then remove this setting";
+            report.problem(given.origin, why);
+        }
+    }
 }

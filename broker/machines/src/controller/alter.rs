@@ -243,7 +243,9 @@ impl Controller {
             .and_then(|()| broker_config::check_scope(name, &asked))
             .and_then(|()| self.check_broker_together(name, next))
             // Any other node may be an Apache broker, which obeys such settings.
-            .and_then(|()| refuse_sasl(if name.parse() == Ok(self.node.id) { &asked } else { &[] }))
+            .and_then(|()| {
+                refuse_inert(if name.parse() == Ok(self.node.id) { &asked } else { &[] })
+            })
             .map_err(|text| (ErrorCode::InvalidRequest, text))?;
         if !self.has_elr() {
             return Ok(());
@@ -333,13 +335,16 @@ pub fn check_before_forwarding(resource: &ResourceChange) -> Result<(), Metadata
     let asked: Vec<&str> = values.keys().map(String::as_str).collect();
     broker_config::check(&borrowed(&values), &asked).map_err(invalid)?;
     broker_config::check_scope(&name, &asked).map_err(invalid)?;
-    refuse_sasl(&asked).map_err(invalid)
+    refuse_inert(&asked).map_err(invalid)
 }
 
-/// Refuses SASL settings for a Ringlog node. Storing them would let an operator believe that a
-/// password or a mechanism is gone.
-fn refuse_sasl(asked: &[&str]) -> Result<(), String> {
-    let names: Vec<_> = asked.iter().copied().filter(|it| broker_config::is_for_sasl(it)).collect();
+/// Refuses the security settings that a running Ringlog node would ignore. Storing them would let
+/// an operator believe that a password or a mechanism is gone, or that the bucket is encrypted.
+fn refuse_inert(asked: &[&str]) -> Result<(), String> {
+    let is_ignored = |name: &&str| {
+        broker_config::is_for_sasl(name) || tiering::is_for_encryption(tiering::PLUGIN_PREFIX, name)
+    };
+    let names: Vec<_> = asked.iter().copied().filter(is_ignored).collect();
     if names.is_empty() {
         return Ok(());
     }

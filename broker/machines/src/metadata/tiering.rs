@@ -19,6 +19,16 @@ pub const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 pub const AS_TOTAL: i64 = -2;
 /// The topic in which Apache Kafka records its remote segments.
 const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
+/// How the names of the settings of Kafka's plugin for tiered storage begin by default.
+pub const PLUGIN_PREFIX: &str = "rsm.config.";
+
+/// Whether a setting makes the plugin whose settings have this `prefix` encrypt its objects, or
+/// ask the store to do so.
+pub fn is_for_encryption(prefix: &str, name: &str) -> bool {
+    name.strip_prefix(prefix).is_some_and(|rest| {
+        rest.ends_with("encryption.enabled") || rest.split('.').any(|it| it == "sse" || it == "kms")
+    })
+}
 
 /// Whether the topic has tiered storage switched on. That includes a topic whose uploads are
 /// paused with `remote.log.copy.disable`.
