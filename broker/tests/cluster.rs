@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 
 use ringlog_broker::api::table::{ListenerKind, TABLE};
+use ringlog_machines::metadata::image::RESOURCE_TOPIC;
 use ringlog_wire::header::RequestHeader;
 use serde_json::Value;
 
@@ -19,6 +20,7 @@ use crate::common::exposition::{Page, exchange};
 use crate::common::records::{batch, values};
 use crate::common::tls::Authority;
 use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports};
+use crate::configs::alter;
 use crate::monitoring::commit_all;
 
 const RINGLOG: &str = env!("CARGO_BIN_EXE_ringlog");
@@ -115,6 +117,14 @@ impl Cluster {
     fn start(&mut self, id: u16, voters: &[u16]) {
         let log = fs::File::create(self.data(id).with_extension("log")).unwrap();
         self.running.insert(id, self.command("", id, voters).stderr(log).spawn().unwrap());
+    }
+
+    /// Starts a node that is only a broker, and waits until the cluster has `id` brokers.
+    fn start_broker(&mut self, id: u16) {
+        let log = fs::File::create(self.data(id).with_extension("log")).unwrap();
+        let child = self.command("--roles broker", id, &[1]).stderr(log).spawn().unwrap();
+        self.running.insert(id, child);
+        self.expect(&format!("status --brokers {id} --wait {}", TIMEOUT.as_secs()), "is healthy");
     }
 
     fn pause(&self, id: u16) {
@@ -385,6 +395,31 @@ fn a_cluster_is_healthy_again_only_when_a_new_disk_has_its_vote() {
     cluster.kill(1);
     cluster.write(&topic, "after");
     cluster.assert_holds(&topic, &["before", "after"]);
+}
+
+#[test]
+fn a_broker_without_a_bucket_gets_no_replica_of_a_tiered_topic() {
+    const TIERED: &str = "remote.storage.enable=true";
+    let mut cluster = Cluster::new();
+    let bucket = cluster.dir.path().join("bucket");
+    fs::create_dir(&bucket).unwrap();
+    cluster.settings = vec![format!("ringlog.remote.storage=file://{}", bucket.display())];
+    cluster.start(1, &[1]);
+    cluster.await_healthy(1);
+    let cli = crate::commands::Cli(cluster.address(1).to_string());
+    cli.out(&format!("topic create --topic tiered --partitions 1 --config {TIERED}"));
+    cluster.settings = vec!["remote.log.storage.system.enable=true".into()];
+    cluster.start_broker(2);
+
+    let client = &mut Client::connect(cluster.address(1));
+    let topic = client.create("orders", PARTITIONS);
+    let assert_refused = |text: String| assert!(text.contains("Broker 2 cannot have"), "{text}");
+    assert_refused(alter(client, RESOURCE_TOPIC, "orders", &[TIERED]).1.unwrap_or_default());
+    let create = format!("topic create --topic new --partitions 2 --config {TIERED}");
+    assert_refused(cli.run(&create, b"").2);
+    assert_refused(cli.run("topic alter --topic tiered --partitions 3", b"").2);
+    assert_refused(cluster.tool("decommission 1 --yes").1);
+    cluster.write(&topic, "still online");
 }
 
 #[test]

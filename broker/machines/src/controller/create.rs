@@ -19,6 +19,7 @@ use super::machine::{Batches, Controller};
 use super::{elections, placement};
 use crate::coordinator;
 use crate::metadata::MetadataError;
+use crate::metadata::config_value::is_true;
 use crate::metadata::ids;
 use crate::metadata::image::{Image, RESOURCE_TOPIC};
 use crate::metadata::names::{self, METADATA_TOPIC};
@@ -116,6 +117,10 @@ impl Controller {
         } else {
             assigned(image, topic)?
         };
+        if configs.get("remote.storage.enable").is_some_and(|it| is_true(it)) {
+            tiering::check_brokers(image, partitions.iter().flatten())
+                .map_err(|text| (ErrorCode::InvalidConfig, text))?;
+        }
         // Brokers create the coordinators' topics on behalf of whichever client needs them first.
         if coordinator::Kind::of_topic(&topic.name).is_none() {
             self.mutations.admit(partitions.len())?;

@@ -19,7 +19,7 @@ use ringlog_wire::records::MetadataRecord;
 
 use super::create::{self, PARTITIONS_MAX, PARTITIONS_PER_REQUEST_MAX};
 use super::machine::{Batches, Controller};
-use crate::metadata::MetadataError;
+use crate::metadata::{MetadataError, tiering};
 
 impl Controller {
     /// Adds partitions to topics.
@@ -86,6 +86,10 @@ impl Controller {
             Some(assignments) => self.assigned_after(first, factor, assignments),
         };
         let replicas = replicas.map_err(|(code, text)| (code, Some(text)))?;
+        if tiering::is_enabled(self.image(), &present.name) {
+            tiering::check_brokers(self.image(), replicas.iter().flatten())
+                .map_err(|text| (ErrorCode::InvalidReplicaAssignment, Some(text)))?;
+        }
         self.mutations.admit(added).map_err(|(code, text)| (code, Some(text)))?;
         for (index, replicas) in (first..).zip(replicas) {
             records.push(self.partition_record(present.id, index, replicas));

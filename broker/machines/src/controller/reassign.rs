@@ -18,7 +18,7 @@ use super::elections::PartitionChange;
 use super::leaders::Batch;
 use super::machine::{Batches, Controller};
 use crate::metadata::MetadataError;
-use crate::metadata::{Image, PartitionImage, names};
+use crate::metadata::{Image, PartitionImage, names, tiering};
 
 /// Checks that a partition may get `replicas`, a list of node ids.
 ///
@@ -100,6 +100,10 @@ impl Controller {
         let mut change = PartitionChange::new(self.config_sources(), topic, index);
         if let Some(target) = &asked.replicas {
             check_move(self.image(), old, target, factor_may_change)?;
+            if tiering::is_enabled(self.image(), name) {
+                tiering::check_brokers(self.image(), without(target, &old.replicas).iter())
+                    .map_err(|text| (ErrorCode::InvalidReplicaAssignment, text))?;
+            }
             // A replica that an earlier move was adding goes at once, unless it may be needed.
             let is_needed =
                 |id: &i32| [&original, &old.isr, &old.elr].iter().any(|it| it.contains(id));

@@ -69,6 +69,19 @@ pub fn has_log_ends(features: &[FeatureRange]) -> bool {
     features.iter().any(|range| range.name == LOG_ENDS)
 }
 
+/// Another feature that only marks a registration. A broker that has it lacks `--remote-storage`.
+const NO_BUCKET: &str = "ringlog.no.bucket";
+
+/// The range with which a broker says that it has no bucket.
+pub fn no_bucket() -> FeatureRange {
+    FeatureRange { name: NO_BUCKET.into(), min: 0, max: 1 }
+}
+
+/// Whether a registration has the feature of [`no_bucket`].
+pub fn has_no_bucket(features: &[FeatureRange]) -> bool {
+    features.iter().any(|range| range.name == NO_BUCKET)
+}
+
 /// Levels of a fresh cluster, in the order Kafka writes them.
 pub const FRESH: &[(&str, i16)] = &[
     (METADATA_VERSION, METADATA_VERSION_LEVEL),

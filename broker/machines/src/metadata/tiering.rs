@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use ringlog_storage::epochs::EpochCache;
 
 use super::config_value::is_true;
+use super::features;
 use super::image::Image;
 use crate::coordinator::Kind;
 
@@ -55,8 +56,36 @@ pub fn check_switch(image: &Image, topic: &str, next: &BTreeMap<&str, &str>) -> 
                  `remote.storage.enable=false,remote.log.delete.on.disable=true`."
                 .into(),
         ),
+        true if !is_enabled(image, topic) => {
+            let partitions =
+                image.topic_named(topic).into_iter().flat_map(|it| it.partitions.values());
+            check_brokers(image, partitions.flat_map(|it| &it.replicas))
+        }
         _ => Ok(()),
     }
+}
+
+/// Checks that none of these brokers would [withhold](is_withheld) a replica of a tiered topic.
+///
+/// # Errors
+/// A message for the user.
+pub fn check_brokers<'a>(image: &Image, ids: impl Iterator<Item = &'a i32>) -> Result<(), String> {
+    let has_apache_tiering = image.topic_named(REMOTE_LOG_METADATA).is_some();
+    for broker in ids.filter_map(|id| image.brokers.get(id)) {
+        let is_ringlog = features::has_log_ends(&broker.features);
+        let why = if is_ringlog && has_apache_tiering {
+            "it runs Ringlog, and the cluster has Apache Kafka's tiered storage"
+        } else if features::has_no_bucket(&broker.features) {
+            "it was started without --remote-storage"
+        } else {
+            continue;
+        };
+        return Err(format!(
+            "Broker {} cannot have a replica of a tiered topic: {why}.",
+            broker.id
+        ));
+    }
+    Ok(())
 }
 
 /// Whether this broker's replicas of the topic stay closed. `has_bucket` says whether the broker
