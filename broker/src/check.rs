@@ -74,7 +74,7 @@ fn test_bucket(
         None => "no cluster uses it yet".to_string(),
         Some(owner) if Some(&owner.cluster_id) == cluster_id => "belongs to this cluster".into(),
         // This node will learn its cluster's id from the other nodes.
-        Some(owner) if cluster_id.is_none() && !config.is_single_node() => {
+        Some(owner) if cluster_id.is_none() && !config.is_own_quorum() => {
             format!("belongs to the cluster {}", owner.cluster_id)
         }
         Some(owner) => return Err(OwnerProblem::Foreign(owner)),

@@ -261,15 +261,10 @@ impl Membership {
         report: &mut Report,
     ) -> Membership {
         let is_single_node = matches!(role, Role::SingleNode);
-        let (mut controllers, own) = match role {
-            Role::SingleNode => (Vec::new(), None),
-            Role::Member(controllers) => (controllers, None),
-            Role::Controller(own) => {
-                (own.voters.values().chain(&own.bootstrap).cloned().collect(), Some(own))
-            }
-        };
+        let is_own_quorum = is_single_node || matches!(role, Role::OnlyVoter(_));
+        let listed = role.listed_address(node_id);
+        let (mut controllers, own) = role.into_controllers();
         let is_broker = own.as_ref().is_none_or(|own| own.is_broker);
-        let listed = own.as_ref().zip(node_id).and_then(|(own, id)| own.voters.get(&id)).cloned();
         let by_flag = own.as_ref().filter(|own| own.is_from_flag && own.is_broker);
         let (listeners, inter_broker) = if is_broker {
             listeners::resolve(sources, by_flag.and(listed.as_ref()).map(|it| &*it.host), report)
@@ -315,7 +310,13 @@ impl Membership {
         }
         let own = controller.as_ref().map(|own| own.advertised.clone());
         controllers.extend(own.filter(|own| !controllers.contains(own)));
-        cluster::resolve_replica_counts(sources, is_single_node, &mut defaults, report);
+        cluster::resolve_replica_counts(
+            sources,
+            is_single_node,
+            is_own_quorum,
+            &mut defaults,
+            report,
+        );
         let mut cluster = cluster::resolve(sources, controllers, inter_broker, &defaults, report);
         if !is_single_node {
             outgoing::resolve(sources, is_broker, &mut cluster, report);
@@ -359,6 +360,12 @@ impl Config {
     /// Whether no other node can join this one, because its controller has no listener.
     pub fn is_single_node(&self) -> bool {
         self.controller.as_ref().is_some_and(|own| own.address.is_none())
+    }
+
+    /// Whether this is a single node, or a broker that is the only controller in its Kafka
+    /// configuration. Such a node needs no other node to found a cluster or to read the metadata.
+    pub fn is_own_quorum(&self) -> bool {
+        self.controller.as_ref().is_some_and(|it| it.voters.is_empty() && it.bootstrap.is_empty())
     }
 
     /// The kind of node that this is for its data directory.

@@ -225,6 +225,33 @@ fn kafkas_sample_of_a_combined_node_starts_a_single_node() {
 }
 
 #[test]
+fn a_broker_joins_a_combined_node_that_is_the_only_voter() {
+    for quorum in ["voters=1@", "bootstrap.servers="] {
+        let common = format!(
+            "controller.quorum.{quorum}127.0.0.1:$CONTROLLER\ncontroller.listener.names=CONTROLLER
+            log.dirs=data\ndefault.replication.factor=2\n"
+        );
+        let combined = format!(
+            "{common}process.roles=broker,controller\nnode.id=1
+            listeners=PLAINTEXT://127.0.0.1:$ONE,CONTROLLER://127.0.0.1:$CONTROLLER"
+        );
+        let broker = "process.roles=broker\nnode.id=2\nlisteners=PLAINTEXT://127.0.0.1:$ONE";
+        let first = Place::new();
+        let second = Place { controller: first.controller, ..Place::new() };
+        let running = first.serve(&combined, "", &[]);
+        let _running = second.serve(&format!("{common}{broker}"), "", &[]);
+        eventually("a topic", || client(first.one).try_create("t", 1).ok());
+        drop(running);
+        let running = first.serve(&combined, "", &[]);
+        assert_eq!(all_metadata(first.one).topics[0].partitions[0].replica_nodes.len(), 2);
+        drop(running);
+
+        fs::remove_dir_all(first.dir.path().join("data/__cluster_metadata-0")).unwrap();
+        assert!(first.refusal(&combined, "", &[]).contains("is missing or has no records"));
+    }
+}
+
+#[test]
 fn kafkas_sample_of_a_broker_asks_the_controller_and_does_not_serve_alone() {
     let file = "process.roles=broker\nnode.id=2\ninter.broker.listener.name=PLAINTEXT
         listeners=PLAINTEXT://localhost:$ONE\nadvertised.listeners=PLAINTEXT://localhost:$ONE";

@@ -111,6 +111,7 @@ pub struct ControllerConfig {
     /// The address at which the other nodes reach it.
     pub advertised: Address,
     /// The configured voters, by node id. Once the cluster exists, its log names the voters.
+    /// This and `bootstrap` are empty on a node that is its own quorum.
     pub voters: BTreeMap<i32, Address>,
     /// Further addresses at which the quorum can be found.
     pub bootstrap: Vec<Address>,
@@ -145,13 +146,17 @@ pub(super) fn id(sources: &Sources, report: &mut Report) -> Option<String> {
 }
 
 /// Gives `defaults` the replication factors of a cluster. For a single node, it checks instead that
-/// one replica is enough.
+/// one replica is enough. A node that is its own quorum keeps 1, unless a setting asks for more.
 pub(super) fn resolve_replica_counts(
     sources: &Sources,
     is_single_node: bool,
+    is_own_quorum: bool,
     defaults: &mut BrokerDefaults,
     report: &mut Report,
 ) {
+    if is_own_quorum && REPLICA_COUNTS.iter().all(|(name, _)| defaults.number(name) == 1) {
+        return;
+    }
     for (name, count) in REPLICA_COUNTS {
         if let Some(given) =
             sources.setting(name).filter(|_| is_single_node && defaults.number(name) > 1)

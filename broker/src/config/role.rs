@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use super::cluster::Address;
-use super::listeners::is_own_controller;
+use super::listeners::{is_own_controller, of_controller};
 use super::origin::{Given, Report};
 use super::sources::{Sources, overrides};
 
@@ -20,13 +20,42 @@ const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 pub(super) enum Role {
     /// It is its own controller.
     SingleNode,
+    /// It is its own controller, and has a controller listener at which other nodes can join it.
+    /// This is its address in the list of voters, if there is such a list.
+    OnlyVoter(Option<Address>),
     /// It joins the cluster of these controllers. After a problem the list may be incomplete.
     Member(Vec<Address>),
     /// It is one of a cluster's controllers.
     Controller(ControllerRole),
 }
 
+impl Role {
+    /// The address that the list of voters gives this node.
+    pub fn listed_address(&self, node_id: Option<i32>) -> Option<Address> {
+        match self {
+            Role::OnlyVoter(listed) => listed.clone(),
+            Role::Controller(own) => own.voters.get(&node_id?).cloned(),
+            Role::SingleNode | Role::Member(_) => None,
+        }
+    }
+
+    /// Where the node looks for controllers, and its own controller if that has a listener.
+    pub fn into_controllers(self) -> (Vec<Address>, Option<ControllerRole>) {
+        match self {
+            Role::SingleNode => (Vec::new(), None),
+            Role::OnlyVoter(_) => {
+                (Vec::new(), Some(ControllerRole { is_broker: true, ..Default::default() }))
+            }
+            Role::Member(controllers) => (controllers, None),
+            Role::Controller(own) => {
+                (own.voters.values().chain(&own.bootstrap).cloned().collect(), Some(own))
+            }
+        }
+    }
+}
+
 /// What a controller knows about its quorum from the configuration.
+#[derive(Default)]
 pub(super) struct ControllerRole {
     /// Whether the node is a broker too.
     pub is_broker: bool,
@@ -101,7 +130,7 @@ pub(super) fn resolve(sources: &Sources, node_id: Option<i32>, report: &mut Repo
     let lists: Vec<_> = voters.into_iter().chain(bootstrap).collect();
     if has("controller") || is_from_flag && roles.is_none() {
         if is_broker && !is_from_flag && is_only_controller(sources, node_id, &lists) {
-            return Role::SingleNode;
+            return only_controller(sources, lists);
         }
         let role = ControllerRole {
             is_broker,
@@ -128,6 +157,15 @@ pub(super) fn resolve(sources: &Sources, node_id: Option<i32>, report: &mut Repo
         }
     }
     member(lists.into_iter().flat_map(|(controllers, _)| controllers))
+}
+
+/// As in Kafka, a node opens the controller listener that its configuration describes.
+fn only_controller(sources: &Sources, lists: Vec<(Vec<Controller>, Given)>) -> Role {
+    if lists.is_empty() || of_controller(sources, None, &mut Report::default()).is_none() {
+        return Role::SingleNode;
+    }
+    let mut listed = lists.into_iter().flat_map(|(controllers, _)| controllers);
+    Role::OnlyVoter(listed.find(|it| it.id.is_some()).map(|it| it.address))
 }
 
 /// Completes the role of a controller with its `lists` of controllers.
@@ -201,7 +239,7 @@ fn without_roles(sources: &Sources, quorum: Option<&Given>, report: &mut Report)
     Role::Member(Vec::new())
 }
 
-/// A node that is both broker and controller runs alone if it is the only controller.
+/// Whether the lists name no controller but this node.
 fn is_only_controller(
     sources: &Sources,
     node_id: Option<i32>,

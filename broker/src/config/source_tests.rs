@@ -207,7 +207,8 @@ fn a_combined_node_runs_alone_only_as_the_only_controller() {
         format!("{SERVERS}=kafka-7:9093"),
         format!("{SERVERS}=box:9093"),
     ] {
-        assert_eq!(controllers(COMBINED, &words), None, "{words}");
+        let config = resolve(COMBINED, &words).unwrap();
+        assert!(config.is_own_quorum() && !config.is_single_node(), "{words}");
     }
     for words in [
         format!("{VOTERS}=7@a:9093,8@b:9093,9@c:9093 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3"),
@@ -217,7 +218,7 @@ fn a_combined_node_runs_alone_only_as_the_only_controller() {
         format!("{SERVERS}=kafka-8:9093 {VOTERS}=7@kafka-7:9093"),
     ] {
         let config = resolve(COMBINED, &words).unwrap();
-        assert!(config.controller.is_some() && !config.is_single_node(), "{words}");
+        assert!(config.controller.is_some() && !config.is_own_quorum(), "{words}");
     }
     assert_eq!(controllers(COMBINED, "--join=c:1").as_deref(), Some("c:1"));
 }

@@ -196,7 +196,7 @@ fn quorum_config(config: &Config, controller: &ControllerConfig, root: &Root) ->
         bootstrap::voter(*id, Uuid::ZERO, &controller.listener, at.host_port())
     };
     // A single node also takes over a lone Apache node whose log names no voters.
-    let own = config.is_single_node().then_some((&config.node_id, &controller.advertised));
+    let own = config.is_own_quorum().then_some((&config.node_id, &controller.advertised));
     QuorumConfig {
         cluster_id: root.cluster_id.clone(),
         me: ReplicaKey { id: config.node_id, directory: root.directory },
@@ -231,7 +231,7 @@ pub(super) fn load(
         || root.quorum_state.is_some()
         || config.defaults.set.contains_key("process.roles");
     let may_be_empty = is_meant_alone && contents.found.partitions.is_empty();
-    if config.is_single_node() && (has_vanished || is_empty && !may_be_empty) {
+    if config.is_own_quorum() && (has_vanished || is_empty && !may_be_empty) {
         return Err(format!(
             "{METADATA_DIR} is missing or has no records. If this is a broker of a cluster, start \
              it with --join. Otherwise restore a backup. Nothing was touched"
@@ -255,21 +255,24 @@ pub(super) fn load(
              records up, and with them the topics that they have created. Nothing was touched"
         ));
     }
-    if config.is_single_node() {
+    // A log that names its voters may have gained some that the configuration does not list.
+    let has_grown = quorum.is_dynamic() && !quorum.is_only_voter();
+    if config.is_single_node() || config.is_own_quorum() && !has_grown {
         let image = loaded.final_image()?;
         check_alone(config, &quorum, &image, contents)?;
     }
     Ok(loaded)
 }
 
-/// Makes the checks of a joining broker before a single node's controller writes anything.
+/// Makes the checks of a joining broker before the only controller writes anything.
 fn check_alone(
     config: &Config,
     quorum: &Quorum,
     image: &Image,
     contents: &Contents,
 ) -> Result<(), String> {
-    takeover::check_alone(&contents.root, image, quorum.voters(), config.node_id)
+    let has_listener = !config.is_single_node();
+    takeover::check_alone(&contents.root, image, quorum.voters(), config.node_id, has_listener)
         .map_err(|it| it.to_string())?;
     if !quorum.is_only_voter() {
         return Err(format!(

@@ -63,7 +63,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
         .map_err(|why| told(DataDirError::Damaged { file: SURVEY_FILE, why }))?;
     let is_takeover = takeover::is_first_start(&entries);
     let steps = datadir::controller_steps(ours.as_deref());
-    let has_own_log = ours.is_some() && (steps.is_empty() || config.is_single_node());
+    let has_own_log = ours.is_some() && (steps.is_empty() || config.is_own_quorum());
     // A single node's directory keeps its format, so that it can start as one again.
     let controller_steps = if config.is_single_node() { Vec::new() } else { steps };
     Ok(Some(Contents { root, found, is_takeover, answers, has_own_log, controller_steps }))

@@ -95,7 +95,7 @@ struct Registering {
 /// One sentence: what is in the way, and what to do about it.
 pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
     let (starting, mut contents) = Starting::new(config, clocks)?;
-    let alone = starting.config.controller.as_ref().filter(|own| own.address.is_none());
+    let alone = starting.config.controller.as_ref().filter(|_| starting.config.is_own_quorum());
     if let (Some(own), None) = (alone, &contents) {
         contents = controller::format_alone(&starting, own)?;
     }

@@ -42,7 +42,7 @@ fn run_checks(config: &Config, rehearsal: &mut Rehearsal) -> Result<(), String> 
     rehearsal.warnings.extend(contents.iter().flat_map(|it| it.root.warnings.clone()));
     if let Some((own, contents)) = config.controller.as_ref().zip(contents.as_ref()) {
         // The log of a running node can change while it is read, which would look like damage.
-        if config.is_single_node() && !rehearsal.refusals.is_empty() {
+        if config.is_own_quorum() && !rehearsal.refusals.is_empty() {
             return Ok(());
         }
         let loaded =
@@ -50,7 +50,7 @@ fn run_checks(config: &Config, rehearsal: &mut Rehearsal) -> Result<(), String> 
         let warning =
             |name| format!("{METADATA_DIR}/{name} is damaged, and a start would replace it");
         rehearsal.warnings.extend(loaded.repairs.damaged.iter().map(warning));
-        if config.is_single_node() {
+        if config.is_own_quorum() {
             let image = Arc::new(loaded.final_image().map_err(in_dir(config))?);
             rehearsal.warnings.extend(admission::warnings(
                 &image,
@@ -59,7 +59,7 @@ fn run_checks(config: &Config, rehearsal: &mut Rehearsal) -> Result<(), String> 
             ));
         }
     }
-    if config.is_broker && !config.is_single_node() {
+    if config.is_broker && !config.is_own_quorum() {
         rehearsal.warnings.extend(join::rehearse(config, &data, contents.as_ref())?);
     }
     Ok(())

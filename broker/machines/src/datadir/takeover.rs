@@ -47,18 +47,19 @@ pub fn check_combined(entries: &[Entry], knows_retention: bool) -> Result<(), Da
     is_known.then_some(()).ok_or(DataDirError::UnknownRetention)
 }
 
-/// Checks that a single node, which has no controller listener, may run on this directory. `image`
-/// is the content of its metadata log, and `voters` are those that its quorum would have.
+/// Checks that a node may run on this directory as the only controller. `image` is the content of
+/// its metadata log, and `voters` are those that its quorum would have.
 ///
 /// # Errors
-/// When the directory belongs to a cluster that has other nodes.
+/// When the cluster has other controllers, or has other brokers and this controller no listener.
 pub fn check_alone(
     root: &Root,
     image: &Image,
     voters: &[Voter],
     node_id: i32,
+    has_listener: bool,
 ) -> Result<(), DataDirError> {
-    let mut ids: BTreeSet<i32> = image.brokers.keys().copied().collect();
+    let mut ids: BTreeSet<i32> = image.brokers.keys().copied().filter(|_| !has_listener).collect();
     ids.extend(voters.iter().map(|voter| voter.id));
     // The log does not list static voters. A registration also outlives its controller's removal.
     if image.quorum.voters.is_empty() {
