@@ -12,6 +12,8 @@ use std::process::{Child, Command};
 
 use ringlog_broker::api::table::{ListenerKind, TABLE};
 use ringlog_machines::metadata::image::RESOURCE_TOPIC;
+use ringlog_wire::api::quorum::StatusResponse;
+use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
 use ringlog_wire::header::RequestHeader;
 use serde_json::Value;
 
@@ -420,6 +422,29 @@ fn a_broker_without_a_bucket_gets_no_replica_of_a_tiered_topic() {
     assert_refused(cli.run("topic alter --topic tiered --partitions 3", b"").2);
     assert_refused(cluster.tool("decommission 1 --yes").1);
     cluster.write(&topic, "still online");
+}
+
+#[test]
+fn a_voter_restarts_as_a_broker_only_after_it_was_removed() {
+    let mut cluster = Cluster::of_three();
+    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    cluster.write(&topic, "before");
+    cluster.kill(3);
+    let output = cluster.command("--roles broker", 3, &[1, 2]).output().unwrap();
+    assert!(String::from_utf8(output.stderr).unwrap().contains("is also a controller"));
+
+    let meta = fs::read_to_string(cluster.data(3).join("meta.properties")).unwrap();
+    let directory = meta.lines().find_map(|line| line.strip_prefix("directory.id=")).unwrap();
+    let voter_directory_id = directory.parse().unwrap();
+    let request = RemoveRaftVoterRequest { cluster_id: None, voter_id: 3, voter_directory_id };
+    cluster.await_status("the removal", |it| {
+        let _: StatusResponse =
+            Client::connect(cluster.address(1)).call(&remove_raft_voter::API, 0, &request);
+        it["quorum"]["voters"].as_array().is_some_and(|all| all.len() == 2)
+    });
+    cluster.start_broker(3);
+    cluster.write(&topic, "after");
+    cluster.assert_holds(&topic, &["before", "after"]);
 }
 
 #[test]

@@ -58,8 +58,9 @@ fn what_a_broker_cannot_take_over_is_refused_untouched() {
     let zookeeper = ("meta.properties", "version=0\nbroker.id=1\ncluster.id=4L6g3nShT\n");
     let leader = (
         "__cluster_metadata-0/quorum-state",
-        r#"{"leaderId":1,"leaderEpoch":3,"votedId":-1,"votedDirectoryId":"AAAAAAAAAAAAAAAAAAAAAA","#
-            .to_string() + r#""data_version":1}"#,
+        r#"{"leaderId":1,"leaderEpoch":3,"votedId":-1,"clusterId":"","appliedOffset":0,"#
+            .to_string()
+            + r#""currentVoters":[{"voterId":1}],"data_version":0}"#,
     );
     // KAFKA-16082: the metadata may call this replica current although it was never renamed.
     let future = ("orders-1.0123456789abcdef0123456789abcdef-future/partition.metadata", "");

@@ -268,7 +268,8 @@ impl std::error::Error for DataDirError {}
 
 /// Classifies a data directory. `ours` is the content of [`RINGLOG_PROPERTIES`], if that file
 /// exists. Every node accepts a directory of Apache Kafka here, and a controller also accepts the
-/// directory of a single node or of a broker.
+/// directory of a single node or of a broker. A broker accepts a controller's, because only its
+/// cluster knows whether that controller is still a voter.
 ///
 /// # Errors
 /// The directory must not be used or modified.
@@ -299,7 +300,7 @@ pub fn classify(entries: &[Entry], ours: Option<&[u8]>, user: User) -> Result<Ki
         Some("ready") => match (user, owner) {
             (User::Controller, _)
             | (User::SingleNode, DataDirError::SingleNode)
-            | (User::Broker, DataDirError::Member) => Ok(Kind::Ours),
+            | (User::Broker, DataDirError::Member | DataDirError::Controller) => Ok(Kind::Ours),
             (_, owner) => Err(owner),
         },
         Some(restore::RESTORING) => Err(DataDirError::Restoring),

@@ -152,7 +152,10 @@ pub(super) fn resolve(sources: &Sources, node_id: Option<i32>, report: &mut Repo
     }
     for (controllers, given) in &lists {
         if let Some(id) = node_id.filter(|id| controllers.iter().any(|it| it.id == Some(*id))) {
-            let why = format!("{id} is a controller's id. Give this broker another node.id");
+            let why = format!(
+                "{id} is a controller's id. Give this broker another node.id, or take the node \
+                 out of this list if it is no longer a voter"
+            );
             report.problem(&given.origin, why);
         }
     }

@@ -29,6 +29,8 @@ pub(super) struct Contents {
     /// Whether Ringlog has formatted the directory for a controller, so it must have a metadata
     /// log.
     pub has_own_log: bool,
+    /// Whether a controller has used the directory, and this node is only a broker.
+    pub was_controller: bool,
     /// The steps that have to run before a controller uses the directory.
     pub controller_steps: Vec<Step>,
 }
@@ -50,8 +52,11 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
     if let Some(given) = config.cluster_id.as_ref().filter(|it| **it != root.cluster_id) {
         return Err(format!("it belongs to cluster {}, not to {given}", root.cluster_id));
     }
-    let knows_retention =
-        config.has_kafka_configuration || takeover::has_explicit_retention(&config.statics);
+    let steps = datadir::controller_steps(ours.as_deref());
+    let has_own_log = ours.is_some() && (steps.is_empty() || config.is_own_quorum());
+    let knows_retention = has_own_log
+        || config.has_kafka_configuration
+        || takeover::has_explicit_retention(&config.statics);
     match config.user() {
         User::Broker => takeover::check(&entries, &root, config.node_id, knows_retention),
         User::Controller | User::SingleNode => {
@@ -62,11 +67,19 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
     let answers = Answers::parse(&read(data, SURVEY_FILE)?.unwrap_or_default())
         .map_err(|why| told(DataDirError::Damaged { file: SURVEY_FILE, why }))?;
     let is_takeover = takeover::is_first_start(&entries);
-    let steps = datadir::controller_steps(ours.as_deref());
-    let has_own_log = ours.is_some() && (steps.is_empty() || config.is_own_quorum());
+    let was_controller =
+        config.controller.is_none() && (has_own_log || takeover::has_voted(&root, config.node_id));
     // A single node's directory keeps its format, so that it can start as one again.
     let controller_steps = if config.is_single_node() { Vec::new() } else { steps };
-    Ok(Some(Contents { root, found, is_takeover, answers, has_own_log, controller_steps }))
+    Ok(Some(Contents {
+        root,
+        found,
+        is_takeover,
+        answers,
+        has_own_log,
+        was_controller,
+        controller_steps,
+    }))
 }
 
 /// What decides whether the broker may join its cluster with a directory of these `contents`.
@@ -81,6 +94,7 @@ pub(super) fn applicant(config: &Config, contents: Option<&Contents>) -> Applica
         protocol: listener.map(|it| it.protocol).unwrap_or_default(),
         is_authorizer_decided: config.is_authorizer_decided(),
         is_takeover: contents.is_some_and(|it| it.is_takeover),
+        was_controller: contents.is_some_and(|it| it.was_controller),
         partitions: partitions.map(|(_, topic, number)| (topic.clone(), *number)).collect(),
     }
 }

@@ -200,7 +200,8 @@ fn start_control(
         applicant: Some(Arc::new(applicant)),
         is_rehearsal,
         answers: contents.map(|it| it.answers.clone()).unwrap_or_default(),
-        is_controller: config.controller.is_some(),
+        // The leader would take a fetch with a voter's ids for that voter's acknowledgement.
+        is_controller: config.controller.is_some() || contents.is_some_and(|it| it.was_controller),
         has_bucket: config.has_bucket(),
         reports: report,
     };

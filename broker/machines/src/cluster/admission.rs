@@ -31,6 +31,8 @@ pub struct Applicant {
     pub is_authorizer_decided: bool,
     /// Whether an Apache broker has run on the data directory and Ringlog never has.
     pub is_takeover: bool,
+    /// Whether a controller has used the data directory, and this node is only a broker.
+    pub was_controller: bool,
     /// The partitions that have a directory in the data directory, by topic and number.
     pub partitions: BTreeSet<(String, i32)>,
 }
@@ -46,6 +48,7 @@ pub fn check(image: &Image, applicant: &Applicant) -> Result<(), String> {
         unenforced_acls(image, applicant.is_authorizer_decided),
         no_common_listener(image, applicant),
         copied_directory(image, applicant),
+        remaining_voter(image, applicant),
         replicas_in_other_directories(image, applicant),
     ];
     let reasons: Vec<String> = reasons.into_iter().flatten().collect();
@@ -93,6 +96,19 @@ fn no_common_listener(image: &Image, applicant: &Applicant) -> Option<String> {
             applicant.listener,
             applicant.protocol,
             Vec::from_iter(names).join(", ")
+        )
+    })
+}
+
+/// The quorum would lack a vote that it counts on. Static voters, which the log does not name,
+/// cannot be removed.
+fn remaining_voter(image: &Image, applicant: &Applicant) -> Option<String> {
+    let (id, voters) = (applicant.node_id, &image.quorum.voters);
+    let is_voter = voters.is_empty() || voters.iter().any(|voter| voter.id == id);
+    (applicant.was_controller && is_voter).then(|| {
+        format!(
+            "node {id} is also a controller, and still a voter. Start it with the controller \
+             role, or first remove its vote with `kafka-metadata-quorum.sh remove-controller`"
         )
     })
 }

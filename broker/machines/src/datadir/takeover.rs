@@ -16,7 +16,7 @@ const OWN_FILE_PREFIX: &str = "ringlog.";
 /// was given a configuration of Kafka's or an explicit retention.
 ///
 /// # Errors
-/// When the directory is a controller's, or when Ringlog's defaults could delete records that the
+/// When the directory is a static voter's, or when Ringlog's defaults could delete records that the
 /// Apache broker kept.
 pub fn check(
     entries: &[Entry],
@@ -24,18 +24,18 @@ pub fn check(
     node_id: i32,
     knows_retention: bool,
 ) -> Result<(), DataDirError> {
-    let is_voter = root.quorum_state.as_ref().is_some_and(|state| {
-        // An observer never leads and never votes.
-        state.leader_id == node_id
-            || state.voted_id >= 0
-            || state.voters.as_ref().is_some_and(|voters| voters.contains(&node_id))
-    });
-    if is_voter {
+    let static_voters = root.quorum_state.as_ref().and_then(|state| state.voters.as_ref());
+    if static_voters.is_some_and(|voters| voters.contains(&node_id)) {
         return Err(DataDirError::Controller);
     }
     // Only Apache brokers keep the metadata log on their disks.
     let is_apache = !has(entries, RINGLOG_PROPERTIES) || has(entries, METADATA_DIR);
     if is_apache && !knows_retention { Err(DataDirError::UnknownRetention) } else { Ok(()) }
+}
+
+/// Whether the directory's node has led a quorum or has voted in it, which an observer never does.
+pub fn has_voted(root: &Root, node_id: i32) -> bool {
+    root.quorum_state.as_ref().is_some_and(|it| it.leader_id == node_id || it.voted_id >= 0)
 }
 
 /// Like [`check`], for a broker that is also a controller.

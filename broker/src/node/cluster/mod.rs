@@ -70,7 +70,7 @@ pub struct ControlStart {
     pub is_rehearsal: bool,
     /// What other brokers have told about their settings in earlier runs.
     pub answers: Answers,
-    /// Whether a controller has this broker's node id, because the node has both roles.
+    /// Whether a controller may have this broker's node id, because the node has or had both roles.
     pub is_controller: bool,
     /// Whether the broker has `--remote-storage`.
     pub has_bucket: bool,

@@ -37,7 +37,7 @@ pub struct Quorum {
     controllers: Vec<Address>,
     /// This broker's node id and directory id.
     identity: (i32, Uuid),
-    /// Whether this node is a controller too.
+    /// Whether this node is a controller too, or has been one.
     is_controller: bool,
     /// The address of that controller, if it runs in this process.
     pub own: Option<Address>,
