@@ -11,7 +11,13 @@ use std::path::PathBuf;
 use std::process::{Child, Command};
 
 use ringlog_broker::api::table::{ListenerKind, TABLE};
-use ringlog_machines::metadata::image::RESOURCE_TOPIC;
+use ringlog_machines::metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use ringlog_wire::api::create_topics::{
+    self, CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
+};
+use ringlog_wire::api::describe_configs::{
+    self, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
+};
 use ringlog_wire::api::quorum::StatusResponse;
 use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
 use ringlog_wire::header::RequestHeader;
@@ -215,6 +221,18 @@ impl Cluster {
             let found = (sum("ringlog_group_lag"), sum("ringlog_group_lag_unknown_partitions"));
             (found == (lag.into(), 0.0)).then_some(())
         });
+    }
+
+    /// Whether broker `id` says that a topic, or the broker itself, has a replication throttle.
+    fn is_throttled(&self, id: u16, resource_type: i8, name: &str) -> bool {
+        let (resource_name, configuration_keys) = (name.into(), None);
+        let resources =
+            vec![DescribeConfigsResource { resource_type, resource_name, configuration_keys }];
+        let request = DescribeConfigsRequest { resources, ..Default::default() };
+        let told: DescribeConfigsResponse =
+            Client::connect(self.address(id)).call(&describe_configs::API, 4, &request);
+        let mut set = told.results[0].configs.iter().filter(|it| it.config_source <= 2);
+        set.any(|it| it.name.contains("throttled"))
     }
 
     /// The sum of the end offsets of a topic's partitions.
@@ -445,6 +463,62 @@ fn a_voter_restarts_as_a_broker_only_after_it_was_removed() {
     cluster.start_broker(3);
     cluster.write(&topic, "after");
     cluster.assert_holds(&topic, &["before", "after"]);
+}
+
+#[test]
+fn balance_removes_all_throttles_although_the_broker_that_it_asks_has_died() {
+    let mut cluster = Cluster::new();
+    cluster.start(1, &[1]);
+    cluster.await_healthy(1);
+    let client = &mut Client::connect(cluster.address(1));
+    let topic = client.create("orders", 1);
+    // At one byte a second, these records keep the move from ending.
+    (0..30).for_each(|_| _ = client.append(&topic, 0, batch(&[&vec![0; 1_000_000]])));
+    (2..=3).for_each(|id| cluster.start_broker(id));
+    let wait = format!("cluster status --brokers 3 --wait {}", TIMEOUT.as_secs());
+    assert_eq!(crate::commands::Cli(cluster.address(2).to_string()).run(&wait, b"").0, 0);
+    let words = "cluster balance --replication-factor 3 --throttle 1 --yes --bootstrap-server";
+    let mut command = Command::new(RINGLOG);
+    command.args(words.split(' ')).arg(cluster.address(2).to_string());
+    // It takes the place of node 4, so that a failed test kills it.
+    cluster.running.insert(4, command.spawn().unwrap());
+    eventually("the throttle", || cluster.is_throttled(3, RESOURCE_BROKER, "3").then_some(()));
+    cluster.kill(2);
+    let mut balance = cluster.running.remove(&4).unwrap();
+    assert!(Command::new("kill").arg(balance.id().to_string()).status().unwrap().success());
+    assert!(!balance.wait().unwrap().success());
+
+    eventually("the end of the throttles", || {
+        let of_topic = cluster.is_throttled(1, RESOURCE_TOPIC, "orders");
+        (!of_topic && !cluster.is_throttled(3, RESOURCE_BROKER, "3")).then_some(())
+    });
+    cluster.start_broker(2);
+    eventually("the start", || cluster.log(2).contains("serving").then_some(()));
+    assert!(!cluster.is_throttled(2, RESOURCE_BROKER, "2"));
+}
+
+#[test]
+fn a_broker_with_more_topics_than_one_request_may_change_is_decommissioned() {
+    let mut cluster = Cluster::new();
+    cluster.session_ms = 600_000;
+    cluster.start(1, &[1]);
+    cluster.start_broker(2);
+    let topic = |number| CreatableTopic {
+        name: format!("t{number}"),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![2] }],
+        ..Default::default()
+    };
+    for numbers in [0..2500, 2500..5001] {
+        let request =
+            CreateTopicsRequest { topics: numbers.map(topic).collect(), ..Default::default() };
+        let told: CreateTopicsResponse =
+            Client::connect(cluster.address(1)).call(&create_topics::API, 7, &request);
+        assert!(told.topics.iter().all(|it| it.error_code.is_none()));
+    }
+    cluster.expect("decommission 2 --yes", "Broker 2 has no replicas");
+    assert!(!cluster.is_throttled(1, RESOURCE_TOPIC, "t999"));
 }
 
 #[test]

@@ -83,6 +83,12 @@ impl Bootstrap {
         Bootstrap { shortcut: Some((advertised, socket)), ..self }
     }
 
+    /// These brokers, and `others` of the same cluster if none of these answers.
+    #[must_use]
+    pub fn or_at(&self, others: impl Iterator<Item = String>) -> Bootstrap {
+        self.at(others.fold(self.addresses.clone(), |all, other| format!("{all},{other}")))
+    }
+
     /// Another broker of the same cluster.
     #[must_use]
     pub fn at(&self, address: String) -> Bootstrap {

@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 
 use ringlog_machines::controller::alter::{
-    Op, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding, check_repetitions,
+    Change, Op, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding, check_repetitions,
 };
 use ringlog_machines::metadata::MetadataError;
 use ringlog_machines::metadata::image::RESOURCE_BROKER;
@@ -138,7 +138,15 @@ pub fn change(world: &World, request: &Request<'_>) -> Outcome {
         let changes = changes
             .map(|it| (it.name.clone(), Op::from_code(it.config_operation), it.value.clone()));
         let (kind, name) = (resource.resource_type, &resource.resource_name);
-        ResourceChange { kind, name: name_inside(world, kind, name), changes: changes.collect() }
+        let changes: Vec<_> = changes.collect();
+        let name = match name.parse::<i32>() {
+            // A broker that has died during a move cannot remove its own throttle.
+            Ok(id @ 0..) if kind == RESOURCE_BROKER && removes_throttle(&changes) => {
+                Ok(id.to_string())
+            }
+            _ => name_inside(world, kind, name),
+        };
+        ResourceChange { kind, name, changes }
     });
     let changes: Vec<_> = changes.collect();
     let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
@@ -155,6 +163,13 @@ pub fn change(world: &World, request: &Request<'_>) -> Outcome {
         });
         results.collect()
     })
+}
+
+/// Whether the changes delete rates of replication, and do nothing else.
+fn removes_throttle(changes: &[Change]) -> bool {
+    let is_removal =
+        |(name, op, _): &Change| *op == Op::Delete && name.ends_with(".replication.throttled.rate");
+    !changes.is_empty() && changes.iter().all(is_removal)
 }
 
 /// Decodes a request. The error says why its connection has to be closed.

@@ -44,6 +44,9 @@ const OWN_MIN_ISR: [&str; 2] = ["__transaction_state", "__share_group_state"];
 /// For how many polls a broker may lag behind the controller after the moves have ended.
 const CATCH_UP_POLLS: u32 = 40;
 const POLL: Duration = Duration::from_millis(250);
+/// The most topics or partitions that one request changes. Each takes up to 2 records, and a
+/// controller refuses a request that needs more than 10,000.
+const CHANGES_MAX: usize = 2000;
 const BAR_WIDTH: usize = 30;
 
 /// The options of the commands that move partitions.
@@ -82,6 +85,7 @@ pub fn balance(
     args: &MoveArgs,
 ) -> Result<()> {
     let view = read_at_rest(&mut Client::connect(bootstrap)?)?;
+    let bootstrap = &bootstrap.or_at(view.running().map(address_of));
     if let Some(id) = view.brokers.iter().find(|it| it.is_fenced).map(|it| it.broker_id) {
         return Err(Error::refused(format!(
             "broker {id} is not running. Start it, or run `ringlog cluster decommission {id}`"
@@ -139,16 +143,21 @@ fn change(name: String, value: Option<String>) -> AlterableConfig {
 
 /// Changes settings through `broker`. A topic that is gone is no error.
 fn configure(broker: &Bootstrap, resources: Vec<AlterConfigsResource>) -> Result<()> {
-    let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
-    let response: IncrementalAlterConfigsResponse =
-        Client::connect(broker)?.call(&incremental_alter_configs::API, &request)?;
-    let mut results =
-        response.responses.iter().filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition);
-    results.try_for_each(|it| check(it.error_code, &it.error_message))
+    let mut client = Client::connect(broker)?;
+    resources.chunks(CHANGES_MAX).try_for_each(|some| {
+        let request =
+            IncrementalAlterConfigsRequest { resources: some.to_vec(), validate_only: false };
+        let response: IncrementalAlterConfigsResponse =
+            client.call(&incremental_alter_configs::API, &request)?;
+        let results = response.responses.iter();
+        let mut results = results.filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition);
+        results.try_for_each(|it| check(it.error_code, &it.error_message))
+    })
 }
 
 pub fn decommission(bootstrap: &Bootstrap, id: i32, args: &MoveArgs) -> Result<()> {
     let view = read_at_rest(&mut Client::connect(bootstrap)?)?;
+    let bootstrap = &bootstrap.or_at(view.running().map(address_of));
     let broker = view.brokers.iter().find(|it| it.broker_id == id);
     let is_voter = |it: Quorum| it.state.current_voters.iter().any(|it| it.replica_id == id);
     if broker.is_none() && !is_voter(Quorum::read(&mut Client::connect(bootstrap)?)?) {
@@ -226,12 +235,14 @@ pub fn cancel(bootstrap: &Bootstrap) -> Result<()> {
 
 /// Cancels the moves of these partitions, and removes their throttle even if that fails.
 fn cancel_moves(bootstrap: &Bootstrap, view: &View, partitions: &[&Partition]) -> Result<()> {
-    let mut client = Client::connect(bootstrap)?;
     let wanted: BTreeSet<_> = partitions.iter().map(|it| (it.topic.clone(), it.index)).collect();
-    let moving = in_progress(&mut client)?.into_iter().filter(|it| wanted.contains(it));
-    let targets: Targets = moving.map(|it| (it, None)).collect();
-    let (count, cancelled) = (targets.len(), reassign(&mut client, targets));
-    cancelled.and(set_throttle(bootstrap, view, partitions.iter().copied(), None))?;
+    let cancelled = Client::connect(bootstrap).and_then(|mut client| {
+        let moving = in_progress(&mut client)?.into_iter().filter(|it| wanted.contains(it));
+        let targets: Targets = moving.map(|it| (it, None)).collect();
+        let count = targets.len();
+        reassign(&mut client, targets).map(|()| count)
+    });
+    let count = remove_throttle(bootstrap, view, partitions).and(cancelled)?;
     let moves = counted(count, "move is", "moves are");
     say(&format!("{moves} cancelled. Finished moves stay."));
     Ok(())
@@ -289,14 +300,16 @@ fn carry_out(
     }
     let partitions: Vec<_> = moves.iter().map(|(partition, _)| *partition).collect();
     let targets = moves.iter().map(|(it, to)| ((it.topic.clone(), it.index), Some(to.clone())));
-    let moved = set_throttle(bootstrap, view, partitions.iter().copied(), Some(rate))
+    let moved = set_throttle(bootstrap, view, &partitions, rate)
         .and_then(|()| reassign(&mut Client::connect(bootstrap)?, targets.collect()))
         .and_then(|()| watch(bootstrap, moves.len(), &interrupted));
+    let ended = match moved {
+        Ok(()) => remove_throttle(bootstrap, view, &partitions),
+        Err(why) => cancel_moves(bootstrap, view, &partitions).and(Err(why)),
+    };
+    // Until here, a first signal must not end the command, because the throttle would stay.
     interrupted.store(true, Ordering::Relaxed);
-    if let Err(why) = moved {
-        return cancel_moves(bootstrap, view, &partitions).and(Err(why));
-    }
-    set_throttle(bootstrap, view, partitions.into_iter(), None)?;
+    ended?;
     await_view(bootstrap, |now| {
         let now: BTreeMap<_, _> =
             now.partitions.iter().map(|it| (it.name(), &it.replicas)).collect();
@@ -338,6 +351,14 @@ fn in_progress(client: &mut Client) -> Result<Vec<(String, i32)>> {
 }
 
 pub fn reassign(client: &mut Client, targets: Targets) -> Result<()> {
+    let mut targets = targets.into_iter().peekable();
+    while targets.peek().is_some() {
+        reassign_at_once(client, targets.by_ref().take(CHANGES_MAX).collect())?;
+    }
+    Ok(())
+}
+
+fn reassign_at_once(client: &mut Client, targets: Targets) -> Result<()> {
     let mut by_topic = BTreeMap::<String, Vec<_>>::new();
     for ((topic, partition_index), replicas) in targets {
         by_topic
@@ -357,37 +378,49 @@ pub fn reassign(client: &mut Client, targets: Targets) -> Result<()> {
     results.try_for_each(|it| check(it.error_code, &it.error_message))
 }
 
+/// The change that sets the throttle of a broker or of a topic, or removes it without a `value`.
+fn throttle(resource_type: i8, name: String, value: Option<&str>) -> AlterConfigsResource {
+    let setting = if resource_type == RESOURCE_BROKER { "rate" } else { "replicas" };
+    let config =
+        |side| change(format!("{side}.replication.throttled.{setting}"), value.map(String::from));
+    let configs = ["leader", "follower"].map(config).into();
+    AlterConfigsResource { resource_type, resource_name: name, configs }
+}
+
+fn throttles_of_topics(
+    partitions: &[&Partition],
+    value: Option<&str>,
+) -> Vec<AlterConfigsResource> {
+    let topics: BTreeSet<&String> = partitions.iter().map(|it| &it.topic).collect();
+    topics.into_iter().map(|it| throttle(RESOURCE_TOPIC, it.clone(), value)).collect()
+}
+
 /// Throttles the replicas of the partitions' topics that are not in sync, on all running brokers.
-/// Without a `rate`, it removes the throttle.
-fn set_throttle<'a>(
+fn set_throttle(
     bootstrap: &Bootstrap,
     view: &View,
-    partitions: impl Iterator<Item = &'a Partition>,
-    rate: Option<u64>,
+    partitions: &[&Partition],
+    rate: u64,
 ) -> Result<()> {
-    let resource = |resource_type, resource_name: String, setting: &str, value: Option<String>| {
-        let config =
-            |side| change(format!("{side}.replication.throttled.{setting}"), value.clone());
-        AlterConfigsResource {
-            resource_type,
-            resource_name,
-            configs: ["leader", "follower"].map(config).into(),
+    configure(bootstrap, throttles_of_topics(partitions, Some("*")))?;
+    // Only a broker itself accepts a new value for its own settings.
+    view.running().try_for_each(|it| {
+        let own = throttle(RESOURCE_BROKER, it.broker_id.to_string(), Some(&rate.to_string()));
+        configure(&bootstrap.at(address_of(it)), vec![own])
+    })
+}
+
+/// Removes the throttle from the partitions' topics and from all brokers. A failure does not keep
+/// it from trying the rest.
+fn remove_throttle(bootstrap: &Bootstrap, view: &View, partitions: &[&Partition]) -> Result<()> {
+    let mut result = configure(bootstrap, throttles_of_topics(partitions, None));
+    for broker in &view.brokers {
+        let own = vec![throttle(RESOURCE_BROKER, broker.broker_id.to_string(), None)];
+        // A Ringlog broker does this for any other broker, and an Apache broker only for itself.
+        if configure(bootstrap, own.clone()).is_err() && !broker.is_fenced {
+            result = result.and(configure(&bootstrap.at(address_of(broker)), own));
         }
-    };
-    let topics: BTreeSet<&String> = partitions.map(|it| &it.topic).collect();
-    let topics = topics
-        .into_iter()
-        .map(|it| resource(RESOURCE_TOPIC, it.clone(), "replicas", rate.map(|_| "*".into())));
-    // Only a broker itself accepts a change of its own settings.
-    let brokers = view.running().map(|it| {
-        let own = resource(
-            RESOURCE_BROKER,
-            it.broker_id.to_string(),
-            "rate",
-            rate.map(|it| it.to_string()),
-        );
-        (bootstrap.at(address_of(it)), vec![own])
-    });
-    let mut all = [(bootstrap.clone(), topics.collect())].into_iter().chain(brokers);
-    all.try_for_each(|(broker, resources)| configure(&broker, resources))
+    }
+    result
+        .map_err(|why| why.about("a throttle is still set until you run `ringlog cluster cancel`"))
 }
