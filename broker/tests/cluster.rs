@@ -533,6 +533,24 @@ fn nodes_with_different_voters_say_so_and_found_no_cluster() {
 }
 
 #[test]
+fn empty_nodes_found_a_quorum_with_a_static_voter_and_say_what_they_wait_for() {
+    let mut cluster = Cluster::new();
+    // These two files are what `kafka-storage format` gives a static voter.
+    cluster.start(1, &[]);
+    cluster.await_healthy(1);
+    cluster.kill(1);
+    fs::rename(cluster.data(1), cluster.data(4)).unwrap();
+    fs::create_dir(cluster.data(1)).unwrap();
+    for name in ["meta.properties", "bootstrap.checkpoint"] {
+        fs::copy(cluster.data(4).join(name), cluster.data(1).join(name)).unwrap();
+    }
+    (1..=2).for_each(|id| cluster.start(id, &[1, 2, 3]));
+    eventually("the reason", || cluster.log(2).contains("A new quorum needs all").then_some(()));
+    cluster.start(3, &[1, 2, 3]);
+    cluster.await_healthy(3);
+}
+
+#[test]
 fn garbage_on_the_controller_listener_harms_nobody() {
     let mut cluster = Cluster::new();
     cluster.start(1, &[1]);

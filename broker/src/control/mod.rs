@@ -54,6 +54,11 @@ use crate::status::{ControllerStatus, SharedStatus};
 const TICK_MS: i64 = 1000;
 /// For how long the quorum may have no leader before `/health` says so.
 const LEADERLESS_MS_MAX: i64 = 3000;
+/// The problem of a controller that has neither a leader nor a log that names the voters.
+const NO_FIRST_LEADER: &str = "This controller has an empty metadata log, and finds no leader. A \
+    new quorum needs all of its voters to run once at the same time. If an Apache controller was \
+    formatted with --initial-controllers, format this node's directory in the same way. An \
+    existing quorum needs a majority of its voters without this node.";
 /// For how long a stopping controller stays while brokers are shutting down and need the quorum.
 const LINGER_MS_MAX: i64 = 5000;
 /// For how long it stays after the last such broker is fenced, so that the broker learns of it. A
@@ -294,6 +299,9 @@ impl ControllerThread {
                 .to_string()
         });
         let leaderless = (now_ms - self.led_ms > LEADERLESS_MS_MAX).then(|| {
+            if quorum.voters().is_empty() {
+                return NO_FIRST_LEADER.to_string();
+            }
             "This controller has no contact with a leader. Check that a majority of the voters is \
              running, and that they can reach each other."
                 .to_string()
@@ -347,7 +355,12 @@ impl ControllerThread {
             refusals: self.requests.audit.refusals(),
             problem: self.problem(now_ms),
         };
-        self.status.lock().controller = Some(status);
+        let is_stuck = |it: &ControllerStatus| it.problem.as_deref() == Some(NO_FIRST_LEADER);
+        let is_stuck_now = is_stuck(&status);
+        let before = self.status.lock().controller.replace(status);
+        if is_stuck_now && !before.as_ref().is_some_and(is_stuck) {
+            tracing::warn!("{NO_FIRST_LEADER}");
+        }
     }
 
     /// Advances a stop. Returns when it has to be called again.

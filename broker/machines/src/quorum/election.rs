@@ -240,7 +240,9 @@ impl Quorum {
     /// Whether a request names this node. Under `kraft.version` 0 it names no directory.
     fn is_addressed(&self, id: i32, directory: Uuid) -> bool {
         let me = self.config.me;
-        id == me.id && (directory == me.directory || directory == Uuid::ZERO && self.is_voter())
+        // The first candidate of a new static quorum needs the votes of nodes without a log.
+        let is_voter = self.is_voter() || self.voters.is_new_quorum(me.id);
+        id == me.id && (directory == me.directory || directory == Uuid::ZERO && is_voter)
     }
 
     /// Answers a Vote request.
@@ -275,6 +277,7 @@ impl Quorum {
         if epoch != self.election.epoch {
             return Err(ErrorCode::InvalidRequest);
         }
+        self.voters.note_log_end(ballot.replica_id, ballot.last_offset);
         if !self.is_addressed(voter, ballot.voter_directory_id) {
             return Err(ErrorCode::InvalidVoterKey);
         }

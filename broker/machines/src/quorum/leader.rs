@@ -175,6 +175,7 @@ impl Quorum {
         let known = asked.high_watermark.min(self.reported_high_watermark());
         request.topics[0].partitions[0].high_watermark = known;
         let id = fetcher_of(request);
+        self.voters.note_log_end(id, asked.fetch_offset);
         if id >= 0 && self.check_epoch(asked.current_leader_epoch).is_ok() {
             let matches = self.log.has(last_fetched(&asked)) || Bug::CountDiverged.is_planted();
             let key = ReplicaKey { id, directory: asked.replica_directory_id };

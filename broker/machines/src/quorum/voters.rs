@@ -1,6 +1,8 @@
 //! The sets of voters that the log has named (`broker/KRAFT.md` E6). A set counts from the moment
 //! when its record is appended, and a truncation undoes it.
 
+use std::collections::BTreeSet;
+
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::Batch;
 use ringlog_wire::records::ControlRecord;
@@ -28,11 +30,35 @@ pub(super) struct VoterHistory {
     statics: Vec<Voter>,
     /// Whether the absence of a set proves that the voters are static.
     trusts_statics: bool,
+    /// The ids among `statics` whose last request came from an empty log.
+    empty: BTreeSet<i32>,
 }
 
 impl VoterHistory {
     pub fn new(statics: &[Voter], trusts_statics: bool) -> VoterHistory {
-        VoterHistory { sets: Vec::new(), statics: statics.to_vec(), trusts_statics }
+        VoterHistory {
+            sets: Vec::new(),
+            statics: statics.to_vec(),
+            trusts_statics,
+            empty: BTreeSet::new(),
+        }
+    }
+
+    /// A request of node `id` has shown where its log ends.
+    pub fn note_log_end(&mut self, id: i32, end_offset: i64) {
+        if end_offset == 0 && self.statics.iter().any(|voter| voter.id == id) {
+            self.empty.insert(id);
+        } else {
+            self.empty.remove(&id);
+        }
+    }
+
+    /// Whether node `me` knows no voters yet, and it and all other configured voters are empty. As
+    /// in [`super::founding`], a majority is not enough, because it may only have lost its disks.
+    pub fn is_new_quorum(&self, me: i32) -> bool {
+        self.current().is_empty()
+            && self.statics.iter().any(|voter| voter.id == me)
+            && self.statics.iter().all(|voter| voter.id == me || self.empty.contains(&voter.id))
     }
 
     /// Starts again from the `voters` of a snapshot that ends with the record at `offset`.

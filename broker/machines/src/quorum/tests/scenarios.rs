@@ -175,6 +175,28 @@ fn a_static_voters_id_goes_to_another_directory_only_when_the_voter_is_silent() 
     assert!(world.quorum(other).is_voter());
 }
 
+/// Node 1 stands for an Apache controller that `kafka-storage format` has prepared.
+#[test]
+fn empty_nodes_elect_a_formatted_static_voter_only_if_all_voters_are_empty() {
+    let mut world = World::new(1, 3, 0);
+    let is_static = |node: &Node| Voter { directory: Uuid::ZERO, ..node.as_voter() };
+    let voters: Vec<_> = world.nodes.iter().map(is_static).collect();
+    let start_empty = |world: &mut World, id| {
+        world.wipe(id);
+        world.node(id).static_voters.clone_from(&voters);
+        world.node(id).disk.stored.is_preformatted = id == 1;
+        world.start(id);
+    };
+    world.kill(3);
+    (1..=2).for_each(|id| start_empty(&mut world, id));
+    world.run(10_000);
+    assert_eq!(world.leader(), None, "node 3 may have the log of a cluster");
+    start_empty(&mut world, 3);
+    world.commit_one();
+    world.run(1000);
+    assert!(world.running().all(|it| it.is_voter() && !it.is_dynamic()));
+}
+
 #[test]
 fn a_voter_with_a_damaged_log_does_not_help_elect_a_shorter_one() {
     let (mut world, leader, others) = quorum_of(3);
