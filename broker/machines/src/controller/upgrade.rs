@@ -2,8 +2,8 @@
 //! codes, messages and order of checks are those observed on a running Kafka 4.3.1 controller.
 //!
 //! Invariants: all updates of a request are applied, or none. Only supported levels are written, so
-//! the broker can always start on its own log. `metadata.version` is never lowered (Kafka refuses
-//! that too wherever records would be lost). `kraft.version` never changes.
+//! the broker can always start on its own log. As in Kafka, `metadata.version` is lowered only to a
+//! level that has the same records. `kraft.version` never changes.
 
 use std::collections::BTreeMap;
 
@@ -202,6 +202,8 @@ fn check_direction(
     if level >= current {
         return Ok(());
     }
+    let is_lossless =
+        !features::RECORDS_CHANGED_IN.iter().any(|it| (level + 1..=current).contains(it));
     let why = match (feature, direction) {
         (_, Direction::Up) => {
             return invalid(
@@ -211,6 +213,7 @@ fn check_direction(
                  either safe or unsafe downgrade.",
             );
         }
+        (METADATA_VERSION, _) if is_lossless => return Ok(()),
         (METADATA_VERSION, Direction::DownWithoutLoss) => {
             "Refusing to perform the requested downgrade because it might delete metadata \
              information."

@@ -40,6 +40,11 @@ pub const DIRECTORIES_FROM: i16 = 17;
 pub const ELR_FROM: i16 = 23;
 /// The first metadata version with cordoned log directories (4.3-IV0).
 pub const CORDONS_FROM: i16 = 30;
+/// The metadata versions that have added records or fields, according to Kafka. A cluster that has
+/// reached one of them never goes below it.
+pub const RECORDS_CHANGED_IN: [i16; 8] =
+    [8, 11, TRANSACTIONS_FROM, 14, CONTROLLERS_FROM, DIRECTORIES_FROM, ELR_FROM, CORDONS_FROM];
+const _: () = assert!(METADATA_VERSION_LEVEL == 30, "check RECORDS_CHANGED_IN for the new levels");
 
 /// A feature that is never enabled, and only marks a registration. A broker that has it sends a
 /// heartbeat every 250 ms while any controller has it. Such a controller fences it after 2 s.

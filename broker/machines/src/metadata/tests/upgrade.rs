@@ -95,6 +95,25 @@ fn refusals() {
 }
 
 #[test]
+fn the_metadata_version_is_lowered_unless_a_level_in_between_has_changed_the_records() {
+    for (from, lowest) in [(29, 23), (22, 17), (16, 15), (12, 11), (10, 8)] {
+        let level = FeatureLevelRecord { name: "metadata.version".into(), feature_level: from };
+        let at = crate::metadata::batches::Stamp { base_offset: 0, epoch: 1, now_ms: NOW_MS };
+        let mut fold = Fold::new(Image::new("cluster"));
+        fold.apply_batches(&crate::metadata::batches::data_batch(at, &[level.into()])).unwrap();
+        for direction in [SAFE, UNSAFE] {
+            let mut controller = Controller::new(node(), settings(), fold.clone(), 1);
+            for (level, expected) in [(lowest - 1, from), (lowest, lowest)] {
+                let down = request(&[("metadata.version", level, direction)]);
+                let (told, _) = update_as(&mut controller, 2, &down);
+                assert_eq!(told.error_code.is_none(), level == expected, "{from}: {told:?}");
+                assert_eq!(controller.staged.staged().metadata_version(), Some(expected));
+            }
+        }
+    }
+}
+
+#[test]
 fn all_or_nothing() {
     let (mut controller, mut bytes) = serving();
     let both = request(&[("group.version", 0, SAFE), ("nope", 1, UP)]);
