@@ -24,6 +24,9 @@ use crate::metadata::{BrokerImage, Endpoint, Image, ids, snapshot};
 const SESSION_MS: i64 = 9000;
 /// The session of a broker with [`features::FAST_HEARTBEATS`]: 8 missed heartbeats.
 const FAST_SESSION_MS: i64 = 2000;
+/// A controller that hears nobody for this long may be cut off. Voters fetch twice in this time,
+/// and no session can have expired yet.
+pub(super) const CUT_OFF_MS: i64 = FAST_SESSION_MS / 2;
 /// How often [`Controller::check_sessions`] should run.
 pub(super) const CHECK_INTERVAL_MS: i64 = 100;
 /// The least time that a broker gets to reach a controller that is new or has been paused.
@@ -32,14 +35,16 @@ const GRACE_MS: i64 = 500;
 const DIRECTORIES_MAX: usize = 256;
 
 impl Controller {
-    /// Begins the sessions of a new controller. If the previous controller was also a broker, its
-    /// session counts from `last_contact`: a machine that has fallen silent is not given twice.
+    /// Begins the sessions of a new controller, which the brokers have yet to find. If the previous
+    /// controller was also a broker, its session counts from `last_contact`: a machine that has
+    /// fallen silent is not given twice.
     pub(crate) fn inherit_sessions(&mut self, now_ms: i64, last_contact: Option<(i32, i64)>) {
         let session = |broker: &BrokerImage| {
             let silent_since =
                 last_contact.filter(|(id, _)| *id == broker.id && self.is_fast(broker));
             let earliest_ms = now_ms + GRACE_MS - FAST_SESSION_MS;
-            (broker.id, Session::new(silent_since.map_or(now_ms, |(_, at)| at.max(earliest_ms))))
+            let heard_ms = silent_since.map_or(now_ms, |(_, at)| at.max(earliest_ms));
+            (broker.id, Session { is_excused: silent_since.is_none(), ..Session::new(heard_ms) })
         };
         let unfenced = self.image().brokers.values().filter(|broker| !broker.fenced);
         self.sessions.by_broker = unfenced.map(session).collect();
@@ -70,6 +75,21 @@ impl Controller {
         known.filter(|(broker, _)| !self.is_own(broker.id, broker.incarnation))
     }
 
+    /// Gives all brokers the longer session, because this controller may be cut off from them.
+    pub(super) fn excuse_silence(&mut self) {
+        self.sessions.by_broker.values_mut().for_each(|session| session.is_excused = true);
+    }
+
+    /// The brokers that should have found this new controller by now. They may have ended together
+    /// with the previous one.
+    pub fn missing_brokers(&self, now_ms: i64) -> impl Iterator<Item = i32> {
+        let missing = self.remote_sessions().filter(move |(broker, it)| {
+            let is_unheard = it.metadata_offset < 0;
+            self.is_fast(broker) && is_unheard && now_ms - it.heard_ms >= FAST_SESSION_MS
+        });
+        missing.map(|(broker, _)| broker.id)
+    }
+
     /// Fences the brokers whose sessions have expired.
     pub(crate) fn check_sessions(&mut self, now_ms: i64, out: &mut Batches) {
         // Heartbeats that arrived while this process was not running have not been read yet.
@@ -81,8 +101,17 @@ impl Controller {
             session.heard_ms =
                 if is_waiting { now_ms } else { now_ms.min(session.heard_ms + paused_ms) };
         }
+        // Other brokers send a heartbeat only once in a fast session.
+        let is_silent = |(broker, session): (&BrokerImage, &Session)| {
+            let interval_ms = if self.is_fast(broker) { 0 } else { FAST_SESSION_MS };
+            now_ms - session.heard_ms >= CUT_OFF_MS + interval_ms
+        };
+        if self.remote_sessions().all(is_silent) {
+            self.excuse_silence();
+        }
         let has_expired = |(broker, session): &(&BrokerImage, &Session)| {
-            let default_ms = if self.is_fast(broker) { FAST_SESSION_MS } else { SESSION_MS };
+            let is_fast = self.is_fast(broker) && !session.is_excused;
+            let default_ms = if is_fast { FAST_SESSION_MS } else { SESSION_MS };
             now_ms - session.heard_ms >= self.configured_session_ms().unwrap_or(default_ms)
         };
         let expired = self.remote_sessions().filter(has_expired);
@@ -200,6 +229,7 @@ impl Controller {
         let is_caught_up = request.current_metadata_offset >= broker.epoch;
         let session = self.sessions.by_broker.entry(id).or_insert(Session::new(now_ms));
         (session.heard_ms, session.metadata_offset) = (now_ms, request.current_metadata_offset);
+        session.is_excused = false;
         self.update_directories(now_ms, request, out);
         let wants_to_leave = request.want_shut_down || is_leaving;
         let should_shut_down = match (is_fenced, wants_to_leave) {

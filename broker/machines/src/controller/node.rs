@@ -16,7 +16,7 @@ use ringlog_wire::records::MetadataRecord;
 use ringlog_wire::records::control::KRaftVersionFeature;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::brokers::CHECK_INTERVAL_MS;
+use super::brokers::{CHECK_INTERVAL_MS, CUT_OFF_MS};
 use super::describe_quorum;
 use super::machine::{Batches, Controller, Settings};
 use super::sessions::Notice;
@@ -119,8 +119,13 @@ impl ControllerNode {
         if self.active.is_none() && self.quorum.is_established() {
             self.activate(now_ms)?;
         }
+        let is_cut_off =
+            self.quorum.majority_heard_ms().is_some_and(|at| at <= now_ms - CUT_OFF_MS);
         let is_due = self.decide(now_ms, |controller, out| {
             controller.committed_end = end;
+            if is_cut_off {
+                controller.excuse_silence();
+            }
             let is_due = now_ms >= controller.sessions.checked_ms + CHECK_INTERVAL_MS;
             if is_due {
                 controller.check_sessions(now_ms, out);
@@ -152,7 +157,11 @@ impl ControllerNode {
         let (node, settings, epoch) =
             (self.node.clone(), self.settings.clone(), self.quorum.epoch());
         self.active = Some(Controller::new(node, settings, self.committed.clone(), epoch));
-        let (initial, last_contact) = (self.initial.clone(), self.quorum.last_contact());
+        // If the election was late, the voters could not reach each other either. The silence of
+        // the last leader then says nothing about its machine.
+        let recent_ms = now_ms - self.quorum.config().fetch_timeout_ms - CUT_OFF_MS;
+        let last_contact = self.quorum.last_contact().filter(|(_, at_ms)| *at_ms >= recent_ms);
+        let initial = self.initial.clone();
         let registration = self.registration();
         let activated = self.decide(now_ms, |controller, out| {
             controller.prepare_log(now_ms, initial, out);

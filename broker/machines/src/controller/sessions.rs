@@ -30,11 +30,20 @@ pub(super) struct Session {
     /// The broker's last heartbeat is answered when the records below this offset are committed. It
     /// cannot send another one before then.
     pub waits_below: i64,
+    /// Whether the broker's silence may be the controller's fault, because the controller is new or
+    /// was cut off. The broker then has Kafka's longer session, until its next heartbeat.
+    pub is_excused: bool,
 }
 
 impl Session {
     pub fn new(heard_ms: i64) -> Session {
-        Session { heard_ms, metadata_offset: -1, shutdown_offset: None, waits_below: 0 }
+        Session {
+            heard_ms,
+            metadata_offset: -1,
+            shutdown_offset: None,
+            waits_below: 0,
+            is_excused: false,
+        }
     }
 }
 

@@ -119,11 +119,15 @@ impl Quorum {
         }
     }
 
+    /// The last time since which a majority of the voters has fetched, if this node leads.
+    pub(crate) fn majority_heard_ms(&self) -> Option<i64> {
+        let Role::Leader(leader) = &self.role else { return None };
+        Some(self.of_majority(i64::MAX, |voter| leader.heard_ms(voter)))
+    }
+
     /// When a leader resigns, unless a majority fetches again before then (check-quorum).
     pub(super) fn leadership_deadline_ms(&self) -> Option<i64> {
-        let Role::Leader(leader) = &self.role else { return None };
-        let heard_ms = self.of_majority(i64::MAX, |voter| leader.heard_ms(voter));
-        Some(heard_ms.saturating_add(self.config.fetch_timeout_ms * 3 / 2))
+        Some(self.majority_heard_ms()?.saturating_add(self.config.fetch_timeout_ms * 3 / 2))
     }
 
     pub(super) fn check_leadership(&mut self, now_ms: i64) {

@@ -225,6 +225,23 @@ fn a_controller_that_was_paused_fences_nobody() {
 }
 
 #[test]
+fn a_controller_that_is_new_or_hears_nobody_waits_nine_seconds_for_a_broker() {
+    for is_new in [false, true] {
+        let mut cluster = Cluster::new(30);
+        if is_new {
+            cluster.controller.inherit_sessions(0, None);
+        }
+        cluster.wait(4000, if is_new { &[2, 3] } else { &[] });
+        cluster.wait(4900, &[2, 3]);
+        assert_eq!(cluster.state(), (1, vec![1, 2, 3], vec![]));
+        cluster.wait(100, &[2, 3]);
+        assert_eq!(cluster.state(), (2, vec![2, 3], vec![]));
+        cluster.wait(2000, &[3]);
+        assert_eq!(cluster.state().0, 3, "a broker that was heard has the short session again");
+    }
+}
+
+#[test]
 fn a_registration_is_checked() {
     let mut cluster = Cluster::new(30);
     assert_eq!(cluster.register(1, |_| ()), Err(ErrorCode::DuplicateBrokerRegistration));
