@@ -504,6 +504,7 @@ fn finalized(client: &mut Client) -> Vec<(String, i16)> {
     let request = ApiVersionsRequest {
         client_software_name: "test".into(),
         client_software_version: "1".into(),
+        ..Default::default()
     };
     let told: ApiVersionsResponse = client.call(&api_versions::API, 4, &request);
     told.finalized_features.into_iter().map(|f| (f.name, f.max_version_level)).collect()

@@ -159,6 +159,7 @@ fn good_frames(topic: &Topic) -> Vec<Vec<u8>> {
     let software = ApiVersionsRequest {
         client_software_name: "hostile".into(),
         client_software_version: "1".into(),
+        ..Default::default()
     };
     let named = MetadataRequestTopic { name: Some(topic.name.clone()), topic_id: Uuid::ZERO };
     let metadata = MetadataRequest { topics: Some(vec![named]), ..MetadataRequest::default() };

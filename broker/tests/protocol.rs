@@ -63,6 +63,7 @@ fn rules_3_to_7_api_versions_tell_what_is_served() {
     let request = ApiVersionsRequest {
         client_software_name: "ringlog-test".into(),
         client_software_version: "1.0".into(),
+        ..Default::default()
     };
     for version in api_versions::API.versions() {
         let response: ApiVersionsResponse = client.call(&api_versions::API, version, &request);
@@ -101,6 +102,7 @@ fn rule_2_api_versions_header_is_v0() {
         &ApiVersionsRequest {
             client_software_name: "a".into(),
             client_software_version: "1".into(),
+            ..Default::default()
         },
     );
     let answer = client.frame().unwrap();

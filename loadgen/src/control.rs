@@ -240,6 +240,7 @@ impl Control {
         let request = ApiVersionsRequest {
             client_software_name: CLIENT_ID.to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            ..Default::default()
         };
         let api = &api::api_versions::API;
         let mut version = api.max;

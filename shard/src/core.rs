@@ -331,6 +331,11 @@ impl<M: Send + 'static> Core<M> {
         Ok(conn)
     }
 
+    /// Whether the peer's machine has yet to answer a [`Core::connect`].
+    pub fn is_connecting(&self, conn: ConnId) -> bool {
+        self.conns.get(conn).is_some_and(|found| found.phase == Phase::Connecting)
+    }
+
     /// Makes one end of a [`Pipe`] a connection of this shard. It is established at once.
     pub fn adopt(&mut self, Pipe(socket): Pipe) -> ConnId {
         let conn = self.conns.insert(Conn::new(socket, Phase::Open));

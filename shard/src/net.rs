@@ -1,8 +1,9 @@
 //! Blocking sockets for threads other than shards: the HTTP thread's listener, and the
-//! connections of command line tools. Nothing of the data path is here.
+//! connections of command line tools. Host names are looked up here too. Nothing of the data path
+//! is here.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 /// How long to retry binding a port that is in use, and how often.
@@ -40,4 +41,22 @@ pub fn connect(to: SocketAddr, timeout: Duration) -> io::Result<TcpStream> {
     stream.set_write_timeout(Some(timeout))?;
     stream.set_nodelay(true)?;
     Ok(stream)
+}
+
+/// Looks `host` up on a new thread, so that a slow name delays no other name. That thread calls
+/// `done` with the addresses, which are none if the lookup has failed.
+///
+/// # Errors
+/// The thread cannot be started.
+pub fn look_up(
+    host: String,
+    port: u16,
+    done: impl FnOnce(Vec<SocketAddr>) + Send + 'static,
+) -> io::Result<()> {
+    crate::seam::simulated!({
+        sim::look_up(host, port, done);
+        Ok(())
+    });
+    let work = move || done((host, port).to_socket_addrs().into_iter().flatten().collect());
+    std::thread::Builder::new().name("lookup".into()).spawn(work).map(drop)
 }

@@ -3,7 +3,7 @@
 //!
 //! Any version is answered (rule 1 of `wire/PROTOCOL.md`); the answer's header is always v0
 //! (rule 2). Features are the metadata log's (rule 6). Not done: v5's cluster and node check
-//! (KIP-1242).
+//! (KIP-1242). Ringlog's nodes check each other with tagged fields.
 
 use ringlog_machines::metadata::image::FeatureRange;
 use ringlog_machines::metadata::{Image, features};
@@ -26,7 +26,8 @@ pub fn handle(
         Some(_) => features::supported(),
         None => features::supported_as_broker(),
     };
-    request.answer(|view| respond(&world.image, supported, (request, view), served))
+    let node_id = world.config.node_id;
+    request.answer(|view| respond(&world.image, node_id, supported, (request, view), served))
 }
 
 /// Like [`handle`], on the controller listener.
@@ -36,12 +37,15 @@ pub fn handle_on_controller(
     served: impl Iterator<Item = &'static Api>,
 ) -> Handled {
     let view = ApiVersionsRequest::decode(request.version, request.body)?;
-    let response = respond(call.node.image(), features::supported(), (request, view), served);
+    let node_id = call.node.quorum.config().me.id;
+    let response =
+        respond(call.node.image(), node_id, features::supported(), (request, view), served);
     Ok(Answer::Now(request.reply_to().answer(&response).bytes))
 }
 
 fn respond(
     image: &Image,
+    node_id: i32,
     supported: Vec<FeatureRange>,
     (request, view): (&Request<'_>, ApiVersionsRequest),
     served: impl Iterator<Item = &'static Api>,
@@ -49,12 +53,16 @@ fn respond(
     let valid = request.version < 3
         || (is_software_name(&view.client_software_name)
             && is_software_name(&view.client_software_version));
-    match valid {
-        true => answer(image, supported, request.version, served.map(range).collect()),
-        false => ApiVersionsResponse {
-            error_code: ErrorCode::InvalidRequest,
-            ..ApiVersionsResponse::default()
-        },
+    let refusal = |error_code| ApiVersionsResponse { error_code, ..Default::default() };
+    let node_id = match view.expected_cluster_id.as_str() {
+        _ if !valid => return refusal(ErrorCode::InvalidRequest),
+        "" => -1,
+        id if id == &*image.cluster_id => node_id,
+        _ => return refusal(ErrorCode::InconsistentClusterId),
+    };
+    ApiVersionsResponse {
+        node_id,
+        ..answer(image, supported, request.version, served.map(range).collect())
     }
 }
 
@@ -103,7 +111,7 @@ fn answer(
             .collect(),
         finalized_features_epoch: image.applied.offset.max(0),
         finalized_features: finalized.collect(),
-        zk_migration_ready: false,
+        ..ApiVersionsResponse::default()
     }
 }
 

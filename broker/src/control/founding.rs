@@ -150,12 +150,15 @@ impl FoundingThread {
         }
     }
 
-    fn report_wait(&mut self, now: Instant, why: &str) {
+    fn report_wait(&mut self, core: &mut Core<()>, why: &str) {
+        let now = core.now();
         let problem = format!("This node belongs to no cluster yet: {why}.");
         if *self.warns_at.get_or_insert(now + FIRST_WARNING_AFTER) <= now {
             self.warns_at = Some(now + WARNING_INTERVAL);
             self.inbound.lines.report();
             tracing::warn!("{problem}");
+            // A name may have led to the wrong node, so look all names up again.
+            self.links.values_mut().for_each(|link| link.abort(core, None));
         }
         let status = ControllerStatus { problem: Some(problem), ..ControllerStatus::default() };
         self.status.lock().controller = Some(status);
@@ -212,7 +215,7 @@ impl Service for FoundingThread {
         self.answer_requests(core);
         self.ask(core);
         match founding::decide(&self.own, &self.listener, &self.voters, &self.answers) {
-            Verdict::Wait(why) => self.report_wait(core.now(), &why),
+            Verdict::Wait(why) => self.report_wait(core, &why),
             verdict => {
                 // If nobody listens any more, the start has been given up.
                 let _ = self.verdicts.send(verdict);

@@ -285,7 +285,9 @@ impl ControllerThread {
         if has_changed && is_active {
             tracing::info!(epoch, "this node is the active controller");
             // If the last leader has crashed, the broker of its process is gone too.
-            self.probes.suspect(&self.node, quorum.last_contact().map(|(id, _)| id));
+            let last_leader = quorum.last_contact().map(|(id, _)| id);
+            self.probes.locate(last_leader, self.peers.leader_ip);
+            self.probes.suspect(&self.node, last_leader);
         }
         std::mem::replace(&mut self.logged, now) != self.logged || has_changed
     }
@@ -473,6 +475,9 @@ impl Service for ControllerThread {
             self.tick_ms = now_ms + TICK_MS;
             self.requests.inbound.lines.report();
             self.requests.audit.tick();
+            for id in self.node.active().into_iter().flat_map(|it| it.missing_brokers(now_ms)) {
+                self.probes.suspect(&self.node, Some(id));
+            }
         }
         if is_working {
             self.write(core, is_tick);

@@ -2,6 +2,7 @@
 //! elections, one for fetches, and one on which it tells the active controller about itself.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use ringlog_machines::controller::{ControllerNode, OwnRequest};
@@ -18,7 +19,7 @@ use ringlog_wire::api::{
 
 use super::ControllerCore;
 use crate::config::cluster::Address;
-use crate::node::{Link, Resolver};
+use crate::node::{Destination, Link, Resolver};
 
 /// The pause between two requests in which a controller tells the active one about itself.
 const OWN_REQUEST_INTERVAL: Duration = Duration::from_millis(500);
@@ -29,6 +30,10 @@ pub struct Peers {
     voters: BTreeMap<i32, (Link, Option<PeerRequest>)>,
     fetches: Link,
     own: Link,
+    /// Where a leader has last answered a fetch.
+    leader: Option<Destination>,
+    /// The IP address of that leader.
+    pub leader_ip: Option<IpAddr>,
     /// What the operator has to do about the last refusal of this node, if anything.
     pub refusal: Option<String>,
 }
@@ -43,7 +48,15 @@ impl Peers {
             Link::to_controller("quorum-fetch", node_id),
             Link::to_controller("quorum-self", node_id),
         );
-        Peers { node_id, voters: BTreeMap::new(), fetches, own, refusal: None }
+        Peers {
+            node_id,
+            voters: BTreeMap::new(),
+            fetches,
+            own,
+            leader: None,
+            leader_ip: None,
+            refusal: None,
+        }
     }
 
     pub fn deadlines(&self) -> impl Iterator<Item = Instant> {
@@ -71,7 +84,7 @@ impl Peers {
         if request.is_none() && node.quorum.has_live_leader() {
             self.refusal = None;
         }
-        link.set_address(core, address(node.quorum.leader_address()));
+        link.set_destination(core, self.leader.clone().filter(|_| node.quorum.has_live_leader()));
         let (true, Some(request)) = (link.poll(core, resolver, request.is_some()), request) else {
             return;
         };
@@ -99,7 +112,8 @@ impl Peers {
                 .or_insert_with(|| (Link::to_controller("quorum", node_id), None));
         }
         for (&id, (link, in_flight)) in &mut self.voters {
-            link.set_address(core, address(quorum.address_of(id)));
+            let voter = |at| Destination::node(at, &quorum.config().cluster_id, id);
+            link.set_destination(core, address(quorum.address_of(id)).map(voter));
             if !link.poll(core, resolver, quorum.is_due(now_ms, id)) {
                 continue;
             }
@@ -199,7 +213,16 @@ impl Peers {
                 self.fetches.address()?
             ));
         }
-        Some(quorum.fetched(now_ms, &response))
+        let epoch = quorum.epoch();
+        let result = quorum.fetched(now_ms, &response);
+        if quorum.last_contact().is_some_and(|(_, at_ms)| at_ms == now_ms) {
+            self.leader = self.fetches.reached(&quorum.config().cluster_id);
+            self.leader_ip = self.fetches.socket().map(|it| it.ip());
+        } else if quorum.epoch() == epoch && !quorum.has_live_leader() {
+            // The leader's name may have led to another node, which refers to that name again.
+            self.fetches.abort(core, None);
+        }
+        Some(result)
     }
 
     fn own_answered(&mut self, core: &mut ControllerCore, bytes: &[u8]) -> Option<()> {

@@ -126,6 +126,7 @@ impl Requests {
                 }?;
                 let Call { alive, suspect, .. } = call;
                 self.heartbeats.extend(alive.map(|broker| (frame.conn, broker)));
+                probes.locate(alive, Some(frame.peer.to_canonical()));
                 probes.acquit(alive);
                 probes.suspect(node, suspect);
                 Ok(match answer {

@@ -26,13 +26,22 @@ use crate::stories::seconds;
 
 const POLL: Duration = Duration::from_millis(10);
 
-struct Story {
-    cluster: Rc<Nodes>,
+pub struct Story {
+    pub cluster: Rc<Nodes>,
 }
 
 /// Starts 3 nodes that are `round_trip` apart, creates a topic of which each leads one partition,
 /// and runs `story`.
 fn tell(round_trip: Duration, story: impl AsyncFnOnce(Story) + 'static) {
+    tell_with(round_trip, |_| (), story);
+}
+
+/// Like [`tell`], but calls `prepare` for each node before its first start.
+pub fn tell_with(
+    round_trip: Duration,
+    prepare: fn(&Broker),
+    story: impl AsyncFnOnce(Story) + 'static,
+) {
     crate::show_log_lines();
     sim::run(crate::number_from("RINGLOG_SEED").unwrap_or(0), async move {
         sim::set_network(Duration::from_micros(100), 4 << 20);
@@ -46,6 +55,7 @@ fn tell(round_trip: Duration, story: impl AsyncFnOnce(Story) + 'static) {
         for (one, other) in [(1, 2), (1, 3), (2, 3)] {
             sim::set_distance(it.node(one).machine.ip(), it.node(other).machine.ip(), round_trip);
         }
+        it.cluster.nodes.iter().for_each(prepare);
         (1..=3).for_each(|id| it.start(id));
         it.cluster.heal().await;
         let topic = CreatableTopic {
@@ -66,21 +76,21 @@ fn tell(round_trip: Duration, story: impl AsyncFnOnce(Story) + 'static) {
 }
 
 impl Story {
-    fn node(&self, id: i32) -> &Broker {
+    pub fn node(&self, id: i32) -> &Broker {
         &self.cluster.nodes[id as usize - 1]
     }
 
-    fn client(&self) -> Client {
+    pub fn client(&self) -> Client {
         Client::new(self.cluster.clone())
     }
 
-    fn start(&self, id: i32) {
+    pub fn start(&self, id: i32) {
         let cluster = self.cluster.clone();
         sim::spawn(async move { cluster.nodes[id as usize - 1].run().await });
     }
 
     /// The active controller and its epoch, according to node `via`.
-    async fn controller(&self, via: i32) -> (i32, i32) {
+    pub async fn controller(&self, via: i32) -> (i32, i32) {
         let quorum =
             Nodes::quorum(&mut self.client(), self.node(via)).await.expect("there is a quorum");
         (quorum.leader_id, quorum.leader_epoch)
@@ -94,7 +104,7 @@ impl Story {
 
     /// Writes to each partition with acks=all, at the leader that node `via` names. Returns how
     /// long it took until all writes had succeeded.
-    async fn write_everywhere(&self, via: i32) -> Duration {
+    pub async fn write_everywhere(&self, via: i32) -> Duration {
         let began = sim::elapsed();
         for index in 0..3 {
             while self.try_write(via, index).await.is_none() {
@@ -123,7 +133,7 @@ impl Story {
     }
 
     /// The active controller if `is_active`, and otherwise another node. Also returns a third node.
-    async fn victim(&self, is_active: bool) -> (i32, i32) {
+    pub async fn victim(&self, is_active: bool) -> (i32, i32) {
         let victim = (self.controller(1).await.0 - i32::from(is_active)) % 3 + 1;
         (victim, victim % 3 + 1)
     }

@@ -48,6 +48,7 @@ mod failover;
 mod faults;
 mod history;
 mod invariants;
+mod network;
 mod node;
 mod quorum;
 mod stories;

@@ -32,7 +32,7 @@ use crate::invariants::{self, liveness};
 const FAULTY_SPAN: Duration = Duration::from_secs(20);
 const HEALING_SPAN_MAX: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
-const CONTROLLER_PORT: u16 = 9093;
+pub const CONTROLLER_PORT: u16 = 9093;
 
 pub struct Nodes {
     pub nodes: Vec<Broker>,

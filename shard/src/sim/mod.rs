@@ -32,8 +32,8 @@ use std::time::{Duration, Instant};
 
 pub use disk::DiskFault;
 pub use machine::{Crash, Machine};
-pub(crate) use net::Socket;
-pub use net::{CLIENT_IP, cut, partition, set_distance, set_network};
+pub use net::{CLIENT_IP, cut, partition, set_distance, set_name, set_network};
+pub(crate) use net::{Socket, look_up};
 pub(crate) use process::{Helper, background, start_shards};
 pub use random::{Random, random, shuffled};
 pub(crate) use ring::Ring;

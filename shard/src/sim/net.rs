@@ -31,6 +31,8 @@ pub(super) struct Network {
     latency: Micros,
     /// Extra latency from the first address to the second.
     distances: BTreeMap<(IpAddr, IpAddr), Micros>,
+    /// The address of each host name.
+    names: BTreeMap<String, IpAddr>,
     /// The send window: how many bytes a shard may send on a connection that its peer has not read.
     pub(super) window_bytes: usize,
 }
@@ -82,6 +84,7 @@ impl Network {
             listeners: BTreeMap::new(),
             partitions: BTreeMap::new(),
             distances: BTreeMap::new(),
+            names: BTreeMap::new(),
             latency: random.pick(&[20, 200, 2000]),
             window_bytes: random.pick(&[8 << 10, 64 << 10, 4 << 20]),
         }
@@ -100,6 +103,21 @@ pub fn set_network(latency: Duration, window_bytes: usize) {
 pub fn set_distance(one: IpAddr, other: IpAddr, round_trip: Duration) {
     let one_way = round_trip.as_micros() as Micros / 2;
     with(|world| world.net.distances.extend([((one, other), one_way), ((other, one), one_way)]));
+}
+
+/// Gives a host name this address on all machines. Without an address, its lookups fail.
+pub fn set_name(host: &str, ip: Option<IpAddr>) {
+    with(|world| match ip {
+        Some(ip) => world.net.names.insert(host.into(), ip),
+        None => world.net.names.remove(host),
+    });
+}
+
+/// Simulates [`crate::net::look_up`].
+pub(crate) fn look_up(host: String, port: u16, done: impl FnOnce(Vec<SocketAddr>) + 'static) {
+    let found = with(|world| world.net.names.get(&host).map(|ip| SocketAddr::new(*ip, port)));
+    let latency = with(|world| world.random.latency(2 * world.net.latency));
+    super::process::execute_at(NOW.get() + latency, move || done(Vec::from_iter(found)));
 }
 
 /// Delays all traffic between two addresses until `span` has passed.

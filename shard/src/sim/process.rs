@@ -184,7 +184,7 @@ pub(super) fn wake_shards_with_work(machine: Machine) {
 }
 
 /// Schedules `work` in the executing process at `time`. It is skipped if the process has ended.
-fn execute_at(time: Micros, work: impl FnOnce() + 'static) {
+pub(super) fn execute_at(time: Micros, work: impl FnOnce() + 'static) {
     let machine = current();
     with(|world| {
         let process = world.machine(machine).process;

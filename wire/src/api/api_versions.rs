@@ -22,11 +22,13 @@ messages! {
         client_software_name: String => 3+ ignorable;
         /// The version of the client library.
         client_software_version: String => 3+ ignorable;
+        /// Only Ringlog has this field: the cluster that a node expects to have reached.
+        expected_cluster_id: String => 3+ ignorable, tag 10030;
     }
 
     /// The APIs, versions and features that the broker supports.
     ApiVersionsResponse, flexible 3 {
-        /// UNSUPPORTED_VERSION, INVALID_REQUEST or none.
+        /// UNSUPPORTED_VERSION, INVALID_REQUEST, INCONSISTENT_CLUSTER_ID or none.
         error_code: ErrorCode => 0+;
         /// The supported APIs with their version ranges.
         api_keys: Vec<ApiVersion> => 0+;
@@ -40,6 +42,9 @@ messages! {
         finalized_features: Vec<FinalizedFeature> => 3+ ignorable, tag 2;
         /// A flag from the migration from ZooKeeper (KIP-866).
         zk_migration_ready: bool => 3+ ignorable, tag 3;
+        /// Only Ringlog has this field: the id of the answering node, if the request has named its
+        /// cluster.
+        node_id: i32 => 3+ ignorable, tag 10030, default -1;
     }
 
     /// One API's versions.

@@ -18,7 +18,7 @@ use crate::records::control;
 
 const ROUNDS: u64 = 300;
 /// The tagged fields that only Ringlog has.
-const OWN: [&str; 2] = ["metadata_offset", "log_ends"];
+const OWN: [&str; 4] = ["metadata_offset", "log_ends", "expected_cluster_id", "node_id"];
 
 fn check<Ours, Theirs>(version: i16)
 where
@@ -55,6 +55,19 @@ where
         read.encode(&mut written, version).expect("the oracle writes what it has read");
         assert_eq!(written, bytes, "v{version} seed {seed}: {ours:?}");
         assert_eq!(Ours::read(version, &written), Ok(ours), "v{version} seed {seed}");
+    }
+}
+
+#[test]
+fn api_versions_agrees() {
+    use api_versions::{API, ApiVersionsRequest, ApiVersionsResponse};
+    for version in API.versions() {
+        check_with::<ApiVersionsRequest, theirs::ApiVersionsRequest>(version, |it| {
+            it.expected_cluster_id.clear()
+        });
+        check_with::<ApiVersionsResponse, theirs::ApiVersionsResponse>(version, |it| {
+            it.node_id = -1
+        });
     }
 }
 
@@ -110,8 +123,6 @@ apis! {
         AssignReplicasToDirsRequest AssignReplicasToDirsResponse
         assign_replicas_to_dirs::API.versions();
     metadata_agrees: metadata MetadataRequest MetadataResponse metadata::API.versions();
-    api_versions_agrees: api_versions ApiVersionsRequest ApiVersionsResponse
-        api_versions::API.versions();
     create_topics_agrees: create_topics CreateTopicsRequest CreateTopicsResponse
         create_topics::API.versions();
     delete_topics_agrees: delete_topics DeleteTopicsRequest DeleteTopicsResponse

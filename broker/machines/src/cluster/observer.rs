@@ -110,7 +110,8 @@ impl Observer {
         self.uncommitted.back().map_or(self.fold.staged().applied, |(last, _)| *last)
     }
 
-    fn cluster_id(&self) -> String {
+    /// The id of the cluster whose log this is.
+    pub fn cluster_id(&self) -> String {
         self.fold.staged().cluster_id.to_string()
     }
 

@@ -185,8 +185,8 @@ impl ControlThread {
 
     fn metadata_received(&mut self, core: &mut ControlCore, bytes: &[u8]) -> Result<(), String> {
         let delta = self.quorum.received(core, bytes)?;
-        let active = self.quorum.active.clone();
-        self.links().into_iter().for_each(|link| link.set_address(core, active.clone()));
+        let active = self.quorum.reached.clone();
+        self.links().into_iter().for_each(|link| link.set_destination(core, active.clone()));
         let Some(delta) = delta else { return Ok(()) };
         self.image = Arc::clone(&delta.new);
         self.watchdog.has_news |= self.watchdog.fitness.problem().is_some();

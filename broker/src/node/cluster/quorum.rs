@@ -14,7 +14,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::config::cluster::Address;
 use crate::node::cluster::handle::ControlCore;
-use crate::node::peers::link::{Link, Response, backoff};
+use crate::node::peers::link::{Destination, Link, Response, backoff};
 use crate::node::peers::resolver::Resolver;
 use crate::status::{ControllerOutage, SharedStatus};
 
@@ -45,6 +45,8 @@ pub struct Quorum {
     observer: Option<Observer>,
     /// The controller that last answered as the leader.
     pub active: Option<Address>,
+    /// Where that controller has answered. Its name may lead to another controller by now.
+    pub reached: Option<Destination>,
     /// How many controllers have been tried since the active controller was last found.
     misses: usize,
     next_try: Option<Instant>,
@@ -77,6 +79,7 @@ impl Quorum {
             silent: None,
             observer: cluster_id.map(|id| observer(id, identity, is_controller)),
             active: None,
+            reached: None,
             misses: 0,
             next_try: None,
             next_warning: None,
@@ -168,6 +171,8 @@ impl Quorum {
         let Some(response) = self.link.received(core, bytes) else { return Ok(None) };
         match self.observe(core, &response).transpose()? {
             Some(Observed::Leader(delta)) => {
+                self.reached =
+                    self.observer.as_ref().and_then(|it| self.link.reached(&it.cluster_id()));
                 let address = self.link.address();
                 if self.next_warning.take().is_some() || self.active.as_ref() != address {
                     (self.active, self.misses) = (address.cloned(), 0);

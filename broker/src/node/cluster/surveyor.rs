@@ -14,7 +14,7 @@ use ringlog_wire::api::describe_configs;
 use crate::config::cluster::Address;
 use crate::node::cluster::handle::{Cluster, Control, ControlCore};
 use crate::node::context::TICK;
-use crate::node::peers::link::Link;
+use crate::node::peers::link::{Destination, Link};
 
 /// How long the surveyor waits for one broker before it asks the next one.
 const TURN: Duration = Duration::from_secs(5);
@@ -94,7 +94,9 @@ impl Surveyor {
         let address = endpoint.map(|it| Address { host: it.host.clone(), port: it.port });
         let ends_at = core.now() + TURN;
         self.turn = chosen.map(|it| Turn { broker: it.id, epoch: it.epoch, ends_at });
-        self.link.set_address(core, address);
+        let to =
+            address.zip(chosen).map(|(at, it)| Destination::node(at, &image.cluster_id, it.id));
+        self.link.set_destination(core, to);
     }
 
     /// Takes bytes from the broker that is being asked.

@@ -5,6 +5,7 @@
 //! Invariant: a request ends either in [`Link::received`] or in [`Link::closed`]. Timeouts and
 //! malformed responses close the connection, so its owner handles every failure in one place.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,11 +16,19 @@ use ringlog_wire::message::Message;
 use ringlog_wire::sasl::login::{self, Credentials, Login, Step};
 use ringlog_wire::{ErrorCode, client, frame, header};
 
-use super::resolver::{Protection, Resolver, Target};
+use super::resolver::{Dialed, LOOKUP_POLL, Protection, Resolver, Target};
+use crate::api::World;
 use crate::config::cluster::Address;
 
 /// How long connecting and ApiVersions may take: enough for one lost packet to be sent again.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How often a link checks that its connection leads to the right place. This is also how long the
+/// peer's machine has to accept a connection: the kernel would repeat its first packet only then,
+/// and a new attempt may find a new address.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A peer that has proved who it is may be silent for this long before its name is checked.
+const SILENCE_TRUSTED: Duration = Duration::from_secs(3);
 
 /// The backoff after the first failure, and the longest backoff. Each further failure doubles it.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
@@ -32,6 +41,34 @@ const RESPONSE_BYTES_MAX: u32 = 2 * frame::FRAME_BYTES_MAX;
 /// The backoff after `failures` consecutive failures.
 pub fn backoff(failures: u32) -> Duration {
     (BACKOFF_MIN * (1 << failures.min(16))).min(BACKOFF_MAX)
+}
+
+/// Where a link connects, and who has to answer there. Addresses pass from one node to another, and
+/// the name service may lag behind.
+#[derive(Clone, PartialEq)]
+pub struct Destination {
+    address: Address,
+    /// If present, the link uses this in place of a lookup.
+    socket: Option<SocketAddr>,
+    cluster_id: Option<String>,
+    node_id: Option<i32>,
+}
+
+impl Destination {
+    /// The node `id` of this cluster.
+    pub fn node(address: Address, cluster_id: &str, id: i32) -> Destination {
+        Destination {
+            address,
+            socket: None,
+            cluster_id: Some(cluster_id.into()),
+            node_id: Some(id),
+        }
+    }
+
+    /// The broker `id`, unless it is fenced or unknown.
+    pub fn broker(world: &World, id: i32) -> Option<Destination> {
+        Some(Destination::node(world.address_of(id)?, &world.image.cluster_id, id))
+    }
 }
 
 /// A whole response.
@@ -85,8 +122,16 @@ pub struct Link {
     client_id: String,
     target: Target,
     session: Session,
-    address: Option<Address>,
+    destination: Option<Destination>,
+    /// Since when the link waits for a lookup.
+    resolving_since: Option<Instant>,
     conn: Option<ConnId>,
+    /// Where the last connection went.
+    socket: Option<SocketAddr>,
+    /// Whether the peer has named its node id. Apache Kafka and older Ringlogs do not.
+    is_identified: bool,
+    /// When [`Link::check_place`] is due.
+    check_at: Option<Instant>,
     state: State,
     versions: Vec<ApiVersion>,
     correlation_id: i32,
@@ -115,8 +160,12 @@ impl Link {
             client_id: format!("ringlog-{node_id}-{purpose}"),
             target,
             session: Session::Open,
-            address: None,
+            destination: None,
+            resolving_since: None,
             conn: None,
+            socket: None,
+            is_identified: false,
+            check_at: None,
             state: State::Down,
             versions: Vec::new(),
             correlation_id: 0,
@@ -129,13 +178,35 @@ impl Link {
 
     /// The peer's address.
     pub fn address(&self) -> Option<&Address> {
-        self.address.as_ref()
+        self.destination.as_ref().map(|it| &it.address)
     }
 
-    /// Sets or clears the peer's address. A change closes the current connection.
+    /// Where the last connection went, unless that was this process's controller.
+    pub fn socket(&self) -> Option<SocketAddr> {
+        self.socket
+    }
+
+    /// The destination with which other links reach the very node that has answered on this one.
+    pub fn reached(&self, cluster_id: &str) -> Option<Destination> {
+        let (socket, cluster_id) = (self.socket, Some(cluster_id.into()));
+        Some(Destination { socket, cluster_id, ..self.destination.clone()? })
+    }
+
+    /// Like [`Link::set_destination`], for an owner that finds out by itself who has answered.
     pub fn set_address<M: Send + 'static>(&mut self, core: &mut Core<M>, address: Option<Address>) {
-        if self.address != address {
-            (self.address, self.paused_until) = (address, None);
+        let anyone =
+            |address| Destination { address, socket: None, cluster_id: None, node_id: None };
+        self.set_destination(core, address.map(anyone));
+    }
+
+    /// Sets or clears the destination. A change closes the current connection.
+    pub fn set_destination<M: Send + 'static>(
+        &mut self,
+        core: &mut Core<M>,
+        to: Option<Destination>,
+    ) {
+        if self.destination != to {
+            (self.destination, self.paused_until, self.resolving_since) = (to, None, None);
             self.abort(core, None);
         }
     }
@@ -147,7 +218,7 @@ impl Link {
 
     /// Whether it has no connection and is not making one.
     pub fn is_down(&self) -> bool {
-        self.conn.is_none()
+        self.conn.is_none() && self.resolving_since.is_none()
     }
 
     /// How many connections have failed since the last response.
@@ -163,7 +234,9 @@ impl Link {
     /// When [`Link::poll`] may do something that it cannot do now. It may lie in the past.
     pub fn deadline(&self) -> Option<Instant> {
         match self.state {
-            State::Waiting { deadline, .. } | State::Streaming { deadline, .. } => Some(deadline),
+            State::Waiting { deadline, .. } | State::Streaming { deadline, .. } => {
+                Some(self.check_at.map_or(deadline, |at| at.min(deadline)))
+            }
             _ => self.paused_until,
         }
     }
@@ -176,6 +249,9 @@ impl Link {
         resolver: &Resolver,
         has_work: bool,
     ) -> bool {
+        if self.check_at.take_if(|at| *at <= core.now()).is_some() {
+            self.check_place(core, resolver, has_work);
+        }
         match self.state {
             State::Waiting { api, deadline, .. } if deadline <= core.now() => {
                 self.abort(core, Some(format!("no response to {}", api.name)));
@@ -183,7 +259,8 @@ impl Link {
             State::Streaming { deadline, timeout } if deadline <= core.now() => {
                 self.abort(core, Some(format!("it has sent nothing for {timeout:?}")));
             }
-            _ if !has_work || self.paused_until.is_some_and(|until| core.now() < until) => {}
+            _ if !has_work => self.resolving_since = None,
+            _ if self.paused_until.is_some_and(|until| core.now() < until) => {}
             State::Down => self.connect(core, resolver),
             State::Idle if self.is_lapsing(core.now()) => self.log_in(core),
             // A stream has no room for a login, so its owner starts a new one.
@@ -194,19 +271,85 @@ impl Link {
         false
     }
 
+    /// Closes a connection that nobody accepts. Also closes one to a certain node whose name has
+    /// moved elsewhere, unless that node is known to answer on it.
+    fn check_place<M: Send + 'static>(
+        &mut self,
+        core: &mut Core<M>,
+        resolver: &Resolver,
+        has_work: bool,
+    ) {
+        let (Some(conn), Some(socket), Some(to)) = (self.conn, self.socket, &self.destination)
+        else {
+            return;
+        };
+        if core.is_connecting(conn) {
+            return self.abort(core, Some(format!("{socket} does not answer")));
+        } else if to.node_id.is_none() {
+            return;
+        }
+        self.check_at = Some(core.now() + CHECK_INTERVAL);
+        let is_in_doubt = match self.state {
+            State::Waiting { timeout, deadline, .. } | State::Streaming { timeout, deadline } => {
+                !self.is_identified || deadline + SILENCE_TRUSTED <= core.now() + timeout
+            }
+            State::Idle => !self.is_identified && has_work,
+            State::Down | State::Closing(_) => false,
+        };
+        if is_in_doubt && resolver.has_moved(&to.address, socket, core.now()) {
+            self.abort(core, Some(format!("its name no longer leads to {socket}")));
+        }
+    }
+
     fn connect<M: Send + 'static>(&mut self, core: &mut Core<M>, resolver: &Resolver) {
-        let Some(address) = &self.address else { return };
-        self.conn = resolver.connect(core, address, self.attempt);
-        let Some(conn) = self.conn else { return self.back_off(core.now()) };
+        let Some(Destination { address, socket, cluster_id, .. }) = &self.destination else {
+            return;
+        };
+        let since = self.resolving_since.take().unwrap_or(core.now());
+        let dialed = match socket {
+            Some(socket) => Dialed::to(core, *socket),
+            None => resolver.connect(core, address, since, self.attempt),
+        };
+        let (conn, socket) = match dialed {
+            Dialed::Begun(conn, socket) => (conn, socket),
+            Dialed::Resolving => {
+                self.resolving_since = Some(since);
+                return self.pause(core.now() + LOOKUP_POLL);
+            }
+            Dialed::Failed => return self.back_off(core.now()),
+        };
+        (self.conn, self.socket, self.is_identified) = (Some(conn), socket, false);
+        self.check_at = Some(core.now() + CHECK_INTERVAL);
         let Protection { tls, credentials } = resolver.protection(self.target, address);
         if let Some(tls) = tls {
             core.start_tls(conn, tls, &address.host);
         }
         self.session = credentials.clone().map_or(Session::Open, Session::Due);
-        // Every peer answers version 0.
-        let api_key = api_versions::API.key;
-        self.versions = vec![ApiVersion { api_key, min_version: 0, max_version: 0 }];
-        self.send(core, &api_versions::API, CONNECT_TIMEOUT, |_| ApiVersionsRequest::default());
+        // Every peer answers version 0. Every node of a KRaft cluster answers version 3, which has
+        // tagged fields.
+        let (api_key, max_version) =
+            (api_versions::API.key, if cluster_id.is_some() { 3 } else { 0 });
+        self.versions = vec![ApiVersion { api_key, min_version: 0, max_version }];
+        let request = ApiVersionsRequest {
+            client_software_name: "ringlog".into(),
+            client_software_version: env!("CARGO_PKG_VERSION").into(),
+            expected_cluster_id: cluster_id.clone().unwrap_or_default(),
+        };
+        self.send(core, &api_versions::API, CONNECT_TIMEOUT, |_| request);
+    }
+
+    /// Takes the response to ApiVersions, which may show that the wrong node has answered.
+    fn greeted<M: Send + 'static>(&mut self, core: &mut Core<M>, response: ApiVersionsResponse) {
+        let ApiVersionsResponse { error_code, api_keys, node_id, .. } = response;
+        let expected = self.destination.as_ref().and_then(|it| it.node_id);
+        (self.versions, self.is_identified) = (api_keys, node_id >= 0);
+        if error_code == ErrorCode::InconsistentClusterId {
+            self.abort(core, Some("a node of another cluster answers at its address".into()));
+        } else if self.is_identified && expected.is_some_and(|id| id != node_id) {
+            self.abort(core, Some(format!("node {node_id} answers at its address")));
+        } else {
+            self.log_in(core);
+        }
     }
 
     fn is_lapsing(&self, now: Instant) -> bool {
@@ -333,8 +476,8 @@ impl Link {
         })?;
         self.state = State::Idle;
         if response.api.key == api_versions::API.key {
-            self.versions = self.decode::<M, ApiVersionsResponse>(core, &response)?.api_keys;
-            self.log_in(core);
+            let response = self.decode(core, &response)?;
+            self.greeted(core, response);
             return None;
         }
         match std::mem::replace(&mut self.session, Session::Open) {

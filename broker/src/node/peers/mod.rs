@@ -18,7 +18,7 @@ use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::Landing;
 use ringlog_shard::{CloseReason, ConnId};
 
-use self::link::Link;
+use self::link::{Destination, Link};
 use self::share_state::StateSender;
 use self::transactions::Sender;
 use crate::node::context::Context;
@@ -50,7 +50,7 @@ impl Peer {
         let links =
             [&mut follower.link, &mut markers.link, &mut verifications.link, &mut ends.link];
         for link in links.into_iter().chain(share_state.links_mut()) {
-            link.set_address(cx.core, cx.world.address_of(id));
+            link.set_destination(cx.core, Destination::broker(cx.world, id));
         }
     }
 }

@@ -1,10 +1,13 @@
 //! Connects to brokers and controllers by their addresses. Host names are resolved without blocking
 //! the calling thread.
+//!
+//! Invariant: a connection uses the result of a recent lookup. Only while the name service fails or
+//! is slow does it use the last known address, so that the cluster outlives that service.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, ToSocketAddrs};
-use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use ringlog_shard::tls::ClientTls;
 use ringlog_shard::{ConnId, Core, Pipe};
@@ -13,10 +16,37 @@ use ringlog_wire::sasl::login::Credentials;
 use crate::config::cluster::{Address, ClusterConfig};
 use crate::node::own_controller::{BrokerMessage, OwnController};
 
+/// For how long after its start a lookup serves new connections, and so how long they wait for it.
+/// It is a small part of a broker's session of 2 seconds.
+const LOOKUP_SPAN: Duration = Duration::from_millis(200);
+
+/// How soon to call again after [`Dialed::Resolving`].
+pub const LOOKUP_POLL: Duration = Duration::from_millis(2);
+
 #[derive(Default)]
 struct Entry {
+    /// The result of the last lookup that has succeeded.
     found: Vec<SocketAddr>,
-    is_refreshing: bool,
+    /// When the last lookup began.
+    began: Option<Instant>,
+    is_running: bool,
+}
+
+/// The outcome of [`Resolver::connect`].
+pub enum Dialed {
+    /// The connection has begun. One to this process's controller has no socket address.
+    Begun(ConnId, Option<SocketAddr>),
+    /// The name is being looked up.
+    Resolving,
+    /// The name has no address, or no socket can be opened.
+    Failed,
+}
+
+impl Dialed {
+    /// Begins a connection without a lookup.
+    pub fn to<M: Send + 'static>(core: &mut Core<M>, socket: SocketAddr) -> Dialed {
+        core.connect(socket).map_or(Dialed::Failed, |conn| Dialed::Begun(conn, Some(socket)))
+    }
 }
 
 type Cache = Mutex<BTreeMap<Address, Entry>>;
@@ -40,10 +70,9 @@ pub struct Protection {
     pub credentials: Option<Arc<Credentials>>,
 }
 
-/// A cache of the addresses of brokers and controllers. A background thread fills it.
+/// A cache of the addresses of brokers and controllers. Background threads fill it.
 pub struct Resolver {
     cache: Arc<Cache>,
-    thread: OnceLock<Sender<Address>>,
     own: Option<OwnController>,
     brokers: Protection,
     controllers: Protection,
@@ -58,7 +87,6 @@ impl Resolver {
         };
         Resolver {
             cache: Arc::default(),
-            thread: OnceLock::new(),
             own,
             brokers: protection(&config.broker_tls, &config.broker_login),
             controllers: protection(&config.controller_tls, &config.controller_login),
@@ -83,47 +111,56 @@ impl Resolver {
         self.own.as_ref()
     }
 
-    /// Begins a connection. Returns `None` if the name is not resolved yet, or if no socket can be
-    /// opened. `attempt` selects among the addresses of a name.
+    /// Begins a connection that the caller has wanted `since` this time. `attempt` selects among
+    /// the addresses of a name.
     pub fn connect<M: Send + 'static>(
         &self,
         core: &mut Core<M>,
         address: &Address,
+        since: Instant,
         attempt: usize,
-    ) -> Option<ConnId> {
-        let Some(own) = self.own_at(address) else {
-            return core.connect(self.resolve(address, attempt)?).ok();
-        };
-        let [near, far] = Pipe::pair().ok()?;
-        (own.post)(BrokerMessage::Connect(far));
-        Some(core.adopt(near))
+    ) -> Dialed {
+        if let Some(own) = self.own_at(address) {
+            let Ok([near, far]) = Pipe::pair() else { return Dialed::Failed };
+            (own.post)(BrokerMessage::Connect(far));
+            return Dialed::Begun(core.adopt(near), None);
+        }
+        match self.resolve(address, since, core.now()) {
+            (_, true) => Dialed::Resolving,
+            (found, false) if found.is_empty() => Dialed::Failed,
+            (found, false) => Dialed::to(core, found[attempt % found.len()]),
+        }
     }
 
-    /// The last known address of a name, if any; each failed `attempt` gets the next of several.
-    /// Every call has the name looked up again, so a peer that has moved is found at the retry.
-    fn resolve(&self, address: &Address, attempt: usize) -> Option<SocketAddr> {
+    /// Whether the name's last lookup no longer had `socket`. It also starts the next lookup.
+    pub fn has_moved(&self, address: &Address, socket: SocketAddr, now: Instant) -> bool {
+        !self.resolve(address, now, now).0.contains(&socket)
+    }
+
+    /// Starts a lookup, unless the last one was recent at the time `since`. Returns the last known
+    /// addresses, and whether newer ones are worth waiting for.
+    fn resolve(&self, address: &Address, since: Instant, now: Instant) -> (Vec<SocketAddr>, bool) {
         if let Ok(ip) = address.host.parse() {
-            return Some(SocketAddr::new(ip, address.port));
+            return (vec![SocketAddr::new(ip, address.port)], false);
         }
+        let is_recent = |entry: &Entry, at| entry.began.is_some_and(|it| it + LOOKUP_SPAN > at);
         let mut cache = lock(&self.cache);
         let entry = cache.entry(address.clone()).or_default();
-        if !std::mem::replace(&mut entry.is_refreshing, true) {
-            // The thread lives as long as its sender.
-            let _ = self.thread.get_or_init(|| self.start()).send(address.clone());
+        if !entry.is_running && !is_recent(entry, since) {
+            (entry.began, entry.is_running) = (Some(now), self.look_up(address.clone()).is_ok());
         }
-        entry.found.get(attempt % entry.found.len().max(1)).copied()
+        (entry.found.clone(), entry.is_running && is_recent(entry, now))
     }
 
-    fn start(&self) -> Sender<Address> {
+    fn look_up(&self, address: Address) -> std::io::Result<()> {
         let cache = Arc::clone(&self.cache);
-        ringlog_shard::threads::background(move |address: Address| {
-            let found = (address.host.as_str(), address.port).to_socket_addrs();
+        ringlog_shard::net::look_up(address.host.clone(), address.port, move |mut found| {
+            found.sort_by_key(|it| (it.is_ipv6(), *it));
             let mut cache = lock(&cache);
             let entry = cache.entry(address).or_default();
-            entry.is_refreshing = false;
-            if let Ok(found) = found {
-                entry.found = found.collect();
-                entry.found.sort_by_key(|it| (it.is_ipv6(), *it));
+            entry.is_running = false;
+            if !found.is_empty() {
+                entry.found = found;
             }
         })
     }

@@ -15,7 +15,7 @@ use ringlog_machines::slab::Key;
 use ringlog_shard::{CloseReason, ConnId};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::link::{Link, Response};
+use super::link::{Destination, Link, Response};
 use crate::api::share_state::{Delete, Entry, Initialize, Read, StateApi, Summary, Write};
 use crate::node::context::Context;
 use crate::node::event::RemoteStateCall;
@@ -126,7 +126,7 @@ impl Pool {
             let has_work = is_needed && !self.queued.is_empty();
             if has_work && at == self.channels.len() {
                 let mut link = Link::to_broker("share-state", cx.shared.config.node_id);
-                link.set_address(cx.core, cx.world.address_of(id));
+                link.set_destination(cx.core, Destination::broker(cx.world, id));
                 self.channels.push(Channel { link, sent: BTreeMap::new() });
             }
             let Some(channel) = self.channels.get_mut(at) else { break };

@@ -27,7 +27,7 @@ use crate::node::disk::blocking::BlockingDisk;
 use crate::node::event::Event;
 use crate::node::memory::LogMemory;
 use crate::node::message::{Completion, RepairJob};
-use crate::node::peers::link::Link;
+use crate::node::peers::link::{Destination, Link};
 
 /// For how many milliseconds readers wait for a repair. After that they get CORRUPT_MESSAGE.
 const READERS_WAIT_MS: i64 = 30_000;
@@ -273,7 +273,10 @@ impl Repairs {
         let link =
             self.link.get_or_insert_with(|| Link::to_broker("repair", cx.shared.config.node_id));
         while brokers.pop_if(|id| cx.world.address_of(*id).is_none()).is_some() {}
-        link.set_address(cx.core, brokers.last().and_then(|id| cx.world.address_of(*id)));
+        link.set_destination(
+            cx.core,
+            brokers.last().and_then(|id| Destination::broker(cx.world, *id)),
+        );
         let (Some(hosted), false) = (cx.logs.get(task.slot), brokers.is_empty()) else {
             return Stage::Sealing { copies };
         };

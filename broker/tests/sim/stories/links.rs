@@ -174,8 +174,8 @@ async fn pose_as_leader(story: &Story, version: i16) -> (Stream, i16, Vec<u8>) {
     };
     let api_keys = vec![range(&fetch::API, fetch::API.max), range(&link::API, version)];
     let mut out = Vec::new();
-    let start = header::begin_response(&api_versions::API, 0, correlation_id, &mut out);
-    ApiVersionsResponse { api_keys, ..Default::default() }.write(0, &mut out);
+    let start = header::begin_response(&api_versions::API, 3, correlation_id, &mut out);
+    ApiVersionsResponse { api_keys, ..Default::default() }.write(3, &mut out);
     frame::end(&mut out, start, 0);
     stream.send(out);
     let (key, request) = next_request(&stream, &mut input).await;
