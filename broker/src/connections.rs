@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use ringlog_machines::defaults::BrokerDefaults;
 use ringlog_machines::metadata::config_value::{parse_overrides, trim};
 use ringlog_machines::metadata::topic_config::ConfigSources;
 
@@ -27,6 +28,18 @@ pub struct Limits {
     pub per_address: usize,
     /// Limits that replace `per_address` for specific addresses.
     pub overrides: HashMap<IpAddr, usize>,
+}
+
+impl Limits {
+    /// The configured limits, with this many file descriptors.
+    pub fn new(defaults: &BrokerDefaults, descriptors: usize) -> Limits {
+        Limits {
+            all: defaults.max_connections as usize,
+            descriptors,
+            per_address: defaults.max_connections_per_ip as usize,
+            overrides: defaults.max_connections_per_ip_overrides.clone(),
+        }
+    }
 }
 
 #[derive(Debug, Default)]

@@ -442,12 +442,7 @@ fn connection_limits(config: &Config) -> connections::Limits {
             wanted + fixed
         );
     }
-    connections::Limits {
-        all: wanted as usize,
-        descriptors: room as usize,
-        per_address: config.defaults.max_connections_per_ip as usize,
-        overrides: config.defaults.max_connections_per_ip_overrides.clone(),
-    }
+    connections::Limits::new(&config.defaults, room as usize)
 }
 
 fn run_shards(

@@ -73,9 +73,7 @@ impl FoundingThread {
         };
         let others =
             controller.voters.values().chain(&controller.bootstrap).filter(|it| !is_own(it));
-        let mut inbound =
-            Inbound::new(Logins::new(config, &first_user(config), Arc::clone(&status)));
-        inbound.tls.clone_from(&controller.tls);
+        let logins = Logins::new(config, &first_user(config), Arc::clone(&status));
         FoundingThread {
             own: FoundQuorumResponse {
                 node_id,
@@ -89,7 +87,7 @@ impl FoundingThread {
                 .map(|at| (at.host_port(), Link::to_controller("founding", node_id)))
                 .collect(),
             answers: BTreeMap::new(),
-            inbound,
+            inbound: Inbound::new(config, logins),
             authorizer: config.authorizer.clone(),
             resolver: Resolver::new(&config.cluster, None),
             status,
@@ -171,8 +169,8 @@ impl Service for FoundingThread {
     fn start(&mut self, _: &mut Core<()>) {}
 
     fn accepted(&mut self, core: &mut Core<()>, conn: ConnId, _: usize, peer: SocketAddr) -> bool {
-        self.inbound.secure(core, conn);
-        self.inbound.accept(conn, peer.ip())
+        self.inbound.accept(core, conn, peer);
+        true
     }
 
     fn secured(&mut self, core: &mut Core<()>, conn: ConnId, subject: Option<&str>) {

@@ -2,44 +2,42 @@
 //!
 //! Invariants: a connection has one request in progress, as in Kafka. Its next request is read only
 //! when the last response has left, so a peer that does not read cannot fill the memory.
+//! Clients cannot use up the memory, the connections or the turns of the cluster's nodes. A
+//! connection is a node's once it begins a request that needs ClusterAction, and has that right.
 
 use std::fmt::Display;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use ringlog_machines::access::Principal;
+use ringlog_machines::metadata::Image;
 use ringlog_shard::{CloseReason, ConnId, Core};
 use ringlog_wire::api::{Api, api_versions};
 use ringlog_wire::frame;
 use ringlog_wire::header::{self, RequestHeader};
-use rustc_hash::FxHashMap;
+use rustc_hash::FxHashSet;
 
+use super::admission::{Admission, is_for_nodes};
 use super::logins::{Guarded, Logins};
+use super::room::Room;
 use crate::api::{self, Request};
-use crate::config::ListenerId;
 use crate::config::tls::ListenerTls;
-use crate::node::LogLimiter;
+use crate::config::{Config, ListenerId};
+use crate::node::{INPUT_SMALL, Input, LogLimiter, Rotation, Session};
 
-/// The most connections. A broker needs 4 or 5, and a controller 3.
-const CONNECTIONS_MAX: usize = 8192;
-/// The most bytes that one connection may have buffered, and so the largest request.
-const INPUT_BYTES_MAX: usize = api::forward::REQUEST_BYTES_MAX + (1 << 20);
-/// When all connections together have buffered this many bytes, large requests are refused.
-const ALL_INPUT_BYTES_MAX: usize = 128 << 20;
-/// A connection may always buffer this many bytes, which is enough for heartbeats and elections.
-const INPUT_BYTES_GRANTED: usize = 4096;
-
-/// When all connections together have this many unsent bytes, large responses are not sent.
-pub const ALL_OUTPUT_BYTES_MAX: usize = 256 << 20;
+/// The most connections that count as those of nodes. A broker needs 4 or 5, and a controller 3.
+const NODE_CONNECTIONS_MAX: usize = 8192;
+/// The budget for the unfinished requests of nodes, in bytes.
+const NODE_INPUT_BYTES: usize = 128 << 20;
+/// The largest request: an envelope with the largest request that brokers forward.
+const FRAME_BYTES_MAX: usize = api::forward::REQUEST_BYTES_MAX + (1 << 20);
 /// A response of up to this many bytes is always sent.
-pub const OUTPUT_BYTES_GRANTED: usize = 16 << 10;
+const OUTPUT_BYTES_GRANTED: usize = 16 << 10;
+/// How often connections are checked for being idle, slow or stuck.
+const TICK_MS: i64 = 1000;
 
-struct Connection {
-    principal: Principal,
-    peer: IpAddr,
-    input: Vec<u8>,
-    is_busy: bool,
-}
+const OVER_LIMIT: &str = "max.connections or max.connections.per.ip is reached";
 
 /// One whole request, without its size.
 pub struct Frame {
@@ -86,9 +84,21 @@ impl Frame {
     }
 }
 
+/// The controller listener.
 pub struct Inbound {
-    connections: FxHashMap<ConnId, Connection>,
-    input_bytes: usize,
+    nodes: Room,
+    clients: Room,
+    admission: Admission,
+    /// The connections that have a request in progress or in `rotation`.
+    busy: FxHashSet<ConnId>,
+    /// The whole requests of clients, as their connections and sizes.
+    rotation: Rotation<(ConnId, usize)>,
+    /// `connections.max.idle.ms`.
+    idle_ms: i64,
+    tick_ms: i64,
+    /// The connections of this process's broker. They need no rights, but the clients in their
+    /// envelopes do.
+    pub trusted: FxHashSet<ConnId>,
     pub lines: LogLimiter,
     /// Present if the listener has TLS.
     pub tls: Option<Arc<ListenerTls>>,
@@ -96,25 +106,76 @@ pub struct Inbound {
 }
 
 impl Inbound {
-    pub fn new(logins: Logins) -> Inbound {
-        let (connections, lines) = Default::default();
-        Inbound { connections, input_bytes: 0, lines, logins, tls: None }
-    }
-
-    /// Returns false if there are too many connections.
-    pub fn accept(&mut self, conn: ConnId, peer: IpAddr) -> bool {
-        let has_room = self.connections.len() < CONNECTIONS_MAX;
-        if has_room {
-            let (principal, input) = (Principal::ANONYMOUS, Vec::new());
-            self.connections.insert(conn, Connection { principal, peer, input, is_busy: false });
-            self.logins.accepted(conn, peer);
+    pub fn new(config: &Config, logins: Logins) -> Inbound {
+        let request_bytes_max = config.defaults.socket_request_max_bytes as usize;
+        Inbound {
+            nodes: Room::new(NODE_INPUT_BYTES, FRAME_BYTES_MAX),
+            clients: Room::new(Input::budget(config), request_bytes_max.min(FRAME_BYTES_MAX)),
+            admission: Admission::new(config),
+            busy: FxHashSet::default(),
+            rotation: Rotation::default(),
+            idle_ms: config.defaults.connections_max_idle_ms,
+            tick_ms: 0,
+            trusted: FxHashSet::default(),
+            lines: LogLimiter::default(),
+            tls: config.controller.as_ref().and_then(|it| it.tls.clone()),
+            logins,
         }
-        has_room
     }
 
-    /// Begins TLS on a connection of the listener, if that has TLS.
-    pub fn secure<M: Send + 'static>(&self, core: &mut Core<M>, conn: ConnId) {
+    /// Whether a connection is known to come from a broker or controller.
+    pub fn is_node(&self, conn: ConnId) -> bool {
+        self.nodes.sessions.contains_key(&conn)
+    }
+
+    fn room(&self, conn: ConnId) -> &Room {
+        if self.is_node(conn) { &self.nodes } else { &self.clients }
+    }
+
+    /// Takes a new connection of the listener.
+    pub fn accept<M: Send + 'static>(
+        &mut self,
+        core: &mut Core<M>,
+        conn: ConnId,
+        peer: SocketAddr,
+    ) {
+        // A listener on `[::]` sees IPv4 clients as `::ffff:a.b.c.d`.
+        let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         self.tls.iter().for_each(|tls| tls.accept(core, conn));
+        self.logins.accepted(conn, peer.ip());
+        let session = Session::new(peer, ListenerId::default(), core.steady_ms());
+        self.clients.insert(core, conn, session);
+        self.count_client(core, conn, peer.ip());
+    }
+
+    fn count_client<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId, peer: IpAddr) {
+        if let Some(displaced) = self.admission.enter(core.steady_ms(), conn, peer) {
+            self.refuse(core, displaced, &OVER_LIMIT);
+        }
+    }
+
+    /// Takes a connection of this process's broker.
+    pub fn accept_own<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId) {
+        let peer = (Ipv4Addr::LOCALHOST, 0).into();
+        let session = Session::new(peer, ListenerId::default(), core.steady_ms());
+        self.nodes.insert(core, conn, session);
+        self.trusted.insert(conn);
+    }
+
+    /// Applies current metadata. A peer that has lost ClusterAction becomes a client again.
+    pub fn follow<M: Send + 'static>(&mut self, core: &mut Core<M>, image: &Image) {
+        if !self.admission.follow(image) {
+            return;
+        }
+        let demoted = self.nodes.sessions.iter().filter(|(conn, it)| {
+            !self.trusted.contains(*conn)
+                && !self.admission.may_be_node(&it.principal, it.peer.ip())
+        });
+        for (conn, peer) in demoted.map(|(conn, it)| (*conn, it.peer.ip())).collect::<Vec<_>>() {
+            let session = self.nodes.remove(conn).expect("it was just listed");
+            self.clients.insert(core, conn, session);
+            self.count_client(core, conn, peer);
+        }
     }
 
     /// A TLS handshake has ended. The peer's certificate, if it has one, gives its principal.
@@ -124,11 +185,12 @@ impl Inbound {
         conn: ConnId,
         subject: Option<&str>,
     ) {
-        let Some((connection, tls)) = self.connections.get_mut(&conn).zip(self.tls.as_ref()) else {
+        let Some((connection, tls)) = self.clients.sessions.get_mut(&conn).zip(self.tls.as_ref())
+        else {
             return;
         };
         match tls.principal(subject) {
-            Ok(Some(principal)) => connection.principal = principal,
+            Ok(Some(principal)) => connection.principal = Rc::new(principal),
             Ok(None) => {}
             Err(why) => self.refuse(core, conn, &why),
         }
@@ -142,8 +204,9 @@ impl Inbound {
     }
 
     fn log_close(&mut self, conn: ConnId, why: &dyn Display) {
-        if let Some(connection) = self.connections.get(&conn).filter(|_| self.lines.allow()) {
-            tracing::warn!(peer = %connection.peer, %why, "closed a connection to the controller");
+        let peer = self.room(conn).sessions.get(&conn).map(|it| it.peer.ip());
+        if let Some(peer) = peer.filter(|_| self.lines.allow()) {
+            tracing::warn!(%peer, %why, "closed a connection to the controller");
         }
     }
 
@@ -154,64 +217,150 @@ impl Inbound {
         conn: ConnId,
         bytes: &[u8],
     ) -> bool {
-        let Some(connection) = self.connections.get_mut(&conn) else { return false };
-        connection.input.extend_from_slice(bytes);
-        self.input_bytes += bytes.len();
-        // Strangers may take only a part of the memory, so that they cannot shut peers out.
-        let is_stranger = self.logins.frame_bytes_max(conn).is_some();
-        let is_short = self.input_bytes > ALL_INPUT_BYTES_MAX / if is_stranger { 4 } else { 1 };
-        // A request may follow the last frame of a login at once.
-        let bytes_max = self.logins.frame_bytes_max(conn).map_or(INPUT_BYTES_MAX, |max| 2 * max);
-        if connection.input.len() > if is_short { INPUT_BYTES_GRANTED } else { bytes_max } {
-            self.refuse(core, conn, &"it has sent more than a controller buffers");
-        }
+        let room = if self.is_node(conn) { &mut self.nodes } else { &mut self.clients };
+        let Some(session) = room.sessions.get_mut(&conn) else { return false };
+        session.keep(bytes);
+        session.active_ms = core.steady_ms();
+        room.input.bytes += bytes.len();
+        self.recognize(core, conn);
+        let stashed = core.stashed_bytes();
+        let limited = match self.is_node(conn) {
+            true => self.nodes.limit(core, conn, 0),
+            false => self.clients.limit(core, conn, stashed),
+        };
+        limited.unwrap_or_else(|why| self.refuse(core, conn, &why));
         true
     }
 
-    /// The next request of each connection that may have one. Call [`Inbound::respond`] or
-    /// [`Inbound::refuse`] for each.
+    /// Moves a connection to the nodes if the start of its request shows that it belongs there.
+    fn recognize<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId) {
+        if let Some(session) = self.clients.sessions.get(&conn)
+            && let Some(request) = session.input().get(frame::SIZE_BYTES..)
+            && header::parse_prefix(request).is_ok_and(|it| is_for_nodes(it.key))
+            && self.logins.frame_bytes_max(conn).is_none()
+            && self.admission.may_be_node(&session.principal, session.peer.ip())
+            && self.nodes.sessions.len() < NODE_CONNECTIONS_MAX
+            && let Some(session) = self.clients.remove(conn)
+        {
+            self.admission.leave(conn, session.peer.ip());
+            self.nodes.insert(core, conn, session);
+        }
+    }
+
+    /// The next request of each node, and a turn's share of the clients' requests. Call
+    /// [`Inbound::respond`] or [`Inbound::refuse`] for each.
     pub fn take_frames<M: Send + 'static>(&mut self, core: &mut Core<M>) -> Vec<Frame> {
-        let (mut frames, mut broken) = (Vec::new(), Vec::new());
         self.logins.poll(core, &mut self.lines);
-        for (&conn, it) in self.connections.iter_mut().filter(|(_, it)| !it.is_busy) {
-            let bytes_max = self.logins.frame_bytes_max(conn).unwrap_or(INPUT_BYTES_MAX);
-            match frame::frame_size(&it.input, bytes_max as u32) {
-                Ok(Some(size)) if size <= it.input.len() && core.queued_bytes(conn) == 0 => {
-                    let rest = it.input.split_off(size);
-                    let bytes = std::mem::replace(&mut it.input, rest).split_off(frame::SIZE_BYTES);
-                    (it.is_busy, self.input_bytes) = (true, self.input_bytes - size);
-                    match self.logins.guard(core, conn, &bytes, &mut self.lines) {
-                        Guarded::Admitted => {}
-                        Guarded::Refused => continue,
-                        Guarded::Answered(reply, principal) => {
-                            it.principal = principal.unwrap_or_else(|| it.principal.clone());
-                            it.is_busy = false;
-                            core.send(conn, &reply);
-                            continue;
-                        }
-                    }
-                    frames.push(Frame {
-                        conn,
-                        principal: it.principal.clone(),
-                        peer: it.peer,
-                        bytes,
-                    });
-                }
-                Ok(_) => {}
-                Err(error) => broken.push((conn, error)),
+        if self.tick_ms <= core.steady_ms() {
+            self.tick(core);
+        }
+        let mut frames = Vec::new();
+        for (conn, size) in self.find_frames(core) {
+            match self.is_node(conn) {
+                true => frames.extend(self.take_frame(core, conn, size)),
+                false => self.rotation.push((conn, size)),
             }
         }
-        broken.into_iter().for_each(|(conn, error)| self.refuse(core, conn, &error));
+        self.rotation.begin();
+        while let Some((conn, size)) = self.rotation.next_turn() {
+            frames.extend(self.take_frame(core, conn, size));
+            self.rotation.spend((1, size));
+        }
+        let stashed = core.stashed_bytes();
+        self.nodes.resume(core, 0);
+        self.clients.resume(core, stashed);
+        self.clients.input.throttle(core, self.clients.budget);
         frames
+    }
+
+    /// Whether requests wait for the next turn.
+    pub fn has_backlog(&self) -> bool {
+        !self.rotation.is_empty()
+    }
+
+    /// Marks the connections as busy whose next frame can be handled, and returns them with the
+    /// frames' sizes. Closes the connections whose frame is not acceptable.
+    fn find_frames<M: Send + 'static>(&mut self, core: &mut Core<M>) -> Vec<(ConnId, usize)> {
+        let (mut found, mut broken) = (Vec::new(), Vec::new());
+        for room in [&self.nodes, &self.clients] {
+            for (&conn, it) in room.sessions.iter().filter(|(_, it)| it.input_bytes() > 0) {
+                let of_login = self.logins.frame_bytes_max(conn);
+                let is_in_the_way =
+                    it.input_bytes() > INPUT_SMALL && !room.input.waiting.is_empty();
+                match frame::frame_size(it.input(), of_login.unwrap_or(room.frame_bytes_max) as u32)
+                {
+                    Err(error) => broken.push((conn, error.to_string())),
+                    Ok(_) if of_login.is_some() && is_in_the_way => {
+                        broken.push((conn, "it has not logged in, and memory is low".into()));
+                    }
+                    Ok(Some(size)) if size <= it.input_bytes() && core.queued_bytes(conn) == 0 => {
+                        found.extend(self.busy.insert(conn).then_some((conn, size)));
+                    }
+                    Ok(_) => {}
+                }
+            }
+        }
+        broken.into_iter().for_each(|(conn, why)| self.refuse(core, conn, &why));
+        found
+    }
+
+    /// Takes a whole frame. Returns it unless it belongs to the login or is refused.
+    fn take_frame<M: Send + 'static>(
+        &mut self,
+        core: &mut Core<M>,
+        conn: ConnId,
+        size: usize,
+    ) -> Option<Frame> {
+        let room = if self.is_node(conn) { &mut self.nodes } else { &mut self.clients };
+        let (bytes, session) = room.take_frame(core, conn, size)?;
+        match self.logins.guard(core, conn, &bytes, &mut self.lines) {
+            Guarded::Admitted => {}
+            Guarded::Refused => return None,
+            Guarded::Answered(reply, principal) => {
+                if let Some(principal) = principal {
+                    session.principal = Rc::new(principal);
+                }
+                self.busy.remove(&conn);
+                core.send(conn, &reply);
+                return None;
+            }
+        }
+        let (principal, peer) = (Principal::clone(&session.principal), session.peer.ip());
+        if self.admission.is_on_trial(conn)
+            && !header::parse_prefix(&bytes).is_ok_and(|it| it.key == api_versions::API.key)
+            && !self.admission.may_be_node(&principal, peer)
+        {
+            self.refuse(core, conn, &OVER_LIMIT);
+            return None;
+        }
+        Some(Frame { conn, principal, peer, bytes })
+    }
+
+    /// Closes the connections that are idle, or that hold what others need.
+    fn tick<M: Send + 'static>(&mut self, core: &mut Core<M>) {
+        let now_ms = core.steady_ms();
+        self.tick_ms = now_ms + TICK_MS;
+        let mut overdue = [self.nodes.overdue(core), self.clients.overdue(core)].concat();
+        overdue.extend(self.admission.overdue(now_ms).map(|conn| (conn, OVER_LIMIT)));
+        overdue.into_iter().for_each(|(conn, why)| self.refuse(core, conn, &why));
+        for (conn, session) in self.nodes.sessions.iter().chain(&self.clients.sessions) {
+            let is_idle = self.idle_ms >= 0 && now_ms - session.active_ms > self.idle_ms;
+            if is_idle && !self.busy.contains(conn) && !self.trusted.contains(conn) {
+                core.abort(*conn);
+            }
+        }
+    }
+
+    /// Whether a response of `bytes` fits beside those that are `held` for the same kind of peer.
+    pub fn has_room_for(&self, conn: ConnId, bytes: usize, held: impl FnOnce() -> usize) -> bool {
+        bytes <= OUTPUT_BYTES_GRANTED || held() <= 2 * self.room(conn).budget
     }
 
     /// Sends the response to the connection's request in progress.
     pub fn respond<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId, frame: &[u8]) {
-        let unsent = self.connections.keys().map(|conn| core.queued_bytes(*conn));
-        if frame.len() > OUTPUT_BYTES_GRANTED && unsent.sum::<usize>() > ALL_OUTPUT_BYTES_MAX {
+        if !self.has_room_for(conn, frame.len(), || self.room(conn).unsent_bytes(core)) {
             self.refuse(core, conn, &"too many responses of the controller are unread");
-        } else if let Some(connection) = self.connections.get_mut(&conn) {
-            connection.is_busy = false;
+        } else if self.busy.remove(&conn) {
             core.send(conn, frame);
         }
     }
@@ -231,11 +380,19 @@ impl Inbound {
     /// Drops the state of a connection that has ended.
     pub fn forget(&mut self, conn: ConnId) {
         self.logins.forget(conn);
-        self.input_bytes -= self.connections.remove(&conn).map_or(0, |it| it.input.len());
+        self.busy.remove(&conn);
+        self.trusted.remove(&conn);
+        self.nodes.remove(conn);
+        if let Some(session) = self.clients.remove(conn) {
+            self.admission.leave(conn, session.peer.ip());
+        }
     }
 
     pub fn close_all<M: Send + 'static>(&mut self, core: &mut Core<M>) {
-        self.connections.drain().for_each(|(conn, _)| core.abort(conn));
-        self.input_bytes = 0;
+        let all = self.nodes.sessions.keys().chain(self.clients.sessions.keys());
+        for conn in all.copied().collect::<Vec<_>>() {
+            self.forget(conn);
+            core.abort(conn);
+        }
     }
 }

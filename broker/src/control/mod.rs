@@ -9,6 +9,7 @@
 //! |--|--|
 //! | `founding` | Finds or founds the cluster of a node with an empty data directory. |
 //! | `inbound`, `requests` | Read requests, and hold responses back until they may be sent. |
+//! | `admission`, `room` | Limit connections and their memory, and keep room for the nodes. |
 //! | `logins` | Runs the SASL logins of the listener's connections. |
 //! | `peers` | Sends this node's requests to the other controllers. |
 //! | `probes` | Finds out whether the process of a broker has ended. |
@@ -18,6 +19,7 @@
 //! broker of the same process goes on with the other controllers. A write that only lacks space,
 //! inodes or file descriptors is repeated instead, and the quorum treats it like a slow disk.
 
+mod admission;
 pub mod founding;
 mod inbound;
 pub mod load;
@@ -25,14 +27,14 @@ pub mod logins;
 mod peers;
 mod probes;
 mod requests;
+mod room;
 mod store;
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ringlog_machines::access::Authorizer;
 use ringlog_machines::controller::{ControllerNode, Notice};
 use ringlog_machines::metadata::image::NO_LEADER;
 use ringlog_machines::metadata::snapshot::SnapshotId;
@@ -41,12 +43,13 @@ use ringlog_shard::buf::ReadBuf;
 use ringlog_shard::fs::is_out_of_descriptors;
 use ringlog_shard::{CloseReason, ConnId, Core, Service, ShardId};
 
+use self::inbound::Inbound;
 use self::logins::Logins;
 use self::peers::Peers;
 use self::probes::Probes;
 use self::requests::Requests;
 pub use self::store::Store;
-use crate::config::tls::ListenerTls;
+use crate::config::Config;
 use crate::node::{BrokerMessage, Resolver};
 use crate::status::{ControllerStatus, SharedStatus};
 
@@ -124,7 +127,7 @@ impl ControllerThread {
         status: Arc<SharedStatus>,
         is_alone: bool,
         logins: Logins,
-        authorizer: Option<Arc<Authorizer>>,
+        config: &Config,
     ) -> Self {
         ControllerThread {
             peers: Peers::new(node.quorum.config().me.id),
@@ -132,7 +135,7 @@ impl ControllerThread {
             store: Arc::new(Mutex::new(store)),
             status,
             resolver,
-            requests: Requests::new(logins, authorizer),
+            requests: Requests::new(Inbound::new(config, logins), config.authorizer.clone()),
             probes: Probes::default(),
             is_alone,
             is_writing: false,
@@ -148,12 +151,6 @@ impl ControllerThread {
             stop: None,
             failure: None,
         }
-    }
-
-    /// Gives the listener TLS, if `tls` is present.
-    pub fn with_tls(mut self, tls: Option<Arc<ListenerTls>>) -> Self {
-        self.requests.inbound.tls = tls;
-        self
     }
 
     /// Makes the log and `/health` report ACLs, unless the operator has decided about the
@@ -224,13 +221,11 @@ impl ControllerThread {
         let now_ms = core.steady_ms();
         match message {
             BrokerMessage::Connect(pipe) => {
-                let (conn, peer) = (core.adopt(pipe), Ipv4Addr::LOCALHOST.into());
-                self.requests.trusted.insert(conn);
-                if self.failure.is_some() || !self.requests.inbound.accept(conn, peer) {
-                    core.abort(conn);
+                let conn = core.adopt(pipe);
+                match self.failure {
+                    Some(_) => core.abort(conn),
+                    None => self.requests.inbound.accept_own(core, conn),
                 }
-                // Only the broker of this process has the other end of the pipe.
-                self.requests.inbound.logins.forget(conn);
             }
             BrokerMessage::LeadAgain(of, epoch) => {
                 self.node.decide(now_ms, |it, out| it.lead_again(now_ms, of, epoch, out));
@@ -411,8 +406,10 @@ impl Service for ControllerThread {
         _: usize,
         peer: SocketAddr,
     ) -> bool {
-        self.requests.inbound.secure(core, conn);
-        self.failure.is_none() && self.requests.inbound.accept(conn, peer.ip())
+        if self.failure.is_none() {
+            self.requests.inbound.accept(core, conn, peer);
+        }
+        self.failure.is_none()
     }
 
     fn secured(&mut self, core: &mut ControllerCore, conn: ConnId, subject: Option<&str>) {
@@ -492,6 +489,9 @@ impl Service for ControllerThread {
         }
         if self.log_changes() || is_tick || self.published != self.node.image().applied {
             self.publish_status(now_ms, is_tick);
+            if self.node.is_loaded() {
+                self.requests.inbound.follow(core, self.node.image());
+            }
         }
         // The status is ahead of the responses, so a client finds its change in the metrics.
         self.requests.release(core, &self.node);

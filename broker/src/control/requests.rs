@@ -12,11 +12,10 @@ use ringlog_wire::api::envelope::{EnvelopeRequest, EnvelopeResponse};
 use ringlog_wire::api::fetch::{self, FetchRequest};
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, frame};
-use rustc_hash::{FxHashMap, FxHashSet};
+use rustc_hash::FxHashMap;
 
 use super::ControllerCore;
-use super::inbound::{ALL_OUTPUT_BYTES_MAX, Frame, Inbound, OUTPUT_BYTES_GRANTED, Parsed};
-use super::logins::Logins;
+use super::inbound::{Frame, Inbound, Parsed};
 use super::probes::Probes;
 use crate::api::controller::{Answer, Call};
 use crate::api::guard::{Audit, Policy};
@@ -61,9 +60,6 @@ pub struct Requests {
     /// The report, while the cluster has such ACLs.
     pub unenforced_acls: Option<String>,
     pub audit: Audit,
-    /// The connections of this process's broker. They need no rights, but the clients in their
-    /// envelopes do.
-    pub trusted: FxHashSet<ConnId>,
 }
 
 fn row_of(key: i16) -> Option<&'static Row> {
@@ -71,17 +67,16 @@ fn row_of(key: i16) -> Option<&'static Row> {
 }
 
 impl Requests {
-    pub fn new(logins: Logins, authorizer: Option<Arc<Authorizer>>) -> Requests {
-        let (waiting, heartbeats, audit, trusted) = Default::default();
+    pub fn new(inbound: Inbound, authorizer: Option<Arc<Authorizer>>) -> Requests {
+        let (waiting, heartbeats, audit) = Default::default();
         Requests {
-            inbound: Inbound::new(logins),
+            inbound,
             waiting,
             heartbeats,
             authorizer,
             reports_acls: false,
             unenforced_acls: None,
             audit,
-            trusted,
         }
     }
 
@@ -120,13 +115,13 @@ impl Requests {
                     (self.authorizer.as_ref(), &Arc::clone(&node.image().acls));
                 let policy = Policy { authorizer, acls, audit: &self.audit };
                 let mut call = Call::new(node, policy, (now_ms, core.wall_ms()), random_uuid);
-                let answer = match self.trusted.contains(&frame.conn) {
+                let answer = match self.inbound.trusted.contains(&frame.conn) {
                     true => run(&mut call, &request),
                     false => run_if_allowed(&mut call, &request),
                 }?;
                 let Call { alive, suspect, .. } = call;
                 self.heartbeats.extend(alive.map(|broker| (frame.conn, broker)));
-                probes.locate(alive, Some(frame.peer.to_canonical()));
+                probes.locate(alive, Some(frame.peer));
                 probes.acquit(alive);
                 probes.suspect(node, suspect);
                 Ok(match answer {
@@ -141,18 +136,22 @@ impl Requests {
                     }
                 })
             });
-            let held = || self.waiting.values().map(Waiting::response_bytes).sum::<usize>();
             match waiting {
-                Ok(it)
-                    if it.response_bytes() > OUTPUT_BYTES_GRANTED
-                        && held() > ALL_OUTPUT_BYTES_MAX =>
-                {
+                Ok(it) if !self.may_hold(frame.conn, &it) => {
                     self.inbound.refuse(core, frame.conn, &"too many responses wait for the disk");
                 }
                 Ok(waiting) => drop(self.waiting.insert(frame.conn, waiting)),
                 Err(why) => self.inbound.refuse(core, frame.conn, &why),
             }
         }
+    }
+
+    /// Whether there is room for one more response. Nodes and clients each have their own room.
+    fn may_hold(&self, conn: ConnId, waiting: &Waiting) -> bool {
+        let is_node = self.inbound.is_node(conn);
+        let alike = self.waiting.iter().filter(|(it, _)| self.inbound.is_node(**it) == is_node);
+        let held = || alike.map(|(_, it)| it.response_bytes()).sum();
+        self.inbound.has_room_for(conn, waiting.response_bytes(), held)
     }
 
     /// Sends the responses that may be sent now.
@@ -183,20 +182,20 @@ impl Requests {
         });
     }
 
-    /// The times at which held fetches and failed logins have to be answered.
+    /// The times at which held fetches, failed logins and queued requests have to be answered.
     pub fn deadlines_ms(&self, now_ms: i64) -> impl Iterator<Item = i64> {
         let fetches = self.waiting.values().filter_map(move |waiting| match waiting {
             Waiting::Fetch(.., until_ms) if *until_ms > now_ms => Some(*until_ms),
             _ => None,
         });
-        fetches.chain(self.inbound.logins.deadline_ms())
+        let backlog = self.inbound.has_backlog().then_some(now_ms + 1);
+        fetches.chain(self.inbound.logins.deadline_ms()).chain(backlog)
     }
 
     /// A connection has ended. Returns the broker whose heartbeats it carried.
     pub fn closed(&mut self, conn: ConnId) -> Option<i32> {
         self.inbound.forget(conn);
         self.waiting.remove(&conn);
-        self.trusted.remove(&conn);
         self.heartbeats.remove(&conn)
     }
 

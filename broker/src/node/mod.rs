@@ -58,6 +58,9 @@ use ringlog_machines::partition::TopicPartition;
 use ringlog_shard::buf::{Landing, ReadBuf};
 use ringlog_shard::{CloseReason, ConnId, Service, ShardId};
 
+pub(crate) use self::clients::fair::Rotation;
+pub(crate) use self::clients::input::{INPUT_SMALL, Input};
+pub(crate) use self::clients::session::{Session, Stall};
 pub(crate) use self::cluster::handle::{Cluster, Control};
 pub(crate) use self::cluster::{ControlStart, ControlThread};
 use self::context::TICK;

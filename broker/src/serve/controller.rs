@@ -47,6 +47,8 @@ fn listening_thread(config: &Config, controller: &ControllerConfig) -> ShardConf
     let listeners = vec![address];
     ShardConfig {
         listeners,
+        // The listener has its own limits, which keep room for the cluster's nodes.
+        connections_max: usize::MAX,
         receive_small_buffers: 128,
         ring_entries: 256,
         ..thread_config(config)
@@ -324,17 +326,15 @@ pub(super) fn run(
     let parts = Mutex::new(Some((quorum, stored, start, store, logins)));
     let (status, is_alone, wall_ms) =
         (Arc::clone(status), !config.is_broker, starting.clocks.wall_ms);
-    let (tls, cluster) = (controller.tls.clone(), config.cluster.clone());
-    let (authorizer, is_decided) = (config.authorizer.clone(), config.is_authorizer_decided());
+    let (own, is_decided) = (config.clone(), config.is_authorizer_decided());
     let make = move |_| {
         let (quorum, stored, start, store, logins) =
             parts.lock().expect("taken once").take().expect("there is one thread");
         let seed = u128::from_be_bytes(random_uuid().0) as u64;
         // The thread's steady clock begins at the wall clock.
         let node = ControllerNode::new(Quorum::new(wall_ms(), quorum, stored, seed), start);
-        let (resolver, status) = (Resolver::new(&cluster, None), Arc::clone(&status));
-        ControllerThread::new(node, store, resolver, status, is_alone, logins, authorizer.clone())
-            .with_tls(tls.clone())
+        let (resolver, status) = (Resolver::new(&own.cluster, None), Arc::clone(&status));
+        ControllerThread::new(node, store, resolver, status, is_alone, logins, &own)
             .with_authorizer_decided(is_decided)
     };
     let thread =

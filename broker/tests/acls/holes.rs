@@ -454,6 +454,20 @@ fn only_a_super_user_can_take_part_in_founding_a_cluster() {
 }
 
 #[test]
+fn only_a_peer_with_cluster_action_passes_the_controllers_limit_on_connections() {
+    use api::broker_heartbeat::{API, BrokerHeartbeatRequest};
+    let broker = super::start_with(&["max.connections.per.ip.overrides=127.0.0.2:0"]);
+    let is_answered = || {
+        let mut client = connect(GUEST, broker.options.controller.unwrap());
+        client.send(&API, 0, &BrokerHeartbeatRequest::default());
+        client.frame().is_some()
+    };
+    assert!(!is_answered());
+    grant(&broker, &[(ClusterAction, Resource::CLUSTER)]);
+    assert!(is_answered());
+}
+
+#[test]
 fn a_controller_without_a_leader_serves_only_super_users() {
     use api::describe_quorum::*;
     let own = free_ports(2);

@@ -35,15 +35,24 @@ type Need = (Operation, Resource<'static>);
 
 /// Starts a node with 2 shards and a controller listener, on which only 127.0.0.1 has rights.
 fn start() -> Broker {
+    start_with(&[])
+}
+
+/// Like [`start`], with further settings.
+fn start_with(settings: &[&'static str]) -> Broker {
     let broker = Broker::start_with(Options {
-        set: vec![
+        set: [
             AUTHORIZER,
             OPEN_AT_FIRST,
             "offsets.topic.num.partitions=2",
             "transaction.state.log.num.partitions=2",
             "share.coordinator.state.topic.num.partitions=2",
             "group.initial.rebalance.delay.ms=0",
-        ],
+        ]
+        .iter()
+        .chain(settings)
+        .copied()
+        .collect(),
         http: "127.0.0.1:0",
         controller: Some(free_ports(1)),
         ..Options::two_shards()

@@ -44,6 +44,7 @@
 
 mod clients;
 mod cluster;
+mod controller_port;
 mod failover;
 mod faults;
 mod history;

@@ -21,7 +21,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("cli", &["tool", "config"]),
     ("restore", &["tool", "node", "config", "bucket"]),
     ("tool", &["admin", "config", "bucket"]),
-    ("control", &["node", "api", "config", "status", "planted"]),
+    ("control", &["node", "api", "connections", "config", "status", "planted"]),
     (
         "http",
         &["admin", "lag", "node", "metrics", "config", "bucket", "offline", "status", "clocks"],

@@ -36,8 +36,6 @@ pub(super) enum Frame {
 /// Up to this many bytes of replies may wait behind an unanswered request without the client
 /// counting as stuck.
 const READY_SMALL: usize = 64 << 10;
-/// Ticks without progress after which a reader counts as stuck.
-const STUCK_TICKS: u32 = 5;
 
 impl Clients {
     /// Bytes arrived on `conn`.
@@ -420,11 +418,7 @@ impl Clients {
             // A few small replies behind a slow write hold too little memory to matter.
             let ready = Some(session.ready_bytes()).filter(|bytes| *bytes > READY_SMALL);
             let held = cx.core.queued_bytes(*conn) + cx.core.lent_bytes(*conn) + ready.unwrap_or(0);
-            let output = (held, cx.core.sent_bytes(*conn));
-            let (seen, ticks) = session.output_seen;
-            let ticks = if held > 0 && output == seen { ticks + 1 } else { 0 };
-            session.output_seen = (output, ticks);
-            if short && ticks >= STUCK_TICKS {
+            if session.is_stuck(held, cx.core.sent_bytes(*conn)) && short {
                 stuck.push(*conn);
             }
         }

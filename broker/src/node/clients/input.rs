@@ -7,18 +7,23 @@
 //! never closes a connection. The broker closes a connection only if it sends slowly while others
 //! wait, or if it starts a second concurrent request that is larger than twice the budget. A
 //! connection that has not logged in never waits: it is closed.
+//!
+//! The controller listener applies the same rules through [`Input`].
 
 use std::collections::VecDeque;
 
-use ringlog_shard::ConnId;
+use ringlog_shard::buf::Slice;
+use ringlog_shard::{ConnId, Core};
+use rustc_hash::FxHashMap;
 
+use crate::config::Config;
 use crate::node::clients::Clients;
 use crate::node::clients::session::{Session, Stall};
 use crate::node::context::Context;
 use crate::node::parts::Parts;
 
 /// A connection that holds at most this many bytes of input is never paused for the budget.
-const INPUT_SMALL: usize = 16 << 10;
+pub const INPUT_SMALL: usize = 16 << 10;
 /// A client that sends fewer bytes of an incomplete request per second counts as slow.
 const SLOW_BYTES: usize = 16 << 10;
 /// The consecutive slow seconds after which a client is disconnected.
@@ -40,7 +45,7 @@ pub struct Input {
 impl Clients {
     /// The bytes of input that all connections together may hold before some are paused.
     pub fn input_budget(&self, cx: &Context<'_>) -> usize {
-        (cx.shared.config.memory_per_shard / 8) as usize
+        Input::budget(&cx.shared.config)
     }
 
     /// The bytes of input that all connections hold, including bytes that arrived after a pause.
@@ -59,21 +64,16 @@ impl Clients {
         let Some(session) = self.sessions.get(&conn) else { return };
         let now = session.input_bytes();
         self.input.bytes = self.input.bytes + now - before;
-        if now <= before || now <= INPUT_SMALL || session.reserved > 0 {
-            return;
-        }
-        // A connection may exceed the budget if it is the only one that holds input.
-        let (held, budget) = (self.input_held(cx), self.input_budget(cx));
-        if held == now || held <= budget || session.stalled.is_some() || session.closing {
+        let budget = self.input_budget(cx);
+        if now <= before || !self.input.must_wait(session, cx.core.stashed_bytes(), budget) {
             return;
         }
         self.close_strangers_with_input(cx);
         let Some(session) = self.sessions.get(&conn).filter(|it| !it.closing) else { return };
-        // Only one such huge request is received at a time: a queue of them would block all others.
-        if session.missing_bytes().min(self.input.reserved) > 2 * budget {
-            return self.refuse(cx, conn, "the shard's memory for unfinished requests is used up");
+        match self.input.check_wait(session, budget) {
+            Ok(()) => self.stall(cx, conn, Stall::Input),
+            Err(why) => self.refuse(cx, conn, why),
         }
-        self.stall(cx, conn, Stall::Input);
     }
 
     /// Closes the connections that hold much input and have not logged in. Otherwise the clients
@@ -90,51 +90,110 @@ impl Clients {
         if self.input.reserved > 0
             && let Some(session) = self.sessions.get_mut(&conn)
         {
-            self.input.reserved -= std::mem::take(&mut session.reserved);
+            self.input.handled(session);
         }
     }
 
-    /// Releases the input accounting of a closed connection.
-    pub fn input_left(&mut self, session: &Session<impl std::ops::Deref<Target = [u8]>>) {
-        self.input.bytes -= session.input_bytes();
-        self.input.landings -= usize::from(session.landed_records.is_some());
-        self.input.reserved -= session.reserved;
-    }
-
-    /// Throttles receives from when the budget is exceeded until half of it is free again.
+    /// See [`Input::throttle`].
     pub fn throttle_inputs(&self, cx: &mut Context<'_>) {
-        let (held, budget) = (self.input_held(cx), self.input_budget(cx));
-        if held > budget || held <= budget / 2 {
-            cx.core.throttle_receives(held > budget);
-        }
+        let budget = self.input_budget(cx);
+        self.input.throttle(cx.core, budget);
     }
 
     /// Resumes connections that were paused by the input budget.
     pub fn resume_inputs(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
-        while let Some(&conn) = self.input.waiting.front()
-            && !cx.world.stopping
+        let budget = self.input_budget(cx);
+        while !cx.world.stopping
+            && let Some(conn) =
+                self.input.admit_next(&mut self.sessions, cx.core.stashed_bytes(), budget)
         {
-            let missing = self.sessions.get(&conn).map_or(0, Session::missing_bytes);
-            let held = self.input_held(cx) + self.input.reserved;
-            if self.input.reserved > 0 && held + missing > 2 * self.input_budget(cx) {
-                return;
-            }
-            self.input.waiting.pop_front();
-            if let Some(session) = self.sessions.get_mut(&conn) {
-                // At least 1, because a nonzero value marks a connection that has waited.
-                session.reserved = missing.max(1);
-                self.input.reserved += session.reserved;
-            }
             self.unstall(cx, parts, conn);
         }
     }
 
-    /// Closes connections that send a request slowly while others wait for the memory. To be called
-    /// every second.
+    /// Closes the [`Input::slow_writers`]. To be called every second.
     pub fn close_slow_writers(&mut self, cx: &mut Context<'_>) {
-        let somebody_waits = !self.input.waiting.is_empty();
+        for (conn, why) in self.input.slow_writers(&mut self.sessions) {
+            self.refuse(cx, conn, why);
+        }
+    }
+}
+
+type Sessions = FxHashMap<ConnId, Session<Slice>>;
+
+impl Input {
+    /// The budget of one thread's clients, in bytes.
+    pub fn budget(config: &Config) -> usize {
+        (config.memory_per_shard / 8) as usize
+    }
+
+    /// Whether a connection whose input has grown must be paused. `stashed` bytes have arrived for
+    /// connections that are paused already.
+    pub fn must_wait(&self, session: &Session<Slice>, stashed: usize, budget: usize) -> bool {
+        let (own, held) = (session.input_bytes(), self.bytes + stashed);
+        let is_exempt = session.reserved > 0 || session.stalled.is_some() || session.closing;
+        // A connection may exceed the budget if it is the only one that holds input.
+        own > INPUT_SMALL && held > budget && held != own && !is_exempt
+    }
+
+    /// Checks that a connection may wait for room.
+    ///
+    /// # Errors
+    /// Why it has to be closed instead.
+    pub fn check_wait(&self, session: &Session<Slice>, budget: usize) -> Result<(), &'static str> {
+        // Only one such huge request is received at a time: a queue of them would block all others.
+        if session.missing_bytes().min(self.reserved) > 2 * budget {
+            return Err("the shard's memory for unfinished requests is used up");
+        }
+        Ok(())
+    }
+
+    /// Releases the memory that was reserved for a request that has been handled.
+    pub fn handled(&mut self, session: &mut Session<Slice>) {
+        self.reserved -= std::mem::take(&mut session.reserved);
+    }
+
+    /// Releases the input accounting of a closed connection.
+    pub fn left(&mut self, session: &Session<Slice>) {
+        self.bytes -= session.input_bytes();
+        self.landings -= usize::from(session.landed_records.is_some());
+        self.reserved -= session.reserved;
+    }
+
+    /// Throttles receives from when the budget is exceeded until half of it is free again.
+    pub fn throttle<M: Send + 'static>(&self, core: &mut Core<M>, budget: usize) {
+        let held = self.bytes + core.stashed_bytes();
+        if held > budget || held <= budget / 2 {
+            core.throttle_receives(held > budget);
+        }
+    }
+
+    /// Reserves room for the next connection that waits, if there is room. The caller resumes it.
+    pub fn admit_next(
+        &mut self,
+        sessions: &mut Sessions,
+        stashed: usize,
+        budget: usize,
+    ) -> Option<ConnId> {
+        let conn = *self.waiting.front()?;
+        let missing = sessions.get(&conn).map_or(0, Session::missing_bytes);
+        if self.reserved > 0 && self.bytes + stashed + self.reserved + missing > 2 * budget {
+            return None;
+        }
+        if let Some(session) = sessions.get_mut(&conn) {
+            // At least 1, because a nonzero value marks a connection that has waited.
+            session.reserved = missing.max(1);
+            self.reserved += session.reserved;
+        }
+        self.waiting.pop_front()
+    }
+
+    /// The connections that send a request slowly while others wait for the memory, each with the
+    /// reason for closing it. To be called every second.
+    pub fn slow_writers(&self, sessions: &mut Sessions) -> Vec<(ConnId, &'static str)> {
+        let somebody_waits = !self.waiting.is_empty();
         let mut slow = Vec::new();
-        for (conn, session) in &mut self.sessions {
+        for (conn, session) in sessions {
             let now = session.input_bytes();
             let (seen, ticks) = session.input_seen;
             let is_slow = session.stalled.is_none()
@@ -143,11 +202,9 @@ impl Clients {
             let ticks = if is_slow { ticks + 1 } else { 0 };
             session.input_seen = (now, ticks);
             if somebody_waits && ticks >= SLOW_TICKS {
-                slow.push(*conn);
+                slow.push((*conn, "the client sends its request too slowly while others wait"));
             }
         }
-        for conn in slow {
-            self.refuse(cx, conn, "the client sends its request too slowly while others wait");
-        }
+        slow
     }
 }

@@ -2,12 +2,12 @@
 //! replies in request order, and [`input`] and [`fair`] apply backpressure to clients that send too
 //! much. [`throttles`] enforces quotas.
 
-mod fair;
+pub mod fair;
 mod frames;
-mod input;
+pub mod input;
 mod landing;
 mod logins;
-mod session;
+pub mod session;
 mod throttles;
 
 use std::collections::VecDeque;
@@ -171,7 +171,7 @@ impl Clients {
         if let Some(session) = self.sessions.remove(&conn) {
             cx.shared.connections.leave(session.peer.ip());
             cx.counters.connections_closed.all += 1;
-            self.input_left(&session);
+            self.input.left(&session);
             if matches!(why, CloseReason::Tls(_)) && cx.lines.allow() {
                 tracing::warn!(peer = %session.peer, why = why.to_string(), "connection refused");
             }

@@ -26,6 +26,9 @@ pub const INFLIGHT_PER_CONNECTION_MAX: usize = 64;
 /// thousands of idle connections may each keep that much.
 const INPUT_KEPT_MAX: usize = 4 << 10;
 
+/// Ticks without progress after which a reader counts as stuck.
+const STUCK_TICKS: u32 = 5;
+
 /// The API and arrival time of a request in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Started {
@@ -136,6 +139,20 @@ impl<S: Deref<Target = [u8]>> Session<S> {
             listener,
             active_ms: now_ms,
         }
+    }
+
+    /// Whether the client has stopped reading. Call it once a tick, with the bytes of output that
+    /// are `held` and that were ever `sent`.
+    pub fn is_stuck(&mut self, held: usize, sent: u64) -> bool {
+        let (seen, ticks) = self.output_seen;
+        let ticks = if held > 0 && (held, sent) == seen { ticks + 1 } else { 0 };
+        self.output_seen = ((held, sent), ticks);
+        ticks >= STUCK_TICKS
+    }
+
+    /// The input that is held.
+    pub fn input(&self) -> &[u8] {
+        &self.input[self.handled..]
     }
 
     /// Bytes of input held.
