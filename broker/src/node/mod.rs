@@ -170,7 +170,9 @@ impl Service for NodeShard {
             parts.tier.upkeep.poll(cx);
             Publisher::start(cx);
             logs.into_iter().for_each(|log| parts.lifecycle.adopt(cx, log));
-            parts.checkpoints.begin(ends);
+            if cx.world.shard == 0 {
+                parts.checkpoints.begin(ends);
+            }
             parts.deliver_events(cx);
             parts.coordinators.load_opened(cx);
         });

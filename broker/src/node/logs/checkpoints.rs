@@ -49,6 +49,8 @@ impl Checkpoints {
     /// Starts from the files' current contents. Every write must include them, or a log that has
     /// not reported yet would lose its start offset in a crash.
     pub fn begin(&mut self, ends: Vec<(TopicPartition, PartitionEnd)>) {
+        // A new broker has no files yet. It creates them while there are inodes for them.
+        self.dirty = ends.is_empty();
         self.ends = ends.into_iter().collect();
     }
 
