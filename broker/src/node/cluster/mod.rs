@@ -418,6 +418,8 @@ impl Service for ControlThread {
     fn message(&mut self, core: &mut ControlCore, _: ShardId, message: Control) {
         match (message, &self.shards) {
             (Control::Serve { shards: remote, offline, space, is_intact, on_ready }, _) => {
+                // Nobody may hand partitions to this broker before it has been judged.
+                offline.set_fitness(Fitness::Doubtful);
                 let (on_ready, unfenced_offset) = (Some(on_ready), None);
                 let shards = Shards {
                     remote,

@@ -1,4 +1,4 @@
-//! Finds out whether this broker [can write](Fitness), and while it cannot, which other brokers can.
+//! Finds out whether this broker [can write](Fitness), and if not, which other brokers can.
 //!
 //! The other brokers are asked directly, with DescribeLogDirs, so this also works under Apache
 //! controllers. An Apache broker counts as fit if it answers.
