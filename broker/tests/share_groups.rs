@@ -202,7 +202,7 @@ fn offsets_are_altered_described_and_deleted() {
 
     join(&mut client, "a", 4);
     beat(&mut client, "a", -1);
-    assert_eq!(lags(&mut client, None), Ok(vec![(0, 3), (1, 2), (3, 0), (-1, -1)]));
+    assert_eq!(lags(&mut client, None), Ok(vec![(0, 3), (1, 2), (3, 0), (0, 3)]));
     assert_eq!([(); 2].map(|()| delete_offsets(&mut client, "jobs")), [NONE, UNKNOWN]);
     assert_eq!(lags(&mut client, Some(("jobs", &[1]))), Ok(vec![(-1, -1)]));
 

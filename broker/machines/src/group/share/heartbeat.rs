@@ -98,7 +98,9 @@ impl ShareGroup {
             change.records.push(records::current(&self.id, id, Some(&current)));
         }
         if !missing.is_empty() {
-            let offsets = missing.into_iter().map(|partition| (partition, NO_START_OFFSET));
+            // All records of an added partition are newer than the subscription (KAFKA-20742).
+            let start = |topic| if self.states.has_started(topic) { 0 } else { NO_START_OFFSET };
+            let offsets = missing.into_iter().map(|partition| (partition, start(partition.0)));
             self.initialize(now.topics, epoch, offsets, &mut change)?;
         }
 

@@ -136,6 +136,10 @@ impl ShareGroup {
             results.iter().filter(|(_, it)| it.is_err()).map(|((topic, _), _)| *topic).collect();
         for (partition, _) in results.iter().filter(|(_, result)| result.is_ok()) {
             match purpose {
+                // A topic starts as a whole. Otherwise the next attempt would take the failed
+                // partitions for added ones, and the group would get all their old records.
+                Purpose::Subscription
+                    if failed.contains(&partition.0) && !states.has_started(partition.0) => {}
                 Purpose::Subscription | Purpose::AlterOffsets(_) => {
                     states.end_initializing(*partition)
                 }

@@ -91,6 +91,11 @@ impl States {
         has(&self.initialized, partition)
     }
 
+    /// Whether some partition of the topic has a state. The others then count as added later.
+    pub fn has_started(&self, topic: Uuid) -> bool {
+        self.initialized.contains_key(&topic)
+    }
+
     /// The topics of which some partition may have a state. A topic may come more than once.
     pub fn topics(&self) -> impl Iterator<Item = Uuid> {
         self.initializing.keys().chain(self.initialized.keys()).chain(self.deleting.keys()).copied()

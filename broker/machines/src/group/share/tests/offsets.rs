@@ -23,23 +23,39 @@ fn initialized(it: &mut Fixture) -> Vec<PartitionId> {
 #[test]
 fn a_failed_initialization_is_repeated_after_a_pause_with_a_higher_epoch() {
     let mut it = Fixture::new();
+    it.set_topic("a", 2);
     it.beat("m", 0, &["a"]);
+    it.finish(&[]);
+    it.set_topic("a", 4);
+    it.beat("m", 2, &[]);
     it.finish(&[a(2)]);
-    assert_eq!(assigned(&it.beat("m", 2, &[])), Some(vec![a(0), a(1), a(3)]));
-    for (pause_ms, state_epoch) in [(1_000, 4), (2_000, 5)] {
+    assert_eq!(assigned(&it.beat("m", 3, &[])), Some(vec![a(0), a(1), a(3)]));
+    for (pause_ms, state_epoch) in [(1_000, 5), (2_000, 6)] {
         it.pass(pause_ms - 1);
         it.beat("m", state_epoch - 1, &[]);
         assert_eq!(it.call, None);
         it.pass(1);
         it.beat("m", state_epoch - 1, &[]);
-        let request = StateRequest::Initialize { state_epoch, start_offset: -1 };
+        let request = StateRequest::Initialize { state_epoch, start_offset: 0 };
         assert_eq!(it.call.as_ref().expect("a call").requests, [(a(2), request)]);
         it.finish(&[a(2)]);
     }
     it.restart();
-    it.beat("m", 5, &[]);
+    it.beat("m", 6, &[]);
     it.finish(&[]);
-    assert_eq!(it.states[&a(2)], (6, -1), "a new coordinator does not wait");
+    assert_eq!(it.states[&a(2)], (7, 0), "a new coordinator does not wait");
+}
+
+#[test]
+fn a_partition_whose_first_initialization_has_failed_does_not_count_as_added() {
+    let mut it = Fixture::new();
+    it.beat("m", 0, &["a", "b"]);
+    it.finish(&[a(3)]);
+    assert_eq!(initialized(&mut it), [b()]);
+    it.restart();
+    it.beat("m", 2, &[]);
+    it.finish(&[]);
+    assert_eq!(Vec::from_iter(it.states.values().map(|(_, start)| *start)), [-1; 5]);
 }
 
 #[test]
@@ -70,7 +86,7 @@ fn offsets_are_altered_only_in_an_empty_group_and_may_create_it() {
 
     it.beat("m", 0, &["a"]);
     it.finish(&[]);
-    assert_eq!((it.states[&a(0)], it.states[&a(1)]), ((2, -1), (1, 7)));
+    assert_eq!((it.states[&a(0)], it.states[&a(1)]), ((2, 0), (1, 7)));
     for ticket in [it.alter(&[(a(1), 8)]), it.delete_offsets(&[b().0]), it.delete_group()] {
         assert_eq!(it.outcome(ticket), Some(ErrorCode::NonEmptyGroup));
     }

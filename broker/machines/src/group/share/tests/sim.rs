@@ -228,7 +228,7 @@ impl Sim {
     ) -> Result<(), ErrorCode> {
         self.it.serve(id, request)?;
         if let StateRequest::Initialize { start_offset, .. } = request {
-            let is_reset = *start_offset == NO_START_OFFSET && self.read.contains(&id);
+            let is_reset = matches!(*start_offset, NO_START_OFFSET | 0) && self.read.contains(&id);
             assert!(!is_reset, "the members' progress in {id:?} is lost");
             let before = self.initialized_by.insert(id, call);
             assert!(before < Some(call), "a late request has replaced the state of {id:?}");
