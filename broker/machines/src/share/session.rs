@@ -30,6 +30,14 @@ struct State {
     /// The epoch that the next request must have.
     epoch: i32,
     partitions: BTreeSet<TopicPartition>,
+    fetches: Fetches,
+}
+
+/// The requests of a session that have asked for records.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Fetches {
+    /// How many there were.
+    pub count: u64,
 }
 
 /// How a request changes the partitions of its session.
@@ -65,6 +73,14 @@ impl Session {
     /// Whether the session was neither closed nor replaced.
     pub fn is_open(&self) -> bool {
         lock(&self.state).is_some()
+    }
+
+    /// Notes a request for records, and returns what is known of the earlier ones.
+    pub fn note_fetch(&self) -> Fetches {
+        lock(&self.state).as_mut().map_or_else(Fetches::default, |State { fetches, .. }| {
+            let next = Fetches { count: fetches.count + 1 };
+            std::mem::replace(fetches, next)
+        })
     }
 
     /// Takes the request with this epoch. Without an `update`, the result lists no partitions.
@@ -132,7 +148,11 @@ impl Sessions {
         let session = Arc::new(Session {
             group: Arc::clone(&key.0),
             holder: Holder { member: Arc::clone(&key.1), session: table.opened },
-            state: Mutex::new(Some(State { epoch: SESSION_OPEN, partitions: BTreeSet::new() })),
+            state: Mutex::new(Some(State {
+                epoch: SESSION_OPEN,
+                partitions: BTreeSet::new(),
+                fetches: Fetches::default(),
+            })),
         });
         table.by_member.insert(key, Arc::clone(&session));
         Ok(session)

@@ -355,15 +355,20 @@ impl Plan<'_> {
         }
         send_changes(cx, self.session, changes);
         if let Some(appetite) = appetite.filter(|_| !to_visit.is_empty()) {
-            // Each request begins with another partition, so that a full one starves no others.
-            to_visit.rotate_left(parsed.epoch as usize % to_visit.len());
-            let session = Arc::clone(self.session);
-            pending.fetch = Some(Fetch { session, appetite, to_visit, is_visiting: false });
+            pending.fetch = Some(Fetch::new(self.session, appetite, to_visit));
         }
     }
 }
 
 impl Fetch {
+    fn new(session: &Arc<Session>, appetite: Appetite, mut to_visit: VecDeque<u32>) -> Fetch {
+        let earlier = session.note_fetch();
+        // Each session and each fetch begins with another partition, so that a full one starves no
+        // others. The epoch would not do, because acknowledgements use epochs too.
+        to_visit.rotate_left((session.holder.session + earlier.count) as usize % to_visit.len());
+        Fetch { session: Arc::clone(session), appetite, to_visit, is_visiting: false }
+    }
+
     /// Visits the shard of the next entry, for all entries that are due there.
     fn visit_next_shard(&mut self, cx: &mut Context<'_>, request: Key, entries: &[Entry]) {
         let shard = entries[self.to_visit[0] as usize].shard;
