@@ -123,8 +123,11 @@ pub fn parse(world: &World, request: &Request<'_>) -> Result<ShareRequest, Outco
     let at_least_0 = |number: i32| usize::try_from(number).unwrap_or(0);
     let bytes_left = at_least_0(body.max_bytes).min(world.config.defaults.fetch_max_bytes as usize);
     let is_exact = body.share_acquire_mode == share_fetch::ACQUIRE_RECORD_LIMIT;
+    // As in Kafka, a fetch with a strict limit ignores the batch size.
+    let range_records =
+        if is_exact || body.batch_size <= 0 { i64::MAX } else { body.batch_size.into() };
     let appetite = Appetite {
-        demand: Demand { records: body.max_records.into(), is_exact },
+        demand: Demand { records: body.max_records.into(), is_exact, range_records },
         bytes_left,
         bytes_missing: if body.max_wait_ms > 0 { at_least_0(body.min_bytes) } else { 0 },
         has_records: false,

@@ -84,6 +84,8 @@ pub struct Demand {
     pub records: i64,
     /// Whether that number is a strict limit (KIP-1206). Otherwise the last batch is taken whole.
     pub is_exact: bool,
+    /// A range of [`Acquired`] offsets ends with the batch in which it reaches this length.
+    pub range_records: i64,
 }
 
 /// Offsets that a member has acquired.
@@ -330,7 +332,7 @@ impl SharePartition {
                 };
                 if let Some(at_once) = at_once.filter(|_| acquired.is_empty()) {
                     suspects = Some(count);
-                    *demand = Demand { records: demand.records.min(at_once), is_exact: true };
+                    (demand.records, demand.is_exact) = (demand.records.min(at_once), true);
                 }
                 if at_once.map(|_| count) != suspects || (demand.is_exact && demand.records <= 0) {
                     demand.records = 0;
@@ -341,7 +343,19 @@ impl SharePartition {
                 }
                 demand.records -= offsets.end - offsets.start;
                 next = offsets.end;
-                self.lock(turn, holder, offsets, acquired);
+                let delivery_count = self.lock(turn, holder, offsets.clone());
+                let goes_on = |last: &Range<i64>| {
+                    last.end == offsets.start
+                        && (last.end > records_from || last.end - last.start < demand.range_records)
+                };
+                match acquired.last_mut() {
+                    Some(last)
+                        if goes_on(&last.offsets) && last.delivery_count == delivery_count =>
+                    {
+                        last.offsets.end = offsets.end;
+                    }
+                    _ => acquired.push(Acquired { offsets, delivery_count }),
+                }
             }
             next = next.max(offsets.end);
             if demand.records <= 0 {
@@ -521,19 +535,14 @@ impl SharePartition {
         }
     }
 
-    /// Locks offsets that are new, or that lie within one available run.
-    fn lock(
-        &mut self,
-        turn: &mut Turn<'_>,
-        holder: &Holder,
-        offsets: Range<i64>,
-        acquired: &mut Vec<Acquired>,
-    ) {
+    /// Locks offsets that are new, or that lie within one available run. Returns their delivery
+    /// count.
+    fn lock(&mut self, turn: &mut Turn<'_>, holder: &Holder, offsets: Range<i64>) -> i16 {
         let (until_ms, count) = (turn.lock_end_ms(), offsets.end - offsets.start);
         let status = Status::Acquired { holder: holder.clone(), until_ms };
         self.expiry_ms = Some(self.expiry_ms.map_or(until_ms, |at| at.min(until_ms)));
         turn.tally.acquired += count as u64;
-        let delivery_count = match self.runs.values_mut().next_back() {
+        match self.runs.values_mut().next_back() {
             Some(last)
                 if last.end == offsets.start
                     && last.status == status
@@ -550,14 +559,6 @@ impl SharePartition {
                 (run.status, run.delivery_count) = (status, run.delivery_count.saturating_add(1));
                 run.delivery_count
             }
-        };
-        match acquired.last_mut() {
-            Some(last)
-                if last.offsets.end == offsets.start && last.delivery_count == delivery_count =>
-            {
-                last.offsets.end = offsets.end;
-            }
-            _ => acquired.push(Acquired { offsets, delivery_count }),
         }
     }
 

@@ -34,7 +34,7 @@ impl Queue {
         let read = (from, (from / size..self.log_end / size).map(batch));
         let mut turn = Turn { now_ms: 0, settings: &self.settings, tally: &mut self.tally };
         let (holder, mut acquired) = (Holder { member: "m".into(), session: 1 }, Vec::new());
-        let demand = &mut Demand { records, is_exact };
+        let demand = &mut Demand { records, is_exact, range_records: i64::MAX };
         self.machine.acquire(&mut turn, (&holder, demand), read, &mut acquired);
         assert!(acquired.is_sorted_by(|a, b| a.offsets.end == b.offsets.start), "{acquired:?}");
         Some(acquired.first()?.offsets.start..acquired.last()?.offsets.end)

@@ -202,7 +202,11 @@ impl World {
         }
         let count = self.pick(&[1, 3, 20, 300]);
         let batches = self.log.read(from, count, self.settings.isolation_level);
-        let asked = Demand { records: self.pick(&[1, 4, 20, 500]), is_exact: self.random.bool() };
+        let asked = Demand {
+            records: self.pick(&[1, 4, 20, 500]),
+            is_exact: self.random.bool(),
+            range_records: 10,
+        };
         let (holder, mut acquired) = (self.members[member].holder.clone(), Vec::new());
         let flights = self.run(|machine, turn| {
             let (before, read) = (machine.in_flight(), (from, batches.iter().cloned()));
