@@ -132,6 +132,7 @@ pub struct PendingFetch {
     bytes_max: usize,
     /// The isolation level. A read_committed fetch also gets the list of aborted transactions.
     isolation: Isolation,
+    began: Instant,
     deadline: Instant,
     /// No pass starts before this time, except at the deadline.
     rests_until: Instant,
@@ -163,6 +164,7 @@ impl PendingFetch {
             reading: BTreeSet::new(),
             pass: 0,
             bytes_min: 0,
+            began: cx.core.now(),
             deadline: cx.core.now() + MEMORY_BACKOFF,
             rests_until: cx.core.now(),
             woken: false,
@@ -217,6 +219,7 @@ fn plan(
         bytes_min: at_least_0(view.min_bytes()).min(bytes_max),
         bytes_max,
         isolation,
+        began: cx.core.now(),
         deadline: cx.core.now() + wait,
         rests_until: cx.core.now(),
         woken: false,
@@ -269,6 +272,8 @@ pub struct Fetches {
     pending: Gathers<PendingFetch>,
     /// The connections whose last fetch was cut short.
     slow: FxHashSet<ConnId>,
+    /// When each connection last got an answer about records that are only in the bucket.
+    bucket_readers: FxHashMap<ConnId, Instant>,
     /// The fetch of each connection that has one.
     by_connection: FxHashMap<ConnId, Key>,
     /// When fetches make their next pass at the latest.
@@ -656,9 +661,11 @@ impl Fetches {
             _ => false,
         };
         let is_empty = pending.fetches.is_empty() && !has_session;
-        if is_empty || cx.world.stopping || pending.is_enough(cx.core.now()) {
+        let bucket_wait = self.bucket_wait(pending, now);
+        if is_empty || cx.world.stopping || (bucket_wait.is_none() && pending.is_enough(now)) {
             return self.answer_fetch(cx, key);
         }
+        self.deadlines.extend(bucket_wait.map(|until| (until, key)));
         let (deadline, rests_until) = (pending.deadline, pending.rests_until);
         // Too little data is discarded and read again later, so that a waiting fetch holds no
         // memory.
@@ -748,6 +755,7 @@ impl Fetches {
     /// A connection has ended: nobody waits for its fetch any more.
     pub fn disconnected(&mut self, cx: &mut Context<'_>, conn: ConnId) {
         self.slow.remove(&conn);
+        self.bucket_readers.remove(&conn);
         let Some(key) = self.by_connection.remove(&conn) else { return };
         self.leave_session(key);
         self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, false);
@@ -765,6 +773,9 @@ impl Fetches {
         let mut results = within(results, &pending.fetches, pending.bytes_max);
         self.by_connection.remove(&to.conn);
         self.slow.remove(&to.conn);
+        if results.iter().any(|it| !matches!(it.tiered, Tiered::Local(_))) {
+            self.bucket_readers.insert(to.conn, cx.core.now());
+        }
         // An empty response is legal, and keeps a client that does not read from pinning more
         // memory.
         if cx.core.queued_bytes(to.conn) >= OUTPUT_PER_CONNECTION_MAX {

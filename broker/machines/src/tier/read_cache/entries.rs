@@ -11,9 +11,12 @@ use crate::partition::TopicPartition;
 
 /// How long an entry stays that nobody uses, in milliseconds.
 const UNUSED_MS_MAX: i64 = 30_000;
+/// How long an entry stays whose reader has missed it and has not come back yet, in milliseconds.
+/// This is twice the default of a consumer's `max.poll.interval.ms`.
+const AWAITED_MS_MAX: i64 = 600_000;
 /// How long a chunk is safe from eviction when a reader is expected to come for it, or for its
 /// rest, in milliseconds.
-pub(super) const EXPECTED_MS: i64 = 2000;
+pub const EXPECTED_MS: i64 = 2000;
 /// The least pause before a failed request is repeated, in milliseconds.
 const UNAVAILABLE_MS: i64 = 250;
 /// The least pause before an object that is damaged or has expired is requested again.
@@ -63,7 +66,7 @@ pub(super) struct Entry<S> {
     pub end_offset: i64,
     /// The memory that is charged to its shelf.
     weight: usize,
-    /// Whether a reader has missed it.
+    /// Whether its last reader has missed it.
     is_awaited: bool,
     used_ms: i64,
     /// No chunk is evicted before this time, and no failed download is repeated.
@@ -155,7 +158,7 @@ impl<S> Entries<S> {
     pub fn demand(&mut self, now_ms: i64, id: ItemId) -> Result<&Entry<S>, Miss> {
         let entry = self.all.get_mut(&id).ok_or(Miss::Loading)?;
         entry.used_ms = now_ms;
-        entry.is_awaited = true;
+        entry.is_awaited = !matches!(entry.state, State::Index(_) | State::Chunk(_));
         match &entry.state {
             State::Index(_) | State::Chunk(_) => Ok(entry),
             State::Failed(fault) => Err(Miss::Failed(fault.clone())),
@@ -280,10 +283,14 @@ impl<S> Entries<S> {
     }
 
     pub fn expire(&mut self, now_ms: i64) -> Vec<TopicPartition> {
+        let has_room = self.all.len() < ENTRIES_MAX / 2;
         let is_over = |(id, entry): &(&ItemId, &Entry<S>)| match entry.state {
             State::Loading => false,
             State::Failed(_) => entry.kept_until_ms <= now_ms,
             State::Queued(_) if !self.is_urgent(**id) => entry.kept_until_ms <= now_ms,
+            State::Index(_) | State::Chunk(_) if entry.is_awaited && has_room => {
+                entry.used_ms + AWAITED_MS_MAX <= now_ms
+            }
             _ => entry.used_ms + UNUSED_MS_MAX <= now_ms,
         };
         let over: Vec<_> = self.all.iter().filter(is_over).map(|it| *it.0).collect();

@@ -6,7 +6,8 @@
 //!
 //! Invariants: the chunks stay within their [`Limits`], except that one chunk may be larger if it
 //! is alone. A chunk stays for at least 2 seconds after its arrival, which is ample for the reader
-//! that has waited for it. It stays for 30 seconds if no other download needs its memory.
+//! that has waited for it. If no other download needs its memory, it stays for 30 seconds after its
+//! last use, or for 10 minutes if that reader has not come back yet.
 
 mod batches;
 mod download;
@@ -17,5 +18,5 @@ mod reading;
 mod tests;
 
 pub use self::download::{Content, Download, Fault, ItemId};
-pub use self::entries::{Limits, Miss};
+pub use self::entries::{EXPECTED_MS, Limits, Miss};
 pub use self::reading::{Cache, Records, Source};
