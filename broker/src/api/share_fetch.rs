@@ -44,6 +44,10 @@ pub struct Appetite {
     /// Whether it has begun a read from the disk, and was not woken since. A fetch begins one at a
     /// time, because the first will probably fill it.
     pub awaits_disk: bool,
+    /// Whether a download from the bucket, or the load of the first partition's state, counts as a
+    /// read from the disk. It does for a short time if the member is slow, because both may have
+    /// left the memory again before the next fetch.
+    pub is_slow: bool,
 }
 
 impl Appetite {
@@ -52,20 +56,25 @@ impl Appetite {
         self.demand.records <= 0 || self.bytes_left == 0
     }
 
-    /// Whether the fetch may be answered without waiting.
+    /// Whether the fetch waits for no new records.
     pub fn is_satisfied(&self) -> bool {
         self.is_full() || self.bytes_missing == 0
     }
 
+    /// Whether the fetch does not even wait for records that the log has already.
+    pub fn is_served(&self) -> bool {
+        self.is_full() || (self.has_records && self.is_satisfied())
+    }
+
     /// Whether the fetch may begin a read from the disk.
     pub fn may_read_disk(&self) -> bool {
-        !(self.awaits_disk || (self.has_records && self.is_satisfied()))
+        !self.awaits_disk && !self.is_served()
     }
 
     /// Whether the fetch leaves its other partitions alone, and waits for its read. Otherwise the
     /// partitions that are in memory would always come first.
     pub fn stops_for_disk(&self) -> bool {
-        self.awaits_disk && !self.is_satisfied()
+        self.awaits_disk && !self.is_served()
     }
 }
 
@@ -132,6 +141,7 @@ pub fn parse(world: &World, request: &Request<'_>) -> Result<ShareRequest, Outco
         bytes_missing: if body.max_wait_ms > 0 { at_least_0(body.min_bytes) } else { 0 },
         has_records: false,
         awaits_disk: false,
+        is_slow: false,
     };
     let forgotten = body.forgotten_topics_data.iter().flat_map(|topic| {
         topic.partitions.iter().map(|index| TopicPartition { topic: topic.topic_id, index: *index })

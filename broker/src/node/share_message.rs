@@ -31,6 +31,8 @@ pub enum Change {
 pub struct Portion {
     pub entry: u32,
     pub of: TopicPartition,
+    /// Whether the fetch has begun with this partition.
+    pub is_first: bool,
     /// The end of the last batch that the fetch has from this partition. A response must not have a
     /// batch twice, or out of order.
     pub sent_to: i64,
@@ -41,6 +43,8 @@ pub struct Portion {
     pub acquired: Vec<Acquired>,
     /// The share partition's key on the owner, if the fetch now waits in its queue.
     pub queue: Option<Key>,
+    /// Whether the fetch waits there only for records that the log may have already.
+    pub awaits_backlog: bool,
 }
 
 /// A fetch's attempt to acquire records on one shard.

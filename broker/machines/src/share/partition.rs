@@ -284,6 +284,11 @@ impl SharePartition {
             && self.runs.values().all(|run| run.holder().is_none())
     }
 
+    /// Whether the first start offset is stored (S5).
+    pub fn has_started(&self) -> bool {
+        self.is_stored(self.writes.first)
+    }
+
     /// The lowest offset that can be acquired now. The log may not have reached it yet.
     pub fn next_offset(&mut self, settings: &ShareSettings) -> Option<i64> {
         let mut runs = self.runs.range(self.available_from..);
@@ -291,9 +296,7 @@ impl SharePartition {
         self.available_from = first.map_or(self.end, |(first, _)| *first);
         let again =
             self.acquirable(self.available_from..self.end).map(|(offsets, _)| offsets.start);
-        again
-            .or((self.room(settings) > 0).then_some(self.end))
-            .filter(|_| self.is_stored(self.writes.first))
+        again.or((self.room(settings) > 0).then_some(self.end)).filter(|_| self.has_started())
     }
 
     /// Locks records for `holder`, and appends them to `acquired` in ascending order. Offsets that

@@ -38,6 +38,8 @@ struct State {
 pub struct Fetches {
     /// How many there were.
     pub count: u64,
+    /// When the last one began, on the steady clock, in milliseconds.
+    pub last_ms: Option<i64>,
 }
 
 /// How a request changes the partitions of its session.
@@ -76,9 +78,9 @@ impl Session {
     }
 
     /// Notes a request for records, and returns what is known of the earlier ones.
-    pub fn note_fetch(&self) -> Fetches {
+    pub fn note_fetch(&self, now_ms: i64) -> Fetches {
         lock(&self.state).as_mut().map_or_else(Fetches::default, |State { fetches, .. }| {
-            let next = Fetches { count: fetches.count + 1 };
+            let next = Fetches { count: fetches.count + 1, last_ms: Some(now_ms) };
             std::mem::replace(fetches, next)
         })
     }

@@ -57,7 +57,7 @@ const REST_PER_PARTITION: Duration = Duration::from_micros(1);
 
 /// The least time that a pass gets for its disk reads and other shards, even after the fetch's
 /// deadline. Without it, a fetch with `max_wait_ms` = 0 would never get records from the disk.
-const PASS_WAIT_MIN: Duration = Duration::from_millis(500);
+pub const PASS_WAIT_MIN: Duration = Duration::from_millis(500);
 
 /// How long a fetch that found no memory for a disk read waits before it tries again.
 const MEMORY_BACKOFF: Duration = Duration::from_millis(20);

@@ -92,6 +92,8 @@ pub struct Hosted {
     pub queue: VecDeque<Asker>,
     /// Whether the first fetch was woken, and has not visited since.
     pub is_woken: bool,
+    /// Whether some fetch in the queue waits only while [`Hosted::may_have_backlog`] holds.
+    pub is_backlog_awaited: bool,
     /// The acknowledgements that wait for the write with this number, in ascending order.
     pub unconfirmed: VecDeque<(u64, Asker)>,
     pub disk_read: DiskRead,
@@ -154,14 +156,29 @@ impl Hosted {
         }
     }
 
-    /// Wakes the first fetch in the queue, if there are records or an error for it.
+    /// Wakes the first fetch in the queue, if there are records or an error for it. Wakes all
+    /// fetches if one of them waits for a backlog that does not exist.
     pub fn wake_first(&mut self, cx: &mut Context<'_>) {
-        if let Some(&first) = self.queue.front()
+        if self.is_backlog_awaited && !self.may_have_backlog(cx) {
+            self.is_backlog_awaited = false;
+            self.queue.iter().for_each(|asker| asker.wake(cx));
+        } else if let Some(&first) = self.queue.front()
             && !self.is_woken
             && (matches!(self.stage, Stage::Failed(Some(_))) || self.next_offset(cx).is_some())
         {
             self.is_woken = true;
             first.wake(cx);
+        }
+    }
+
+    /// Whether the log may have records to deliver, once the state is loaded and they are read.
+    pub fn may_have_backlog(&mut self, cx: &Context<'_>) -> bool {
+        match &self.stage {
+            Stage::Failed(_) => false,
+            Stage::Ready(machine) if machine.has_started() => {
+                matches!(self.disk_read, DiskRead::Open) || self.next_offset(cx).is_some()
+            }
+            _ => !self.is_stalled,
         }
     }
 
@@ -261,6 +278,8 @@ impl Hosted {
         if fetched.is_none() && waiter.is_some() {
             (self.disk_read, appetite.awaits_disk) = (DiskRead::Open, true);
         }
+        let is_downloading = fetched.as_ref().is_some_and(|it| it.tiered == Tiered::Awaited);
+        appetite.awaits_disk |= is_downloading && appetite.is_slow;
         fetched
     }
 

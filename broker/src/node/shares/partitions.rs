@@ -119,6 +119,7 @@ impl SharePartitions {
             stage: Stage::Loading,
             queue: VecDeque::new(),
             is_woken: false,
+            is_backlog_awaited: false,
             unconfirmed: VecDeque::new(),
             disk_read: DiskRead::None,
             is_stalled: false,
@@ -229,6 +230,10 @@ impl SharePartitions {
                             hosted.deliver(cx, parts, (who, appetite), portion).then_some(key),
                         );
                     }
+                    let is_loading = matches!(hosted.stage, Stage::Loading) && !hosted.is_stalled;
+                    if is_loading && portion.is_first && appetite.is_slow {
+                        (appetite.awaits_disk, hosted.is_backlog_awaited) = (true, true);
+                    }
                     visited.push((at, key, asker));
                 }
                 Err(code) => portion.error = code,
@@ -241,17 +246,23 @@ impl SharePartitions {
             let (portion, Some(hosted)) = (&mut portions[at], self.all.get_mut(key)) else {
                 continue;
             };
+            portion.awaits_backlog = appetite.is_satisfied()
+                && !appetite.is_served()
+                && portion.error.is_none()
+                && hosted.may_have_backlog(cx);
+            hosted.is_backlog_awaited |= portion.awaits_backlog;
+            let waits = !appetite.is_satisfied() || portion.awaits_backlog;
             let mut is_queued = portion.queue == Some(key);
             // A fetch that has got records lets the others go first.
-            if is_queued && (appetite.is_satisfied() || !portion.acquired.is_empty()) {
+            if is_queued && (!waits || !portion.acquired.is_empty()) {
                 hosted.leave(from, asker.request);
                 changed.push(key);
                 is_queued = false;
             }
-            if !is_queued && !appetite.is_satisfied() {
+            if !is_queued && waits {
                 hosted.queue.push_back(asker);
             }
-            portion.queue = (!appetite.is_satisfied()).then_some(key);
+            portion.queue = waits.then_some(key);
         }
         cx.post(from, ShareMessage::Visited(visit).into());
         changed.into_iter().for_each(|key| self.settle(cx, key));

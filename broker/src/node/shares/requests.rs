@@ -14,6 +14,7 @@ use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::share::partition::{Acknowledgement, Refusal};
 use ringlog_machines::share::session::{Session, Update, Updated};
 use ringlog_machines::slab::{Key, Slab};
+use ringlog_machines::tier::read_cache::EXPECTED_MS;
 use ringlog_machines::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_wire::ErrorCode;
@@ -24,7 +25,7 @@ use crate::api::fetch::Grant;
 use crate::api::share_fetch::{self, Appetite, ShareRequest, ShareResult};
 use crate::api::{ReplyTo, Request};
 use crate::node::context::Context;
-use crate::node::data::fetch::FETCH_WAIT_MAX;
+use crate::node::data::fetch::{FETCH_WAIT_MAX, PASS_WAIT_MIN};
 use crate::node::share_message::{Change, Portion, ShareMessage, Visit};
 
 /// How many more partitions a session may have than the cluster has. A client may know of new
@@ -43,6 +44,8 @@ struct Entry {
     sent_to: i64,
     /// See [`Portion::queue`].
     queue: Option<Key>,
+    /// See [`Portion::awaits_backlog`].
+    awaits_backlog: bool,
 }
 
 /// The part of a request that fetches.
@@ -51,7 +54,11 @@ struct Fetch {
     appetite: Appetite,
     /// The entries that are to be visited, in this order.
     to_visit: VecDeque<u32>,
+    /// The entry with which the fetch has begun.
+    first: u32,
     is_visiting: bool,
+    /// When [`Appetite::is_slow`] is cleared.
+    slow_wait_end: Instant,
 }
 
 struct Pending {
@@ -120,6 +127,10 @@ impl ShareRequests {
             }
             Err(code) => return cx.reply(pending.to, share_fetch::refuse(pending.to, (code, ""))),
         }
+        if pending.fetch.as_ref().is_some_and(|it| it.appetite.is_satisfied()) {
+            // This fetch waits only for the backlog, and needs the time to read it.
+            pending.deadline = cx.core.now() + wait.max(PASS_WAIT_MIN);
+        }
         let deadline = pending.deadline;
         let key = self.pending.insert(pending);
         self.by_connection.insert(request.conn, key);
@@ -175,10 +186,20 @@ impl ShareRequests {
             }
             let is_woken = |entry: &u32| pending.entries[*entry as usize].queue.is_some();
             fetch.appetite.awaits_disk &= !fetch.to_visit.front().is_some_and(is_woken);
+            if fetch.appetite.is_slow && (is_late || fetch.slow_wait_end <= cx.core.now()) {
+                (fetch.appetite.is_slow, fetch.appetite.awaits_disk) = (false, false);
+            } else if fetch.appetite.is_slow && fetch.appetite.awaits_disk {
+                // An entry that outlives its request is harmless.
+                self.deadlines.insert((fetch.slow_wait_end, key));
+            }
             let may_visit = !fetch.appetite.is_full() && !fetch.appetite.stops_for_disk();
             if may_visit && !fetch.to_visit.is_empty() {
                 return fetch.visit_next_shard(cx, key, &pending.entries);
-            } else if !fetch.appetite.is_satisfied() && !is_late {
+            }
+            let waits = !fetch.appetite.is_satisfied()
+                || (!fetch.appetite.is_served()
+                    && pending.entries.iter().any(|it| it.awaits_backlog));
+            if waits && !is_late {
                 return;
             }
             pending.fetch = None;
@@ -233,6 +254,7 @@ impl ShareRequests {
         for mut portion in portions {
             let entry = &mut entries[portion.entry as usize];
             (entry.sent_to, entry.queue) = (portion.sent_to, portion.queue);
+            entry.awaits_backlog = portion.awaits_backlog;
             if appetite.stops_for_disk() && portion.queue.is_none() {
                 fetch.to_visit.push_back(portion.entry);
             }
@@ -351,22 +373,43 @@ impl Plan<'_> {
                 Err(code) => result.error = code,
             }
             let shard = shard.unwrap_or(cx.world.shard);
-            pending.entries.push(Entry { result, is_listed, shard, sent_to: 0, queue: None });
+            pending.entries.push(Entry {
+                result,
+                is_listed,
+                shard,
+                sent_to: 0,
+                queue: None,
+                awaits_backlog: false,
+            });
         }
         send_changes(cx, self.session, changes);
         if let Some(appetite) = appetite.filter(|_| !to_visit.is_empty()) {
-            pending.fetch = Some(Fetch::new(self.session, appetite, to_visit));
+            pending.fetch = Some(Fetch::new(cx, self.session, appetite, to_visit));
         }
     }
 }
 
 impl Fetch {
-    fn new(session: &Arc<Session>, appetite: Appetite, mut to_visit: VecDeque<u32>) -> Fetch {
-        let earlier = session.note_fetch();
+    fn new(
+        cx: &Context<'_>,
+        session: &Arc<Session>,
+        mut appetite: Appetite,
+        mut to_visit: VecDeque<u32>,
+    ) -> Fetch {
+        let (now_ms, slow_wait_end) = (cx.core.steady_ms(), cx.core.now() + PASS_WAIT_MIN);
+        let earlier = session.note_fetch(now_ms);
+        appetite.is_slow = earlier.last_ms.is_none_or(|at| at + EXPECTED_MS <= now_ms);
         // Each session and each fetch begins with another partition, so that a full one starves no
         // others. The epoch would not do, because acknowledgements use epochs too.
         to_visit.rotate_left((session.holder.session + earlier.count) as usize % to_visit.len());
-        Fetch { session: Arc::clone(session), appetite, to_visit, is_visiting: false }
+        Fetch {
+            session: Arc::clone(session),
+            appetite,
+            first: to_visit[0],
+            to_visit,
+            is_visiting: false,
+            slow_wait_end,
+        }
     }
 
     /// Visits the shard of the next entry, for all entries that are due there.
@@ -380,7 +423,17 @@ impl Fetch {
             if *owner == shard && (queue.is_none() || seen.insert(entry)) {
                 let (of, sent_to, queue) = (result.of, *sent_to, *queue);
                 let (error, slices, acquired) = (ErrorCode::None, Vec::new(), Vec::new());
-                portions.push(Portion { entry, of, sent_to, error, slices, acquired, queue });
+                portions.push(Portion {
+                    entry,
+                    of,
+                    is_first: entry == self.first,
+                    sent_to,
+                    error,
+                    slices,
+                    acquired,
+                    queue,
+                    awaits_backlog: false,
+                });
             }
             *owner != shard
         });
