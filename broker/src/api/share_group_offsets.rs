@@ -108,7 +108,11 @@ pub fn alter(view: &View<'_>, request: &Request<'_>) -> Outcome {
     request.call_group(view, Read, &id, event, move |answer| {
         let results = match results_of(answer) {
             Ok(results) => results,
-            Err(error) => return refused(error),
+            Err(error) => {
+                // As in Kafka, the group's error does not hide a forbidden or unknown topic.
+                responses.retain(|it| it.topic_id.is_zero());
+                return AlterShareGroupOffsetsResponse { responses, ..refused(error) };
+            }
         };
         for topic in &mut responses {
             for partition in topic.partitions.iter_mut().filter(|it| it.error_code.is_none()) {

@@ -521,3 +521,17 @@ fn asking_for_all_users_without_the_right_gets_an_answer() {
     let response: DescribeUserScramCredentialsResponse = guest(&broker).call(&API, 0, &request);
     assert_eq!(response.errors(), [ClusterAuthorizationFailed]);
 }
+
+#[test]
+fn a_reset_of_a_share_group_names_a_forbidden_topic_even_without_a_coordinator() {
+    use api::alter_share_group_offsets::*;
+    let broker = start();
+    broker.client().create("t", 1);
+    grant(&broker, &[(Read, Resource::group("g"))]);
+    let partitions = vec![Default::default()];
+    let topics = vec![AlterShareGroupOffsetsRequestTopic { topic_name: "t".into(), partitions }];
+    let request = AlterShareGroupOffsetsRequest { group_id: "g".into(), topics };
+    let response: AlterShareGroupOffsetsResponse = guest(&broker).call(&API, 0, &request);
+    assert!(!response.error_code.is_none());
+    assert_eq!(response.responses[0].partitions[0].error_code, TopicAuthorizationFailed);
+}
