@@ -148,7 +148,14 @@ impl OffsetLookups {
                     results[at] = OffsetFound::of(lookup, log_end(cx, slot));
                 }
                 Ok(Place::OtherShard(shard)) => remote.push(shard, *lookup),
-                Ok(Place::Opening | Place::Follower(_) | Place::NoReplica) => {
+                Ok(Place::Follower(slot)) => {
+                    let hosted = cx.logs.get(slot);
+                    let code =
+                        hosted.and_then(|it| it.partition.check_epoch(lookup.leader_epoch).err());
+                    results[at] =
+                        OffsetFound::error(lookup, code.unwrap_or(ErrorCode::NotLeaderOrFollower));
+                }
+                Ok(Place::Opening | Place::NoReplica) => {
                     results[at] = OffsetFound::error(lookup, ErrorCode::NotLeaderOrFollower);
                 }
                 Ok(Place::Failed) => {

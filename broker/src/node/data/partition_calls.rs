@@ -382,7 +382,12 @@ impl PartitionCalls {
             Place::Leader(slot) => slot,
             Place::Failed => return Err(ErrorCode::KafkaStorageError),
             Place::Follower(slot)
-                if matches!(subrequest, PartitionRequest::Size | PartitionRequest::Producers) =>
+                if matches!(
+                    subrequest,
+                    PartitionRequest::Size
+                        | PartitionRequest::Producers
+                        | PartitionRequest::EpochEnd { .. }
+                ) =>
             {
                 slot
             }
