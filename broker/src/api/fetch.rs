@@ -405,6 +405,8 @@ pub fn reply(
             let error = match fetched.error {
                 // Clients of before KIP-112 know no such code.
                 ErrorCode::KafkaStorageError if to.version <= 5 => ErrorCode::NotLeaderOrFollower,
+                // Another shard looks a topic up by its id, even if the client has sent the name.
+                ErrorCode::UnknownTopicId if to.version < 13 => ErrorCode::UnknownTopicOrPartition,
                 error => error,
             };
             let leader = world.leader_hint(topic.id, index, error);
