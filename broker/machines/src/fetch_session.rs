@@ -5,7 +5,7 @@
 //! with nothing to report becomes idle until it changes ([`Sessions::activate`]), so the cost of a
 //! fetch depends on the changed partitions, not on the size of the session.
 //!
-//! Invariants: each shard has its own sessions, and an id names one session of one shard. The
+//! Invariants: a session is on one shard at a time, and keeps its id when it moves to another. The
 //! number of sessions and of cached partitions is bounded; beyond a bound, consumers fetch without
 //! a session. Epochs are used once, in order, and wrap around to 1.
 
@@ -294,7 +294,7 @@ impl Sessions {
     }
 
     /// Creates a session with the `asked` partitions, if there is room. `draw` supplies random
-    /// numbers. The session id modulo `shards` equals `shard`, so no two shards use the same id.
+    /// numbers. The session id modulo `shards` equals `shard`, so no two shards draw the same id.
     pub fn create(
         &mut self,
         now_ms: i64,
@@ -333,10 +333,30 @@ impl Sessions {
         for (named, name, index, wanted) in &asked {
             session.put(named, name, *index, *wanted);
         }
+        Some(self.insert(session))
+    }
+
+    fn insert(&mut self, session: FetchSession) -> Key {
         self.partitions += session.entries.len();
-        let key = self.table.insert(session);
-        self.by_id.insert(id, key);
-        Some(key)
+        self.by_id.insert(session.id, self.table.next_key());
+        self.table.insert(session)
+    }
+
+    /// Whether this shard has the session with this id.
+    pub fn contains(&self, id: i32) -> bool {
+        self.by_id.contains_key(&id)
+    }
+
+    /// Takes over a session from another shard, if there is room. All its partitions become active,
+    /// because they do not report their changes to this shard yet.
+    pub fn adopt(&mut self, now_ms: i64, mut session: FetchSession) {
+        if !self.contains(session.id)
+            && self.make_room(now_ms, session.owner, session.entries.len())
+            && self.free_slot(now_ms, session.owner, session.count())
+        {
+            (0..session.entries.len() as u32).for_each(|place| session.activate(place));
+            self.insert(session);
+        }
     }
 
     /// Evicts idle sessions to make room for more partitions.
@@ -386,17 +406,16 @@ impl Sessions {
 
     /// Removes the session with this key.
     pub fn remove(&mut self, key: Key) {
-        if let Some(session) = self.table.remove(key) {
-            self.by_id.remove(&session.id);
-            self.partitions -= session.entries.len();
+        if let Some(id) = self.table.get(key).map(FetchSession::id) {
+            self.close(id);
         }
     }
 
-    /// Removes the session with this id, if it exists.
-    pub fn close(&mut self, id: i32) {
-        if let Some(key) = self.by_id.get(&id).copied() {
-            self.remove(key);
-        }
+    /// Removes and returns the session with this id, if it exists.
+    pub fn close(&mut self, id: i32) -> Option<FetchSession> {
+        let session = self.table.remove(self.by_id.remove(&id)?)?;
+        self.partitions -= session.entries.len();
+        Some(session)
     }
 
     /// Finds the session that an incremental fetch continues.

@@ -12,9 +12,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Weak};
 
+use ringlog_machines::access::Subject;
 use ringlog_machines::cluster::holds::Holds;
 use ringlog_machines::coordinator;
 use ringlog_machines::datadir::PartitionEnd;
+use ringlog_machines::fetch_session::FetchSession;
 use ringlog_machines::group::OffsetsCursor;
 use ringlog_machines::metadata::Delta;
 use ringlog_machines::partition::pusher::LinkId;
@@ -165,6 +167,16 @@ pub struct FetchPart {
     pub fetches: Vec<PartitionFetch>,
 }
 
+/// A message that moves a fetch session to the shard of its client's new connection.
+#[derive(Debug)]
+pub enum Handover {
+    /// Asks for the session `id`, if `subject` may use it. Without a `request`, the client has
+    /// closed the session, and there is no answer.
+    Ask { request: Option<Key>, id: i32, subject: Option<Subject> },
+    /// The answer, with the session if the shard had it.
+    Answer { request: Key, session: Option<Box<FetchSession>> },
+}
+
 /// A request to one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestEntry {
@@ -245,6 +257,8 @@ pub enum Message {
     Wake { request: Key },
     /// The partitions at these positions of a fetch session have changed.
     Moved { session: Key, places: Vec<u32> },
+    /// A fetch session moves between shards.
+    Handover(Box<Handover>),
     /// Something that concerns a share partition.
     Share(Box<ShareMessage>),
     /// Something that concerns a peer link.

@@ -278,6 +278,7 @@ impl Parts {
             Message::Wake { .. } if Bug::DropRemoteWake.is_planted() => {}
             Message::Wake { request } => fetches.wake_fetch(cx, request),
             Message::Moved { session, places } => fetches.session_moved(cx, session, &places),
+            Message::Handover(message) => fetches.hand_over(cx, from, *message),
             Message::Share(message) => self.shares.message(cx, fetches, from, *message),
             Message::Link(link, LinkMessage::Report(report, _)) => {
                 self.replication.pushing.report(cx, link, report)

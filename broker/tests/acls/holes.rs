@@ -66,17 +66,21 @@ fn a_revoked_right_holds_for_the_idle_partitions_of_a_session_on_every_shard() {
 fn a_session_cannot_be_used_or_closed_by_another_client() {
     let broker = Broker::start_with(Options {
         set: vec![AUTHORIZER, "super.users=User:ANONYMOUS"],
-        ..Options::default()
+        ..Options::two_shards()
     });
-    let (mut owner, mut thief) = (broker.client(), guest(&broker));
+    let mut owner = broker.client();
     let full = fetch_request(&owner.create("t", 1), &[(0, 0)]);
     let first: FetchResponse =
         owner.call(&fetch::API, 12, &FetchRequest { session_epoch: 0, ..full });
     let session_id = first.session_id;
     let next = |session_epoch| with!(FetchRequest { session_id, session_epoch });
-    let stolen: FetchResponse = thief.call(&fetch::API, 12, &next(1));
-    assert_eq!(stolen.errors(), [ErrorCode::FetchSessionIdNotFound]);
-    thief.call::<_, FetchResponse>(&fetch::API, 12, &next(-1));
+    // Some of these connections are on the session's shard, and some are not.
+    for _ in 0..16 {
+        let mut thief = guest(&broker);
+        let stolen: FetchResponse = thief.call(&fetch::API, 12, &next(1));
+        assert_eq!(stolen.errors(), [ErrorCode::FetchSessionIdNotFound]);
+        thief.call::<_, FetchResponse>(&fetch::API, 12, &next(-1));
+    }
     assert_eq!(owner.call::<_, FetchResponse>(&fetch::API, 12, &next(1)).errors(), []);
 }
 

@@ -12,6 +12,7 @@
 
 mod aborted;
 mod enough;
+mod handover;
 mod replicas;
 mod response;
 mod sessions;
@@ -21,9 +22,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_machines::fetch_session::{EPOCH_FIRST, EPOCH_LAST, Sessions};
+use ringlog_machines::fetch_session::Sessions;
 use ringlog_machines::gather::{ByShard, Gathers};
-use ringlog_machines::metadata::names::TOPIC_NAME_BYTES_MAX;
 use ringlog_machines::partition::{Advanced, Isolation, SessionWatcher, TopicName, Watcher};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
@@ -34,6 +34,7 @@ use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 use rustc_hash::{FxHashMap, FxHashSet};
 
+use self::handover::{Client, Parked};
 use self::response::{count_fetched, within};
 use crate::api::fetch::{Claimant, Fetched, Grant, Groups, PartitionFetch, Requester, Tiered};
 use crate::api::{ReplyTo, Request, fetch};
@@ -283,6 +284,8 @@ pub struct Fetches {
     /// The end of the [`NEW_LEADER_PERIOD`].
     is_new_leader_until: Option<Instant>,
     sessions: Sessions,
+    /// The fetches that wait for their session. Their parts are the other shards.
+    parked: Gathers<Parked>,
 }
 
 impl Fetches {
@@ -296,25 +299,19 @@ impl Fetches {
     ) {
         let (to, claimant) =
             (request.reply_to(), Claimant::of(cx.world, request, view).map(Box::new));
-        let subject = claimant.as_ref().map(|it| &it.subject);
-        // A name that no topic can have is not cached in a session.
-        let is_odd = view.topics().any(|topic| topic.name.len() > TOPIC_NAME_BYTES_MAX);
-        let reader = match view.session_epoch() {
-            epoch if is_odd || matches!(epoch, EPOCH_FIRST | EPOCH_LAST) => {
-                // Close the client's previous session, if any.
-                if self.sessions.is_of(view.session_id(), subject) {
-                    self.sessions.close(view.session_id());
-                }
-                match epoch {
-                    EPOCH_FIRST if !is_odd => Reader::New { by_id: to.version >= 13 },
-                    _ => Reader::Sessionless,
-                }
-            }
-            _ => match self.update_session(cx, view, subject) {
-                Ok(Some(session)) => Reader::Session(session),
-                Ok(None) => Reader::Sessionless,
-                Err(code) => return reply_empty(cx, to, code, 0),
-            },
+        let client = Client { to, claimant, grant };
+        match view.session_id() == 0 || self.sessions.contains(view.session_id()) {
+            true => self.begin_here(cx, client, view),
+            false => self.ask_for_session(cx, client, view, request.body),
+        }
+    }
+
+    /// Begins a client's fetch with the sessions that this shard has.
+    fn begin_here(&mut self, cx: &mut Context<'_>, client: Client, view: &RequestView<'_>) {
+        let Client { to, claimant, grant } = client;
+        let reader = match self.reader_of(cx, view, claimant.as_ref().map(|it| &it.subject)) {
+            Ok(reader) => reader,
+            Err(code) => return reply_empty(cx, to, code, 0),
         };
         let Grant::Bytes(bytes_granted) = grant else {
             // The session has taken the request's changes, and reports its partitions next time.
@@ -344,7 +341,8 @@ impl Fetches {
 
     /// When [`Fetches::timer`] has something to do.
     pub fn deadline(&self) -> Option<Instant> {
-        self.deadlines.first().map(|(at, _)| *at).into_iter().chain(self.pending.due_at()).min()
+        let next_pass = self.deadlines.first().map(|(at, _)| *at);
+        [next_pass, self.pending.due_at(), self.parked.due_at()].into_iter().flatten().min()
     }
 
     /// Runs the passes that are due.
@@ -358,6 +356,7 @@ impl Fetches {
         for key in self.pending.overdue(cx.core.now()) {
             self.cut_short(cx, key);
         }
+        self.parked.overdue(cx.core.now()).into_iter().for_each(|key| self.unpark(cx, key));
     }
 
     /// Answers a fetch whose pass is still open at its deadline. A partition whose disk read is
@@ -376,6 +375,7 @@ impl Fetches {
 
     /// At shutdown, answers every waiting fetch with the data that is available.
     pub fn stop(&mut self, cx: &mut Context<'_>) {
+        self.parked.keys_where(|_| true).into_iter().for_each(|key| self.unpark(cx, key));
         for key in self.pending.keys_where(|_| true) {
             self.resume_fetch(cx, key);
         }
@@ -754,6 +754,7 @@ impl Fetches {
 
     /// A connection has ended: nobody waits for its fetch any more.
     pub fn disconnected(&mut self, cx: &mut Context<'_>, conn: ConnId) {
+        self.drop_parked(conn);
         self.slow.remove(&conn);
         self.bucket_readers.remove(&conn);
         let Some(key) = self.by_connection.remove(&conn) else { return };

@@ -6,7 +6,10 @@
 use std::sync::Arc;
 
 use ringlog_machines::access::Subject;
-use ringlog_machines::fetch_session::{Named, Owner, RequestedPartition, Seen, Wanted};
+use ringlog_machines::fetch_session::{
+    EPOCH_FIRST, EPOCH_LAST, Named, Owner, RequestedPartition, Seen, Wanted,
+};
+use ringlog_machines::metadata::names::TOPIC_NAME_BYTES_MAX;
 use ringlog_machines::partition::{Isolation, SessionWatcher, TopicPartition};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
@@ -34,12 +37,41 @@ fn named(by_id: bool, name: &str, id: ringlog_wire::Uuid) -> Named {
 }
 
 impl Fetches {
+    /// Closes or continues the session that a request names.
+    ///
+    /// # Errors
+    /// The top-level error code for the response.
+    pub(super) fn reader_of(
+        &mut self,
+        cx: &mut Context<'_>,
+        view: &RequestView<'_>,
+        subject: Option<&Subject>,
+    ) -> Result<Reader, ErrorCode> {
+        // A name that no topic can have is not cached in a session.
+        let is_odd = view.topics().any(|topic| topic.name.len() > TOPIC_NAME_BYTES_MAX);
+        Ok(match view.session_epoch() {
+            epoch if is_odd || matches!(epoch, EPOCH_FIRST | EPOCH_LAST) => {
+                // Close the client's previous session, if any.
+                if self.sessions.is_of(view.session_id(), subject) {
+                    self.sessions.close(view.session_id());
+                }
+                match epoch {
+                    EPOCH_FIRST if !is_odd => Reader::New { by_id: view.version() >= 13 },
+                    _ => Reader::Sessionless,
+                }
+            }
+            _ => {
+                self.update_session(cx, view, subject)?.map_or(Reader::Sessionless, Reader::Session)
+            }
+        })
+    }
+
     /// Applies an incremental request to its session. `None` if that ends the session; the request
     /// is then served without one.
     ///
     /// # Errors
     /// The top-level error code for the response.
-    pub(super) fn update_session(
+    fn update_session(
         &mut self,
         cx: &mut Context<'_>,
         view: &RequestView<'_>,
