@@ -14,6 +14,7 @@
 mod bucket;
 mod bucket_scale;
 mod compaction;
+mod consumers;
 mod deadlines;
 mod fetching;
 mod files;
@@ -24,6 +25,7 @@ mod health;
 mod links;
 mod listeners;
 mod outages;
+mod queues;
 pub mod records;
 mod repair;
 mod replication;

@@ -1,0 +1,154 @@
+//! Consumers that pause, reconnect, or have metadata that differs from the broker's.
+
+use ringlog_shard::sim;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use ringlog_wire::api::{delete_topics, list_offsets, offset_for_leader_epoch};
+use ringlog_wire::message::Message;
+
+use super::bucket::{FREE_AT_ONCE, ONE, TOPIC};
+use super::{POLL, Setup, Story, seconds, tell};
+use crate::clients::Client;
+
+const LIVE: &str = "live";
+const THREE_SHARDS: Setup = Setup { brokers: 1, shards: 3, ..Setup::DEFAULT };
+
+async fn create_live(story: &Story) {
+    story.create_topic(LIVE, 1, &[1], &[("min.insync.replicas", "1")]);
+    story.produce(LIVE, "new").await;
+}
+
+/// A fetch without a session for the first partition of each topic.
+fn request(topics: &[&str], fetch_offset: i64) -> FetchRequest {
+    let partition =
+        FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
+    let topics = topics.iter().map(|name| FetchTopic {
+        topic: name.to_string(),
+        partitions: vec![partition.clone()],
+        ..Default::default()
+    });
+    FetchRequest { topics: topics.collect(), min_bytes: 1, max_wait_ms: 2000, ..Default::default() }
+}
+
+/// Sends a fetch on a new connection, which any shard may accept.
+async fn send(story: &Story, request: &FetchRequest) -> Client {
+    let mut client = Client::new(story.cluster.clone());
+    client.timeout = seconds(1);
+    client.send(story.broker(1).address.port(), &fetch::API, 12, request);
+    sim::sleep(POLL).await;
+    client
+}
+
+async fn receive(story: &Story, client: &mut Client) -> FetchResponse {
+    client.receive(story.broker(1).address.port(), &fetch::API, 12).await.unwrap()
+}
+
+/// The topics that have records in a response, which must have no errors.
+fn with_records(response: FetchResponse) -> Vec<String> {
+    assert_eq!(response.errors(), []);
+    let topics = response.responses.into_iter();
+    let topics = topics.filter(|it| it.partitions[0].records != Some(Vec::new()));
+    topics.map(|it| it.topic).collect()
+}
+
+#[test]
+fn a_slow_consumer_gets_records_from_the_bucket_beside_new_ones() {
+    tell(Setup { shards: 2, ..ONE }, async |story| {
+        create_live(&story).await;
+        story.create_tiered(&[1], &[FREE_AT_ONCE]);
+        story.append(&["first", "second"]).await;
+        story.wait_until("a record leaves the disk", || story.local_start(1) > 0).await;
+        let (mut client, both) = (Client::new(story.cluster.clone()), request(&[LIVE, TOPIC], 0));
+        let mut fetch_after = async |pause| {
+            sim::sleep(pause).await;
+            let port = story.broker(1).address.port();
+            with_records(client.call(port, &fetch::API, 12, &both).await.unwrap())
+        };
+        for _ in 0..2 {
+            assert_eq!(fetch_after(seconds(35)).await, [LIVE, TOPIC]);
+        }
+
+        // No fetch waits for so slow a bucket. The index and then the chunk wait in the cache.
+        story.bucket().latency.set(seconds(5));
+        assert_eq!(fetch_after(seconds(60)).await, [LIVE]);
+        let began = sim::elapsed();
+        assert_eq!(fetch_after(POLL).await, [LIVE]);
+        assert!(sim::elapsed() < began + 2 * POLL, "a quick consumer is not held back");
+        fetch_after(seconds(60)).await;
+        assert_eq!(fetch_after(seconds(60)).await, [LIVE, TOPIC]);
+    });
+}
+
+#[test]
+fn a_fetch_session_continues_and_ends_on_any_shard() {
+    tell(THREE_SHARDS, async |story| {
+        create_live(&story).await;
+        let call = async |request| receive(&story, &mut send(&story, &request).await).await;
+        for end in 1..10 {
+            let first = FetchRequest { session_epoch: 0, ..request(&[LIVE], 0) };
+            let session_id = call(first).await.session_id;
+            let next = |session_epoch, topics: &[&str], offset| FetchRequest {
+                session_id,
+                session_epoch,
+                ..request(topics, offset)
+            };
+            let mut earlier = send(&story, &next(1, &[LIVE], end)).await;
+            let mut later = send(&story, &next(2, &[], 0)).await;
+            assert!(with_records(receive(&story, &mut earlier).await).is_empty());
+            story.produce(LIVE, "new").await;
+            let woken = receive(&story, &mut later).await;
+            assert_eq!((woken.session_id, with_records(woken)), (session_id, vec![LIVE.into()]));
+
+            assert_eq!(call(next(9, &[], 0)).await.error_code, ErrorCode::InvalidFetchSessionEpoch);
+            assert_eq!(with_records(call(next(3, &[], 0)).await), [LIVE]);
+            assert_eq!(call(next(-1, &[LIVE], 0)).await.session_id, 0);
+            assert_eq!(call(next(4, &[], 0)).await.error_code, ErrorCode::FetchSessionIdNotFound);
+        }
+    });
+}
+
+#[test]
+fn a_fetch_by_name_of_a_deleted_topic_gets_an_error_that_old_clients_know() {
+    use delete_topics::*;
+    tell(THREE_SHARDS, async |story| {
+        for _ in 0..6 {
+            create_live(&story).await;
+            let mut waiting = send(&story, &request(&[LIVE], 1)).await;
+            let topics = vec![DeleteTopicState { name: None, topic_id: story.topic_id(LIVE) }];
+            let deletion = DeleteTopicsRequest { topics, timeout_ms: 5000, ..Default::default() };
+            story.call::<DeleteTopicsResponse>(1, &API, 6, &deletion).await.unwrap();
+            let code = receive(&story, &mut waiting).await.errors()[0];
+            let known = [ErrorCode::UnknownTopicOrPartition, ErrorCode::NotLeaderOrFollower];
+            assert!(known.contains(&code), "{code}");
+        }
+    });
+}
+
+#[test]
+fn a_follower_checks_the_leader_epoch_before_it_says_that_it_does_not_lead() {
+    use ErrorCode::{FencedLeaderEpoch, NotLeaderOrFollower, UnknownLeaderEpoch};
+    tell(Setup::DEFAULT, async |story| {
+        story.create_topic(LIVE, 1, &[1, 2, 3], &[]);
+        story.elect(LIVE, 2);
+        story.produce(LIVE, "new").await;
+        let epoch_end = async |current_leader_epoch| {
+            use offset_for_leader_epoch::*;
+            let asked = OffsetForLeaderPartition { current_leader_epoch, ..Default::default() };
+            let topics = vec![OffsetForLeaderTopic { topic: LIVE.into(), partitions: vec![asked] }];
+            let request = OffsetForLeaderEpochRequest { topics, ..Default::default() };
+            story.call::<OffsetForLeaderEpochResponse>(3, &API, 4, &request).await.unwrap().errors()
+        };
+        let offset = async |current_leader_epoch| {
+            use list_offsets::*;
+            let asked = ListOffsetsPartition { current_leader_epoch, ..Default::default() };
+            let topics = vec![ListOffsetsTopic { name: LIVE.into(), partitions: vec![asked] }];
+            let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+            story.call::<ListOffsetsResponse>(3, &API, 7, &request).await.unwrap().errors()
+        };
+        let codes =
+            [NotLeaderOrFollower, FencedLeaderEpoch, NotLeaderOrFollower, UnknownLeaderEpoch];
+        for (epoch, code) in (-1..).zip(codes) {
+            assert_eq!([epoch_end(epoch).await, offset(epoch).await], [[code]; 2], "epoch {epoch}");
+        }
+    });
+}
