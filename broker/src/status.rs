@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ringlog_machines::cluster::fitness::Fitness;
 use ringlog_shard::Backend;
+use ringlog_wire::api::quorum::SharedCommit;
 
 /// The broker cannot reach an active controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +39,12 @@ pub struct ControllerStatus {
     pub is_voter: bool,
     /// Whether it has stopped after an error.
     pub has_failed: bool,
+    /// Whether that error is a metadata log that contradicts those of other controllers.
+    pub has_diverged: bool,
+    /// Whether it has yet to see that a leader has the records which it knew to be committed.
+    pub is_comparing: bool,
+    /// The last record that it knows several voters to have committed.
+    pub shared_commit: SharedCommit,
     /// The number of voters.
     pub voters: usize,
     /// The newest epoch of the quorum that it knows.

@@ -17,7 +17,7 @@ use ringlog_machines::metadata::snapshot_schedule::{
 };
 use ringlog_machines::metadata::{Fold, Image, Position, bootstrap};
 use ringlog_machines::quorum::recovery::{self, FLUSHED_FILE, Scan};
-use ringlog_machines::quorum::{Election, ReplicaKey, Stored};
+use ringlog_machines::quorum::{Commits, Election, ReplicaKey, Stored};
 use ringlog_shard::fs::{DataDir, Entry};
 use ringlog_storage::checkpoint::QuorumState;
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
@@ -73,6 +73,8 @@ pub struct Repairs {
     /// The mark of what was flushed, and the last record that was found.
     flushed: Option<Position>,
     last: Option<Position>,
+    /// What the mark says about commits.
+    commits: Commits,
     /// How many bytes at the end of the log are not known to be flushed.
     unflushed_bytes: u64,
 }
@@ -104,7 +106,10 @@ impl Loaded {
         // Only Apache Kafka and older single nodes write indexes, and neither maintains the mark.
         let has = |end| loaded.repairs.entries.iter().any(|entry| entry.name.ends_with(end));
         if has(FLUSHED_FILE) && !has(".index") {
-            loaded.stored.flushed = recovery::parse_flushed(&read_file(data, FLUSHED_FILE)?);
+            let mark = read_file(data, FLUSHED_FILE)?;
+            loaded.stored.flushed = recovery::parse_flushed(&mark);
+            loaded.stored.commits = recovery::parse_commits(&mark);
+            loaded.repairs.commits = loaded.stored.commits;
         }
         loaded.read_bootstrap(data)?;
         loaded.read_snapshots(data)?;
@@ -280,6 +285,8 @@ impl Repairs {
                 is_due: false,
             },
             marked_epoch: self.flushed.map(|it| it.epoch),
+            commits: self.commits,
+            is_mark_dirty: false,
             open_segment: None,
             open_mark: None,
             unfinished: None,
@@ -297,7 +304,7 @@ impl Repairs {
     /// Keeps a copy of each damaged file, and removes the files that the controller will not use.
     fn remove_unusable(&self, data: &DataDir) -> io::Result<()> {
         if let Some(flushed) = self.flushed.filter(|_| !self.damaged.is_empty()) {
-            data.replace(path(FLUSHED_FILE), &recovery::render_flushed(flushed))?;
+            data.replace(path(FLUSHED_FILE), &recovery::render_flushed(flushed, self.commits))?;
         }
         if self.flushed.is_none() && data.exists(path(FLUSHED_FILE))? {
             // The mark has to go before the indexes, which show that it is out of date.

@@ -16,8 +16,9 @@
 //! | `load`, `store` | Read and write the files of the metadata log. |
 //!
 //! Invariant: after a failed write the controller takes no further part until it is restarted. The
-//! broker of the same process goes on with the other controllers. A write that only lacks space,
-//! inodes or file descriptors is repeated instead, and the quorum treats it like a slow disk.
+//! broker of the same process goes on with the other controllers, unless the metadata log has
+//! diverged from theirs. A write that only lacks space, inodes or file descriptors is repeated
+//! instead, and the quorum treats it like a slow disk.
 
 mod admission;
 pub mod founding;
@@ -248,6 +249,7 @@ impl ControllerThread {
         self.is_snapshotting = true;
         core.blocking(Box::new(move || {
             let mut store = store.lock().expect("jobs do not panic");
+            store.flush_mark();
             ControllerMessage::Snapshotted(store.snapshot_if_due(now_ms, &image))
         }));
     }
@@ -339,6 +341,11 @@ impl ControllerThread {
             is_active: self.was_active,
             is_voter: quorum.is_voter(),
             has_failed: self.failure.is_some(),
+            has_diverged: self.failure.is_some() && quorum.has_diverged(),
+            is_comparing: self.failure.is_none()
+                && !self.node.is_loaded()
+                && quorum.commits().last.offset >= 0,
+            shared_commit: quorum.shared_commit(),
             voters: quorum.voters().len(),
             epoch: quorum.epoch(),
             leader: quorum.leader(),

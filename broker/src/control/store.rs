@@ -7,7 +7,6 @@
 //! Invariant: a step that fails for lack of file descriptors or of space can be repeated. After any
 //! other error the files must not be written again. A failed flush is always such another error.
 
-use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,7 +16,7 @@ use ringlog_machines::metadata::snapshot::{self, SnapshotId};
 use ringlog_machines::metadata::snapshot_schedule::{SnapshotFile, SnapshotSchedule};
 use ringlog_machines::metadata::{Image, Position};
 use ringlog_machines::quorum::recovery::{FLUSHED_FILE, render_flushed};
-use ringlog_machines::quorum::{DiskOp, DiskWork, Election};
+use ringlog_machines::quorum::{Commits, DiskOp, DiskWork, Election};
 use ringlog_shard::fs::{DataDir, File, OpenMode, is_out_of_descriptors};
 use ringlog_storage::checkpoint::QuorumState;
 use ringlog_storage::checkpoint::quorum::QUORUM_STATE;
@@ -63,11 +62,15 @@ pub struct Store {
     pub(super) rolling: Rolling,
     /// The epoch in the mark of what was flushed, if that file is intact.
     pub(super) marked_epoch: Option<i32>,
+    /// What the mark says about commits.
+    pub(super) commits: Commits,
+    /// Whether the mark was overwritten since it was last flushed.
+    pub(super) is_mark_dirty: bool,
     /// The last segment and the mark. They stay open, so that appends need no new file descriptor.
     pub(super) open_segment: Option<File>,
     pub(super) open_mark: Option<File>,
     /// The writes that have not been carried out yet, and the mark to note after them.
-    pub(super) unfinished: Option<(VecDeque<DiskOp>, Position)>,
+    pub(super) unfinished: Option<DiskWork>,
     pub(super) snapshots: SnapshotSchedule,
     /// When a snapshot last failed, by the wall clock.
     pub(super) failed_ms: Option<i64>,
@@ -80,7 +83,7 @@ impl Store {
     /// The OS error. If it is a lack of file descriptors or of space, you may call
     /// [`Store::resume`] later.
     pub fn write(&mut self, work: DiskWork) -> io::Result<()> {
-        self.unfinished = Some((work.ops.into(), work.flushed));
+        self.unfinished = Some(work);
         self.resume()
     }
 
@@ -89,16 +92,16 @@ impl Store {
     /// # Errors
     /// As [`Store::write`].
     pub fn resume(&mut self) -> io::Result<()> {
-        let Some((mut ops, flushed)) = self.unfinished.take() else { return Ok(()) };
+        let Some(mut work) = self.unfinished.take() else { return Ok(()) };
         let mut carry_out = || {
-            while !ops.is_empty() {
-                let done = self.step(ops.make_contiguous())?;
-                ops.drain(..done);
+            while !work.ops.is_empty() {
+                let done = self.step(&work.ops)?;
+                work.ops.drain(..done);
             }
-            self.note_flushed(flushed)
+            self.note_flushed(work.flushed, work.commits)
         };
         let result = carry_out();
-        self.unfinished = result.is_err().then_some((ops, flushed));
+        self.unfinished = result.is_err().then_some(work);
         result
     }
 
@@ -116,10 +119,11 @@ impl Store {
         Ok(1)
     }
 
-    /// Updates the mark of what was flushed. Only a change of its epoch has to be durable, because
-    /// a mark that lags behind within an epoch is still true.
-    fn note_flushed(&mut self, flushed: Position) -> io::Result<()> {
-        if self.marked_epoch != Some(flushed.epoch) {
+    /// Updates the mark of what was flushed. Only a change of its epoch or of the standing has to
+    /// be durable at once, because a mark that lags behind otherwise is still true.
+    fn note_flushed(&mut self, flushed: Position, commits: Commits) -> io::Result<()> {
+        let before = std::mem::replace(&mut self.commits, commits);
+        if self.marked_epoch != Some(flushed.epoch) || before.standing != commits.standing {
             self.replace_mark(flushed)?;
         }
         if self.open_mark.is_none() {
@@ -127,12 +131,23 @@ impl Store {
             let _ = self.data.open_buffered(path(SPARE), OpenMode::Create);
         }
         let file = open(&self.data, &mut self.open_mark, path(FLUSHED_FILE))?;
-        self.space.with_reserve(|| file.write_at(0, &render_flushed(flushed)))
+        self.is_mark_dirty = true;
+        self.space.with_reserve(|| file.write_at(0, &render_flushed(flushed, commits)))
+    }
+
+    /// Makes the mark survive a power loss. Call it once a second, so that no commit waits for it.
+    /// A failure is only logged, because the next write replaces all of the mark.
+    pub fn flush_mark(&mut self) {
+        if std::mem::take(&mut self.is_mark_dirty)
+            && let Some(Err(error)) = self.open_mark.as_ref().map(File::sync_data)
+        {
+            tracing::warn!(%error, "{FLUSHED_FILE} cannot be flushed. Check the disk");
+        }
     }
 
     fn replace_mark(&mut self, flushed: Position) -> io::Result<()> {
         (self.open_mark, self.marked_epoch) = (None, None);
-        self.replace(FLUSHED_FILE, &render_flushed(flushed))?;
+        self.replace(FLUSHED_FILE, &render_flushed(flushed, self.commits))?;
         self.marked_epoch = Some(flushed.epoch);
         Ok(())
     }

@@ -10,7 +10,7 @@ use ringlog_machines::controller::{ControllerNode, NodeStart, Settings};
 use ringlog_machines::datadir::{self, Identity, METADATA_DIR, RINGLOG_PROPERTIES, Root, takeover};
 use ringlog_machines::metadata::{Endpoint, Image, Node, bootstrap, ids};
 use ringlog_machines::quorum::founding::Verdict;
-use ringlog_machines::quorum::{Quorum, QuorumConfig, ReplicaKey, force};
+use ringlog_machines::quorum::{Quorum, QuorumConfig, ReplicaKey, SUPERSEDED, force};
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::{Backend, Handle, Host, ShardConfig, ShardId};
 use ringlog_wire::Uuid;
@@ -226,6 +226,9 @@ pub(super) fn load(
     let root = &contents.root;
     let loaded = Loaded::read(data, root)?;
     let quorum = Quorum::new(0, quorum_config(config, controller, root), loaded.stored.clone(), 0);
+    if quorum.is_superseded() {
+        return Err(SUPERSEDED.into());
+    }
     let is_empty = loaded.stored.log.last().offset < 0 && !quorum.has_lost_records();
     let has_vanished = contents.has_own_log && loaded.repairs.is_empty();
     // `kafka-storage format` prepares the same files for a broker and for any static voter.

@@ -3,7 +3,7 @@
 //! From a leader to the other voters (KIP-595). The response is [`super::quorum::EpochResponse`].
 
 use super::Api;
-use super::quorum::Listener;
+use super::quorum::{Listener, SharedCommit};
 use crate::message::messages;
 use crate::uuid::Uuid;
 
@@ -22,6 +22,8 @@ messages! {
         topics: Vec<BeginTopic> => 0+;
         /// The leader's addresses.
         leader_endpoints: Vec<Listener> => 1+;
+        /// Ringlog's own field, which Kafka ignores.
+        shared_commit: SharedCommit => 1+ ignorable, tag 10020, default SharedCommit::default();
     }
 
     /// The metadata topic in a request.

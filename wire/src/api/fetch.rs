@@ -10,6 +10,7 @@
 
 use super::Api;
 pub use super::leader::{LeaderIdAndEpoch, NodeEndpoint};
+use super::quorum::SharedCommit;
 use crate::error::ErrorCode;
 use crate::message::messages;
 use crate::uuid::Uuid;
@@ -68,6 +69,8 @@ messages! {
         forgotten_topics_data: Vec<ForgottenTopic> => 7+;
         /// The consumer's rack.
         rack_id: String => 11+ ignorable;
+        /// Ringlog's own field for controllers, which Kafka ignores.
+        shared_commit: SharedCommit => 12+ ignorable, tag 10020, default SharedCommit::default();
     }
 
     /// A follower's identity.

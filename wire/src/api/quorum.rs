@@ -14,6 +14,15 @@ messages! {
         port: u16 => 0+;
     }
 
+    /// Ringlog's own structure: a record that a quorum of several voters has committed. It shows a
+    /// node that takes itself for the only voter that its data directory is an old copy.
+    SharedCommit, flexible 0 {
+        /// The record's offset, or -1 if the sender knows no such record.
+        offset: i64 => 0+, default -1;
+        /// The record's epoch.
+        epoch: i32 => 0+;
+    }
+
     /// The address of the leader that a response names.
     NodeEndpoint, flexible 0 {
         /// The leader's node id.
@@ -64,3 +73,5 @@ messages! {
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
     }
 }
+
+impl Eq for SharedCommit {}

@@ -4,7 +4,7 @@
 //! Left out: v0, which controllers older than Kafka 3.9 use.
 
 use super::Api;
-use super::quorum::NodeEndpoint;
+use super::quorum::{NodeEndpoint, SharedCommit};
 use crate::error::ErrorCode;
 use crate::message::messages;
 use crate::uuid::Uuid;
@@ -22,6 +22,8 @@ messages! {
         voter_id: i32 => 1+, default -1;
         /// The metadata topic.
         topics: Vec<BallotTopic> => 0+;
+        /// Ringlog's own field, which Kafka ignores.
+        shared_commit: SharedCommit => 0+ ignorable, tag 10020, default SharedCommit::default();
     }
 
     /// The metadata topic in a request.

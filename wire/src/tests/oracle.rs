@@ -18,7 +18,8 @@ use crate::records::control;
 
 const ROUNDS: u64 = 300;
 /// The tagged fields that only Ringlog has.
-const OWN: [&str; 4] = ["metadata_offset", "log_ends", "expected_cluster_id", "node_id"];
+const OWN: [&str; 5] =
+    ["metadata_offset", "log_ends", "expected_cluster_id", "node_id", "shared_commit"];
 
 fn check<Ours, Theirs>(version: i16)
 where
@@ -89,6 +90,15 @@ fn broker_heartbeat_agrees() {
     }
 }
 
+#[test]
+fn fetch_agrees() {
+    let without_own_field = |it: &mut fetch::FetchRequest| it.shared_commit = Default::default();
+    for version in fetch::API.versions() {
+        check_with::<_, theirs::FetchRequest>(version, without_own_field);
+        check::<fetch::FetchResponse, theirs::FetchResponse>(version);
+    }
+}
+
 macro_rules! apis {
     ($($test:ident: $module:ident $request:ident $response:ident $versions:expr;)*) => {$(
         #[test]
@@ -104,7 +114,6 @@ macro_rules! apis {
 
 apis! {
     produce_agrees: produce ProduceRequest ProduceResponse produce::API.versions();
-    fetch_agrees: fetch FetchRequest FetchResponse fetch::API.versions();
     // The oracle's schemas end at 10; version 11 is in `golden`.
     list_offsets_agrees: list_offsets ListOffsetsRequest ListOffsetsResponse 1..=10;
     broker_registration_agrees: broker_registration

@@ -170,6 +170,7 @@ fn fetch_requests() {
             topics: view.topics().map(topic).collect(),
             forgotten_topics_data: view.forgotten_topics().map(forgotten).collect(),
             rack_id: view.rack_id().to_owned(),
+            shared_commit: owned.shared_commit.clone(),
         };
         assert_eq!(again, owned, "v{version} seed {seed}");
     }

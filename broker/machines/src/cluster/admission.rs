@@ -50,6 +50,7 @@ pub fn check(image: &Image, applicant: &Applicant) -> Result<(), String> {
         copied_directory(image, applicant),
         remaining_voter(image, applicant),
         replicas_in_other_directories(image, applicant),
+        unknown_broker(image, applicant),
     ];
     let reasons: Vec<String> = reasons.into_iter().flatten().collect();
     match reasons.is_empty() {
@@ -120,6 +121,24 @@ fn copied_directory(image: &Image, applicant: &Applicant) -> Option<String> {
         "the data directory is a copy of a directory of broker {}. Use an empty one",
         owner.id
     ))
+}
+
+/// A start would set all replicas aside. A broker without a metadata log cannot tell whether it was
+/// removed, or whether the controllers have forgotten it.
+fn unknown_broker(image: &Image, applicant: &Applicant) -> Option<String> {
+    let Applicant { node_id, partitions, .. } = applicant;
+    let is_assigned = |(topic, number): &(String, i32)| {
+        let partition = image.topic_named(topic).and_then(|it| it.partitions.get(number));
+        partition.is_some_and(|it| it.replicas.contains(node_id))
+    };
+    let is_unknown = !image.brokers.is_empty() && !image.brokers.contains_key(node_id);
+    (is_unknown && !partitions.is_empty() && !partitions.iter().any(is_assigned)).then(|| {
+        format!(
+            "the controllers know neither broker {node_id} nor any of the replicas in its data \
+             directory. If a controller was restored from an old copy, stop that controller. If \
+             this broker was removed from the cluster, start it with an empty data directory"
+        )
+    })
 }
 
 /// Ringlog would create an empty copy of each replica that the directory lacks, and Apache Kafka

@@ -177,7 +177,9 @@ impl Observer {
             ..FetchPartition::default()
         };
         let (topic, partitions) = (METADATA_TOPIC.into(), vec![partition]);
+        let image = self.fold.staged();
         FetchRequest {
+            shared_commit: image.applied.as_shared_commit(&image.quorum.voters),
             cluster_id: Some(self.cluster_id()),
             max_wait_ms: FETCH_WAIT_MS,
             max_bytes: BATCH_BYTES_MAX as i32,

@@ -22,7 +22,7 @@ use super::machine::{Batches, Controller, Settings};
 use super::sessions::Notice;
 use crate::metadata::features::{self, CONTROLLERS_FROM, METADATA_VERSION_LEVEL};
 use crate::metadata::{Endpoint, Fold, Image, MetadataError, Node, Position, bootstrap};
-use crate::quorum::{Quorum, VoterChange};
+use crate::quorum::{Quorum, SUPERSEDED, VoterChange};
 
 /// What a controller starts with, apart from its quorum.
 #[derive(Clone, Debug)]
@@ -101,8 +101,12 @@ impl ControllerNode {
     /// Fires timers, replays newly committed records, and activates or deactivates the controller.
     ///
     /// # Errors
-    /// This build cannot replay or continue the log. The node must not go on.
+    /// This build cannot replay or continue the log, or the log is an old copy. The node must not
+    /// go on.
     pub fn advance(&mut self, now_ms: i64) -> Result<(), String> {
+        if self.quorum.is_superseded() {
+            return Err(SUPERSEDED.into());
+        }
         self.quorum.poll(now_ms);
         if self.active().is_none() {
             self.active = None;

@@ -13,6 +13,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ringlog_wire::Uuid;
+use ringlog_wire::api::quorum::SharedCommit;
 use ringlog_wire::records::control::{self, KRaftVersionFeature, VoterEndpoint};
 
 use super::broker_config;
@@ -46,6 +47,14 @@ pub struct Position {
 impl Position {
     /// Before the first record.
     pub const START: Position = Position { offset: -1, epoch: 0 };
+
+    /// What to tell controllers about the record at this position, which `voters` have committed.
+    pub fn as_shared_commit(self, voters: &[Voter]) -> SharedCommit {
+        match voters {
+            [] | [_] => SharedCommit::default(),
+            _ => SharedCommit { offset: self.offset, epoch: self.epoch },
+        }
+    }
 }
 
 /// The metadata of the cluster at one offset of its log.

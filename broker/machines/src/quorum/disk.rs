@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::ids::Election;
+use super::ids::{Commits, Election, Standing};
 use super::log::Entry;
 use crate::metadata::Position;
 use crate::metadata::snapshot::SnapshotId;
@@ -34,6 +34,8 @@ pub struct DiskWork {
     pub ops: Vec<DiskOp>,
     /// The mark to note after the flush, for [`super::Stored::flushed`].
     pub flushed: Position,
+    /// What to note with that mark, for [`super::Stored::commits`].
+    pub commits: Commits,
 }
 
 pub(super) struct DiskQueue {
@@ -41,13 +43,21 @@ pub(super) struct DiskQueue {
     /// While writes run: the last record that they flush, and whether they store an election.
     running: Option<(Position, bool)>,
     has_queued_election: bool,
+    /// What the last writes have noted, or are about to note.
+    commits: Commits,
     /// The last record of the log that is flushed.
     pub durable: Position,
 }
 
 impl DiskQueue {
-    pub fn new(durable: Position) -> DiskQueue {
-        DiskQueue { queued: Vec::new(), running: None, has_queued_election: false, durable }
+    pub fn new(durable: Position, commits: Commits) -> DiskQueue {
+        DiskQueue {
+            queued: Vec::new(),
+            running: None,
+            has_queued_election: false,
+            commits,
+            durable,
+        }
     }
 
     pub fn push(&mut self, op: DiskOp) {
@@ -68,13 +78,24 @@ impl DiskQueue {
         self.has_queued_election || self.running.is_some_and(|(_, has_election)| has_election)
     }
 
-    pub fn take(&mut self, last: Position, lost_until: Option<Position>) -> Option<DiskWork> {
-        if self.running.is_some() || self.queued.is_empty() {
+    /// The standing on the disk, unless writes are running.
+    pub fn stored_standing(&self) -> Option<Standing> {
+        self.running.is_none().then_some(self.commits.standing)
+    }
+
+    pub fn take(
+        &mut self,
+        last: Position,
+        lost_until: Option<Position>,
+        commits: Commits,
+    ) -> Option<DiskWork> {
+        if self.running.is_some() || self.queued.is_empty() && commits == self.commits {
             return None;
         }
+        self.commits = commits;
         self.running = Some((last, std::mem::take(&mut self.has_queued_election)));
         let ops = std::mem::take(&mut self.queued);
-        Some(DiskWork { ops, flushed: lost_until.unwrap_or(last) })
+        Some(DiskWork { ops, flushed: lost_until.unwrap_or(last), commits })
     }
 
     /// Returns whether the writes that have ended stored an election.

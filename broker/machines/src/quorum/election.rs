@@ -142,7 +142,7 @@ impl Quorum {
         let (cluster_id, topic_name) =
             (Some(self.config.cluster_id.clone()), METADATA_TOPIC.into());
         let (leader_id, leader_epoch, partition_index) = (me.id, self.election.epoch, 0);
-        let leader_endpoints = vec![self.own_listener()];
+        let (leader_endpoints, shared_commit) = (vec![self.own_listener()], self.shared_commit());
         let pause_ms = if self.is_leader() { self.config.fetch_timeout_ms / 2 } else { RETRY_MS };
         self.due_ms.insert(voter_id, now_ms + pause_ms);
         Some(match &self.role {
@@ -159,13 +159,18 @@ impl Quorum {
                     pre_vote: *is_pre_vote,
                 }];
                 let topics = vec![BallotTopic { topic_name, partitions }];
-                PeerRequest::Vote(VoteRequest { cluster_id, voter_id, topics })
+                PeerRequest::Vote(VoteRequest { cluster_id, voter_id, topics, shared_commit })
             }
             Role::Leader(_) => {
                 let begin = Begin { partition_index, voter_directory_id, leader_id, leader_epoch };
                 let topics = vec![BeginTopic { topic_name, partitions: vec![begin] }];
-                let request =
-                    BeginQuorumEpochRequest { cluster_id, voter_id, topics, leader_endpoints };
+                let request = BeginQuorumEpochRequest {
+                    cluster_id,
+                    voter_id,
+                    topics,
+                    leader_endpoints,
+                    shared_commit,
+                };
                 PeerRequest::Begin(request)
             }
             Role::Resigned { successors } => {
@@ -231,7 +236,10 @@ impl Quorum {
         if matches!((sent, &self.role), (PeerRequest::End(_), Role::Resigned { .. })) {
             self.due_ms.remove(&from);
         }
-        if let Some(result) = only(&it.topics).and_then(|it| only(&it.partitions)) {
+        // EndQuorumEpoch carries no shared commit, so a superseded node may have answered it.
+        if matches!(sent, PeerRequest::Begin(_))
+            && let Some(result) = only(&it.topics).and_then(|it| only(&it.partitions))
+        {
             let address = address_in(&it.node_endpoints, result.leader_id);
             self.learn(now_ms, result.leader_epoch, result.leader_id, address);
         }
@@ -247,6 +255,7 @@ impl Quorum {
 
     /// Answers a Vote request.
     pub fn vote(&mut self, now_ms: i64, request: &VoteRequest) -> VoteResponse {
+        self.check_standing(&request.cluster_id, &request.shared_commit);
         let ballot = only(&request.topics).and_then(|it| only(&it.partitions));
         let ballot = match self.check_request(&request.cluster_id, ballot) {
             Ok(ballot) => ballot,
@@ -309,6 +318,7 @@ impl Quorum {
 
     /// Answers a BeginQuorumEpoch request.
     pub fn begin_epoch(&mut self, now_ms: i64, request: &BeginQuorumEpochRequest) -> EpochResponse {
+        self.check_standing(&request.cluster_id, &request.shared_commit);
         let begin = only(&request.topics).and_then(|it| only(&it.partitions));
         let begin = match self.check_request(&request.cluster_id, begin) {
             Ok(begin) => begin,

@@ -7,7 +7,7 @@ use ringlog_wire::api::fetch::{
 use ringlog_wire::api::fetch_snapshot::{FetchSnapshotRequest, FetchSnapshotResponse};
 
 use super::election::STAGGER_MS;
-use super::{DiskOp, Entry, HostPort, MemoryLog, Quorum, Role, only, rank};
+use super::{DiskOp, Entry, HostPort, MemoryLog, Quorum, Role, Standing, only, rank};
 use crate::metadata::Position;
 use crate::metadata::batches::BATCH_BYTES_MAX;
 use crate::metadata::download::{Download, Progress};
@@ -92,7 +92,9 @@ impl Quorum {
 
     /// Where the next fetch goes. A change abandons the fetch in flight.
     pub fn fetch_target(&self) -> Option<HostPort> {
-        if self.is_leader() || self.following.target.is_some() {
+        // The only voter looks for no leader: if there is one, the two logs may only seem to match.
+        if self.is_leader() || self.following.target.is_some() || self.standing != Standing::Shared
+        {
             return self.following.target.clone().filter(|_| !self.is_leader());
         }
         let mut all: Vec<_> =
@@ -142,6 +144,7 @@ impl Quorum {
             max_wait_ms: (self.config.fetch_timeout_ms / 4).min(500) as i32,
             max_bytes: if durable == self.log.last() { BATCH_BYTES_MAX as i32 } else { 1 },
             topics: vec![topic],
+            shared_commit: self.shared_commit(),
             ..FetchRequest::of_replica(version, me.id, -1)
         })
     }
@@ -216,8 +219,9 @@ impl Quorum {
                 self.following.try_another(now_ms);
                 return Ok(());
             }
-            if end_offset < self.high_watermark {
-                return Err(lost_commit(self.high_watermark - 1));
+            let committed = self.commits().last;
+            if end_offset <= committed.offset || epoch < committed.epoch {
+                return Err(self.refuse_leader());
             }
             self.following.download = Some(Download::new(SnapshotId { end_offset, epoch }));
             return Ok(());
@@ -247,8 +251,8 @@ impl Quorum {
             true => leaders.end_offset.min(own.offset + 1),
             false => own.offset + 1,
         };
-        if end_offset < self.high_watermark || own.epoch > leaders.epoch {
-            return Err(lost_commit(self.high_watermark - 1));
+        if end_offset <= self.commits().last.offset || own.epoch > leaders.epoch {
+            return Err(self.refuse_leader());
         }
         if end_offset >= self.log.end_offset() {
             self.following.not_before_ms = now_ms + RETRY_MS;
@@ -256,6 +260,7 @@ impl Quorum {
         }
         self.log.truncate(end_offset);
         self.voters.truncate(self.log.end_offset());
+        self.update_standing();
         let last = self.log.last();
         self.disk.push(DiskOp::Truncate { last, flushed: self.lost_until.unwrap_or(last) });
         Ok(())
@@ -303,17 +308,23 @@ impl Quorum {
         self.log = MemoryLog::after(image.applied);
         self.voters.reset(image.applied.offset, image.quorum.voters.clone());
         self.lost_until.take_if(|lost| rank(*lost) <= rank(image.applied));
+        self.update_standing();
         self.high_watermark = id.end_offset;
         let (id, bytes) = self.snapshot.insert((id, bytes.into())).clone();
         self.disk.push(DiskOp::Install(id, bytes));
         self.installed = Some(image);
         Ok(())
     }
-}
 
-fn lost_commit(offset: i64) -> String {
-    format!(
-        "the leader's metadata log lacks record {offset}, which was committed. A majority of the \
-         controllers has lost data, or this directory is from before a recovery of the quorum"
-    )
+    fn refuse_leader(&mut self) -> String {
+        self.has_refused_leader = true;
+        format!(
+            "the metadata log of the leader, node {}, lacks record {}, which was committed. If \
+             that node was restored from a copy or has lost data, stop it, and give it an empty \
+             data directory. If this node was restored, or `ringlog force-quorum` has run on \
+             another node, move this node's data directory aside instead",
+            self.election.leader.unwrap_or(-1),
+            self.commits().last.offset
+        )
+    }
 }

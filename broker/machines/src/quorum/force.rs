@@ -6,7 +6,7 @@
 
 use ringlog_wire::records::{MetadataRecord, ProducerIdsRecord};
 
-use super::{DiskOp, DiskWork, Election, Entry, Stored};
+use super::{Commits, DiskOp, DiskWork, Election, Entry, Stored};
 use crate::metadata::batches::{Stamp, control_batch, data_batch_at};
 use crate::metadata::image::Voter;
 use crate::metadata::{Fold, Image, bootstrap, snapshot};
@@ -56,5 +56,5 @@ pub fn sole_voter(
         (entries[entries.len() - 1].last, Election { epoch, ..Election::default() });
     let entries = entries.into_iter();
     let ops = [DiskOp::Store(election)].into_iter().chain(entries.map(DiskOp::Append)).collect();
-    Ok(DiskWork { ops, flushed })
+    Ok(DiskWork { ops, flushed, commits: Commits::default() })
 }

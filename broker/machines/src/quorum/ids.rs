@@ -2,6 +2,8 @@
 
 use ringlog_wire::Uuid;
 
+use crate::metadata::Position;
+
 /// A host and a port.
 pub type HostPort = (String, u16);
 
@@ -23,4 +25,30 @@ pub struct Election {
     pub leader: Option<i32>,
     /// The candidate that has the node's vote in that epoch.
     pub voted: Option<ReplicaKey>,
+}
+
+/// Whether a node can commit records without any other node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// It cannot.
+    Shared,
+    /// It has been the only voter for all records after this one.
+    AloneAfter(Position),
+    /// Its log names it as the only voter, but several voters have committed later records.
+    Superseded,
+}
+
+/// What a node must remember about commits. The mark of what was flushed stores it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Commits {
+    /// The last record that the node knows to be committed.
+    pub last: Position,
+    /// Whether the node commits by itself.
+    pub standing: Standing,
+}
+
+impl Default for Commits {
+    fn default() -> Commits {
+        Commits { last: Position::START, standing: Standing::Shared }
+    }
 }

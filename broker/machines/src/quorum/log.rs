@@ -91,6 +91,11 @@ impl MemoryLog {
         count.checked_sub(1).map_or(self.start, |at| self.entries[at].last)
     }
 
+    /// The end of the last batch that lies below `offset`, or the log's start if there is none.
+    pub fn last_below(&self, offset: i64) -> Position {
+        self.last_where(|last| last.offset < offset)
+    }
+
     /// The last record whose epoch is at most `epoch`, or the log's start if there is none.
     pub fn end_of_epoch(&self, epoch: i32) -> Position {
         self.last_where(|last| last.epoch <= epoch)
@@ -109,7 +114,7 @@ impl MemoryLog {
 
     /// Forgets the batches that end below `offset`.
     pub fn drop_before(&mut self, offset: i64) {
-        self.start = self.last_where(|last| last.offset < offset);
+        self.start = self.last_below(offset);
         self.entries.drain(..self.entries.partition_point(|it| it.last.offset < offset));
     }
 }

@@ -20,6 +20,8 @@
 //! - A replica counts towards the high watermark only with records that it has flushed.
 //! - A node whose log has lost flushed records votes as if it still had them, and is no candidate
 //!   until it has them again.
+//! - A node never gives up a record that it knew to be committed, even after a restart. It stops
+//!   instead.
 //! - Timeouts decide only how soon a leader is replaced. Safety never depends on them.
 
 mod disk;
@@ -31,6 +33,7 @@ mod ids;
 mod leader;
 mod log;
 pub mod recovery;
+mod standing;
 #[cfg(test)]
 mod tests;
 mod voters;
@@ -41,9 +44,10 @@ use std::sync::Arc;
 pub use self::disk::{DiskOp, DiskWork};
 pub use self::election::PeerRequest;
 pub use self::follower::LogRequest;
-pub use self::ids::{Election, HostPort, ReplicaKey};
+pub use self::ids::{Commits, Election, HostPort, ReplicaKey, Standing};
 pub use self::leader::VoterChange;
 pub use self::log::{Entry, MemoryLog};
+pub use self::standing::SUPERSEDED;
 use self::voters::VoterHistory;
 use crate::metadata::image::Voter;
 use crate::metadata::snapshot::SnapshotId;
@@ -85,6 +89,8 @@ pub struct Stored {
     pub log: MemoryLog,
     /// The last record that the node is known to have flushed. The log may have lost it.
     pub flushed: Option<Position>,
+    /// What the node knew about commits.
+    pub commits: Commits,
     /// Whether `kafka-storage format` has prepared the directory. Only then may a node with an
     /// empty log rely on [`QuorumConfig::static_voters`]: otherwise two nodes with wiped disks
     /// could elect one of themselves.
@@ -122,6 +128,11 @@ pub struct Quorum {
     installed: Option<Image>,
     /// All records below this offset are committed.
     high_watermark: i64,
+    /// The last record that this node knew to be committed when it started.
+    committed_at_start: Position,
+    standing: Standing,
+    /// Whether a leader has lacked a committed record.
+    has_refused_leader: bool,
     /// Whether this node has reached a leader's high watermark since its start.
     was_caught_up: bool,
     /// The last record that this node had flushed before its log was damaged, while the log has not
@@ -144,7 +155,7 @@ fn rank(last: Position) -> (i32, i64) {
 impl Quorum {
     /// Starts a node as a follower. `seed` drives its random timeouts.
     pub fn new(now_ms: i64, config: QuorumConfig, stored: Stored, seed: u64) -> Quorum {
-        let Stored { election, snapshot, voters, log, flushed, is_preformatted } = stored;
+        let Stored { election, snapshot, voters, log, flushed, commits, is_preformatted } = stored;
         let last = log.last();
         let mut history = VoterHistory::new(&config.static_voters, is_preformatted);
         history.reset(log.start().offset, voters);
@@ -157,12 +168,19 @@ impl Quorum {
             due_ms: BTreeMap::new(),
             voters: history,
             high_watermark: log.start().offset + 1,
+            // A damaged log may have lost that record, or may have a wrong epoch in it.
+            committed_at_start: match log.has(commits.last) {
+                true => commits.last,
+                false => log.last_below(commits.last.offset),
+            },
+            standing: commits.standing,
+            has_refused_leader: false,
             lost_until: flushed
                 .filter(|it| rank(*it) > rank(last) && !Bug::ForgetLostRecords.is_planted()),
             was_caught_up: false,
             is_stopping: false,
             uses_configured_addresses: false,
-            disk: disk::DiskQueue::new(last),
+            disk: disk::DiskQueue::new(last, commits),
             following: follower::Following::default(),
             random: fastrand::Rng::with_seed(seed),
             installed: None,
@@ -170,9 +188,14 @@ impl Quorum {
             log,
             snapshot,
         };
+        quorum.update_standing();
         if !quorum.is_only_voter() {
             // An early campaign is harmless, because a healthy quorum refuses the pre-vote.
             quorum.deadline_ms += quorum.short_wait_ms();
+        } else if last.offset >= 0 && quorum.config.bootstrap.windows(2).any(|it| it[0] != it[1]) {
+            // If the other controllers have a leader, it gets time to stop this node before the
+            // node serves anyone. It calls an absent voter twice in each fetch timeout.
+            quorum.deadline_ms += quorum.config.fetch_timeout_ms * 3 / 4;
         }
         quorum
     }
@@ -249,9 +272,10 @@ impl Quorum {
     }
 
     /// Whether requests and responses may be sent now. They may not while a new epoch or a vote is
-    /// on its way to the disk.
+    /// on its way to the disk, and a superseded node never sends again.
     pub fn may_send(&self) -> bool {
-        !self.disk.is_storing_election() || Bug::SendBeforeStore.is_planted()
+        (!self.disk.is_storing_election() || Bug::SendBeforeStore.is_planted())
+            && self.standing != Standing::Superseded
     }
 
     /// Does what is due.
@@ -272,7 +296,8 @@ impl Quorum {
     /// Hands over the next writes, unless earlier ones are still running. The caller reports their
     /// end with [`Quorum::disk_done`].
     pub fn take_disk_work(&mut self) -> Option<DiskWork> {
-        self.disk.take(self.log.last(), self.lost_until)
+        let commits = self.commits();
+        self.disk.take(self.log.last(), self.lost_until, commits)
     }
 
     /// The writes of [`Quorum::take_disk_work`] are durable.
@@ -321,6 +346,7 @@ impl Quorum {
         self.disk.push(DiskOp::Append(entry.clone()));
         self.log.push(entry);
         self.lost_until.take_if(|lost| rank(*lost) <= rank(self.log.last()));
+        self.update_standing();
     }
 
     /// The address of a controller, if this node knows it.

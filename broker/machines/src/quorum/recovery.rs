@@ -4,26 +4,53 @@
 //! The log is usable up to its first damaged batch. A voter can fetch the rest again. Until then,
 //! the mark of what it had flushed keeps it from voting for a candidate that lacks those records.
 
-use super::{Entry, MemoryLog};
+use super::{Commits, Entry, MemoryLog, Standing};
 use crate::metadata::Position;
 
-/// The file in the metadata log's directory that holds [`super::Stored::flushed`]. Kafka ignores
-/// it.
+/// The file in the metadata log's directory that holds [`super::Stored::flushed`] and
+/// [`super::Stored::commits`]. Kafka ignores it.
 pub const FLUSHED_FILE: &str = "ringlog.flushed";
 
-/// The content of [`FLUSHED_FILE`]. Its length is fixed, so that it can be overwritten in place.
-pub fn render_flushed(last: Position) -> Vec<u8> {
-    let text = format!("{:020} {:010}", last.offset + 1, last.epoch);
+/// One line of [`FLUSHED_FILE`]: a label, a position and a checksum.
+fn render_line(label: &str, last: Position) -> String {
+    let text = format!("{label}{:020} {:010}", last.offset + 1, last.epoch);
     let checksum = twox_hash::XxHash32::oneshot(0, text.as_bytes());
-    format!("{text} {checksum:08x}\n").into_bytes()
+    format!("{text} {checksum:08x}\n")
 }
 
-/// Reads [`FLUSHED_FILE`]. Returns `None` if it is damaged.
+/// The position in the intact line that has this label, if there is such a line.
+fn find_line(bytes: &[u8], label: &str) -> Option<Position> {
+    String::from_utf8_lossy(bytes).split_inclusive('\n').find_map(|line| {
+        let mut words = line.strip_prefix(label)?.split(' ');
+        let offset = words.next()?.parse::<i64>().ok()?.checked_sub(1)?;
+        let last = Position { offset, epoch: words.next()?.parse().ok()? };
+        (render_line(label, last) == line).then_some(last)
+    })
+}
+
+/// The content of [`FLUSHED_FILE`]. Its length depends only on the standing, so that it can be
+/// overwritten in place.
+pub fn render_flushed(last: Position, commits: Commits) -> Vec<u8> {
+    let standing = match commits.standing {
+        Standing::Shared => String::new(),
+        Standing::AloneAfter(record) => render_line("alone ", record),
+        Standing::Superseded => render_line("superseded ", last),
+    };
+    [render_line("", last), render_line("committed ", commits.last), standing].concat().into_bytes()
+}
+
+/// Reads the last flushed record from [`FLUSHED_FILE`]. Returns `None` if its line is damaged.
 pub fn parse_flushed(bytes: &[u8]) -> Option<Position> {
-    let mut words = str::from_utf8(bytes).ok()?.split(' ');
-    let offset = words.next()?.parse::<i64>().ok()?.checked_sub(1)?;
-    let last = Position { offset, epoch: words.next()?.parse().ok()? };
-    (render_flushed(last) == bytes).then_some(last)
+    find_line(bytes, "")
+}
+
+/// Reads the other lines of [`FLUSHED_FILE`], which earlier versions did not write.
+pub fn parse_commits(bytes: &[u8]) -> Commits {
+    let standing = match find_line(bytes, "superseded ") {
+        Some(_) => Standing::Superseded,
+        None => find_line(bytes, "alone ").map_or(Standing::Shared, Standing::AloneAfter),
+    };
+    Commits { last: find_line(bytes, "committed ").unwrap_or(Position::START), standing }
 }
 
 /// Collects the batches that continue a snapshot, from segments in ascending order.

@@ -98,6 +98,11 @@ impl VoterHistory {
         }
     }
 
+    /// The set that the log names up to the record at `offset`.
+    pub fn at(&self, offset: i64) -> &[Voter] {
+        self.sets.iter().rfind(|(since, _)| *since <= offset).map_or(&[], |(_, voters)| voters)
+    }
+
     /// The set before the current one, while the current one is not known to be committed.
     pub fn being_replaced(&self, high_watermark: i64) -> Option<&[Voter]> {
         match &self.sets[..] {

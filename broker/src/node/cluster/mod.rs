@@ -31,7 +31,7 @@ use ringlog_wire::api::{broker_heartbeat, broker_registration};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use self::forwarding::Forwarding;
-use self::quorum::Quorum;
+use self::quorum::{OWN_CONTROLLER_POLL, Quorum};
 use self::requests::Requests;
 use self::surveyor::Surveyor;
 use self::watchdog::Watchdog;
@@ -45,7 +45,7 @@ use crate::node::own_controller::BrokerMessage;
 use crate::node::peers::link::Link;
 use crate::offline::{Cause, Offline};
 use crate::planted::Bug;
-use crate::status::SharedStatus;
+use crate::status::{ControllerStatus, SharedStatus};
 
 /// How long a shutdown waits for the controller. If heartbeats do not get through, the broker is
 /// fenced by then.
@@ -266,6 +266,14 @@ impl ControlThread {
         // Registering needs current metadata, so wait until the metadata log is caught up.
         let is_informed = self.membership.epoch().is_some() || self.quorum.is_caught_up();
         let is_informed = is_informed && !self.start.is_rehearsal;
+        // The logs must not be opened by metadata that this node's controller is about to refuse.
+        let doubts = |it: &ControllerStatus| it.is_comparing || it.has_diverged;
+        if is_informed
+            && self.membership.epoch().is_none()
+            && self.start.status.lock().controller.as_ref().is_some_and(doubts)
+        {
+            return core.now() + OWN_CONTROLLER_POLL;
+        }
         let (link, timeout) = (&mut self.heartbeats, self.membership.timeout(&self.image));
         if link.poll(core, &self.start.cluster.resolver, wait_ms == 0 && is_informed) {
             match self.membership.request(now_ms, &self.image, applied) {
@@ -334,11 +342,16 @@ impl ControlThread {
         has_failed.or(status.controller_outage.as_ref().map(|_| Failure::NoController))
     }
 
-    /// Fails if the broker is still starting, and no controller will ever unfence it.
-    fn check_start(&self) -> Result<(), String> {
+    /// Fails if the broker is still starting, and no controller will ever unfence it. Also fails if
+    /// the metadata log of this node's controller has diverged.
+    fn check_own_controller(&self) -> Result<(), String> {
         let is_starting = self.shards.as_ref().is_none_or(|shards| shards.on_ready.is_some());
         let status = self.start.status.lock();
-        status.final_failure().filter(|_| is_starting).map_or(Ok(()), |why| Err(why.to_string()))
+        let diverged = status.controller.as_ref().filter(|it| it.has_diverged);
+        let failure = diverged.and_then(|it| it.problem.as_deref());
+        failure
+            .or(status.final_failure().filter(|_| is_starting))
+            .map_or(Ok(()), |why| Err(why.to_string()))
     }
 
     /// Whether the broker is to stop now.
@@ -464,7 +477,7 @@ impl Service for ControlThread {
     fn turn_end(&mut self, core: &mut ControlCore) {
         let now = core.now();
         if self.failure.is_none() {
-            let admitted = self.check_start().and_then(|()| self.check_admission());
+            let admitted = self.check_own_controller().and_then(|()| self.check_admission());
             self.failure = admitted.and_then(|()| self.membership.observe(&self.image)).err();
         }
         if self.failure.is_some() || self.is_over(now) {

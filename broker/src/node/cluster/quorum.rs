@@ -26,6 +26,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// name it as the leader, and each attempt would cost another timeout.
 const AVOIDED_FOR: Duration = Duration::from_secs(2);
 
+/// How often a starting broker looks whether the controller of its process is ready.
+pub const OWN_CONTROLLER_POLL: Duration = Duration::from_millis(5);
+
 /// When the lack of an active controller is first reported, and how often it is logged after that.
 const FIRST_WARNING_AFTER: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -100,6 +103,9 @@ impl Quorum {
     /// Sends the next request, if it is time for one.
     pub fn poll(&mut self, core: &mut ControlCore, resolver: &Resolver) {
         self.next_try.take_if(|at| *at <= core.now());
+        if self.own.is_some() && self.status.lock().controller.is_none() {
+            self.next_try = Some(core.now() + OWN_CONTROLLER_POLL);
+        }
         if self.next_try.is_some() {
             return;
         }
@@ -134,9 +140,18 @@ impl Quorum {
         if let Some(request) = observer.voters_request() {
             return self.link.send(core, &describe_quorum::API, TIMEOUT, |_| request);
         }
+        // A starting broker knows no committed record yet, but its own controller does.
+        let known = self.status.lock().controller.as_ref().map(|it| it.shared_commit.clone());
+        let fetch = |version| {
+            let mut request = observer.fetch_request(version);
+            if request.shared_commit.offset < 0 {
+                request.shared_commit = known.unwrap_or_default();
+            }
+            request
+        };
         match observer.snapshot_request() {
             Some(request) => self.link.send(core, &fetch_snapshot::API, TIMEOUT, |_| request),
-            None => self.link.send(core, &fetch::API, TIMEOUT, |it| observer.fetch_request(it)),
+            None => self.link.send(core, &fetch::API, TIMEOUT, fetch),
         }
     }
 

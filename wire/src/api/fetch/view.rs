@@ -81,6 +81,12 @@ impl<'a> RequestView<'a> {
                 field.skip_tags()?;
                 Ok(true)
             }
+            // Only controllers use `shared_commit`, but both forms must refuse the same bytes.
+            10020 => {
+                let (_offset, _epoch) = (field.i64()?, field.i32()?);
+                field.skip_tags()?;
+                Ok(true)
+            }
             _ => Ok(false),
         })
     }

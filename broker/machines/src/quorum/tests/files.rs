@@ -100,7 +100,7 @@ fn a_log_continues_a_snapshot_only_if_it_has_the_snapshots_last_record() {
 #[test]
 fn a_damaged_mark_is_not_believed() {
     let last = Position { offset: 41, epoch: 7 };
-    let mut bytes = render_flushed(last);
+    let mut bytes = render_flushed(last, Default::default());
     assert_eq!(parse_flushed(&bytes), Some(last));
     bytes[19] ^= 1;
     assert_eq!(parse_flushed(&bytes), None);

@@ -148,6 +148,7 @@ impl Node {
         if let Some((work, _)) = it.work.take_if(|(_, at_ms)| *at_ms <= now_ms) {
             work.ops.into_iter().for_each(|op| self.disk.apply(op));
             self.disk.stored.flushed = Some(work.flushed);
+            self.disk.stored.commits = work.commits;
             it.quorum.disk_done(now_ms);
         }
         it.quorum.poll(now_ms);

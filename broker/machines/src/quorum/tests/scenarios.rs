@@ -241,8 +241,10 @@ fn ask(world: &mut World, voter: ReplicaKey, candidate: ReplicaKey, epoch: i32) 
         ..Ballot::default()
     }];
     let topics = vec![BallotTopic { topic_name: METADATA_TOPIC.into(), partitions }];
-    let (request, now_ms) =
-        (VoteRequest { cluster_id: None, voter_id: voter.id, topics }, world.now_ms);
+    let (request, now_ms) = (
+        VoteRequest { cluster_id: None, voter_id: voter.id, topics, ..Default::default() },
+        world.now_ms,
+    );
     let response = world.node(voter.id).process.as_mut().unwrap().quorum.vote(now_ms, &request);
     response.topics[0].partitions[0].vote_granted
 }

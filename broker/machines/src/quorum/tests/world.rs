@@ -234,6 +234,7 @@ impl World {
         let node = &mut self.nodes[at];
         let Some(process) = &mut node.process else { return };
         let (quorum, epoch) = (&process.quorum, process.quorum.epoch());
+        assert!(!quorum.has_diverged(), "{:?} takes its log for an old copy", node.key);
         if quorum.is_leader() && quorum.may_send() {
             let (leader, is_new) =
                 ((node.key, self.starts[&node.key.id]), !self.leaders.contains_key(&epoch));
