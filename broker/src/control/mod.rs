@@ -267,6 +267,12 @@ impl ControllerThread {
                     partitions,
                     "elected the replicas that have the records which the last leaders had lost"
                 ),
+                Notice::ElectionsWait(partitions) => tracing::warn!(
+                    partitions,
+                    "all in-sync replicas have crashed, and an election could lose records. Start \
+                     the other replicas' brokers. If that is impossible or does not help, run \
+                     `ringlog cluster force-leaders`"
+                ),
                 Notice::Rebalanced(partitions) => {
                     tracing::info!(partitions, "returned partitions to their preferred leaders")
                 }

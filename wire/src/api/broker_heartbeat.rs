@@ -47,6 +47,18 @@ messages! {
         end_offset: i64 => 0+;
         /// Whether recovery has cut off more than unwritten space, or has found records missing.
         is_damaged: bool => 0+;
+        /// The leader epoch of the last record that the replica knows to be committed, or -1.
+        committed_epoch: i32 => 0+, tag 10020, default -1;
+        /// The ends of the leader epochs from `committed_epoch` on, without the last epoch.
+        epoch_ends: Vec<EpochEnd> => 0+, tag 10021;
+    }
+
+    /// Where the records of one leader epoch end in a log.
+    EpochEnd, flexible 0 {
+        /// The leader epoch.
+        epoch: i32 => 0+;
+        /// The offset after its last record.
+        end_offset: i64 => 0+;
     }
 
     /// The broker's state at the controller.

@@ -201,6 +201,9 @@ impl Controller {
         check_registration(image, &broker)?;
         if amended.is_none() {
             let is_unclean = previous.is_none_or(|it| it.epoch != request.previous_broker_epoch);
+            if is_unclean {
+                self.note_last_pairs(id);
+            }
             let records =
                 self.settled(Some(Leaving { id, is_unclean, directories: &broker.directories }));
             self.append_split(now_ms, records, out);

@@ -119,7 +119,8 @@ impl<'a> PartitionChange<'a> {
         trim(&self.sources.effective(own.map(|it| &**it), setting).value).to_ascii_lowercase()
     }
 
-    fn min_isr(&self, replicas: usize) -> usize {
+    /// How many in-sync replicas a commit needs, if the partition has this many `replicas`.
+    pub fn min_isr(&self, replicas: usize) -> usize {
         self.setting(MIN_INSYNC_REPLICAS).parse().unwrap_or(1).clamp(1, replicas.max(1))
     }
 

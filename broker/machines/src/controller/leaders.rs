@@ -24,6 +24,7 @@ use crate::metadata::features::DIRECTORIES_FROM;
 use crate::metadata::image::NO_LEADER;
 use crate::metadata::image::RECOVERING;
 use crate::metadata::{MetadataError, TopicImage, names};
+use crate::partition::TopicPartition;
 use crate::planted::Bug;
 
 /// The records for the partitions of one request. A partition is decided on the image from before
@@ -66,6 +67,9 @@ impl Controller {
         for topic in &request.topics {
             let check = |it| self.plan_isr(request.broker_id, topic.topic_id, it, &mut batch);
             checked.push(topic.partitions.iter().map(check).collect::<Vec<_>>());
+        }
+        for (topic, index) in batch.seen {
+            self.sessions.last_pairs.remove(&TopicPartition { topic, index });
         }
         self.append_split(now_ms, batch.records, out);
         let result = |topic_id, partition_index, checked: Result<(), ErrorCode>| {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::outage::Report;
+use crate::partition::TopicPartition;
 
 /// Something that the operator should read in the controller's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +15,8 @@ pub enum Notice {
     UncleanElections(usize),
     /// In this many partitions, another replica had records that the last leader had lost.
     LastLeadersReplaced(usize),
+    /// This many partitions stay without a leader, because an election could lose records.
+    ElectionsWait(usize),
     /// This many partitions went back to their preferred leaders.
     Rebalanced(usize),
 }
@@ -52,6 +55,9 @@ pub(super) struct Sessions {
     pub by_broker: BTreeMap<i32, Session>,
     /// The ends of the logs that have no leader, by broker.
     pub log_ends: BTreeMap<i32, Report>,
+    /// The last two replicas of a partition that had every committed record, from the crash of one
+    /// of them until the leader changes the ISR.
+    pub last_pairs: BTreeMap<TopicPartition, [i32; 2]>,
     /// When the sessions were last checked.
     pub checked_ms: i64,
     /// When partitions were last returned to their preferred leaders.

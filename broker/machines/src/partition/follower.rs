@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::{AppendError, Memory, Truncation};
+use ringlog_wire::api::broker_heartbeat::{self, LogEnd};
 use ringlog_wire::batch::{Batch, BatchError, BatchHeader};
 
 use super::{Partition, State};
@@ -17,6 +18,9 @@ use crate::metadata::image::NO_LEADER;
 /// How long the other partitions of a leader wait for one partition's write. After that time they
 /// continue without it.
 pub const WRITE_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The most leader epochs that a [`LogEnd`] lists, which keeps heartbeats small.
+const EPOCHS_REPORTED_MAX: usize = 16;
 
 /// A follower's state, for one leader epoch.
 #[derive(Debug)]
@@ -112,6 +116,29 @@ impl<M: Memory> Partition<M> {
         let (offset, log_start) = (self.log.end_offset(), self.log.log_start_offset());
         let last_epoch = self.log.epochs().latest().map_or(-1, |latest| latest.epoch);
         FetchPosition { leader_epoch: self.leader_epoch, offset, last_epoch, log_start }
+    }
+
+    /// Describes the log to a controller that has to choose a leader among crashed replicas.
+    pub fn log_end(&self, is_damaged: bool) -> LogEnd {
+        let (epochs, end_offset) = (self.log.epochs(), self.log.end_offset());
+        // A log that retention has emptied still knows the epoch of its last record.
+        let emptied = epochs.latest().filter(|_| end_offset > 0).map(|it| it.epoch);
+        let committed_epoch = epochs.epoch_for_offset(self.high_watermark - 1).unwrap_or(-1);
+        let ends = epochs.entries().windows(2).map(|pair| broker_heartbeat::EpochEnd {
+            epoch: pair[0].epoch,
+            end_offset: pair[1].start_offset,
+        });
+        let ends = ends.rev().take_while(|it| it.epoch >= committed_epoch);
+        LogEnd {
+            topic_id: self.topic.id,
+            partition_index: self.index,
+            leader_epoch: self.leader_epoch,
+            last_epoch: epochs.epoch_for_offset(end_offset - 1).or(emptied).unwrap_or(-1),
+            end_offset,
+            is_damaged,
+            committed_epoch,
+            epoch_ends: ends.take(EPOCHS_REPORTED_MAX).collect(),
+        }
     }
 
     /// The records between this log's end and the high watermark that its leader last sent.

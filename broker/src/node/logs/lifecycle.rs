@@ -19,7 +19,6 @@ use ringlog_storage::{
     AppendError, Disk, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport, Truncation,
 };
 use ringlog_wire::Uuid;
-use ringlog_wire::api::broker_heartbeat::LogEnd;
 use ringlog_wire::error::ErrorCode;
 
 use crate::node::cluster::handle::Control;
@@ -440,15 +439,7 @@ fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
     }
     hosted.is_damaged &= metadata.leader == NO_LEADER;
     if metadata.leader == NO_LEADER && metadata.replicas.len() > 1 {
-        let end_offset = partition.log.end_offset();
-        cx.shared.cluster.post(Control::LogEnd(LogEnd {
-            topic_id: of.topic,
-            partition_index: of.index,
-            leader_epoch: metadata.leader_epoch,
-            last_epoch: partition.log.epochs().epoch_for_offset(end_offset - 1).unwrap_or(-1),
-            end_offset,
-            is_damaged: hosted.is_damaged,
-        }));
+        cx.shared.cluster.post(Control::LogEnd(partition.log_end(hosted.is_damaged)));
     }
     let is_tiered = partition.tier.is_some();
     // A leader that resumes with a reopened log has lost its coordinator.

@@ -1,6 +1,6 @@
 //! Elections after all in-sync replicas have crashed.
 
-use ringlog_wire::api::broker_heartbeat::LogEnd;
+use ringlog_wire::api::broker_heartbeat::{EpochEnd, LogEnd};
 use ringlog_wire::records::PartitionChangeRecord;
 
 use super::*;
@@ -8,7 +8,8 @@ use super::*;
 /// The last epoch, the end offset, and whether the log is damaged.
 type End = (i32, i64, bool);
 
-/// A cluster whose three replicas have crashed. Broker 1 was the last leader, in epoch 3.
+/// A cluster whose three replicas have crashed. Broker 1 was the last leader, in epoch 3, and
+/// broker 3 was out of sync.
 fn crashed() -> Cluster {
     let mut cluster = Cluster::new(30);
     for leader_epoch in 0..3 {
@@ -28,16 +29,16 @@ fn crashed() -> Cluster {
 }
 
 /// Sends a heartbeat with the end of a broker's log, and returns the partition's leader.
-fn report(cluster: &mut Cluster, broker_id: i32, (last_epoch, end_offset, is_damaged): End) -> i32 {
-    let leader_epoch = cluster.latest().leader_epoch;
-    let end = LogEnd {
-        topic_id: id(900),
-        partition_index: 0,
-        leader_epoch,
-        last_epoch,
-        end_offset,
-        is_damaged,
-    };
+fn report(cluster: &mut Cluster, broker_id: i32, end: End) -> i32 {
+    report_log(cluster, broker_id, log(end))
+}
+
+fn log((last_epoch, end_offset, is_damaged): End) -> LogEnd {
+    LogEnd { topic_id: id(900), last_epoch, end_offset, is_damaged, ..LogEnd::default() }
+}
+
+fn report_log(cluster: &mut Cluster, broker_id: i32, log: LogEnd) -> i32 {
+    let end = LogEnd { leader_epoch: cluster.latest().leader_epoch, ..log };
     let request = BrokerHeartbeatRequest {
         broker_id,
         broker_epoch: cluster.epoch(broker_id),
@@ -62,7 +63,7 @@ fn a_log_that_continues_the_last_leaders_log_is_elected() {
         ([(64, 50, false), (2, 50, false), (2, 40, false)], 2),
         // These longer logs end with records that were never committed.
         ([(2, 50, true), (1, 90, false), (2, 50, false)], 1),
-        ([(1, 50, false), (2, 90, false), (1, 50, false)], 1),
+        ([(1, 50, false), (1, 50, false), (2, 90, false)], 1),
     ];
     for (ends, expected) in cases {
         let mut cluster = crashed();
@@ -91,4 +92,39 @@ fn a_report_of_an_earlier_process_does_not_count() {
     cluster.restart(2, false);
     report(&mut cluster, 3, (2, 40, false));
     assert_eq!(report(&mut cluster, 1, (2, 10, true)), -1);
+}
+
+#[test]
+fn a_last_leader_waits_for_the_replica_that_was_in_sync_with_it() {
+    let mut cluster = crashed();
+    report(&mut cluster, 1, (2, 10, false));
+    report(&mut cluster, 3, (2, 10, false));
+    cluster.now_ms += 3_600_000;
+    assert_eq!(report(&mut cluster, 1, (2, 10, false)), -1, "its files may be an old copy");
+    assert_eq!(report(&mut cluster, 2, (2, 50, false)), 2);
+}
+
+#[test]
+fn a_restored_last_leader_loses_to_a_log_of_a_newer_epoch() {
+    let (old, new) = (log((1, 20, false)), log((2, 91, false)));
+    let after =
+        |end_offset| LogEnd { epoch_ends: vec![EpochEnd { epoch: 1, end_offset }], ..new.clone() };
+    let cases = [
+        ("1", [old.clone(), after(20)], 3),
+        // In the other cases, the old copy ends with records that the newer log does not have.
+        ("1", [old.clone(), LogEnd { committed_epoch: 2, ..new.clone() }], 3),
+        ("1", [old.clone(), log((3, 19, false))], 3),
+        ("2", [after(15), after(15)], 3),
+        ("2", [after(15), old.clone()], 2),
+        // Here the last leader can have committed those records.
+        ("2", [old.clone(), after(15)], 1),
+        ("1", [after(15), after(15)], -1),
+    ];
+    for (case, (min_isr, [second, third], expected)) in cases.into_iter().enumerate() {
+        let mut cluster = crashed();
+        cluster.set_min_isr(min_isr);
+        report_log(&mut cluster, 1, old.clone());
+        report_log(&mut cluster, 2, second);
+        assert_eq!(report_log(&mut cluster, 3, third), expected, "case {case}");
+    }
 }
