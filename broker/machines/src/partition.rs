@@ -196,6 +196,10 @@ pub struct Partition<M: Memory> {
     pub tier: Option<Box<Tier>>,
     /// Whether the log was recovered after a crash, and was not compared with a leader's since.
     pub is_recovered: bool,
+    /// Compaction may have removed tombstones and transaction markers below this offset.
+    pub purged_below: i64,
+    /// The log start offset that a crash cannot undo. A follower reports only this one.
+    pub saved_log_start: i64,
     /// How often tiering was switched on while this log was open.
     tiers_made: u32,
     /// How often readers were woken because something has arrived from the bucket.
@@ -230,6 +234,8 @@ impl<M: Memory> Partition<M> {
             index,
             leader_epoch: -1,
             rules,
+            purged_below: log.cleaner_offset(),
+            saved_log_start: log.log_start_offset(),
             log,
             tier: None,
             is_recovered: false,
@@ -263,7 +269,8 @@ impl<M: Memory> Partition<M> {
         let leader_id = if role == Role::Follower { metadata.leader } else { NO_LEADER };
         let follows_it = matches!(&self.state, State::Follower(it) if it.leader_id == leader_id);
         if has_changed && leads {
-            self.state = State::Leader(Leader::new(self.leader_epoch, self.log.end_offset()));
+            let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
+            self.state = State::Leader(Leader::new(self.leader_epoch, start, end));
         } else if !leads && (has_changed || !follows_it) {
             self.state = State::Follower(Follower::new(leader_id));
             self.verifications.clear();

@@ -204,6 +204,8 @@ pub enum AfterCheckpoint {
     Deletions { request: Key, entries: Vec<u32> },
     /// The truncation of a follower's log.
     Truncation(TopicPartition),
+    /// The followers in these slots, which then report these log start offsets to their leaders.
+    LogStarts(Vec<(Key, i64)>),
 }
 
 /// The component of the requesting shard that gets a coordinator's response.
@@ -296,6 +298,8 @@ pub enum Message {
     SaveCheckpoints(AfterCheckpoint),
     /// Whether the checkpoint files were written. This partition's truncation waits for them.
     CheckpointsSaved(TopicPartition, bool),
+    /// The checkpoint files have the offsets of an [`AfterCheckpoint::LogStarts`].
+    LogStartsSaved(Vec<(Key, i64)>),
     /// The controller has refused a leader's proposal.
     IsrChangeRefused(TopicPartition, IsrChange),
     /// The request that was forwarded under this key, and the controller's response to it.

@@ -361,6 +361,7 @@ impl Parts {
                 }
             }
             Message::Holds(holds) => Publisher::apply_holds(cx, holds),
+            Message::LogStartsSaved(starts) => self.peers.log_starts_saved(cx, starts),
             Message::RecoveryPoints(ends) => self.checkpoints.reported(ends),
             Message::SaveCheckpoints(of) => self.checkpoints.save(cx, from, of),
             Message::Completed(completion) => self.completed(cx, *completion),

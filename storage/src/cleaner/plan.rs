@@ -93,6 +93,11 @@ impl Plan {
         self.keeps_tombstones = true;
     }
 
+    /// The offset below which this round may remove tombstones and transaction markers.
+    pub fn purges_below(&self) -> i64 {
+        if self.keeps_tombstones { 0 } else { self.dirty.end }
+    }
+
     /// Whether a batch's header stays even without records: it carries a producer's state, or it is
     /// the last of the round, by which consumers advance to the end of the cleaned range.
     pub(super) fn keeps_header(&self, header: &BatchHeader) -> bool {

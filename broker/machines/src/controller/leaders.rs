@@ -14,7 +14,7 @@ use ringlog_wire::api::elect_leaders::{
     ELECTION_PREFERRED, ELECTION_UNCLEAN, ElectLeadersRequest, ElectLeadersResponse,
     PartitionResult, ReplicaElectionResult, TopicPartitions,
 };
-use ringlog_wire::records::MetadataRecord;
+use ringlog_wire::records::{MetadataRecord, PartitionChangeRecord};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::elections::{Election, PartitionChange};
@@ -142,11 +142,18 @@ impl Controller {
             (old.leader != sender, ErrorCode::InvalidRequest),
             (Bug::AcceptStaleIsr.corrupt(is_stale, false), ErrorCode::InvalidUpdateVersion),
             (!is_isr_valid || !is_recovery_valid, ErrorCode::InvalidRequest),
-            (!members.iter().all(is_eligible), ErrorCode::IneligibleReplica),
             (!batch.is_first(topic, index), ErrorCode::InvalidRequest),
         ];
         if let Some((_, code)) = refusals.into_iter().find(|(applies, _)| *applies) {
             return Err(code);
+        }
+        if !members.iter().all(is_eligible) {
+            // The leader now stops waiting for the proposed replicas. A new partition epoch keeps a
+            // delayed copy of its request from being accepted when they are eligible again.
+            let unchanged =
+                PartitionChangeRecord { topic_id, partition_id: index, ..Default::default() };
+            batch.records.push(MetadataRecord::PartitionChange(unchanged));
+            return Err(ErrorCode::IneligibleReplica);
         }
         let mut change = PartitionChange::new(self.config_sources(), topic, index);
         (change.new.isr, change.new.leader_recovery_state) = (isr, proposal.leader_recovery_state);

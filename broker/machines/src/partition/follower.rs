@@ -113,7 +113,7 @@ impl<M: Memory> Partition<M> {
 
     /// The position of the log's end, including records that are not durable yet.
     pub fn position(&self) -> FetchPosition {
-        let (offset, log_start) = (self.log.end_offset(), self.log.log_start_offset());
+        let (offset, log_start) = (self.log.end_offset(), self.saved_log_start);
         let last_epoch = self.log.epochs().latest().map_or(-1, |latest| latest.epoch);
         FetchPosition { leader_epoch: self.leader_epoch, offset, last_epoch, log_start }
     }

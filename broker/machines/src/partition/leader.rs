@@ -8,6 +8,8 @@
 //!   (ISR): those of the metadata, and those of an undecided proposal.
 //! - The high watermark does not move while the ISR is below `min.insync.replicas`, so the replicas
 //!   that left last remain eligible leaders (KIP-966).
+//! - A follower joins the ISR only when it has deleted what DeleteRecords has confirmed, and has no
+//!   record whose tombstone it has missed.
 //! - An offset that was pushed to a follower never names another record in the same leader epoch,
 //!   even if the leader's own write of that record fails.
 
@@ -93,6 +95,13 @@ impl Replica {
         !self.is_in_sync && !self.is_lost && fetch.is_eligible()
     }
 
+    /// Whether the log that `fetch` describes is complete, or is the one that this leader has seen.
+    fn is_known(&self, fetch: &FollowerFetch<'_>) -> bool {
+        let is_same_log =
+            self.broker_epoch == fetch.broker_epoch || fetch.position.offset >= self.durable_offset;
+        self.is_in_sync || self.durable_offset != UNKNOWN && is_same_log
+    }
+
     fn keeps_up(&self, now_ms: i64) -> bool {
         self.caught_up_ms.is_some_and(|at_ms| now_ms - at_ms <= JOINING_MS_MAX)
     }
@@ -141,6 +150,8 @@ pub struct Leader {
     partition_epoch: i32,
     /// The log's end at the election. Anything below may have been committed by an earlier leader.
     start_offset: i64,
+    /// DeleteRecords may have confirmed that the records below this offset are gone.
+    deleted_below: i64,
     followers: Vec<Replica>,
     /// The members of the undecided proposal, if there is one.
     proposed: Option<Vec<(i32, i64)>>,
@@ -154,11 +165,12 @@ pub struct Leader {
 }
 
 impl Leader {
-    pub(super) fn new(epoch: i32, start_offset: i64) -> Leader {
+    pub(super) fn new(epoch: i32, deleted_below: i64, start_offset: i64) -> Leader {
         Leader {
             epoch,
             partition_epoch: -1,
             start_offset,
+            deleted_below,
             followers: Vec::new(),
             proposed: None,
             is_sent: false,
@@ -198,14 +210,18 @@ impl Leader {
         1 + in_sync < min_isr.min(1 + self.followers.len())
     }
 
+    #[inline]
+    fn is_proposed(&self, id: i32) -> bool {
+        self.proposed.iter().flatten().any(|(member, _)| *member == id)
+    }
+
     /// How far the high watermark may move, given the leader's own durable offset.
     #[inline]
     pub(super) fn replicated_offset(&self, own_durable: i64, min_isr: usize) -> i64 {
         if self.is_below(min_isr) {
             return UNKNOWN;
         }
-        let is_proposed = |id| self.proposed.iter().flatten().any(|(member, _)| *member == id);
-        let counts = |it: &&Replica| it.is_in_sync || it.is_joining || is_proposed(it.id);
+        let counts = |it: &&Replica| it.is_in_sync || it.is_joining || self.is_proposed(it.id);
         self.followers.iter().filter(counts).map(|it| it.durable_offset).fold(own_durable, i64::min)
     }
 
@@ -238,6 +254,19 @@ impl<M: Memory> Partition<M> {
     /// Whether this node leads, and the follower `id` is in the ISR according to the metadata.
     pub fn is_in_sync(&self, id: i32) -> bool {
         self.followers().iter().any(|follower| follower.id == id && follower.is_in_sync)
+    }
+
+    /// Whether this leader may confirm that the records below `offset` are deleted. That needs the
+    /// followers that may be in the ISR, and those for which `is_awaited` holds. The other
+    /// followers then cannot join the ISR with those records.
+    pub fn confirm_deletion(&mut self, offset: i64, is_awaited: impl Fn(i32) -> bool) -> bool {
+        let State::Leader(leader) = &mut self.state else { return false };
+        let mut behind = leader.followers.iter().filter(|it| it.log_start.max(0) < offset);
+        if behind.any(|it| it.is_in_sync || leader.is_proposed(it.id) || is_awaited(it.id)) {
+            return false;
+        }
+        leader.deleted_below = leader.deleted_below.max(offset);
+        true
     }
 
     /// The offset below which records may be pushed to followers.
@@ -293,7 +322,7 @@ impl<M: Memory> Partition<M> {
         now_ms: i64,
         fetch: &FollowerFetch<'_>,
     ) -> Result<Option<(i32, i64)>, ErrorCode> {
-        let FetchPosition { leader_epoch, offset, last_epoch, .. } = fetch.position;
+        let FetchPosition { leader_epoch, offset, last_epoch, log_start } = fetch.position;
         self.check_epoch(leader_epoch)?;
         let is_epoch_unknown = last_epoch >= 0 && self.end_of_epoch(last_epoch).is_none();
         let diverging = self.diverging(last_epoch, offset);
@@ -317,9 +346,20 @@ impl<M: Memory> Partition<M> {
         if diverging.is_some() {
             return Ok(diverging);
         }
+        // A new or restored replica may have records whose tombstones this log no longer has. It
+        // has to copy the log from its start.
+        let start = self.log.log_start_offset();
+        if offset < self.purged_below
+            && offset > start
+            && last_epoch >= 0
+            && !follower.is_known(fetch)
+        {
+            return Ok(Some((last_epoch, start)));
+        }
         follower.fetched(now_ms, fetch, self.log.durable_offset());
         let has_all_committed = offset >= self.high_watermark.max(leader.start_offset);
-        if has_all_committed && follower.may_join(fetch) {
+        let has_deleted = log_start == UNKNOWN || log_start >= leader.deleted_below;
+        if has_all_committed && has_deleted && follower.may_join(fetch) {
             follower.caught_up_ms = Some(now_ms);
             leader.propose(|it| it.is_in_sync || it.id == fetch.replica_id);
         }

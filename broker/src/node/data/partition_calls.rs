@@ -57,12 +57,15 @@ struct Deletion {
 
 impl Deletion {
     /// The deletion's result, or `None` while it still waits for followers.
-    fn outcome(&self, cx: &Context<'_>, slot: Key) -> Option<Result<(), ErrorCode>> {
-        let Some(hosted) = cx.logs.get(slot).filter(|it| it.partition.is_leader()) else {
+    fn outcome(&self, cx: &mut Context<'_>, slot: Key) -> Option<Result<(), ErrorCode>> {
+        let Some(hosted) = cx.logs.get_mut(slot).filter(|it| it.partition.is_leader()) else {
             return Some(Err(ErrorCode::NotLeaderOrFollower));
         };
-        let mut alive = hosted.partition.followers().iter().filter(|it| cx.world.is_alive(it.id));
-        match alive.all(|follower| follower.log_start >= self.log_start) {
+        // An eligible leader replica can be elected without ever fetching again.
+        let metadata = cx.world.image.partition(hosted.of.topic, hosted.of.index);
+        let is_awaited =
+            |id| cx.world.is_alive(id) || metadata.is_some_and(|it| it.elr.contains(&id));
+        match hosted.partition.confirm_deletion(self.log_start, is_awaited) {
             true => Some(Ok(())),
             false => {
                 (self.deadline_ms <= cx.core.steady_ms()).then_some(Err(ErrorCode::RequestTimedOut))

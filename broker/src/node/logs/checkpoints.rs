@@ -3,7 +3,8 @@
 //!
 //! Each shard tells shard 0 when the offsets of its logs have changed. Shard 0 writes the files on
 //! its helper thread, at most once a second. A late checkpoint only costs a longer scan after a
-//! crash. DeleteRecords forces an immediate write, and its response waits for that write.
+//! crash. DeleteRecords forces an immediate write, and its response waits for that write. A
+//! follower tells its leader of a new log start offset only after the write.
 //!
 //! Invariant: a topic's deletion counts as applied only once the files no longer list it. They
 //! identify partitions by name, so a new topic of that name would inherit the old log start offset.
@@ -56,11 +57,15 @@ impl Checkpoints {
 
     /// Tells shard 0 of recovery points and log starts that have moved since it was last told.
     pub fn report(cx: &mut Context<'_>, unopened: Vec<(TopicPartition, PartitionEnd)>) {
-        let mut ends = unopened;
+        let (mut ends, mut unsaved) = (unopened, Vec::new());
         for slot in cx.logs.keys().collect::<Vec<Key>>() {
             let Some(hosted) = cx.logs.get_mut(slot) else { continue };
             let log = &hosted.partition.log;
             let (flushed, log_start) = (log.recovery_point(), log.log_start_offset());
+            if hosted.partition.followed().is_some() && hosted.partition.saved_log_start < log_start
+            {
+                unsaved.push((slot, log_start));
+            }
             let told = (hosted.reported_recovery_point, hosted.reported_log_start);
             if hosted.deleted || told == (flushed, log_start) {
                 continue;
@@ -70,6 +75,9 @@ impl Checkpoints {
 
         if !ends.is_empty() {
             cx.post(0, Message::RecoveryPoints(ends));
+        }
+        if !unsaved.is_empty() {
+            cx.post(0, Message::SaveCheckpoints(AfterCheckpoint::LogStarts(unsaved)));
         }
     }
 
@@ -147,6 +155,9 @@ impl Checkpoints {
                     Message::Answers { request, answers: refused.map(refusal).collect() }
                 }
                 AfterCheckpoint::Truncation(of) => Message::CheckpointsSaved(of, result.is_ok()),
+                // The shard asks again at its next tick.
+                AfterCheckpoint::LogStarts(_) if result.is_err() => continue,
+                AfterCheckpoint::LogStarts(starts) => Message::LogStartsSaved(starts),
             };
             cx.post(shard, message);
         }

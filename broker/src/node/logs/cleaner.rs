@@ -133,6 +133,8 @@ impl LogCleaner {
             plan.keep_tombstones();
             cx.counters.cleanup.rounds_keeping_tombstones += 1;
         }
+        let partition = &mut cx.logs.get_mut(slot).expect("it was just found").partition;
+        partition.purged_below = partition.purged_below.max(plan.purges_below());
         cx.shared.cleaning_shards.fetch_add(1, Relaxed);
         let mut limits = settings(cx).limits;
         limits.map_bytes = limits.map_bytes.min(cx.core.pool().budget_bytes() / MAP_MEMORY_SHARE);

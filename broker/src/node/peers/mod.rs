@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 use ringlog_machines::partition::TopicPartition;
+use ringlog_machines::slab::Key;
 use ringlog_shard::buf::Landing;
 use ringlog_shard::{CloseReason, ConnId};
 
@@ -93,6 +94,17 @@ impl Peers {
     pub fn log_changed(&mut self, of: TopicPartition, leader: i32) {
         if let Some(peer) = self.by_id.get_mut(&leader) {
             peer.follower.log_changed(of);
+        }
+    }
+
+    /// Lets the followers in these slots report these log start offsets, which are now on the disk.
+    pub fn log_starts_saved(&mut self, cx: &mut Context<'_>, starts: Vec<(Key, i64)>) {
+        for (slot, log_start) in starts {
+            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+            hosted.partition.saved_log_start = log_start;
+            if let Some(peer) = hosted.partition.followed().and_then(|id| self.by_id.get_mut(&id)) {
+                peer.follower.log_start_saved(hosted.of);
+            }
         }
     }
 

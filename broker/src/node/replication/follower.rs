@@ -44,6 +44,14 @@ impl Follower {
         }
     }
 
+    /// A partition has a new log start offset to report.
+    pub fn log_start_saved(&mut self, of: TopicPartition) {
+        match &mut self.receiving {
+            Some(receiving) => receiving.receiver.log_changed(of),
+            None => self.followed.schedule.revisit(of),
+        }
+    }
+
     /// The times at which [`Follower::poll`] has something to do, besides the link's.
     pub fn deadlines(&self) -> [Option<Instant>; 2] {
         let transport =

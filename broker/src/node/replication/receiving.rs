@@ -62,7 +62,7 @@ impl Receiving {
         let offsets = |of, position| {
             let (_, replica) = following(cx, of, leader).filter(|(_, it)| it.is_at(position))?;
             let (durable, end) = (replica.log.durable_offset(), replica.log.end_offset());
-            Some((Bug::ConfirmUnwritten.corrupt(durable, end), replica.log.log_start_offset()))
+            Some((Bug::ConfirmUnwritten.corrupt(durable, end), replica.saved_log_start))
         };
         self.receiver.confirm(now, &mut followed.schedule, offsets);
         for of in followed.schedule.take_due() {

@@ -418,3 +418,15 @@ fn replicas_are_spread_over_racks_and_leaders_over_brokers() {
     }
     assert_eq!(leaders, (1..=6).map(|id| (id, 10)).collect());
 }
+
+#[test]
+fn a_late_copy_of_a_refused_proposal_is_refused_too() {
+    let mut cluster = Cluster::new(30);
+    cluster.kill(3);
+    let late = cluster.proposal(&[1, 2, 3]);
+    assert_eq!(cluster.propose(&[1, 2, 3], |_| {}), ErrorCode::IneligibleReplica);
+    cluster.heartbeat(3, false);
+    cluster.controller.alter_partitions(0, &late, &mut cluster.out);
+    assert_eq!(cluster.state().1, [1, 2], "the leader no longer waits for broker 3");
+    assert_eq!(cluster.propose(&[1, 2, 3], |_| {}), ErrorCode::None);
+}

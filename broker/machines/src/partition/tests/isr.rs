@@ -187,3 +187,13 @@ fn a_proposal_is_repeated_until_it_is_decided() {
     assert_eq!(changes.answered(&answer(ErrorCode::InvalidUpdateVersion)), [], "perhaps taken");
     assert!(changes.is_empty());
 }
+
+#[test]
+fn a_follower_that_still_has_deleted_records_is_not_proposed() {
+    let mut leader = Leading::new(&[1, 2]);
+    leader.fetch(2, 10);
+    leader.bench.partition.delete_records(5, &mut Advanced::default()).unwrap();
+    leader.metadata.leader_epoch += 2;
+    leader.set_isr(&[1, 2]);
+    assert_eq!(leader.fetch(3, 10), None);
+}
