@@ -3,6 +3,8 @@
 
 mod disks;
 
+mod restored;
+
 use std::rc::Rc;
 use std::time::Duration;
 

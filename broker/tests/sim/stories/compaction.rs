@@ -88,3 +88,29 @@ fn an_aborted_record_does_not_come_back_with_a_replica_that_was_away() {
         assert_eq!(stored(&story, 3), ["committed=committed"]);
     });
 }
+
+/// A new replica whose leader changes during the copy is in the same position.
+#[test]
+fn a_deleted_record_does_not_come_back_with_a_restored_replica() {
+    tell(SETUP, async |story| {
+        create_table(&story).await;
+        story.produce_batch("table", &record(Some("kept"), Some("old"))).await;
+        story.produce_batch("table", &record(Some("key"), Some("old"))).await;
+        let copy = story.copy_files(3);
+        story.produce_batch("table", &record(Some("key"), None)).await;
+        let_the_cleaners_work(&story).await;
+        for restarts_leader in [false, true] {
+            story.stop(3).await;
+            story.restore_files(3, &copy);
+            if restarts_leader {
+                story.stop(2).await;
+                story.start(2).await;
+                story.wait_for_isr("table", &[1, 2]).await;
+                story.elect("table", 2);
+            }
+            story.start(3).await;
+            story.wait_for_isr("table", &[1, 2, 3]).await;
+            assert_eq!(stored(&story, 3), ["kept=old"]);
+        }
+    });
+}

@@ -7,7 +7,7 @@ use ringlog_wire::batch::Batch;
 
 use super::Story;
 use super::records::texts;
-use crate::cluster::broker::DATA_DIR;
+use crate::cluster::broker::{Broker, DATA_DIR};
 use crate::cluster::replicas::read_log;
 
 /// The contents of files, by their path inside a data directory.
@@ -23,29 +23,50 @@ fn read_all(data: &DataDir, dir: &str, files: &mut Files) {
     }
 }
 
-impl Story {
-    /// Runs `code` on a broker's data directory, from outside its process.
-    pub fn in_data_dir<R>(&self, id: i32, code: impl FnOnce(&DataDir) -> R) -> R {
+impl Broker {
+    fn in_data_dir<R>(&self, code: impl FnOnce(&DataDir) -> R) -> R {
         let open = || DataDir::create(format!("/{DATA_DIR}")).expect("no fault strikes");
-        self.broker(id).machine.inspect(|| code(&open()))
+        self.machine.inspect(|| code(&open()))
     }
 
-    /// A copy of all files in a broker's data directory.
-    pub fn copy_files(&self, id: i32) -> Files {
+    /// A copy of all files in the data directory.
+    pub fn copy_files(&self) -> Files {
         let mut files = Files::new();
-        self.in_data_dir(id, |data| read_all(data, "", &mut files));
+        self.in_data_dir(|data| read_all(data, "", &mut files));
         files
     }
 
-    /// Makes `files` the only files in a stopped broker's data directory.
-    pub fn restore_files(&self, id: i32, files: &Files) {
-        let present = self.copy_files(id);
-        self.in_data_dir(id, |data| {
+    /// Makes `files` the only files in the data directory of this stopped broker.
+    pub fn restore_files(&self, files: &Files) {
+        let present = self.copy_files();
+        self.in_data_dir(|data| {
             present.keys().for_each(|path| data.remove(path).expect("it is there"));
             for (path, bytes) in files {
+                if let Some((dir, _)) = path.split_once('/') {
+                    data.create_dir(dir)
+                        .and_then(|()| data.sync_dir(""))
+                        .expect("no fault strikes");
+                }
                 data.replace(path, bytes).expect("its directory is there");
             }
         });
+    }
+}
+
+impl Story {
+    /// Runs `code` on a broker's data directory, from outside its process.
+    pub fn in_data_dir<R>(&self, id: i32, code: impl FnOnce(&DataDir) -> R) -> R {
+        self.broker(id).in_data_dir(code)
+    }
+
+    /// See [`Broker::copy_files`].
+    pub fn copy_files(&self, id: i32) -> Files {
+        self.broker(id).copy_files()
+    }
+
+    /// See [`Broker::restore_files`].
+    pub fn restore_files(&self, id: i32, files: &Files) {
+        self.broker(id).restore_files(files);
     }
 
     /// The records on disk of a replica such as `orders-0`, in the notation of [`Story::consume`].

@@ -17,7 +17,7 @@ mod compaction;
 mod consumers;
 mod deadlines;
 mod fetching;
-mod files;
+pub mod files;
 mod gaps;
 mod gate;
 pub mod handover;

@@ -1,6 +1,11 @@
 //! What a restarted broker may claim about its data (KIP-966).
 
+use ringlog_broker::config::Replication;
 use ringlog_shard::sim;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::delete_records::{
+    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
+};
 
 use super::{Setup, seconds, tell};
 
@@ -69,5 +74,29 @@ fn a_killed_broker_catches_up_and_can_lead_again() {
         story.elect("orders", 1);
         story.produce("orders", "after").await;
         assert_eq!(story.consume("orders", 0).await, ["before", "meanwhile", "after"]);
+    });
+}
+
+#[test]
+fn a_deletion_waits_for_a_stopped_replica_only_if_that_replica_could_be_elected() {
+    tell(Setup::default(), async |story| {
+        let delete = async |offset| {
+            let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
+            let topics = vec![DeleteRecordsTopic { name: "orders".into(), partitions }];
+            let request = DeleteRecordsRequest { topics, timeout_ms: 5000 };
+            let response: DeleteRecordsResponse =
+                story.call(1, &delete_records::API, 2, &request).await.unwrap();
+            response.topics[0].partitions[0].error_code
+        };
+        story.create_topic("orders", 1, &[1, 2, 3], &[]);
+        story.produce("orders", "first").await;
+        story.produce("orders", "second").await;
+        story.stop(3).await;
+        assert_eq!(delete(1).await, ErrorCode::None);
+        story.stop(2).await;
+        assert_eq!(delete(2).await, ErrorCode::RequestTimedOut);
+        story.broker(3).flags.borrow_mut().replication = Some(Replication::Fetch);
+        story.start(3).await;
+        assert_eq!(delete(2).await, ErrorCode::None);
     });
 }
