@@ -24,6 +24,7 @@ pub mod batch;
 pub mod client;
 pub mod codec;
 pub mod consumer_protocol;
+pub mod edit;
 pub mod error;
 pub mod frame;
 pub mod header;

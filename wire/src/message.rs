@@ -402,6 +402,24 @@ macro_rules! messages {
             }
         }
 
+        impl $crate::edit::Edit for $name {
+            // Inline, so that code is generated only in the tests that call it.
+            #[inline]
+            #[allow(unused_variables)]
+            fn edit(
+                &mut self,
+                version: i16,
+                path: &mut Vec<&'static str>,
+                editor: &mut $crate::edit::Editor<'_>,
+            ) {
+                $(if messages!(@carries version, $first $(- $last)?) {
+                    path.push(stringify!($field));
+                    $crate::edit::Edit::edit(&mut self.$field, version, path, editor);
+                    path.pop();
+                })*
+            }
+        }
+
         #[cfg(test)]
         impl $crate::tests::arbitrary::Arbitrary for $name {
             #[allow(unused_variables)]

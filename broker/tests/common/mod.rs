@@ -9,6 +9,7 @@ pub mod exposition;
 pub mod oracle;
 pub mod process;
 pub mod records;
+pub mod schema;
 pub mod tls;
 
 use std::net::{SocketAddr, TcpListener};
