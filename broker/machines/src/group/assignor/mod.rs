@@ -36,10 +36,16 @@ pub struct MemberSpec {
 pub struct GroupSpec {
     /// The members, by id.
     pub members: BTreeMap<String, MemberSpec>,
-    /// Whether all members subscribe to the same topics.
-    pub homogeneous: bool,
     /// The partition count of each topic that a member subscribes to.
     pub topics: BTreeMap<Uuid, i32>,
+}
+
+impl GroupSpec {
+    /// Whether all members subscribe to the same topics.
+    fn is_homogeneous(&self) -> bool {
+        let mut subscriptions = self.members.values().map(|member| &member.subscribed);
+        subscriptions.next().is_none_or(|first| subscriptions.all(|other| other == first))
+    }
 }
 
 /// A server-side strategy for assigning partitions to members.
@@ -76,7 +82,7 @@ impl Assignor {
         if group.members.is_empty() {
             return BTreeMap::new();
         }
-        match (self, group.homogeneous) {
+        match (self, group.is_homogeneous()) {
             (Assignor::Range, _) => range::assign(group),
             (Assignor::Uniform, true) => homogeneous::assign(group),
             (Assignor::Uniform, false) => heterogeneous::assign(group),

@@ -24,7 +24,7 @@ fn group(members: &[(&str, &[u8])], topics: &[(u8, i32)]) -> GroupSpec {
     spec
 }
 
-/// Adds the topics that have subscribers, and records whether all subscriptions are equal.
+/// Adds the topics that have subscribers.
 fn finish(spec: &mut GroupSpec, topics: impl Iterator<Item = (Uuid, i32)>) {
     let subscribed: BTreeSet<Uuid> =
         spec.members.values().flat_map(|member| member.subscribed.clone()).collect();
@@ -32,9 +32,6 @@ fn finish(spec: &mut GroupSpec, topics: impl Iterator<Item = (Uuid, i32)>) {
     for member in spec.members.values_mut() {
         member.subscribed.retain(|topic| spec.topics.contains_key(topic));
     }
-    let mut sets = spec.members.values().map(|member| &member.subscribed);
-    let first = sets.next().cloned().unwrap_or_default();
-    spec.homogeneous = sets.all(|set| *set == first);
 }
 
 fn random_group(random: &mut Random) -> GroupSpec {
@@ -147,7 +144,7 @@ fn rule_75_uniform_moves_no_more_than_it_must() {
         finish(&mut spec, topics.into_iter());
         let after = Assignor::Uniform.assign(&spec);
         check(&spec, &after);
-        if spec.homogeneous {
+        if spec.is_homogeneous() {
             check_balance(&spec, &after);
             let share = spec.topics.values().sum::<i32>() as usize / spec.members.len();
             let given = spec.members.contains_key("new");
@@ -161,7 +158,7 @@ fn rule_75_uniform_moves_no_more_than_it_must() {
 fn rule_75_uniform_evens_out_what_overlaps() {
     // All members subscribe to topic 1, but only the first two subscribe to topic 2.
     let spec = group(&[("a", &[1, 2]), ("b", &[1, 2]), ("c", &[1])], &[(1, 6), (2, 6)]);
-    assert!(!spec.homogeneous);
+    assert!(!spec.is_homogeneous());
     let assignment = Assignor::Uniform.assign(&spec);
     check(&spec, &assignment);
     assert!(assignment.values().all(|partitions| size(partitions) == 4), "{assignment:?}");

@@ -128,7 +128,7 @@ impl ConsumerGroup {
     ) -> Result<Answer<JoinGroupResponse>, GroupError> {
         let subscribed = self.subscribe(at, &update)?;
         let (mut records, mut member) = (subscribed.records, update.after);
-        let rebalance = self.target_epoch < subscribed.bumped.epoch;
+        let rebalance = self.target_epoch < subscribed.epoch;
         if !rebalance {
             let target = self.target_of(&member);
             let changed = subscribed.changed;

@@ -13,7 +13,7 @@ use super::member::{LEAVE_GROUP_STATIC_EPOCH, Member, MemberState};
 use super::reconcile::Goal;
 use super::resolving::Resolving;
 use super::step::Context;
-use super::target::{Bumped, Change};
+use super::target::Change;
 use super::{Answer, Client, ConsumerGroup, GroupError, check, records};
 use crate::access::KeptRights;
 use crate::group::assignor::Partitions;
@@ -48,7 +48,8 @@ pub(super) struct MemberUpdate<'a> {
 /// The result of applying a member's subscription, which is the first part of a step.
 pub(super) struct Subscribed {
     pub records: Vec<GroupRecord>,
-    pub bumped: Bumped,
+    /// The group's epoch after the step.
+    pub epoch: i32,
     /// Whether the member's subscription changed.
     pub changed: bool,
     pub resolve: Option<Resolving>,
@@ -141,8 +142,8 @@ impl ConsumerGroup {
     ) -> Result<Decided, GroupError> {
         let MemberUpdate { before, after, owned, .. } = &update;
         let change = Change { before, after };
-        let Subscribed { mut records, bumped, changed, resolve } = self.subscribe(at, &update)?;
-        let (target_epoch, target) = self.update_target(at, &bumped, change, &mut records);
+        let Subscribed { mut records, epoch, changed, resolve } = self.subscribe(at, &update)?;
+        let (target_epoch, target) = self.update_target(at, epoch, change, &mut records);
         let member = self.reconcile(at, after, target_epoch, &target, changed, *owned)?;
         let reconciled = member != *after;
         if reconciled {
@@ -166,9 +167,9 @@ impl ConsumerGroup {
         let names_changed = update.before.topics != update.after.topics;
         let regex = self.change_regex(at, update.client, change, &mut records)?;
         let regex_bumps = if update.regex_bumps { regex.changed } else { regex.resolved };
-        let bumped = self.bump_epoch(at, change, names_changed || regex_bumps, &mut records);
+        let epoch = self.bump_epoch(at, change, names_changed || regex_bumps, &mut records);
         let changed = names_changed || regex.changed;
-        Ok(Subscribed { records, bumped, changed, resolve: regex.resolve })
+        Ok(Subscribed { records, epoch, changed, resolve: regex.resolve })
     }
 
     pub(super) fn reconcile(

@@ -14,10 +14,6 @@ pub(super) type Subscriptions = BTreeMap<String, Subscribers>;
 /// A group's subscriptions as they will be after a pending change.
 pub(super) struct After {
     pub topics: Subscriptions,
-    /// The number of members that subscribe to each regular expression.
-    pub regexes: BTreeMap<String, usize>,
-    /// The number of members.
-    pub members: usize,
 }
 
 impl After {
@@ -43,18 +39,6 @@ impl After {
         self.add(new, |subscribers| &mut subscribers.by_regex);
     }
 
-    /// Whether all members have the same subscription. A subscription by regular expression and a
-    /// subscription by name count as different, even if they cover the same topics.
-    pub fn is_homogeneous(&self) -> bool {
-        match self.regexes.values().next() {
-            None => self.topics.values().all(|topic| topic.by_name == self.members),
-            Some(&first) if first == self.members => {
-                self.topics.values().all(|topic| topic.by_regex == 1 && topic.by_name == 0)
-            }
-            Some(_) => false,
-        }
-    }
-
     /// The metadata hash of the subscribed topics that exist.
     pub fn hash(&self, view: &dyn TopicsView) -> i64 {
         hash::of_existing(self.topics.keys().map(|name| &**name), view)
@@ -64,11 +48,7 @@ impl After {
 impl ConsumerGroup {
     /// The current subscriptions.
     pub(super) fn subscriptions(&self) -> After {
-        After {
-            topics: self.topics.clone(),
-            regexes: self.regexes.clone(),
-            members: self.members.len(),
-        }
+        After { topics: self.topics.clone() }
     }
 
     /// The subscriptions after `new` replaces `old`. `new` may be an existing or a joining member.
@@ -76,22 +56,12 @@ impl ConsumerGroup {
         let mut after = self.subscriptions();
         after.take(&old.topics, |subscribers| &mut subscribers.by_name);
         after.add(&new.topics, |subscribers| &mut subscribers.by_name);
-        if old.regex() != new.regex() {
-            if let Some(regex) = old.regex() {
-                let left = self.regex_members(regex).saturating_sub(1);
-                if left == 0 {
-                    self.take_resolved(&mut after, regex);
-                    after.regexes.remove(regex);
-                } else {
-                    after.regexes.insert(regex.to_string(), left);
-                }
-            }
-            if let Some(regex) = new.regex() {
-                *after.regexes.entry(regex.to_string()).or_default() += 1;
-            }
+        if let Some(regex) = old.regex()
+            && new.regex() != Some(regex)
+            && self.regex_members(regex) <= 1
+        {
+            self.take_resolved(&mut after, regex);
         }
-        let is_static = new.instance_id.as_ref().is_some_and(|id| self.has_static(id));
-        after.members += usize::from(!self.members.contains_key(&new.id) && !is_static);
         after
     }
 
@@ -108,7 +78,6 @@ impl ConsumerGroup {
         for regex in regexes {
             self.take_resolved(&mut after, regex);
         }
-        after.members -= members.len();
         after
     }
 

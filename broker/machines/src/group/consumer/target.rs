@@ -18,37 +18,30 @@ pub(super) struct Change<'a> {
     pub after: &'a Member,
 }
 
-/// The group's epoch after a step, and what the assignor must know of its subscriptions.
-pub(super) struct Bumped {
-    pub epoch: i32,
-    /// Whether all members have the same subscription. `None` if the step did not compute it.
-    pub homogeneous: Option<bool>,
-}
-
 impl ConsumerGroup {
     /// Whether the topic metadata has changed since the group's hash was last checked.
     pub(super) fn is_hash_old(&self, at: &Context<'_>) -> bool {
         self.compared_version != Some(at.topics.version())
     }
 
-    /// Starts a new group epoch if the subscription or a subscribed topic has changed.
+    /// Starts a new group epoch if the subscription or a subscribed topic has changed. Returns the
+    /// group's epoch.
     pub(super) fn bump_epoch(
         &self,
         at: &Context<'_>,
         change: Change<'_>,
         subscription_changed: bool,
         records: &mut Vec<GroupRecord>,
-    ) -> Bumped {
+    ) -> i32 {
         if !subscription_changed && !self.is_hash_old(at) {
-            return Bumped { epoch: self.epoch, homogeneous: None };
+            return self.epoch;
         }
         let after = self.subscriptions_with(change.before, change.after);
-        let homogeneous = Some(after.is_homogeneous());
         let epoch = self.write_epoch(at, &after, subscription_changed, records);
         if self.has_partition_metadata {
             records.push(records::partition_metadata_tombstone(&self.id));
         }
-        Bumped { epoch, homogeneous }
+        epoch
     }
 
     /// Writes the next group epoch if `bump` is set or the topic hash has changed. Returns the
@@ -80,16 +73,14 @@ impl ConsumerGroup {
     pub(super) fn update_target(
         &self,
         at: &Context<'_>,
-        bumped: &Bumped,
+        group_epoch: i32,
         change: Change<'_>,
         records: &mut Vec<GroupRecord>,
     ) -> (i32, Partitions) {
-        if self.target_epoch >= bumped.epoch || self.is_target_fresh(at) {
+        if self.target_epoch >= group_epoch || self.is_target_fresh(at) {
             return (self.target_epoch, self.target_of(change.after));
         }
-        let homogeneous =
-            bumped.homogeneous.unwrap_or_else(|| self.subscriptions().is_homogeneous());
-        let spec = self.group_spec(at, homogeneous, change.after);
+        let spec = self.group_spec(at, change.after);
         let assignor = self.preferred_assignor(at, change);
         let mut assignment = assignor.assign(&spec);
         // A member that replaces another inherited its target earlier in this step.
@@ -99,9 +90,9 @@ impl ConsumerGroup {
                 records.push(records::target(&self.id, id, partitions));
             }
         }
-        records.push(records::target_epoch(&self.id, bumped.epoch, at.now_ms));
+        records.push(records::target_epoch(&self.id, group_epoch, at.now_ms));
         let own = assignment.remove(&change.after.id).expect("every member is in the target");
-        (bumped.epoch, own)
+        (group_epoch, own)
     }
 
     /// Whether `member` is a static member that replaces a member with the same instance id.
@@ -120,14 +111,14 @@ impl ConsumerGroup {
         id.and_then(|id| self.target.get(id)).cloned().unwrap_or_default()
     }
 
-    fn group_spec(&self, at: &Context<'_>, homogeneous: bool, changed: &Member) -> GroupSpec {
+    fn group_spec(&self, at: &Context<'_>, changed: &Member) -> GroupSpec {
         let replaced =
             changed.instance_id.as_ref().and_then(|instance| self.static_members.get(instance));
         let others = self
             .members
             .values()
             .filter(|member| member.id != changed.id && Some(&member.id) != replaced);
-        let mut spec = GroupSpec { homogeneous, ..GroupSpec::default() };
+        let mut spec = GroupSpec::default();
         for member in others.chain([changed]) {
             let topics = self.subscribed_topics(member, at.topics);
             let assigned = if member.id == changed.id {
