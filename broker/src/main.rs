@@ -44,6 +44,7 @@ const ENDED_BY_SIGNAL: i32 = 130;
 const CLOCKS: serve::Clocks = serve::Clocks { wall_ms, now };
 
 fn main() -> ExitCode {
+    ringlog_shard::panics::abort_on_panic();
     let matches = Cli::command().try_get_matches().unwrap_or_else(|error| exit_with_usage(&error));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let matches = matches.subcommand().map_or(&matches, |(_, matches)| matches);

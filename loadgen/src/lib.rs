@@ -42,6 +42,7 @@ pub mod tally;
 pub mod workers;
 
 pub use error::Error;
+pub use ringlog_shard::panics::abort_on_panic;
 
 /// Whether the same request may succeed later, perhaps at another broker.
 pub fn is_retriable(code: ErrorCode) -> bool {

@@ -39,6 +39,7 @@ enum Workload {
 }
 
 fn main() -> ExitCode {
+    ringlog_shard::panics::abort_on_panic();
     match Cli::parse().workload {
         Workload::Produce(options) => run(&options.common, produce::run(&options)),
         Workload::Consume(options) => run(&options.common, consume::run(&options)),

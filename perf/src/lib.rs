@@ -106,6 +106,7 @@ enum Experiment {
 
 /// The entry point of `cargo perf`: parses the arguments and runs the experiment.
 pub fn main() -> ExitCode {
+    ringlog_loadgen::abort_on_panic();
     let arguments = Arguments::parse();
     let is_quick = matches!(arguments.experiment, Experiment::Quick(_));
     let place = place::Place::find(arguments.work, arguments.binaries, is_quick);

@@ -36,6 +36,7 @@ pub mod lane;
 mod mailbox;
 pub mod net;
 mod output;
+pub mod panics;
 pub mod placement;
 pub mod probe;
 pub mod process;

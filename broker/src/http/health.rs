@@ -62,6 +62,7 @@ const HEALTH_CHECKS: &[Check] = &[
     damaged_replicas,
     stalled_tiers,
     stalled_shares,
+    internal_errors,
     full_disk,
     configuration_problems,
     tls_stores,
@@ -255,6 +256,12 @@ fn stalled_shares(survey: &Survey) -> Vec<String> {
     (count > 0).then_some(problem).into_iter().collect()
 }
 
+fn internal_errors(survey: &Survey) -> Vec<String> {
+    let problem = "A coordinator or a share partition has had an internal error in the last \
+                   minute. The broker retries by itself. Please report the error in its log.";
+    Vec::from_iter(survey.any_shard(|it| it.has_internal_error).then(|| problem.into()))
+}
+
 fn configuration_problems(survey: &Survey) -> Vec<String> {
     survey.snapshots.first().map(|shard| shard.configuration_problems.clone()).unwrap_or_default()
 }
@@ -358,6 +365,7 @@ mod tests {
             unrepaired: Vec::new(),
             stalled_tiers: Vec::new(),
             stalled_shares: 0,
+            has_internal_error: false,
             unavailable: Default::default(),
             configuration_problems: Vec::new(),
             space: Default::default(),

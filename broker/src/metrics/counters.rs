@@ -225,6 +225,8 @@ pub struct Counters {
     pub tier: super::tier::TierFigures,
     /// The share coordinators, and the calls to them.
     pub share_state: super::share_state::ShareStateCounters,
+    /// The panics that were contained.
+    pub internal_errors: super::internal_errors::InternalErrors,
     /// What retention and compaction have done.
     pub cleanup: CleanupCounters,
     /// Idempotent producers that were forgotten for lack of memory.
@@ -283,6 +285,7 @@ impl Default for Counters {
             replication: Default::default(),
             tier: Default::default(),
             share_state: Default::default(),
+            internal_errors: Default::default(),
             cleanup: CleanupCounters::default(),
             producers_evicted: 0,
             tier_reads: Default::default(),

@@ -14,6 +14,7 @@ pub mod bucket;
 pub mod counters;
 pub mod groups;
 pub mod histogram;
+pub mod internal_errors;
 pub mod replication;
 pub mod report;
 pub mod share_state;

@@ -70,6 +70,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     replicas(&mut text, &shards);
     let share_state = Vec::from_iter(shards.iter().map(|it| it.figures.share_state));
     super::share_state::report(&mut text, &share_state);
+    super::internal_errors::report(&mut text, shards.iter().map(|it| it.figures.internal_errors));
     super::tier::report(&mut text, &Vec::from_iter(shards.iter().map(|it| it.figures.tier)));
     standing(&mut text, snapshots, &info.status);
     if let Some(controller) = &info.status.controller {

@@ -110,6 +110,8 @@ pub struct Figures {
     pub producers_evicted: u64,
     /// The share coordinators and the calls to them, since the start.
     pub share_state: super::share_state::ShareStateCounters,
+    /// The panics that were contained, since the start.
+    pub internal_errors: u64,
     /// The reads from the bucket, since the start.
     pub tier_reads: super::tier_reads::TierReadCounters,
     /// The metrics of share partitions.
@@ -186,6 +188,8 @@ pub struct Snapshot {
     pub stalled_tiers: Vec<(Problem, String)>,
     /// How many share partitions cannot reach their share coordinator.
     pub stalled_shares: usize,
+    /// Whether a coordinator or a share partition has panicked recently.
+    pub has_internal_error: bool,
     /// The partitions that lack replicas. Only shard 0 looks for them.
     pub unavailable: Unavailable,
     /// Where the broker's configuration falls short of its cluster's. All shards say the same.

@@ -115,6 +115,7 @@ impl Process {
 
     /// Starts the process again after [`Process::stop`]. Returns how long the start took.
     pub fn start_again(&mut self) -> Duration {
+        self.assert_no_panic();
         // Use new ports: the kernel releases an io_uring's sockets some time after the exit.
         self.address = free_ports(2);
         let begun = Instant::now();
@@ -146,6 +147,14 @@ impl Process {
         log.lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
     }
 
+    /// Fails if the broker has panicked since its last start, even if it has survived that.
+    pub fn assert_no_panic(&self) {
+        let log = self.lines_with("");
+        if let Some(at) = log.iter().position(|line| line.contains("panicked at")) {
+            panic!("the broker has panicked:\n{}", log[at..log.len().min(at + 40)].join("\n"));
+        }
+    }
+
     /// Sends an HTTP GET request, and returns the status code and the body.
     pub fn get(&self, path: &str) -> (u16, String) {
         let request = format!("GET {path} HTTP/1.1\r\n\r\n");
@@ -164,6 +173,8 @@ impl Drop for Process {
         let _ = self.child.wait();
         if std::thread::panicking() {
             self.lines_with("").iter().take(30).for_each(|line| println!("{line}"));
+        } else {
+            self.assert_no_panic();
         }
     }
 }

@@ -5,8 +5,9 @@ use ringlog_machines::group::OffsetsCursor;
 use ringlog_machines::partition::TopicPartition;
 use ringlog_machines::slab::Key;
 use ringlog_machines::tier::backup::CommittedOffsets;
+use ringlog_shard::panics::contain;
 
-use super::Coordinators;
+use super::{Coordinators, panics};
 use crate::node::context::Context;
 
 /// A page ends with the topic that brings it to this many offsets. That bounds how long one page
@@ -23,14 +24,16 @@ impl Coordinators {
     }
 
     /// The offsets that follow `after`, and the cursor for the next page if there is one. Returns
-    /// `None` if this incarnation of the coordinator is gone.
+    /// `None` if this incarnation of the coordinator is gone, or panics.
     pub fn page_of_offsets(
         &self,
-        cx: &Context<'_>,
+        cx: &mut Context<'_>,
         (slot, incarnation): (Key, u64),
         after: Option<&OffsetsCursor>,
     ) -> Option<(Vec<CommittedOffsets>, Option<OffsetsCursor>)> {
         let coordinator = self.by_log.get(&slot).filter(|it| it.incarnation == incarnation)?;
-        Some(coordinator.machine.groups()?.page_of_offsets(after, PAGE_OFFSETS, &self.topics(cx)))
+        let (groups, topics) = (coordinator.machine.groups()?, self.topics(cx));
+        let page = contain(|| groups.page_of_offsets(after, PAGE_OFFSETS, &topics));
+        page.inspect_err(|why| panics::report(cx, slot, why)).ok()
     }
 }

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use ringlog_machines::coordinator::{self, Kind, Machine, Replay, Ticket};
 use ringlog_machines::slab::Key;
 use ringlog_shard::buf::Slice;
+use ringlog_shard::panics::contain;
 use ringlog_storage::ReadPlan;
 use ringlog_wire::error::ErrorCode;
 
@@ -23,7 +24,7 @@ const LOAD_BYTES: usize = 1 << 20;
 /// How long a failing read is retried, once per tick, before the load fails, in milliseconds.
 const READ_RETRY_MS: i64 = 10_000;
 /// The delay in milliseconds before an unreadable log is loaded again. The disk may have recovered.
-const RELOAD_MS: i64 = 30_000;
+pub(super) const RELOAD_MS: i64 = 30_000;
 
 impl Coordinators {
     /// Begins the scheduled loads, for the partitions that this node still leads.
@@ -44,12 +45,17 @@ impl Coordinators {
             return;
         }
         let (of, next) = (hosted.of, hosted.partition.log.log_start_offset());
+        let (defaults, loaded_at) = (&cx.shared.config.defaults, super::clock(cx));
+        let machine = match contain(|| Machine::new(kind, defaults, loaded_at)) {
+            Ok(machine) => machine,
+            Err(why) => return self.panicked(cx, slot, None, &why),
+        };
         self.incarnations += 1;
         let coordinator = Coordinator {
             of,
             incarnation: self.incarnations,
-            machine: Machine::new(kind, &cx.shared.config.defaults, super::clock(cx)),
-            loaded_at: super::clock(cx),
+            machine,
+            loaded_at,
             bytes: 0,
             reader: Some(Reader { next, reading: false, failing_since_ms: None }),
             held: VecDeque::new(),
@@ -143,15 +149,20 @@ impl Coordinators {
         // A batch may lie across the log's chunks.
         let bytes = slices.iter().map(|slice| &slice[..]).collect::<Vec<&[u8]>>().concat();
         self.codecs.allow(u64::MAX);
-        match coordinator::replay(&mut coordinator.machine, &mut self.codecs, &bytes, from) {
-            Ok(replayed) => {
+        let (machine, codecs) = (&mut coordinator.machine, &mut self.codecs);
+        match contain(|| coordinator::replay(machine, codecs, &bytes, from)) {
+            Ok(Ok(replayed)) => {
                 reader.next = replayed.next;
                 self.weigh(slot);
                 self.log_skipped(cx, slot, &replayed);
                 replayed.next > from
             }
-            Err(why) => {
+            Ok(Err(why)) => {
                 self.loading_failed(cx, slot, &why);
+                false
+            }
+            Err(why) => {
+                self.panicked(cx, slot, None, &why);
                 false
             }
         }

@@ -12,6 +12,7 @@ pub mod calls;
 pub mod creations;
 mod loading;
 mod offsets;
+mod panics;
 mod producer_ids;
 mod pruning;
 pub mod share_calls;
@@ -33,6 +34,7 @@ use ringlog_machines::partition::{TopicName, TopicPartition};
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_machines::topics::Place;
 use ringlog_machines::{group, txn};
+use ringlog_shard::panics::contain;
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
 use ringlog_wire::error::ErrorCode;
@@ -139,8 +141,8 @@ pub struct Coordinators {
     codecs: Codecs,
     /// Logs whose coordinators are to be rebuilt.
     opened: Vec<Key>,
-    /// Logs that could not be read, and when that is tried again, on the steady clock,
-    /// milliseconds.
+    /// Logs that could not be read or whose coordinators have panicked, and when they are loaded
+    /// again, on the steady clock, milliseconds.
     unread: Vec<(i64, Key)>,
     incarnations: u64,
 }
@@ -251,8 +253,7 @@ impl Coordinators {
         let ticket = Ticket(self.callers.insert(pending).to_u64());
         let event = subrequest.event(ticket);
         if !self.by_log.get(&slot).is_some_and(Coordinator::is_serving) {
-            let answer = self.answer_while_loading(cx, slot, event);
-            return self.answer_caller(cx, ticket, answer);
+            return self.answer_while_loading(cx, slot, ticket, event);
         }
         if !cx.make_room(ROOM_BYTES) {
             return self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorLoadInProgress));
@@ -272,7 +273,7 @@ impl Coordinators {
             Event::Group(event @ group::Event::TxnCommit { .. }) => {
                 self.verify_offsets(cx, slot, ticket, event);
             }
-            event => self.decide(cx, slot, |machine, context| machine.step(event, context)),
+            event => self.decide_for(cx, slot, Some(ticket), |it, at| it.step(event, at)),
         }
     }
 
@@ -306,6 +307,17 @@ impl Coordinators {
         slot: Key,
         event: impl FnOnce(&mut Machine, StepContext<'_>) -> Decision,
     ) {
+        self.decide_for(cx, slot, None, event);
+    }
+
+    /// Like [`Coordinators::decide`], for a step that may have a request as its `cause`.
+    fn decide_for(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        cause: Option<Ticket>,
+        event: impl FnOnce(&mut Machine, StepContext<'_>) -> Decision,
+    ) {
         let topics = self.topics(cx);
         let coordinator = self.by_log.get_mut(&slot);
         let serving = coordinator.filter(|coordinator| coordinator.is_serving());
@@ -327,8 +339,12 @@ impl Coordinators {
         coordinator.machine.limit_creation(for_states);
         let (sources, kind) = (cx.world.config_sources(), coordinator.machine.kind());
         coordinator.machine.suspend_expiration(cx.world.holds.suspends_expiration(sources, kind));
-        let decision = event(&mut coordinator.machine, context);
-        let deadline = coordinator.machine.next_deadline_ms();
+        let machine = &mut coordinator.machine;
+        let step = || (event(machine, context), machine.next_deadline_ms());
+        let (decision, deadline) = match contain(step) {
+            Ok(outcome) => outcome,
+            Err(why) => return self.panicked(cx, slot, cause, &why),
+        };
         // An overdue timer runs again in a later turn, not in this one.
         let deadline = deadline.map(|at| at.max(cx.core.steady_ms() + 1));
         self.set_deadline(slot, deadline);

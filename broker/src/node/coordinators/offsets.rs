@@ -52,7 +52,7 @@ impl Coordinators {
             .map(|it| it.partition.begin_offsets_verification(producer.0, producer.1, claim));
         let guard = match begun.unwrap_or(Err(ErrorCode::NotCoordinator)) {
             Ok(Some(guard)) => guard,
-            Ok(None) => return self.decide_offsets(cx, slot, event),
+            Ok(None) => return self.decide_offsets(cx, slot, ticket, event),
             Err(code) => return self.answer_caller(cx, ticket, Err(code)),
         };
         let transactional_id = request.transactional_id.clone();
@@ -86,14 +86,20 @@ impl Coordinators {
         match verified(answer, version)
             .and_then(|()| self.check_offsets_verification(cx, slot, producer, guard))
         {
-            Ok(()) => self.decide_offsets(cx, slot, event),
+            Ok(()) => self.decide_offsets(cx, slot, ticket, event),
             Err(code) => self.answer_caller(cx, ticket, Err(code)),
         }
     }
 
-    fn decide_offsets(&mut self, cx: &mut Context<'_>, slot: Key, event: group::Event) {
+    fn decide_offsets(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        ticket: Ticket,
+        event: group::Event,
+    ) {
         let event = Event::Group(event);
-        self.decide(cx, slot, |machine, context| machine.step(event, context));
+        self.decide_for(cx, slot, Some(ticket), |machine, context| machine.step(event, context));
     }
 
     fn check_offsets_verification(

@@ -15,6 +15,7 @@
 use ringlog_machines::coordinator::{Answer, Event, Kind, QueryKind, Ticket};
 use ringlog_machines::group;
 use ringlog_machines::slab::Key;
+use ringlog_shard::panics::contain;
 use ringlog_wire::error::ErrorCode;
 
 use super::{Coordinators, clock};
@@ -82,13 +83,12 @@ impl Coordinators {
             coordinator.unreplicated = unreplicated;
         }
         for ticket in waiting {
-            let query =
-                self.callers.get_mut(Key::from_u64(ticket.0)).and_then(|it| it.query.take());
-            let answer = match query {
-                Some(query) => self.answer_while_loading(cx, slot, *query),
-                None => Err(ErrorCode::CoordinatorNotAvailable),
-            };
-            self.answer_caller(cx, ticket, answer);
+            // A coordinator that has failed meanwhile has answered all of its requests.
+            let Some(pending) = self.callers.get_mut(Key::from_u64(ticket.0)) else { continue };
+            match pending.query.take() {
+                Some(query) => self.answer_while_loading(cx, slot, ticket, *query),
+                None => self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable)),
+            }
         }
     }
 
@@ -107,6 +107,19 @@ impl Coordinators {
 
     /// Answers a request to a coordinator that has not read its whole log.
     pub(super) fn answer_while_loading(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        ticket: Ticket,
+        event: Event,
+    ) {
+        match contain(|| self.ask_committed_state(cx, slot, event)) {
+            Ok(answer) => self.answer_caller(cx, ticket, answer),
+            Err(why) => self.panicked(cx, slot, Some(ticket), &why),
+        }
+    }
+
+    fn ask_committed_state(
         &mut self,
         cx: &Context<'_>,
         slot: Key,

@@ -5,8 +5,9 @@ use std::sync::mpsc::Sender;
 
 use ringlog_machines::share::state::{ShareKey, StateRequest, StateResult};
 use ringlog_machines::slab::Key;
+use ringlog_shard::panics::contain;
 
-use super::Coordinators;
+use super::{Coordinators, panics};
 use crate::metrics::groups::{GroupCursor, GroupPage, ShareProgress};
 use crate::node::context::Context;
 use crate::node::event::{Event, StateCaller};
@@ -40,23 +41,31 @@ impl Coordinators {
     }
 
     /// The groups that follow `after`. A coordinator that is still loading is left out.
-    pub fn page_of_groups(&self, cx: &Context<'_>, after: Option<&GroupCursor>) -> GroupPage {
+    pub fn page_of_groups(&self, cx: &mut Context<'_>, after: Option<&GroupCursor>) -> GroupPage {
         let (image, placement) = (cx.world.image.clone(), cx.shared.cluster.placement.clone());
         let mut page = GroupPage { groups: Vec::new(), next: None, image, placement };
-        let (topics, mut entries) = (self.topics(cx), 0);
+        let mut entries = 0;
         let first = after.map_or(Bound::Unbounded, |(slot, _)| Bound::Included(*slot));
         for (slot, coordinator) in self.by_log.range((first, Bound::Unbounded)) {
             let groups = coordinator.machine.groups().filter(|_| coordinator.is_serving());
             let Some(groups) = groups else { continue };
             let after = after.filter(|(at, _)| at == slot).map(|(_, id)| &**id);
-            for group in groups.summaries(cx.core.steady_ms(), after, &topics) {
-                let offsets: usize = group.topics.iter().map(|topic| topic.offsets.len()).sum();
-                entries += 1 + group.members + offsets + group.share_partitions.len();
-                page.next = (entries >= PAGE_ENTRIES).then(|| (*slot, group.id.clone()));
-                page.groups.push(group);
-                if page.next.is_some() {
-                    return page;
+            let (topics, now_ms) = (self.topics(cx), cx.core.steady_ms());
+            let copied = contain(|| {
+                for group in groups.summaries(now_ms, after, &topics) {
+                    let offsets: usize = group.topics.iter().map(|topic| topic.offsets.len()).sum();
+                    entries += 1 + group.members + offsets + group.share_partitions.len();
+                    page.next = (entries >= PAGE_ENTRIES).then(|| (*slot, group.id.clone()));
+                    page.groups.push(group);
+                    if page.next.is_some() {
+                        break;
+                    }
                 }
+            });
+            if let Err(why) = copied {
+                panics::report(cx, *slot, &why);
+            } else if page.next.is_some() {
+                break;
             }
         }
         page

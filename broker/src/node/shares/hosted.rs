@@ -13,6 +13,7 @@ use ringlog_machines::share::state::{ShareKey, StateRequest};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_shard::buf::Slice;
+use ringlog_shard::panics::contain;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::{Outline, end_offset, outlines};
 
@@ -29,6 +30,12 @@ use crate::node::share_message::{Portion, ShareMessage};
 const FIRST_READ_BYTES: usize = 64 << 10;
 /// The most reads of one partition in one visit.
 const READS_MAX: u32 = 16;
+/// For how many milliseconds a share partition refuses requests after a panic. The same state will
+/// probably panic again.
+const BROKEN_MS: i64 = 30_000;
+/// The answer of a share partition whose state machine has panicked.
+pub const BROKEN: Refusal =
+    (ErrorCode::UnknownServerError, "The share partition has had an internal error.");
 
 /// An entry of a request on some shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +71,20 @@ pub enum Stage {
     /// It could not start, and tries again at the next tick. Fetches get this error meanwhile.
     /// Without one, they wait.
     Failed(Option<ErrorCode>),
+    /// Its state machine has panicked. It is dropped at this time on the steady clock, in
+    /// milliseconds, and the next fetch loads it again.
+    Broken { until_ms: i64 },
+}
+
+impl Stage {
+    /// The error that fetches get in this stage.
+    pub fn error(&self) -> Option<ErrorCode> {
+        match self {
+            Stage::Failed(error) => *error,
+            Stage::Broken { .. } => Some(BROKEN.0),
+            _ => None,
+        }
+    }
 }
 
 /// The read that had to wait for the disk.
@@ -118,9 +139,8 @@ impl Hosted {
 
     /// Sends the changes to the share coordinator, unless a write is under way.
     pub fn write(&mut self, cx: &mut Context<'_>) {
-        if let Stage::Ready(machine) = &mut self.stage
-            && let Some(state) = machine.begin_write(self.leader_epoch)
-        {
+        let epoch = self.leader_epoch;
+        if let Some(state) = self.call(cx, |machine, _| machine.begin_write(epoch)).flatten() {
             self.ask(cx, StateRequest::Write(state));
         }
     }
@@ -132,13 +152,44 @@ impl Hosted {
     /// Runs `change` on the state machine, if that is ready.
     pub fn run<T>(
         &mut self,
-        cx: &Context<'_>,
+        cx: &mut Context<'_>,
         tally: &mut Tally,
         change: impl FnOnce(&mut SharePartition, &mut Turn<'_>) -> T,
     ) -> Option<T> {
-        let Stage::Ready(machine) = &mut self.stage else { return None };
         let now_ms = cx.core.steady_ms();
-        Some(change(machine, &mut Turn { now_ms, settings: &self.settings, tally }))
+        self.call(cx, |machine, settings| change(machine, &mut Turn { now_ms, settings, tally }))
+    }
+
+    /// Calls the state machine. Returns `None` if that is not ready, or panics.
+    pub fn call<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        call: impl FnOnce(&mut SharePartition, &ShareSettings) -> T,
+    ) -> Option<T> {
+        let Stage::Ready(machine) = &mut self.stage else { return None };
+        let outcome = contain(|| call(machine, &self.settings));
+        outcome.inspect_err(|why| self.panicked(cx, why)).ok()
+    }
+
+    /// Begins to deliver, with the state machine that `make` returns.
+    pub fn start(&mut self, cx: &mut Context<'_>, make: impl FnOnce() -> SharePartition) {
+        match contain(make) {
+            Ok(machine) => self.stage = Stage::Ready(Box::new(machine)),
+            Err(why) => self.panicked(cx, &why),
+        }
+    }
+
+    /// Discards the state machine, and fails the requests that wait for it.
+    fn panicked(&mut self, cx: &mut Context<'_>, why: &str) {
+        let now_ms = cx.core.steady_ms();
+        cx.counters.internal_errors.add(now_ms);
+        let topic = cx.world.topics.with_id(self.name.topic).map_or("", |it| &it.name.name);
+        let group: String = self.name.group.chars().take(200).collect();
+        let line = "internal error in a share partition. Please report this";
+        tracing::error!(group, topic, partition = self.name.partition, why, "{line}");
+        self.stage = Stage::Broken { until_ms: now_ms + BROKEN_MS };
+        self.unconfirmed.drain(..).for_each(|(_, asker)| asker.acknowledged(cx, Some(BROKEN)));
+        self.wake_first(cx);
     }
 
     /// Whether loading the state again would lose nothing.
@@ -164,7 +215,7 @@ impl Hosted {
             self.queue.iter().for_each(|asker| asker.wake(cx));
         } else if let Some(&first) = self.queue.front()
             && !self.is_woken
-            && (matches!(self.stage, Stage::Failed(Some(_))) || self.next_offset(cx).is_some())
+            && (self.stage.error().is_some() || self.next_offset(cx).is_some())
         {
             self.is_woken = true;
             first.wake(cx);
@@ -172,9 +223,9 @@ impl Hosted {
     }
 
     /// Whether the log may have records to deliver, once the state is loaded and they are read.
-    pub fn may_have_backlog(&mut self, cx: &Context<'_>) -> bool {
+    pub fn may_have_backlog(&mut self, cx: &mut Context<'_>) -> bool {
         match &self.stage {
-            Stage::Failed(_) => false,
+            Stage::Failed(_) | Stage::Broken { .. } => false,
             Stage::Ready(machine) if machine.has_started() => {
                 matches!(self.disk_read, DiskRead::Open) || self.next_offset(cx).is_some()
             }
@@ -183,11 +234,10 @@ impl Hosted {
     }
 
     /// The offset from which records can be delivered now, if there is one.
-    fn next_offset(&mut self, cx: &Context<'_>) -> Option<i64> {
-        let Stage::Ready(machine) = &mut self.stage else { return None };
+    fn next_offset(&mut self, cx: &mut Context<'_>) -> Option<i64> {
         let end = cx.logs.get(self.slot)?.partition.readable_offset(self.settings.isolation_level);
         let is_reading = matches!(self.disk_read, DiskRead::Open);
-        machine.next_offset(&self.settings).filter(|next| *next < end && !is_reading)
+        self.call(cx, SharePartition::next_offset)?.filter(|next| *next < end && !is_reading)
     }
 
     /// A read from the disk that began at offset `from` has ended.
@@ -238,10 +288,13 @@ impl Hosted {
             fetched.aborted.sort_unstable_by_key(|txn| (txn.producer_id, txn.last_offset));
             let mut is_cut = false;
             let batches = batches(&fetched, from, *appetite, &mut is_cut);
-            self.run(cx, tally, |machine, turn| {
+            let ran = self.run(cx, tally, |machine, turn| {
                 let demand = &mut appetite.demand;
                 machine.acquire(turn, (holder, demand), (from, batches), &mut portion.acquired);
             });
+            if ran.is_none() {
+                break;
+            }
             let bytes = take_batches(&fetched.slices, from, portion);
             appetite.has_records |= bytes > 0;
             appetite.bytes_missing = appetite.bytes_missing.saturating_sub(bytes);

@@ -20,7 +20,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 use rustc_hash::FxHashMap;
 
-use super::hosted::{Asker, DiskRead, Hosted, Stage};
+use super::hosted::{Asker, BROKEN, DiskRead, Hosted, Stage};
 use crate::api::fetch::Fetched;
 use crate::api::partitions::{OffsetFound, OffsetLookup};
 use crate::metrics::shares::ShareFigures;
@@ -191,7 +191,8 @@ impl SharePartitions {
                     Ok(Some(write).filter(|write| !machine.is_stored(*write)))
                 });
                 let not_held = (ErrorCode::InvalidRecordState, "The member holds no records.");
-                match write.unwrap_or(Err(not_held)) {
+                let is_broken = matches!(hosted.stage, Stage::Broken { .. });
+                match write.unwrap_or(Err(if is_broken { BROKEN } else { not_held })) {
                     Ok(Some(write)) => hosted.unconfirmed.push_back((write, asker)),
                     answer => asker.acknowledged(cx, answer.err()),
                 }
@@ -221,9 +222,9 @@ impl SharePartitions {
                 Ok(key) => {
                     let hosted = self.all.get_mut(key).expect("it was just found");
                     (hosted.settings, hosted.visited_ms) = (settings, cx.core.steady_ms());
-                    if let Stage::Failed(Some(code)) = hosted.stage {
-                        portion.error = code;
-                    } else if hosted.queue.front().is_none_or(|first| *first == asker) {
+                    if hosted.stage.error().is_none()
+                        && hosted.queue.front().is_none_or(|first| *first == asker)
+                    {
                         hosted.is_woken = false;
                         let (parts, who) = ((&mut *fetches, &mut self.tally), &session.holder);
                         changed.extend(
@@ -233,6 +234,10 @@ impl SharePartitions {
                     let is_loading = matches!(hosted.stage, Stage::Loading) && !hosted.is_stalled;
                     if is_loading && portion.is_first && appetite.is_slow {
                         (appetite.awaits_disk, hosted.is_backlog_awaited) = (true, true);
+                    }
+                    if let Some(code) = hosted.stage.error() {
+                        // After a panic, nobody holds the records that this visit has acquired.
+                        (portion.error, portion.acquired, portion.slices) = (code, vec![], vec![]);
                     }
                     visited.push((at, key, asker));
                 }
@@ -293,9 +298,11 @@ impl SharePartitions {
             self.state_errors += 1;
             log_failure(cx, hosted, error);
         }
-        match (&mut hosted.stage, result) {
-            (Stage::Ready(machine), _) if error.is_none() || hosted.is_stalled => {
-                let ended = machine.end_write(error.is_none());
+        match (&hosted.stage, result) {
+            (Stage::Broken { .. }, _) => {}
+            (Stage::Ready(_), _) if error.is_none() || hosted.is_stalled => {
+                let ended = hosted.call(cx, |machine, _| machine.end_write(error.is_none()));
+                let Some(ended) = ended else { return };
                 let why = "The share coordinator is not available. The outcome is unknown.";
                 while let Some(&(write, asker)) = hosted.unconfirmed.front()
                     && write <= ended
@@ -312,7 +319,7 @@ impl SharePartitions {
             (_, Err(_)) => hosted.stage = Stage::Failed(error.filter(|_| !hosted.is_stalled)),
             (_, Ok(mut state)) if state.start_offset >= 0 => {
                 state.batches = Bug::ForgetShareBatches.corrupt(state.batches, Vec::new());
-                hosted.stage = Stage::Ready(Box::new(SharePartition::load(&state)));
+                hosted.start(cx, || SharePartition::load(&state));
             }
             (_, Ok(state)) => seek(cx, offsets, hosted, state.state_epoch),
         }
@@ -385,7 +392,7 @@ impl SharePartitions {
 
     /// Repeats what has failed, and frees what nobody uses. Call it once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let idle_before_ms = cx.core.steady_ms() - IDLE_MS;
+        let now_ms = cx.core.steady_ms();
         for key in self.all.keys().collect::<Vec<_>>() {
             let Some(hosted) = self.all.get_mut(key) else { continue };
             if let DiskRead::Done { is_used, .. } = &mut hosted.disk_read
@@ -394,8 +401,10 @@ impl SharePartitions {
                 hosted.disk_read = DiskRead::None;
             }
             let has_failed = matches!(hosted.stage, Stage::Failed(_));
-            let is_idle = hosted.visited_ms < idle_before_ms && hosted.is_at_rest();
-            if hosted.queue.is_empty() && (has_failed || is_idle) {
+            let is_idle = hosted.visited_ms < now_ms - IDLE_MS && hosted.is_at_rest();
+            let may_retry =
+                matches!(hosted.stage, Stage::Broken { until_ms } if until_ms <= now_ms);
+            if may_retry || (hosted.queue.is_empty() && (has_failed || is_idle)) {
                 self.remove(cx, key, NOT_LEADER);
             } else if has_failed {
                 hosted.load(cx);

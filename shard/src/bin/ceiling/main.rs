@@ -277,6 +277,7 @@ fn spin(ring: &mut Ring, limit: Duration) -> bool {
 }
 
 fn main() -> io::Result<()> {
+    ringlog_shard::panics::abort_on_panic();
     let Some(options) = options() else {
         eprintln!("{USAGE}");
         std::process::exit(2);
