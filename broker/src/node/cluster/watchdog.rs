@@ -16,7 +16,7 @@ use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, Describ
 use crate::config::cluster::Address;
 use crate::node::cluster::handle::{Cluster, Control, ControlCore};
 use crate::node::context::TICK;
-use crate::node::peers::link::Link;
+use crate::node::peers::link::{Destination, Link};
 
 /// A broker that takes longer to answer does not count as fit.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -95,9 +95,10 @@ impl Watchdog {
         self.peers.retain(|id, Peer { link, is_fit }| {
             let broker = image.brokers.get(id).filter(|it| asks && it.is_active());
             let endpoint = broker.and_then(|it| it.endpoint(&cluster.settings.listener));
-            link.set_address(
+            let address = endpoint.map(|it| Address { host: it.host.clone(), port: it.port });
+            link.set_destination(
                 core,
-                endpoint.map(|it| Address { host: it.host.clone(), port: it.port }),
+                address.map(|at| Destination::node(at, &image.cluster_id, *id)),
             );
             *is_fit &= endpoint.is_some();
             if link.poll(core, &cluster.resolver, endpoint.is_some()) {
