@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use ringlog_broker::admin::{Admin, Bootstrap};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::offset_commit;
 use ringlog_wire::api::offset_fetch::{self, OffsetFetchRequest, OffsetFetchResponse};
@@ -424,4 +425,15 @@ fn a_rotten_batch_is_refused_to_its_reader_and_logged_once() {
         line.contains(path.to_str().unwrap()) && line.contains(&format!("{third:?}")),
         "{line}"
     );
+}
+
+#[test]
+fn the_status_of_the_cluster_names_a_full_broker() {
+    let Some((mount, broker)) = start("status", 64) else { return };
+    let mut admin = Admin::connect(&Bootstrap::new(&broker.address.to_string())).unwrap();
+    let mut problem = || admin.confirmed_cluster_status().unwrap().problems.pop();
+    fill_up(&mount.at.join("filler"));
+    eventually("the problem", || problem().filter(|it| it.contains("cannot write")));
+    fs::remove_file(mount.at.join("filler")).unwrap();
+    eventually("a healthy cluster", || problem().is_none().then_some(()));
 }
