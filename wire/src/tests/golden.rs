@@ -90,6 +90,7 @@ fn describe_log_dirs_version_5() {
         is_cordoned: true,
     };
     let response = DescribeLogDirsResponse {
+        fitness: 0,
         throttle_time_ms: 0,
         error_code: ErrorCode::None,
         results: vec![result],

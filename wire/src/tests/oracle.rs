@@ -18,8 +18,8 @@ use crate::records::control;
 
 const ROUNDS: u64 = 300;
 /// The tagged fields that only Ringlog has.
-const OWN: [&str; 5] =
-    ["metadata_offset", "log_ends", "expected_cluster_id", "node_id", "shared_commit"];
+const OWN: [&str; 6] =
+    ["metadata_offset", "log_ends", "fitness", "expected_cluster_id", "node_id", "shared_commit"];
 
 fn check<Ours, Theirs>(version: i16)
 where
@@ -96,6 +96,16 @@ fn fetch_agrees() {
     for version in fetch::API.versions() {
         check_with::<_, theirs::FetchRequest>(version, without_own_field);
         check::<fetch::FetchResponse, theirs::FetchResponse>(version);
+    }
+}
+
+#[test]
+fn describe_log_dirs_agrees() {
+    let without_own_field = |it: &mut describe_log_dirs::DescribeLogDirsResponse| it.fitness = 0;
+    // The oracle's schemas end at 4; version 5 is in `golden`.
+    for version in 1..=4 {
+        check::<describe_log_dirs::DescribeLogDirsRequest, theirs::DescribeLogDirsRequest>(version);
+        check_with::<_, theirs::DescribeLogDirsResponse>(version, without_own_field);
     }
 }
 
@@ -206,9 +216,6 @@ apis! {
         delete_records::API.versions();
     offset_for_leader_epoch_agrees: offset_for_leader_epoch OffsetForLeaderEpochRequest
         OffsetForLeaderEpochResponse offset_for_leader_epoch::API.versions();
-    // The oracle's schemas end at 4; version 5 is in `golden`.
-    describe_log_dirs_agrees: describe_log_dirs DescribeLogDirsRequest DescribeLogDirsResponse
-        1..=4;
     describe_producers_agrees: describe_producers DescribeProducersRequest
         DescribeProducersResponse describe_producers::API.versions();
     join_group_agrees: join_group JoinGroupRequest JoinGroupResponse join_group::API.versions();
