@@ -41,10 +41,10 @@ fn strangers_that_hold_much_memory_are_closed_and_users_are_served() {
     let (dir, controller) = (Dir::fresh(), free_ports(1));
     let node = launch(&dir, 1, (controller, 1)).start();
     let unfinished = [&500_000u32.to_be_bytes()[..], &[0; 400_000]].concat();
-    // The broker's budget for input is 8 MiB, and the controller gives strangers 32 MiB.
+    // The broker's budget for input is 8 MiB, and so is the controller's for clients.
     let floods = [
         (node.address, 30, "has not logged in, and memory for requests is low"),
-        (controller, 100, "it has sent more than a controller buffers"),
+        (controller, 30, "it has not logged in, and memory is low"),
     ];
     let _strangers = floods.map(|(address, count, line)| {
         let mut strangers: Vec<_> = (0..count).map(|_| Client::connect(address)).collect();
