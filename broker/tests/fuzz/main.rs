@@ -1,0 +1,123 @@
+//! Sends random sequences of valid and nearly valid requests of every API to a real node.
+//!
+//! Each *round* starts a new node, and lets several [`actor`]s use it at the same time. The node is
+//! restarted twice in a round, so that it has to load what they have left. It must never panic,
+//! not even in a coordinator, and all its responses must fit their schemas.
+//!
+//! For a long run, use `RINGLOG_FUZZ_SECONDS=1800 cargo test --test fuzz -- --nocapture`.
+//! `RINGLOG_SEED` sets the first round's seed. A seed decides the actors' choices but not their
+//! timing, so a failure may need several runs. `RINGLOG_FUZZ_TRACE=1` prints every request.
+#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
+
+mod actor;
+#[path = "../common/mod.rs"]
+mod common;
+mod containment;
+mod findings;
+mod knowledge;
+mod script;
+mod values;
+
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::time::Instant;
+
+use actor::{Actor, Counts, Target};
+use common::process::{Launch, Process};
+use common::{Dir, free_ports, schema};
+use fastrand::Rng;
+use ringlog_wire::api::API_LIST;
+
+/// How many actors run at the same time.
+const ACTORS: usize = 12;
+/// How many roles each actor plays between two starts of the node.
+const ROLES_PER_START: usize = 10;
+/// After this many rounds, every API must have succeeded.
+const ROUNDS_FOR_REACH: u64 = 20;
+/// The APIs that can succeed only with a second voter or a snapshot. They must still be answered.
+const ALWAYS_REFUSED: &[&str] = &["AddRaftVoter", "RemoveRaftVoter", "FetchSnapshot"];
+
+/// Security is on, and timers are short enough to fire during a round.
+const SETTINGS: &str = include_str!("server.properties");
+
+fn variable(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+}
+
+fn start(dir: &Dir, controller: SocketAddr, shards: usize) -> Process {
+    let file = dir.path().join("server.properties");
+    std::fs::create_dir_all(dir.path()).expect("a directory");
+    std::fs::write(&file, SETTINGS).expect("a file");
+    let flags = format!(
+        "--config {} --shards {shards} --memory 256M --node-id 1 --voters 1@{controller} \
+         --set log.initial.task.delay.ms=0",
+        file.display()
+    );
+    let environment = vec![("RUST_BACKTRACE", "1".into())];
+    Launch { flags: flags.leak(), environment, ..Launch::default() }.start()
+}
+
+fn round(seed: u64, counts: &Mutex<Counts>) {
+    println!("RINGLOG_SEED={seed}");
+    let (mut random, dir, controller) = (Rng::with_seed(seed), Dir::fresh(), free_ports(1));
+    let mut node = start(&dir, controller, random.usize(1..=2));
+    let mut actors = Vec::from_iter((0..ACTORS).map(|_| Actor::new(random.fork(), counts)));
+    for signal in [Some("KILL"), Some("TERM"), None] {
+        let target = Target { broker: node.address, controller, is_expendable: signal.is_none() };
+        std::thread::scope(|scope| {
+            for actor in &mut actors {
+                scope.spawn(move || (0..ROLES_PER_START).for_each(|_| actor.play(target)));
+            }
+        });
+        node.assert_no_panic();
+        // A scrape also reads all groups.
+        assert_eq!(node.metrics().sum("ringlog_internal_errors_total", &[]), 0.0);
+        assert_eq!(node.lines_with("internal error"), [""; 0]);
+        common::eventually("an answer of every shard", || {
+            (!node.get("/health").1.contains("does not answer")).then_some(())
+        });
+        if let Some(signal) = signal {
+            node.restart(signal);
+        }
+    }
+}
+
+/// The APIs that the fuzzer has not reached.
+fn unreached(counts: &Counts) -> Vec<&'static str> {
+    let is_reached = |name: &&str| match counts.get(name) {
+        Some(count) if ALWAYS_REFUSED.contains(name) => !count.errors.is_empty(),
+        count => count.is_some_and(|it| it.succeeded > 0),
+    };
+    // Only a node that has no cluster yet serves FoundQuorum.
+    let names = schema::ALL.iter().map(|it| it.api.name).filter(|name| *name != "FoundQuorum");
+    names.filter(|name| !is_reached(name)).collect()
+}
+
+fn print(counts: &Counts) {
+    println!("{:30}    sent succeeded   spoiled unanswered  most frequent errors", "API");
+    for (name, count) in counts {
+        let actor::Count { sent, succeeded, spoiled, unanswered, errors } = count;
+        let mut errors = Vec::from_iter(errors);
+        errors.sort_by_key(|(_, times)| std::cmp::Reverse(**times));
+        let errors = errors.iter().take(2).map(|(code, times)| format!("{times} {code}"));
+        let errors = Vec::from_iter(errors).join(", ");
+        println!("{name:30}{sent:8}{succeeded:10}{spoiled:10}{unanswered:11}  {errors}");
+    }
+}
+
+#[test]
+fn no_sequence_of_requests_makes_the_node_panic() {
+    assert!(API_LIST.iter().all(|api| schema::of(api).api == api));
+    let seed = variable("RINGLOG_SEED").unwrap_or(0);
+    let seconds = variable("RINGLOG_FUZZ_SECONDS").unwrap_or(0);
+    let (counts, begun, mut rounds) = (Mutex::default(), Instant::now(), 0);
+    while begun.elapsed().as_secs() < seconds
+        || (rounds < ROUNDS_FOR_REACH && !unreached(&counts.lock().unwrap()).is_empty())
+    {
+        round(seed + rounds, &counts);
+        rounds += 1;
+    }
+    let counts = counts.into_inner().unwrap();
+    print(&counts);
+    assert_eq!(unreached(&counts), [""; 0], "these APIs have never succeeded");
+}
