@@ -210,7 +210,12 @@ fn begin_zstd(context: &mut CCtx<'static>, level: i32) -> Result<(), BatchError>
     let level = level.min(zstd_safe::max_c_level());
     context.set_parameter(CParameter::CompressionLevel(level)).map_err(|_| BROKEN)?;
     if level >= ZSTD_LARGE_LEVEL {
-        context.set_parameter(CParameter::WindowLog(ZSTD_WINDOW_LOG)).map_err(|_| BROKEN)?;
+        // zstd fits its tables to the window only if it knows the input's size. Level 22 would
+        // clear 640 MiB for each batch.
+        let tables = [CParameter::HashLog, CParameter::ChainLog].map(|it| it(ZSTD_WINDOW_LOG + 1));
+        for parameter in [CParameter::WindowLog(ZSTD_WINDOW_LOG)].into_iter().chain(tables) {
+            context.set_parameter(parameter).map_err(|_| BROKEN)?;
+        }
     }
     Ok(())
 }
