@@ -29,6 +29,9 @@ const TXN_VERSION_TOPIC_IDS: i16 = 6;
 /// The estimated memory of a new offset in bytes, excluding its metadata and 2 copies of the topic
 /// name.
 const COMMIT_BYTES: usize = 768;
+/// The metadata of a known offset may always grow to this many bytes. Some clients store their
+/// member id there, and must be able to commit when memory is short.
+const FREE_METADATA_BYTES: usize = 64;
 /// The estimated memory of a new group with offsets is `GROUP_BYTES` bytes plus `GROUP_COPIES`
 /// copies of the group id.
 const GROUP_BYTES: usize = 2_048;
@@ -54,6 +57,16 @@ struct TopicCommit {
 
 /// One topic of a response: name, id, and an error code per partition.
 type TopicResult = (String, Uuid, Vec<(i32, ErrorCode)>);
+
+/// The memory that a commit request adds, in bytes.
+#[derive(Default)]
+struct Growth {
+    added: usize,
+    /// [`Groups::room`], which most commits do not need.
+    room: Option<usize>,
+    /// The same for [`Groups::room_for_new`].
+    room_for_new: Option<usize>,
+}
 
 /// The fields of a commit request other than its topics.
 struct CommitContext<'a> {
@@ -201,7 +214,7 @@ impl Groups {
         self.committed_by(context, out);
         let mut results = Vec::with_capacity(asked.len());
         let room = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
-        let (mut group_bytes, mut bytes) = (0, 0);
+        let (mut growth, mut bytes) = (Growth::default(), 0);
         for mut topic in asked {
             let partitions = std::mem::take(&mut topic.partitions);
             let mut codes = Vec::with_capacity(partitions.len());
@@ -212,7 +225,7 @@ impl Groups {
                     codes.push((at, ErrorCode::UnknownServerError));
                     continue;
                 }
-                let made = self.make_commit(context, &topic, partition, &mut group_bytes);
+                let made = self.make_commit(context, &topic, partition, &mut growth);
                 codes.push((at, made.as_ref().err().copied().unwrap_or(ErrorCode::None)));
                 bytes += made.as_ref().map_or(0, records::bytes);
                 out.records.extend(made.ok());
@@ -258,13 +271,13 @@ impl Groups {
         }
     }
 
-    /// Builds the record for one partition's commit. A new offset must fit into the memory limit.
+    /// Builds the record for one partition's commit. What it adds must fit into the memory limit.
     fn make_commit(
         &self,
         context: &CommitContext,
         topic: &TopicCommit,
         asked: PartitionCommit,
-        added: &mut usize,
+        Growth { added, room, room_for_new }: &mut Growth,
     ) -> Result<GroupRecord, ErrorCode> {
         let metadata = asked.metadata.unwrap_or_default();
         let max = self.config.offset_metadata_max;
@@ -279,14 +292,24 @@ impl Groups {
         // Store the id even for a commit by name, to tell this topic from a later one of that name.
         let topic_id = topic.known_id;
         let topic = topic.name.as_str();
-        let known = self.offsets.get(context.group_id, topic, asked.partition).is_some();
+        let before = self.offsets.get(context.group_id, topic, asked.partition);
+        let known = before.is_some();
         if !known || context.who.transactional {
             let group =
                 if *added == 0 { GROUP_BYTES + GROUP_COPIES * context.group_id.len() } else { 0 };
             let bytes = group + COMMIT_BYTES + 2 * topic.len() + metadata.len();
             let is_exempt =
                 known && self.offsets.open_bytes() + *added + bytes <= OPEN_TRANSACTIONS_BYTES;
-            if !is_exempt && self.bytes() + *added + bytes > self.config.memory_bytes_for_new() {
+            let for_new = || self.room_for_new(context.group_id);
+            if !is_exempt && *added + bytes > *room_for_new.get_or_insert_with(for_new) {
+                return Err(ErrorCode::CoordinatorNotAvailable);
+            }
+            *added += bytes;
+        } else if let Some(before) = before
+            && metadata.len() > before.metadata.len().max(FREE_METADATA_BYTES)
+        {
+            let bytes = metadata.len() - before.metadata.len();
+            if *added + bytes > *room.get_or_insert_with(|| self.room(context.group_id)) {
                 return Err(ErrorCode::CoordinatorNotAvailable);
             }
             *added += bytes;

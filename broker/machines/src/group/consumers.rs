@@ -122,14 +122,13 @@ impl Groups {
         let subscription = COPIES * call.subscription_bytes();
         match known.map(|member| COPIES * known_bytes(member)) {
             Some(before) => {
-                subscription <= before
-                    || self.bytes() + subscription - before <= self.config.memory_bytes_max
+                subscription <= before || subscription - before <= self.room(&request.group_id)
             }
             None => {
                 let Client { id, host, .. } = &call.client;
                 let names = request.group_id.len() + request.member_id.len();
                 let bytes = NEW_MEMBER_BYTES + subscription + 8 * names + id.len() + host.len();
-                self.bytes() + bytes <= self.config.memory_bytes_for_new()
+                bytes <= self.room_for_new(&request.group_id)
             }
         }
     }
@@ -167,6 +166,14 @@ impl Groups {
         assert!(group.is_recorded(), "who joins is written");
         records.extend(answer.records);
         rules::check_batch(&records, self.config.batch_bytes_max)?;
+        // An upgrade unpacks the subscriptions of all members.
+        if self
+            .groups
+            .get(id)
+            .is_some_and(|old| group.memory_bytes() > old.any().bytes() + self.room(id))
+        {
+            return Err(rules::no_memory());
+        }
         self.retire(now.now_ms, id, out);
         let id: Arc<str> = id.into();
         self.timers.follow(&id, group.next_deadline_ms());

@@ -12,6 +12,8 @@ use crate::coordinator::{ANSWER_BYTES_MAX, TopicsView};
 
 /// From this OffsetFetch version on, topics are identified by id.
 const VERSION_TOPIC_IDS: i16 = 10;
+/// The bytes by which the metadata in a response may exceed all that its group has stored.
+const REPEATED_BYTES_MAX: usize = 1 << 20;
 
 /// The response for a partition without a committed offset, or with an error.
 fn nothing(partition_index: i32, error_code: ErrorCode) -> OffsetFetchResponsePartitions {
@@ -78,7 +80,7 @@ impl Groups {
     }
 
     /// The offsets of the requested topics. As in Kafka, unknown topic ids come last. Returns
-    /// `None` if the response would exceed [`ANSWER_BYTES_MAX`]: a request can repeat a partition
+    /// `None` if the response would exceed one of its limits: a request can repeat a partition
     /// for 4 bytes each time, and every repetition returns the offset's metadata again.
     fn fetch_topics(
         &self,
@@ -91,6 +93,7 @@ impl Groups {
     ) -> Option<Vec<OffsetFetchResponseTopics>> {
         let (mut told, mut unknown) = (Vec::with_capacity(asked.len()), Vec::new());
         let mut room = ANSWER_BYTES_MAX;
+        let mut metadata_room = self.offsets.bytes_of(group) + REPEATED_BYTES_MAX;
         for OffsetFetchRequestTopics { mut name, mut topic_id, partition_indexes } in asked {
             match by_id.then(|| topics.with_id(topic_id)) {
                 Some(Some((known, _))) => known.clone_into(&mut name),
@@ -117,6 +120,8 @@ impl Groups {
             let mut partitions = Vec::with_capacity(partition_indexes.len());
             for partition in partition_indexes.iter().map(tell) {
                 room = room.checked_sub(partition_bytes(&partition))?;
+                let metadata = partition.metadata.as_ref().map_or(0, String::len);
+                metadata_room = metadata_room.checked_sub(metadata)?;
                 partitions.push(partition);
             }
             told.push(OffsetFetchResponseTopics { name, topic_id, partitions });

@@ -22,6 +22,8 @@ use crate::coordinator::Ticket;
 const LEAVE_VERSION_ONE_MEMBER: i16 = 2;
 /// The minimum memory use of a new group or member in bytes, excluding the data in its request.
 const NEW_MEMBER_BYTES: usize = 2_048;
+/// The memory overhead in bytes of a topic that a member of a consumer group subscribes to.
+const TOPIC_BYTES: usize = 256;
 
 impl Groups {
     pub(super) fn join(
@@ -109,14 +111,17 @@ impl Groups {
             Group::Consumer(group) => group.members().get(id).map(Member::classic_bytes),
             _ => None,
         });
-        let bytes = joining.bytes();
+        let mut bytes = joining.bytes();
+        // A consumer group also keeps the names in each member's subscription.
+        if let Some(Group::Consumer(group)) = self.groups.get(group_id) {
+            let before = group.members().get(id).map_or(0, |member| member.topics.len());
+            bytes += TOPIC_BYTES * joining.topic_count().saturating_sub(before);
+        }
         match known {
-            Some(before) => {
-                bytes <= before || self.bytes() + bytes - before <= self.config.memory_bytes_max
-            }
+            Some(before) => bytes <= before || bytes - before <= self.room(group_id),
             None => {
                 let bytes = bytes + NEW_MEMBER_BYTES + 3 * group_id.len();
-                self.bytes() + bytes <= self.config.memory_bytes_for_new()
+                bytes <= self.room_for_new(group_id)
             }
         }
     }
@@ -146,7 +151,8 @@ impl Groups {
             }
             _ => return out.reply(to, refuse(ErrorCode::UnknownMemberId)),
         }
-        let room = self.config.memory_bytes_max.saturating_sub(self.bytes());
+        // Only the leader sends assignments, and weighing the group takes time.
+        let room = if request.assignments.is_empty() { 0 } else { self.room(&group_id) };
         self.on_classic(at.now_ms, &group_id, out, |group, turn| {
             group.sync(turn, to, request, room)
         });

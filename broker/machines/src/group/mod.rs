@@ -72,6 +72,9 @@ use crate::coordinator::{Ticket, TopicsView};
 /// The most timers that one call of [`Groups::timer`] handles. The rest stay due for the next call.
 const TIMERS_PER_TURN: usize = 1_000;
 
+/// A group of up to this many bytes may take the last of the memory.
+const SMALL_GROUP_BYTES: usize = 64 << 10;
+
 /// The time of an event, and the topics at that time.
 #[derive(Clone, Copy)]
 struct Now<'a> {
@@ -303,6 +306,25 @@ impl Groups {
     /// About how many bytes groups and offsets take in memory.
     pub fn bytes(&self) -> usize {
         self.groups_bytes + self.offsets.bytes()
+    }
+
+    /// The bytes by which the known members of group `id` may grow it.
+    fn room(&self, id: &str) -> usize {
+        self.room_within(id, 5, self.config.memory_bytes_max)
+    }
+
+    /// The bytes by which new members and offsets may grow group `id`.
+    fn room_for_new(&self, id: &str) -> usize {
+        self.room_within(id, 4, self.config.memory_bytes_for_new())
+    }
+
+    /// A group with its offsets may take only `eighths` of the memory that the other groups leave,
+    /// so that it cannot lock them out. All groups together may take `bytes_max`.
+    fn room_within(&self, id: &str, eighths: usize, bytes_max: usize) -> usize {
+        let own = self.groups.get(id).map_or(0, |it| it.any().bytes()) + self.offsets.bytes_of(id);
+        let left = self.config.memory_bytes_max.saturating_sub(self.bytes().saturating_sub(own));
+        let own_max = (left / 8 * eighths).max(SMALL_GROUP_BYTES);
+        own_max.saturating_sub(own).min(bytes_max.saturating_sub(self.bytes()))
     }
 
     /// Sets [`GroupConfig::memory_bytes_max`].

@@ -68,9 +68,31 @@ pub(crate) struct Offsets {
     pending: BTreeMap<i64, ByGroup<Committed>>,
     open: ByGroup<BTreeSet<i64>>,
     /// The approximate memory use of `committed`, in bytes.
-    bytes: usize,
+    bytes: Tally,
     /// The approximate memory use of `pending` and `open`, in bytes.
-    open_bytes: usize,
+    open_bytes: Tally,
+}
+
+/// Bytes of memory, in all and for each group that has any.
+#[derive(Debug, Default)]
+struct Tally {
+    all: usize,
+    by_group: BTreeMap<Arc<str>, usize>,
+}
+
+impl Tally {
+    fn add(&mut self, group: &Arc<str>, bytes: usize) {
+        self.all += bytes;
+        *self.by_group.entry(group.clone()).or_default() += bytes;
+    }
+
+    fn subtract(&mut self, group: &str, bytes: usize) {
+        self.all -= bytes;
+        match self.by_group.get_mut(group) {
+            Some(own) if *own > bytes => *own -= bytes,
+            _ => _ = self.by_group.remove(group),
+        }
+    }
 }
 
 /// Estimates a value's memory use in bytes.
@@ -99,19 +121,19 @@ fn put<T: Weight>(
     map: &mut ByGroup<T>,
     (group, topic, partition): (&Arc<str>, &Arc<str>, i32),
     value: T,
-    bytes: &mut usize,
+    bytes: &mut Tally,
 ) {
     let topics = map.entry(group.clone()).or_insert_with(|| {
-        *bytes += GROUP_OVERHEAD + group.len();
+        bytes.add(group, GROUP_OVERHEAD + group.len());
         BTreeMap::new()
     });
     let partitions = topics.entry(topic.clone()).or_insert_with(|| {
-        *bytes += TOPIC_OVERHEAD + topic.len();
+        bytes.add(group, TOPIC_OVERHEAD + topic.len());
         BTreeMap::new()
     });
-    *bytes += value.bytes();
+    bytes.add(group, value.bytes());
     if let Some(replaced) = partitions.insert(partition, value) {
-        *bytes -= replaced.bytes();
+        bytes.subtract(group, replaced.bytes());
     }
 }
 
@@ -119,19 +141,19 @@ fn put<T: Weight>(
 fn take<T: Weight>(
     map: &mut ByGroup<T>,
     (group, topic, partition): (&str, &str, i32),
-    bytes: &mut usize,
+    bytes: &mut Tally,
 ) -> Option<T> {
     let topics = map.get_mut(group)?;
     let partitions = topics.get_mut(topic)?;
     let value = partitions.remove(&partition)?;
-    *bytes -= value.bytes();
+    bytes.subtract(group, value.bytes());
     if partitions.is_empty() {
         topics.remove(topic);
-        *bytes -= TOPIC_OVERHEAD + topic.len();
+        bytes.subtract(group, TOPIC_OVERHEAD + topic.len());
     }
     if topics.is_empty() {
         map.remove(group);
-        *bytes -= GROUP_OVERHEAD + group.len();
+        bytes.subtract(group, GROUP_OVERHEAD + group.len());
     }
     Some(value)
 }
@@ -200,12 +222,17 @@ impl Offsets {
 
     /// The approximate memory use of all offsets, in bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes + self.open_bytes
+        self.bytes.all + self.open_bytes.all
+    }
+
+    /// The part of [`Offsets::bytes`] that one group takes.
+    pub fn bytes_of(&self, group: &str) -> usize {
+        [&self.bytes, &self.open_bytes].iter().filter_map(|it| it.by_group.get(group)).sum()
     }
 
     /// The part of [`Offsets::bytes`] that open transactions take.
     pub fn open_bytes(&self) -> usize {
-        self.open_bytes
+        self.open_bytes.all
     }
 
     /// Stores an offset. With a `producer_id`, the offset is pending until the transaction ends.
@@ -308,5 +335,7 @@ impl Offsets {
         }
         assert_eq!(open, self.open, "what is pending is open");
         assert_eq!(bytes, self.bytes(), "bytes are counted");
+        let by_group = self.bytes.by_group.values().chain(self.open_bytes.by_group.values());
+        assert_eq!(bytes, by_group.sum::<usize>(), "bytes are counted for each group");
     }
 }

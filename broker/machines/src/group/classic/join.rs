@@ -9,7 +9,7 @@ use ringlog_wire::api::join_group::{
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::member::protocols_bytes;
-use super::{ClassicGroup, Member, State, Turn};
+use super::{ClassicGroup, Member, State, Turn, subscription};
 use crate::coordinator::Ticket;
 use crate::group::any::Client;
 use crate::group::config::GroupConfig;
@@ -38,6 +38,12 @@ impl Joining {
         let mut seen = BTreeSet::new();
         request.protocols.retain(|protocol| seen.insert(protocol.name.clone()));
         Joining { to, client, version, request }
+    }
+
+    /// The number of topics that the preferred protocol subscribes to, if it is a consumer's.
+    pub fn topic_count(&self) -> usize {
+        let first = self.request.protocols.first();
+        first.and_then(|it| subscription::topics(&it.metadata)).map_or(0, |topics| topics.len())
     }
 
     /// The approximate memory that the new member will use, in bytes.

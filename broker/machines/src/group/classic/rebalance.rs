@@ -9,6 +9,10 @@ use super::{ClassicGroup, InitialWait, State, Turn};
 use crate::group::records;
 use crate::group::timers::Timer;
 
+/// The most memory in bytes for the names of a group's topics, which is enough for 20,000 of them.
+/// A group with more counts as subscribed to all topics, so it keeps all its offsets.
+const SUBSCRIBED_BYTES_MAX: usize = 3 << 20;
+
 impl ClassicGroup {
     /// Starts a rebalance, or completes the join phase of the current rebalance if all have joined.
     pub(super) fn rebalance_or_complete(&mut self, turn: &mut Turn) {
@@ -155,7 +159,7 @@ impl ClassicGroup {
     }
 
     /// The union of the members' subscribed topics. Returns `None` if the protocol type is not
-    /// "consumer" or a subscription cannot be parsed.
+    /// "consumer", a subscription cannot be parsed, or the names exceed [`SUBSCRIBED_BYTES_MAX`].
     pub(super) fn read_subscriptions(&self) -> Option<BTreeSet<String>> {
         if self.protocol_type.as_deref() != Some(CONSUMER) {
             return None;
@@ -164,11 +168,15 @@ impl ClassicGroup {
             return Some(BTreeSet::new());
         }
         let protocol = self.protocol_name.as_deref()?;
-        let mut all = BTreeSet::new();
+        let (mut all, mut room) = (BTreeSet::new(), SUBSCRIBED_BYTES_MAX);
         for member in self.members() {
-            all.append(&mut subscription::topics(member.metadata(protocol))?);
+            for topic in subscription::topics(member.metadata(protocol))? {
+                if all.insert(topic) {
+                    room = room.checked_sub(super::NAME_OVERHEAD + topic.len())?;
+                }
+            }
         }
-        Some(all)
+        Some(all.into_iter().map(str::to_owned).collect())
     }
 
     pub(super) fn enter(&mut self, state: State, now_ms: i64) {

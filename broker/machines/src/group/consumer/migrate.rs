@@ -234,11 +234,15 @@ fn classic_member(member: &Member) -> Option<ClassicMember> {
 
 /// The most preferred protocol among those that all members support.
 fn select_protocol(members: &[ClassicMember]) -> Option<String> {
-    let can = |member: &ClassicMember, name: &str| member.protocols.iter().any(|p| p.name == name);
+    let mut supporters: BTreeMap<&str, usize> = BTreeMap::new();
+    for member in members {
+        let names: BTreeSet<_> = member.protocols.iter().map(|it| it.name.as_str()).collect();
+        names.into_iter().for_each(|name| *supporters.entry(name).or_default() += 1);
+    }
     let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
     for member in members {
         let mut names = member.protocols.iter().map(|protocol| protocol.name.as_str());
-        let best = names.find(|name| members.iter().all(|other| can(other, name)))?;
+        let best = names.find(|name| supporters[name] == members.len())?;
         *votes.entry(best).or_default() += 1;
     }
     let most = votes.into_iter().rev().max_by_key(|(_, count)| *count);

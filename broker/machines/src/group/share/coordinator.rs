@@ -119,11 +119,11 @@ impl Groups {
         let group = self.share_group_or(&new)?;
         let (change, response) = group.stay((now, &settings), client, request)?;
         // A quarter of the memory is reserved for existing members.
-        let bytes_max = match group.members.contains_key(member) {
-            true => self.config.memory_bytes_max,
-            false => self.config.memory_bytes_for_new(),
+        let room = match group.members.contains_key(member) {
+            true => self.room(id),
+            false => self.room_for_new(id),
         };
-        self.change_share_group(id, Purpose::Subscription, change, bytes_max, out)?;
+        self.change_share_group(id, Purpose::Subscription, change, room, out)?;
         let Some(Group::Share(group)) = self.groups.get_mut(id) else {
             unreachable!("a group with a member has records")
         };
@@ -142,11 +142,11 @@ impl Groups {
         id: &str,
         purpose: Purpose,
         Change { records, growth, requests }: Change,
-        bytes_max: usize,
+        room: usize,
         out: &mut Output,
     ) -> Result<(), GroupError> {
         let base = if self.groups.contains_key(id) { 0 } else { ShareGroup::new(id).bytes() };
-        if growth > 0 && self.bytes() + base + growth.unsigned_abs() > bytes_max {
+        if growth > 0 && base + growth.unsigned_abs() > room {
             return Err(rules::no_memory());
         }
         rules::check_batch(&records, self.config.batch_bytes_max)?;
@@ -215,8 +215,8 @@ impl Groups {
         out: &mut Output,
     ) {
         let waits = change.as_ref().is_ok_and(|change| !change.requests.is_empty());
-        let bytes_max = self.config.memory_bytes_for_new();
-        let begun = change.and_then(|it| self.change_share_group(id, purpose, it, bytes_max, out));
+        let room = self.room_for_new(id);
+        let begun = change.and_then(|it| self.change_share_group(id, purpose, it, room, out));
         if begun.is_err() || !waits {
             self.answer_operator(id, purpose, begun.map(|()| StateResults::new()), out);
         }

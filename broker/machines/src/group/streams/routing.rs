@@ -89,8 +89,8 @@ impl Groups {
             topics,
             settings: topics.streams_settings(id),
             batch_bytes_max: self.config.batch_bytes_max,
-            room: self.config.memory_bytes_max.saturating_sub(self.bytes()),
-            room_for_new: self.config.memory_bytes_for_new().saturating_sub(self.bytes()),
+            room: self.room(id),
+            room_for_new: self.room_for_new(id),
         }
     }
 

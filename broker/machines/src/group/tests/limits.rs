@@ -69,7 +69,7 @@ fn ids_given_out_ahead_are_counted() {
 
 #[test]
 fn members_do_not_grow_without_end() {
-    let mut bench = Bench::with(small());
+    let mut bench = Bench::with(GroupConfig { memory_bytes_max: 3 << 19, ..small() });
     let members = bench.stable(2);
     let large = |bytes: usize| {
         asks(&members[0].member_id).with(|request| request.protocols[0].metadata = vec![0; bytes])
@@ -88,6 +88,21 @@ fn members_do_not_grow_without_end() {
     assert_eq!(bench.synced(part).error_code, ErrorCode::UnknownServerError, "no batch holds it");
     assert_eq!(bench.synced(waiting).error_code, ErrorCode::UnknownServerError);
     assert!(bench.groups.bytes() <= bench.groups.config.memory_bytes_max);
+}
+
+#[test]
+fn the_metadata_of_known_offsets_does_not_grow_without_end() {
+    let mut bench = Bench::with(GroupConfig { memory_bytes_max: 20_000, ..small() });
+    let mut commit = |group: usize, bytes: usize| {
+        let mut request = commits("a", &[(0, 7)]);
+        request.group_id = group.to_string();
+        request.topics[0].partitions[0].committed_metadata = Some("m".repeat(bytes));
+        bench.commit(8, request)[0].1
+    };
+    assert!((0..6).all(|group| commit(group, 0).is_none()));
+    let errors: Vec<_> = (0..6).map(|group| commit(group, 4_000)).collect();
+    assert_eq!((errors[0], errors[5]), (ErrorCode::None, ErrorCode::CoordinatorNotAvailable));
+    assert!(commit(0, 4_000).is_none() && commit(5, 50).is_none());
 }
 
 #[test]

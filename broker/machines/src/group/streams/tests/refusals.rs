@@ -76,7 +76,7 @@ fn a_full_group_takes_only_its_own_members_back() {
 #[test]
 fn tasks_that_do_not_fit_into_the_memory_or_a_batch_wait_while_the_member_stays() {
     for (memory_bytes_max, batch_bytes_max, limit) in
-        [(1 << 20, 1 << 20, "memory limit"), (32 << 20, 100_000, "batch size")]
+        [((8 << 20) / 5, 1 << 20, "memory limit"), (32 << 20, 100_000, "batch size")]
     {
         let mut bench =
             Bench::with(GroupConfig { memory_bytes_max, batch_bytes_max, ..Default::default() });
