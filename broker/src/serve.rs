@@ -182,6 +182,7 @@ impl Starting {
             volume,
             growth,
             connections,
+            slow_checks: Default::default(),
             short_shards: Default::default(),
             cleaning_shards: Default::default(),
             volume_load: Default::default(),

@@ -494,10 +494,10 @@ fn the_controller_is_not_asked_for_more_than_can_be_meant() {
 fn a_long_name_is_not_repeated_for_each_partition() {
     let broker = Broker::start();
     let mut client = broker.client();
-    let indexes: Vec<i32> = (0..100_000).collect();
+    let indexes: Vec<i32> = (0..250).collect();
     let name = "x".repeat(32_000);
     let told = elect(&mut client, 2, 0, Some(&[(&name, &indexes)]));
-    assert!(told.len() < 64 << 20);
+    assert!(told.len() < 128 << 10);
 }
 
 fn finalized(client: &mut Client) -> Vec<(String, i16)> {

@@ -396,9 +396,7 @@ fn a_group_named_a_thousand_times_has_a_bounded_answer() {
             full
         };
         assert_eq!(ask(10), 10);
-        // Each copy takes 800,000 bytes, and the response is limited to 64 MiB.
-        let full = ask(1_000);
-        assert!((70..=90).contains(&full), "{full}");
+        assert_eq!(ask(1_000), 10, "each copy takes 800,000 bytes");
         assert_eq!(ask(10), 10);
     }
 }

@@ -9,7 +9,8 @@
 //! Invariants: a [`Reader`] never reads beyond its input. Before a count is used, it is compared
 //! with the remaining bytes, because an element takes at least 1 byte. Decoding an owned message
 //! may allocate at most [`ALLOWANCE_MULTIPLE`] times the input's length, and each allocation is
-//! charged to this allowance first.
+//! charged to this allowance first. A reader of a request also has a [limit](Reader::limited) that
+//! does not grow with the input.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -21,6 +22,11 @@ use crate::uuid::Uuid;
 pub const ALLOWANCE_MULTIPLE: usize = 16;
 /// The bytes that decoding may always allocate, however short the input is.
 pub const ALLOWANCE_BYTES_MIN: usize = 16 * 1024;
+/// The most array elements and tagged fields in a client's request. That is enough for 100,000
+/// partitions of 50,000 topics.
+pub const REQUEST_ELEMENTS_MAX: usize = 150_000;
+/// The weight of an element: about the bytes of memory that it takes until it is answered.
+pub const ELEMENT_WEIGHT: usize = 256;
 /// The maximum length of a string in bytes, which is the range of the classic i16 length. Kafka
 /// applies the same limit to compact strings.
 pub const STRING_BYTES_MAX: usize = i16::MAX as usize;
@@ -45,6 +51,8 @@ pub enum DecodeError {
     },
     /// The message would take more memory than its length allows.
     Allowance,
+    /// The message exceeds the limit of [`Reader::limited`].
+    TooHeavy,
     /// A varint longer than its type.
     Varint,
     /// A string that is not UTF-8.
@@ -73,6 +81,7 @@ impl fmt::Display for DecodeError {
                 write!(f, "{count} elements do not fit the remaining {remaining} bytes")
             }
             DecodeError::Allowance => write!(f, "the message has too many elements for its size"),
+            DecodeError::TooHeavy => write!(f, "the message has more elements than are allowed"),
             DecodeError::Varint => write!(f, "a varint is longer than its type"),
             DecodeError::NotUtf8 => write!(f, "a string is not UTF-8"),
             DecodeError::Null => write!(f, "a field is null, which this version does not allow"),
@@ -99,6 +108,11 @@ pub type Result<T> = std::result::Result<T, DecodeError>;
 pub struct Reader<'a> {
     rest: &'a [u8],
     allowance: usize,
+    /// The weight that further elements may have together.
+    weight_left: usize,
+    /// The bytes of the strings that were decoded in the structs around the present position.
+    /// `None` if they add no weight.
+    pub(crate) name_bytes: Option<u32>,
 }
 
 macro_rules! fixed {
@@ -119,7 +133,37 @@ impl<'a> Reader<'a> {
     /// Reads from the start of `bytes`.
     pub fn new(bytes: &'a [u8]) -> Reader<'a> {
         let allowance = bytes.len().saturating_mul(ALLOWANCE_MULTIPLE).max(ALLOWANCE_BYTES_MIN);
-        Reader { rest: bytes, allowance }
+        Reader { rest: bytes, allowance, weight_left: usize::MAX, name_bytes: None }
+    }
+
+    /// Like [`Reader::new`], for a message with at most `elements_max` array elements and tagged
+    /// fields. Decoding may allocate at most 2/3 of their weight.
+    #[inline]
+    pub fn limited(bytes: &'a [u8], elements_max: usize) -> Reader<'a> {
+        let (input, weight_left) = (Reader::new(bytes), elements_max * ELEMENT_WEIGHT);
+        Reader { allowance: input.allowance.min(weight_left / 3 * 2), weight_left, ..input }
+    }
+
+    /// Lets each element weigh at least as much as the strings before it in the structs around it.
+    /// A handler may copy or hash a topic's name, for example, once for each of its partitions.
+    pub fn weigh_names(&mut self) {
+        self.name_bytes = Some(0);
+    }
+
+    /// The weight that further elements may have together.
+    pub fn weight_left(&self) -> usize {
+        self.weight_left
+    }
+
+    /// Counts `count` elements against the limit. Call it before reading them.
+    #[inline]
+    pub fn weigh(&mut self, count: usize) -> Result<()> {
+        // A group id and a topic's name fit into 512 bytes. Further bytes count 4 times.
+        let names = self.name_bytes.unwrap_or(0) as usize;
+        let each = ELEMENT_WEIGHT.max(names + 3 * names.saturating_sub(512));
+        let left = self.weight_left.checked_sub(count.saturating_mul(each));
+        self.weight_left = left.ok_or(DecodeError::TooHeavy)?;
+        Ok(())
     }
 
     /// The bytes that have not been read yet.
@@ -321,18 +365,19 @@ impl<'a> Reader<'a> {
     ) -> Result<()> {
         let mut tag_last = None;
         for _ in 0..count {
+            self.weigh(1)?;
             let tag = self.uvarint()?;
             if tag_last.is_some_and(|last| tag <= last) {
                 return Err(DecodeError::Tag(tag));
             }
             tag_last = Some(tag);
             let size = self.uvarint()? as usize;
-            let mut field = Reader { rest: self.take(size)?, allowance: self.allowance };
+            let mut field = Reader { rest: self.take(size)?, ..*self };
             let known = each(tag, &mut field)?;
             if known && field.remaining() != 0 {
                 return Err(DecodeError::Tag(tag));
             }
-            self.allowance = field.allowance;
+            (self.allowance, self.weight_left) = (field.allowance, field.weight_left);
         }
         Ok(())
     }

@@ -11,7 +11,7 @@
 //! Invariant: as in Kafka, a newer version is read as the last known version, because versions only
 //! add fields.
 
-use crate::codec::{DecodeError, Reader, Result, Writer};
+use crate::codec::{DecodeError, REQUEST_ELEMENTS_MAX, Reader, Result, Writer};
 use crate::message::{Message, messages};
 
 /// The protocol type of classic groups whose members are consumers.
@@ -64,7 +64,7 @@ fn version(input: &mut Reader<'_>) -> Result<i16> {
 }
 
 fn read<M: Message>(bytes: &[u8]) -> Result<M> {
-    let mut input = Reader::new(bytes);
+    let mut input = Reader::limited(bytes, REQUEST_ELEMENTS_MAX);
     let version = version(&mut input)?;
     M::read_from(version, &mut input)
 }

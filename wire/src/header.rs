@@ -11,7 +11,7 @@
 //! before it knows the broker's versions. The first 8 bytes can be read without knowing the API.
 
 use crate::api::{self, Api};
-use crate::codec::{Reader, Result, Writer};
+use crate::codec::{REQUEST_ELEMENTS_MAX, Reader, Result, Writer};
 use crate::frame;
 
 /// What every request starts with, whatever its API and version.
@@ -55,7 +55,7 @@ impl<'a> RequestHeader<'a> {
     /// version.
     #[inline]
     pub fn parse(api: &Api, bytes: &'a [u8]) -> Result<(RequestHeader<'a>, &'a [u8])> {
-        let mut input = Reader::new(bytes);
+        let mut input = Reader::limited(bytes, REQUEST_ELEMENTS_MAX);
         let (key, version) = (input.i16()?, input.i16()?);
         let header = RequestHeader {
             key,

@@ -174,6 +174,7 @@ impl Nullable for String {
     fn decode_or_null(form: Form, input: &mut Reader<'_>) -> Result<Option<Self>> {
         let Some(text) = input.any_string_or_null(form.flexible)? else { return Ok(None) };
         input.charge(text.len(), 1)?;
+        input.name_bytes = input.name_bytes.map(|bytes| bytes + text.len() as u32);
         Ok(Some(text.into_owned()))
     }
 }
@@ -229,10 +230,13 @@ impl<T: Wire> Nullable for Vec<T> {
     }
     fn decode_or_null(form: Form, input: &mut Reader<'_>) -> Result<Option<Self>> {
         let Some(count) = input.count_or_null(form.flexible)? else { return Ok(None) };
+        // Single bytes, such as the acknowledgements of records, get no answers of their own.
+        input.weigh(if size_of::<T>() == 1 { count / 8 } else { count })?;
         input.charge(count, size_of::<T>())?;
-        let mut elements = Vec::with_capacity(count);
+        let (mut elements, name_bytes) = (Vec::with_capacity(count), input.name_bytes);
         for _ in 0..count {
             elements.push(T::decode(Form { nullable: false, ..form }, input)?);
+            input.name_bytes = name_bytes;
         }
         Ok(Some(elements))
     }

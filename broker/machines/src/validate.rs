@@ -26,6 +26,9 @@ const NO_TIMESTAMP: i64 = -1;
 /// The byte positions of a batch's length and magic, which are the same in every message format.
 const LENGTH_AT: usize = 8;
 const MAGIC_AT: usize = 16;
+/// The byte and the bits of a batch's attributes that name its codec.
+const CODEC_AT: usize = 22;
+const CODEC_BITS: u8 = 7;
 /// The smallest valid length field of a batch in any message format, in bytes.
 const LENGTH_MIN_ANY: usize = 14;
 const _: () = assert!(LENGTH_AT + size_of::<i32>() == OVERHEAD_BYTES);
@@ -41,6 +44,13 @@ pub struct ProduceError {
     pub why: &'static str,
     /// The records that caused the refusal, at most [`RECORD_PROBLEMS_MAX`].
     pub records: Vec<RecordProblem>,
+}
+
+impl ProduceError {
+    /// Whether the records decompress to more than [`Codecs::allow`] has allowed.
+    pub fn is_over_allowance(&self) -> bool {
+        *self == refuse(BatchError::Inflated { bytes_max: 0 })
+    }
 }
 
 /// A record that caused its batch to be refused.
@@ -98,6 +108,33 @@ pub fn check<'a>(
             let max_timestamp = compressed(&batch, context, codecs)?;
             Ok(stamped(batch, context, max_timestamp))
         }
+    }
+}
+
+/// The batch in `stored`, which [`check`] has returned earlier, with the present time if its topic
+/// has LogAppendTime.
+pub fn checked_earlier<'a>(stored: &'a [u8], context: BatchContext<'_>) -> Batch<'a> {
+    let (batch, _) = Batch::parse(stored).expect("the batch was checked");
+    let max_timestamp = batch.header().max_timestamp;
+    stamped(batch, context, max_timestamp)
+}
+
+/// About how many times longer [`check`] can take for each decompressed byte of `records` than the
+/// decompression alone. Returns `None` if the check needs no codec.
+#[inline]
+pub fn effort(records: &[u8], rules: &TopicRules) -> Option<u64> {
+    let is_compressed = records.get(CODEC_AT)? & CODEC_BITS != 0;
+    let from = || BatchHeader::parse(records).and_then(|it| it.compression());
+    match rules.recompress {
+        Recompress::To(to, level) if from() != Ok(to) => Some(match (to, level) {
+            (Compression::Zstd, ..=3) => 4,
+            (Compression::Zstd, ..=8) | (Compression::Gzip, ..=6) => 16,
+            (Compression::Gzip, _) => 256,
+            // These levels take milliseconds to prepare their tables, however small the batch is.
+            (Compression::Zstd, _) => u32::MAX.into(),
+            _ => 2,
+        }),
+        _ => (is_compressed && rules.validation == Validation::Records).then_some(1),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Helpers shared by the APIs that a coordinator answers.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use ringlog_machines::access::Operation;
 use ringlog_machines::coordinator::{Answer, CoordinatorRequest, Kind, Ticket};
@@ -14,6 +14,9 @@ use super::{Outcome, Request, View};
 
 /// The most group ids or transactional ids in one request.
 pub const IDS_MAX: usize = 10_000;
+/// How often one request may name an id whose answer can be large. Further mentions get
+/// UNKNOWN_SERVER_ERROR, so that a small group cannot fill a large response.
+const MENTIONS_MAX: usize = 10;
 /// The estimated bytes of memory that an offset commit holds per byte of its request, until it is
 /// answered. The request is kept twice (for the coordinator and for an error response), and a
 /// decoded partition is larger than its wire form.
@@ -57,7 +60,13 @@ impl Request<'_> {
         weight: Weight,
         respond: impl FnOnce(&View<'_>, CoordinatorAnswers) -> R + 'static,
     ) -> Outcome {
-        let partition = |id: &str| view.coordinator_of(operation, kind, id);
+        let mut mentions = HashMap::<String, usize>::new();
+        let mut partition = |id: &str| {
+            let of = view.coordinator_of(operation, kind, id)?;
+            let is_excess = weight == Weight::LargeAnswers
+                && *mentions.entry(id.into()).and_modify(|it| *it += 1).or_insert(1) > MENTIONS_MAX;
+            if is_excess { Err(ErrorCode::UnknownServerError) } else { Ok(of) }
+        };
         let subrequests = subrequests
             .into_iter()
             .map(|(id, subrequest)| (partition(id.as_ref()), subrequest))

@@ -3,7 +3,7 @@
 //! Any shard answers, from its image and the configuration. Broker loggers are those of
 //! [`crate::loggers`]. There are no client metrics subscriptions, so these have no settings.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use ringlog_machines::access::Operation::DescribeConfigs;
 use ringlog_machines::controller::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
@@ -17,15 +17,16 @@ use ringlog_wire::api::describe_configs::{
 };
 use ringlog_wire::codec::Writer;
 use ringlog_wire::error::ErrorCode;
-use ringlog_wire::message::{Form, Message, Wire};
+use ringlog_wire::message::{Form, Wire};
 
 use super::guard::message_of;
-use super::{ELEMENTS_MAX, Outcome, Reply, Request, View, World, screens, topology};
+use super::{ELEMENTS_MAX, Outcome, Reply, ReplyTo, Request, View, World, screens, topology};
 
-/// The largest response, in bytes. A small request can ask for a lot, and the shard does nothing
-/// else while it builds the response. A topic takes 2.2 KB with synonyms, and 4.8 KB with
-/// documentation too.
+/// The largest response, in bytes. A small request can ask for a lot. A topic takes 2.2 KB with
+/// synonyms, and 4.8 KB with documentation too.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
+/// The resources that are described in one turn of the shard, which takes a few milliseconds.
+const RESOURCES_PER_TURN: usize = 128;
 /// `ConfigSource` of a broker logger's level.
 const SOURCE_LOGGER: i8 = 6;
 
@@ -39,40 +40,58 @@ pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
         Ok(body) => body,
         Err(error) => return Outcome::malformed(request.api, error),
     };
-    let version = request.version;
-    let flexible = version >= DescribeConfigsRequest::FLEXIBLE_FROM;
-    let form = Form { version, flexible, nullable: false };
     if body.resources.len() > ELEMENTS_MAX {
         return Outcome::too_many_elements(request.api);
     }
     // Describe a duplicate resource only once, as Metadata does with topics.
     let mut seen = HashSet::new();
-    let asked = body.resources.iter().filter(|resource| {
+    let asked = body.resources.iter().enumerate().filter(|(_, resource)| {
         seen.insert((resource.resource_type, &resource.resource_name, &resource.configuration_keys))
     });
-    let asked: Vec<&DescribeConfigsResource> = asked.collect();
-    let mut statics = None;
-    let (mut encoded, mut errors) = (Vec::new(), Vec::new());
-    // Encode one resource at a time, so that an oversized response is noticed early.
+    let asked: VecDeque<usize> = asked.map(|(at, _)| at).collect();
+    let mut encoded = Vec::new();
     encoded.put_i32(0);
-    encoded.put_count(flexible, Some(asked.len()));
-    for resource in &asked {
-        let told = describe(view, &body, resource, &mut statics);
+    encoded.put_count(request.api.is_flexible(request.version), Some(asked.len()));
+    step(view, Progress { to: request.reply_to(), body, asked, encoded, errors: Vec::new() })
+}
+
+/// A response that is being built.
+struct Progress {
+    to: ReplyTo,
+    body: DescribeConfigsRequest,
+    /// The positions of the resources that are not described yet.
+    asked: VecDeque<usize>,
+    encoded: Vec<u8>,
+    errors: Vec<ErrorCode>,
+}
+
+/// Describes as many resources as fit into one turn.
+fn step(view: &View<'_>, mut progress: Progress) -> Outcome {
+    let Progress { to, ref body, ref mut asked, ref mut encoded, ref mut errors } = progress;
+    let flexible = to.api.is_flexible(to.version);
+    let form = Form { version: to.version, flexible, nullable: false };
+    let mut statics = None;
+    for at in asked.drain(..asked.len().min(RESOURCES_PER_TURN)) {
+        let told = describe(view, body, &body.resources[at], &mut statics);
         told.visit_errors(&mut |code| errors.push(code));
-        Wire::encode(&told, form, &mut encoded);
+        Wire::encode(&told, form, encoded);
         if encoded.len() > ANSWER_BYTES_MAX {
-            let count = asked.len();
+            let count = body.resources.len();
             return Outcome::Close(format!(
                 "DescribeConfigs of {count} resources: the answer is larger than {} MiB",
                 ANSWER_BYTES_MAX >> 20
             ));
         }
     }
+    if !asked.is_empty() {
+        let next = view.later_for(to.api, step);
+        return Outcome::Continue(Box::new(move |world| next(world, progress)));
+    }
     if flexible {
         encoded.put_uvarint(0);
     }
-    let bytes = request.reply_to().frame(|out| out.extend_from_slice(&encoded));
-    Outcome::Reply(Reply { errors, ..Reply::from(bytes) })
+    let bytes = to.frame(|out| out.extend_from_slice(encoded));
+    Outcome::Reply(Reply { errors: progress.errors, ..Reply::from(bytes) })
 }
 
 fn describe(

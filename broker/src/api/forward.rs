@@ -31,7 +31,7 @@ const WAIT_MIN: Duration = Duration::from_secs(5);
 /// (`request.timeout.ms`).
 const WAIT_MAX: Duration = Duration::from_secs(25);
 
-/// The largest request that is forwarded. With its envelope it fits into what a controller buffers.
+/// The largest request that a controller receives in an envelope. [`super::cost`] has lower limits.
 pub const REQUEST_BYTES_MAX: usize = 15 << 20;
 
 /// The version in which a broker asks for topics on behalf of a client. Every KRaft controller
@@ -251,9 +251,6 @@ pub fn refusal(request: &Request<'_>, code: ErrorCode, text: &str) -> Result<Rep
 
 fn decode(request: &Request<'_>) -> Result<Forwardable, String> {
     let name = request.api.name;
-    if request.body.len() > REQUEST_BYTES_MAX {
-        return Err(format!("{name} request has more than {REQUEST_BYTES_MAX} bytes"));
-    }
     match Forwardable::decode(request.api, request.version, request.body) {
         Ok(it) if it.elements > ELEMENTS_MAX => {
             Err(format!("{name} request has more than {ELEMENTS_MAX} elements"))

@@ -104,12 +104,12 @@ fn to_create(
     if !allowed {
         return Default::default();
     }
-    let mut missing: Vec<String> = body
+    let mut missing: Vec<&str> = body
         .topics
         .iter()
         .flatten()
         .filter(|topic| topic.topic_id.is_zero())
-        .filter_map(|topic| topic.name.clone())
+        .filter_map(|topic| topic.name.as_deref())
         .filter(|name| view.is_missing(name))
         .collect();
     missing.sort_unstable();
@@ -118,12 +118,12 @@ fn to_create(
     missing.retain(|name| match view.guard.check_topic_or_cluster(Create, name) {
         Ok(()) => names::check_topic_name(name).is_ok(),
         Err(code) => {
-            refused.insert(name.clone(), code);
+            refused.insert(name.to_string(), code);
             false
         }
     });
     missing.truncate(CREATED_PER_REQUEST_MAX);
-    (missing, refused)
+    (missing.into_iter().map(String::from).collect(), refused)
 }
 
 /// The error codes of the topics that the controller will never create. A lack of brokers is not
@@ -160,7 +160,11 @@ fn answer(
         (Some(topics), false) => {
             // List each topic only once, so that a small request cannot cause a huge response.
             let mut seen = HashSet::new();
-            let fresh = topics.iter().filter(|asked| seen.insert((&asked.name, asked.topic_id)));
+            let fresh = topics.iter().filter(|asked| {
+                // The name beside an id is ignored.
+                let name = asked.name.as_ref().filter(|_| asked.topic_id.is_zero());
+                seen.insert((name, asked.topic_id))
+            });
             fresh.map(|asked| one(view, to, asked, refused)).collect()
         }
         _ => view.topics_from("").map(|topic| describe(to, topic)).collect(),

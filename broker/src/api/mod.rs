@@ -9,7 +9,8 @@
 //! depends on what the request names, the handler gets a [`View`] instead.
 //!
 //! To add an API: describe its messages in `wire/src/api` and list it in `wire/src/api.rs`, write a
-//! file here (`heartbeat.rs` and `describe_cluster.rs` are small), and add a row to [`table`].
+//! file here (`heartbeat.rs` and `describe_cluster.rs` are small), and add a row to [`table`] and a
+//! line to [`cost`].
 
 pub mod acls;
 pub mod add_offsets_to_txn;
@@ -25,6 +26,7 @@ pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
 pub mod controller;
 pub mod coordinators;
+pub mod cost;
 pub mod delegation_tokens;
 pub mod delete_groups;
 pub mod delete_records;

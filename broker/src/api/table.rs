@@ -12,6 +12,7 @@ use ringlog_wire::link;
 use self::Forwarding::{AfterChecks, Always, Never};
 use self::Handler::{Fetch, Plain, Produce, Share, Stateless, Viewing};
 use super::controller::{self, Call, Handled};
+use super::cost::Limit;
 use super::right::Refuse;
 use super::right::Right::{self, Nothing, Screened, Viewed};
 use super::share_state::{self, StateApi};
@@ -101,6 +102,8 @@ pub struct Row {
     pub right: Right,
     /// What a client needs on the controller listener.
     pub controller_right: Right,
+    /// What a request may cost.
+    pub limit: Limit,
     /// The code that handles it on a broker.
     handler: Option<Handler>,
     /// The code that handles it on the controller listener.
@@ -147,7 +150,7 @@ const fn only_controllers(
     right: Right,
     handle: fn(&mut Call<'_>, &Request<'_>) -> Handled,
 ) -> Row {
-    unserved(api, right).and_controllers(handle)
+    Row { limit: Limit::for_nodes(api), ..unserved(api, right).and_controllers(handle) }
 }
 
 const fn unserved(api: &'static Api, right: Right) -> Row {
@@ -155,6 +158,7 @@ const fn unserved(api: &'static Api, right: Right) -> Row {
         api,
         right,
         controller_right: right,
+        limit: Limit::of(api),
         handler: None,
         controller: None,
         forwarding: Never,
@@ -197,6 +201,10 @@ impl Row {
         Row { forwarding: AfterChecks, ..self }
     }
 
+    const fn large_request(self) -> Row {
+        Row { limit: self.limit.twice_the_bytes(), ..self }
+    }
+
     const fn large_reply(self) -> Row {
         Row { has_large_reply: true, ..self }
     }
@@ -215,6 +223,12 @@ impl Row {
     #[inline]
     pub fn is_link(&self) -> bool {
         matches!(self.handler, Some(Handler::Link))
+    }
+
+    /// Whether a request reads records, and so may wait for them.
+    #[inline]
+    pub fn reads_records(&self) -> bool {
+        matches!(self.handler, Some(Fetch | Share))
     }
 
     /// Whether a request has to wait until the shard has memory for its records. All other requests
@@ -238,7 +252,7 @@ pub static TABLE: &[Row] = &[
     row(&wire::list_offsets::API, Viewed("Describe on the topic"), Viewing(list_offsets::handle)),
     row(&wire::metadata::API,
         Viewed("Describe on the topic; to create it, also Create on it or on the cluster"),
-        Viewing(metadata::handle)).large_reply(),
+        Viewing(metadata::handle)).large_request().large_reply(),
     row(&wire::offset_commit::API, Viewed("Read on the group and on the topic"),
         Viewing(offset_commit::handle)),
     row(&wire::offset_fetch::API, Viewed("Describe on the group and on the topic"),
@@ -249,7 +263,8 @@ pub static TABLE: &[Row] = &[
         .large_reply(),
     row(&wire::heartbeat::API, Viewed("Read on the group"), Viewing(heartbeat::handle)),
     row(&wire::leave_group::API, Viewed("Read on the group"), Viewing(leave_group::handle)),
-    row(&wire::sync_group::API, Viewed("Read on the group"), Viewing(sync_group::handle)),
+    row(&wire::sync_group::API, Viewed("Read on the group"), Viewing(sync_group::handle))
+        .large_request(),
     row(&wire::describe_groups::API, Viewed("Describe on the group"),
         Viewing(describe_groups::handle)).large_reply(),
     row(&wire::list_groups::API, Viewed("Describe on the group or on the cluster"),
@@ -289,7 +304,7 @@ pub static TABLE: &[Row] = &[
         .and_controllers(acls::delete).forwarded_after_checks().large_reply(),
     row(&wire::describe_configs::API,
         Viewed("DescribeConfigs on the topic, the group or the cluster"),
-        Viewing(describe_configs::handle)),
+        Viewing(describe_configs::handle)).large_reply(),
     row(&wire::alter_configs::API, Screened("AlterConfigs on the topic, the group or the cluster",
         screens::replace_configs), Plain(alter_configs::replace))
         .and_controllers(controller::replace_configs).forwarded_after_checks(),
@@ -346,7 +361,8 @@ pub static TABLE: &[Row] = &[
     forwarded(&wire::update_features::API, cluster(&[Alter], denied::forwarded),
         controller::update_features),
     Row { controller: Some(ControllerHandler::Envelope),
-        ..unserved(&wire::envelope::API, cluster(&[ClusterAction], denied::envelope)) },
+        ..unserved(&wire::envelope::API, cluster(&[ClusterAction], denied::envelope)) }
+        .large_request(),
     only_controllers(&wire::fetch_snapshot::API, cluster(&[ClusterAction], denied::fetch_snapshot),
         controller::fetch_snapshot),
     row(&wire::describe_cluster::API, Nothing, Plain(describe_cluster::handle))

@@ -12,6 +12,7 @@ use ringlog_machines::coordinator::Kind;
 use ringlog_machines::metadata::TopicImage;
 use ringlog_machines::metadata::features::GROUP_VERSION;
 use ringlog_machines::partition::{Role, TopicPartition};
+use ringlog_wire::api::Api;
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::records::DelegationTokenRecord;
 use ringlog_wire::{ErrorCode, Uuid};
@@ -212,7 +213,16 @@ impl<'a> View<'a> {
         request: &Request<'_>,
         respond: F,
     ) -> impl FnOnce(&World, A) -> R + use<A, R, F> {
-        let (api, subject) = (request.api, self.guard.subject());
+        self.later_for(request.api, respond)
+    }
+
+    /// Like [`View::later`], when the request to `api` is no longer at hand.
+    pub fn later_for<A, R, F: FnOnce(&View<'_>, A) -> R>(
+        &self,
+        api: &'static Api,
+        respond: F,
+    ) -> impl FnOnce(&World, A) -> R + use<A, R, F> {
+        let subject = self.guard.subject();
         move |world, answers| {
             let nobody = ringlog_machines::access::Principal::ANONYMOUS;
             let guard = match &subject {

@@ -207,7 +207,12 @@ impl Requests {
 
 /// Like [`run`], but only as far as the client's rights go.
 fn run_if_allowed(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, String> {
-    let right = row_of(request.api.key).expect("the request's header was checked").controller_right;
+    let row = row_of(request.api.key).expect("the request's header was checked");
+    if row.forwarding != Forwarding::Never && call.policy.authorizer.is_some() {
+        // The check of the rights decodes such a request.
+        row.limit.check(request)?;
+    }
+    let right = row.controller_right;
     let is_ordinary = |it: &Arc<Authorizer>| !it.is_super_user(request.principal);
     if !call.node.is_loaded()
         && !matches!(right, Right::Nothing)
@@ -240,6 +245,7 @@ fn run_if_allowed(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, 
 fn run(call: &mut Call<'_>, request: &Request<'_>) -> Result<Answer, String> {
     let malformed = |error| format!("malformed {} request: {error}", request.api.name);
     let row = row_of(request.api.key).expect("the request's header was checked");
+    row.limit.check(request)?;
     if row.forwarding != Forwarding::Never {
         forward::check_size(request)?;
     } else if *request.api == fetch::API && request.body.len() > FETCH_BYTES_MAX {

@@ -322,6 +322,15 @@ impl From<ShareMessage> for Message {
     }
 }
 
+/// A helper thread's verdict on the first waiting batch of a partition.
+pub struct CheckedBatch {
+    pub of: TopicPartition,
+    /// The batch as it must be stored.
+    pub stored: Result<Vec<u8>, ProduceError>,
+    /// The bytes that were decompressed.
+    pub inflated: u64,
+}
+
 /// The result of a job on a helper thread.
 pub enum Completion {
     /// A file operation of a log has ended. If it created a segment, the result is the open file.
@@ -332,6 +341,8 @@ pub enum Completion {
     Background { ticket: Ticket, bytes: u64, result: Box<Completion> },
     /// The check of the request under this key has ended, and it may be forwarded if that passed.
     Checked(Key, Wrapped, Result<(), String>),
+    /// A produced batch has been checked.
+    BatchChecked(CheckedBatch),
     /// A step of a read from the disk.
     Read(ColdRead, BlockingRead),
     /// An index of aborted transactions was read for the log in `slot`. `entry_ref` is (fetch,

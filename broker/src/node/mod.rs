@@ -275,6 +275,7 @@ impl Service for NodeShard {
     fn turn_end(&mut self, core: &mut ShardCore) {
         self.run(core, |cx, clients, parts| {
             clients.end_failed_logins(cx);
+            parts.continue_requests(cx);
             clients.rotate(cx, parts);
             parts.coordinators.load_opened(cx);
             parts.producers.step(cx);
@@ -288,6 +289,7 @@ impl Service for NodeShard {
             clients.send_replies(cx);
             // The commit may have freed memory and descriptors that others wait for.
             parts.disk.writer.open_waiting_segments(cx);
+            parts.produces.renew_turn(cx);
             parts.produces.resume_backlog(cx);
             clients.resume_stalled(cx, parts);
             clients.resume_inputs(cx, parts);

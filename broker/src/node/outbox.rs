@@ -6,7 +6,8 @@ use std::collections::VecDeque;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, ShardId};
 
-use crate::api::Reply;
+use crate::api::outcome::Step;
+use crate::api::{Reply, ReplyTo};
 use crate::node::event::Event;
 use crate::node::message::{Message, ShardCore};
 
@@ -22,6 +23,12 @@ pub enum ToClient {
     Close(String),
 }
 
+/// A request whose handler goes on in a later turn.
+pub struct Unfinished {
+    pub to: ReplyTo,
+    pub step: Step,
+}
+
 /// The outgoing queues of one shard.
 pub struct Outbox {
     /// For this shard's connections.
@@ -30,6 +37,8 @@ pub struct Outbox {
     pub events: VecDeque<Event>,
     /// Messages of this shard to itself, delivered at the end of the turn.
     pub local: VecDeque<Message>,
+    /// Only the first of these requests advances, so that only one large response is being built.
+    pub unfinished: VecDeque<Unfinished>,
     /// Messages that found their lane of the bus full, by shard.
     overflow: Vec<VecDeque<Message>>,
 }
@@ -41,6 +50,7 @@ impl Outbox {
             to_clients: VecDeque::new(),
             events: VecDeque::new(),
             local: VecDeque::new(),
+            unfinished: VecDeque::new(),
             overflow: (0..shards).map(|_| VecDeque::new()).collect(),
         }
     }

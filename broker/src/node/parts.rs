@@ -46,6 +46,7 @@ use crate::node::logs::producers::ProducerUpkeep;
 use crate::node::logs::pulse::Pulse;
 use crate::node::logs::retention::RetentionChecks;
 use crate::node::message::{Answered, Completion, CoordinatorCaller, LinkMessage, Message};
+use crate::node::outbox::Unfinished;
 use crate::node::peers::Peers;
 use crate::node::publish::Publisher;
 use crate::node::replication::{Replication, repair, upkeep};
@@ -53,6 +54,9 @@ use crate::node::shares::Shares;
 use crate::node::tier::{TierParts, downloads};
 use crate::offline::Cause;
 use crate::planted::Bug;
+
+/// The most requests of a shard whose handlers wait for a later turn.
+const UNFINISHED_MAX: usize = 16;
 
 /// The components that use the disk for all others.
 #[derive(Default)]
@@ -141,6 +145,10 @@ impl Parts {
         match outcome {
             Outcome::Reply(reply) => cx.reply(to, reply),
             Outcome::Close(why) => cx.close(to.conn, why),
+            Outcome::Continue(_) if cx.outbox.unfinished.len() >= UNFINISHED_MAX => {
+                cx.close(to.conn, "too many long requests wait for their turn".into())
+            }
+            Outcome::Continue(step) => cx.outbox.unfinished.push_back(Unfinished { to, step }),
             Outcome::CallCoordinators(call) => self.coordinator_calls.begin(cx, to, call),
             Outcome::CallPartitions(call) => {
                 self.partition_calls.begin(cx, &mut self.coordinators, to, call)
@@ -165,6 +173,16 @@ impl Parts {
             Outcome::TakeProducerId(respond) => {
                 self.coordinators.producer_ids.serve(cx, (to, respond))
             }
+        }
+    }
+
+    /// Runs one step of the oldest unfinished handler, and one of a long call to coordinators.
+    pub fn continue_requests(&mut self, cx: &mut Context<'_>) {
+        self.coordinator_calls.resume(cx);
+        let Some(Unfinished { to, step }) = cx.outbox.unfinished.pop_front() else { return };
+        match step(cx.world) {
+            Outcome::Continue(step) => cx.outbox.unfinished.push_front(Unfinished { to, step }),
+            outcome => self.carry_out(cx, to, outcome),
         }
     }
 
@@ -383,6 +401,7 @@ impl Parts {
                     Message::Forwarded(key, wrapped.envelope.into(), Err(Failure::Invalid(why)));
                 self.message(cx, cx.world.shard, failed);
             }
+            Completion::BatchChecked(checked) => self.produces.batch_checked(cx, checked),
             Completion::Flushed(result) => {
                 cx.shared.volume_load.leave(Some(Class::Flush));
                 self.completed(cx, *result);
@@ -583,6 +602,8 @@ impl Parts {
     /// When [`Parts::timer`] or [`Parts::commit`] has something to do.
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
         let requests = [
+            cx.outbox.unfinished.front().map(|_| cx.core.now()),
+            self.coordinator_calls.has_paused().then(|| cx.core.now()),
             self.fetches.deadline(),
             self.shares.deadline(cx),
             self.peers.deadline(cx.core.now()),

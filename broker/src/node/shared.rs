@@ -40,6 +40,8 @@ pub struct Shared {
     pub connections: Connections,
     /// The use of quotas. A connection keeps its buckets, and records its use without this lock.
     pub quota_buckets: Mutex<Buckets>,
+    /// The produced batches that helper threads check.
+    pub slow_checks: SlowLoad,
     /// How many shards are short of memory.
     pub short_shards: AtomicUsize,
     /// How many shards are in a round of compaction.
@@ -67,6 +69,25 @@ impl Shared {
     /// Locks the table of quota buckets.
     pub fn buckets(&self) -> MutexGuard<'_, Buckets> {
         self.quota_buckets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The load of all shards' batches that take too long to check on a shard.
+#[derive(Debug, Default)]
+pub struct SlowLoad {
+    /// The bytes of the batches that wait.
+    pub bytes: AtomicUsize,
+    /// The checks that are running.
+    pub jobs: AtomicUsize,
+}
+
+impl SlowLoad {
+    /// Whether a producer with `inflight` requests has to wait for an answer. While 4 MiB of
+    /// batches wait, a connection gets the 5 requests of an idempotent producer. That slows the
+    /// producers of those batches down before they are refused, and stops nobody else.
+    #[inline]
+    pub fn holds_back(&self, inflight: usize) -> bool {
+        inflight >= 5 && self.bytes.load(Ordering::Relaxed) > 4 << 20
     }
 }
 

@@ -241,6 +241,8 @@ fn memory(
     let (downloads, downloads_budget) = cx.downloads.memory();
     vec![
         share("frames", clients.input_held(cx) as u64, clients.input_budget(cx) as u64),
+        clients.output_memory(cx),
+        parts.produces.slow_memory(),
         share("chunks", used, budget),
         share("tail_cache", cached, budget),
         share("read_cache", cx.disk.read_cache.memory_bytes() as u64, reading_budget),

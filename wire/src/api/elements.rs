@@ -51,6 +51,7 @@ impl<'a, T: Element<'a>> Elements<'a, T> {
     /// Walks and checks `count` elements.
     #[inline]
     pub(super) fn skip(version: i16, count: usize, input: &mut Reader<'a>) -> Result<()> {
+        input.weigh(count)?;
         for _ in 0..count {
             T::head(version, input)?.skip_tail(version, input)?;
         }

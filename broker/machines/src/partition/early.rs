@@ -116,6 +116,8 @@ pub type NamedBy<'a> = (&'a str, Uuid, &'a Principal);
 impl UnknownPartitions {
     /// The table key of a partition. A hash stands in for the topic's name and id.
     fn key((name, id, _): NamedBy<'_>, index: i32) -> TopicPartition {
+        // No topic has a longer name, and a request may repeat the hashing for 100,000 partitions.
+        let name = &name.as_bytes()[..name.len().min(256)];
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one((name, id));
         TopicPartition { topic: Uuid(u128::from(hash).to_be_bytes()), index }
     }

@@ -17,8 +17,8 @@ use crate::api::fetch::Grant;
 use crate::api::table::{self, ListenerKind, Row};
 use crate::api::{Reply, Request};
 use crate::metrics::Refused;
-use crate::node::clients::Clients;
 use crate::node::clients::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall, Started};
+use crate::node::clients::{Clients, output, pacing};
 use crate::node::context::{Context, MEMORY_RESERVE};
 use crate::node::outbox::{OUTPUT_PER_CONNECTION_MAX, ToClient};
 use crate::node::parts::Parts;
@@ -184,12 +184,31 @@ impl Clients {
         if row.has_large_reply {
             session.hold_behind(sequence);
         }
+        self.begin_request(cx, parts, row, &request, frame.len())
+    }
+
+    /// Runs a request, unless it costs more than its API allows.
+    #[inline]
+    fn begin_request(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        row: &Row,
+        request: &Request<'_>,
+        frame_bytes: usize,
+    ) -> Frame {
+        let conn = request.conn;
+        if pacing::applies(row, frame_bytes)
+            && let Err(why) = self.pacing.begin(row, request)
+        {
+            return self.close_frame(cx, conn, &why);
+        }
         let landed = self.take_landed(conn);
-        let bytes = SIZE_BYTES + frame.len() + landed.as_ref().map_or(0, |landed| landed.len());
-        let measured = self.throttles.begin(cx, &request, bytes);
+        let bytes = SIZE_BYTES + frame_bytes + landed.as_ref().map_or(0, |landed| landed.len());
+        let measured = self.throttles.begin(cx, request, bytes);
         let grant = measured.map_or(Grant::ALL, |measured| measured.grant);
-        let decompressed = parts.request(cx, row, &request, landed, grant);
-        if measured.is_some_and(|measured| self.throttles.end(cx, &request, measured)) {
+        let decompressed = parts.request(cx, row, request, landed, grant);
+        if measured.is_some_and(|measured| self.throttles.end(cx, request, measured)) {
             self.stall(cx, conn, Stall::Throttle);
         }
         if decompressed > 0
@@ -248,11 +267,17 @@ impl Clients {
         if !session.share.take(self.turn, bytes) {
             return Some(Stall::Turn);
         }
+        if row.is_some_and(|row| pacing::applies(row, bytes)) {
+            return (!self.pacing.admit(conn, session.peer.ip(), bytes)).then_some(Stall::Pace);
+        }
         if !row.is_some_and(Row::waits_for_memory) {
             return None;
         }
+        if cx.shared.slow_checks.holds_back(session.inflight()) {
+            return Some(Stall::Replies);
+        }
         let bus = parts.produces.bus_memory(&cx.shared.config);
-        if bus.used > bus.budget {
+        if bus.used > bus.budget || parts.produces.has_spent_turn() {
             return Some(Stall::Memory);
         }
         // Connections that are already waiting have priority, so others must leave memory for them.
@@ -267,7 +292,11 @@ impl Clients {
         if session.stalled.replace(why).is_none() {
             cx.core.pause(conn);
             match why {
-                Stall::Replies | Stall::Throttle | Stall::Admission | Stall::Start => {}
+                Stall::Replies
+                | Stall::Pace
+                | Stall::Throttle
+                | Stall::Admission
+                | Stall::Start => {}
                 Stall::Memory => self.stalled.push_back(conn),
                 Stall::Turn => self.rotation.push(conn),
                 Stall::Input => self.input.waiting.push_back(conn),
@@ -305,6 +334,9 @@ impl Clients {
             let had = self.sessions.get_mut(&conn).map(|session| session.share.renew());
             self.rotation.spend(had.unwrap_or_default());
         }
+        while let Some(conn) = self.pacing.resume() {
+            self.unstall(cx, parts, conn);
+        }
         self.turn += 1;
     }
 
@@ -313,7 +345,8 @@ impl Clients {
     pub fn resume_stalled(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
         for _ in 0..self.stalled.len() {
             let Some(&conn) = self.stalled.front() else { return };
-            if cx.world.stopping || !cx.make_room(MEMORY_RESERVE) {
+            if cx.world.stopping || parts.produces.has_spent_turn() || !cx.make_room(MEMORY_RESERVE)
+            {
                 return;
             }
             let waiting = self.stalled.len();
@@ -362,6 +395,10 @@ impl Clients {
         self.throttles.replying(cx, conn, sequence, reply.as_mut());
         let errors =
             reply.as_mut().map_or_else(Vec::new, |reply| std::mem::take(&mut reply.errors));
+        let encoded = reply.as_ref().map_or(0, |reply| reply.bytes.len());
+        let unsent = output::unsent(cx, conn, session);
+        session.encoded.add(encoded, unsent);
+        self.pacing.answered(conn, sequence, session.peer.ip(), encoded);
         let started = session.answer(sequence, reply);
         errors.into_iter().for_each(|code| cx.counters.error(started.key, code));
         cx.counters.answered(started.key, cx.core.now().saturating_duration_since(started.at));
@@ -381,6 +418,7 @@ impl Clients {
             session.stalled = Some(Stall::Turn);
             self.rotation.push(conn);
         }
+        self.output_grew(cx, encoded);
     }
 
     fn close_frame(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) -> Frame {

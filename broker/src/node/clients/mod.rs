@@ -1,12 +1,15 @@
 //! The client connections of a shard. [`frames`] turns bytes into requests, [`session`] sends
 //! replies in request order, and [`input`] and [`fair`] apply backpressure to clients that send too
-//! much. [`throttles`] enforces quotas.
+//! much. [`pacing`] and [`output`] bound the time of costly requests and the memory of unread
+//! responses. [`throttles`] enforces quotas.
 
 pub mod fair;
 mod frames;
 pub mod input;
 mod landing;
 mod logins;
+mod output;
+mod pacing;
 pub mod session;
 mod throttles;
 
@@ -21,6 +24,7 @@ use rustc_hash::FxHashMap;
 use self::fair::Rotation;
 use self::input::Input;
 use self::logins::Logins;
+use self::pacing::Pacing;
 use self::throttles::Throttles;
 use crate::config::ListenerId;
 use crate::metrics::Refused;
@@ -40,6 +44,9 @@ pub struct Clients {
     turn: u64,
     input: Input,
     logins: Logins,
+    pacing: Pacing,
+    /// The bytes of the replies since [`output`] last checked its budget.
+    unchecked_output: usize,
     /// The quotas of the connections.
     pub throttles: Throttles,
     /// This shard is counted in `Shared::short_shards`.
@@ -183,6 +190,7 @@ impl Clients {
 
     /// Once a tick: closes connections that are idle, or that hold memory which others need.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.pacing.tick();
         self.close_overdue_logins(cx);
         self.close_idle_connections(cx);
         self.close_stuck_readers(cx);
@@ -199,7 +207,7 @@ impl Clients {
 
     /// Whether a connection has requests for the next turn.
     pub fn has_backlog(&self) -> bool {
-        !self.rotation.is_empty()
+        !self.rotation.is_empty() || self.pacing.has_backlog()
     }
 
     /// All connections.
@@ -211,7 +219,9 @@ impl Clients {
     pub fn stalled_count(&self) -> usize {
         let stalls = self.sessions.values().filter_map(|session| session.stalled);
         stalls
-            .filter(|why| !matches!(why, Stall::Turn | Stall::Throttle | Stall::Admission))
+            .filter(|why| {
+                !matches!(why, Stall::Turn | Stall::Pace | Stall::Throttle | Stall::Admission)
+            })
             .count()
     }
 

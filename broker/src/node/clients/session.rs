@@ -57,6 +57,8 @@ pub enum Stall {
     Input,
     /// The connection waits for its next share; see [`super::fair`].
     Turn,
+    /// The shard has begun enough costly requests for now; see [`super::pacing`].
+    Pace,
     /// The client is over a quota; see [`super::throttles`].
     Throttle,
     /// A new connection waits for `max.connection.creation.rate`. It receives nothing, and its TLS
@@ -75,6 +77,26 @@ pub enum LandedRecords {
     Here(Landing),
 }
 
+/// The bytes that were encoded for a connection's replies since it last had nothing to send.
+#[derive(Debug, Default)]
+pub struct Encoded {
+    all: usize,
+    largest: usize,
+}
+
+impl Encoded {
+    /// Counts a reply of `bytes` without its records, which follows `unsent` bytes.
+    pub fn add(&mut self, bytes: usize, unsent: usize) {
+        let before = self.held(unsent);
+        *self = Encoded { all: before + bytes, largest: self.largest.min(before).max(bytes) };
+    }
+
+    /// About how many of the bytes are in memory. A reply is freed only when all of it is sent.
+    pub fn held(&self, unsent: usize) -> usize {
+        if unsent == 0 { 0 } else { self.all.min(unsent + self.largest) }
+    }
+}
+
 /// The state of one connection.
 #[derive(Debug)]
 pub struct Session<S> {
@@ -86,6 +108,8 @@ pub struct Session<S> {
     /// Sequence of the request in `slots[0]`.
     first: u64,
     ready_bytes: usize,
+    /// The memory of the replies; see [`super::output`].
+    pub encoded: Encoded,
     /// The frames and bytes that the connection has used in the current turn.
     pub share: Share,
     /// The records of the first buffered request, if they are received into a separate chunk.
@@ -127,6 +151,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
             slots: VecDeque::new(),
             first: 0,
             ready_bytes: 0,
+            encoded: Encoded::default(),
             stalled: None,
             closing: false,
             alone: None,

@@ -27,6 +27,8 @@ use crate::node::message::CoordinatorCaller;
 const GATHERED_BYTES_MAX: usize = ANSWER_BYTES_MAX;
 /// How many entries with large responses one request may have in flight.
 const LARGE_AT_ONCE: usize = 4;
+/// After this many entries, a request lets the shard end its turn.
+const ENTRIES_PER_TURN: usize = 2000;
 
 /// A request to a coordinator, with the coordinator's partition or the error from looking it up.
 type RoutedRequest = (Result<TopicPartition, ErrorCode>, CoordinatorRequest);
@@ -85,6 +87,8 @@ impl Gathering {
 
 struct Call {
     gathering: Gathering,
+    /// The entries that were sent since the request began or was last paused.
+    sent: usize,
     /// This request's contribution to [`CoordinatorCalls::commit_bytes`].
     commit_bytes: usize,
     client: (ReplyTo, Respond<CoordinatorAnswers>),
@@ -94,6 +98,8 @@ struct Call {
 #[derive(Default)]
 pub struct CoordinatorCalls {
     calls: Slab<Call>,
+    /// The requests that have sent [`ENTRIES_PER_TURN`] entries, and go on in a later turn.
+    paused: VecDeque<Key>,
     /// Memory of commits whose offsets wait for the disk, bytes.
     commit_bytes: usize,
     /// The shard's own calls to share coordinators.
@@ -125,7 +131,12 @@ impl CoordinatorCalls {
         }
         self.commit_bytes += commit_bytes;
         let gathering = Gathering::new(call.subrequests.into(), at_once, room);
-        let key = self.calls.insert(Call { gathering, commit_bytes, client: (to, call.respond) });
+        let key = self.calls.insert(Call {
+            gathering,
+            sent: 0,
+            commit_bytes,
+            client: (to, call.respond),
+        });
         self.proceed(cx, key);
     }
 
@@ -142,10 +153,27 @@ impl CoordinatorCalls {
         self.proceed(cx, key);
     }
 
+    /// Whether a request waits for [`CoordinatorCalls::resume`].
+    pub fn has_paused(&self) -> bool {
+        !self.paused.is_empty()
+    }
+
+    /// Lets one paused request go on.
+    pub fn resume(&mut self, cx: &mut Context<'_>) {
+        let Some(key) = self.paused.pop_front() else { return };
+        let Some(call) = self.calls.get_mut(key) else { return };
+        call.sent = 0;
+        self.proceed(cx, key);
+    }
+
     /// Sends the entries that may be sent now, and replies to the client once all are answered.
     fn proceed(&mut self, cx: &mut Context<'_>, key: Key) {
         let Some(call) = self.calls.get_mut(key) else { return };
-        while let Some((entry, (of, subrequest))) = call.gathering.next() {
+        while call.sent < ENTRIES_PER_TURN
+            && let Some((entry, (of, subrequest))) = call.gathering.next()
+        {
+            call.sent += 1;
+            self.paused.extend((call.sent == ENTRIES_PER_TURN).then_some(key));
             cx.call_coordinator(CoordinatorCaller::Client(key, entry), of, subrequest);
         }
         if call.gathering.is_done()

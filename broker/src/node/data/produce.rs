@@ -3,11 +3,12 @@
 //! The request is parsed in place. For each partition, the batch is validated and appended to its
 //! log, on this shard or over the bus on the owning shard. The response is sent once all batches
 //! are durable. A request with acks = 0 gets no response, and an error closes its connection (rule
-//! 11 of `wire/PROTOCOL.md`). On each shard, [`INFLATED_BYTES_MAX`] bounds the decompressed size of
+//! 11 of `wire/PROTOCOL.md`). On each shard, a limit of 100 MiB bounds the decompressed size of
 //! a request's batches, and that size counts against the connection's share of the turn. A batch
 //! that begins a transaction in its partition first waits for the transaction coordinator
-//! ([`verify`]).
+//! ([`verify`]), and one that takes long to check waits for a helper thread ([`slow`]).
 
+mod slow;
 mod verify;
 
 use std::collections::VecDeque;
@@ -22,6 +23,7 @@ use ringlog_machines::partition::early::{EarlyProducers, UnknownPartitions};
 use ringlog_machines::partition::{
     Acks, Guard, Partition, Role, TopicName, TopicPartition, Waiter, WaitsFor,
 };
+use ringlog_machines::rules::TopicRules;
 use ringlog_machines::slab::{Key, Slab};
 use ringlog_machines::topics::Place;
 use ringlog_machines::validate::{self, BatchContext, ProduceError};
@@ -29,10 +31,11 @@ use ringlog_shard::ConnId;
 use ringlog_shard::buf::Landing;
 use ringlog_storage::Appended;
 use ringlog_wire::api::produce::{RequestView, TopicView};
-use ringlog_wire::batch::{Batch, BatchHeader, Codecs, HEADER_BYTES, INFLATED_BYTES_MAX};
+use ringlog_wire::batch::{Batch, BatchHeader, Codecs, HEADER_BYTES};
 use ringlog_wire::error::ErrorCode;
 use smallvec::SmallVec;
 
+use self::slow::{Allowance, REQUEST_WORK, SlowChecks, TURN_WORK};
 use self::verify::{PendingVerification, Unverified, origin_of};
 use crate::api::produce::{
     self, Entry, RECORD_ERRORS_MAX, acks_of, refuse_all, refuse_transaction,
@@ -58,8 +61,21 @@ struct PendingProduce {
     entries: SmallVec<[Entry; 1]>,
 }
 
+/// How far a batch has come on its way to the log.
+#[derive(Clone, Copy)]
+enum Stage {
+    /// The batch is as its client has sent it.
+    Received,
+    /// The batch is valid, and has the form in which it is stored.
+    Checked,
+    /// The batch is checked, and its transaction was verified under this guard.
+    Verified(Guard),
+}
+
 /// The parameters and state shared by all appends of one request.
 struct Terms {
+    on_behalf: ProduceFor,
+    allowance: Allowance,
     acks: Acks,
     version: i16,
     /// How many more record errors the response may list.
@@ -74,16 +90,30 @@ struct Terms {
 }
 
 impl Terms {
-    fn new(acks: Acks, version: i16, transactional_id: Option<Arc<str>>) -> Terms {
+    fn new(on_behalf: ProduceFor, version: i16, transactional_id: Option<Arc<str>>) -> Terms {
         let (problems_left, unverified) = (RECORD_ERRORS_MAX, Vec::new());
         Terms {
-            acks,
+            on_behalf,
+            allowance: Allowance::WHOLE,
+            acks: match on_behalf {
+                ProduceFor::Request(_, acks) => acks,
+                ProduceFor::Nobody(_) => Acks::None,
+            },
             version,
             problems_left,
             transactional_id,
             unverified,
             is_overtaking: false,
             landed: None,
+        }
+    }
+
+    fn context<'a>(&self, rules: &'a TopicRules, now_ms: i64) -> BatchContext<'a> {
+        BatchContext {
+            rules,
+            produce_version: self.version,
+            now_ms,
+            problems_max: self.problems_left,
         }
     }
 
@@ -202,6 +232,11 @@ pub struct Produces {
     unknown: UnknownPartitions,
     /// Decompresses batches, one at a time.
     codecs: Codecs,
+    slow: SlowChecks,
+    /// The [work](slow) of this turn for this shard's clients.
+    client_work: u64,
+    /// The same for other shards. It is counted apart, so that neither can starve the other.
+    bus_work: u64,
 }
 
 impl Produces {
@@ -224,8 +259,12 @@ impl Produces {
         let guard = cx.world.policy().guard(request);
         let refused_first = refuse_transaction(&guard, view, landed.as_deref());
         let transactional_id = view.transactional_id().map(Arc::from);
+        let on_behalf = match pending.acks {
+            Acks::None => ProduceFor::Nobody(request.conn),
+            acks => ProduceFor::Request(self.pending.next_key(), acks),
+        };
         let mut plan = Plan {
-            terms: Terms { landed, ..Terms::new(pending.acks, request.version, transactional_id) },
+            terms: Terms { landed, ..Terms::new(on_behalf, request.version, transactional_id) },
             pending,
             key: self.pending.next_key(),
             is_admin: produce::may_write_internal(&guard, request.client_id),
@@ -233,16 +272,10 @@ impl Produces {
             refusal: refused_first.or_else(|| refuse_all(view)),
             remote: ByShard::default(),
         };
-        self.codecs.allow(INFLATED_BYTES_MAX);
         for topic in view.topics() {
             self.produce_topic(cx, request, &mut plan, &topic);
         }
-        let decompressed = (INFLATED_BYTES_MAX - self.codecs.left()) as usize;
         let Plan { pending, key, remote, mut terms, .. } = plan;
-        let on_behalf = match pending.acks {
-            Acks::None => ProduceFor::Nobody(request.conn),
-            acks => ProduceFor::Request(key, acks),
-        };
         let timeout = Duration::from_millis(u64::try_from(view.timeout_ms()).unwrap_or(0));
         self.park(cx, pending, key, timeout);
         for (shard, parts) in remote.into_groups() {
@@ -251,8 +284,20 @@ impl Produces {
             let forwarded = Forwarded { on_behalf, version, transactional_id, parts };
             cx.post(shard, Message::Produce(forwarded));
         }
-        self.verify(cx, on_behalf, &mut terms);
-        decompressed
+        self.verify(cx, &mut terms);
+        self.client_work += REQUEST_WORK - terms.allowance.work;
+        terms.allowance.inflated as usize
+    }
+
+    /// Whether further requests have to wait, because this turn has decompressed enough.
+    pub fn has_spent_turn(&self) -> bool {
+        self.client_work >= TURN_WORK
+    }
+
+    /// Renews the work that a turn may do, and gives a slow batch to a helper.
+    pub fn renew_turn(&mut self, cx: &mut Context<'_>) {
+        (self.client_work, self.bus_work) = (0, 0);
+        self.slow.start(cx);
     }
 
     /// Lets the request wait, or answers it when nothing is left to wait for.
@@ -371,7 +416,7 @@ impl Produces {
                     base_offset: -1,
                     log_append_time: -1,
                 };
-                match self.append(cx, slot, &mut plan.terms, records, waiter, None) {
+                match self.append(cx, slot, &mut plan.terms, records, waiter, Stage::Received) {
                     Ok(()) if acks == Acks::None => Entry::done(to.index),
                     Ok(()) => Entry::waiting(to.index),
                     Err(refusal) => {
@@ -419,8 +464,7 @@ impl Produces {
     }
 
     /// Validates and appends one partition's records. `waiter` is notified when they are durable.
-    /// Records whose transaction needs verification are stored in `terms` instead. `verified` is
-    /// the guard of a verification that has already succeeded.
+    /// Records whose transaction needs verification are stored in `terms` instead.
     fn append(
         &mut self,
         cx: &mut Context<'_>,
@@ -428,11 +472,12 @@ impl Produces {
         terms: &mut Terms,
         records: Option<&[u8]>,
         waiter: Waiter,
-        verified: Option<Guard>,
+        stage: Stage,
     ) -> Result<(), ProduceError> {
-        let left = self.codecs.left();
-        let appended = self.check_and_append(cx, slot, terms, records, waiter, verified);
-        if self.codecs.left() != left || appended.is_err() {
+        let work = terms.allowance.work;
+        let appended = self.check_and_append(cx, slot, terms, records, waiter, stage);
+        terms.allowance.settle(&self.codecs);
+        if terms.allowance.work != work || appended.is_err() {
             // The log has the batch, so the decompression buffers can be released.
             self.codecs.trim();
         }
@@ -449,51 +494,52 @@ impl Produces {
         terms: &mut Terms,
         records: Option<&[u8]>,
         waiter: Waiter,
-        verified: Option<Guard>,
+        stage: Stage,
     ) -> Result<(), ProduceError> {
-        let Terms { acks, version: produce_version, problems_left: problems_max, .. } = *terms;
+        let Terms { acks, version: produce_version, .. } = *terms;
         let landed = terms.landed.take();
-        let records = records.or(landed.as_deref());
+        let records = records.or(landed.as_deref()).unwrap_or_default();
         // Each partition of a request may begin a chunk, however small its batch is.
-        cx.make_room_for_records(records.map_or(0, <[u8]>::len));
+        cx.make_room_for_records(records.len());
         let gone = (ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
         let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted).ok_or(gone)?;
         let now_ms = cx.core.wall_ms();
-        let rules = &hosted.partition.rules;
-        let context = BatchContext { rules, produce_version, now_ms, problems_max };
-        let batch = validate::check(records, context, &mut self.codecs)?;
+        let (of, context) = (hosted.of, terms.context(&hosted.partition.rules, now_ms));
+        let batch = match stage {
+            Stage::Received if self.slow.has_queue(of) => None,
+            Stage::Received => terms.allowance.check(records, context, &mut self.codecs)?,
+            _ => Some(validate::checked_earlier(records, context)),
+        };
+        let Some(batch) = batch else {
+            let rules = hosted.partition.rules;
+            return self.park_slow(cx, (of, rules), terms, records, waiter);
+        };
         let header = *batch.header();
         let has_space = cx.disk.space.admit(&cx.shared.space, header.size() as u64);
-        admit_in_order(
-            &mut self.early,
-            hosted,
-            &header,
-            terms.is_overtaking,
-            has_space,
-            cx.core.steady_ms(),
-        )?;
+        let (early, steady_ms) = (&mut self.early, cx.core.steady_ms());
+        admit_in_order(early, hosted, &header, terms.is_overtaking, has_space, steady_ms)?;
         let partition = &mut hosted.partition;
         let origin = origin_of(produce_version);
         let claim = cx.world.claim(terms.transactional_id.as_deref().unwrap_or_default());
         let memory = &mut PoolMemory(cx.core.pool());
-        let appended = match verified {
+        let appended = match stage {
             _ if acks == Acks::All && partition.is_under_min_isr() => {
                 Err(ErrorCode::NotEnoughReplicas)
             }
-            None if partition.needs_verification(&header, origin, claim) => {
+            Stage::Verified(it) => partition.append_verified((it, origin), now_ms, memory, &batch),
+            _ if partition.needs_verification(&header, origin, claim) => {
                 let why = "Too many transactions are being verified.";
                 let guard = partition.begin_verification(&header, claim).map_err(|it| (it, why))?;
                 let producer = (header.producer_id, header.producer_epoch);
-                let (of, records) = (hosted.of, records.unwrap_or_default().to_vec());
+                let records = slow::copy(&batch);
                 let batch = Unverified { slot, of, waiter, guard, producer, records };
                 return self.park_unverified(terms, batch);
             }
-            None if lies_in_place(partition, now_ms, &batch, landed.as_ref()) => partition
+            _ if lies_in_place(partition, now_ms, &batch, landed.as_ref()) => partition
                 .append_landed(now_ms, &header, |before, head| {
                     LogChunk::landed(landed.expect("it lies there"), before, head)
                 }),
-            None => partition.append(now_ms, memory, &batch),
-            Some(guard) => partition.append_verified((guard, origin), now_ms, memory, &batch),
+            _ => partition.append(now_ms, memory, &batch),
         };
         let appended = appended.map_err(|error| {
             if is_retried_by_producer(error) {
@@ -522,27 +568,28 @@ impl Produces {
     pub fn resume_backlog(&mut self, cx: &mut Context<'_>) {
         while let Some((from, forwarded)) = self.backlog.pop_front() {
             let bytes = forwarded.parts.iter().map(|part| part.records.len()).sum();
-            if !cx.make_room_for_records(bytes) && !cx.world.stopping {
+            let must_wait = self.bus_work >= TURN_WORK || !cx.make_room_for_records(bytes);
+            if must_wait && !cx.world.stopping {
                 return self.backlog.push_front((from, forwarded));
             }
             self.append_forwarded(cx, from, forwarded);
         }
     }
 
-    /// Whether records of other shards wait for memory.
+    /// Whether records of other shards wait for memory or for the next turn, or a slow batch waits
+    /// for a free helper.
     pub fn has_backlog(&self) -> bool {
-        !self.backlog.is_empty()
+        !self.backlog.is_empty() || self.slow.needs_helper()
     }
 
     fn append_forwarded(&mut self, cx: &mut Context<'_>, from: usize, forwarded: Forwarded) {
         let Forwarded { on_behalf, version, transactional_id, parts } = forwarded;
-        let (request, acks) = match on_behalf {
-            ProduceFor::Request(request, acks) => (request, acks),
-            ProduceFor::Nobody(_) => (Key::from_u64(0), Acks::None),
+        let request = match on_behalf {
+            ProduceFor::Request(request, _) => request,
+            ProduceFor::Nobody(_) => Key::from_u64(0),
         };
         let mut results = Vec::new();
-        let mut terms = Terms::new(acks, version, transactional_id);
-        self.codecs.allow(INFLATED_BYTES_MAX);
+        let mut terms = Terms::new(on_behalf, version, transactional_id);
 
         for ProducePart { entry, to, records, is_overtaking } in parts {
             terms.is_overtaking = is_overtaking;
@@ -557,7 +604,7 @@ impl Produces {
             };
             let appended = match place {
                 Some(Place::Leader(slot)) => {
-                    self.append(cx, slot, &mut terms, Some(&records), waiter, None)
+                    self.append(cx, slot, &mut terms, Some(&records), waiter, Stage::Received)
                 }
                 _ => Err((self.refuse_early(cx, to, place, Some(&records)), "").into()),
             };
@@ -567,7 +614,8 @@ impl Produces {
                 results.push(Produced::failed(entry, refusal.code, Some(Box::new(refusal))));
             }
         }
-        self.verify(cx, on_behalf, &mut terms);
+        self.verify(cx, &mut terms);
+        self.bus_work += REQUEST_WORK - terms.allowance.work;
         let Some(first) = results.first() else { return };
         let message = match on_behalf {
             ProduceFor::Request(request, _) => Message::Produced { request, results },

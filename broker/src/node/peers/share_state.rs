@@ -28,6 +28,8 @@ const LINKS_MAX: [usize; 3] = [16, 2, 2];
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// How many calls are looked at for one request. The others keep their place in the queue.
 const CALLS_MAX: usize = 1000;
+/// A request with this many ranges of offsets takes no more calls, or its receiver could refuse it.
+const RANGES_MAX: usize = 50_000;
 
 /// A connection, with the calls of its request in flight by topic and partition.
 struct Channel {
@@ -147,14 +149,18 @@ impl Channel {
     fn send_next(&mut self, cx: &mut Context<'_>, queued: &mut VecDeque<RemoteStateCall>) {
         let Some(first) = queued.front() else { return };
         let (group, api) = (first.key.group.clone(), discriminant(&first.request));
-        let (mut entries, mut others) = (Vec::new(), Vec::new());
+        let (mut entries, mut others, mut ranges) = (Vec::new(), Vec::new(), 0);
         for next in queued.drain(..queued.len().min(CALLS_MAX)) {
             let (topic, index) = (next.key.topic, next.key.partition);
             let belongs = next.key.group == group && discriminant(&next.request) == api;
             if belongs
+                && ranges < RANGES_MAX
                 && cx.core.now() < next.expires_at
                 && !self.sent.contains_key(&(topic, index))
             {
+                if let StateRequest::Write(state) = &next.request {
+                    ranges += state.batches.len();
+                }
                 self.sent.insert((topic, index), next.call);
                 entries.push((topic, index, next.request));
             } else {

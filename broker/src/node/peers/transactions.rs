@@ -38,8 +38,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 const RETRY_SPAN: Duration = Duration::from_millis(100);
 
-/// The most calls in one request.
-const CALLS_MAX: usize = 1000;
+/// The most calls in one request. With the longest transactional ids, they must fit into
+/// [`crate::api::cost::BODY_BYTES_MAX`].
+const CALLS_MAX: usize = 200;
 
 /// A kind of call to another broker. Many calls are batched into one request.
 pub trait Call: Sized {

@@ -2,7 +2,7 @@
 
 use super::API;
 use crate::api::elements::{Element, Elements};
-use crate::codec::{Reader, Result};
+use crate::codec::{REQUEST_ELEMENTS_MAX, Reader, Result};
 use crate::uuid::Uuid;
 
 /// A Fetch request, v4–18. Fields that the version lacks have the schema's default.
@@ -37,7 +37,7 @@ impl<'a> RequestView<'a> {
     pub fn parse(version: i16, body: &'a [u8]) -> Result<RequestView<'a>> {
         assert!(API.serves(version), "the session refuses other versions");
         let flexible = API.is_flexible(version);
-        let mut input = Reader::new(body);
+        let mut input = Reader::limited(body, REQUEST_ELEMENTS_MAX);
         let replica_id = if version <= 14 { input.i32()? } else { -1 };
         let (max_wait_ms, min_bytes, max_bytes) = (input.i32()?, input.i32()?, input.i32()?);
         let isolation_level = input.i8()?;

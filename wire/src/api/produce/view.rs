@@ -2,7 +2,7 @@
 
 use super::API;
 use crate::api::elements::{Element, Elements};
-use crate::codec::{Reader, Result};
+use crate::codec::{REQUEST_ELEMENTS_MAX, Reader, Result};
 use crate::uuid::Uuid;
 
 /// A Produce request, v3–13.
@@ -25,7 +25,7 @@ impl<'a> RequestView<'a> {
     pub fn parse(version: i16, body: &'a [u8]) -> Result<RequestView<'a>> {
         assert!(API.serves(version), "the session refuses other versions");
         let flexible = API.is_flexible(version);
-        let mut input = Reader::new(body);
+        let mut input = Reader::limited(body, REQUEST_ELEMENTS_MAX);
         let view = RequestView {
             version,
             transactional_id: input.string_or_null(flexible)?,

@@ -5,19 +5,19 @@
 //! batches wait for the same verification. [`VERIFYING_BYTES_MAX`] bounds the waiting batches.
 //! Every waiting batch is answered exactly once.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringlog_machines::coordinator::Answer;
-use ringlog_machines::partition::{Acks, Guard, TopicPartition, Waiter};
+use ringlog_machines::partition::{Guard, TopicPartition, Waiter};
 use ringlog_machines::slab::Key;
 use ringlog_machines::topics::Place;
 use ringlog_machines::txn;
 use ringlog_machines::validate::ProduceError;
 use ringlog_storage::producer::Origin;
-use ringlog_wire::batch::INFLATED_BYTES_MAX;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Produces, Terms, fail_unacked};
+use super::{Produces, Stage, Terms, fail_unacked};
 use crate::node::context::Context;
 use crate::node::event::Verification;
 use crate::node::message::{CoordinatorCaller, Message, ProduceFor, Produced};
@@ -37,6 +37,7 @@ pub struct Unverified {
     pub waiter: Waiter,
     pub guard: Guard,
     pub producer: (i64, i16),
+    /// The checked batch, as it will be stored.
     pub records: Vec<u8>,
 }
 
@@ -44,6 +45,7 @@ pub struct Unverified {
 #[derive(Debug)]
 pub struct PendingVerification {
     transactional_id: Arc<str>,
+    /// In ascending order.
     asked: Vec<TopicPartition>,
     waiting: Vec<(Unverified, Owner)>,
 }
@@ -102,16 +104,11 @@ impl Produces {
 
     /// Asks the coordinator to verify a request's waiting batches. A batch joins a verification
     /// that is already in flight for its partition, if there is one.
-    pub(super) fn verify(
-        &mut self,
-        cx: &mut Context<'_>,
-        on_behalf: ProduceFor,
-        terms: &mut Terms,
-    ) {
-        let owner = Owner { on_behalf, version: terms.version };
+    pub(super) fn verify(&mut self, cx: &mut Context<'_>, terms: &mut Terms) {
+        let owner = Owner { on_behalf: terms.on_behalf, version: terms.version };
         let Some(transactional_id) = terms.transactional_id.clone() else { return };
         let key = self.verifications.next_key();
-        let (mut asked, mut waiting) = (Vec::new(), Vec::new());
+        let (mut asked, mut waiting) = (BTreeSet::new(), Vec::new());
         let mut producer = None;
         for batch in terms.unverified.drain(..) {
             let hosted = cx.logs.get(batch.slot);
@@ -126,13 +123,12 @@ impl Produces {
             if let Some(hosted) = cx.logs.get_mut(batch.slot) {
                 hosted.partition.set_verifying(batch.producer, batch.guard, Some(key));
             }
-            if !asked.contains(&batch.of) {
-                asked.push(batch.of);
-            }
+            asked.insert(batch.of);
             producer = Some(batch.producer);
             waiting.push((batch, owner));
         }
         let Some(producer) = producer else { return };
+        let asked = Vec::from_iter(asked);
         let named = |of: &TopicPartition| {
             let topic = cx.world.topics.with_id(of.topic);
             (topic.map_or_else(String::new, |topic| topic.name.name.to_string()), of.index)
@@ -168,7 +164,7 @@ impl Produces {
         assert!(answers.len() == pending.asked.len(), "a code for each partition");
         for (batch, owner) in pending.waiting {
             self.verifying_bytes -= batch.records.len();
-            let place = pending.asked.iter().position(|of| *of == batch.of);
+            let place = pending.asked.binary_search(&batch.of);
             let code = answers[place.expect("it was asked about")];
             if let Some(hosted) = cx.logs.get_mut(batch.slot) {
                 hosted.partition.set_verifying(batch.producer, batch.guard, None);
@@ -176,33 +172,31 @@ impl Produces {
             let appended = match code {
                 ErrorCode::None => {
                     let id = Some(Arc::clone(&pending.transactional_id));
-                    let acks = acks_of(owner.on_behalf);
-                    let mut terms = Terms::new(acks, owner.version, id);
-                    self.codecs.allow(INFLATED_BYTES_MAX);
+                    let mut terms = Terms::new(owner.on_behalf, owner.version, id);
                     let records = Some(&batch.records[..]);
-                    let verified = Some(batch.guard);
+                    let verified = Stage::Verified(batch.guard);
                     self.append(cx, batch.slot, &mut terms, records, batch.waiter, verified)
                 }
                 code => Err(refusal_of(code, owner.version)),
             };
             if let Err(refusal) = appended {
-                self.refuse_unverified(cx, &batch, owner, refusal);
+                cx.topic_counts(Place::Leader(batch.slot), batch.of.topic).refused();
+                self.refuse_later(cx, owner.on_behalf, batch.waiter, refusal);
             }
         }
     }
 
-    fn refuse_unverified(
+    /// Refuses a batch that has waited.
+    pub(super) fn refuse_later(
         &mut self,
         cx: &mut Context<'_>,
-        batch: &Unverified,
-        owner: Owner,
+        on_behalf: ProduceFor,
+        Waiter { shard, entry, .. }: Waiter,
         refusal: ProduceError,
     ) {
-        cx.topic_counts(Place::Leader(batch.slot), batch.of.topic).refused();
-        let Waiter { shard, entry, .. } = batch.waiter;
         let error = refusal.code;
         let is_here = shard == cx.world.shard;
-        match owner.on_behalf {
+        match on_behalf {
             ProduceFor::Request(request, _) => {
                 let results = vec![Produced::failed(entry, error, Some(Box::new(refusal)))];
                 match is_here {
@@ -213,13 +207,6 @@ impl Produces {
             ProduceFor::Nobody(conn) if is_here => fail_unacked(cx, conn, error),
             ProduceFor::Nobody(conn) => cx.post(shard, Message::UnackedFailed { conn, error }),
         }
-    }
-}
-
-fn acks_of(on_behalf: ProduceFor) -> Acks {
-    match on_behalf {
-        ProduceFor::Request(_, acks) => acks,
-        ProduceFor::Nobody(_) => Acks::None,
     }
 }
 
