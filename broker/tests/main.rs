@@ -18,6 +18,7 @@ mod compaction;
 mod configs;
 mod console;
 mod consumer_groups;
+mod costs;
 mod deleting;
 mod descriptors;
 mod directory;

@@ -130,6 +130,11 @@ impl Process {
         assert!(Command::new("prlimit").args(arguments).status().expect("prlimit").success());
     }
 
+    /// The process's directory in `/proc`.
+    pub fn proc_dir(&self) -> PathBuf {
+        format!("/proc/{}", self.child.id()).into()
+    }
+
     pub fn open_descriptors(&self) -> usize {
         fs::read_dir(format!("/proc/{}/fd", self.child.id())).expect("it runs").count()
     }
