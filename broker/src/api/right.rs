@@ -8,7 +8,7 @@ use ringlog_shard::buf::Slice;
 use ringlog_wire::DecodeError;
 
 use super::guard::Guard;
-use super::{Outcome, Reply, Request, forward};
+use super::{Outcome, Reply, Request};
 
 /// Answers a request whose client lacks the right on the cluster.
 pub type Refuse = fn(&Request<'_>) -> Outcome;
@@ -65,7 +65,6 @@ impl Right {
                 if is_allowed { Ok(None) } else { Err(refuse(request)) }
             }
             Right::Screened(_, screen) => {
-                forward::check_size(request).map_err(Outcome::Close)?;
                 let malformed = |error| Outcome::malformed(request.api, error);
                 screen(guard, image, request).map(Some).map_err(malformed)
             }
