@@ -58,6 +58,9 @@ pub struct TieredReplicas {
     ajar: BTreeMap<Key, i64>,
     /// When the bucket last answered one of those leaders. The others may only be queued behind it.
     ajar_answered_ms: i64,
+    /// How many requests the bucket had answered at the last tick, until its owner is known.
+    early_answers: u64,
+    knows_owner: bool,
     /// The requests in flight, apart from deletions and checks.
     requests: usize,
     deletions: RequestQueue,
@@ -117,6 +120,7 @@ impl TieredReplicas {
             self.due = cx.logs.keys().filter(is_tiered).collect();
         }
         let now_ms = cx.core.steady_ms();
+        self.follow_check_of_owner(cx);
         self.ajar.retain(|&slot, since_ms| {
             let is_ajar = tier_in(cx, slot).is_some_and(|tier| *tier.gate() == Gate::Ajar);
             if is_ajar && now_ms - self.ajar_answered_ms.max(*since_ms) >= AJAR_MS_MAX {
@@ -125,6 +129,20 @@ impl TieredReplicas {
             is_ajar
         });
         self.log_stalls(cx);
+    }
+
+    /// No leader asks the bucket before the broker has checked its owner, which takes several
+    /// requests. So the answers to those requests count for the waiting leaders too.
+    fn follow_check_of_owner(&mut self, cx: &Context<'_>) {
+        if self.knows_owner {
+            return;
+        }
+        self.knows_owner = cx.shared.tier.generation().is_some();
+        let answers = cx.shared.tier.traffic.figures().requests.iter().sum();
+        let goes_well = cx.shared.status.lock().bucket.iter().all(|it| it.problem.is_none());
+        if std::mem::replace(&mut self.early_answers, answers) < answers && goes_well {
+            self.ajar_answered_ms = cx.core.steady_ms();
+        }
     }
 
     fn log_stalls(&mut self, cx: &Context<'_>) {
