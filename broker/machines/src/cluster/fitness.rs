@@ -13,6 +13,9 @@ const STALLED_TICKS: u32 = 6;
 const FULL_TICKS: u32 = 4;
 /// After this many ticks without a symptom, the broker is fit again.
 const RECOVERY_TICKS: u32 = 5;
+/// The same after a full disk. A broker whose logs have failed counts as full for 3 seconds longer
+/// than the others, and must not hand its partitions to them in that time.
+const FULL_RECOVERY_TICKS: u32 = RECOVERY_TICKS + 3;
 
 /// Whether a broker can write. The numbers are those in a DescribeLogDirs response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,10 +73,12 @@ impl Symptoms {
         self.silent_ticks.iter_mut().for_each(|ticks| *ticks += 1);
         self.full_ticks = if is_full { self.full_ticks + 1 } else { 0 };
         let silent_ticks = self.silent_ticks.iter().copied().max().unwrap_or(0);
-        self.recovery_ticks = match is_full || silent_ticks >= DOUBTFUL_TICKS {
-            true => RECOVERY_TICKS,
-            false => self.recovery_ticks.saturating_sub(1),
+        let needed = match is_full {
+            true => FULL_RECOVERY_TICKS,
+            false if silent_ticks >= DOUBTFUL_TICKS => RECOVERY_TICKS,
+            false => 0,
         };
+        self.recovery_ticks = needed.max(self.recovery_ticks.saturating_sub(1));
         match self.recovery_ticks {
             0 => Fitness::Fit,
             _ if silent_ticks >= STALLED_TICKS => Fitness::Stalled,

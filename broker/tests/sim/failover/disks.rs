@@ -21,7 +21,7 @@ fn writes_go_on_within_ten_seconds_when_a_node_cannot_write() {
                 sim::sleep(seconds(2)).await;
                 let took = story.write_everywhere(via).await;
                 assert!(took < seconds(6), "{reason}: {took:?}");
-                sim::sleep(seconds(25)).await;
+                sim::sleep(seconds(30)).await;
                 let metadata = Nodes::metadata(&mut story.client(), story.node(victim)).await;
                 for it in &metadata.unwrap().topics[0].partitions {
                     assert!(it.isr_nodes.len() == 3 && it.offline_replicas.is_empty(), "{it:?}");
