@@ -109,8 +109,10 @@ impl Comparison<'_> {
         if self.replicas - covered < self.min_isr || self.min_isr > 1 && self.partner == Some(id) {
             return Some(id);
         }
-        let newer = self.logs.values().filter(|it| it.last_epoch > own.last_epoch).count();
-        (newer == 1).then(|| self.newest(|it| it.last_epoch == own.last_epoch))
+        // The newer records were never committed if the partner lacks them too.
+        let partner = self.logs.get(&self.partner?)?;
+        (partner.last_epoch <= own.last_epoch)
+            .then(|| self.newest(|it| it.last_epoch == own.last_epoch))
     }
 }
 

@@ -119,6 +119,7 @@ fn a_restored_last_leader_loses_to_a_log_of_a_newer_epoch() {
         // Here the last leader can have committed those records.
         ("2", [old.clone(), after(15)], 1),
         ("1", [after(15), after(15)], -1),
+        ("1", [after(15), old.clone()], -1),
     ];
     for (case, (min_isr, [second, third], expected)) in cases.into_iter().enumerate() {
         let mut cluster = crashed();
