@@ -165,7 +165,16 @@ impl Server {
     pub fn kill(mut self) -> Result<(), Failure> {
         self.child.kill()?;
         self.child.wait()?;
-        Ok(())
+        self.check_no_panic()
+    }
+
+    /// Ringlog survives a panic in a coordinator, so only its log shows one.
+    fn check_no_panic(&self) -> Result<(), Failure> {
+        let log = fs::read_to_string(&self.log).unwrap_or_default();
+        match log.lines().find(|line| line.contains("panicked at")) {
+            Some(line) => Err(self.failure(&format!("has panicked ({line})"))),
+            None => Ok(()),
+        }
     }
 
     /// Sends SIGTERM and waits for the server to exit.
@@ -174,7 +183,7 @@ impl Server {
         let started = Instant::now();
         loop {
             if let Some(status) = self.child.try_wait()? {
-                return Ok(status);
+                return self.check_no_panic().map(|()| status);
             }
             if started.elapsed() > STOP_WAIT_MAX {
                 return Err(self.failure(&format!("still runs {STOP_WAIT_MAX:?} after SIGTERM")));
