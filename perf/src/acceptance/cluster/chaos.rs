@@ -355,11 +355,11 @@ fn inject(
         }),
         Fault::FrozenDisk => {
             let _frozen = cluster.sandbox().freeze_disk(victim)?;
-            await_takeover(cluster, workload, victim, next)
+            await_takeover(cluster, workload, step, next)
         }
         Fault::FullDisk => {
             let _full = cluster.sandbox().fill_disk(victim)?;
-            await_takeover(cluster, workload, victim, next)
+            await_takeover(cluster, workload, step, next)
         }
         Fault::Starve => {
             sandbox::starve(cluster.server(victim).id()).map(|_starved| sleep(duration))
@@ -372,16 +372,18 @@ fn inject(
     }
 }
 
-/// Waits until the broker `witness` says that `victim` leads nothing, and all clients work again.
+/// Waits until the broker `witness` says that the victim leads nothing, and all clients work.
 fn await_takeover(
     cluster: &mut Cluster<'_>,
     workload: &mut Workload,
-    victim: u8,
+    step: &Step,
     witness: u8,
 ) -> Result<(), Failure> {
     let took = cluster.wait_until("the other brokers lead all partitions", |cluster| {
         let mut left = cluster.partitions_at(witness)?;
-        left.retain(|it| it.leader.is_none_or(|leader| leader == victim));
+        left.retain(|it| it.leader.is_none_or(|leader| leader == step.victim));
+        // Coordinators stay on a full broker, because they can write into its reserve.
+        left.retain(|it| step.fault != Fault::FullDisk || !it.topic.starts_with("__"));
         require(left.is_empty(), format!("these are left: {left:?}"))
     })?;
     println!("    the other brokers led all partitions after {took:.1?}");
