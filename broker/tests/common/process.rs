@@ -177,7 +177,8 @@ impl Drop for Process {
         let _ = self.child.kill();
         let _ = self.child.wait();
         if std::thread::panicking() {
-            self.lines_with("").iter().take(30).for_each(|line| println!("{line}"));
+            let log = self.lines_with("");
+            log[log.len().saturating_sub(30)..].iter().for_each(|line| println!("{line}"));
         } else {
             self.assert_no_panic();
         }

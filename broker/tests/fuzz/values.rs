@@ -98,6 +98,10 @@ impl<'a> Values<'a> {
 
     /// Gives one field its value.
     pub fn fill(&mut self, path: &[&'static str], mut field: Field<'_>) {
+        // With this field, another node tells the only voter to exit, because it is an old copy.
+        if path[0] == "shared_commit" {
+            return;
+        }
         let mut names = path.iter().rev().map(|it| it.trim_start_matches("v3_and_below_"));
         let (name, parent) = (names.next().unwrap_or(""), names.next().unwrap_or(""));
         match &mut field {
