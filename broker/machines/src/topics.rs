@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ringlog_wire::Uuid;
 use rustc_hash::FxHashMap;
 
+use crate::metadata::names::TOPIC_NAME_BYTES_MAX;
 use crate::partition::TopicName;
 use crate::slab::Key;
 
@@ -55,6 +56,10 @@ pub struct Topics {
 impl Topics {
     /// The topic with this name.
     pub fn named(&self, name: &str) -> Option<&Arc<Topic>> {
+        // A request may ask for each of 100,000 partitions, and hashing a long name takes time.
+        if name.len() > TOPIC_NAME_BYTES_MAX {
+            return None;
+        }
         self.by_id.get(self.by_name.get(name)?)
     }
 

@@ -154,6 +154,22 @@ fn the_downgrade_of_a_group_with_many_protocols_costs_no_more_than_its_joins() {
 }
 
 #[test]
+fn a_long_name_is_not_hashed_for_each_of_its_partitions() {
+    let node = Node::start(true);
+    let [short, long] = [200, 32_000].map(|bytes| {
+        let (api, start) = (&api::add_partitions_to_txn::API, node.shard_cpu());
+        let errors = node.errors(api, 3, &mut |path, field| match (last(path), field) {
+            ("name", Field::Text(it)) => *it = "x".repeat(bytes),
+            ("partitions", Field::Length(it)) => *it = 90_000,
+            (_, field) => node.fill(path, field),
+        });
+        assert_eq!(errors, [ErrorCode::UnknownTopicOrPartition]);
+        node.shard_cpu() - start
+    });
+    assert!(long < 5 * short, "{long:?} against {short:?}");
+}
+
+#[test]
 fn one_group_leaves_memory_to_the_others() {
     let node = Node::start(true);
     let join = |group: &str, member: usize, topics: usize| {
