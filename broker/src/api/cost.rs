@@ -37,7 +37,7 @@ pub struct Limit {
 }
 
 impl Limit {
-    /// The limit for an API that clients use.
+    /// The limit for most APIs.
     pub const fn of(api: &Api) -> Limit {
         Limit {
             decode: decoder(api),
@@ -46,9 +46,9 @@ impl Limit {
         }
     }
 
-    /// The limit for an API with which nodes call a controller. An Apache broker puts all of its
-    /// ISR changes into one request, and would repeat a refused one for ever.
-    pub const fn for_nodes(api: &Api) -> Limit {
+    /// The limit for a request in which a broker can name all its replicas. An Apache broker puts
+    /// all of its ISR changes into one request, and would repeat a refused one for ever.
+    pub const fn for_all_replicas(api: &Api) -> Limit {
         Limit { elements_max: 1_000_000, ..Limit::of(api).twice_the_bytes() }
     }
 

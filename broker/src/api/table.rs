@@ -150,7 +150,7 @@ const fn only_controllers(
     right: Right,
     handle: fn(&mut Call<'_>, &Request<'_>) -> Handled,
 ) -> Row {
-    Row { limit: Limit::for_nodes(api), ..unserved(api, right).and_controllers(handle) }
+    unserved(api, right).and_controllers(handle)
 }
 
 const fn unserved(api: &'static Api, right: Right) -> Row {
@@ -203,6 +203,10 @@ impl Row {
 
     const fn large_request(self) -> Row {
         Row { limit: self.limit.twice_the_bytes(), ..self }
+    }
+
+    const fn for_all_replicas(self) -> Row {
+        Row { limit: Limit::for_all_replicas(self.api), ..self }
     }
 
     const fn large_reply(self) -> Row {
@@ -357,7 +361,8 @@ pub static TABLE: &[Row] = &[
     forwarded(&wire::describe_quorum::API, cluster(&[Describe], denied::forwarded),
         controller::describe_quorum),
     only_controllers(&wire::alter_partition::API,
-        cluster(&[ClusterAction], denied::alter_partition), controller::alter_partition),
+        cluster(&[ClusterAction], denied::alter_partition), controller::alter_partition)
+        .for_all_replicas(),
     forwarded(&wire::update_features::API, cluster(&[Alter], denied::forwarded),
         controller::update_features),
     Row { controller: Some(ControllerHandler::Envelope),
@@ -373,7 +378,8 @@ pub static TABLE: &[Row] = &[
     only_controllers(&wire::broker_registration::API,
         cluster(&[ClusterAction], denied::register_broker), controller::register_broker),
     only_controllers(&wire::broker_heartbeat::API, cluster(&[ClusterAction], denied::heartbeat),
-        controller::heartbeat),
+        controller::heartbeat)
+        .for_all_replicas(),
     forwarded(&wire::unregister_broker::API, cluster(&[Alter], denied::forwarded),
         controller::unregister_broker),
     row(&wire::describe_transactions::API, Viewed("Describe on the transactional id"),
@@ -391,7 +397,8 @@ pub static TABLE: &[Row] = &[
     only_controllers(&wire::controller_registration::API, cluster(&[ClusterAction], denied::status),
         controller::register_controller),
     only_controllers(&wire::assign_replicas_to_dirs::API,
-        cluster(&[ClusterAction], denied::assign_directories), controller::assign_directories),
+        cluster(&[ClusterAction], denied::assign_directories), controller::assign_directories)
+        .for_all_replicas(),
     row(&wire::list_config_resources::API,
         cluster(&[DescribeConfigs], denied::list_config_resources),
         Plain(list_config_resources::handle)),
