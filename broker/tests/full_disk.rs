@@ -167,6 +167,12 @@ fn fill_under_load(name: &str, is_killed: bool) {
     // Imitate another process that uses up the remaining space.
     let filler = mount.at.join("filler");
     fill_up(&filler);
+    // The broker may have refused too early and resumed, so it has to measure once more.
+    eventually("a measurement of the full disk", || {
+        let page = broker.metrics();
+        let is_measured = page.get("ringlog_disk_free_bytes", &[])? < f64::from(12 << 20);
+        (is_measured && page.sum("ringlog_disk_full", &[]) == 1.0).then_some(())
+    });
     if is_killed {
         broker.stop("KILL");
         assert_sound(&mount.at);
