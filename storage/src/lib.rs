@@ -50,6 +50,6 @@ pub use log::{
     CutReason, DiskPlan, Expired, FailedOperation, Failure, IndexPlan, Log, LookBack, OpenBatch,
     OpenError, Piece, ReadError, ReadPlan, RecoveryHint, RecoveryReport, Refill, Resume,
     SEALED_INDEXES_MAX, SegmentCheck, TimeAnswer, TimePlan, TimeStep, Truncation, Upload,
-    UploadEnd, UploadError,
+    UploadEnd, UploadError, mark_lost_start,
 };
 pub use ops::*;

@@ -50,7 +50,7 @@ use std::path::{Path, PathBuf};
 
 pub use append::{AppendError, Appended};
 pub use failure::{FailedOperation, Failure};
-pub use gaps::Refill;
+pub use gaps::{Refill, mark_lost_start};
 pub use look_back::LookBack;
 pub use open::{Cut, CutReason, OpenError, RecoveryHint, RecoveryReport};
 pub use read::{Batches, DiskPlan, IndexPlan, ReadError, ReadPlan, SEALED_INDEXES_MAX};
@@ -238,7 +238,10 @@ impl<M: Memory> Log<M> {
 
     /// The log start offset that this log would have if it were opened without a checkpoint.
     pub fn implied_start_offset(&self) -> i64 {
-        if self.config.tiering.is_some() { 0 } else { self.first_segment_offset() }
+        // While the file of the epochs is outdated, retired segments could be taken for lost ones.
+        let Checkpoints { epochs_dirty, epochs_in_flight, .. } = self.checkpoints;
+        let is_implied = self.config.tiering.is_none() && !epochs_dirty && !epochs_in_flight;
+        if is_implied { self.first_segment_offset() } else { 0 }
     }
 
     /// Whether the leader epochs prove that the log has had records before its first segment, and

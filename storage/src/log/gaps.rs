@@ -4,22 +4,63 @@
 //! file was lost, emptied or cut short. The files do not always tell the two apart, because a topic
 //! may have been compacted in the past. So the log's owner asks the other replicas.
 //!
+//! The loss of the first segments would look like the work of retention, and a leader would pass it
+//! on to the other replicas as its log start offset. [`mark_lost_start`] turns it into a gap.
+//!
 //! Invariant: a refill only adds a segment or replaces an empty one. Its `.log` file appears last
 //! and atomically, so a crash leaves either the gap or the whole segment.
 
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use ringlog_wire::Uuid;
 use ringlog_wire::batch::Batch;
 
-use super::Log;
-use super::open::remove_if_there;
+use super::open::{OpenError, at, list_or_create, remove_if_there};
 use super::walk::damage;
+use super::{EPOCHS_NAME, Log};
+use crate::epochs::EpochCache;
 use crate::index::SegmentIndexes;
-use crate::ops::{Disk, DiskError, Memory};
-use crate::segment::{AbortedIndex, Indexes, Segment, file_name};
+use crate::ops::{Disk, DiskError, DiskErrorKind, Memory};
+use crate::segment::{AbortedIndex, Indexes, Segment, file_name, parse_name};
 use crate::tail::Tail;
 use crate::transaction::{AbortedTxn, Marker, encode_index};
+
+/// Creates an empty first segment if the leader epochs show that the log in `dir` has lost its first
+/// segments, and returns the lost offsets. `log_start` is the checkpointed log start offset. Call
+/// this before opening a log that has other replicas and is not tiered. It blocks.
+///
+/// A crash right after retention can leave the same traces. The records are then fetched and expire
+/// again, or the log adopts the start of the other replicas.
+///
+/// # Errors
+/// The disk fails, or the directory belongs to another topic.
+pub fn mark_lost_start(
+    disk: &mut dyn Disk,
+    dir: &Path,
+    topic_id: Uuid,
+    log_start: i64,
+) -> Result<Option<Range<i64>>, OpenError> {
+    let listing = list_or_create(disk, dir, topic_id)?;
+    let first_base = listing.segments.first().map_or(0, |first| first.base_offset);
+    // Recovery accepts a gap only below a producer snapshot.
+    if first_base <= log_start || listing.snapshots.last() < Some(&first_base) {
+        return Ok(None);
+    }
+    let path = dir.join(EPOCHS_NAME);
+    let epochs = match disk.read_file(&path) {
+        Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => return Ok(None),
+        bytes => EpochCache::parse(&at(&path, bytes)?).unwrap_or_default(),
+    };
+    let lost = epochs.entries().first().map_or(first_base, |it| it.start_offset)..first_base;
+    let mut retired = listing.strays.iter().filter_map(|name| parse_name(name, "log.deleted"));
+    if lost.is_empty() || retired.any(|base| lost.contains(&base)) {
+        return Ok(None);
+    }
+    let path = dir.join(file_name(lost.start, "log"));
+    at(&path, disk.replace(&path, &[]))?;
+    Ok(Some(lost))
+}
 
 /// A new segment for the front of a gap.
 pub struct Refill {

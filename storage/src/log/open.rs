@@ -614,7 +614,11 @@ pub(super) fn next_file(files: &mut u32) -> FileId {
     FileId(*files)
 }
 
-fn list_or_create(disk: &mut dyn Disk, dir: &Path, topic_id: Uuid) -> Result<Listing, OpenError> {
+pub(super) fn list_or_create(
+    disk: &mut dyn Disk,
+    dir: &Path,
+    topic_id: Uuid,
+) -> Result<Listing, OpenError> {
     let entries = match disk.list(dir) {
         Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => {
             at(dir, disk.create_dir(dir))?;

@@ -4,9 +4,10 @@
 //! batch. The caller fetches batches from that offset from another replica, and passes them to
 //! [`SegmentCheck::patch`].
 //!
-//! Invariants: a patch changes neither the segment's size nor the position of any intact batch, so
-//! the indexes stay valid. It writes only bytes that differ from the good copy, so a crash during a
-//! patch loses nothing that was intact. Only sealed segments are patched.
+//! Invariants: a patch moves no intact batch, so the indexes stay valid. It changes the segment's
+//! size only to complete a last batch that was cut off. It writes only bytes that differ from the
+//! good copy, so a crash during a patch loses nothing that was intact. Only sealed segments are
+//! patched.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -16,6 +17,7 @@ use ringlog_wire::batch::{Batch, HEADER_BYTES};
 use super::Log;
 use super::walk::{Found, damage, look};
 use crate::ops::{Disk, DiskError, FileId, Memory};
+use crate::tail::Tail;
 
 /// How many bytes one step of a check reads, unless a batch is larger.
 pub const CHECK_STEP_BYTES: usize = 1 << 20;
@@ -142,6 +144,7 @@ impl SegmentCheck {
         };
         disk.write_at(&self.path, self.position + first as u64, &copy[first..=last])?;
         disk.sync(&self.path)?;
+        self.size = self.size.max(self.position + length as u64);
         // The next step must read what the disk really has.
         self.has_begun = false;
         Ok(true)
@@ -164,7 +167,11 @@ impl SegmentCheck {
             let successor = base_offset_at(copy, end).unwrap_or(next_offset);
             let position = self.position + end as u64;
             if position >= self.size {
-                return (position == self.size && successor >= self.offsets.end).then_some(end);
+                let is_last = position == self.size && successor >= self.offsets.end;
+                // If the file was cut off in this batch, the batches after it are a gap.
+                let own_header = &own[..own.len().min(HEADER_BYTES)];
+                let is_cut_off = end == header.size() && copy.starts_with(own_header);
+                return (is_last || is_cut_off).then_some(end);
             }
             if base_offset_at(own, end) == Some(successor) {
                 return Some(end);
@@ -239,7 +246,11 @@ impl<M: Memory> Log<M> {
     pub fn end_patch(&mut self, check: &mut SegmentCheck) {
         let index = self.segment_index(check.file).expect("segments stay during a patch");
         check.file = self.new_file();
-        self.segments[index].file = check.file;
+        let segment = &mut self.segments[index];
+        segment.file = check.file;
+        if segment.size < check.size {
+            (segment.size, segment.tail) = (check.size, Tail::closed(check.size));
+        }
         self.cleaning.is_running = false;
     }
 }

@@ -292,7 +292,7 @@ impl Repairs {
             }
             let partitions = vec![FetchPartition {
                 partition: index,
-                fetch_offset: task.check.offset(),
+                fetch_offset: task.check.offset().max(hosted.partition.log.log_start_offset()),
                 partition_max_bytes: COPY_BYTES_MAX,
                 ..FetchPartition::default()
             }];
@@ -349,13 +349,22 @@ impl Repairs {
         let (gap, others) =
             (task.check.offset()..task.check.end_offset(), other_replicas(cx, task.slot));
         let partition = &mut cx.logs.get_mut(task.slot).expect("it is repairable").partition;
+        let start = gap.start.max(partition.log.log_start_offset());
+        let kept_from = partition.followers().iter().map(|it| it.log_start).min().unwrap_or(0);
+        let kept_from = kept_from.min(gap.end).min(partition.high_watermark());
+        if start == partition.log.log_start_offset() && start < kept_from {
+            // All followers have deleted these records too, so they have expired and are not lost.
+            partition.log.advance_log_start(kept_from);
+            cx.logs.touch(task.slot);
+            return self.continue_in_gap(cx, task, kept_from);
+        }
         let plan = |it: &Fetched| partition.log.plan_refill(gap.clone(), &it.batches, &it.aborted);
         let best = copies.iter().filter_map(plan).min_by_key(|it| it.first_offset());
-        let absent = gap.start..best.as_ref().map_or(gap.end, |it| it.first_offset());
+        let absent = start..best.as_ref().map_or(gap.end, |it| it.first_offset());
         let lacks_them = |id: &i32| {
             // A new follower has nothing to send, and waits at this very gap.
             let mut followers = partition.followers().iter();
-            followers.any(|it| it.id == *id && (0..=gap.start).contains(&it.durable_offset))
+            followers.any(|it| it.id == *id && (0..=start).contains(&it.durable_offset))
                 || copies.iter().any(|it| it.broker == *id)
         };
         if !absent.is_empty() && !others.iter().all(lacks_them) {

@@ -1,4 +1,4 @@
-//! Segments that are missing from the middle of a log are fetched from other replicas.
+//! Segments that are missing from a log, or cut short, are fetched from other replicas.
 
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim;
@@ -21,6 +21,16 @@ fn remove_log(data: &DataDir) {
 
 fn empty_log(data: &DataDir) {
     data.truncate(format!("{MIDDLE}.log"), 0).expect("it is there");
+}
+
+fn cut_within_batch(data: &DataDir) {
+    data.truncate(format!("{MIDDLE}.log"), 65).expect("it is there");
+}
+
+fn remove_first_segment(data: &DataDir) {
+    for suffix in ["log", "index", "timeindex"] {
+        data.remove(format!("orders-0/00000000000000000000.{suffix}")).expect("it is there");
+    }
 }
 
 fn remove_all_files(data: &DataDir) {
@@ -67,7 +77,8 @@ async fn aborted(story: &Story) -> Vec<i64> {
 
 #[test]
 fn a_consumer_gets_the_records_of_a_missing_or_empty_segment() {
-    for damage in [remove_log, empty_log, remove_all_files] {
+    for damage in [remove_log, empty_log, remove_all_files, cut_within_batch, remove_first_segment]
+    {
         tell(SETUP, async move |story| {
             write_and_damage(&story, &[1, 2, 3], &[1, 3], damage).await;
             assert_eq!(story.consume("orders", 0).await, ALL);
@@ -84,7 +95,7 @@ fn a_consumer_gets_the_records_of_a_missing_or_empty_segment() {
 
 #[test]
 fn a_follower_that_finds_traces_of_a_lost_segment_needs_no_reader() {
-    for damage in [remove_log, empty_log] {
+    for damage in [remove_log, empty_log, remove_first_segment] {
         tell(SETUP, async move |story| {
             write_and_damage(&story, &[1, 2, 3], &[2], damage).await;
             story.wait_until("broker 2 is whole", || story.stored(2, "orders-0") == ALL).await;
@@ -129,5 +140,47 @@ fn a_gap_is_filled_before_it_reaches_the_bucket() {
         let is_freed = |id| story.stored(id, "orders-0").len() <= 1;
         story.wait_until("only the bucket has the records", || (1..=3).all(is_freed)).await;
         assert_eq!(story.consume("orders", 0).await, ALL);
+    });
+}
+
+#[test]
+fn a_leader_that_returns_without_its_first_segment_does_not_delete_the_other_copies() {
+    tell(SETUP, async |story| {
+        write_and_damage(&story, &[1, 2, 3], &[], remove_first_segment).await;
+        for id in [3, 2] {
+            story.stop(id).await;
+        }
+        story.kill(1);
+        story.in_data_dir(1, remove_first_segment);
+        for id in 1..=3 {
+            story.start(id).await;
+        }
+        story.wait_for_isr("orders", &[1, 2, 3]).await;
+        assert_eq!(story.consume("orders", 0).await, ALL);
+        (1..=3).for_each(|id| assert_eq!(story.stored(id, "orders-0"), ALL));
+    });
+}
+
+#[test]
+fn a_leader_whose_epochs_still_name_expired_segments_adopts_the_start_of_its_followers() {
+    tell(SETUP, async |story| {
+        write_and_damage(&story, &[1, 2, 3], &[], remove_first_segment).await;
+        for id in [3, 2, 1] {
+            story.stop(id).await;
+            story.in_data_dir(id, remove_first_segment);
+        }
+        for id in [2, 3] {
+            let forget = |data: &DataDir| data.remove("orders-0/leader-epoch-checkpoint");
+            story.in_data_dir(id, forget).expect("it is there");
+        }
+        for id in 1..=3 {
+            story.start(id).await;
+        }
+        let first = |data: &DataDir| data.read_file("orders-0/00000000000000000000.log");
+        story
+            .wait_until("the empty segment is gone", || story.in_data_dir(1, first).is_err())
+            .await;
+        assert_eq!(story.consume("orders", 2).await, ALL[2..]);
+        assert_problems(&story, 1, &[]).await;
     });
 }
