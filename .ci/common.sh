@@ -81,7 +81,7 @@ install_cargo_deny() {
     command -v cargo-deny >/dev/null || step cargo install --locked --debug --root "$tools" cargo-deny
 }
 
-has_new_go() { (cd perf/clients/go && go list -m >/dev/null 2>&1); }
+has_new_go() { (cd broker/tests/clients/go && go list -m >/dev/null 2>&1); }
 
 # The Go clients' module file names the toolchain that they need. Go 1.21 and later fetch that
 # toolchain by themselves. Debian's Go may be older, and is then told to download it as a module.
@@ -96,7 +96,7 @@ install_go_and_node() {
     has_new_go || export GOTOOLCHAIN=auto
     has_new_go && return
     local toolchain folder module
-    toolchain=go$(sed -n 's/^go //p' perf/clients/go/go.mod)
+    toolchain=go$(sed -n 's/^go //p' broker/tests/clients/go/go.mod)
     folder=$PWD/perf/cache/$toolchain
     if [[ ! -x $folder/bin/go ]]; then
         module=golang.org/toolchain@v0.0.1-$toolchain.linux-$(dpkg --print-architecture)

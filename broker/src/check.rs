@@ -5,13 +5,13 @@
 use std::path::Path;
 use std::process::ExitCode;
 
-use ringlog_machines::tier::bucket::Request;
-use ringlog_machines::tier::owner::{OWNER_KEY, Owner, OwnerProblem, Proof};
+use ringlog_bucket::Store;
+use ringlog_config::Config;
+use ringlog_node::clocks::Clocks;
+use ringlog_partition::tier::bucket::Request;
+use ringlog_partition::tier::owner::{OWNER_KEY, Owner, OwnerProblem, Proof};
 use ringlog_shard::probe::{self, Level};
 
-use crate::bucket::{self, Store};
-use crate::clocks::Clocks;
-use crate::config::Config;
 use crate::serve::{self, Rehearsal};
 
 /// Prints every finding; fails if one of them would keep the broker from starting, or from using
@@ -70,18 +70,22 @@ fn test_bucket(
     store: &dyn Store,
     cluster_id: Option<&String>,
 ) -> Result<String, OwnerProblem> {
-    let owner = match Owner::from_answer(bucket::ask(store, Request::get(OWNER_KEY.into())))? {
-        None => "no cluster uses it yet".to_string(),
-        Some(owner) if Some(&owner.cluster_id) == cluster_id => "belongs to this cluster".into(),
-        // This node will learn its cluster's id from the other nodes.
-        Some(owner) if cluster_id.is_none() && !config.is_own_quorum() => {
-            format!("belongs to the cluster {}", owner.cluster_id)
-        }
-        Some(owner) => return Err(OwnerProblem::Foreign(owner)),
-    };
-    bucket::ask(store, Request::List { prefix: String::new() }).map_err(OwnerProblem::Bucket)?;
+    let owner =
+        match Owner::from_answer(ringlog_bucket::ask(store, Request::get(OWNER_KEY.into())))? {
+            None => "no cluster uses it yet".to_string(),
+            Some(owner) if Some(&owner.cluster_id) == cluster_id => {
+                "belongs to this cluster".into()
+            }
+            // This node will learn its cluster's id from the other nodes.
+            Some(owner) if cluster_id.is_none() && !config.is_own_quorum() => {
+                format!("belongs to the cluster {}", owner.cluster_id)
+            }
+            Some(owner) => return Err(OwnerProblem::Foreign(owner)),
+        };
+    ringlog_bucket::ask(store, Request::List { prefix: String::new() })
+        .map_err(OwnerProblem::Bucket)?;
     let mut proof = Proof::new(format_args!("check-{}", config.node_id), 0);
-    while !proof.answered(bucket::ask(store, proof.request()))? {}
+    while !proof.answered(ringlog_bucket::ask(store, proof.request()))? {}
     Ok(owner)
 }
 

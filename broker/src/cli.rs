@@ -5,19 +5,18 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
-
-use crate::config::Flags;
-use crate::tool::acl::AclArgs;
-use crate::tool::cluster::ClusterArgs;
-use crate::tool::consume::ConsumeArgs;
-use crate::tool::group::GroupArgs;
-use crate::tool::local::LocalArgs;
-use crate::tool::log::LogArgs;
-use crate::tool::probe::ProbeArgs;
-use crate::tool::produce::ProduceArgs;
-use crate::tool::quota::QuotaArgs;
-use crate::tool::topic::TopicArgs;
-use crate::tool::user::UserArgs;
+use ringlog_config::Flags;
+use ringlog_tools::acl::AclArgs;
+use ringlog_tools::cluster::ClusterArgs;
+use ringlog_tools::consume::ConsumeArgs;
+use ringlog_tools::group::GroupArgs;
+use ringlog_tools::local::LocalArgs;
+use ringlog_tools::log::LogArgs;
+use ringlog_tools::probe::ProbeArgs;
+use ringlog_tools::produce::ProduceArgs;
+use ringlog_tools::quota::QuotaArgs;
+use ringlog_tools::topic::TopicArgs;
+use ringlog_tools::user::UserArgs;
 
 /// What `--version` prints after the program's name.
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("RINGLOG_COMMIT"), ")");

@@ -15,16 +15,17 @@ use clap::error::ContextKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 use clap_complete::Shell;
-use ringlog_broker::admin::Error;
 use ringlog_broker::cli::{BrokerArgs, Cli, Command};
-use ringlog_broker::config::{
+use ringlog_broker::{check, serve};
+use ringlog_client::Error;
+use ringlog_config::{
     Config, Flags, LogFormat, Machine, Network, Sources, canonical_host_name, cores_of_quota,
 };
-use ringlog_broker::tool::{
-    acl, cluster, consume, group, local, log, output, probe, produce, quota, topic, user,
-};
-use ringlog_broker::{check, loggers, restore, serve};
+use ringlog_node::loggers;
 use ringlog_shard::placement::Cpus;
+use ringlog_tools::{
+    acl, cluster, consume, group, local, log, output, probe, produce, quota, restore, topic, user,
+};
 use rustix::process::{Signal, set_parent_process_death_signal};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -297,7 +298,7 @@ fn machine() -> Result<Machine, String> {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
         line.map(|rest| rest.trim().to_string()).ok_or_else(|| format!("/proc has no {name}"))
     };
-    let cpus = ringlog_broker::config::parse_list(&field(&status, "Cpus_allowed_list:")?)?;
+    let cpus = ringlog_config::parse_list(&field(&status, "Cpus_allowed_list:")?)?;
     let Cpus { cores, siblings } = Cpus::among(cpus);
     let memory = field(&meminfo, "MemTotal:")?;
     let kib = memory.split_whitespace().next().and_then(|n| n.parse::<u64>().ok());

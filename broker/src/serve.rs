@@ -29,13 +29,23 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use ringlog_machines::cluster::admission;
-use ringlog_machines::datadir::{self, PRODUCER_HISTORIES, PartitionEnd, Root, Step};
-use ringlog_machines::metadata::Image;
-use ringlog_machines::metadata::placement::Placement;
-use ringlog_machines::metadata::topic_config::ConfigSources;
-use ringlog_machines::partition::TopicPartition;
-use ringlog_machines::quota::{Buckets, Window};
+use ringlog_config::{Config, FetchPath, Io, Listener};
+use ringlog_console::Http;
+use ringlog_console::health::Survey;
+use ringlog_metadata::cluster::admission;
+use ringlog_metadata::placement::Placement;
+use ringlog_metadata::quota::{Buckets, Window};
+use ringlog_metadata::topic_config::ConfigSources;
+use ringlog_metadata::{Image, TopicPartition};
+pub use ringlog_node::clocks::Clocks;
+use ringlog_node::connections::Connections;
+use ringlog_node::status::SharedStatus;
+use ringlog_node::{
+    BrokerMessage, ClosedLog, Cluster, Control, DeletedDirs, DiskSpace, Growth, Message, NodeShard,
+    OpenedLog, Shared, Startup, carry_out, connections, random_uuid,
+};
+use ringlog_partition::datadir;
+use ringlog_partition::datadir::{PRODUCER_HISTORIES, PartitionEnd, Root, Step};
 use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_shard::probe::{self, Level};
 use ringlog_shard::{Backend, ShardConfig, ShardId, ZeroCopy};
@@ -52,16 +62,6 @@ use self::inspect::{Contents, inspect, list};
 pub use self::join::{Joining, join};
 use self::progress::{CountingDisk, Progress};
 pub use self::rehearse::{Rehearsal, rehearse};
-pub use crate::clocks::Clocks;
-use crate::config::{Config, FetchPath, Io, Listener};
-use crate::connections::{self, Connections};
-use crate::http::health::Survey;
-use crate::http::{self, Http};
-use crate::node::{
-    BrokerMessage, ClosedLog, Cluster, Control, DeletedDirs, DiskSpace, Growth, Message, NodeShard,
-    OpenedLog, Shared, Startup, carry_out, random_uuid,
-};
-use crate::status::SharedStatus;
 
 /// File descriptors that are neither connections' nor segments': the HTTP port and its console,
 /// the control and controller threads, and the files that helper threads open for a moment.
@@ -132,7 +132,7 @@ impl Starting {
     fn new(config: Config, clocks: Clocks) -> Result<(Starting, Option<Contents>), String> {
         let begun = (clocks.now)();
         let status = Arc::<SharedStatus>::default();
-        let http = http::start(&config, clocks, &status)?;
+        let http = ringlog_console::start(&config, clocks, &status)?;
         signing_keys::start(&config, &status)?;
         let data = create_directory(&config)?;
         let volume = data.volume().map(Arc::new).map_err(in_dir(&config))?;
@@ -520,7 +520,7 @@ impl Server {
     /// Collects what `/health` and `/ready` are decided by, for a test that has no HTTP. Call the
     /// result when the shards have had time to answer.
     pub fn begin_survey(&self) -> impl FnOnce() -> Survey + use<> {
-        http::begin_survey(&self.handle.remote(), Arc::clone(&self.status))
+        ringlog_console::begin_survey(&self.handle.remote(), Arc::clone(&self.status))
     }
 
     /// Waits until the shards have ended (they are asked with [`Message::Stop`]), then leaves the

@@ -6,10 +6,10 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
 use std::sync::Arc;
 
-use ringlog_broker::bucket::{self, Store, ask};
-use ringlog_machines::tier::bucket::{BucketError, Condition, Request, Response, Version};
-use ringlog_machines::tier::manifest;
-use ringlog_machines::tier::owner::{OWNER_KEY, Owner};
+use ringlog_bucket::{Store, ask};
+use ringlog_partition::tier::bucket::{BucketError, Condition, Request, Response, Version};
+use ringlog_partition::tier::manifest;
+use ringlog_partition::tier::owner::{OWNER_KEY, Owner};
 use ringlog_wire::ErrorCode;
 
 use crate::common::client::Topic;
@@ -32,7 +32,7 @@ fn url(dir: &Dir) -> String {
 }
 
 fn open(dir: &Dir) -> Arc<dyn Store> {
-    bucket::open(&url(dir), &BTreeMap::new()).unwrap()
+    ringlog_bucket::open(&url(dir), &BTreeMap::new()).unwrap()
 }
 
 fn list(store: &dyn Store, prefix: &str) -> Vec<String> {

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use ringlog_broker::config::Io;
+use ringlog_config::Io;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::{self, FetchResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};

@@ -7,8 +7,8 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use ringlog_broker::bucket::{self, Store};
-use ringlog_machines::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use ringlog_bucket::Store;
+use ringlog_partition::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
 
 use crate::common::eventually;
 
@@ -47,7 +47,7 @@ impl Scripted {
             ("GOOGLE_BEARER_TOKEN", "shush"),
         ];
         let variables = variables.map(|(name, value)| (name.into(), value.into())).into();
-        Scripted { store: bucket::open(url, &variables).unwrap(), listener }
+        Scripted { store: ringlog_bucket::open(url, &variables).unwrap(), listener }
     }
 
     fn send(&self, request: Request) -> mpsc::Receiver<Answer> {
@@ -156,7 +156,7 @@ fn requests_beyond_the_limit_wait_for_their_turn() {
         send("early");
         server.receive()
     };
-    let mut gets = Vec::from_iter((0..bucket::REQUESTS_MAX).map(send_and_receive));
+    let mut gets = Vec::from_iter((0..ringlog_bucket::REQUESTS_MAX).map(send_and_receive));
     send("late");
     std::thread::sleep(Duration::from_millis(200));
     assert!(server.listener.accept().is_err(), "no further connection is opened");
@@ -195,12 +195,14 @@ fn malformed_urls_and_variables_are_refused_at_once() {
         ("gs://b", "GOOGLE_SERVICE_ACCOUNT", "hush", "Check GOOGLE_SERVICE_ACCOUNT,"),
         ("gs://b", "GOOGLE_SERVICE_ACCOUNT_KEY", r#""\u0068ush""#, "malformed"),
     ] {
-        let error = bucket::open(url, &[(name.into(), value.into())].into()).unwrap_err();
+        let error = ringlog_bucket::open(url, &[(name.into(), value.into())].into()).unwrap_err();
         assert!(error.contains(words) && !error.contains("hush"), "{url} {name}: {error}");
     }
     for value in ["", "false"] {
         let variables = [("AWS_ENDPOINT_URL", "http://minio"), ("AWS_ALLOW_HTTP", value)];
         let variables = variables.map(|(name, value)| (name.into(), value.into())).into();
-        assert!(bucket::open("s3://b", &variables).unwrap_err().contains("AWS_ALLOW_HTTP=true"));
+        assert!(
+            ringlog_bucket::open("s3://b", &variables).unwrap_err().contains("AWS_ALLOW_HTTP=true")
+        );
     }
 }

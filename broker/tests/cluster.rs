@@ -10,8 +10,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
-use ringlog_broker::api::table::{ListenerKind, TABLE};
-use ringlog_machines::metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use ringlog_node::api::table::{ListenerKind, TABLE};
 use ringlog_wire::api::create_topics::{
     self, CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
 };

@@ -7,8 +7,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use ringlog_broker::admin::{Admin, Bootstrap, NewMessage, ReadOptions, SettingSource};
-use ringlog_broker::tool::{output, time};
+use ringlog_client::{Admin, Bootstrap, NewMessage, ReadOptions, SettingSource};
+use ringlog_tools::{output, time};
 use ringlog_wire::api::consumer_group_heartbeat::{
     self, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };

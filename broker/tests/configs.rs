@@ -3,10 +3,6 @@
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
-use crate::common::client::Topic;
-use crate::common::process::Launch;
-use crate::common::records::{batch, batch_of_size, read};
-use crate::common::{Broker, Client, Options, eventually};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_configs as replaced;
 use ringlog_wire::api::create_topics::{
@@ -25,6 +21,11 @@ use ringlog_wire::api::list_config_resources::{
     self, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 use ringlog_wire::message::Message as _;
+
+use crate::common::client::Topic;
+use crate::common::process::Launch;
+use crate::common::records::{batch, batch_of_size, read};
+use crate::common::{Broker, Client, Options, eventually};
 
 const TOPIC: i8 = 2;
 pub const BROKER: i8 = 4;
@@ -152,7 +153,7 @@ fn rule_63_what_is_not_there_is_not_described() {
     for (kind, name, count) in [
         (CLIENT_METRICS, "x", 0),
         (GROUP, "x", 17),
-        (BROKER, "01", ringlog_machines::metadata::broker_config::SETTINGS.len()),
+        (BROKER, "01", ringlog_metadata::broker_config::SETTINGS.len()),
     ] {
         let result = describe(&mut client, 4, kind, name, None);
         assert_eq!(
@@ -216,7 +217,8 @@ fn local_retention_beyond_the_total_is_refused() {
 
 #[test]
 fn broker_defaults_for_keys_and_timestamps_reach_existing_topics() {
-    use crate::common::{now_ms, records::batch_at};
+    use crate::common::now_ms;
+    use crate::common::records::batch_at;
     let broker = Broker::start();
     let mut client = broker.client();
     let topic = client.create("t", 1);

@@ -1,5 +1,5 @@
 //! The console over HTTP: who gets in, with which rights, and what bad input does. The browser's
-//! side is tested in `perf/console`.
+//! side is tested in `broker/tests/browser`.
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has files and sockets")]
 
 use std::io::{Read, Write};
@@ -7,8 +7,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Instant;
 
-use ringlog_broker::config::{Config, ConsoleAccess, ConsoleFlag, Flags, ListenerId, Machine};
 use ringlog_broker::serve::{self, Clocks, Server};
+use ringlog_config::{Config, ConsoleAccess, ConsoleFlag, Flags, ListenerId, Machine};
 use ringlog_shard::Stream;
 use ringlog_shard::tls::ClientTls;
 use serde_json::{Value, json};

@@ -12,12 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::common::client::{Client, Topic, fetch_request, produce_request};
-use crate::common::exposition::scrape_fresh;
-use crate::common::process::Launch;
-use crate::common::records::{self, batch};
-use crate::common::{Broker, Dir, Options, eventually};
-use ringlog_broker::config::Io;
+use ringlog_config::Io;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{
     self, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
@@ -31,6 +26,12 @@ use ringlog_wire::api::offset_commit::{
 };
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::Batch;
+
+use crate::common::client::{Client, Topic, fetch_request, produce_request};
+use crate::common::exposition::scrape_fresh;
+use crate::common::process::Launch;
+use crate::common::records::{self, batch};
+use crate::common::{Broker, Dir, Options, eventually};
 
 /// The disk stays full for this long.
 const FULL_FOR: Duration = Duration::from_secs(3);

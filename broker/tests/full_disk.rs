@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use ringlog_broker::admin::{Admin, Bootstrap};
+use ringlog_client::{Admin, Bootstrap};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::offset_commit;
 use ringlog_wire::api::offset_fetch::{self, OffsetFetchRequest, OffsetFetchResponse};

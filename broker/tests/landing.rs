@@ -7,15 +7,16 @@ use std::io::Write;
 use std::thread::sleep;
 use std::time::Duration;
 
-use crate::common::client::{Client, Topic, produce_request};
-use crate::common::records::{batch, batch_of_size, build};
-use crate::common::{Broker, Options};
-use ringlog_broker::config::Io;
+use ringlog_config::Io;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::BatchOptions;
 use ringlog_wire::client::encode_request;
 use ringlog_wire::message::Message;
+
+use crate::common::client::{Client, Topic, produce_request};
+use crate::common::records::{batch, batch_of_size, build};
+use crate::common::{Broker, Options};
 
 /// Encodes a Produce request with acks=all.
 fn frame(version: i16, id: i32, topic: &Topic, index: i32, records: Vec<u8>) -> Vec<u8> {

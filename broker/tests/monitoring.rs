@@ -1,12 +1,13 @@
-//! The metrics of groups, and the files of `deploy/monitoring`. `cargo perf cluster monitoring`
+//! The metrics of groups, and the files of `deploy/monitoring`. `cargo acceptance cluster monitoring`
 //! tries both with a real Prometheus.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringlog_broker::metrics::groups::{self, EndOffsets};
-use ringlog_machines::group::{GroupSummary, TopicOffsets};
-use ringlog_machines::partition::TopicPartition;
+use ringlog_coordinators::group::{GroupSummary, TopicOffsets};
+use ringlog_metadata::TopicPartition;
+use ringlog_node::metrics::groups;
+use ringlog_node::metrics::groups::EndOffsets;
 use ringlog_wire::api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
 use ringlog_wire::api::offset_commit::{
     self, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,

@@ -8,8 +8,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
-use ringlog_machines::tier::backup::{Backup, METADATA_KEY};
-use ringlog_machines::tier::manifest::{self, Manifest};
+use ringlog_partition::tier::backup::{Backup, METADATA_KEY};
+use ringlog_partition::tier::manifest;
+use ringlog_partition::tier::manifest::Manifest;
 use ringlog_wire::api::init_producer_id::{self, InitProducerIdRequest, InitProducerIdResponse};
 use ringlog_wire::api::offset_fetch::{self, OffsetFetchRequest, OffsetFetchResponse};
 

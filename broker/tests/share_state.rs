@@ -1,9 +1,9 @@
 //! The share coordinator's APIs (KIP-932), with the requests that another broker would send.
 
-use ringlog_broker::api::share_state::{Delete, Initialize, Read, StateApi, Summary, Write};
-use ringlog_machines::share::state::{
+use ringlog_coordinators::share::state::{
     ACKNOWLEDGED, AVAILABLE, StateBatch, StateRequest, StoredState,
 };
+use ringlog_node::api::share_state::{Delete, Initialize, Read, StateApi, Summary, Write};
 use ringlog_wire::api::find_coordinator::{
     self, FindCoordinatorRequest, FindCoordinatorResponse, KEY_SHARE,
 };

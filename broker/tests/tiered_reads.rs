@@ -5,8 +5,8 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use ringlog_broker::bucket::{Done, Store};
-use ringlog_machines::tier::bucket::{BucketError, Request};
+use ringlog_bucket::{Done, Store};
+use ringlog_partition::tier::bucket::{BucketError, Request};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{
     self, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
@@ -73,7 +73,7 @@ impl Bucket {
         let dir = Dir::fresh();
         std::fs::create_dir_all(dir.path()).unwrap();
         let url = format!("file://{}", dir.path().display());
-        let store = ringlog_broker::bucket::open(&url, &Default::default()).unwrap();
+        let store = ringlog_bucket::open(&url, &Default::default()).unwrap();
         Arc::new(Bucket { dir, store, weather: Mutex::default() })
     }
 

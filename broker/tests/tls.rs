@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 
-use ringlog_broker::admin::{self, Bootstrap};
+use ringlog_client::Bootstrap;
 use ringlog_shard::tls::ClientTls;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::api_versions::{self, ApiVersionsRequest};
@@ -203,7 +203,7 @@ fn the_wrong_protocol_and_half_a_handshake_get_one_line_each() {
 
     let stranger = Site::new().authority.client(None);
     let bootstrap = Bootstrap::new(&broker.address.to_string()).with_tls(Some(stranger));
-    let told = admin::Client::connect(&bootstrap).unwrap_err().message;
+    let told = ringlog_client::Client::connect(&bootstrap).unwrap_err().message;
     assert!(told.contains("trust store") && !told.contains("start one"), "{told}");
 }
 

@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
+use ringlog_config::Io;
+use ringlog_wire::api::produce::{self, PartitionProduceData, ProduceRequest, ProduceResponse};
+
 use crate::common::client::{Client, Topic, fetch_request, produce_request};
 use crate::common::exposition::scrape_fresh;
 use crate::common::records::{self, batch};
 use crate::common::{Broker, Options};
-use ringlog_broker::config::Io;
-use ringlog_wire::api::produce::{self, PartitionProduceData, ProduceRequest, ProduceResponse};
 
 /// The record size in the busy phases. A few such records make a shard switch to direct I/O.
 const LARGE_BYTES: usize = 900_000;

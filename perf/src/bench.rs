@@ -34,16 +34,15 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::Failure;
-use crate::kafka::{self, Kafka};
-use crate::machine::{Machine, WithoutAutogroups};
-use crate::place::Place;
-use crate::process;
-use crate::results_folder::{results_folder, unused_folder};
 use clients::{Clients, Pace};
 use fleet::Fleet;
 use page::Page;
 use results::{Head, Results};
+use ringlog_testkit::kafka::Kafka;
+use ringlog_testkit::machine::{Machine, WithoutAutogroups};
+use ringlog_testkit::place::Place;
+use ringlog_testkit::results_folder::{results_folder, unused_folder};
+use ringlog_testkit::{Failure, kafka, process};
 use runner::{RunPolicy, Runner};
 use spec::{Experiment, Kind};
 

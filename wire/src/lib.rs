@@ -19,6 +19,7 @@
 
 pub mod message;
 
+mod address;
 pub mod api;
 pub mod batch;
 pub mod client;
@@ -39,6 +40,7 @@ pub mod throttle;
 mod uuid;
 pub mod value;
 
+pub use address::Address;
 pub use codec::{DecodeError, Reader, Writer};
 pub use error::ErrorCode;
 pub use uuid::{ParseUuidError, Uuid};

@@ -1,5 +1,5 @@
 //! Runs the fuzz targets over their corpus (`wire/fuzz/corpus`) without a fuzzer, as a regression
-//! test. `cargo perf hostile` mutates the same frames, so the corpus must cover every API and
+//! test. `cargo acceptance hostile` mutates the same frames, so the corpus must cover every API and
 //! version.
 //!
 //! `UPDATE_CORPUS=1` adds missing inputs: messages converted to the other versions, the batches

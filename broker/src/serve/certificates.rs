@@ -4,13 +4,12 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ringlog_config::Config;
+use ringlog_config::tls::{ListenerTls, Tls};
+use ringlog_node::clocks::Clocks;
+use ringlog_node::status::{CertificateStatus, SharedStatus, TlsStatus};
 use ringlog_shard::tls::Certificate;
 use ringlog_wire::security::SecurityProtocol;
-
-use crate::clocks::Clocks;
-use crate::config::Config;
-use crate::config::tls::{ListenerTls, Tls};
-use crate::status::{CertificateStatus, SharedStatus, TlsStatus};
 
 /// How often the stores are read to see whether they have changed.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -5,26 +5,27 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ringlog_machines::cluster::admission;
-use ringlog_machines::controller::{ControllerNode, NodeStart, Settings};
-use ringlog_machines::datadir::{self, Identity, METADATA_DIR, RINGLOG_PROPERTIES, Root, takeover};
-use ringlog_machines::metadata::{Endpoint, Image, Node, bootstrap, ids};
-use ringlog_machines::quorum::founding::Verdict;
-use ringlog_machines::quorum::{Quorum, QuorumConfig, ReplicaKey, SUPERSEDED, force};
+use ringlog_config::Config;
+use ringlog_config::cluster::ControllerConfig;
+use ringlog_controller::decisions::{ControllerNode, NodeStart, Settings};
+use ringlog_controller::quorum::founding::Verdict;
+use ringlog_controller::quorum::{Quorum, QuorumConfig, ReplicaKey, SUPERSEDED, force};
+use ringlog_metadata::cluster::admission;
+use ringlog_metadata::{Endpoint, Image, Node, bootstrap, ids};
+use ringlog_node::clocks::Clocks;
+use ringlog_node::controller::founding::FoundingThread;
+use ringlog_node::controller::load::{Loaded, START_EMPTY};
+use ringlog_node::controller::logins::{Logins, first_user};
+use ringlog_node::controller::{ControllerMessage, ControllerThread};
+use ringlog_node::{BrokerMessage, OwnController, Resolver, random_uuid};
+use ringlog_partition::datadir;
+use ringlog_partition::datadir::{Identity, METADATA_DIR, RINGLOG_PROPERTIES, Root, takeover};
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::{Backend, Handle, Host, ShardConfig, ShardId};
 use ringlog_wire::Uuid;
 
 use super::inspect::{Contents, applicant, inspect};
 use super::{Starting, in_dir, run_steps};
-use crate::clocks::Clocks;
-use crate::config::Config;
-use crate::config::cluster::ControllerConfig;
-use crate::control::founding::FoundingThread;
-use crate::control::load::{Loaded, START_EMPTY};
-use crate::control::logins::{Logins, first_user};
-use crate::control::{ControllerMessage, ControllerThread};
-use crate::node::{BrokerMessage, OwnController, Resolver, random_uuid};
 
 /// A thread that has its own ring but no logs, and never spins.
 pub(super) fn thread_config(config: &Config) -> ShardConfig {
@@ -194,7 +195,7 @@ impl Founding {
 }
 
 fn quorum_config(config: &Config, controller: &ControllerConfig, root: &Root) -> QuorumConfig {
-    let voter = |(id, at): (&i32, &crate::config::cluster::Address)| {
+    let voter = |(id, at): (&i32, &ringlog_wire::Address)| {
         bootstrap::voter(*id, Uuid::ZERO, &controller.listener, at.host_port())
     };
     // A single node also takes over a lone Apache node whose log names no voters.

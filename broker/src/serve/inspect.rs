@@ -5,17 +5,17 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use ringlog_machines::cluster::admission::Applicant;
-use ringlog_machines::cluster::survey::{Answers, SURVEY_FILE};
-use ringlog_machines::datadir::{
-    self, DataDirError, Found, Kind, OwnedFiles, Root, Step, User, takeover,
+use ringlog_config::Config;
+use ringlog_metadata::cluster::admission::Applicant;
+use ringlog_metadata::cluster::survey::{Answers, SURVEY_FILE};
+use ringlog_metadata::{Image, ids, tiering};
+use ringlog_node::random_uuid;
+use ringlog_partition::datadir;
+use ringlog_partition::datadir::{
+    DataDirError, Found, Kind, OwnedFiles, Root, Step, User, takeover,
 };
-use ringlog_machines::metadata::{Image, ids, tiering};
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::checkpoint::{clean_shutdown, meta, offsets, quorum};
-
-use crate::config::Config;
-use crate::node::random_uuid;
 
 /// What a data directory holds that has been formatted.
 pub(super) struct Contents {

@@ -7,11 +7,17 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ringlog_machines::cluster::admission;
-use ringlog_machines::cluster::membership::Membership;
-use ringlog_machines::datadir::{self, Identity, Root};
-use ringlog_machines::metadata::placement::Placement;
-use ringlog_machines::metadata::{Image, features};
+use ringlog_config::Config;
+use ringlog_metadata::cluster::admission;
+use ringlog_metadata::cluster::membership::Membership;
+use ringlog_metadata::placement::Placement;
+use ringlog_metadata::{Image, features};
+use ringlog_node::api::topology;
+use ringlog_node::controller::ControllerMessage;
+use ringlog_node::status::{ControllerOutage, SharedStatus};
+use ringlog_node::{Cluster, Control, ControlStart, ControlThread, OwnController, random_uuid};
+use ringlog_partition::datadir;
+use ringlog_partition::datadir::{Identity, Root};
 use ringlog_shard::fs::{DataDir, Lock};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
@@ -19,11 +25,6 @@ use ringlog_wire::api::broker_registration::{BrokerRegistrationRequest, Feature,
 use super::controller::{self, Founding, Owned, thread_config};
 use super::inspect::{Contents, applicant, read_root};
 use super::{Clocks, Server, Starting, in_dir, run_steps};
-use crate::api::topology;
-use crate::config::Config;
-use crate::control::ControllerMessage;
-use crate::node::{Cluster, Control, ControlStart, ControlThread, OwnController, random_uuid};
-use crate::status::{ControllerOutage, SharedStatus};
 
 const ENDED: &str = "the control thread has ended";
 

@@ -7,13 +7,12 @@ use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use ringlog_node::BlockingDisk;
+use ringlog_node::clocks::Clocks;
+use ringlog_node::status::{OpeningProgress, SharedStatus};
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::threads;
 use ringlog_storage::{DirEntry, Disk, DiskError};
-
-use crate::clocks::Clocks;
-use crate::node::BlockingDisk;
-use crate::status::{OpeningProgress, SharedStatus};
 
 /// How often a line about the progress is logged. A shorter start logs no such line.
 const LINE_INTERVAL: Duration = Duration::from_secs(2);

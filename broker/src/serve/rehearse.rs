@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
-use ringlog_machines::cluster::admission;
-use ringlog_machines::datadir::{self, METADATA_DIR};
+use ringlog_config::Config;
+use ringlog_metadata::cluster::admission;
+use ringlog_partition::datadir;
+use ringlog_partition::datadir::METADATA_DIR;
 
 use super::inspect::inspect;
 use super::{in_dir, join, lock_directory};
-use crate::config::Config;
 
 /// What a start would say.
 #[derive(Debug, Default)]

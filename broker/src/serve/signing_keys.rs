@@ -7,10 +7,9 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use ringlog_config::{Config, KeySource};
+use ringlog_node::status::SharedStatus;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
-
-use crate::config::{Config, KeySource};
-use crate::status::SharedStatus;
 
 /// How long one fetch may take.
 const TIMEOUT: Duration = Duration::from_secs(10);

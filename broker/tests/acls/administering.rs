@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
-use ringlog_machines::access::Operation::Read;
-use ringlog_machines::access::Resource;
-use ringlog_machines::access::acls::{ALLOW, ANY, MATCH};
+use ringlog_metadata::access::Operation::Read;
+use ringlog_metadata::access::Resource;
+use ringlog_metadata::access::acls::{ALLOW, ANY, MATCH};
 use ringlog_wire::ErrorCode::{self, InvalidRequest, PolicyViolation};
 use ringlog_wire::api::create_acls::{self, AclCreation, CreateAclsRequest, CreateAclsResponse};
 use ringlog_wire::api::delete_acls::{self, DeleteAclsRequest, DeleteAclsResponse};

@@ -2,11 +2,13 @@
 
 use std::ops::RangeInclusive;
 
-use ringlog_broker::api::share_state::{self as state, StateApi};
-use ringlog_broker::api::table::ListenerKind::{self, Broker, Controller};
-use ringlog_machines::access::Operation::*;
-use ringlog_machines::access::{Principal, Resource};
-use ringlog_machines::share::state::StateRequest;
+use ringlog_coordinators::share::state::StateRequest;
+use ringlog_metadata::access::Operation::*;
+use ringlog_metadata::access::{Principal, Resource};
+use ringlog_node::api::share_state as state;
+use ringlog_node::api::share_state::StateApi;
+use ringlog_node::api::table::ListenerKind;
+use ringlog_node::api::table::ListenerKind::{Broker, Controller};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::batch::BatchOptions;

@@ -3,9 +3,9 @@
 
 use std::io::Write as _;
 
-use ringlog_machines::access::Operation::{Alter, ClusterAction, Describe, Read, Write};
-use ringlog_machines::access::acls::ALLOW;
-use ringlog_machines::access::{Principal, Resource};
+use ringlog_metadata::access::Operation::{Alter, ClusterAction, Describe, Read, Write};
+use ringlog_metadata::access::acls::ALLOW;
+use ringlog_metadata::access::{Principal, Resource};
 use ringlog_wire::ErrorCode::{self, ClusterAuthorizationFailed, TopicAuthorizationFailed};
 use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};

@@ -8,10 +8,10 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use ringlog_broker::api::table::{ListenerKind, TABLE};
-use ringlog_machines::access::Operation::Describe;
-use ringlog_machines::access::acls::{ALLOW, DENY};
-use ringlog_machines::access::{Resource, ResourceKind};
+use ringlog_metadata::access::Operation::Describe;
+use ringlog_metadata::access::acls::{ALLOW, DENY};
+use ringlog_metadata::access::{Resource, ResourceKind};
+use ringlog_node::api::table::{ListenerKind, TABLE};
 use ringlog_wire::api::api_versions::{self, ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_wire::api::create_acls::AclCreation;
 use ringlog_wire::message::Message;

@@ -11,8 +11,8 @@ mod transactions;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 
-use ringlog_machines::access::acls::{ALLOW, ANY, LITERAL};
-use ringlog_machines::access::{Operation, Resource, ResourceKind};
+use ringlog_metadata::access::acls::{ALLOW, ANY, LITERAL};
+use ringlog_metadata::access::{Operation, Resource, ResourceKind};
 use ringlog_wire::api::create_acls::{self, AclCreation, CreateAclsRequest, CreateAclsResponse};
 use ringlog_wire::api::delete_acls::{
     self, DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse,

@@ -1,6 +1,6 @@
 //! Only a client with ClusterAction is exempt from quotas when it claims to be a broker.
 
-use ringlog_machines::access::{Operation, Resource};
+use ringlog_metadata::access::{Operation, Resource};
 use ringlog_wire::api::alter_client_quotas::{
     self, AlterClientQuotasRequest, AlterClientQuotasResponse, EntityData, EntryData, OpData,
 };

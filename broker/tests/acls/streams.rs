@@ -1,7 +1,7 @@
 //! The rights that a streams group's member needs for its internal topics.
 
-use ringlog_machines::access::Operation::{Create, Describe, Read};
-use ringlog_machines::access::Resource;
+use ringlog_metadata::access::Operation::{Create, Describe, Read};
+use ringlog_metadata::access::Resource;
 
 use super::{grant, guest, start};
 use crate::common::eventually;

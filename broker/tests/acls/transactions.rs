@@ -1,7 +1,7 @@
 //! A client with the right to one transactional id must not write into another id's transaction.
 
-use ringlog_machines::access::Operation::{Read, Write};
-use ringlog_machines::access::Resource;
+use ringlog_metadata::access::Operation::{Read, Write};
+use ringlog_metadata::access::Resource;
 use ringlog_wire::ErrorCode::{self, InvalidProducerIdMapping, InvalidTxnState};
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::api::txn_offset_commit::{

@@ -17,10 +17,9 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use ringlog_broker::config::{Config, Flags, Io, Machine};
-use ringlog_broker::serve::{self, Clocks, Server};
-
 pub use client::Client;
+use ringlog_broker::serve::{self, Clocks, Server};
+use ringlog_config::{Config, Flags, Io, Machine};
 
 /// How long a test waits for anything before it fails. The timeout is meant to detect hangs, and is
 /// long enough for a slow machine.

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use ringlog_broker::api::cost::BODY_BYTES_MAX;
-use ringlog_broker::api::table::{ListenerKind, Row, TABLE};
+use ringlog_node::api::cost::BODY_BYTES_MAX;
+use ringlog_node::api::table::{ListenerKind, Row, TABLE};
 use ringlog_wire::Uuid;
 use ringlog_wire::codec::{REQUEST_ELEMENTS_MAX, STRING_BYTES_MAX};
 use ringlog_wire::edit::Field;

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use jsonwebtoken::{Algorithm, EncodingKey};
-use ringlog_machines::access::Principal;
-use ringlog_machines::access::jwt::{JwtRules, SigningKeys};
-use ringlog_machines::access::login::{
+use ringlog_controller::decisions::users::first_user;
+use ringlog_metadata::access::Principal;
+use ringlog_metadata::access::jwt::{JwtRules, SigningKeys};
+use ringlog_metadata::access::login::{
     Credentials, Event, Login, LoginSettings, Step, Surroundings,
 };
-use ringlog_machines::access::tokens::TokenKeys;
-use ringlog_machines::controller::users::first_user;
-use ringlog_machines::metadata::security::SecurityImage;
+use ringlog_metadata::access::tokens::TokenKeys;
+use ringlog_metadata::security::SecurityImage;
 use ringlog_wire::api::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use ringlog_wire::api::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use ringlog_wire::api::{self, Api};

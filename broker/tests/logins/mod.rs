@@ -13,8 +13,8 @@ use std::time::Instant;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use jsonwebtoken::{Algorithm, EncodingKey};
-use ringlog_broker::config::{Config, Flags, Machine, Sources};
 use ringlog_broker::serve::{self, Clocks, Server};
+use ringlog_config::{Config, Flags, Machine, Sources};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::sasl_authenticate::{
     self, SaslAuthenticateRequest, SaslAuthenticateResponse,

@@ -1,6 +1,6 @@
 //! The settings for logins: which of them stop the start, and where PLAIN users come from.
 
-use ringlog_broker::config::{Config, Flags, ListenerId};
+use ringlog_config::{Config, Flags, ListenerId};
 
 use super::{OAUTH, SASL, configure};
 use crate::common::Dir;

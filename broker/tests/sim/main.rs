@@ -17,7 +17,7 @@
 //! cargo test --test sim planted -- --ignored --nocapture finds each planted bug
 //! ```
 //!
-//! The planted bugs (`broker/src/planted.rs`) are deliberate defects in the production code, which
+//! The planted bugs (`broker/node/src/planted.rs`) are deliberate defects in the production code, which
 //! are enabled one at a time. Within 500 seeds, each bug must fail a seed that passes without it.
 //!
 //! In each kind of simulation, every fifth seed also runs a share group (`clients::worker`). If
@@ -61,12 +61,11 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringlog_broker::planted::Bug;
-use ringlog_machines::tier::planted::TierBug;
+use node::Node;
+use ringlog_node::planted::Bug;
+use ringlog_partition::tier::planted::TierBug;
 use ringlog_shard::sim::{self, Trace};
 use tracing_subscriber::fmt::format::Writer;
-
-use node::Node;
 
 /// A planted bug must be found within this many seeds.
 const SEEDS_PLANTED_MAX: u64 = 500;

@@ -4,8 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ringlog_broker::config::{self, Config, DurabilityFlag, Flags, Io};
 use ringlog_broker::serve::{self, Clocks, Server};
+use ringlog_config::{Config, DurabilityFlag, Flags, Io};
 use ringlog_shard::sim::{self, Crash, Machine};
 use ringlog_storage::Durability;
 
@@ -111,8 +111,12 @@ impl Node {
     /// Starts the broker with a random number of shards. Only a fault may make the start fail.
     pub async fn start(&self) {
         let cpus = (0..sim::random().range(1..4) as usize).collect();
-        let hardware =
-            config::Machine { cpus, siblings: vec![], cpu_quota: None, memory_bytes: 512 << 20 };
+        let hardware = ringlog_config::Machine {
+            cpus,
+            siblings: vec![],
+            cpu_quota: None,
+            memory_bytes: 512 << 20,
+        };
         let config = Config::resolve(self.flags.clone(), Flags::default(), &hardware).unwrap();
         let clocks = Clocks { wall_ms: sim::wall_ms, now: sim::now };
         self.errors_at_start.set(self.machine.disk_errors());

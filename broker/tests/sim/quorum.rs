@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringlog_broker::config::DurabilityFlag;
+use ringlog_config::DurabilityFlag;
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim::{self, Crash, DiskFault, Random};
 use ringlog_storage::Durability;

@@ -5,12 +5,13 @@ use std::path::Path;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use ringlog_testkit::Failure;
+use ringlog_testkit::load::Running;
+
 use super::clients::{Clients, Pace, Target};
 use super::disk::DiskLoad;
 use super::fleet::settle;
 use super::spec::{DiskWork, Workload};
-use crate::Failure;
-use crate::load::Running;
 
 /// How much longer than the workload the disk load runs, to cover the client's start-up time.
 const LONGER: Duration = Duration::from_millis(500);
@@ -23,7 +24,7 @@ pub struct Beside {
 
 impl Beside {
     /// Starts the workload's background loads, which run about as long as the workload. Call this
-    /// from the main thread only; see [`crate::process`].
+    /// from the main thread only; see [`ringlog_testkit::process`].
     ///
     /// # Errors
     /// Fails if the load generator does not start, or if the disk load cannot be set up.

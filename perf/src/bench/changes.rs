@@ -4,12 +4,13 @@
 //! result does not show that variation. So each figure is divided by a control: the same figure in
 //! the same round for Apache Kafka or the bare server, if that program is the same in both results.
 
+use ringlog_testkit::Failure;
+use ringlog_testkit::table::{Spread, Table, significant};
+
 use super::figures::{self, Better, FIGURES};
 use super::results::Results;
 use super::spec::{Kind, Workload};
 use super::stats::{self, Verdict};
-use crate::Failure;
-use crate::table::{Spread, Table, significant};
 
 /// One figure of one workload on one broker.
 struct Line {

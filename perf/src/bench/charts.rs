@@ -1,12 +1,12 @@
 //! Chooses the charts for a workload's results.
 
+use ringlog_testkit::table::{Spread, significant};
 use serde_json::Value;
 
 use super::figures::{self, Better};
 use super::plot::{self, Marks, Plot, Ratio, Scale, Series};
 use super::results::{Results, Row};
 use super::spec::{Kind, Workload};
-use crate::table::{Spread, significant};
 
 /// The percentiles to plot if a report has no full percentile curve.
 const FEW: [(f64, &str); 5] =

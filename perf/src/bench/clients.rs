@@ -4,14 +4,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command as Process, Stdio};
 
+use ringlog_testkit::load::Running;
+use ringlog_testkit::place::Place;
+use ringlog_testkit::{Failure, process};
 use serde_json::Value;
 
 use super::figures::{self, Figures, Moved};
 use super::spec::{Broker, Command, Kind, Workload};
-use crate::Failure;
-use crate::load::Running;
-use crate::place::Place;
-use crate::process;
 
 /// The result of one run of the load generator.
 #[derive(Debug, Default)]

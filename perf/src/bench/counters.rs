@@ -5,9 +5,10 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use ringlog_testkit::process::Server;
+use ringlog_testkit::{Failure, process};
+
 use super::figures::{Figures, Moved};
-use crate::Failure;
-use crate::process::{self, Server};
 
 const MIB: f64 = 1024.0 * 1024.0;
 /// This tracepoint's path exists if tracefs is mounted.

@@ -6,10 +6,10 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use ringlog_testkit::Failure;
 use rustix::fs::{FallocateFlags, OFlags};
 
 use super::spec::DiskWork;
-use crate::Failure;
 
 /// The space that is allocated for the file. Writing starts over when it is full.
 const FILE_BYTES: u64 = 4 << 30;

@@ -14,11 +14,12 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
+use ringlog_testkit::kafka::Kafka;
+use ringlog_testkit::place::Place;
+use ringlog_testkit::process::{Plan, Server, TemporaryFolder};
+use ringlog_testkit::{Failure, process};
+
 use super::spec::{Broker, Kind};
-use crate::Failure;
-use crate::kafka::Kafka;
-use crate::place::Place;
-use crate::process::{self, Plan, Server, TemporaryFolder};
 
 /// Removes deleted logs before the next run (default: after 60 s). It does not affect producing.
 const KAFKA_DELETE_SOON: &str = "log.segment.delete.delay.ms=1000";

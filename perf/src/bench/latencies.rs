@@ -6,9 +6,9 @@ use std::path::Path;
 
 use hdrhistogram::Histogram;
 use ringlog_loadgen::{hdr_log, meter};
+use ringlog_testkit::Failure;
 
 use super::plot::{Marks, Plot, Scale, Series};
-use crate::Failure;
 
 const NANOS_PER_MILLI: f64 = 1e6;
 /// The bars of a histogram per factor of 10 in latency. Each bar is 12 % wider than the last.

@@ -6,15 +6,14 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use ringlog_loadgen::report::{grouped, time};
+use ringlog_testkit::table::{Spread, Table, significant};
+use ringlog_testkit::{Failure, process};
 
 use super::latencies::{self, ByKind, Latencies, millis_at};
 use super::plot::escaped;
 use super::report::file_name;
 use super::results::{self, Results};
 use super::vary::CONFIGURATIONS_MAX;
-use crate::Failure;
-use crate::process;
-use crate::table::{Spread, Table, significant};
 
 /// The page's style. The colour variables come from the style sheet of the pictures.
 const STYLE: &str = "\
@@ -190,9 +189,9 @@ mod tests {
 
     use ringlog_loadgen::hdr_log::HdrLog;
     use ringlog_loadgen::meter::{WallClock, histogram};
+    use ringlog_testkit::process::TemporaryFolder;
 
     use super::*;
-    use crate::process::TemporaryFolder;
 
     /// Writes a log of 2 seconds, each with 100 samples of `millis`. Returns its path.
     fn log(folder: &TemporaryFolder, name: &str, millis: u64) -> String {

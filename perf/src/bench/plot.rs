@@ -373,7 +373,7 @@ pub struct Ratio {
     /// The two figures that are compared.
     pub detail: String,
     /// How many times better the first figure is, from 0 to infinity. Below 1 means worse.
-    pub spread: crate::table::Spread,
+    pub spread: ringlog_testkit::table::Spread,
     /// The ratio in words.
     pub verdict: String,
 }

@@ -4,14 +4,13 @@ use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 
-use super::charts;
+use ringlog_testkit::table::{Spread, Table, significant};
+use ringlog_testkit::{Failure, process};
+
 use super::figures::FIGURES;
-use super::plot;
 use super::results::Results;
 use super::spec::{OURS, Workload};
-use crate::Failure;
-use crate::process;
-use crate::table::{Spread, Table, significant};
+use super::{charts, plot};
 
 /// The broker that the overview compares Ringlog with.
 const THEIRS: &str = "kafka";

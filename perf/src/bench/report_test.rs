@@ -1,8 +1,9 @@
 //! Tests of the report of a folder of results.
 
+use ringlog_testkit::process::TemporaryFolder;
+
 use super::*;
 use crate::bench::results::tests::{TWO, results};
-use crate::process::TemporaryFolder;
 
 fn made() -> Results {
     let values: [(&str, &[f64]); 2] =

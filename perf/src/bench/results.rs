@@ -6,15 +6,14 @@ use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use ringlog_testkit::machine::Machine;
+use ringlog_testkit::table::Spread;
+use ringlog_testkit::{Failure, process};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::figures::{self, Figure, Figures};
 use super::spec::{Experiment, Workload};
-use crate::Failure;
-use crate::machine::Machine;
-use crate::process;
-use crate::table::Spread;
 
 const HEAD_FILE: &str = "experiment.json";
 const ROWS_FILE: &str = "rows.jsonl";
@@ -179,8 +178,9 @@ pub fn check_unused(folder: &Path) -> Result<(), Failure> {
 
 #[cfg(test)]
 pub mod tests {
+    use ringlog_testkit::process::TemporaryFolder;
+
     use super::*;
-    use crate::process::TemporaryFolder;
 
     /// Builds results for the first workload in `text`, from each broker's values of one figure.
     pub fn results(text: &str, figure: &str, values: &[(&str, &[f64])]) -> Results {

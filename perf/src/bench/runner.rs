@@ -9,6 +9,9 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ringlog_testkit::Failure;
+use ringlog_testkit::warm_up::WarmUp;
+
 use super::beside::Beside;
 use super::clients::{Clients, Outcome, Pace, Target};
 use super::counters::{self, Counters, SyscallCount};
@@ -17,13 +20,7 @@ use super::fleet::{Fleet, Served, drop_page_cache, settle};
 use super::progress::Progress;
 use super::results::{self, Results, Row};
 use super::spec::{Broker, Command, Kind, Workload};
-use crate::Failure;
 
-/// A warm-up score counts as an improvement only if it exceeds the best so far by this factor.
-const RISE_MAX: f64 = 1.03;
-/// A broker counts as warm after this many windows without improvement; a single one could be
-/// noise.
-const WINDOWS_WITHOUT_RISE: u32 = 3;
 /// The minimum number of warm-up windows for a new JVM. Its rate can plateau long before it is warm
 /// (measured: 1.4 M messages per second after 8 windows, 2.3 M after 16).
 const FRESH_WINDOWS_MIN: u32 = 14;
@@ -363,23 +360,6 @@ fn is_countable(workload: &Workload, broker: &Broker) -> bool {
     is_ours && is_timed && !workload.cold
 }
 
-/// Tracks whether a broker's score still improves during its warm-up.
-#[derive(Default)]
-pub struct WarmUp {
-    best: f64,
-    windows_without_rise: u32,
-}
-
-impl WarmUp {
-    /// Records the score of another window. Returns whether the score has stopped improving.
-    pub fn is_there(&mut self, score: f64) -> bool {
-        let rose = score > self.best * RISE_MAX;
-        self.windows_without_rise = if rose { 0 } else { self.windows_without_rise + 1 };
-        self.best = self.best.max(score);
-        self.windows_without_rise >= WINDOWS_WITHOUT_RISE
-    }
-}
-
 /// A value that rises while a broker warms up: its throughput, or 1 / p99 at a fixed rate.
 fn score(workload: &Workload, figures: &Figures) -> f64 {
     let figure = |name: &str| figures.get(name).copied();
@@ -397,7 +377,7 @@ fn line(figures: &Figures) -> String {
         ["messages_per_second", "megabytes_per_second", "cpu_seconds_per_gb", "p99_us", "start_ms"]
     {
         if let (Some(value), Some(figure)) = (figures.get(name), super::figures::find(name)) {
-            let value = crate::table::significant(value * figure.scale);
+            let value = ringlog_testkit::table::significant(value * figure.scale);
             words.push(format!("{value} {}", figure.title));
         }
     }

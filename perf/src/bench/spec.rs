@@ -29,9 +29,8 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use ringlog_testkit::Failure;
 use serde::{Deserialize, Serialize};
-
-use crate::Failure;
 
 /// The brokers that every experiment may name.
 const BROKERS: &str = include_str!("../../experiments/brokers.toml");

@@ -4,7 +4,7 @@
 //! it would a mean and a standard deviation. This is the exact test: it counts all ways of dividing
 //! the values between the two sets.
 
-use crate::table::median;
+use ringlog_testkit::table::median;
 
 /// The significance level: a difference is significant if its two-sided p-value is below this.
 pub const CHANCE_MAX: f64 = 0.05;

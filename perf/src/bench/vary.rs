@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use ringlog_loadgen::options::{ConsumeOptions, EndToEndOptions, ProduceOptions};
+use ringlog_testkit::Failure;
 
 use super::spec::{Broker, Command, Experiment, Kind};
-use crate::Failure;
 
 /// The most configurations in one comparison. More lines cannot be told apart in a picture.
 pub const CONFIGURATIONS_MAX: usize = 12;

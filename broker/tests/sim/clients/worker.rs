@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringlog_machines::metadata::image::RESOURCE_GROUP;
+use ringlog_metadata::image::RESOURCE_GROUP;
 use ringlog_shard::sim;
 use ringlog_wire::api::find_coordinator::KEY_GROUP;
 use ringlog_wire::api::incremental_alter_configs::{

@@ -4,8 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ringlog_broker::config::{self, Config, DurabilityFlag, Flags, Io, Replication};
 use ringlog_broker::serve::{self, Clocks, Server};
+use ringlog_config::{Config, DurabilityFlag, Flags, Io, Replication};
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim::{self, Crash, Machine, Signal};
 
@@ -162,8 +162,12 @@ impl Broker {
         let cpus = (0..shards).collect();
         self.exit_error.take();
         tracing::info!(broker = self.id, ?cpus, "start");
-        let hardware =
-            config::Machine { cpus, siblings: vec![], cpu_quota: None, memory_bytes: 512 << 20 };
+        let hardware = ringlog_config::Machine {
+            cpus,
+            siblings: vec![],
+            cpu_quota: None,
+            memory_bytes: 512 << 20,
+        };
         let mut config =
             Config::resolve(self.flags.borrow().clone(), Flags::default(), &hardware).unwrap();
         bucket::connect(self.machine, &mut config.tier);

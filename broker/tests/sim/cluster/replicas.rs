@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_machines::metadata::names::SHARE_STATE_TOPIC;
+use ringlog_metadata::names::SHARE_STATE_TOPIC;
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim;
 use ringlog_wire::batch::{Batch, BatchHeader};

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use ringlog_machines::tier::bucket::Request;
-use ringlog_machines::tier::layout::{self, Keys};
-use ringlog_machines::tier::manifest::Manifest;
+use ringlog_partition::tier::bucket::Request;
+use ringlog_partition::tier::layout;
+use ringlog_partition::tier::layout::Keys;
+use ringlog_partition::tier::manifest::Manifest;
 use ringlog_shard::sim::{self, Crash, DiskFault};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_records::{

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use ringlog_machines::tier::layout::{self, Keys};
+use ringlog_partition::tier::layout;
+use ringlog_partition::tier::layout::Keys;
 use ringlog_shard::sim;
 
 use super::bucket::{FREE_AT_ONCE, ONE, TOPIC};

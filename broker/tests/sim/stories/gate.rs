@@ -1,7 +1,7 @@
 //! Replicas whose logs lack what the bucket has: leaders at their gate (rule T4 of
-//! `ringlog_machines::tier`), and followers that skip ahead (rule T5).
+//! `ringlog_partition::tier`), and followers that skip ahead (rule T5).
 
-use ringlog_machines::tier::bucket::Request;
+use ringlog_partition::tier::bucket::Request;
 use ringlog_shard::sim::{self, Crash};
 use ringlog_wire::ErrorCode;
 

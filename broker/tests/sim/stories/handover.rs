@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringlog_broker::http::health::health;
+use ringlog_console::health::health;
 use ringlog_shard::sim::{self, DiskFault, Machine};
 use ringlog_wire::ErrorCode;
 

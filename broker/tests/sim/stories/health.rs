@@ -3,7 +3,8 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use ringlog_broker::http::health::{self, Survey};
+use ringlog_console::health;
+use ringlog_console::health::Survey;
 use ringlog_shard::sim;
 use tracing::Dispatch;
 use tracing::subscriber::NoSubscriber;
@@ -35,7 +36,7 @@ impl Log {
 
 /// Like [`tell`], but the story can read what the brokers log.
 pub fn tell_with_log(setup: Setup, story: impl AsyncFnOnce(Story, Log) + 'static) {
-    let (log, filter) = (Log::default(), "ringlog_broker=info");
+    let (log, filter) = (Log::default(), "ringlog_broker=info,ringlog_node=info");
     let writer = log.clone();
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
     // With only one dispatcher, `tracing` would let other tests' threads disable the lines.

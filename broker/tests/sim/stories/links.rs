@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringlog_broker::config::{Flags, Io, Replication};
+use ringlog_config::{Flags, Io, Replication};
 use ringlog_shard::sim::{self, DiskFault, Listener, Stream};
 use ringlog_wire::api::api_versions::{self, ApiVersion, ApiVersionsResponse};
 use ringlog_wire::api::{Api, fetch};

@@ -38,8 +38,8 @@ use std::fmt::Debug;
 use std::rc::Rc;
 use std::time::Duration;
 
-use ringlog_broker::http::health::Survey;
-use ringlog_broker::metrics::report;
+use ringlog_console::health::Survey;
+use ringlog_node::metrics::report;
 use ringlog_shard::sim::{self, Crash};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::Api;

@@ -3,7 +3,7 @@
 
 use std::fmt::Debug;
 
-use ringlog_machines::coordinator::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ringlog_metadata::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::{

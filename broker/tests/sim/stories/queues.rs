@@ -1,7 +1,7 @@
 //! Which jobs a share group's member gets, and when.
 
-use ringlog_machines::coordinator::OFFSETS_TOPIC;
-use ringlog_machines::metadata::names::SHARE_STATE_TOPIC;
+use ringlog_metadata::internal_topics::OFFSETS_TOPIC;
+use ringlog_metadata::names::SHARE_STATE_TOPIC;
 use ringlog_shard::sim;
 use ringlog_wire::api::share_acknowledge::{
     self, ShareAcknowledgeRequest, ShareAcknowledgeResponse,

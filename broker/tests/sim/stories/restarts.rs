@@ -1,6 +1,6 @@
 //! What a restarted broker may claim about its data (KIP-966).
 
-use ringlog_broker::config::Replication;
+use ringlog_config::Replication;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_records::{

@@ -1,6 +1,6 @@
 //! A Ringlog broker takes over the data directory and the cluster role of an Apache Kafka broker.
 
-use ringlog_broker::http::health;
+use ringlog_console::health;
 use ringlog_shard::sim;
 use ringlog_wire::api::offset_commit::{
     self, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,

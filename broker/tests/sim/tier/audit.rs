@@ -9,10 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use ringlog_machines::tier::bucket::{BucketError, Request, Response, Version};
-use ringlog_machines::tier::layout::{self, Keys};
-use ringlog_machines::tier::manifest::{Manifest, RemoteSegment};
-use ringlog_machines::tier::reader::{ManifestReader, Read};
+use ringlog_partition::tier::bucket::{BucketError, Request, Response, Version};
+use ringlog_partition::tier::layout;
+use ringlog_partition::tier::layout::Keys;
+use ringlog_partition::tier::manifest::{Manifest, RemoteSegment};
+use ringlog_partition::tier::reader::{ManifestReader, Read};
 use ringlog_shard::sim::{self, Machine};
 use ringlog_storage::remote_index::RemoteIndex;
 use ringlog_storage::transaction::Marker;

@@ -10,9 +10,9 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringlog_broker::bucket::{Done, Store};
-use ringlog_broker::config::TierConfig;
-use ringlog_machines::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use ringlog_bucket::{Done, Store};
+use ringlog_config::TierConfig;
+use ringlog_partition::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
 use ringlog_shard::sim::{self, Machine, Random};
 
 use super::audit::{Audit, Objects};

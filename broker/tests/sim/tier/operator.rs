@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use ringlog_machines::metadata::image::RESOURCE_TOPIC;
+use ringlog_metadata::image::RESOURCE_TOPIC;
 use ringlog_shard::sim;
 use ringlog_wire::api::incremental_alter_configs::{
     self, AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,

@@ -1,0 +1,84 @@
+//! The bucket of tiered storage, behind one small interface. The rules for its use are in
+//! [`ringlog_partition::tier`].
+#![forbid(unsafe_code)]
+
+#[cfg(feature = "cloud")]
+mod cloud;
+pub mod contents;
+mod directory;
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::{Arc, mpsc};
+
+use ringlog_partition::tier::bucket::{Answer, BucketError, Request};
+
+/// The most requests that a store runs at the same time, for all shards together. Each takes a
+/// socket or a file, so the broker reserves that many file descriptors.
+pub const REQUESTS_MAX: usize = 128;
+
+const FORMS: &str = "expected s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or file:///DIRECTORY";
+/// These enclose a server's own words in an error. Those words have no double quotes.
+const MESSAGE_START: &str = " (message: \"";
+const MESSAGE_END: &str = "\")";
+
+/// Receives the answer to one request, on any thread. It must not block.
+pub type Done = Box<dyn FnOnce(Answer) + Send>;
+
+/// Something that answers requests to a bucket.
+pub trait Store: Debug + Send + Sync {
+    /// Begins a request and returns at once. Each request is answered exactly once and within a
+    /// bounded time. Requests run concurrently and end in any order.
+    fn send(&self, request: Request, done: Done);
+}
+
+/// Starts the threads of the store that `url` names, without a request to it. `variables` is the
+/// process's environment, which has the credentials.
+///
+/// # Errors
+/// The URL or a variable is malformed. The message quotes no secret.
+pub fn open(url: &str, variables: &BTreeMap<String, String>) -> Result<Arc<dyn Store>, String> {
+    match url.split_once("://") {
+        Some(("file", path)) if path.starts_with('/') => directory::open(path.into()),
+        Some(("file", _)) => Err("a directory needs an absolute path, as in file:///mnt/a".into()),
+        Some((scheme @ ("s3" | "gs"), place)) => open_cloud(scheme, place, variables),
+        _ => Err(FORMS.into()),
+    }
+}
+
+#[cfg(feature = "cloud")]
+use self::cloud::open as open_cloud;
+
+#[cfg(not(feature = "cloud"))]
+fn open_cloud(
+    scheme: &str,
+    _: &str,
+    _: &BTreeMap<String, String>,
+) -> Result<Arc<dyn Store>, String> {
+    Err(format!(
+        "this build of Ringlog lacks the Cargo feature `cloud`, which {scheme}:// needs. Build it \
+         with the default features, or use file:///DIRECTORY"
+    ))
+}
+
+/// Sends a request and waits for its answer. This is for commands, and never for a shard.
+///
+/// # Errors
+/// See [`BucketError`].
+pub fn ask(store: &dyn Store, request: Request) -> Answer {
+    let (sender, answer) = mpsc::channel();
+    store.send(request, Box::new(move |answer| drop(sender.send(answer))));
+    answer.recv().unwrap_or_else(|_| Err(ended()))
+}
+
+/// Removes the words of the bucket's server from a text that quotes an error. They can name an
+/// account or a key, so they are not for readers who have not logged in.
+pub fn without_message(text: &str) -> String {
+    let mut parts = text.split(MESSAGE_START);
+    let first = parts.next().unwrap_or_default().to_string();
+    parts.fold(first, |text, part| text + part.split_once(MESSAGE_END).map_or("", |it| it.1))
+}
+
+fn ended() -> BucketError {
+    BucketError::Failed("the threads for the bucket have ended".into())
+}

@@ -1,0 +1,349 @@
+//! What a cluster consists of, what is wrong with it, and what to do about that.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ringlog_metadata::access::Operation;
+use ringlog_metadata::cluster::fitness::Fitness;
+use ringlog_shard::threads;
+use ringlog_wire::api::describe_cluster::{
+    self, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
+};
+use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
+use ringlog_wire::api::describe_quorum::ReplicaState;
+use serde::Serialize;
+
+use crate::client::{Bootstrap, Client};
+use crate::error::{ErrorKind, Result, check};
+use crate::handle::{Admin, now};
+use crate::health::Health;
+use crate::topics::{Partition, Topic};
+use crate::view::{Quorum, address_of, describe_brokers};
+
+/// A voter counts as unreachable if it has not fetched for this many milliseconds.
+const SILENT_MS: i64 = 3000;
+/// How long a broker may take to say whether it can write.
+const FITNESS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The most partitions that one sentence names.
+const NAMED_MAX: usize = 5;
+/// The pause between two looks at the quorum.
+const POLL: Duration = Duration::from_millis(250);
+
+/// The state of a cluster.
+#[derive(Clone, Debug, Serialize)]
+pub struct ClusterStatus {
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// Whether there are no problems.
+    pub is_healthy: bool,
+    /// What is wrong and what to do, in whole sentences.
+    pub problems: Vec<String>,
+    /// The controllers, if one of them is active and the user may see them.
+    pub quorum: Option<QuorumStatus>,
+    /// Whether the user lacks Describe on the cluster, so that nothing is known of the controllers.
+    pub is_quorum_hidden: bool,
+    /// All registered brokers, by ascending id.
+    pub brokers: Vec<Broker>,
+    /// The number of partitions in the topics that the user may describe.
+    pub partitions: usize,
+    /// The partitions that are not healthy.
+    pub unhealthy_partitions: Vec<UnhealthyPartition>,
+}
+
+/// The state of the controller quorum.
+#[derive(Clone, Debug, Serialize)]
+pub struct QuorumStatus {
+    /// The id of the active controller.
+    pub leader: i32,
+    /// The quorum's epoch, which rises with each election.
+    pub epoch: i32,
+    /// The end of the committed part of the metadata log.
+    pub high_watermark: i64,
+    /// The voters, by ascending id.
+    pub voters: Vec<Voter>,
+}
+
+/// A controller with a vote.
+#[derive(Clone, Debug, Serialize)]
+pub struct Voter {
+    /// The node id.
+    pub id: i32,
+    /// The id of its data directory.
+    pub directory_id: String,
+    /// The `HOST:PORT` of its controller listener, if the broker tells it.
+    pub address: Option<String>,
+    /// The end of its metadata log, or -1 if the active controller does not know it.
+    pub log_end_offset: i64,
+    /// Whether it has fetched from the active controller in the last 3 seconds.
+    pub is_reachable: bool,
+}
+
+/// A registered broker.
+#[derive(Clone, Debug, Serialize)]
+pub struct Broker {
+    /// The node id.
+    pub id: i32,
+    /// The advertised `HOST:PORT`.
+    pub address: String,
+    /// The broker's rack.
+    pub rack: Option<String>,
+    /// Whether the broker is stopped, starting or cut off.
+    pub is_fenced: bool,
+    /// How many partitions it leads.
+    pub leaders: usize,
+    /// How many replicas it has.
+    pub replicas: usize,
+}
+
+/// A partition that is not healthy.
+#[derive(Clone, Debug, Serialize)]
+pub struct UnhealthyPartition {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// How bad it is.
+    pub health: Health,
+    /// The effect, the cause and the remedy.
+    pub problem: String,
+}
+
+impl Quorum {
+    /// The leader's clock, in milliseconds since 1970.
+    fn now_ms(&self) -> i64 {
+        self.state.current_voters.iter().map(|it| it.last_fetch_timestamp).max().unwrap_or(0)
+    }
+
+    /// Whether a replica has fetched recently.
+    fn is_heard(&self, replica: &ReplicaState) -> bool {
+        replica.last_fetch_timestamp >= self.now_ms() - SILENT_MS
+    }
+
+    /// Reads the quorum until each voter has fetched again or counts as unreachable. Otherwise a
+    /// voter that has just died would look healthy.
+    fn read_confirmed(client: &mut Client) -> Result<Quorum> {
+        let mut quorum = Quorum::read(client)?;
+        let began_ms = quorum.now_ms();
+        for _ in 0..=SILENT_MS as u128 / POLL.as_millis() {
+            let is_unconfirmed =
+                |it: &ReplicaState| quorum.is_heard(it) && it.last_fetch_timestamp < began_ms;
+            if !quorum.state.current_voters.iter().any(is_unconfirmed) {
+                break;
+            }
+            std::thread::sleep(POLL);
+            quorum = Quorum::read(client)?;
+        }
+        Ok(quorum)
+    }
+
+    fn problems(&self) -> impl Iterator<Item = String> {
+        let silent = self.state.current_voters.iter().filter(|it| !self.is_heard(it));
+        let silent = silent.map(|it| {
+            format!("Controller {} does not answer. Start it, or look at its log.", it.replica_id)
+        });
+        let running = self.state.observers.iter().filter(|it| self.is_heard(it));
+        let voteless = running.filter(|it| self.address(it.replica_id).is_some()).map(|it| {
+            let id = it.replica_id;
+            format!(
+                "A controller with id {id} runs without a vote. If that lasts, see its /health."
+            )
+        });
+        let is_behind = |it: &&ReplicaState| {
+            it.log_end_offset < self.state.high_watermark
+                && it.last_caught_up_timestamp < self.now_ms() - SILENT_MS
+        };
+        let behind = self.state.current_voters.iter().filter(|it| self.is_heard(it));
+        let behind = behind.filter(is_behind).map(|it| {
+            format!("Controller {} has not caught up. If that lasts, see its log.", it.replica_id)
+        });
+        silent.chain(behind).chain(voteless)
+    }
+
+    fn status(&self) -> QuorumStatus {
+        let voter = |it: &ReplicaState| Voter {
+            id: it.replica_id,
+            directory_id: it.replica_directory_id.to_string(),
+            address: self.address(it.replica_id),
+            log_end_offset: it.log_end_offset,
+            is_reachable: self.is_heard(it),
+        };
+        let mut voters: Vec<Voter> = self.state.current_voters.iter().map(voter).collect();
+        voters.sort_by_key(|it| it.id);
+        QuorumStatus {
+            leader: self.state.leader_id,
+            epoch: self.state.leader_epoch,
+            high_watermark: self.state.high_watermark,
+            voters,
+        }
+    }
+}
+
+impl Admin {
+    /// The state of the cluster. A controller that has died shows after 3 seconds.
+    ///
+    /// # Errors
+    /// No broker answers.
+    pub fn cluster_status(&mut self) -> Result<ClusterStatus> {
+        let quorum = self.with_any(Quorum::read);
+        self.status_with(quorum)
+    }
+
+    /// Like [`Admin::cluster_status`], but waits for a new sign of life from each controller, and
+    /// asks each broker whether it can write. Each step takes up to 3 seconds.
+    ///
+    /// # Errors
+    /// No broker answers.
+    pub fn confirmed_cluster_status(&mut self) -> Result<ClusterStatus> {
+        let quorum = self.with_any(Quorum::read_confirmed);
+        let mut status = self.status_with(quorum)?;
+        let running: Vec<_> = status.brokers.iter().filter(|it| !it.is_fenced).collect();
+        let bootstrap = &self.bootstrap;
+        let mut problems = threads::map(running.len(), running, |it| write_problem(bootstrap, it));
+        problems.sort();
+        status.problems.splice(..0, problems.into_iter().flatten());
+        status.is_healthy = status.problems.is_empty();
+        Ok(status)
+    }
+
+    /// Whether the user has the right Describe on the cluster (KIP-700).
+    ///
+    /// # Errors
+    /// No broker answers.
+    pub fn may_describe_cluster(&mut self) -> Result<bool> {
+        let request = DescribeClusterRequest {
+            include_cluster_authorized_operations: true,
+            ..Default::default()
+        };
+        let cluster: DescribeClusterResponse = self.call(&describe_cluster::API, &request)?;
+        check(cluster.error_code, &cluster.error_message)?;
+        Ok(cluster.cluster_authorized_operations & (1 << Operation::Describe as i32) != 0)
+    }
+
+    fn status_with(&mut self, quorum: Result<Quorum>) -> Result<ClusterStatus> {
+        let cluster = self.with_any(describe_brokers)?;
+        let topics = self.layout(&[])?;
+        let is_quorum_hidden = quorum.as_ref().is_err_and(|it| it.kind == ErrorKind::NotAuthorized);
+        let mut problems = match &quorum {
+            Ok(quorum) => quorum.problems().collect(),
+            Err(_) if is_quorum_hidden => Vec::new(),
+            Err(why) => vec![format!(
+                "There is no active controller, so the rest of this report may be out of date. The \
+                 broker says: {}",
+                why.reason()
+            )],
+        };
+        problems.extend(cluster.brokers.iter().filter(|it| it.is_fenced).map(|it| {
+            let id = it.broker_id;
+            format!(
+                "Broker {id} is stopped, starting or cut off. Start it, or if it is gone for good, \
+                 run `ringlog cluster decommission {id}`. If it runs, its disk may be frozen: see \
+                 its /health."
+            )
+        }));
+        problems.extend(shortage(&topics, "no leader", |it| it.leader.is_none()));
+        problems.extend(partitions(&topics).any(|(_, it)| it.leader.is_none()).then(|| {
+            "If the stopped brokers are gone for good, run `ringlog cluster force-leaders`.".into()
+        }));
+        problems.extend(shortage(&topics, "a leader that cannot use its log", |it| {
+            it.leader.is_some() && it.health == Health::Offline
+        }));
+        problems.extend(shortage(&topics, "replicas that are not in sync", |it| {
+            matches!(it.health, Health::UnderReplicated | Health::BelowMinIsr)
+        }));
+        let unhealthy = partitions(&topics).filter_map(|(topic, it)| {
+            let (problem, topic) = (it.problem.clone()?, topic.into());
+            Some(UnhealthyPartition { topic, partition: it.partition, health: it.health, problem })
+        });
+        Ok(ClusterStatus {
+            cluster_id: cluster.cluster_id,
+            is_healthy: problems.is_empty(),
+            problems,
+            quorum: quorum.ok().map(|it| it.status()),
+            is_quorum_hidden,
+            brokers: cluster.brokers.iter().map(|it| broker(it, &topics)).collect(),
+            partitions: partitions(&topics).count(),
+            unhealthy_partitions: unhealthy.collect(),
+        })
+    }
+}
+
+/// Asks a broker whether it can write, and returns a sentence if it cannot.
+fn write_problem(bootstrap: &Bootstrap, Broker { id, address, .. }: &Broker) -> Option<String> {
+    let (direct, began) = (bootstrap.at(address.clone()).with_timeout(FITNESS_TIMEOUT), now());
+    let answer: Result<DescribeLogDirsResponse> = Client::connect_to(direct)
+        .and_then(|mut it| it.call(&describe_log_dirs::API, &DescribeLogDirsRequest::default()));
+    let what = match answer {
+        Ok(it) => format!("cannot write, because {}", Fitness::of_code(it.fitness).problem()?),
+        Err(_) if now() >= began + FITNESS_TIMEOUT => {
+            format!("does not answer at {address}. Its disk may be frozen, or a shard stuck")
+        }
+        // The advertised address may not be meant for this machine.
+        Err(_) => return None,
+    };
+    Some(format!("Broker {id} {what}. See its /health."))
+}
+
+/// All partitions, each with the name of its topic.
+fn partitions(topics: &[Topic]) -> impl Iterator<Item = (&str, &Partition)> {
+    topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.name.as_str(), it)))
+}
+
+fn broker(broker: &DescribeClusterBroker, topics: &[Topic]) -> Broker {
+    let id = broker.broker_id;
+    Broker {
+        id,
+        address: address_of(broker),
+        rack: broker.rack.clone(),
+        is_fenced: broker.is_fenced,
+        leaders: partitions(topics).filter(|(_, it)| it.leader == Some(id)).count(),
+        replicas: partitions(topics).filter(|(_, it)| it.replicas.contains(&id)).count(),
+    }
+}
+
+/// A sentence about the partitions that pass `test`, if there are any. They have `what`.
+fn shortage(topics: &[Topic], what: &str, test: fn(&Partition) -> bool) -> Option<String> {
+    let found: Vec<_> = partitions(topics).filter(|(_, it)| test(it)).collect();
+    let missing = found.iter().flat_map(|(_, it)| {
+        it.replicas.iter().filter(|id| !it.isr.contains(id)).chain(&it.offline_replicas)
+    });
+    let brokers: Vec<String> =
+        missing.collect::<BTreeSet<_>>().iter().map(ToString::to_string).collect();
+    let names = found.iter().take(NAMED_MAX).map(|(topic, it)| format!("{topic}-{}", it.partition));
+    (!found.is_empty()).then(|| {
+        let (count, brokers) = (found.len(), brokers.join(", "));
+        let names = names.collect::<Vec<_>>().join(", ");
+        let subject = match count {
+            1 => format!("The partition {names} has {what}. It waits"),
+            _ => format!("{count} partitions have {what}, among them {names}. They wait"),
+        };
+        format!("{subject} for these brokers: {brokers}.")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_that_is_silent_or_stays_behind_is_a_problem() {
+        let voter = |replica_id, log_end_offset, (fetched, caught_up)| ReplicaState {
+            replica_id,
+            log_end_offset,
+            last_fetch_timestamp: fetched,
+            last_caught_up_timestamp: caught_up,
+            ..ReplicaState::default()
+        };
+        let mut quorum = Quorum { state: Default::default(), nodes: Vec::new() };
+        quorum.state.high_watermark = 100;
+        quorum.state.current_voters = vec![
+            voter(1, 100, (10_000, 10_000)),
+            voter(2, 99, (9900, 9800)),
+            voter(3, 100, (5000, 5000)),
+            voter(4, 50, (9900, 1000)),
+        ];
+        let problems: Vec<String> = quorum.problems().collect();
+        assert!(problems[0].starts_with("Controller 3 does not answer"), "{problems:?}");
+        assert!(problems[1].starts_with("Controller 4 has not caught up"), "{problems:?}");
+        assert_eq!(problems.len(), 2);
+    }
+}

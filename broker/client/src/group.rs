@@ -1,0 +1,374 @@
+//! A group as plain data. Groups of all four types are converted to the same form.
+
+use std::collections::BTreeMap;
+
+use ringlog_metadata::names::check_topic_name;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::describe_share_group_offsets::DescribeShareGroupOffsetsResponseGroup;
+use ringlog_wire::api::streams_group_describe::{self, TaskIds};
+use ringlog_wire::api::{consumer_group_describe, describe_groups, share_group_describe};
+use ringlog_wire::consumer_protocol::{ConsumerProtocolAssignment, PROTOCOL_TYPE};
+use serde::Serialize;
+
+use crate::error::{Error, Result, check};
+use crate::handle::PartitionKey;
+
+/// The most bytes of memory that the assignments in one answer may cause. A classic group's leader
+/// chooses its assignments freely, and each 4 bytes of them become a row with names.
+pub(crate) const ASSIGNMENTS_BYTES_MAX: usize = 64 << 20;
+/// The bytes that an assigned partition takes on its way to the answer, without its names.
+const ROW_BYTES: usize = 700;
+/// The state that older versions of DescribeGroups give for a group that does not exist.
+const DEAD: &str = "Dead";
+pub(crate) const CLASSIC: &str = "classic";
+const CONSUMER: &str = "consumer";
+const SHARE: &str = "share";
+const STREAMS: &str = "streams";
+
+/// A group in a list.
+#[derive(Clone, Debug, Serialize)]
+pub struct GroupSummary {
+    /// The group id.
+    pub name: String,
+    /// Kafka's name for the state, such as `Stable` or `Empty`.
+    pub state: String,
+    /// The group's type: `classic`, `consumer` (KIP-848), `share` or `streams`.
+    pub kind: String,
+    /// What the members do, such as `consumer` or `connect`. It is empty if none has ever joined.
+    pub protocol_type: String,
+    /// The id of the broker that coordinates the group.
+    pub coordinator: i32,
+}
+
+/// A group with its members and its lag.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Group {
+    /// The group id.
+    pub name: String,
+    /// As in [`GroupSummary`].
+    pub state: String,
+    /// As in [`GroupSummary`].
+    pub kind: String,
+    /// As in [`GroupSummary`].
+    pub protocol_type: String,
+    /// The id of the broker that coordinates the group.
+    pub coordinator: i32,
+    /// The strategy that assigns the partitions. It may be empty while there are no members.
+    pub assignor: String,
+    /// The members, sorted by id.
+    pub members: Vec<Member>,
+    /// The partitions that are assigned or have a committed offset, sorted.
+    pub partitions: Vec<GroupPartition>,
+    /// The sum of the lags that are known, if there are any.
+    pub lag: Option<i64>,
+    /// Why the group could not be described, or why an end offset is not known.
+    pub problem: Option<String>,
+}
+
+/// A member of a group.
+#[derive(Clone, Debug, Serialize)]
+pub struct Member {
+    /// The member id.
+    pub id: String,
+    /// The `group.instance.id` of a static member.
+    pub instance_id: Option<String>,
+    /// The member's `client.id`.
+    pub client_id: String,
+    /// The address from which the member has connected.
+    pub host: String,
+    /// The member's partitions, by topic. In a streams group, they are the input partitions of the
+    /// member's active tasks.
+    pub assignment: BTreeMap<String, Vec<i32>>,
+    /// The tasks of a member of a streams group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tasks: Option<Tasks>,
+}
+
+/// The tasks of a member of a streams group. Each map has the partition indexes by subtopology.
+#[derive(Clone, Debug, Serialize)]
+pub struct Tasks {
+    /// The tasks that process records.
+    pub active: BTreeMap<String, Vec<i32>>,
+    /// The tasks that keep a copy of another member's state.
+    pub standby: BTreeMap<String, Vec<i32>>,
+    /// The tasks that build up state before they become active.
+    pub warmup: BTreeMap<String, Vec<i32>>,
+}
+
+/// How far a group has read a partition.
+#[derive(Clone, Debug, Serialize)]
+pub struct GroupPartition {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The offset that the group reads next, if it has committed one. For a share group, this is
+    /// the start offset, below which all records are done.
+    pub committed: Option<i64>,
+    /// The partition's high watermark, if its leader has answered.
+    pub end_offset: Option<i64>,
+    /// The end offset minus the committed offset. It is negative for a commit beyond the end.
+    /// A share group's lag leaves out the records behind its start offset that are done.
+    pub lag: Option<i64>,
+    /// The id of the member that the partition is assigned to. The partitions of a share group have
+    /// no single owner.
+    pub member: Option<String>,
+}
+
+/// What a coordinator says of a group's progress.
+#[derive(Default)]
+pub(crate) struct Progress {
+    /// The committed offsets, or the start offsets of a share group.
+    pub offsets: BTreeMap<PartitionKey, i64>,
+    /// The lags, which only the coordinator of a share group tells.
+    pub lags: BTreeMap<PartitionKey, i64>,
+    /// Why a partition's offset is not known.
+    pub problem: Option<String>,
+}
+
+impl Progress {
+    pub(crate) fn of_share(found: DescribeShareGroupOffsetsResponseGroup) -> Result<Progress> {
+        check_group(&found.group_id, found.error_code, &found.error_message)?;
+        let mut progress = Progress::default();
+        for topic in &found.topics {
+            for it in &topic.partitions {
+                let (name, index) = (&topic.topic_name, it.partition_index);
+                if let Err(why) = check(it.error_code, &it.error_message) {
+                    progress.problem =
+                        Some(format!("The lag is incomplete: {name}-{index}: {why}"));
+                } else if it.start_offset >= 0 {
+                    progress.offsets.insert((name.clone(), index), it.start_offset);
+                    progress.lags.extend((it.lag >= 0).then(|| ((name.clone(), index), it.lag)));
+                }
+            }
+        }
+        Ok(progress)
+    }
+}
+
+pub(crate) fn missing(group: &str) -> Error {
+    Error::not_found(format!("group {group} does not exist; `ringlog group list` shows all groups"))
+}
+
+fn too_large(group: &str) -> String {
+    format!("The assignments of group {group} are too large to show.")
+}
+
+/// Like [`check`], for an operation on a group.
+pub(crate) fn check_group(group: &str, code: ErrorCode, message: &Option<String>) -> Result<()> {
+    let error = match code {
+        ErrorCode::GroupIdNotFound => return Err(missing(group)),
+        // The second is the answer to a commit from outside an active group.
+        ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId => {
+            Err(Error::refused("it has members. Stop its consumers first"))
+        }
+        _ => check(code, message),
+    };
+    error.map_err(|error| error.about(format_args!("group {group}")))
+}
+
+/// A member's partitions by topic, sorted. Names that no topic can have are left out.
+fn assignment(topics: impl Iterator<Item = (String, Vec<i32>)>) -> BTreeMap<String, Vec<i32>> {
+    let topics =
+        topics.filter(|(name, indexes)| !indexes.is_empty() && check_topic_name(name).is_ok());
+    let mut all: BTreeMap<_, _> = topics.collect();
+    all.values_mut().for_each(|indexes| indexes.sort_unstable());
+    all
+}
+
+fn by_subtopology(tasks: Vec<TaskIds>) -> BTreeMap<String, Vec<i32>> {
+    let sorted = tasks.into_iter().filter(|it| !it.partitions.is_empty()).map(|mut it| {
+        it.partitions.sort_unstable();
+        (it.subtopology_id, it.partitions)
+    });
+    sorted.collect()
+}
+
+impl Group {
+    /// Whether this is a share group (KIP-932).
+    pub fn is_share(&self) -> bool {
+        self.kind == SHARE
+    }
+
+    /// Whether this is a streams group (KIP-1071).
+    pub fn is_streams(&self) -> bool {
+        self.kind == STREAMS
+    }
+
+    pub(crate) fn of_classic(found: describe_groups::DescribedGroup) -> Result<Group> {
+        check_group(&found.group_id, found.error_code, &found.error_message)?;
+        if found.group_state == DEAD {
+            return Err(missing(&found.group_id));
+        }
+        let members = found.members.into_iter().map(|it| {
+            let parsed = ConsumerProtocolAssignment::from_bytes(&it.member_assignment).ok();
+            let parsed = parsed.filter(|_| found.protocol_type == PROTOCOL_TYPE);
+            let topics = parsed.into_iter().flat_map(|it| it.assigned_partitions);
+            Member {
+                id: it.member_id,
+                instance_id: it.group_instance_id,
+                client_id: it.client_id,
+                host: it.client_host.trim_start_matches('/').into(),
+                assignment: assignment(topics.map(|it| (it.topic, it.partitions))),
+                tasks: None,
+            }
+        });
+        Ok(Group {
+            members: members.collect(),
+            name: found.group_id,
+            state: found.group_state,
+            kind: CLASSIC.into(),
+            protocol_type: found.protocol_type,
+            assignor: found.protocol_data,
+            ..Group::default()
+        })
+    }
+
+    pub(crate) fn of_consumer(found: consumer_group_describe::DescribedGroup) -> Result<Group> {
+        check_group(&found.group_id, found.error_code, &found.error_message)?;
+        let members = found.members.into_iter().map(|it| {
+            let topics = it.assignment.topic_partitions.into_iter();
+            Member {
+                id: it.member_id,
+                instance_id: it.instance_id,
+                client_id: it.client_id,
+                host: it.client_host.trim_start_matches('/').into(),
+                assignment: assignment(topics.map(|it| (it.topic_name, it.partitions))),
+                tasks: None,
+            }
+        });
+        Ok(Group {
+            members: members.collect(),
+            name: found.group_id,
+            state: found.group_state,
+            kind: CONSUMER.into(),
+            protocol_type: PROTOCOL_TYPE.into(),
+            assignor: found.assignor_name,
+            ..Group::default()
+        })
+    }
+
+    pub(crate) fn of_share(found: share_group_describe::DescribedGroup) -> Result<Group> {
+        check_group(&found.group_id, found.error_code, &found.error_message)?;
+        let members = found.members.into_iter().map(|it| {
+            let topics = it.assignment.topic_partitions.into_iter();
+            Member {
+                id: it.member_id,
+                instance_id: None,
+                client_id: it.client_id,
+                host: it.client_host.trim_start_matches('/').into(),
+                assignment: assignment(topics.map(|it| (it.topic_name, it.partitions))),
+                tasks: None,
+            }
+        });
+        Ok(Group {
+            members: members.collect(),
+            name: found.group_id,
+            state: found.group_state,
+            kind: SHARE.into(),
+            protocol_type: SHARE.into(),
+            assignor: found.assignor_name,
+            ..Group::default()
+        })
+    }
+
+    pub(crate) fn of_streams(found: streams_group_describe::DescribedGroup) -> Result<Group> {
+        check_group(&found.group_id, found.error_code, &found.error_message)?;
+        let subtopologies = found.topology.and_then(|it| it.subtopologies).into_iter().flatten();
+        let inputs = subtopologies.map(|mut it| {
+            it.source_topics.extend(it.repartition_source_topics.into_iter().map(|it| it.name));
+            (it.subtopology_id, it.source_topics)
+        });
+        let inputs: BTreeMap<String, Vec<String>> = inputs.collect();
+        let topics_of =
+            |subtopology: &String| inputs.get(subtopology).map_or(&[][..], Vec::as_slice);
+        // Each task is repeated for each input topic, so a small response can stand for many rows.
+        let active = found.members.iter().flat_map(|it| &it.assignment.active_tasks);
+        let rows = active.map(|it| it.partitions.len() * topics_of(&it.subtopology_id).len());
+        let fits = rows.sum::<usize>() <= ASSIGNMENTS_BYTES_MAX / ROW_BYTES;
+        let members = found.members.into_iter().map(|it| {
+            let tasks = Tasks {
+                active: by_subtopology(it.assignment.active_tasks),
+                standby: by_subtopology(it.assignment.standby_tasks),
+                warmup: by_subtopology(it.assignment.warmup_tasks),
+            };
+            let topics = tasks.active.iter().filter(|_| fits).flat_map(|(id, indexes)| {
+                topics_of(id).iter().map(|topic| (topic.clone(), indexes.clone()))
+            });
+            Member {
+                id: it.member_id,
+                instance_id: it.instance_id,
+                client_id: it.client_id,
+                host: it.client_host.trim_start_matches('/').into(),
+                assignment: assignment(topics),
+                tasks: Some(tasks),
+            }
+        });
+        Ok(Group {
+            members: members.collect(),
+            problem: (!fits).then(|| too_large(&found.group_id)),
+            name: found.group_id,
+            state: found.group_state,
+            kind: STREAMS.into(),
+            protocol_type: STREAMS.into(),
+            ..Group::default()
+        })
+    }
+
+    /// Drops the inputs of a streams group's tasks that do not exist. A subtopology has as many
+    /// tasks as its largest topic has partitions. `counts` has the partitions of each known topic.
+    pub(crate) fn drop_absent_inputs(&mut self, counts: &BTreeMap<&str, i32>) {
+        if !self.is_streams() {
+            return;
+        }
+        let exists = |topic: &str, index: i32| counts.get(topic).is_none_or(|count| index < *count);
+        self.partitions.retain(|it| it.committed.is_some() || exists(&it.topic, it.partition));
+        for member in &mut self.members {
+            member.assignment.retain(|topic, indexes| {
+                indexes.retain(|index| exists(topic, *index));
+                !indexes.is_empty()
+            });
+        }
+    }
+
+    /// Takes the memory for the assignments from `room`, or else drops them. A group gets at most
+    /// half of the room, so that it cannot take the place of all others.
+    pub(crate) fn within(mut self, room: &mut usize) -> Group {
+        let of_member = |member: &Member| -> usize {
+            let row = |topic: &String| ROW_BYTES + 5 * topic.len() + 3 * member.id.len();
+            member.assignment.iter().map(|(topic, all)| all.len() * row(topic)).sum()
+        };
+        let bytes: usize = self.members.iter().map(of_member).sum();
+        if bytes <= *room / 2 {
+            *room -= bytes;
+        } else {
+            self.members.iter_mut().for_each(|member| member.assignment.clear());
+            self.problem = Some(too_large(&self.name));
+        }
+        self
+    }
+
+    /// Fills `partitions` from the members' assignments and the committed offsets.
+    pub(crate) fn with_progress(mut self, progress: Progress) -> Group {
+        let Progress { offsets: commits, lags, problem } = progress;
+        self.problem = self.problem.or(problem);
+        self.members.sort_by(|one, other| one.id.cmp(&other.id));
+        let mut owners: BTreeMap<_, _> = commits.keys().map(|key| (key.clone(), None)).collect();
+        for member in &self.members {
+            let owner = Some(&member.id).filter(|_| !self.is_share());
+            for (topic, indexes) in &member.assignment {
+                let owned = |index: &i32| ((topic.clone(), *index), owner.cloned());
+                owners.extend(indexes.iter().map(owned));
+            }
+        }
+        let partitions = owners.into_iter().map(|(key, member)| GroupPartition {
+            committed: commits.get(&key).copied(),
+            lag: lags.get(&key).copied(),
+            topic: key.0,
+            partition: key.1,
+            end_offset: None,
+            member,
+        });
+        Group { partitions: partitions.collect(), ..self }
+    }
+}

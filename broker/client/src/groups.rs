@@ -1,0 +1,350 @@
+//! Lists, describes and deletes groups of every type.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::Api;
+use ringlog_wire::api::consumer_group_describe::{
+    self, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse,
+};
+use ringlog_wire::api::delete_groups::{self, DeleteGroupsRequest, DeleteGroupsResponse};
+use ringlog_wire::api::describe_groups::{self, DescribeGroupsRequest, DescribeGroupsResponse};
+use ringlog_wire::api::describe_share_group_offsets::{
+    self, DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsResponse,
+};
+use ringlog_wire::api::find_coordinator::{
+    self, FindCoordinatorRequest, FindCoordinatorResponse, KEY_GROUP,
+};
+use ringlog_wire::api::list_groups::{self, ListGroupsRequest, ListGroupsResponse};
+use ringlog_wire::api::list_offsets::LATEST;
+use ringlog_wire::api::offset_fetch::{
+    self, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse,
+};
+use ringlog_wire::api::share_group_describe::{
+    self, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+};
+use ringlog_wire::api::streams_group_describe::{
+    self, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+};
+
+use crate::client::address;
+use crate::error::{Error, ErrorKind, Result, check, only};
+use crate::group::{
+    ASSIGNMENTS_BYTES_MAX, CLASSIC, Group, GroupPartition, GroupSummary, Progress, check_group,
+    missing,
+};
+use crate::handle::{Admin, by_topic, name_of};
+
+/// The versions that take many groups at once (KIP-699).
+const FIND_COORDINATOR: Api = Api { min: 4, ..find_coordinator::API };
+/// The versions that take many groups at once (KIP-709), and give the names of the topics.
+const OFFSET_FETCH: Api = Api { min: 8, max: 9, ..offset_fetch::API };
+/// The most groups that one request names.
+const GROUPS_PER_REQUEST_MAX: usize = 500;
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// The result for each group that was asked for.
+type ByGroup<T> = BTreeMap<String, Result<T>>;
+
+/// Described groups. Each is converted only when it is taken, so that its size can be limited.
+type Described = Box<dyn Iterator<Item = (String, Result<Group>)>>;
+
+/// Asks a coordinator for the named groups as groups of one type.
+type Describe = fn(&mut Admin, i32, Vec<String>) -> Result<Described>;
+
+/// One function for each type of group. A request finds only the groups of its own type.
+const DESCRIBES: [Describe; 4] = [
+    |admin, coordinator, group_ids| {
+        let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
+        let ConsumerGroupDescribeResponse { groups, .. } =
+            admin.call_at(coordinator, &consumer_group_describe::API, &request)?;
+        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), Group::of_consumer(it)))))
+    },
+    |admin, coordinator, groups| {
+        let request = DescribeGroupsRequest { groups, ..Default::default() };
+        let DescribeGroupsResponse { groups, .. } =
+            admin.call_at(coordinator, &describe_groups::API, &request)?;
+        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), Group::of_classic(it)))))
+    },
+    |admin, coordinator, group_ids| {
+        let request = ShareGroupDescribeRequest { group_ids, ..Default::default() };
+        let ShareGroupDescribeResponse { groups, .. } =
+            admin.call_at(coordinator, &share_group_describe::API, &request)?;
+        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), Group::of_share(it)))))
+    },
+    |admin, coordinator, group_ids| {
+        let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
+        let StreamsGroupDescribeResponse { groups, .. } =
+            admin.call_at(coordinator, &streams_group_describe::API, &request)?;
+        Ok(Box::new(groups.into_iter().map(|it| (it.group_id.clone(), Group::of_streams(it)))))
+    },
+];
+
+impl Admin {
+    /// The groups that the user may describe, sorted by name.
+    ///
+    /// # Errors
+    /// A running broker has not answered in time, so that the list would be incomplete.
+    pub fn list_groups(&mut self) -> Result<Vec<GroupSummary>> {
+        self.retrying(|admin| {
+            admin.metadata(Some(&[]))?;
+            let mut all = BTreeMap::new();
+            for id in admin.brokers.keys().copied().collect::<Vec<_>>() {
+                all.extend(admin.ask_for_groups(id)?.into_iter().map(|it| (it.name.clone(), it)));
+            }
+            Ok(all.into_values().collect())
+        })
+    }
+
+    /// The groups that one broker coordinates, sorted by name.
+    ///
+    /// # Errors
+    /// The broker is not running, or is still loading groups.
+    pub fn list_groups_at(&mut self, broker_id: i32) -> Result<Vec<GroupSummary>> {
+        self.metadata(Some(&[]))?;
+        self.ask_for_groups(broker_id)
+    }
+
+    fn ask_for_groups(&mut self, coordinator: i32) -> Result<Vec<GroupSummary>> {
+        let mut response: ListGroupsResponse =
+            self.call_at(coordinator, &list_groups::API, &ListGroupsRequest::default())?;
+        check(response.error_code, &None)?;
+        response.groups.sort_by(|one, other| one.group_id.cmp(&other.group_id));
+        let groups = response.groups.into_iter().map(|it| GroupSummary {
+            name: it.group_id,
+            state: it.group_state,
+            kind: if it.group_type.is_empty() {
+                CLASSIC.into()
+            } else {
+                it.group_type.to_lowercase()
+            },
+            protocol_type: it.protocol_type,
+            coordinator,
+        });
+        Ok(groups.collect())
+    }
+
+    /// Describes a group with its members and its lag.
+    ///
+    /// # Errors
+    /// The group does not exist, the user lacks Describe on it, or it has no coordinator.
+    pub fn describe_group(&mut self, name: &str) -> Result<Group> {
+        let mut group = self.group_without_lag(name)?;
+        self.add_lag(std::slice::from_mut(&mut group))?;
+        Ok(group)
+    }
+
+    /// Describes a group with its members and its committed offsets.
+    pub(crate) fn group_without_lag(&mut self, name: &str) -> Result<Group> {
+        self.expect_groups(name)?;
+        self.retrying(|admin| {
+            let mut room = ASSIGNMENTS_BYTES_MAX;
+            only(admin.read_groups(&[name.into()], &mut room)?.into_values().collect())?
+        })
+    }
+
+    /// Describes many groups with their members and their lag. A group that cannot be described
+    /// keeps the facts of its summary, and has a `problem`.
+    ///
+    /// # Errors
+    /// No broker answers.
+    pub fn describe_listed(&mut self, listed: Vec<GroupSummary>) -> Result<Vec<Group>> {
+        let (mut found, mut room) = (ByGroup::new(), ASSIGNMENTS_BYTES_MAX);
+        for chunk in listed.chunks(GROUPS_PER_REQUEST_MAX) {
+            let names: Vec<String> = chunk.iter().map(|it| it.name.clone()).collect();
+            found.extend(self.read_groups(&names, &mut room)?);
+        }
+        let groups = listed.into_iter().map(|it| {
+            let GroupSummary { name, state, kind, protocol_type, coordinator } = it;
+            found.remove(&name).unwrap_or(Err(Error::incomplete())).unwrap_or_else(|error| {
+                let problem = Some(match error.kind {
+                    ErrorKind::NotFound => format!(
+                        "group {name} was just deleted, or the type {kind} is switched off or \
+                         unknown to Ringlog"
+                    ),
+                    _ => error.message,
+                });
+                Group { name, state, kind, protocol_type, coordinator, problem, ..Group::default() }
+            })
+        });
+        let mut groups: Vec<Group> = groups.collect();
+        self.add_lag(&mut groups)?;
+        Ok(groups)
+    }
+
+    /// Deletes a group and its committed offsets.
+    ///
+    /// # Errors
+    /// The group does not exist or has members, or the user lacks Delete on it.
+    pub fn delete_group(&mut self, name: &str) -> Result<()> {
+        self.expect_groups(name)?;
+        let request = DeleteGroupsRequest { groups_names: vec![name.into()] };
+        self.retrying(|admin| {
+            let coordinator = admin.coordinator(name)?;
+            let response: DeleteGroupsResponse =
+                admin.call_at(coordinator, &delete_groups::API, &request)?;
+            let result = only(response.results)?;
+            check_group(name, result.error_code, &result.error_message)
+        })
+    }
+
+    /// Fails if the cluster has never had a group. To ask for a coordinator would then create the
+    /// offsets topic.
+    fn expect_groups(&mut self, name: &str) -> Result<()> {
+        match only(self.metadata(Some(&[OFFSETS_TOPIC.into()]))?)?.error_code {
+            ErrorCode::UnknownTopicOrPartition => Err(missing(name)),
+            _ => Ok(()),
+        }
+    }
+
+    /// The id of the broker that coordinates a group.
+    pub(crate) fn coordinator(&mut self, name: &str) -> Result<i32> {
+        only(self.coordinators(&[name.into()])?.into_values().collect())?
+    }
+
+    fn coordinators(&mut self, names: &[String]) -> Result<ByGroup<i32>> {
+        let (key, coordinator_keys) = (String::new(), names.to_vec());
+        let request = FindCoordinatorRequest { key, key_type: KEY_GROUP, coordinator_keys };
+        let response: FindCoordinatorResponse = self.call(&FIND_COORDINATOR, &request)?;
+        let found = response.coordinators.into_iter().map(|it| {
+            let id = check_group(&it.key, it.error_code, &it.error_message).map(|()| it.node_id);
+            self.brokers.extend(id.iter().map(|id| (*id, address(&it.host, it.port))));
+            (it.key, id)
+        });
+        Ok(found.collect())
+    }
+
+    /// Asks the coordinators once for the members and the committed offsets of the groups.
+    /// `room` is what is left of [`ASSIGNMENTS_BYTES_MAX`].
+    fn read_groups(&mut self, names: &[String], room: &mut usize) -> Result<ByGroup<Group>> {
+        let (mut groups, mut by_coordinator) = (ByGroup::new(), BTreeMap::<i32, Vec<_>>::new());
+        for (name, coordinator) in self.coordinators(names)? {
+            match coordinator {
+                Ok(id) => by_coordinator.entry(id).or_default().push(name),
+                Err(error) => drop(groups.insert(name, Err(error))),
+            }
+        }
+        for (id, names) in by_coordinator {
+            match self.read_at(id, &names, room) {
+                Ok(found) => groups.extend(found),
+                Err(error) => groups.extend(names.into_iter().map(|it| (it, Err(error.clone())))),
+            }
+        }
+        Ok(groups)
+    }
+
+    fn read_at(
+        &mut self,
+        coordinator: i32,
+        names: &[String],
+        room: &mut usize,
+    ) -> Result<ByGroup<Group>> {
+        let groups = self.members(coordinator, names, room)?;
+        let names = |is_share: bool| -> Vec<String> {
+            let found = groups.values().flatten().filter(|it| it.is_share() == is_share);
+            found.map(|it| it.name.clone()).collect()
+        };
+        let mut progress = self.commits(coordinator, &names(false))?;
+        progress.extend(self.start_offsets(coordinator, names(true))?);
+        let groups = groups.into_iter().map(|(name, group)| {
+            let progress = progress.remove(&name).unwrap_or(Err(Error::incomplete()));
+            (name, group.and_then(|it| Ok(Group { coordinator, ..it }.with_progress(progress?))))
+        });
+        Ok(groups.collect())
+    }
+
+    /// Asks for the groups as groups of each type in turn, until all are found.
+    fn members(
+        &mut self,
+        coordinator: i32,
+        names: &[String],
+        room: &mut usize,
+    ) -> Result<ByGroup<Group>> {
+        let is_other_type = |error: &Error| {
+            error.kind == ErrorKind::NotFound || error.code == Some(ErrorCode::UnsupportedVersion)
+        };
+        let (mut all, mut rest) = (ByGroup::new(), names.to_vec());
+        for describe in DESCRIBES {
+            if rest.is_empty() {
+                break;
+            }
+            let found = match describe(self, coordinator, rest.clone()) {
+                Err(error) if is_other_type(&error) => continue,
+                found => found?.filter(|(_, group)| !group.as_ref().is_err_and(is_other_type)),
+            };
+            all.extend(found.map(|(name, group)| (name, group.map(|it| it.within(room)))));
+            rest.retain(|name| !all.contains_key(name));
+        }
+        all.extend(rest.iter().map(|name| (name.clone(), Err(missing(name)))));
+        Ok(all)
+    }
+
+    /// The start offsets and lags of share groups.
+    fn start_offsets(&mut self, coordinator: i32, names: Vec<String>) -> Result<ByGroup<Progress>> {
+        if names.is_empty() {
+            return Ok(ByGroup::new());
+        }
+        let group = |group_id| DescribeShareGroupOffsetsRequestGroup { group_id, topics: None };
+        let request =
+            DescribeShareGroupOffsetsRequest { groups: names.into_iter().map(group).collect() };
+        let response: DescribeShareGroupOffsetsResponse =
+            self.call_at(coordinator, &describe_share_group_offsets::API, &request)?;
+        let found = response.groups.into_iter();
+        Ok(found.map(|it| (it.group_id.clone(), Progress::of_share(it))).collect())
+    }
+
+    fn commits(&mut self, coordinator: i32, names: &[String]) -> Result<ByGroup<Progress>> {
+        if names.is_empty() {
+            return Ok(ByGroup::new());
+        }
+        let group = |name: &String| OffsetFetchRequestGroup {
+            group_id: name.clone(),
+            topics: None,
+            ..Default::default()
+        };
+        let request =
+            OffsetFetchRequest { groups: names.iter().map(group).collect(), ..Default::default() };
+        let response: OffsetFetchResponse = self.call_at(coordinator, &OFFSET_FETCH, &request)?;
+        let found = response.groups.into_iter().map(|group| {
+            let commits = group.topics.iter().flat_map(|topic| {
+                let known = topic.partitions.iter().filter(|it| it.committed_offset >= 0);
+                known.map(|it| ((topic.name.clone(), it.partition_index), it.committed_offset))
+            });
+            let checked = check_group(&group.group_id, group.error_code, &None);
+            let commits =
+                checked.map(|()| Progress { offsets: commits.collect(), ..Progress::default() });
+            (group.group_id, commits)
+        });
+        Ok(found.collect())
+    }
+
+    /// Adds the end offsets and the lags. The ends are read after the commits, so that a consumer
+    /// that keeps up has no negative lag.
+    fn add_lag(&mut self, groups: &mut [Group]) -> Result<()> {
+        let key = |it: &GroupPartition| (it.topic.clone(), it.partition);
+        let keys = |groups: &[Group]| -> BTreeSet<_> {
+            groups.iter().flat_map(|it| &it.partitions).map(key).collect()
+        };
+        let all = keys(groups);
+        let topics = by_topic(all.iter().map(|key| (&key.0, ()))).map(|(name, _)| name);
+        let topics = self.metadata(Some(&topics.collect::<Vec<_>>()))?;
+        let counts = topics.iter().filter(|it| it.error_code.is_none());
+        let counts = counts.map(|it| (name_of(it), it.partitions.len() as i32)).collect();
+        groups.iter_mut().for_each(|group| group.drop_absent_inputs(&counts));
+        let ends = self.offsets(&Vec::from_iter(keys(groups)), LATEST, false);
+        for group in groups {
+            for it in &mut group.partitions {
+                match &ends[&key(it)] {
+                    Ok(end) => it.end_offset = Some(*end),
+                    Err(why) => group.problem = Some(format!("The lag is incomplete: {why}")),
+                }
+                let behind =
+                    it.end_offset.zip(it.committed).map(|(end, at)| end.saturating_sub(at));
+                it.lag = it.lag.or(behind);
+            }
+            group.lag = group.partitions.iter().filter_map(|it| it.lag).reduce(i64::saturating_add);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,261 @@
+//! The handle of a cluster: connections to its brokers, who leads which partition, and retries.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use ringlog_wire::api::Api;
+use ringlog_wire::api::metadata::{
+    self, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
+};
+use ringlog_wire::message::Message;
+use ringlog_wire::{ErrorCode, Uuid};
+
+use crate::client::{Bootstrap, Client, State, address};
+use crate::error::{Error, ErrorKind, Result, check, check_topic, only};
+
+/// The pause before an operation is tried again.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Older versions of Metadata cannot forbid the creation of the topics that they name.
+const METADATA: Api = Api { min: 4, ..metadata::API };
+
+/// A topic's name and a partition's index.
+pub(crate) type PartitionKey = (String, i32);
+
+/// The handle of a cluster. It keeps one connection to each broker that it has needed, and opens
+/// it again after a failure.
+#[derive(Debug)]
+pub struct Admin {
+    pub(crate) bootstrap: Bootstrap,
+    /// The open connections, by address.
+    clients: BTreeMap<String, Client>,
+    /// The address that gets the requests which any broker can answer.
+    home: String,
+    /// The addresses of the running brokers by id, as of the last Metadata response.
+    pub(crate) brokers: BTreeMap<i32, String>,
+    /// The leader of each partition by topic and index, as of the topic's last Metadata response.
+    leaders: BTreeMap<String, BTreeMap<i32, i32>>,
+}
+
+/// The steady clock of clients.
+#[allow(clippy::disallowed_methods, reason = "a client runs no shard and is not simulated")]
+pub fn now() -> Instant {
+    Instant::now()
+}
+
+/// The time in milliseconds since 1970.
+#[allow(clippy::disallowed_methods, reason = "a client runs no shard and is not simulated")]
+pub fn wall_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
+}
+
+/// The name of a topic in a Metadata response.
+pub(crate) fn name_of(topic: &MetadataResponseTopic) -> &str {
+    topic.name.as_deref().unwrap_or_default()
+}
+
+/// Groups values under their topics. Values of the same topic must follow each other.
+pub(crate) fn by_topic<'a, T>(
+    values: impl IntoIterator<Item = (&'a String, T)>,
+) -> impl Iterator<Item = (String, Vec<T>)> {
+    let mut topics: Vec<(String, Vec<T>)> = Vec::new();
+    for (topic, value) in values {
+        match topics.last_mut() {
+            Some((last, values)) if last == topic => values.push(value),
+            _ => topics.push((topic.clone(), vec![value])),
+        }
+    }
+    topics.into_iter()
+}
+
+impl Admin {
+    /// Connects to the first broker of `bootstrap` that answers, and logs in.
+    ///
+    /// # Errors
+    /// As for [`Client::connect`].
+    pub fn connect(bootstrap: &Bootstrap) -> Result<Admin> {
+        let client = Client::connect(bootstrap)?;
+        let home = client.address().to_string();
+        Ok(Admin {
+            bootstrap: bootstrap.clone(),
+            clients: BTreeMap::from([(home.clone(), client)]),
+            home,
+            brokers: BTreeMap::new(),
+            leaders: BTreeMap::new(),
+        })
+    }
+
+    /// For how long an operation is tried again.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.bootstrap.timeout
+    }
+
+    /// How long a broker may take over a request, in milliseconds. The connection waits twice as
+    /// long, so that the broker's explanation of a timeout arrives.
+    pub(crate) fn broker_timeout_ms(&self) -> i32 {
+        i32::try_from(self.timeout().as_millis() / 2).unwrap_or(i32::MAX)
+    }
+
+    /// Sends a request that any broker can answer.
+    pub(crate) fn call<Q: Message, R: Message>(&mut self, api: &Api, request: &Q) -> Result<R> {
+        self.with_any(|client| client.call(api, request))
+    }
+
+    /// Sends a request to the broker with this id.
+    pub(crate) fn call_at<Q: Message, R: Message>(
+        &mut self,
+        id: i32,
+        api: &Api,
+        request: &Q,
+    ) -> Result<R> {
+        self.with_broker(id, |client| client.call(api, request))
+    }
+
+    /// Runs `action` on a connection to any broker. A broker that does not answer is replaced with
+    /// another one, which need not be among the bootstrap addresses.
+    pub(crate) fn with_any<T>(
+        &mut self,
+        action: impl FnMut(&mut Client) -> Result<T>,
+    ) -> Result<T> {
+        self.with_client(&self.home.clone(), action, |admin| {
+            let mut all: Vec<&str> = admin.bootstrap.addresses.split(',').map(str::trim).collect();
+            let others = admin.brokers.values().map(String::as_str);
+            all.extend(others.filter(|it| !admin.bootstrap.addresses.contains(it)));
+            all.sort_by_key(|address| *address == admin.home);
+            let client = Client::connect(&admin.bootstrap.at(all.join(",")))?;
+            admin.home = client.address().into();
+            Ok(client)
+        })
+    }
+
+    /// Runs `action` on the connection to the broker with this id.
+    pub(crate) fn with_broker<T>(
+        &mut self,
+        id: i32,
+        action: impl FnMut(&mut Client) -> Result<T>,
+    ) -> Result<T> {
+        let stopped = || Error::new(ErrorKind::Unavailable, format!("broker {id} is not running"));
+        let address = self.brokers.get(&id).ok_or_else(stopped)?.clone();
+        self.with_client(&address, action, |admin| {
+            let client = Client::connect_to(admin.bootstrap.at(address.clone()));
+            client.map_err(|error| {
+                error.about(format_args!("broker {id}, at its advertised address"))
+            })
+        })
+    }
+
+    /// Runs `action` on the open connection to `address`. If there is none, or if the broker has
+    /// closed it, `action` runs on the one that `connect` opens.
+    fn with_client<T>(
+        &mut self,
+        address: &str,
+        mut action: impl FnMut(&mut Client) -> Result<T>,
+        connect: impl FnOnce(&mut Admin) -> Result<Client>,
+    ) -> Result<T> {
+        let mut run = |mut client: Client| (action(&mut client), client);
+        let (result, client) = match self.clients.remove(address).map(&mut run) {
+            Some((result, client)) if client.state != State::Closed => (result, client),
+            _ => run(connect(self)?),
+        };
+        if client.state == State::Usable {
+            self.clients.insert(client.address().into(), client);
+        }
+        result
+    }
+
+    /// Runs `attempt` again while it fails for a reason that may pass, until the timeout.
+    pub(crate) fn retrying<T>(
+        &mut self,
+        mut attempt: impl FnMut(&mut Admin) -> Result<T>,
+    ) -> Result<T> {
+        let deadline = now() + self.timeout();
+        loop {
+            match attempt(self) {
+                // A broker that has never answered probably wants a login, which no wait changes.
+                Err(error)
+                    if error.is_transient() && !self.brokers.is_empty() && now() < deadline =>
+                {
+                    std::thread::sleep(RETRY_PAUSE);
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// Reads the metadata of the named topics, or of all with `None`, and notes the brokers and the
+    /// leaders. Topics and partitions are sorted. Each topic has its own error code.
+    pub(crate) fn metadata(
+        &mut self,
+        names: Option<&[String]>,
+    ) -> Result<Vec<MetadataResponseTopic>> {
+        self.ask_metadata(names, false)
+    }
+
+    /// Reads the metadata of a topic that must exist. With `may_create`, the broker creates the
+    /// topic if its settings allow that.
+    pub(crate) fn topic_metadata(
+        &mut self,
+        name: &str,
+        may_create: bool,
+    ) -> Result<MetadataResponseTopic> {
+        let topic = only(self.ask_metadata(Some(&[name.into()]), may_create)?)?;
+        check_topic(name, topic.error_code, &None).map(|()| topic)
+    }
+
+    fn ask_metadata(
+        &mut self,
+        names: Option<&[String]>,
+        allow_auto_topic_creation: bool,
+    ) -> Result<Vec<MetadataResponseTopic>> {
+        let named =
+            |name: &String| MetadataRequestTopic { topic_id: Uuid::ZERO, name: Some(name.clone()) };
+        let topics = names.map(|names| names.iter().map(named).collect());
+        let request = MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() };
+        let mut response: MetadataResponse = self.call(&METADATA, &request)?;
+        check(response.error_code, &None)?;
+        let brokers = response.brokers.iter();
+        self.brokers = brokers.map(|it| (it.node_id, address(&it.host, it.port))).collect();
+        if names.is_none() {
+            self.leaders.clear();
+        }
+        response.topics.sort_by(|one, other| one.name.cmp(&other.name));
+        for topic in &mut response.topics {
+            topic.partitions.sort_by_key(|partition| partition.partition_index);
+            let leaders = topic.partitions.iter().map(|it| (it.partition_index, it.leader_id));
+            match topic.error_code.is_none() {
+                true => self.leaders.insert(name_of(topic).into(), leaders.collect()),
+                false => self.leaders.remove(name_of(topic)),
+            };
+        }
+        Ok(response.topics)
+    }
+
+    /// The id of a partition's leader, as of the last Metadata response for its topic.
+    pub(crate) fn leader(&self, topic: &str, partition: i32) -> Result<i32> {
+        match self.leaders.get(topic).and_then(|leaders| leaders.get(&partition)) {
+            Some(leader @ 0..) => Ok(*leader),
+            Some(_) => {
+                let why = format!("{topic}-{partition} has no leader");
+                Err(Error::of_code(ErrorCode::LeaderNotAvailable, Some(&why)))
+            }
+            None => Err(Error::not_found(format!(
+                "topic {topic} has no partition {partition}; `ringlog topic describe` shows its \
+                 partitions"
+            ))),
+        }
+    }
+
+    /// The `chosen` partitions of a topic, or all if none is chosen. They are sorted.
+    ///
+    /// # Errors
+    /// The topic or one of the chosen partitions does not exist.
+    pub(crate) fn partitions(&mut self, topic: &str, chosen: &[i32]) -> Result<Vec<PartitionKey>> {
+        let found = self.topic_metadata(topic, false)?.partitions;
+        let mut errors = chosen.iter().filter_map(|index| self.leader(topic, *index).err());
+        if let Some(error) = errors.find(|error| error.kind == ErrorKind::NotFound) {
+            return Err(error);
+        }
+        let all = found.iter().map(|partition| partition.partition_index);
+        let wanted = all.filter(|index| chosen.is_empty() || chosen.contains(index));
+        Ok(wanted.map(|index| (topic.to_string(), index)).collect())
+    }
+}

@@ -1,0 +1,43 @@
+//! The operations of a Kafka client, as blocking functions that return plain data. The commands,
+//! the console and the lag metrics share them. They use only Kafka's protocol, so they work against
+//! any Kafka broker from version 3.0 on.
+//!
+//! [`Admin`] is the handle. Its operations are spread over the files `cluster`, `topics`,
+//! `settings`, `groups` and `reset`. [`Consumer`] and [`Producer`] read and write messages through
+//! it. [`Client`] is a single connection, for requests that have no operation here.
+//!
+//! Invariants: nothing here prints, or runs on a shard. Reading never creates a topic. The number
+//! of requests grows with the number of brokers, and not with the partitions or groups.
+#![forbid(unsafe_code)]
+
+mod client;
+mod cluster;
+mod consumer;
+mod error;
+mod fetched;
+mod group;
+mod groups;
+mod handle;
+mod health;
+mod message;
+mod offsets;
+mod producer;
+mod reset;
+mod settings;
+mod topics;
+pub mod view;
+mod words;
+
+pub use self::client::{Bootstrap, Client};
+pub use self::cluster::{Broker, ClusterStatus, QuorumStatus, UnhealthyPartition, Voter};
+pub use self::consumer::{Consumer, ReadOptions, Start};
+pub use self::error::{Error, ErrorKind, Result, check};
+pub use self::group::{Group, GroupPartition, GroupSummary, Member, Tasks};
+pub use self::handle::{Admin, now, wall_ms};
+pub use self::health::Health;
+pub use self::message::{Header, Message, Payload};
+pub use self::producer::{NewMessage, Producer, Written};
+pub use self::reset::{ResetPartition, ResetPlan, ResetTarget, Selection};
+pub use self::settings::{Setting, SettingSource};
+pub use self::topics::{CreatedTopic, NewTopic, Partition, Topic, TopicSummary};
+pub use self::words::counted;

@@ -1,0 +1,177 @@
+//! A message as a reader gets it, and how it is read from a batch without holding all its bytes.
+
+use std::io::{self, BufRead, Read};
+
+use ringlog_wire::batch::{BatchHeader, TimestampType};
+use ringlog_wire::codec::VARLONG_BYTES_MAX;
+use serde::Serialize;
+use serde::ser::{SerializeMap, Serializer};
+
+use crate::client::{array, invalid_data, skip};
+
+/// The most headers that are kept of one message. An empty header takes 2 bytes in a batch, but
+/// about 30 times as much in memory.
+const HEADERS_MAX: usize = 1000;
+
+/// A message in a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Message {
+    /// The partition's index.
+    pub partition: i32,
+    /// The message's offset.
+    pub offset: i64,
+    /// The time in milliseconds since 1970, from the producer or from the broker.
+    pub timestamp: i64,
+    /// The key, unless it is null.
+    pub key: Option<Payload>,
+    /// The value, unless the message is a tombstone.
+    pub value: Option<Payload>,
+    /// The headers, in their order.
+    pub headers: Vec<Header>,
+    /// How many further headers were left out, because of their size or their number.
+    pub headers_omitted: usize,
+    /// If this is set, the message only stands for messages that cannot be read, and this is why.
+    pub problem: Option<String>,
+}
+
+/// A header of a message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Header {
+    /// The name. Bytes that are not UTF-8 are replaced.
+    pub name: String,
+    /// The value, unless it is null.
+    pub value: Option<Payload>,
+}
+
+/// A key or a value, or its beginning. It is serialized as `size`, `is_cut`, and `text` or `hex`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Payload {
+    /// The bytes, up to the reader's limit.
+    pub bytes: Vec<u8>,
+    /// The size in bytes before the cut.
+    pub size: usize,
+}
+
+impl Payload {
+    /// Whether bytes are missing at the end.
+    pub fn is_cut(&self) -> bool {
+        self.bytes.len() < self.size
+    }
+
+    /// The bytes as text, if they are UTF-8. A character that the cut has split is left out.
+    pub fn text(&self) -> Option<&str> {
+        match str::from_utf8(&self.bytes) {
+            Err(error) if self.is_cut() && error.error_len().is_none() => {
+                str::from_utf8(&self.bytes[..error.valid_up_to()]).ok()
+            }
+            text => text.ok(),
+        }
+    }
+
+    /// The bytes as 2 hexadecimal digits each.
+    pub fn hex(&self) -> String {
+        let digits = self.bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+        digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+    }
+}
+
+impl Serialize for Payload {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(3))?;
+        map.serialize_entry("size", &self.size)?;
+        map.serialize_entry("is_cut", &self.is_cut())?;
+        match self.text() {
+            Some(text) => map.serialize_entry("text", text)?,
+            None => map.serialize_entry("hex", &self.hex())?,
+        }
+        map.end()
+    }
+}
+
+impl Message {
+    /// Reads the next record of `batch` from its decompressed bytes. The key, the value, and all
+    /// headers together, are each cut to `bytes_max` bytes.
+    pub(crate) fn read(
+        input: &mut dyn BufRead,
+        partition: i32,
+        batch: &BatchHeader,
+        bytes_max: usize,
+    ) -> io::Result<Message> {
+        let size = length(input)?.ok_or_else(malformed)?;
+        let mut input = input.take(size as u64);
+        let record = &mut input;
+        // The attributes have no meaning.
+        skip(record, 1)?;
+        let (timestamp_delta, offset_delta) = (varint(record)?, varint(record)?);
+        if !(0..=i64::from(batch.last_offset_delta)).contains(&offset_delta) {
+            return Err(malformed());
+        }
+        let mut message = Message {
+            partition,
+            offset: batch.base_offset.wrapping_add(offset_delta),
+            timestamp: match batch.timestamp_type() {
+                TimestampType::CreateTime => batch.base_timestamp.wrapping_add(timestamp_delta),
+                TimestampType::LogAppendTime => batch.max_timestamp,
+            },
+            key: payload(record, bytes_max)?,
+            value: payload(record, bytes_max)?,
+            ..Message::default()
+        };
+        let (count, mut room) = (length(record)?.ok_or_else(malformed)?, bytes_max);
+        while message.headers.len() < count.min(HEADERS_MAX) {
+            let name = payload(record, room)?.ok_or_else(malformed)?;
+            if name.is_cut() {
+                break;
+            }
+            let value = payload(record, room - name.size)?;
+            room -= name.size + value.as_ref().map_or(0, |value| value.bytes.len());
+            let name = String::from_utf8_lossy(&name.bytes).into_owned();
+            message.headers.push(Header { name, value });
+        }
+        message.headers_omitted = count - message.headers.len();
+        let left = record.limit();
+        skip(record, left).map(|()| message)
+    }
+}
+
+fn malformed() -> io::Error {
+    invalid_data("a record is malformed")
+}
+
+/// Reads a zigzag varint of up to 64 bits.
+fn varint(input: &mut dyn BufRead) -> io::Result<i64> {
+    let mut raw = 0u64;
+    for place in 0..VARLONG_BYTES_MAX {
+        let [byte] = array(input)?;
+        raw |= u64::from(byte & 0x7f) << (7 * place);
+        if byte < 0x80 {
+            return Ok((raw >> 1) as i64 ^ -((raw & 1) as i64));
+        }
+    }
+    Err(malformed())
+}
+
+/// Reads a length or a count. `None` stands for null.
+fn length(input: &mut dyn BufRead) -> io::Result<Option<usize>> {
+    match varint(input)? {
+        -1 => Ok(None),
+        length => usize::try_from(length).map(Some).map_err(|_| malformed()),
+    }
+}
+
+fn payload(input: &mut dyn BufRead, bytes_max: usize) -> io::Result<Option<Payload>> {
+    let Some(size) = length(input)? else { return Ok(None) };
+    let bytes = prefix(input, size, bytes_max)?;
+    Ok(Some(Payload { bytes, size }))
+}
+
+/// Reads `size` bytes and keeps the first `bytes_max`. It allocates only for bytes that arrive.
+pub(crate) fn prefix(
+    input: &mut dyn BufRead,
+    size: usize,
+    bytes_max: usize,
+) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    input.take(size.min(bytes_max) as u64).read_to_end(&mut bytes)?;
+    skip(input, (size - bytes.len()) as u64).map(|()| bytes)
+}

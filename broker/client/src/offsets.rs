@@ -1,0 +1,139 @@
+//! Asks the leaders of many partitions for offsets, with one request to each leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringlog_wire::api::list_offsets::{
+    self, EARLIEST, LATEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopic,
+};
+
+use crate::error::{Error, Result};
+use crate::handle::{Admin, PartitionKey, RETRY_PAUSE, by_topic, now};
+
+/// How often the leaders are asked at most. A report should rather have a gap than wait for a
+/// broker that is down.
+const ROUNDS_MAX: u32 = 5;
+
+/// The offset of each partition that was asked for, or why it is not known.
+pub(crate) type Offsets = BTreeMap<PartitionKey, Result<i64>>;
+
+/// The offsets that a partition holds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bounds {
+    pub start: i64,
+    /// The offset behind the last message that can be read.
+    pub end: i64,
+}
+
+impl Bounds {
+    /// The offset within the bounds that is nearest to `offset`.
+    pub fn nearest(self, offset: i64) -> i64 {
+        offset.min(self.end).max(self.start)
+    }
+
+    /// The offset that was `found` for a time, or the end if no message is that new.
+    pub fn found_or_end(self, found: i64) -> i64 {
+        if found < 0 { self.end } else { found }
+    }
+}
+
+impl Admin {
+    /// The bounds of each partition. With `read_committed`, the end is the last stable offset.
+    pub(crate) fn bounds(
+        &mut self,
+        keys: &[PartitionKey],
+        read_committed: bool,
+    ) -> BTreeMap<PartitionKey, Result<Bounds>> {
+        let starts = self.offsets(keys, EARLIEST, read_committed);
+        let known = starts.iter().filter(|(_, start)| start.is_ok()).map(|(key, _)| key.clone());
+        let ends = self.offsets(&known.collect::<Vec<_>>(), LATEST, read_committed);
+        let bounds = starts.into_iter().map(|(key, start)| {
+            let bounds = start.and_then(|start| Ok(Bounds { start, end: ends[&key].clone()? }));
+            (key, bounds)
+        });
+        bounds.collect()
+    }
+
+    /// The offset of each partition for a timestamp of ListOffsets. The offset is -1 if no message
+    /// is that new. The caller must have read the metadata of the topics.
+    pub(crate) fn offsets(
+        &mut self,
+        keys: &[PartitionKey],
+        timestamp: i64,
+        read_committed: bool,
+    ) -> Offsets {
+        let deadline = now() + self.timeout();
+        let mut found = Offsets::new();
+        let mut pending: BTreeSet<&PartitionKey> = keys.iter().collect();
+        for round in 1..=ROUNDS_MAX {
+            let mut by_leader = BTreeMap::<i32, Vec<&PartitionKey>>::new();
+            pending.retain(|key| match self.leader(&key.0, key.1) {
+                Ok(leader) => {
+                    by_leader.entry(leader).or_default().push(*key);
+                    true
+                }
+                Err(error) => {
+                    found.insert((*key).clone(), Err(error));
+                    false
+                }
+            });
+            for (leader, keys) in by_leader {
+                let mut answer = self.ask_offsets(leader, &keys, timestamp, read_committed);
+                found.extend(keys.into_iter().map(|key| {
+                    let offset = answer.as_mut().map_err(|error| error.clone());
+                    let offset =
+                        offset.and_then(|it| it.remove(key).ok_or_else(Error::incomplete)?);
+                    (key.clone(), offset)
+                }));
+            }
+            pending.retain(|key| found[*key].as_ref().is_err_and(Error::is_transient));
+            if pending.is_empty() || round == ROUNDS_MAX || now() >= deadline {
+                break;
+            }
+            std::thread::sleep(RETRY_PAUSE * round);
+            let topics = by_topic(pending.iter().map(|key| (&key.0, ()))).map(|(name, _)| name);
+            if self.metadata(Some(&topics.collect::<Vec<_>>())).is_err() {
+                break;
+            }
+        }
+        found
+    }
+
+    fn ask_offsets(
+        &mut self,
+        leader: i32,
+        keys: &[&PartitionKey],
+        timestamp: i64,
+        read_committed: bool,
+    ) -> Result<Offsets> {
+        let partition = |partition_index| ListOffsetsPartition {
+            partition_index,
+            timestamp,
+            ..Default::default()
+        };
+        let topics = by_topic(keys.iter().map(|(topic, index)| (topic, partition(*index))));
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            isolation_level: read_committed.into(),
+            topics: topics
+                .map(|(name, partitions)| ListOffsetsTopic { name, partitions })
+                .collect(),
+            timeout_ms: self.broker_timeout_ms(),
+        };
+        let response: ListOffsetsResponse = self.call_at(leader, &list_offsets::API, &request)?;
+        let mut offsets = Offsets::new();
+        for topic in response.topics {
+            for it in topic.partitions {
+                let (name, index) = (&topic.name, it.partition_index);
+                let offset =
+                    match it.error_code.is_none() {
+                        true => Ok(it.offset),
+                        false => Err(Error::of_leader(it.error_code, None)
+                            .about(format_args!("{name}-{index}"))),
+                    };
+                offsets.insert((name.clone(), index), offset);
+            }
+        }
+        Ok(offsets)
+    }
+}

@@ -1,0 +1,221 @@
+//! Moves the committed offsets of a group, or the start offsets of a share group, in two steps: a
+//! plan that changes nothing, and its application.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringlog_wire::api::Api;
+use ringlog_wire::api::alter_share_group_offsets::{
+    self, AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
+    AlterShareGroupOffsetsRequestTopic, AlterShareGroupOffsetsResponse,
+};
+use ringlog_wire::api::offset_commit::{
+    self, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::group::{Group, check_group};
+use crate::handle::{Admin, PartitionKey, by_topic};
+
+/// The versions that take the names of topics.
+const OFFSET_COMMIT: Api = Api { max: 9, ..offset_commit::API };
+
+/// Partitions of one topic.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Selection {
+    /// The topic's name.
+    pub topic: String,
+    /// The indexes of the partitions. If there are none, all partitions are meant.
+    #[serde(default)]
+    pub partitions: Vec<i32>,
+}
+
+/// Where a reset moves the offsets. An offset outside a partition becomes its start or its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ResetTarget {
+    /// To the oldest message.
+    Earliest,
+    /// Behind the newest message.
+    Latest,
+    /// To this offset.
+    Offset(i64),
+    /// To the first message at or after this time, in milliseconds since 1970.
+    Time(i64),
+    /// By this many offsets from the committed offset. A negative number moves back.
+    Shift(i64),
+}
+
+/// What a reset would do.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ResetPlan {
+    /// The group id.
+    pub group: String,
+    /// Whether the group does not exist, so that the reset would create it.
+    pub is_new: bool,
+    /// Whether the group is a share group, or is to be created as one.
+    #[serde(default)]
+    pub is_share: bool,
+    /// How many members the group has. The broker refuses the reset unless there are none.
+    pub members: usize,
+    /// The partitions, sorted.
+    pub partitions: Vec<ResetPartition>,
+}
+
+/// What a reset would do to one partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ResetPartition {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The offset that is committed now, if there is one.
+    pub committed: Option<i64>,
+    /// The offset that the reset commits.
+    pub new_offset: i64,
+    /// The partition's first offset.
+    pub start_offset: i64,
+    /// The partition's high watermark.
+    pub end_offset: i64,
+}
+
+impl Admin {
+    /// Works out a reset of the `chosen` partitions, or of all partitions for which the group has
+    /// committed an offset. This changes nothing.
+    ///
+    /// # Errors
+    /// A topic or a partition does not exist or has no leader. Nothing is chosen and the group has
+    /// no offsets. Or a shift lacks a committed offset to start from.
+    pub fn plan_reset(
+        &mut self,
+        name: &str,
+        chosen: &[Selection],
+        target: ResetTarget,
+    ) -> Result<ResetPlan> {
+        let group = match self.group_without_lag(name) {
+            Err(error) if error.kind == ErrorKind::NotFound && !chosen.is_empty() => None,
+            group => Some(group?),
+        };
+        let commits = group.iter().flat_map(|group| &group.partitions);
+        let commits: BTreeMap<PartitionKey, i64> = commits
+            .filter_map(|it| Some(((it.topic.clone(), it.partition), it.committed?)))
+            .collect();
+        let mut keys: BTreeSet<_> = commits.keys().filter(|_| chosen.is_empty()).cloned().collect();
+        for Selection { topic, partitions } in chosen {
+            keys.extend(self.partitions(topic, partitions)?);
+        }
+        if keys.is_empty() {
+            return Err(Error::invalid(format!("group {name} has no offsets. Name a topic")));
+        }
+        let keys = Vec::from_iter(keys);
+        Ok(ResetPlan {
+            group: name.into(),
+            is_new: group.is_none(),
+            is_share: group.as_ref().is_some_and(Group::is_share),
+            members: group.map_or(0, |group| group.members.len()),
+            partitions: self.retrying(|admin| admin.new_offsets(&keys, &commits, target))?,
+        })
+    }
+
+    fn new_offsets(
+        &mut self,
+        keys: &[PartitionKey],
+        commits: &BTreeMap<PartitionKey, i64>,
+        target: ResetTarget,
+    ) -> Result<Vec<ResetPartition>> {
+        let topics = by_topic(keys.iter().map(|key| (&key.0, ()))).map(|(name, _)| name);
+        self.metadata(Some(&topics.collect::<Vec<_>>()))?;
+        // The ends are read first, so that a message that arrives in between is not passed over.
+        let bounds = self.bounds(keys, false);
+        let at_time = match target {
+            ResetTarget::Time(time) => self.offsets(keys, time.max(0), false),
+            _ => BTreeMap::new(),
+        };
+        let partitions = bounds.into_iter().map(|(key, bounds)| {
+            let (bounds, committed) = (bounds?, commits.get(&key).copied());
+            let wanted = match (target, committed) {
+                (ResetTarget::Earliest, _) => bounds.start,
+                (ResetTarget::Latest, _) => bounds.end,
+                (ResetTarget::Offset(offset), _) => offset,
+                (ResetTarget::Time(_), _) => bounds.found_or_end(at_time[&key].clone()?),
+                (ResetTarget::Shift(by), Some(committed)) => committed.saturating_add(by),
+                (ResetTarget::Shift(_), None) => {
+                    let (topic, index) = key;
+                    let why = format!("{topic}-{index} has no committed offset to shift");
+                    return Err(Error::invalid(why));
+                }
+            };
+            Ok(ResetPartition {
+                topic: key.0,
+                partition: key.1,
+                committed,
+                new_offset: bounds.nearest(wanted),
+                start_offset: bounds.start,
+                end_offset: bounds.end,
+            })
+        });
+        partitions.collect()
+    }
+
+    /// Commits the new offsets of a plan.
+    ///
+    /// # Errors
+    /// The group has members, or the user lacks Read on the group or on a topic. If only some
+    /// topics are refused, the offsets of the others are committed.
+    pub fn apply_reset(&mut self, plan: &ResetPlan) -> Result<()> {
+        self.metadata(Some(&[]))?;
+        if plan.is_share { self.alter_start_offsets(plan) } else { self.commit_offsets(plan) }
+    }
+
+    fn alter_start_offsets(&mut self, plan: &ResetPlan) -> Result<()> {
+        let start = |it: &ResetPartition| AlterShareGroupOffsetsRequestPartition {
+            partition_index: it.partition,
+            start_offset: it.new_offset,
+        };
+        let topics = by_topic(plan.partitions.iter().map(|it| (&it.topic, start(it))));
+        let topics = topics.map(|(topic_name, partitions)| AlterShareGroupOffsetsRequestTopic {
+            topic_name,
+            partitions,
+        });
+        let (group_id, topics) = (plan.group.clone(), topics.collect());
+        let request = AlterShareGroupOffsetsRequest { group_id, topics };
+        self.retrying(|admin| {
+            let coordinator = admin.coordinator(&plan.group)?;
+            let response: AlterShareGroupOffsetsResponse =
+                admin.call_at(coordinator, &alter_share_group_offsets::API, &request)?;
+            check_group(&plan.group, response.error_code, &response.error_message)?;
+            response.responses.iter().try_for_each(|topic| {
+                let mut codes = topic.partitions.iter().map(|it| it.error_code);
+                let subject = Some(format!("cannot reset topic {}", topic.topic_name));
+                codes.try_for_each(|code| check_group(&plan.group, code, &subject))
+            })
+        })
+    }
+
+    fn commit_offsets(&mut self, plan: &ResetPlan) -> Result<()> {
+        let commit = |it: &ResetPartition| OffsetCommitRequestPartition {
+            partition_index: it.partition,
+            committed_offset: it.new_offset,
+            ..Default::default()
+        };
+        let topics = by_topic(plan.partitions.iter().map(|it| (&it.topic, commit(it))));
+        let topics = topics.map(|(name, partitions)| OffsetCommitRequestTopic {
+            name,
+            partitions,
+            ..Default::default()
+        });
+        let (group_id, topics) = (plan.group.clone(), topics.collect());
+        let request = OffsetCommitRequest { group_id, topics, ..Default::default() };
+        self.retrying(|admin| {
+            let coordinator = admin.coordinator(&plan.group)?;
+            let response: OffsetCommitResponse =
+                admin.call_at(coordinator, &OFFSET_COMMIT, &request)?;
+            response.topics.iter().try_for_each(|topic| {
+                let mut codes = topic.partitions.iter().map(|it| it.error_code);
+                let subject = Some(format!("cannot commit for topic {}", topic.name));
+                codes.try_for_each(|code| check_group(&plan.group, code, &subject))
+            })
+        })
+    }
+}

@@ -1,0 +1,297 @@
+//! Ringlog's own options. One definition gives the flags, the `RINGLOG_*` variables and the keys of
+//! the TOML file.
+
+use std::path::PathBuf;
+
+use clap::{Args, Command, ValueEnum};
+use ringlog_shard::Backend;
+use serde::Deserialize;
+
+/// When a record counts as acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DurabilityFlag {
+    /// The record is in the broker's memory. It is lost if the process crashes.
+    Memory,
+    /// The record has been written. It survives a crash of the process, but not a power loss.
+    Written,
+    /// The record has been flushed to the disk. It survives a power loss.
+    Synced,
+}
+
+impl DurabilityFlag {
+    /// The one of that name; `written` for what is none.
+    pub fn named(name: &str) -> DurabilityFlag {
+        match name {
+            "memory" => DurabilityFlag::Memory,
+            "synced" => DurabilityFlag::Synced,
+            _ => DurabilityFlag::Written,
+        }
+    }
+
+    /// The word for it, on the command line and in `ringlog.durability`.
+    pub fn name(self) -> &'static str {
+        match self {
+            DurabilityFlag::Memory => "memory",
+            DurabilityFlag::Written => "written",
+            DurabilityFlag::Synced => "synced",
+        }
+    }
+}
+
+/// How segments are written and read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Io {
+    /// Bypass the page cache, except for small writes while a shard has little to do.
+    Auto,
+    /// Always bypass the page cache (O_DIRECT).
+    Direct,
+    /// Always use the page cache. This suits file systems without O_DIRECT.
+    Buffered,
+}
+
+/// The kernel interface for sockets and files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[value(rename_all = "snake_case")]
+pub enum IoBackend {
+    /// Use io_uring. If it is not available, log a warning and use epoll.
+    Auto,
+    /// Use io_uring. If it is not available, refuse to start.
+    IoUring,
+    /// Use epoll and helper threads, and never call io_uring.
+    Epoll,
+}
+
+impl IoBackend {
+    /// The backend that the operator demands, or `None` for `auto`.
+    pub fn demanded(self) -> Option<Backend> {
+        match self {
+            IoBackend::Auto => None,
+            IoBackend::IoUring => Some(Backend::IoUring),
+            IoBackend::Epoll => Some(Backend::Epoll),
+        }
+    }
+}
+
+/// How fetched bytes reach the socket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum FetchPath {
+    /// Send large replies without a copy. A connection changes to `copy` when the kernel reports
+    /// that it has copied them anyway, as it does on loopback.
+    Auto,
+    /// Use ordinary sends, in which the kernel copies the records once.
+    Copy,
+    /// Always try to send large replies without a copy, whatever the kernel reports.
+    Zerocopy,
+}
+
+/// How records get from a leader to its followers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Replication {
+    /// Leaders push records over peer links. With a broker that has none, Fetch is used.
+    Push,
+    /// Followers always send Kafka's Fetch requests.
+    Fetch,
+}
+
+/// How log lines look.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    /// Plain text, with colours on a terminal.
+    Auto,
+    /// Plain text without colours.
+    Text,
+    /// One JSON object on each line.
+    Json,
+}
+
+/// Who may use the console.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum ConsoleFlag {
+    /// As `open` if --http-listen is on loopback and the broker has neither logins nor ACLs.
+    /// Otherwise as `login` if a listener for clients has SASL and no ACL names a host. Otherwise
+    /// the console only says what to set.
+    Auto,
+    /// Users log in with their SASL credentials, and have their own rights.
+    Login,
+    /// Everyone who reaches the port has the rights of a client that does not log in.
+    Open,
+    /// There is no console.
+    Off,
+}
+
+// The headings under which `--help` groups the flags.
+const CONFIGURATION: &str = "Configuration";
+const NETWORK: &str = "Network";
+const CLUSTER: &str = "Cluster";
+const STORAGE: &str = "Storage";
+const PERFORMANCE: &str = "Performance";
+const MONITORING: &str = "Monitoring";
+
+/// The flags of `ringlog`, each also `RINGLOG_…` and a key of the TOML file.
+#[derive(Args, Clone, Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "kebab-case", default)]
+pub struct Flags {
+    /// Set a broker setting by its Kafka name, such as num.partitions=4. You can repeat this flag
+    #[arg(long = "set", value_name = "KEY=VALUE", help_heading = CONFIGURATION)]
+    pub set: Vec<String>,
+    /// The address on which the broker accepts clients: HOST:PORT, :PORT for all addresses, or a
+    /// list of NAME://HOST:PORT as in Kafka's `listeners` [default: 127.0.0.1:9092, or port 9092 of
+    /// this node's host in --voters]
+    #[arg(long, env = "RINGLOG_LISTEN", value_name = "HOST:PORT", help_heading = NETWORK)]
+    pub listen: Option<String>,
+    /// The host name that the broker tells clients to connect to [default: the host of --listen]
+    #[arg(long, env = "RINGLOG_ADVERTISED_HOST", value_name = "HOST", help_heading = NETWORK)]
+    pub advertised_host: Option<String>,
+    /// The port that the broker tells clients to connect to [default: the port it listens on]
+    #[arg(long, env = "RINGLOG_ADVERTISED_PORT", value_name = "PORT", help_heading = NETWORK)]
+    pub advertised_port: Option<u16>,
+    /// The id of this broker, which Kafka calls node.id [default: 1]
+    #[arg(long, env = "RINGLOG_NODE_ID", value_name = "ID", help_heading = CLUSTER)]
+    pub node_id: Option<i32>,
+    /// Form a cluster with these controllers. Give every node the same list, including the node
+    /// itself [default: run as a single node]
+    #[arg(long, env = "RINGLOG_VOTERS", value_name = "ID@HOST:PORT,…", help_heading = CLUSTER)]
+    pub voters: Option<String>,
+    /// What this node does in its cluster: broker, controller, or broker,controller [default: both
+    /// with --voters, and broker with --join]
+    #[arg(long, env = "RINGLOG_ROLES", value_name = "ROLES", help_heading = CLUSTER)]
+    pub roles: Option<String>,
+    /// The address on which a controller accepts brokers and other controllers [default: this
+    /// node's address in --voters]
+    #[arg(long, env = "RINGLOG_CONTROLLER_LISTEN", value_name = "HOST:PORT")]
+    #[arg(help_heading = CLUSTER)]
+    pub controller_listen: Option<String>,
+    /// Join the KRaft cluster that has these controllers, as a broker [default: run as a single
+    /// node]
+    #[arg(long, env = "RINGLOG_JOIN", value_name = "HOST:PORT,…", help_heading = CLUSTER)]
+    pub join: Option<String>,
+    /// The id that the cluster must have. A new single node takes it as its own [default: the id in
+    /// the data directory, the controllers' id, or a new one]
+    #[arg(long, env = "RINGLOG_CLUSTER_ID", allow_hyphen_values = true, value_name = "ID")]
+    #[arg(help_heading = CLUSTER)]
+    pub cluster_id: Option<String>,
+    /// Give a new cluster this first SCRAM user, with the password in RINGLOG_ADD_USER_PASSWORD.
+    /// Give it to every controller. It has no effect once the cluster exists
+    #[arg(long, env = "RINGLOG_ADD_USER", value_name = "NAME", help_heading = CLUSTER)]
+    pub add_user: Option<String>,
+    /// Read the password for --add-user from this file instead
+    #[arg(long, env = "RINGLOG_ADD_USER_PASSWORD_FILE", value_name = "FILE")]
+    #[arg(help_heading = CLUSTER)]
+    pub add_user_password_file: Option<PathBuf>,
+    /// How this broker exchanges records with other replicas [default: push]
+    #[arg(long, env = "RINGLOG_REPLICATION", help_heading = CLUSTER)]
+    pub replication: Option<Replication>,
+    /// The directory that holds the data. The broker locks it, so that no other process can use it
+    /// [default: ./ringlog-data]
+    #[arg(long, env = "RINGLOG_DATA_DIR", value_name = "DIR", help_heading = STORAGE)]
+    pub data_dir: Option<PathBuf>,
+    /// How safely a record must be stored before the broker acknowledges it [default: written]
+    #[arg(long, env = "RINGLOG_DURABILITY", help_heading = STORAGE)]
+    pub durability: Option<DurabilityFlag>,
+    /// Whether the broker reads and writes log segments through the page cache [default: auto]
+    #[arg(long, env = "RINGLOG_IO", help_heading = STORAGE)]
+    pub io: Option<Io>,
+    /// The bucket for tiered storage: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or file:///DIRECTORY.
+    /// Give every node the same one. The credentials come from the cloud's usual variables
+    #[arg(long, env = "RINGLOG_REMOTE_STORAGE", value_name = "URL", help_heading = STORAGE)]
+    pub remote_storage: Option<String>,
+    /// The number of shards. A shard is a thread that serves a share of the partitions and
+    /// connections on one core [default: the number of physical cores that the process may use]
+    #[arg(long, env = "RINGLOG_SHARDS", value_name = "COUNT", help_heading = PERFORMANCE)]
+    pub shards: Option<usize>,
+    /// The cores to pin the shards to, such as 0,2,4-7, or `none` to turn pinning off [default: one
+    /// hyperthread of each allowed core, if there is a shard for each]
+    #[arg(long, env = "RINGLOG_CPUS", value_name = "LIST", help_heading = PERFORMANCE)]
+    pub cpus: Option<String>,
+    /// The memory that all shards may use together, such as 512M, 4G or 4Gi [default: a quarter of
+    /// the machine's memory or of the control group's limit]
+    #[arg(long, env = "RINGLOG_MEMORY", value_name = "SIZE", help_heading = PERFORMANCE)]
+    pub memory: Option<String>,
+    /// The kernel interface through which the node uses sockets and files [default: auto]
+    #[arg(long, env = "RINGLOG_IO_BACKEND", help_heading = PERFORMANCE)]
+    pub io_backend: Option<IoBackend>,
+    /// How the broker sends fetched records to the socket [default: auto]
+    #[arg(long, env = "RINGLOG_FETCH_PATH", help_heading = PERFORMANCE)]
+    pub fetch_path: Option<FetchPath>,
+    /// How many microseconds an idle shard polls for work before it sleeps. A shard polls only as
+    /// long as polling tends to find work [default: 30]
+    #[arg(long, env = "RINGLOG_SPIN_MICROS", value_name = "MICROS", help_heading = PERFORMANCE)]
+    pub spin_micros: Option<u64>,
+    /// The format of the broker's log lines [default: auto]
+    #[arg(long, env = "RINGLOG_LOG_FORMAT", help_heading = MONITORING)]
+    pub log_format: Option<LogFormat>,
+    /// Which log lines the broker prints, such as `debug` or `info,ringlog_broker=debug` [default:
+    /// info]
+    #[arg(long, env = "RINGLOG_LOG", value_name = "FILTER", help_heading = MONITORING)]
+    pub log: Option<String>,
+    /// The address on which the broker serves the console, /metrics, /health and /ready. Write
+    /// `https://` before it for TLS, or `none` to turn them off [default: 127.0.0.1:9644]
+    #[arg(long, env = "RINGLOG_HTTP_LISTEN", value_name = "HOST:PORT", help_heading = MONITORING)]
+    pub http_listen: Option<String>,
+    /// Who may use the web console at --http-listen [default: auto]
+    #[arg(long, env = "RINGLOG_CONSOLE", help_heading = MONITORING)]
+    pub console: Option<ConsoleFlag>,
+    /// Further host names under which browsers may open the console. IP addresses, localhost, this
+    /// machine's name and the advertised hosts are always allowed
+    #[arg(long, env = "RINGLOG_CONSOLE_HOSTS", value_name = "HOST,…", help_heading = MONITORING)]
+    pub console_hosts: Option<String>,
+    /// The listener through which the console reaches the cluster [default: one for clients that
+    /// has SASL if users log in, and otherwise the one between brokers or the first without SASL]
+    #[arg(long, env = "RINGLOG_CONSOLE_LISTENER", value_name = "NAME", help_heading = MONITORING)]
+    pub console_listener: Option<String>,
+    /// The most series in /metrics that name a consumer group. Active groups with the largest lag
+    /// come first. With 0, /metrics shows nothing about groups [default: 10000]
+    #[arg(long, env = "RINGLOG_GROUP_SERIES", value_name = "COUNT", help_heading = MONITORING)]
+    pub group_series: Option<usize>,
+}
+
+impl Flags {
+    /// Whether there is an option `--long`.
+    pub(crate) fn has_option(long: &str) -> bool {
+        let command = Flags::augment_args(Command::new("ringlog"));
+        command.get_arguments().any(|argument| argument.get_long() == Some(long))
+    }
+
+    /// These options, and those of `weaker` where one is not given.
+    pub(crate) fn or(self, weaker: Flags) -> Flags {
+        Flags {
+            data_dir: self.data_dir.or(weaker.data_dir),
+            listen: self.listen.or(weaker.listen),
+            advertised_host: self.advertised_host.or(weaker.advertised_host),
+            advertised_port: self.advertised_port.or(weaker.advertised_port),
+            node_id: self.node_id.or(weaker.node_id),
+            voters: self.voters.or(weaker.voters),
+            roles: self.roles.or(weaker.roles),
+            controller_listen: self.controller_listen.or(weaker.controller_listen),
+            join: self.join.or(weaker.join),
+            cluster_id: self.cluster_id.or(weaker.cluster_id),
+            add_user: self.add_user.or(weaker.add_user),
+            add_user_password_file: self.add_user_password_file.or(weaker.add_user_password_file),
+            replication: self.replication.or(weaker.replication),
+            shards: self.shards.or(weaker.shards),
+            cpus: self.cpus.or(weaker.cpus),
+            durability: self.durability.or(weaker.durability),
+            io: self.io.or(weaker.io),
+            remote_storage: self.remote_storage.or(weaker.remote_storage),
+            io_backend: self.io_backend.or(weaker.io_backend),
+            fetch_path: self.fetch_path.or(weaker.fetch_path),
+            memory: self.memory.or(weaker.memory),
+            spin_micros: self.spin_micros.or(weaker.spin_micros),
+            log_format: self.log_format.or(weaker.log_format),
+            log: self.log.or(weaker.log),
+            http_listen: self.http_listen.or(weaker.http_listen),
+            console: self.console.or(weaker.console),
+            console_hosts: self.console_hosts.or(weaker.console_hosts),
+            console_listener: self.console_listener.or(weaker.console_listener),
+            group_series: self.group_series.or(weaker.group_series),
+            set: [weaker.set, self.set].concat(),
+        }
+    }
+}

@@ -1,0 +1,729 @@
+//! The configuration. In order of precedence: flags, `RINGLOG_*` variables, `KAFKA_*` variables, a
+//! file (Ringlog's TOML or Kafka's `server.properties`), defaults. `broker/docs/configuration.md`
+//! describes it for operators.
+//!
+//! Invariant: a [`Config`] is complete and checked; nothing below `main` reads the environment.
+#![forbid(unsafe_code)]
+
+pub mod cluster;
+mod directory;
+mod environment;
+mod file;
+mod flags;
+mod http;
+mod listeners;
+mod origin;
+mod outgoing;
+mod providers;
+mod role;
+mod sasl;
+mod settings;
+#[cfg(test)]
+mod source_tests;
+mod sources;
+mod tier;
+pub mod tls;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringlog_metadata::access::Authorizer;
+use ringlog_metadata::defaults::BrokerDefaults;
+use ringlog_metadata::rules;
+use ringlog_metadata::topic_config::{ConfigSources, DURABILITY};
+use ringlog_partition::datadir::User;
+use ringlog_storage::LogConfig;
+use ringlog_storage::producer::PRODUCER_BYTES;
+
+pub use self::flags::{
+    ConsoleFlag, DurabilityFlag, FetchPath, Flags, Io, IoBackend, LogFormat, Replication,
+};
+pub use self::http::{ConsoleAccess, ConsoleConfig, HTTPS_LISTENER, HttpListen};
+pub use self::listeners::{Listener, ListenerId};
+pub use self::origin::Origins;
+use self::origin::Report;
+use self::role::{ControllerRole, Role};
+pub use self::sasl::{KeySource, LoginConfig};
+pub use self::sources::{Network, Sources, canonical_host_name};
+pub use self::tier::TierConfig;
+
+/// The most shards that one process may run.
+pub const SHARDS_MAX: usize = 256;
+/// Coordinators may use 1/8 of a shard's memory in addition to `--memory`, and at least 16 MiB.
+const COORDINATOR_MEMORY_SHARE: u64 = 8;
+const COORDINATOR_MEMORY_MIN: u64 = 16 << 20;
+/// The state of idempotent producers may use 1/8 of a shard's memory.
+const PRODUCER_MEMORY_SHARE: u64 = 8;
+/// Segment indexes may use 1/16 of a shard's memory. At Kafka's default index interval, indexes are
+/// at most about 1 % of the size of their records, so this covers far more than the cached records.
+const INDEX_MEMORY_SHARE: u64 = 16;
+/// The parts of uploads to the bucket may use 1/8 of a shard's memory.
+const UPLOAD_MEMORY_SHARE: u64 = 8;
+/// The most parts that a shard uploads at a time. One connection to S3 carries about 80 MB/s.
+const UPLOAD_PARTS_MAX: usize = 8;
+/// The downloads in flight may use 1/16 of a shard's memory, and at most 64 MiB.
+const DOWNLOAD_MEMORY_SHARE: u64 = 16;
+const DOWNLOAD_BYTES_MAX: u64 = 64 << 20;
+/// Downloaded records may use 1/4 of a shard's pool, which is half of what all reads may use.
+const DOWNLOAD_CACHE_SHARE: usize = 4;
+/// The default time that an idle shard spins before it sleeps, in microseconds. A client on the
+/// same machine needs about this long to send its next request after a response.
+const SPIN_MICROS: u64 = 30;
+/// The default of `--group-series`: enough for 2,000 groups that read one topic each.
+const GROUP_SERIES: usize = 10_000;
+/// The least memory that a shard needs, in bytes. The broker refuses to start with less.
+pub const MEMORY_PER_SHARD_MIN: u64 = 32 << 20;
+
+/// The broker's configuration, complete and checked.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// Root of the data directory.
+    pub data_dir: PathBuf,
+    /// The broker's listeners, at least one. A [`ListenerId`] is a position in this list.
+    pub listeners: Vec<Listener>,
+    /// The certificates of the listeners that have TLS.
+    pub tls: tls::Tls,
+    /// Who may log in, and how.
+    pub logins: LoginConfig,
+    /// Kafka's node.id.
+    pub node_id: i32,
+    /// The id that the cluster must have. A new single node takes it as its own.
+    pub cluster_id: Option<String>,
+    /// `broker.rack`.
+    pub rack: Option<String>,
+    /// How the broker reaches the rest of its cluster.
+    pub cluster: cluster::ClusterConfig,
+    /// Present if this node is one of the cluster's controllers, as a single node is.
+    pub controller: Option<cluster::ControllerConfig>,
+    /// False for a node that is only a controller. Such a node has no listeners and runs no shards.
+    pub is_broker: bool,
+    /// Number of shards, 1..=[`SHARDS_MAX`].
+    pub shards: usize,
+    /// Cores to pin to; `None` = no pinning.
+    pub cpus: Option<Vec<usize>>,
+    /// When a record is acknowledged, unless its topic says otherwise.
+    pub durability: DurabilityFlag,
+    /// Whether segments use direct or buffered I/O.
+    pub io: Io,
+    /// Whether the node's threads use io_uring or epoll.
+    pub io_backend: IoBackend,
+    /// How fetched records are sent: from memory or with zero-copy sends.
+    pub fetch_path: FetchPath,
+    /// Bytes of memory for each shard.
+    pub memory_per_shard: u64,
+    /// Whether the operator has set `--memory`.
+    pub is_memory_granted: bool,
+    /// Time an idle shard spins before it sleeps.
+    pub spin: Duration,
+    /// Where the console, /metrics, /health and /ready are; `None`: nowhere.
+    pub http_listen: Option<HttpListen>,
+    /// Who may use the console.
+    pub console: ConsoleConfig,
+    /// The most series in /metrics that name a group. With 0, groups have no metrics.
+    pub group_series: usize,
+    /// Tiered storage.
+    pub tier: TierConfig,
+    /// Broker defaults under Kafka's names.
+    pub defaults: BrokerDefaults,
+    /// Present if this node enforces ACLs.
+    pub authorizer: Option<Arc<Authorizer>>,
+    /// The static broker settings that the operator gave, under Kafka's names. Topics take their
+    /// defaults from these settings.
+    pub statics: BTreeMap<String, String>,
+    /// Whether the operator gave a configuration of Kafka's: a `server.properties` file, or
+    /// `KAFKA_*` variables that are broker settings.
+    pub has_kafka_configuration: bool,
+    /// Where each option was given, for errors that are found only at the start.
+    pub origins: Origins,
+    /// Warnings to log about settings that were given but have no effect.
+    pub warnings: Vec<String>,
+}
+
+/// The machine's cores and memory. `main` supplies them, because this module must not read the
+/// environment.
+#[derive(Clone, Debug)]
+pub struct Machine {
+    /// One CPU of each physical core that this process may run on, in the order in which shards
+    /// get them.
+    pub cpus: Vec<usize>,
+    /// The other hyperthreads that this process may run on.
+    pub siblings: Vec<usize>,
+    /// The cgroup's CPU limit in cores, or `None` if there is no limit.
+    pub cpu_quota: Option<usize>,
+    /// Physical memory or the limit of the process's control group, whichever is less, bytes.
+    pub memory_bytes: u64,
+}
+
+impl Machine {
+    /// Divides `--memory` among the shards. The cache will fill this memory, so a value above the
+    /// machine's memory is refused.
+    fn memory_per_shard(&self, flag: Option<&str>, shards: usize) -> Result<u64, String> {
+        let bytes = flag.map_or(Ok(self.memory_bytes / 4), parse_bytes)?;
+        if let Some(text) = flag.filter(|_| bytes > self.memory_bytes) {
+            return Err(format!(
+                "{text} is more than the {} MiB of this machine or control group",
+                self.memory_bytes >> 20
+            ));
+        }
+        if bytes / (shards as u64) < MEMORY_PER_SHARD_MIN {
+            return Err(format!(
+                "{shards} shards need at least {} MiB, found {} MiB; give more or run fewer shards",
+                (MEMORY_PER_SHARD_MIN >> 20) * shards as u64,
+                bytes >> 20
+            ));
+        }
+        Ok(bytes / shards as u64)
+    }
+
+    /// The number of shards, and the cores to pin them to.
+    fn shards(&self, sources: &Sources, report: &mut Report) -> (usize, Option<Vec<usize>>) {
+        let Sources { flags, origins, .. } = sources;
+        let allowed = [&self.cpus[..], &self.siblings].concat();
+        let listed = flags.cpus.as_deref().filter(|list| *list != "none");
+        let listed =
+            listed.and_then(|list| report.check(origins.of("--cpus"), parse_cpus(list, &allowed)));
+        let usable = listed.as_ref().map_or(self.cpus.len(), Vec::len);
+        let shards = flags.shards.unwrap_or(usable.min(self.cpu_quota.unwrap_or(usize::MAX)));
+        if shards == 0 || shards > SHARDS_MAX {
+            let why = format!("expected 1 to {SHARDS_MAX}, found {shards}");
+            report.problem(origins.of("--shards"), why);
+            return (1, None);
+        }
+        // With spare cores, pin only if `--cpus` was given: other processes may also pick the first
+        // cores.
+        let takes_all_cores = flags.cpus.is_none() && shards >= self.cpus.len();
+        let cpus = listed.or(takes_all_cores.then_some(allowed));
+        // More shards than CPUs is legal (tests do it), but pinning two to one CPU would only hurt.
+        (shards, cpus.filter(|cpus| cpus.len() >= shards))
+    }
+
+    /// The files that may hold the memory limit of a process whose `/proc/self/cgroup` is `text`.
+    pub fn memory_limit_files(text: &str) -> Vec<String> {
+        Machine::limit_files(text, "memory", ["memory.max", "memory.limit_in_bytes"])
+    }
+
+    /// The files that may hold the process's CPU quota. [`cores_of_quota`] parses them.
+    pub fn cpu_quota_files(text: &str) -> Vec<String> {
+        Machine::limit_files(text, "cpu", ["cpu.max", "cpu.cfs_quota_us"])
+    }
+
+    /// The limit files of the process's cgroup and of all its ancestors. `names` has the file name
+    /// for cgroup v2 and for v1. In a container the process sees its own group as the root.
+    fn limit_files(text: &str, controller: &str, names: [&str; 2]) -> Vec<String> {
+        let old_root = format!("/sys/fs/cgroup/{controller}");
+        let mut files = Vec::new();
+        for line in text.lines() {
+            let mut parts = line.splitn(3, ':').skip(1);
+            let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
+            let (roots, file): (&[&str], _) = if controllers.is_empty() {
+                (&["/sys/fs/cgroup", "/sys/fs/cgroup/unified"], names[0])
+            } else if controllers.split(',').any(|name| name == controller) {
+                (&[&old_root], names[1])
+            } else {
+                continue;
+            };
+            let mut group = path.trim_end_matches('/');
+            loop {
+                files.extend(roots.iter().map(|root| format!("{root}{group}/{file}")));
+                let Some((above, _)) = group.rsplit_once('/') else { break };
+                group = above;
+            }
+        }
+        files
+    }
+}
+
+/// The cgroup's CPU limit in cores, parsed from `cpu.max` ("200000 100000") or from
+/// `cpu.cfs_quota_us` with the default period. `None` if there is no limit.
+pub fn cores_of_quota(text: &str) -> Option<usize> {
+    const PERIOD_US: u64 = 100_000;
+    let mut words = text.split_whitespace().map(|word| word.parse::<u64>().ok());
+    let quota = words.next()??;
+    let period = words.next().flatten().unwrap_or(PERIOD_US).max(1);
+    usize::try_from(quota.div_ceil(period).max(1)).ok()
+}
+
+/// The parts of the configuration that depend on the node's role.
+struct Membership {
+    listeners: Vec<Listener>,
+    cluster: cluster::ClusterConfig,
+    controller: Option<cluster::ControllerConfig>,
+    is_broker: bool,
+    defaults: BrokerDefaults,
+}
+
+impl Membership {
+    fn resolve(
+        sources: &Sources,
+        node_id: Option<i32>,
+        role: Role,
+        report: &mut Report,
+    ) -> Membership {
+        let is_single_node = matches!(role, Role::SingleNode);
+        let is_own_quorum = is_single_node || matches!(role, Role::OnlyVoter(_));
+        let listed = role.listed_address(node_id);
+        let (mut controllers, own) = role.into_controllers();
+        let is_broker = own.as_ref().is_none_or(|own| own.is_broker);
+        let by_flag = own.as_ref().filter(|own| own.is_from_flag && own.is_broker);
+        let (listeners, inter_broker) = if is_broker {
+            listeners::resolve(sources, by_flag.and(listed.as_ref()).map(|it| &*it.host), report)
+        } else {
+            listeners::check_controller_protocol(sources, report);
+            Default::default()
+        };
+        let mut defaults = settings::resolve(sources, own.is_some(), report);
+        if let Some(own) = by_flag {
+            cluster::replicate_by_default(&mut defaults, own.voters.len());
+        }
+        // Without its own address among the voters, the problem has been reported already.
+        let own = own.filter(|own| !own.is_from_flag || listed.is_some());
+        let mut controller =
+            own.and_then(|ControllerRole { voters, bootstrap, is_from_flag, .. }| {
+                let (listener, address, advertised) =
+                    listeners::of_controller(sources, listed.as_ref(), report)?;
+                if let Some(other) =
+                    listeners.iter().find(|it| listeners::overlap(it.address, address))
+                {
+                    let why = format!(
+                        "the controller and the broker's listener {} have the same port",
+                        other.name
+                    );
+                    report.problem(sources.origins.of("--listen"), why);
+                }
+                let joins = defaults
+                    .text("controller.quorum.auto.join.enable")
+                    .eq_ignore_ascii_case("true");
+                let joins_voters = is_from_flag || joins;
+                Some(cluster::ControllerConfig {
+                    listener,
+                    address: Some(address),
+                    advertised,
+                    voters,
+                    bootstrap,
+                    joins_voters,
+                    tls: None,
+                })
+            });
+        if is_single_node {
+            controller = listeners.first().map(|first| unlisted_controller(sources, first, report));
+        }
+        let own = controller.as_ref().map(|own| own.advertised.clone());
+        controllers.extend(own.filter(|own| !controllers.contains(own)));
+        cluster::resolve_replica_counts(
+            sources,
+            is_single_node,
+            is_own_quorum,
+            &mut defaults,
+            report,
+        );
+        let mut cluster = cluster::resolve(sources, controllers, inter_broker, &defaults, report);
+        if !is_single_node {
+            outgoing::resolve(sources, is_broker, &mut cluster, report);
+        }
+        Membership { listeners, cluster, controller, is_broker, defaults }
+    }
+}
+
+/// The controller of a single node. The metadata log has to name an address for every voter. That
+/// is the controller listener of a Kafka configuration, so that Apache Kafka can take the directory
+/// back, and otherwise the address of the broker's `first` listener.
+fn unlisted_controller(
+    sources: &Sources,
+    first: &Listener,
+    report: &mut Report,
+) -> cluster::ControllerConfig {
+    if let Some(given) =
+        sources.option("--controller-listen", sources.flags.controller_listen.as_ref())
+    {
+        report.warn(
+            given.origin,
+            "has no effect on a single node. Give --voters to let other nodes join",
+        );
+    }
+    let configured = listeners::of_controller(sources, None, &mut Report::default());
+    let (listener, advertised) = configured
+        .map_or(("CONTROLLER".into(), first.advertised.clone()), |(name, _, at)| (name, at));
+    let (voters, bootstrap) = Default::default();
+    cluster::ControllerConfig {
+        listener,
+        address: None,
+        advertised,
+        voters,
+        bootstrap,
+        joins_voters: false,
+        tls: None,
+    }
+}
+
+impl Config {
+    /// Whether no other node can join this one, because its controller has no listener.
+    pub fn is_single_node(&self) -> bool {
+        self.controller.as_ref().is_some_and(|own| own.address.is_none())
+    }
+
+    /// Whether this is a single node, or a broker that is the only controller in its Kafka
+    /// configuration. Such a node needs no other node to found a cluster or to read the metadata.
+    pub fn is_own_quorum(&self) -> bool {
+        self.controller.as_ref().is_some_and(|it| it.voters.is_empty() && it.bootstrap.is_empty())
+    }
+
+    /// The kind of node that this is for its data directory.
+    pub fn user(&self) -> User {
+        match &self.controller {
+            None => User::Broker,
+            Some(_) if self.is_single_node() => User::SingleNode,
+            Some(_) => User::Controller,
+        }
+    }
+
+    /// Builds a configuration for a program that embeds the broker. `flags` override `weaker`,
+    /// which overrides the defaults.
+    ///
+    /// # Errors
+    /// As [`Config::from_sources`].
+    pub fn resolve(flags: Flags, weaker: Flags, machine: &Machine) -> Result<Config, String> {
+        let mut sources = Sources::default();
+        sources.add_flags(flags.or(weaker));
+        Config::from_sources(sources, machine)
+    }
+
+    /// Checks all that the operator has given, and completes it with the defaults.
+    ///
+    /// # Errors
+    /// One line for each problem: where the value was given, what is wrong, and what to do.
+    pub fn from_sources(mut sources: Sources, machine: &Machine) -> Result<Config, String> {
+        let mut report = std::mem::take(&mut sources.report);
+        providers::resolve(&mut sources, &mut report);
+        let node_id = role::node_id(&sources, &mut report);
+        let role = role::resolve(&sources, node_id, &mut report);
+        let Membership { listeners, mut cluster, mut controller, is_broker, defaults } =
+            Membership::resolve(&sources, node_id, role, &mut report);
+        let tls =
+            tls::resolve(&sources, &listeners, &mut cluster, controller.as_mut(), &mut report);
+        let authorizer = Authorizer::configured(&defaults).map(Arc::new);
+        let security = (&tls, authorizer.is_some());
+        let (http_listen, console) =
+            http::resolve(&sources, &listeners, &cluster.listener, security, &mut report);
+        let logins = sasl::resolve(&sources, &listeners, controller.as_ref(), &mut report);
+        let (data_dir, data_dir_origin) = directory::resolve(&sources, &mut report);
+        let cluster_id = cluster::id(&sources, &mut report);
+        let (shards, cpus) = machine.shards(&sources, &mut report);
+        let has_kafka_configuration = sources.has_kafka_configuration();
+        let mut statics = defaults.set.clone();
+        let durability = sources.flags.durability.map(DurabilityFlag::name);
+        if let Some(option) = sources.option("--durability", durability)
+            && sources::overrides(&option, sources.setting(DURABILITY).as_ref(), &mut report)
+        {
+            statics.insert(DURABILITY.into(), option.value);
+        }
+        let tier = tier::resolve(&sources, is_broker, &mut statics, &mut report);
+        let Sources { flags, mut origins, .. } = sources;
+        let memory = machine.memory_per_shard(flags.memory.as_deref(), shards);
+        let memory_per_shard = report.check(origins.of("--memory"), memory).unwrap_or_default();
+        if !report.problems.is_empty() {
+            return Err(report.problems.join("\n"));
+        }
+        if let Some(origin) = data_dir_origin {
+            origins.set("--data-dir", origin);
+        }
+        Ok(Config {
+            data_dir,
+            listeners,
+            tls,
+            logins,
+            node_id: node_id.unwrap_or(1),
+            cluster_id,
+            rack: statics.get("broker.rack").filter(|rack| !rack.is_empty()).cloned(),
+            cluster,
+            controller,
+            is_broker,
+            shards,
+            cpus,
+            durability: DurabilityFlag::named(statics.get(DURABILITY).map_or("", String::as_str)),
+            io: flags.io.unwrap_or(Io::Auto),
+            io_backend: flags.io_backend.unwrap_or(IoBackend::Auto),
+            fetch_path: flags.fetch_path.unwrap_or(FetchPath::Auto),
+            memory_per_shard,
+            is_memory_granted: flags.memory.is_some(),
+            spin: Duration::from_micros(flags.spin_micros.unwrap_or(SPIN_MICROS)),
+            http_listen,
+            console,
+            group_series: flags.group_series.unwrap_or(GROUP_SERIES),
+            authorizer,
+            defaults,
+            statics,
+            tier,
+            has_kafka_configuration,
+            origins,
+            warnings: report.warnings,
+        })
+    }
+
+    /// Whether the operator has chosen the authorizer, or has declared that there is none.
+    pub fn is_authorizer_decided(&self) -> bool {
+        self.statics.contains_key("authorizer.class.name")
+    }
+
+    /// The settings of a log of `topic`.
+    pub fn log_config(&self, sources: ConfigSources<'_>, topic: &str) -> LogConfig {
+        let mut config = rules::log_config(sources, &self.defaults, topic);
+        if !self.is_single_node() {
+            // Other replicas rely on what this one has sent or acknowledged, also after `kill -9`.
+            config.durability = config.durability.max(ringlog_storage::Durability::Written);
+        }
+        LogConfig { producers_max: self.producers_per_shard(), ..config }
+    }
+
+    /// How many idempotent producers all logs of a shard may track together.
+    pub fn producers_per_shard(&self) -> usize {
+        (self.memory_per_shard / PRODUCER_MEMORY_SHARE) as usize / PRODUCER_BYTES
+    }
+
+    /// Bytes of a shard's memory for records and requests, after the shares of producer state and
+    /// indexes are subtracted.
+    pub fn pool_memory_per_shard(&self) -> usize {
+        (self.memory_per_shard - self.memory_per_shard / PRODUCER_MEMORY_SHARE) as usize
+            - self.index_memory_per_shard()
+            - if self.has_bucket() { self.bucket_heap_bytes() } else { 0 }
+    }
+
+    /// Bytes of a shard's memory that uploads and downloads need outside the pool.
+    fn bucket_heap_bytes(&self) -> usize {
+        let ((part_bytes, parts), (index_bytes, flying_bytes)) =
+            (self.upload_parts(), self.download_heap_bytes());
+        part_bytes * parts + index_bytes + flying_bytes
+    }
+
+    fn download_heap_bytes(&self) -> (usize, usize) {
+        let bytes =
+            (self.memory_per_shard / DOWNLOAD_MEMORY_SHARE).min(DOWNLOAD_BYTES_MAX) as usize;
+        (bytes / 4, bytes)
+    }
+
+    /// Bytes of a shard's memory for reads from the bucket: for the cached chunks, which are a part
+    /// of the pool, for the cached indexes, and for the answers in flight.
+    pub fn download_memory_per_shard(&self) -> (usize, usize, usize) {
+        let (index_bytes, flying_bytes) = self.download_heap_bytes();
+        (self.pool_memory_per_shard() / DOWNLOAD_CACHE_SHARE, index_bytes, flying_bytes)
+    }
+
+    /// Whether the broker has `--remote-storage`.
+    pub fn has_bucket(&self) -> bool {
+        self.tier.store.is_some()
+    }
+
+    /// The size in bytes of an upload's parts, and how many of them a shard may hold.
+    pub fn upload_parts(&self) -> (usize, usize) {
+        let bytes_max = (self.memory_per_shard / UPLOAD_MEMORY_SHARE) as usize;
+        let part_bytes = self.tier.part_bytes.min(bytes_max / 2);
+        (part_bytes, (bytes_max / part_bytes).min(UPLOAD_PARTS_MAX))
+    }
+
+    /// Bytes of a shard's memory for the indexes of segments.
+    pub fn index_memory_per_shard(&self) -> usize {
+        (self.memory_per_shard / INDEX_MEMORY_SHARE) as usize
+    }
+
+    /// Bytes that a shard's coordinators may use for their state, in addition to `--memory`. A
+    /// request that would exceed this limit gets COORDINATOR_NOT_AVAILABLE.
+    pub fn coordinator_memory_per_shard(&self) -> usize {
+        let share = self.memory_per_shard / COORDINATOR_MEMORY_SHARE;
+        usize::try_from(share.max(COORDINATOR_MEMORY_MIN)).unwrap_or(usize::MAX)
+    }
+
+    /// The listener with this id.
+    pub fn listener(&self, id: ListenerId) -> &Listener {
+        &self.listeners[usize::from(id.0)]
+    }
+}
+
+fn parse_cpus(text: &str, allowed: &[usize]) -> Result<Vec<usize>, String> {
+    let cpus = parse_list(text)?;
+    match cpus.iter().find(|cpu| !allowed.contains(cpu)) {
+        Some(cpu) => Err(format!("this process may only run on the CPUs {allowed:?}, found {cpu}")),
+        None => Ok(cpus),
+    }
+}
+
+/// Reads a list of cores as `0,2,4-7`.
+///
+/// # Errors
+/// The text is not such a list. The message shows what was found.
+pub fn parse_list(text: &str) -> Result<Vec<usize>, String> {
+    let mut cpus = Vec::new();
+    for part in text.split(',') {
+        let (low, high) = part.split_once('-').unwrap_or((part, part));
+        let parse = |s: &str| {
+            s.trim()
+                .parse::<usize>()
+                .map_err(|_| format!("expected a list such as 0,2,4-7, or none, found {text:?}"))
+        };
+        let (low, high) = (parse(low)?, parse(high)?);
+        if low > high || high >= 1 << 16 {
+            return Err(format!("expected a range from low to high, found {part:?}"));
+        }
+        cpus.extend(low..=high);
+    }
+    cpus.dedup();
+    Ok(cpus)
+}
+
+/// Reads `512M`, `4G`, `1Gi`, `1073741824`. All units are powers of 1024.
+pub fn parse_bytes(text: &str) -> Result<u64, String> {
+    let upper = text.trim().to_ascii_uppercase();
+    let digits_end = upper.find(|c: char| !c.is_ascii_digit()).unwrap_or(upper.len());
+    let (digits, unit) = upper.split_at(digits_end);
+    let shift = match unit {
+        "" | "B" => 0,
+        "K" | "KB" | "KI" | "KIB" => 10,
+        "M" | "MB" | "MI" | "MIB" => 20,
+        "G" | "GB" | "GI" | "GIB" => 30,
+        "T" | "TB" | "TI" | "TIB" => 40,
+        _ => return Err(format!("expected a size such as 512M or 4G, found {text:?}")),
+    };
+    digits
+        .parse::<u64>()
+        .ok()
+        .and_then(|n| n.checked_mul(1 << shift))
+        .ok_or_else(|| format!("expected a size such as 512M or 4G, found {text:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn machine() -> Machine {
+        Machine { cpus: vec![0, 1], siblings: vec![], cpu_quota: None, memory_bytes: 8 << 30 }
+    }
+
+    fn resolve(flags: Flags) -> Result<Config, String> {
+        Config::resolve(flags, Flags::default(), &machine())
+    }
+
+    #[test]
+    fn defaults_are_embedded() {
+        let config = resolve(Flags::default()).unwrap();
+        assert_eq!(config.shards, 2);
+        assert_eq!(config.memory_per_shard, 1 << 30);
+        assert_eq!(config.listeners[0].advertised.to_string(), "127.0.0.1:9092");
+    }
+
+    #[test]
+    fn the_host_that_is_listened_on_is_advertised_as_it_was_written() {
+        let on = |text: &str| resolve(Flags { listen: Some(text.into()), ..Flags::default() });
+        let named = on("localhost:19092").unwrap().listeners.remove(0);
+        assert_eq!(named.address.to_string(), "127.0.0.1:19092");
+        assert_eq!(named.advertised.host, "localhost");
+        assert_eq!(on("[::1]:9092").unwrap().listeners[0].advertised.host, "::1");
+        assert!(on("localhost").unwrap_err().starts_with("--listen: expected HOST:PORT"));
+    }
+
+    #[test]
+    fn the_http_thread_listens_where_it_is_told() {
+        let listen = |text: Option<&str>| {
+            let http_listen = text.map(str::to_string);
+            let config = resolve(Flags { http_listen, ..Flags::default() }).unwrap();
+            config.http_listen.map(|at| (at.address.to_string(), at.is_explicit))
+        };
+        assert_eq!(listen(None), Some(("127.0.0.1:9644".into(), false)));
+        assert_eq!(listen(Some("0.0.0.0:80")), Some(("0.0.0.0:80".into(), true)));
+        assert_eq!(listen(Some("none")), None);
+    }
+
+    #[test]
+    fn memory_limits_are_looked_for_in_all_groups_above() {
+        let files = Machine::memory_limit_files("0::/a/b\n");
+        let v2 = [
+            "/sys/fs/cgroup/a/b/memory.max",
+            "/sys/fs/cgroup/unified/a/b/memory.max",
+            "/sys/fs/cgroup/a/memory.max",
+            "/sys/fs/cgroup/unified/a/memory.max",
+            "/sys/fs/cgroup/memory.max",
+            "/sys/fs/cgroup/unified/memory.max",
+        ];
+        assert_eq!(files, v2);
+        let files = Machine::memory_limit_files("4:cpu:/x\n3:memory,y:/a\nnonsense\n");
+        let v1 = ["a/", ""].map(|at| format!("/sys/fs/cgroup/memory/{at}memory.limit_in_bytes"));
+        assert_eq!(files, v1);
+        assert_eq!(Machine::memory_limit_files("1:memory:/").len(), 1);
+    }
+
+    #[test]
+    fn shards_share_a_core_only_on_request() {
+        let of = |shards, cpus: Option<&str>| {
+            let machine = Machine { cpus: vec![2, 0], siblings: vec![1, 3], ..machine() };
+            let flags = Flags { shards, cpus: cpus.map(String::from), ..Flags::default() };
+            let config = Config::resolve(flags, Flags::default(), &machine).unwrap();
+            config.cpus.map(|cpus| cpus[..config.shards].to_vec())
+        };
+        assert_eq!(of(None, None), Some(vec![2, 0]));
+        assert_eq!(of(Some(3), None), Some(vec![2, 0, 1]));
+        assert_eq!(of(None, Some("0-3")), Some(vec![0, 1, 2, 3]));
+        assert_eq!([of(Some(5), None), of(None, Some("none"))], [None, None]);
+    }
+
+    #[test]
+    fn shards_are_as_many_as_may_run() {
+        let of = |quota, shards| {
+            let machine = Machine { cpus: (0..8).collect(), cpu_quota: quota, ..machine() };
+            let flags = Flags { shards, ..Flags::default() };
+            let config = Config::resolve(flags, Flags::default(), &machine).unwrap();
+            (config.shards, config.cpus.is_some())
+        };
+        assert_eq!(of(None, None), (8, true));
+        assert_eq!(of(None, Some(1)), (1, false), "another broker may be here");
+        assert_eq!(of(Some(2), None), (2, false));
+        for (text, cores) in [
+            ("max 100000", None),
+            ("-1", None),
+            ("", None),
+            ("150000 100000", Some(2)),
+            ("10000 100000", Some(1)),
+            ("400000", Some(4)),
+        ] {
+            assert_eq!(cores_of_quota(text), cores, "{text}");
+        }
+    }
+
+    #[test]
+    fn clients_are_told_a_name_and_a_port() {
+        let of = |host: &str, port| {
+            resolve(Flags {
+                advertised_host: Some(host.into()),
+                advertised_port: port,
+                ..Flags::default()
+            })
+        };
+        for host in ["broker:9092", "PLAINTEXT://broker", "[::1]:5"] {
+            assert!(of(host, None).unwrap_err().contains("--advertised-port"), "{host}");
+        }
+        let port = |port| of("::1", port).unwrap().listeners[0].advertised.port;
+        assert_eq!((port(None), port(Some(29_092))), (9092, 29_092));
+    }
+
+    #[test]
+    fn memory_is_given_as_in_kubernetes_too() {
+        for text in ["1Gi", "1G", "1024Mi", "1048576Ki", "1GiB"] {
+            assert_eq!(parse_bytes(text), Ok(1 << 30), "{text}");
+        }
+    }
+
+    #[test]
+    fn errors_say_what_to_do() {
+        let err = |flags| resolve(flags).unwrap_err();
+        let any = "0.0.0.0:9092".parse().ok();
+        assert!(err(Flags { listen: any, ..Flags::default() }).contains("--advertised-host"));
+        assert!(err(Flags { cpus: Some("9".into()), ..Flags::default() }).contains("found 9"));
+        assert!(err(Flags { memory: Some("1M".into()), ..Flags::default() }).contains("64 MiB"));
+        assert!(err(Flags { memory: Some("9G".into()), ..Flags::default() }).contains("8192 MiB"));
+        assert!(err(Flags { memory: Some("lots".into()), ..Flags::default() }).contains("512M"));
+        assert!(err(Flags { shards: Some(0), ..Flags::default() }).contains("expected 1"));
+        let http = |text: &str| Flags { http_listen: Some(text.into()), ..Flags::default() };
+        assert!(err(http("9644")).contains("127.0.0.1:9644"));
+        assert!(err(Flags { node_id: Some(-1), ..Flags::default() }).contains("--node-id"));
+        assert!(err(Flags { set: vec!["nope".into()], ..Flags::default() }).contains("KEY=VALUE"));
+        assert!(err(Flags { set: vec!["a.b=1".into()], ..Flags::default() }).contains("a.b"));
+    }
+}

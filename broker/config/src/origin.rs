@@ -1,0 +1,120 @@
+//! Where each value of the configuration was given, so that a message names what the operator
+//! wrote, and so that the stronger of two sources wins.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display};
+
+/// The kinds of sources, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Level {
+    Default,
+    File,
+    KafkaVariable,
+    RinglogVariable,
+    CommandLine,
+}
+
+/// The place of a value: `--memory`, `KAFKA_NODE_ID` or `server.properties:3: node.id`.
+#[derive(Clone, Debug)]
+pub(crate) struct Origin {
+    pub place: String,
+    pub level: Level,
+}
+
+impl Origin {
+    pub fn new(place: impl Into<String>, level: Level) -> Origin {
+        Origin { place: place.into(), level }
+    }
+}
+
+impl Display for Origin {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.place)
+    }
+}
+
+/// A value with the place where it was given.
+#[derive(Clone, Debug)]
+pub(crate) struct Given {
+    pub value: String,
+    pub origin: Origin,
+}
+
+impl Given {
+    /// The items of a value that is a comma-separated list. Empty items are left out.
+    pub fn items(&self) -> impl Iterator<Item = &str> {
+        self.value.split(',').map(str::trim).filter(|item| !item.is_empty())
+    }
+}
+
+/// Whom the operator wrote a setting for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WrittenFor {
+    /// `--set` or the TOML file. An unknown name is a mistake there.
+    Ringlog,
+    /// `server.properties` or a `KAFKA_*` variable. Kafka starts in spite of unknown names, so real
+    /// configurations have settings of plugins and of older versions.
+    Kafka,
+}
+
+/// One of Kafka's broker settings, as one source gives it.
+#[derive(Clone, Debug)]
+pub(crate) struct Setting {
+    pub name: String,
+    pub given: Given,
+    pub written_for: WrittenFor,
+}
+
+impl Setting {
+    pub fn new(name: &str, value: &str, origin: Origin, written_for: WrittenFor) -> Setting {
+        let given = Given { value: value.trim().to_string(), origin };
+        Setting { name: name.trim().to_string(), given, written_for }
+    }
+}
+
+/// The place where each of Ringlog's options was given.
+#[derive(Clone, Debug, Default)]
+pub struct Origins(BTreeMap<String, Origin>);
+
+impl Origins {
+    /// Notes that the value of `flag`, such as `--memory`, was given at `origin`.
+    pub(crate) fn set(&mut self, flag: &str, origin: Origin) {
+        self.0.insert(flag.to_string(), origin);
+    }
+
+    /// The place of the value of `flag`. It is the command line unless another place was noted.
+    pub(crate) fn of(&self, flag: &str) -> Origin {
+        self.0.get(flag).cloned().unwrap_or_else(|| Origin::new(flag, Level::CommandLine))
+    }
+
+    /// An error about an option begins with its flag, as in `--memory: expected …`. This replaces
+    /// the flag with the place where the value was given.
+    pub fn attribute(&self, error: &str) -> String {
+        let (flag, rest) = error.split_at(error.find([':', ' ']).unwrap_or(0));
+        format!("{}{rest}", self.of(flag))
+    }
+}
+
+/// Collects everything that is wrong with a configuration, so that all of it is reported at once.
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    /// Each of these stops the start.
+    pub problems: Vec<String>,
+    /// These go to the log.
+    pub warnings: Vec<String>,
+}
+
+impl Report {
+    pub fn problem(&mut self, place: impl Display, why: impl Display) {
+        self.problems.push(format!("{place}: {why}"));
+    }
+
+    pub fn warn(&mut self, place: impl Display, why: impl Display) {
+        self.warnings.push(format!("{place}: {why}"));
+    }
+
+    /// Returns the value of `result`, or notes its error as a problem at `place`.
+    pub fn check<T>(&mut self, place: impl Display, result: Result<T, String>) -> Option<T> {
+        result.map_err(|why| self.problem(place, why)).ok()
+    }
+}

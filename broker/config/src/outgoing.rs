@@ -1,0 +1,55 @@
+//! What this node logs in with when it connects to other brokers and to the controllers.
+
+use std::sync::Arc;
+
+use ringlog_wire::sasl::Mechanism;
+use ringlog_wire::sasl::login::Credentials;
+
+use crate::cluster::ClusterConfig;
+use crate::listeners::{controller_name, protocol_of};
+use crate::origin::Report;
+use crate::sasl::login_module;
+use crate::sources::Sources;
+
+/// Gives a node that has peers its credentials.
+pub(crate) fn resolve(
+    sources: &Sources,
+    is_broker: bool,
+    cluster: &mut ClusterConfig,
+    report: &mut Report,
+) {
+    if is_broker {
+        let choice = "sasl.mechanism.inter.broker.protocol";
+        cluster.broker_login = credentials(sources, &cluster.listener, choice, report);
+    }
+    let choice = "sasl.mechanism.controller.protocol";
+    cluster.controller_login = credentials(sources, &controller_name(sources), choice, report);
+}
+
+/// The credentials for the other nodes' listener of the name `listener`, if it has SASL. The
+/// setting `choice` names the mechanism.
+fn credentials(
+    sources: &Sources,
+    listener: &str,
+    choice: &str,
+    report: &mut Report,
+) -> Option<Arc<Credentials>> {
+    if !protocol_of(sources, listener).has_sasl() {
+        return None;
+    }
+    let given = sources.setting(choice);
+    let mechanism = given.as_ref().and_then(|given| Mechanism::named(&given.value));
+    let Some(mechanism) = mechanism.filter(|mechanism| *mechanism != Mechanism::OAuthBearer) else {
+        let why = format!(
+            "nodes log in to the listener {listener}, so this must be PLAIN, SCRAM-SHA-256 or \
+             SCRAM-SHA-512"
+        );
+        report.problem(given.map_or(choice.into(), |given| given.origin.place), why);
+        return None;
+    };
+    let lower = [listener, mechanism.name()].map(str::to_lowercase).join(".");
+    let credentials = login_module(sources, listener, mechanism, report)
+        .ok_or("this must give the username and password with which nodes log in".to_string())
+        .and_then(|module| Credentials::of_module(mechanism, &module));
+    report.check(format!("listener.name.{lower}.sasl.jaas.config"), credentials).map(Arc::new)
+}

@@ -1,0 +1,204 @@
+//! Gathers what the operator has given: a file, the environment and the command line.
+//!
+//! Ringlog's own options end up in one [`Flags`], and Kafka's broker settings in one list. Both
+//! remember where each value came from. Nothing is checked here beyond the syntax.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+use ringlog_metadata::broker_config;
+use ringlog_wire::properties;
+use ringlog_wire::sasl::Secret;
+
+use crate::flags::Flags;
+use crate::origin::{Given, Level, Origin, Origins, Report, Setting, WrittenFor};
+use crate::{environment, file};
+
+/// What the machine offers to a listener that names no host, as in `:9092`.
+#[derive(Clone, Debug)]
+pub struct Network {
+    /// The name that such a listener advertises.
+    pub host_name: String,
+    /// Whether such a listener can accept IPv6 connections beside IPv4 connections.
+    pub has_ipv6: bool,
+}
+
+impl Default for Network {
+    fn default() -> Network {
+        Network { host_name: "localhost".into(), has_ipv6: false }
+    }
+}
+
+/// The full name of the machine `host_name` according to `hosts`, the text of `/etc/hosts`. In a
+/// Kubernetes pod, only the full name can be resolved by other pods.
+pub fn canonical_host_name<'a>(host_name: &'a str, hosts: &'a str) -> &'a str {
+    let names = |line: &'a str| line.split('#').next().unwrap_or("").split_whitespace().skip(1);
+    let line = hosts.lines().find(|line| names(line).any(|name| name == host_name));
+    line.and_then(|line| names(line).next()).unwrap_or(host_name)
+}
+
+/// The sources of a configuration. Add them from the weakest to the strongest: the file, the
+/// environment, the flags.
+#[derive(Default)]
+pub struct Sources {
+    /// The strongest value of each option.
+    pub(crate) flags: Flags,
+    pub(crate) origins: Origins,
+    /// All settings, the overridden ones too. Of several with one name, the last counts.
+    pub(crate) settings: Vec<Setting>,
+    /// The process's environment, for `${env:NAME}`.
+    pub(crate) variables: BTreeMap<String, String>,
+    pub(crate) network: Network,
+    pub(crate) has_properties_file: bool,
+    /// `KAFKA_OPTS`, which may name a JAAS file.
+    pub(crate) java_options: Secret,
+    /// The password for `--add-user`, from the environment.
+    pub(crate) first_password: Secret,
+    /// The errors of syntax.
+    pub(crate) report: Report,
+}
+
+impl Sources {
+    /// No sources yet, on a machine with this network.
+    pub fn new(network: Network) -> Sources {
+        Sources { network, ..Sources::default() }
+    }
+
+    /// The options that were given so far.
+    pub fn flags(&self) -> &Flags {
+        &self.flags
+    }
+
+    /// The places where those options were given.
+    pub fn origins(&self) -> &Origins {
+        &self.origins
+    }
+
+    /// Adds the file at `path`: Ringlog's TOML or Kafka's `server.properties`. If the extension
+    /// does not tell which it is, a file is TOML if it has a table or one of Ringlog's options.
+    pub fn add_file(&mut self, path: &str, bytes: &[u8]) {
+        let entries = properties::parse(bytes);
+        let is_ringlogs = |key: &str| key.starts_with('[') || Flags::has_option(key);
+        let mut keys = entries.iter().filter_map(|(_, pair)| Some(&pair.as_ref().ok()?.0));
+        let looks_like_toml = keys.any(|key| is_ringlogs(key));
+        if path.ends_with(".toml") || looks_like_toml && !path.ends_with(".properties") {
+            return self.add_toml(path, bytes);
+        }
+        self.has_properties_file = true;
+        for (line, pair) in entries {
+            let place = format!("{path}:{line}");
+            let Some((name, value)) = self.report.check(&place, pair) else { continue };
+            let origin = Origin::new(format!("{place}: {}", name.escape_debug()), Level::File);
+            if is_ringlogs(&name) {
+                let why = "this belongs in Ringlog's TOML file. Beside a properties file, give \
+                           Ringlog's own options as flags or as RINGLOG_* variables";
+                self.report.problem(origin, why);
+            } else {
+                self.settings.push(Setting::new(&name, &value, origin, WrittenFor::Kafka));
+            }
+        }
+    }
+
+    fn add_toml(&mut self, path: &str, bytes: &[u8]) {
+        let text = str::from_utf8(bytes).map_err(|error| format!("TOML must be UTF-8: {error}"));
+        if let Some(text) = self.report.check(path, text) {
+            let file = file::parse(path, text, &mut self.report);
+            (self.flags, self.origins) = (file.flags, file.origins);
+            self.settings.extend(file.settings);
+        }
+    }
+
+    /// Adds the `KAFKA_*` variables among `variables`. The `RINGLOG_*` variables come with the
+    /// flags.
+    pub fn add_environment(&mut self, variables: impl IntoIterator<Item = (OsString, OsString)>) {
+        let variables = variables.into_iter();
+        let variables: BTreeMap<_, _> =
+            variables.filter_map(|(name, value)| Some((name.into_string().ok()?, value))).collect();
+        let text = |name| variables.get(name).and_then(|it| it.to_str()).unwrap_or_default();
+        self.java_options = text("KAFKA_OPTS").into();
+        self.first_password = text(environment::PASSWORD_VARIABLE).into();
+        for (variable, value) in &variables {
+            let text = value.to_string_lossy();
+            self.variables.extend(value.to_str().map(|text| (variable.clone(), text.to_string())));
+            let Some(name) = environment::setting_name(variable, &text) else { continue };
+            if value.to_str().is_none() {
+                self.report.problem(variable, "the value is not UTF-8");
+                continue;
+            }
+            let origin = Origin::new(variable, Level::KafkaVariable);
+            let (name, text) =
+                environment::secret_file(variable, &text).unwrap_or((name, text.into()));
+            self.settings.push(Setting::new(&name, &text, origin, WrittenFor::Kafka));
+        }
+        // Other software uses the name CLUSTER_ID too, so it counts only beside Kafka's settings.
+        if !self.has_kafka_configuration() {
+            return;
+        }
+        for variable in environment::CLUSTER_ID_VARIABLES {
+            if let Some(id) = variables.get(variable).filter(|id| !id.is_empty()) {
+                self.flags.cluster_id = Some(id.to_string_lossy().trim().to_string());
+                self.origins.set("--cluster-id", Origin::new(variable, Level::KafkaVariable));
+            }
+        }
+    }
+
+    /// Notes that the flags will have the option `--long` from the command line, or from this
+    /// `RINGLOG_*` variable.
+    pub fn note_option(&mut self, long: &str, variable: Option<&str>) {
+        let flag = format!("--{long}");
+        let origin = match variable {
+            Some(variable) => Origin::new(variable, Level::RinglogVariable),
+            None => Origin::new(&flag, Level::CommandLine),
+        };
+        self.origins.set(&flag, origin);
+    }
+
+    /// Adds flags, which override all that was added before.
+    pub fn add_flags(&mut self, flags: Flags) {
+        for line in &flags.set {
+            let Some((name, value)) = line.split_once('=') else {
+                self.report.problem("--set", file::lacks_equals_sign(line));
+                continue;
+            };
+            let origin = Origin::new(format!("--set {}", name.trim()), Level::CommandLine);
+            self.settings.push(Setting::new(name, value, origin, WrittenFor::Ringlog));
+        }
+        self.flags = flags.or(std::mem::take(&mut self.flags));
+    }
+
+    /// Whether there is a properties file, or a `KAFKA_*` variable that is a broker setting.
+    pub(crate) fn has_kafka_configuration(&self) -> bool {
+        let is_kafkas = |setting: &Setting| {
+            setting.written_for == WrittenFor::Kafka && broker_config::is_known(&setting.name)
+        };
+        self.has_properties_file || self.settings.iter().any(is_kafkas)
+    }
+
+    /// The value of a setting that counts. An empty value is the same as none.
+    pub(crate) fn setting(&self, name: &str) -> Option<Given> {
+        let last = self.settings.iter().rfind(|setting| setting.name == name)?;
+        (!last.given.value.is_empty()).then(|| last.given.clone())
+    }
+
+    /// The value of a setting for one listener: `listener.name.LISTENER.NAME`, or else `NAME`.
+    pub(crate) fn setting_of_listener(&self, listener: &str, name: &str) -> Option<Given> {
+        let own = format!("listener.name.{}.{name}", listener.to_lowercase());
+        self.setting(&own).or_else(|| self.setting(name))
+    }
+
+    /// The `value` of the option `flag` with its origin.
+    pub(crate) fn option(&self, flag: &str, value: Option<impl ToString>) -> Option<Given> {
+        Some(Given { value: value?.to_string(), origin: self.origins.of(flag) })
+    }
+}
+
+/// Whether one of Ringlog's options wins over the setting of Kafka's that has the same purpose.
+/// To have both in one source is a problem.
+pub(crate) fn overrides(option: &Given, setting: Option<&Given>, report: &mut Report) -> bool {
+    let Some(setting) = setting else { return true };
+    if option.origin.level == setting.origin.level {
+        let why = format!("this conflicts with {}. Remove one of them", option.origin);
+        report.problem(&setting.origin, why);
+    }
+    option.origin.level >= setting.origin.level
+}

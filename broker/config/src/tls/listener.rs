@@ -1,0 +1,229 @@
+//! The TLS of one listener, and the replacement of its certificates while the node runs.
+//!
+//! Invariant: new stores are used only if all of them are good. Otherwise the old ones stay.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ringlog_metadata::Image;
+use ringlog_metadata::access::Principal;
+use ringlog_metadata::image::RESOURCE_BROKER;
+use ringlog_shard::tls::{Certificate, ClientTls, Material, ServerTls};
+use ringlog_shard::{ConnId, Core};
+use ringlog_wire::security::SecurityProtocol;
+
+use super::mapping::Rules;
+
+pub(super) const CLIENT_AUTH: &str = "ssl.client.auth";
+pub(super) const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
+pub(super) const NEW_SUBJECT: &str = "ssl.allow.dn.changes";
+pub(super) const NEW_HOSTS: &str = "ssl.allow.san.changes";
+
+type Values = BTreeMap<String, String>;
+
+/// Finds the values of one listener's settings.
+pub(super) struct Settings {
+    name: String,
+    prefix: String,
+    has_sasl: bool,
+    statics: Values,
+}
+
+impl Settings {
+    pub fn new(name: &str, protocol: SecurityProtocol, statics: Values) -> Settings {
+        let prefix = format!("listener.name.{}.", name.to_lowercase());
+        Settings { name: name.into(), prefix, has_sasl: protocol.has_sasl(), statics }
+    }
+
+    /// A name with the listener's prefix wins over one without, and then a dynamic value wins over
+    /// a static one. With SASL, only the prefixed `ssl.client.auth` counts (KIP-684).
+    fn get(&self, dynamic: &Values, name: &str) -> Option<String> {
+        let find = |name: &str| dynamic.get(name).or(self.statics.get(name));
+        let general = find(name).filter(|_| !self.has_sasl || name != CLIENT_AUTH);
+        find(&format!("{}{name}", self.prefix)).or(general).map(|value| value.trim().to_string())
+    }
+
+    fn allows(&self, name: &str) -> bool {
+        self.get(&Values::new(), name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+    }
+}
+
+/// What a node does with a listener.
+#[derive(Clone, Copy)]
+pub(super) struct Use {
+    /// The node has this listener.
+    pub accepts: bool,
+    /// The node connects to this listener of other nodes.
+    pub connects: bool,
+}
+
+/// The stores that a listener uses now.
+#[derive(Clone)]
+pub struct State {
+    /// What they contain.
+    pub material: Arc<Material>,
+    /// Why newer stores were refused, if they were.
+    pub refusal: Option<String>,
+    /// The fingerprint of the settings and files that were last tried.
+    fingerprint: u64,
+    dynamic: Arc<Values>,
+}
+
+/// The TLS of one listener.
+pub struct ListenerTls {
+    /// The listener's name, in capitals.
+    pub name: String,
+    /// Present if this node has the listener.
+    pub server: Option<ServerTls>,
+    /// Present if this node connects to this listener of other nodes.
+    pub client: Option<ClientTls>,
+    rules: Rules,
+    settings: Settings,
+    /// No file is read while this is locked, so shards may lock it.
+    state: Mutex<State>,
+}
+
+/// Stores that have been read, and are not in use yet.
+struct Loaded {
+    material: Material,
+    server: Option<ServerTls>,
+    client: Option<ClientTls>,
+}
+
+impl Loaded {
+    fn new(settings: &Settings, dynamic: &Values, used: Use) -> Result<Loaded, String> {
+        let material = Material::load(&|name| settings.get(dynamic, name))?;
+        let server = used.accepts.then(|| ServerTls::new(&material)).transpose()?;
+        let client = used.connects.then(|| ClientTls::new(&material)).transpose()?;
+        Ok(Loaded { material, server, client })
+    }
+}
+
+impl ListenerTls {
+    /// The error begins with the name of a setting and a colon.
+    pub(super) fn load(settings: Settings, used: Use) -> Result<ListenerTls, String> {
+        let dynamic = Arc::<Values>::default();
+        let rules = Rules::parse(&settings.get(&dynamic, MAPPING_RULES).unwrap_or_default())?;
+        let fingerprint = Material::fingerprint(&|name| settings.get(&dynamic, name));
+        let Loaded { material, server, client } = Loaded::new(&settings, &dynamic, used)?;
+        let state = State { material: Arc::new(material), refusal: None, fingerprint, dynamic };
+        let name = settings.name.clone();
+        Ok(ListenerTls { name, server, client, rules, settings, state: Mutex::new(state) })
+    }
+
+    /// Begins the handshake of a connection that this node's listener has just accepted.
+    pub fn accept<M: Send + 'static>(&self, core: &mut Core<M>, conn: ConnId) {
+        core.accept_tls(conn, self.server.as_ref().expect("the node has this listener"));
+    }
+
+    /// The principal of a client whose certificate has this `subject`. `None` means that the
+    /// certificate names nobody: there is none, or the listener has SASL.
+    ///
+    /// # Errors
+    /// No mapping rule matches the subject, so the connection must be closed.
+    pub fn principal(&self, subject: Option<&str>) -> Result<Option<Principal>, String> {
+        let Some(subject) = subject.filter(|_| !self.settings.has_sasl) else { return Ok(None) };
+        match self.rules.apply(subject) {
+            Some(name) => Ok(Some(Principal::user(name))),
+            None => Err(format!("no rule of {MAPPING_RULES} matches the subject {subject:?}")),
+        }
+    }
+
+    /// The stores in use.
+    pub fn state(&self) -> State {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes the settings that `image` has for this node. This reads no file, and the settings
+    /// take effect at the next [`ListenerTls::refresh`].
+    pub fn reconfigure(&self, image: &Image, node_id: i32) {
+        let dynamic = image.configs_of(RESOURCE_BROKER, &node_id.to_string());
+        self.lock().dynamic = dynamic.cloned().unwrap_or_default();
+    }
+
+    pub(super) fn validate(&self, dynamic: &Values) -> Result<(), String> {
+        self.load_successor(dynamic).map(drop).map_err(|why| {
+            format!("The listener {} cannot use these TLS settings: {why}.", self.name)
+        })
+    }
+
+    /// Replaces the stores if their files or settings have changed since the last call, and logs
+    /// the outcome. This blocks, and only one thread at a time may call it.
+    pub fn refresh(&self) {
+        let State { dynamic, fingerprint: last, .. } = self.state();
+        // The fingerprint comes first, so that a file which changes meanwhile is read again.
+        let fingerprint = Material::fingerprint(&|name| self.settings.get(&dynamic, name));
+        if fingerprint == last {
+            return;
+        }
+        let (listener, loaded) = (&self.name, self.load_successor(&dynamic));
+        match &loaded {
+            Ok(Loaded { material, .. }) => {
+                let serial = material.chain.first().map(|own| &own.serial);
+                tracing::info!(listener, serial, "new connections use the new TLS stores");
+            }
+            Err(why) => tracing::error!(listener, why, "the new TLS stores are refused"),
+        }
+        let mut state = self.lock();
+        (state.fingerprint, state.refusal) = (fingerprint, loaded.as_ref().err().cloned());
+        if let Ok(Loaded { material, server, client }) = loaded {
+            self.server.iter().zip(&server).for_each(|(old, new)| old.replace(new));
+            self.client.iter().zip(&client).for_each(|(old, new)| old.replace(new));
+            state.material = Arc::new(material);
+        }
+    }
+
+    /// Reads stores, and checks that they can follow the present ones.
+    fn load_successor(&self, dynamic: &Values) -> Result<Loaded, String> {
+        let used = Use { accepts: self.server.is_some(), connects: self.client.is_some() };
+        let (loaded, old) = (Loaded::new(&self.settings, dynamic, used)?, self.state().material);
+        let new = &loaded.material;
+        match (old.chain.first(), new.chain.first()) {
+            (Some(_), None) => return Err("the key store cannot be removed".into()),
+            (Some(old), Some(new)) if old != new => self.check_successor(old, new)?,
+            _ => {}
+        }
+        if !old.trusted.is_empty() && new.trusted.is_empty() {
+            return Err("the trust store cannot be removed".into());
+        }
+        if used.connects && old.trusts_itself() && !new.trusts_itself() {
+            return Err("the trust store does not accept the key store's certificate, so the \
+                        nodes would refuse each other. Add a new authority to the trust stores of \
+                        all nodes before you use it"
+                .into());
+        }
+        Ok(loaded)
+    }
+
+    /// As in Kafka, a new certificate must keep the principal and the host names of the old one.
+    fn check_successor(&self, old: &Certificate, new: &Certificate) -> Result<(), String> {
+        if new.has_expired() {
+            return Err("the new certificate has expired".into());
+        }
+        if new.subject != old.subject && !self.settings.allows(NEW_SUBJECT) {
+            return Err(format!(
+                "the subject would change from {:?} to {:?}. That needs a restart, or \
+                 {NEW_SUBJECT}=true",
+                old.subject, new.subject
+            ));
+        }
+        match old.hosts.iter().find(|host| !new.hosts.contains(host)) {
+            Some(host) if !self.settings.allows(NEW_HOSTS) => Err(format!(
+                "the new certificate lacks the name {host:?}. That needs a restart, or \
+                 {NEW_HOSTS}=true"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl fmt::Debug for ListenerTls {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "ListenerTls({})", self.name)
+    }
+}

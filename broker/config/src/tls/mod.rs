@@ -1,0 +1,227 @@
+//! The TLS of a node's listeners, and of its connections to other nodes. `broker/docs/tls.md`
+//! describes it for operators.
+//!
+//! Invariant: a listener whose protocol has TLS is in [`Tls`], or the node does not start.
+
+mod listener;
+mod mapping;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringlog_metadata::Image;
+use ringlog_shard::tls::{self, ClientTls};
+use ringlog_wire::security::SecurityProtocol;
+
+pub use self::listener::{ListenerTls, State};
+use self::listener::{Settings, Use};
+use self::mapping::Rules;
+use crate::cluster::{ClusterConfig, ControllerConfig};
+use crate::http::HTTPS_LISTENER;
+use crate::listeners::Listener;
+use crate::origin::{Report, Setting, WrittenFor};
+use crate::sources::Sources;
+use crate::{http, listeners};
+
+const PRINCIPAL_BUILDER: &str = "principal.builder.class";
+const DEFAULT_BUILDER: &str =
+    "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder";
+
+/// The listeners with TLS that a node has or connects to. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct Tls(Vec<Arc<ListenerTls>>);
+
+impl Tls {
+    /// The TLS of the listener with this name, if it has any.
+    pub fn of(&self, name: &str) -> Option<&Arc<ListenerTls>> {
+        self.0.iter().find(|listener| listener.name == name)
+    }
+
+    /// All of these listeners.
+    pub fn listeners(&self) -> &[Arc<ListenerTls>] {
+        &self.0
+    }
+
+    /// Calls [`ListenerTls::reconfigure`] for all listeners.
+    pub fn reconfigure(&self, image: &Image, node_id: i32) {
+        self.0.iter().for_each(|listener| listener.reconfigure(image, node_id));
+    }
+
+    /// Checks that every listener could use `dynamic` as the node's dynamic settings. This blocks.
+    ///
+    /// # Errors
+    /// A message for the user.
+    pub fn validate(&self, dynamic: &BTreeMap<String, String>) -> Result<(), String> {
+        self.0.iter().try_for_each(|listener| listener.validate(dynamic))
+    }
+
+    /// Checks that a dynamic TLS setting with a listener's prefix names one of these listeners.
+    ///
+    /// # Errors
+    /// A message for the user.
+    pub fn check_listener_of(&self, setting: &str) -> Result<(), String> {
+        let Some(rest) = setting.strip_prefix("listener.name.") else { return Ok(()) };
+        let names: Vec<_> = self.0.iter().map(|listener| listener.name.to_lowercase()).collect();
+        let is_named =
+            |name: &String| rest.strip_prefix(name).is_some_and(|it| it.starts_with('.'));
+        if !is_of_tls(setting) || names.iter().any(is_named) {
+            return Ok(());
+        }
+        Err(format!("{setting} names no listener with TLS. This node has: {}.", names.join(", ")))
+    }
+
+    fn client(&self, name: &str) -> Option<ClientTls> {
+        self.of(name)?.client.clone()
+    }
+}
+
+/// Loads the stores of all listeners, and gives `cluster` and `controller` their parts.
+pub(super) fn resolve(
+    sources: &Sources,
+    listeners: &[Listener],
+    cluster: &mut ClusterConfig,
+    controller: Option<&mut ControllerConfig>,
+    report: &mut Report,
+) -> Tls {
+    let has_peers = controller.as_ref().is_none_or(|own| own.address.is_some());
+    let controller_name = listeners::controller_name(sources);
+    let mut uses: Vec<(&str, SecurityProtocol, Use)> = Vec::new();
+    for Listener { name, protocol, .. } in listeners {
+        let connects = has_peers && *name == cluster.listener;
+        uses.push((name, *protocol, Use { accepts: true, connects }));
+    }
+    if has_peers {
+        listeners::check_controller_is_mapped(sources, listeners, report);
+        let used = Use { accepts: controller.is_some(), connects: true };
+        uses.push((&controller_name, cluster.controller_protocol, used));
+    }
+    if http::has_tls(sources) {
+        // Browsers log in with passwords, so the general `ssl.client.auth` does not apply.
+        let used = Use { accepts: true, connects: false };
+        uses.push((HTTPS_LISTENER, SecurityProtocol::SaslSsl, used));
+    }
+    uses.retain(|(_, protocol, _)| protocol.has_tls());
+    let given: BTreeMap<_, _> = sources.settings.iter().map(|it| (&it.name, it)).collect();
+    let given: Vec<&Setting> = given.into_values().filter(|it| is_of_tls(&it.name)).collect();
+    let problems_before = report.problems.len();
+    for setting in &given {
+        report.check(&setting.given.origin, check(sources, setting));
+    }
+    if report.problems.len() > problems_before {
+        return Tls::default();
+    } else if uses.is_empty() {
+        report_unused(&given, report);
+    }
+    let statics: BTreeMap<_, _> =
+        given.iter().map(|it| (it.name.clone(), it.given.value.clone())).collect();
+    let mut tls = Tls::default();
+    for (name, protocol, used) in uses {
+        let settings = Settings::new(name, protocol, statics.clone());
+        match ListenerTls::load(settings, used) {
+            Ok(listener) => tls.0.push(Arc::new(listener)),
+            Err(error) => {
+                let (setting, why) = error.split_once(": ").unwrap_or(("listeners", &error));
+                let given = sources.setting_of_listener(name, setting);
+                let place = given.map_or(setting.to_string(), |given| given.origin.place);
+                report.problem(place, format!("for the listener {name}, {why}"));
+            }
+        }
+        if name != HTTPS_LISTENER {
+            warn_of_ignored_client_auth(sources, name, protocol, report);
+        }
+    }
+    cluster.broker_tls = tls.client(&cluster.listener);
+    cluster.controller_tls = tls.client(&controller_name);
+    if let Some(controller) = controller {
+        controller.tls = tls.of(&controller_name).cloned();
+    }
+    tls
+}
+
+/// Whether a setting concerns TLS or the principals that it gives, also if it is misspelled.
+pub fn is_of_tls(name: &str) -> bool {
+    let has_listener = name.starts_with("listener");
+    name.starts_with("ssl.")
+        || has_listener && name.contains(".ssl.") && !name.contains("sasl.")
+        || has_listener && tls_part(name).is_some()
+        || name == PRINCIPAL_BUILDER
+        || name == "security.providers"
+}
+
+/// The known setting with which `name` ends.
+fn tls_part(name: &str) -> Option<&'static str> {
+    let own = [listener::MAPPING_RULES, listener::NEW_SUBJECT, listener::NEW_HOSTS];
+    let mut known = tls::SETTINGS.iter().map(|it| it.0).chain(own).chain([PRINCIPAL_BUILDER]);
+    known
+        .find(|it| name.strip_suffix(it).is_some_and(|rest| rest.is_empty() || rest.ends_with('.')))
+}
+
+/// Says why the node cannot start with a setting. Kafka ignores a misspelled name, but a misspelled
+/// `ssl.client.auth` would leave a port open.
+fn check(sources: &Sources, setting: &Setting) -> Result<(), String> {
+    let (name, value) = (setting.name.as_str(), setting.given.value.as_str());
+    if name == "security.providers" {
+        return value.is_empty().then_some(()).ok_or("Ringlog cannot run Java's providers".into());
+    }
+    let known = tls_part(name).ok_or("Kafka 4.3 has no TLS setting of this name")?;
+    let prefix = &name[..name.len() - known.len()];
+    let mut names = listeners::all_names(sources);
+    names.extend(http::has_tls(sources).then(|| HTTPS_LISTENER.to_string()));
+    let is_prefix = |name: &String| prefix == format!("listener.name.{}.", name.to_lowercase());
+    if !prefix.is_empty() && !names.iter().any(is_prefix) {
+        return Err(format!(
+            "expected listener.name.NAME.{known}, where NAME is one of these in lower case: {}",
+            names.join(", ")
+        ));
+    }
+    let is_one_of = |valid: &[&str]| valid.iter().any(|it| it.eq_ignore_ascii_case(value));
+    let lacks_tls = |name: &String| {
+        is_prefix(name)
+            && name != HTTPS_LISTENER
+            && !listeners::protocol_of(sources, name).has_tls()
+    };
+    match known {
+        listener::CLIENT_AUTH if names.iter().any(lacks_tls) && !is_one_of(&["", "none"]) => {
+            Err("this listener has no TLS, so its clients cannot show certificates".into())
+        }
+        PRINCIPAL_BUILDER if !is_one_of(&["", DEFAULT_BUILDER]) => Err(format!(
+            "Ringlog cannot run Java classes, and supports only {DEFAULT_BUILDER}. See whether \
+             ssl.principal.mapping.rules can give the same names"
+        )),
+        listener::NEW_SUBJECT | listener::NEW_HOSTS if !is_one_of(&["true", "false"]) => {
+            Err(format!("expected true or false, found {value:?}"))
+        }
+        listener::MAPPING_RULES => Rules::parse(value).map(drop),
+        _ => tls::check_setting(known, value),
+    }
+}
+
+/// Kafka's own configurations often have such settings left over. An operator who gives them to
+/// Ringlog expects a protection that no listener has.
+fn report_unused(given: &[&Setting], report: &mut Report) {
+    for Setting { given, written_for, .. } in given.iter().filter(|it| it.name.contains("ssl.")) {
+        match written_for {
+            WrittenFor::Kafka => report.warn(&given.origin, "has no effect: no listener uses TLS"),
+            WrittenFor::Ringlog => report.problem(
+                &given.origin,
+                "no listener uses TLS. Name one, as in --listen SSL://HOST:PORT",
+            ),
+        }
+    }
+}
+
+fn warn_of_ignored_client_auth(
+    sources: &Sources,
+    name: &str,
+    protocol: SecurityProtocol,
+    report: &mut Report,
+) {
+    let own = format!("listener.name.{}.{}", name.to_lowercase(), listener::CLIENT_AUTH);
+    let general = sources.setting(listener::CLIENT_AUTH);
+    let general = general.filter(|it| !it.value.eq_ignore_ascii_case("none"));
+    if let Some(given) = general.filter(|_| protocol.has_sasl() && sources.setting(&own).is_none())
+    {
+        let why = format!("as in Kafka, this does not apply to {name}, which has SASL. Set {own}");
+        report.warn(given.origin, why);
+    }
+}

@@ -1,0 +1,375 @@
+//! The web console: the files in `broker/console/web`, and the JSON API under `/api/` that they use.
+//! `broker/docs/console.md` describes it for operators.
+//!
+//! A request to the API passes the [`guard`], finds its user among the [`sessions`], and then runs
+//! one of the [`operations`] as a Kafka client of this cluster ([`clients`]).
+//!
+//! Invariants:
+//! - The console has no rights of its own. It never uses the node's credentials or certificate, and
+//!   shows the node's own figures only to a user whom the cluster lets describe it.
+//! - A GET request changes nothing.
+
+mod assets;
+mod clients;
+mod guard;
+mod history;
+mod lock;
+mod messages;
+mod operations;
+mod problem;
+mod sessions;
+
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use http_body_util::{BodyExt, Limited};
+use hyper::body::{Bytes, Incoming};
+use hyper::header::{COOKIE, HeaderValue, SET_COOKIE};
+use hyper::{HeaderMap, Method, Request, StatusCode};
+use ringlog_client::ErrorKind;
+use ringlog_config::{Config, ConsoleAccess, ConsoleConfig, HttpListen};
+use ringlog_node::clocks::Clocks;
+use ringlog_node::status::SharedStatus;
+use ringlog_node::{LogLimiter, Message};
+use ringlog_shard::Remote;
+use ringlog_wire::sasl::{Mechanism, Secret};
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+
+use self::clients::{Clients, Pace};
+pub(super) use self::guard::check_browser;
+use self::history::Sampler;
+use self::lock::lock;
+use self::operations::{Call, Node};
+use self::problem::{Problem, parse};
+pub(super) use self::sessions::source;
+use self::sessions::{LoginForm, Requests, Sessions, User};
+use crate::reply;
+use crate::reply::{JSON, Reply, reply};
+use crate::shards::{Endpoint, Endpoints};
+
+/// The most threads that wait for Kafka responses.
+pub(super) const THREADS_MAX: usize = 4;
+/// The most logins at a time. Strangers can send them, so they must not take all threads.
+const LOGINS_MAX: usize = 2;
+/// The largest body of a login, in bytes. Tokens have a few kilobytes.
+const LOGIN_BYTES_MAX: usize = 32 << 10;
+/// The largest body of another request, in bytes. It holds a message of Kafka's default limit.
+const BODY_BYTES_MAX: usize = 2 << 20;
+/// The longest time that a request's body may take to arrive.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the shards are sampled, and old sessions and connections are ended.
+const TICK: Duration = Duration::from_secs(5);
+
+const HAS_PROXY: &str = "This request has come through a proxy, so other machines may reach the \
+                         console. Choose who may use it with --console login or --console open.";
+const HAS_HOSTS: &str = "Some ACLs name a host, and they would apply to this broker's address in \
+                         place of the browser's. To accept that, start the broker with --console \
+                         login (RINGLOG_CONSOLE=login).";
+
+/// An extension of a request. The console calls it when the request's body has arrived.
+#[derive(Clone)]
+pub(super) struct OnBody(pub Arc<dyn Fn() + Send + Sync>);
+
+pub(super) struct Console {
+    config: ConsoleConfig,
+    mechanisms: Vec<Mechanism>,
+    /// Browsers do not keep cookies apart by port, so the name has the node's id and port.
+    cookie_name: String,
+    has_tls: bool,
+    clocks: Clocks,
+    node: Node,
+    endpoints: Endpoints,
+    /// The last answer of `/health`, which all tabs share for one [`TICK`].
+    health: Mutex<Option<(Instant, Bytes)>>,
+    /// Absent if the console is closed.
+    clients: Option<Clients>,
+    sessions: Mutex<Sessions>,
+    pace: Pace,
+    requests: Mutex<Requests>,
+    /// Limits the lines about refusals in one [`TICK`].
+    refusal_lines: Mutex<LogLimiter>,
+    /// The same for failed logins. They have their own limit, so that refusals cannot hide them.
+    login_lines: Mutex<LogLimiter>,
+    logins: Arc<Semaphore>,
+}
+
+impl Console {
+    /// Creates the console, and starts its upkeep on the current runtime.
+    pub(super) fn start(
+        config: &Config,
+        listen: HttpListen,
+        clocks: Clocks,
+        status: &Arc<SharedStatus>,
+        endpoints: &Endpoints,
+        remote: Arc<OnceLock<Remote<Message>>>,
+    ) -> Arc<Console> {
+        let listener = match config.console.access {
+            ConsoleAccess::Open(listener) | ConsoleAccess::Login(listener) => Some(listener),
+            ConsoleAccess::Closed(_) | ConsoleAccess::Off => None,
+        };
+        let logins = listener.and_then(|listener| config.logins.of(listener));
+        let console = Arc::new(Console {
+            config: config.console.clone(),
+            mechanisms: logins.map(|it| it.mechanisms.clone()).unwrap_or_default(),
+            cookie_name: format!("ringlog_{}_{}", config.node_id, listen.address.port()),
+            has_tls: listen.has_tls,
+            clocks,
+            node: Node::new(config, clocks, status),
+            endpoints: endpoints.clone(),
+            health: Mutex::default(),
+            clients: listener.map(|listener| Clients::new(config, listener, clocks)),
+            sessions: Mutex::default(),
+            pace: Pace::new(clocks),
+            requests: Mutex::default(),
+            refusal_lines: Mutex::default(),
+            login_lines: Mutex::default(),
+            logins: Arc::new(Semaphore::new(LOGINS_MAX)),
+        });
+        if listener.is_some() {
+            tokio::spawn(console.clone().upkeep(remote));
+        }
+        console
+    }
+
+    async fn upkeep(self: Arc<Self>, remote: Arc<OnceLock<Remote<Message>>>) {
+        let mut sampler = Sampler::default();
+        loop {
+            let Some(remote) = remote.get() else {
+                tokio::time::sleep(TICK / 10).await;
+                continue;
+            };
+            if let Some(sample) = sampler.sample(remote, self.clocks).await {
+                lock(&self.node.history).push(sample);
+            }
+            self.change_sessions(|sessions, now| sessions.expire(now));
+            self.clients.iter().for_each(Clients::close_old);
+            lock(&self.refusal_lines).report();
+            lock(&self.login_lines).report();
+            tokio::time::sleep(TICK).await;
+        }
+    }
+
+    /// Whether `path` belongs to the console.
+    pub(super) fn serves(path: &str) -> bool {
+        path.starts_with("/api/") || assets::find(path).is_some()
+    }
+
+    pub(super) async fn answer(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        peer: IpAddr,
+    ) -> Reply {
+        if let Err(why) = guard::check_host(request.headers(), &self.config.hosts) {
+            self.node.status.lock().console.refused += 1;
+            return reply::text(StatusCode::FORBIDDEN, why);
+        }
+        match assets::find(request.uri().path()) {
+            Some((kind, bytes)) if request.method() == Method::GET => {
+                reply(StatusCode::OK, kind, bytes)
+            }
+            Some(_) => reply::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET is served here."),
+            None => self.api(request, peer).await.unwrap_or_else(|problem| {
+                self.node.status.lock().console.refused += u64::from(problem.is_defence());
+                problem.into()
+            }),
+        }
+    }
+
+    async fn api(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        peer: IpAddr,
+    ) -> Result<Reply, Problem> {
+        guard::check_site(request.headers())?;
+        let (is_post, name) = (request.method() == Method::POST, &request.uri().path()[5..]);
+        let access = self.access(request.headers());
+        let user = self.user(access, request.headers());
+        match (name, is_post) {
+            ("session", false) => Ok(self.describe_session(access, user.as_deref(), None)),
+            ("login", true) if !matches!(access, ConsoleAccess::Login(_)) => {
+                Err(Problem::invalid("This console has no login."))
+            }
+            ("login", true) => self.log_in(request, peer).await,
+            ("logout", true) => {
+                user.iter().for_each(|user| self.end_session(user));
+                Ok(self.with_cookie(self.describe_session(access, None, None), "; Max-Age=0"))
+            }
+            _ => {
+                let operation = operations::find(request.method(), name)?;
+                self.run(operation, user.ok_or_else(Problem::needs_login)?, request, peer).await
+            }
+        }
+    }
+
+    /// Who may send a request with these headers now. What the operator has not chosen must not
+    /// open a way around a firewall or an ACL.
+    fn access(&self, headers: &HeaderMap) -> ConsoleAccess {
+        match self.config.access {
+            access if !self.config.is_automatic => access,
+            ConsoleAccess::Open(_) if guard::is_proxied(headers) => {
+                ConsoleAccess::Closed(HAS_PROXY)
+            }
+            ConsoleAccess::Login(_) if self.node.status.lock().has_acls_with_hosts => {
+                ConsoleAccess::Closed(HAS_HOSTS)
+            }
+            access => access,
+        }
+    }
+
+    /// The user who has sent a request with these headers.
+    fn user(&self, access: ConsoleAccess, headers: &HeaderMap) -> Option<Arc<User>> {
+        match access {
+            ConsoleAccess::Open(_) => return Some(Arc::default()),
+            ConsoleAccess::Closed(_) | ConsoleAccess::Off => return None,
+            ConsoleAccess::Login(_) => {}
+        }
+        let key = Secret::from(guard::session_key(headers)?);
+        let lines = headers.get_all(COOKIE).iter().filter_map(|it| it.to_str().ok());
+        let cookies = lines.flat_map(|it| it.split(';')).filter_map(|it| it.trim().split_once('='));
+        let mut own = cookies.filter(|(name, _)| *name == self.cookie_name);
+        lock(&self.sessions).find(own.next()?.1, (self.clocks.now)()).filter(|user| user.key == key)
+    }
+
+    /// Only the answer to a login has the session's `key`.
+    fn describe_session(
+        &self,
+        access: ConsoleAccess,
+        user: Option<&User>,
+        key: Option<&str>,
+    ) -> Reply {
+        let (mode, why) = match access {
+            ConsoleAccess::Open(_) => ("open", None),
+            ConsoleAccess::Closed(why) => ("closed", Some(why)),
+            ConsoleAccess::Login(_) | ConsoleAccess::Off => ("login", None),
+        };
+        let session = json!({
+            "mode": mode,
+            "why": why,
+            "user": user.map(|user| &user.name),
+            "key": key,
+            "mechanisms": self.mechanisms.iter().map(|it| it.name()).collect::<Vec<_>>(),
+            "node_id": self.node.id,
+            "version": env!("CARGO_PKG_VERSION"),
+        });
+        reply(StatusCode::OK, JSON, session.to_string())
+    }
+
+    /// Sets the session's cookie. `value` may be followed by attributes.
+    fn with_cookie(&self, mut reply: Reply, value: &str) -> Reply {
+        let secure = if self.has_tls { "; Secure" } else { "" };
+        let cookie = format!("{}={value}; HttpOnly; SameSite=Strict{secure}", self.cookie_name);
+        let cookie = HeaderValue::try_from(cookie).expect("a cookie has only letters and digits");
+        reply.headers_mut().insert(SET_COOKIE, cookie);
+        reply
+    }
+
+    fn change_sessions<T>(&self, change: impl FnOnce(&mut Sessions, Instant) -> T) -> T {
+        let mut sessions = lock(&self.sessions);
+        let result = change(&mut sessions, (self.clocks.now)());
+        self.node.status.lock().console.sessions = sessions.count();
+        result
+    }
+
+    fn end_session(&self, user: &User) {
+        self.change_sessions(|sessions, _| sessions.end(user));
+        self.clients.iter().for_each(|clients| clients.close(user));
+    }
+
+    async fn log_in(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+        peer: IpAddr,
+    ) -> Result<Reply, Problem> {
+        let form: LoginForm = parse(&read_body(request, LOGIN_BYTES_MAX).await?)?;
+        let user = Arc::new(form.into_user(&self.mechanisms)?);
+        let permit = self.logins.clone().try_acquire_owned().map_err(|_| Problem::busy())?;
+        self.change_sessions(|sessions, now| sessions.count_attempt(peer, now))?;
+        let (console, candidate) = (self.clone(), user.clone());
+        let checked = spawn_blocking(move || {
+            let _permit = permit;
+            console.clients()?.with(&candidate, |_| Ok(()))
+        });
+        if let Err(problem) = checked.await.map_err(|_| Problem::busy())? {
+            // The broker logs the failure too, but sees only its own address. The name is left out,
+            // because it may be a password in the wrong field.
+            if lock(&self.login_lines).allow() {
+                tracing::warn!(%peer, "a login to the console has failed");
+            }
+            return Err(problem);
+        }
+        tracing::info!(%peer, user = ?user.name, "a user has logged in to the console");
+        self.change_sessions(|sessions, now| sessions.begin(user.clone(), peer, now));
+        let session =
+            self.describe_session(self.config.access, Some(&user), Some(user.key.expose()));
+        Ok(self.with_cookie(session, user.token.expose()))
+    }
+
+    fn clients(&self) -> Result<&Clients, Problem> {
+        self.clients.as_ref().ok_or_else(Problem::needs_login)
+    }
+
+    /// Runs an operation on a thread of low priority.
+    async fn run(
+        self: &Arc<Self>,
+        operation: &'static operations::Operation,
+        user: Arc<User>,
+        request: Request<Incoming>,
+        peer: IpAddr,
+    ) -> Result<Reply, Problem> {
+        let turn = match guard::is_refresh(request.headers()).then(|| self.pace.try_begin()) {
+            // The page keeps what it shows, and asks again soon.
+            Some(None) => return Ok(reply(StatusCode::NO_CONTENT, JSON, "")),
+            turn => turn,
+        };
+        let permit = lock(&self.requests).admit(&user).ok_or_else(Problem::busy)?;
+        let query = request.uri().query().unwrap_or_default().to_string();
+        let body = read_body(request, BODY_BYTES_MAX).await?;
+        let health = if operation.needs_health { self.health().await } else { Value::Null };
+        self.node.status.lock().console.requests += 1;
+        let console = self.clone();
+        let answer = spawn_blocking(move || {
+            // These last as long as the work, also if the browser has gone.
+            let _held = (turn, permit);
+            let (node, name) = (&console.node, user.name.as_str());
+            let call = Call { query: &query, body: &body, health, node, user: name, peer };
+            let answer = console.clients()?.with(&user, |admin| (operation.run)(admin, &call));
+            let has_failed = |kind| answer.as_ref().is_err_and(|problem| problem.is(kind));
+            if has_failed(ErrorKind::LoginFailed) {
+                console.end_session(&user);
+            } else if has_failed(ErrorKind::NotAuthorized) && lock(&console.refusal_lines).allow() {
+                tracing::warn!(%peer, user = ?name, "access was refused to a user of the console");
+            }
+            answer
+        });
+        Ok(reply(StatusCode::OK, JSON, answer.await.map_err(|_| Problem::busy())??))
+    }
+
+    async fn health(&self) -> Value {
+        let now = (self.clocks.now)();
+        let kept = lock(&self.health).clone().filter(|(at, _)| now < *at + TICK);
+        let body = match kept {
+            Some((_, body)) => body,
+            None => {
+                let body = self.endpoints.get(Endpoint::Health).await.body;
+                lock(&self.health).insert((now, body)).1.clone()
+            }
+        };
+        serde_json::from_slice(&body).unwrap_or_default()
+    }
+}
+
+async fn read_body(request: Request<Incoming>, bytes_max: usize) -> Result<Bytes, Problem> {
+    let on_body = request.extensions().get::<OnBody>().cloned();
+    let body = Limited::new(request.into_body(), bytes_max).collect();
+    match tokio::time::timeout(BODY_TIMEOUT, body).await {
+        Ok(Ok(body)) => {
+            on_body.iter().for_each(|OnBody(call)| call());
+            Ok(body.to_bytes())
+        }
+        Ok(Err(_)) => Err(Problem::too_large(bytes_max)),
+        Err(_) => Err(Problem::invalid("The request has not arrived in time.")),
+    }
+}

@@ -1,0 +1,274 @@
+//! What the console's pages can ask for. Each operation runs with a Kafka client that has logged in
+//! as the user, so the cluster checks the user's rights.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::sync::{Arc, Mutex};
+
+use hyper::Method;
+use ringlog_client::{
+    Admin, Error, ErrorKind, NewMessage, NewTopic, ResetPlan, ResetTarget, Selection,
+};
+use ringlog_config::Config;
+use ringlog_node::clocks::Clocks;
+use ringlog_node::status::{Election, SharedStatus};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::history::History;
+use super::lock::lock;
+use super::messages;
+use super::problem::{Problem, parse};
+
+/// The most groups whose lag the list of groups has.
+const DESCRIBED_GROUPS_MAX: usize = 500;
+
+/// The JSON of the response.
+type Answer = Result<Vec<u8>, Problem>;
+
+pub(super) struct Operation {
+    method: Method,
+    /// The path after `/api/`.
+    name: &'static str,
+    /// Whether the operation reads [`Call::health`].
+    pub needs_health: bool,
+    pub run: fn(&mut Admin, &Call<'_>) -> Answer,
+}
+
+const fn get(name: &'static str, run: fn(&mut Admin, &Call<'_>) -> Answer) -> Operation {
+    Operation { method: Method::GET, name, needs_health: false, run }
+}
+
+const fn post(name: &'static str, run: fn(&mut Admin, &Call<'_>) -> Answer) -> Operation {
+    Operation { method: Method::POST, name, needs_health: false, run }
+}
+
+static OPERATIONS: [Operation; 17] = [
+    Operation { method: Method::GET, name: "overview", needs_health: true, run: overview },
+    get("cluster", cluster),
+    get("topics", |admin, _| json(admin.list_topics()?)),
+    get("topic", |admin, call| json(admin.describe_topic(&call.parameter::<String>("name")?)?)),
+    get("topic/settings", topic_settings),
+    post("topic/create", create_topic),
+    post("topic/change", change_topic),
+    post("topic/grow", grow_topic),
+    post("topic/delete", delete_topic),
+    // This changes nothing, but the offsets of 10,000 partitions do not fit into an address.
+    post("messages", |admin, call| {
+        json(messages::search(admin, parse(call.body)?, call.node.clocks)?)
+    }),
+    get("message", message),
+    post("produce", produce),
+    get("groups", groups),
+    get("group", |admin, call| json(admin.describe_group(&call.parameter::<String>("name")?)?)),
+    post("group/plan", plan_reset),
+    post("group/reset", reset_group),
+    post("group/delete", delete_group),
+];
+
+pub(super) fn find(method: &Method, name: &str) -> Result<&'static Operation, Error> {
+    let found = OPERATIONS.iter().find(|it| it.name == name && it.method == *method);
+    found.ok_or_else(|| Error::new(ErrorKind::NotFound, "The console has no such operation."))
+}
+
+/// What the console knows about its own node.
+pub(super) struct Node {
+    pub id: i32,
+    pub status: Arc<SharedStatus>,
+    pub history: Mutex<History>,
+    data_dir: PathBuf,
+    started_ms: i64,
+    clocks: Clocks,
+}
+
+impl Node {
+    pub fn new(config: &Config, clocks: Clocks, status: &Arc<SharedStatus>) -> Node {
+        Node {
+            id: config.node_id,
+            status: status.clone(),
+            history: Mutex::default(),
+            data_dir: config.data_dir.clone(),
+            started_ms: (clocks.wall_ms)(),
+            clocks,
+        }
+    }
+}
+
+/// One request for an operation.
+pub(super) struct Call<'a> {
+    pub query: &'a str,
+    pub body: &'a [u8],
+    /// The body of `/health`.
+    pub health: Value,
+    pub node: &'a Node,
+    pub user: &'a str,
+    pub peer: IpAddr,
+}
+
+impl Call<'_> {
+    fn parameter<T: FromStr>(&self, name: &str) -> Result<T, Problem> {
+        let found = form_urlencoded::parse(self.query.as_bytes()).find(|(key, _)| key == name);
+        let value = found.and_then(|(_, value)| value.parse().ok());
+        value.ok_or_else(|| Problem::invalid(format!("The request lacks a valid {name}.")))
+    }
+
+    /// Logs a change that the cluster has accepted. The broker sees only its own address.
+    fn done(&self, action: &str, name: &str, result: impl Serialize) -> Answer {
+        let (user, peer) = (self.user, self.peer);
+        tracing::info!(?user, %peer, action, ?name, "a change was made in the console");
+        json(result)
+    }
+}
+
+fn json(value: impl Serialize) -> Answer {
+    Ok(serde_json::to_vec(&value).expect("the keys of maps are texts or numbers"))
+}
+
+fn overview(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    if !admin.may_describe_cluster()? {
+        let why = "The overview needs the right Describe on the cluster.";
+        return Err(Error::new(ErrorKind::NotAuthorized, why).into());
+    }
+    let (node, minutes) = (call.node, call.parameter::<u8>("minutes")?);
+    let now_ms = (node.clocks.wall_ms)();
+    let disk = rustix::fs::statvfs(&node.data_dir).ok().map(|it| {
+        let [total, free] =
+            [it.f_blocks, it.f_bavail].map(|count| count.saturating_mul(it.f_frsize));
+        json!({ "total": total, "free": free })
+    });
+    let history = lock(&node.history).since(now_ms - i64::from(minutes) * 60_000);
+    json(json!({
+        "now_ms": now_ms,
+        "started_ms": node.started_ms,
+        "health": call.health,
+        "disk": disk,
+        "resident_bytes": ringlog_shard::process::stats().resident_bytes,
+        "history": history,
+    }))
+}
+
+fn cluster(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    let status = admin.cluster_status()?;
+    let elections = call.node.status.lock().elections.clone();
+    // The cluster lists only the topics that the user may describe.
+    let visible: BTreeSet<String> = match elections.is_empty() {
+        true => BTreeSet::new(),
+        false => admin.topic_names(true)?.into_iter().collect(),
+    };
+    let show = |it: &Election| {
+        let Election { at_ms, partition, from, to, .. } = it;
+        json!({"at_ms": at_ms, "topic": &*it.topic, "partition": partition, "from": from, "to": to})
+    };
+    let elections = elections.iter().rev().filter(|it| visible.contains(&*it.topic)).map(show);
+    json(json!({ "status": status, "elections": Value::from_iter(elections) }))
+}
+
+fn topic_settings(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    json(admin.topic_settings(&call.parameter::<String>("name")?)?)
+}
+
+fn create_topic(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    let topic: NewTopic = parse(call.body)?;
+    call.done("create a topic", &topic.name, admin.create_topic(&topic)?)
+}
+
+fn change_topic(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    #[derive(Deserialize)]
+    struct Change {
+        name: String,
+        set: BTreeMap<String, String>,
+        delete: Vec<String>,
+    }
+    let Change { name, set, delete } = parse(call.body)?;
+    admin.change_settings(&name, &set, &delete)?;
+    call.done("change a topic's settings", &name, ())
+}
+
+fn grow_topic(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    #[derive(Deserialize)]
+    struct Growth {
+        name: String,
+        partitions: i32,
+    }
+    let Growth { name, partitions } = parse(call.body)?;
+    admin.add_partitions(&name, partitions)?;
+    call.done("add partitions", &name, ())
+}
+
+#[derive(Deserialize)]
+struct Named {
+    name: String,
+}
+
+fn delete_topic(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    let Named { name } = parse(call.body)?;
+    admin.delete_topic(&name)?;
+    call.done("delete a topic", &name, ())
+}
+
+fn message(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    let topic: String = call.parameter("topic")?;
+    json(messages::one(admin, &topic, call.parameter("partition")?, call.parameter("offset")?)?)
+}
+
+fn produce(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    #[derive(Deserialize)]
+    struct Typed {
+        topic: String,
+        partition: Option<i32>,
+        key: Option<String>,
+        value: Option<String>,
+        #[serde(default)]
+        headers: Vec<(String, String)>,
+    }
+    let Typed { topic, partition, key, value, headers } = parse(call.body)?;
+    let headers = headers.into_iter().map(|(name, value)| (name, Some(value.into()))).collect();
+    let (key, value) = (key.map(String::into_bytes), value.map(String::into_bytes));
+    let message = NewMessage { partition, key, value, headers, timestamp: None };
+    call.done("produce a message", &topic, admin.produce(&topic, message)?)
+}
+
+fn groups(admin: &mut Admin, _: &Call<'_>) -> Answer {
+    let mut listed = admin.list_groups()?;
+    let others = listed.split_off(listed.len().min(DESCRIBED_GROUPS_MAX));
+    let described = admin.describe_listed(listed)?.into_iter().map(|it| {
+        let topics: BTreeSet<_> = it.partitions.iter().map(|it| &it.topic).collect();
+        json!({
+            "name": it.name,
+            "kind": it.kind,
+            "state": it.state,
+            "members": it.members.len(),
+            "topics": topics,
+            "lag": it.lag,
+        })
+    });
+    let others =
+        others.iter().map(|it| json!({ "name": it.name, "kind": it.kind, "state": it.state }));
+    json(Value::from_iter(described.chain(others)))
+}
+
+fn plan_reset(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    #[derive(Deserialize)]
+    struct Reset {
+        name: String,
+        topics: Vec<Selection>,
+        target: ResetTarget,
+    }
+    let Reset { name, topics, target } = parse(call.body)?;
+    json(admin.plan_reset(&name, &topics, target)?)
+}
+
+/// Commits exactly the offsets that the user has seen in the preview.
+fn reset_group(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    let plan: ResetPlan = parse(call.body)?;
+    admin.apply_reset(&plan)?;
+    call.done("reset a group's offsets", &plan.group, ())
+}
+
+fn delete_group(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    let Named { name } = parse(call.body)?;
+    admin.delete_group(&name)?;
+    call.done("delete a group", &name, ())
+}

@@ -1,0 +1,86 @@
+//! Why a request to the console's API has failed. The page shows the message to the user.
+
+use hyper::StatusCode;
+use ringlog_client::{Error, ErrorKind};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use crate::reply::{JSON, Reply, reply};
+
+#[derive(Debug)]
+pub(super) struct Problem {
+    status: StatusCode,
+    /// Absent if the console itself has refused the request, to protect the broker.
+    kind: Option<ErrorKind>,
+    message: String,
+}
+
+impl Problem {
+    fn defence(status: StatusCode, message: impl Into<String>) -> Problem {
+        Problem { status, kind: None, message: message.into() }
+    }
+
+    pub fn other_site() -> Problem {
+        Problem::defence(StatusCode::FORBIDDEN, "Only the console's own pages may call this API.")
+    }
+
+    pub fn busy() -> Problem {
+        Problem::defence(StatusCode::TOO_MANY_REQUESTS, "The console is busy. Try again soon.")
+    }
+
+    pub fn too_many_logins() -> Problem {
+        let message = "Too many logins have failed. Try again in a minute.";
+        Problem::defence(StatusCode::TOO_MANY_REQUESTS, message)
+    }
+
+    pub fn too_large(bytes_max: usize) -> Problem {
+        let message = format!("The request is incomplete or larger than {} KiB.", bytes_max >> 10);
+        Problem::defence(StatusCode::PAYLOAD_TOO_LARGE, message)
+    }
+
+    pub fn needs_login() -> Problem {
+        Error::new(ErrorKind::LoginFailed, "Log in first.").into()
+    }
+
+    pub fn invalid(message: impl Into<String>) -> Problem {
+        Error::new(ErrorKind::InvalidInput, message.into()).into()
+    }
+
+    pub fn is(&self, kind: ErrorKind) -> bool {
+        self.kind == Some(kind)
+    }
+
+    /// Whether the console itself has refused the request, to protect the broker.
+    pub fn is_defence(&self) -> bool {
+        self.kind.is_none()
+    }
+}
+
+impl From<Error> for Problem {
+    fn from(Error { kind, message, .. }: Error) -> Problem {
+        let status = match kind {
+            ErrorKind::LoginFailed => StatusCode::UNAUTHORIZED,
+            ErrorKind::NotAuthorized => StatusCode::FORBIDDEN,
+            ErrorKind::NotFound => StatusCode::NOT_FOUND,
+            ErrorKind::InvalidInput => StatusCode::BAD_REQUEST,
+            ErrorKind::Refused => StatusCode::CONFLICT,
+            ErrorKind::CannotConnect | ErrorKind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            ErrorKind::Other => StatusCode::BAD_GATEWAY,
+        };
+        Problem { status, kind: Some(kind), message }
+    }
+}
+
+impl From<Problem> for Reply {
+    fn from(problem: Problem) -> Reply {
+        reply(problem.status, JSON, json!({ "message": problem.message }).to_string())
+    }
+}
+
+/// Reads the JSON body of a request.
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+    // The error's own text could quote a password.
+    serde_json::from_slice(body).map_err(|error| {
+        Problem::invalid(format!("The request has a wrong value near column {}.", error.column()))
+    })
+}

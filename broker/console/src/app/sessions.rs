@@ -1,0 +1,235 @@
+//! The users who are logged in to the console, and the failed logins of each address.
+//!
+//! Invariants: credentials stay in memory only, and only as long as their session. There are at
+//! most [`SESSIONS_MAX`] sessions, and a user who opens too many loses only their own.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ringlog_wire::sasl::login::Credentials;
+use ringlog_wire::sasl::{Mechanism, Secret};
+use serde::Deserialize;
+
+use super::problem::Problem;
+
+/// The most sessions. Each holds a login of at most 32 KiB.
+const SESSIONS_MAX: usize = 128;
+/// A session ends when no page has used it for this long.
+const IDLE_MAX: Duration = Duration::from_secs(3600);
+/// A session ends this long after its login.
+const AGE_MAX: Duration = Duration::from_secs(12 * 3600);
+/// The most logins from one address that may fail within [`ATTEMPTS_KEPT`].
+const ATTEMPTS_MAX: u32 = 10;
+const ATTEMPTS_KEPT: Duration = Duration::from_secs(60);
+/// The most addresses whose failures are counted. Further addresses have to wait.
+const ADDRESSES_MAX: usize = 4096;
+/// The most requests that may run or wait for a thread. It is well below the port's limit of
+/// connections, so that a probe never replaces a connection that waits for its answer.
+const REQUESTS_MAX: usize = 16;
+/// The most characters of a user's name that are shown and logged.
+const NAME_CHARACTERS_MAX: usize = 200;
+
+/// Someone who uses the console. The default is the one user of a console without a login.
+#[derive(Default)]
+pub(super) struct User {
+    /// The name to show. The cluster decides by the credentials alone.
+    pub name: String,
+    /// The value of the session's cookie.
+    pub token: Secret,
+    /// A second secret, which the page keeps and sends in a header. A browser sends its cookies to
+    /// every port of the host, so the cookie alone must not be enough.
+    pub key: Secret,
+    pub credentials: Option<Arc<Credentials>>,
+}
+
+/// What the login page sends.
+#[derive(Deserialize)]
+pub(super) struct LoginForm {
+    mechanism: String,
+    #[serde(default)]
+    user: String,
+    /// The password, or the token for OAUTHBEARER.
+    password: String,
+}
+
+impl LoginForm {
+    /// The user that the form claims. The cluster has yet to check the credentials.
+    pub fn into_user(self, offered: &[Mechanism]) -> Result<User, Problem> {
+        let mechanism = Mechanism::named(&self.mechanism).filter(|it| offered.contains(it));
+        let mechanism = mechanism.ok_or(Problem::invalid("This mechanism is not enabled."))?;
+        let (name, credentials) = match mechanism {
+            Mechanism::OAuthBearer => {
+                let token = self.password.trim();
+                (subject_of(token).unwrap_or("token".into()), Credentials::of_token(token.into()))
+            }
+            _ => {
+                let credentials =
+                    Credentials::of_password(mechanism, &self.user, self.password.into());
+                (self.user, credentials)
+            }
+        };
+        Ok(User {
+            name: name.chars().take(NAME_CHARACTERS_MAX).collect(),
+            token: random_secret(),
+            key: random_secret(),
+            credentials: Some(Arc::new(credentials)),
+        })
+    }
+}
+
+fn random_secret() -> Secret {
+    let mut random = [0; 32];
+    ringlog_shard::fs::random(&mut random).expect("the kernel's random source works");
+    URL_SAFE_NO_PAD.encode(random).into()
+}
+
+/// The claim `sub` of a JSON Web Token.
+fn subject_of(token: &str) -> Option<String> {
+    let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
+    let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;
+    Some(claims.get("sub")?.as_str()?.into())
+}
+
+/// The requests that run or wait, each with its user's name.
+#[derive(Default)]
+pub(super) struct Requests(Vec<Weak<str>>);
+
+impl Requests {
+    /// Gives a request a place, until the result is dropped. A user who has logged in gets one only
+    /// while they hold fewer places than are free.
+    pub fn admit(&mut self, user: &User) -> Option<Arc<str>> {
+        self.0.retain(|place| place.strong_count() > 0);
+        let is_own = |name: &Arc<str>| user.credentials.is_some() && **name == *user.name;
+        let own = self.0.iter().filter_map(Weak::upgrade).filter(is_own).count();
+        (own + self.0.len() < REQUESTS_MAX).then(|| {
+            let place = Arc::from(user.name.as_str());
+            self.0.push(Arc::downgrade(&place));
+            place
+        })
+    }
+}
+
+struct Session {
+    user: Arc<User>,
+    begun: Instant,
+    used: Instant,
+}
+
+#[derive(Default)]
+pub(super) struct Sessions {
+    sessions: Vec<Session>,
+    /// For each address, when its first counted login began, and how many have not succeeded.
+    attempts: HashMap<IpAddr, (Instant, u32)>,
+}
+
+/// The address under which a client is counted. One machine can use a whole IPv6 network.
+pub(crate) fn source(peer: IpAddr) -> IpAddr {
+    match peer.to_canonical() {
+        IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
+        address => address,
+    }
+}
+
+impl Sessions {
+    pub fn count(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// Counts a login as failed until [`Sessions::begin`] says otherwise, or refuses it.
+    pub fn count_attempt(&mut self, peer: IpAddr, now: Instant) -> Result<(), Problem> {
+        if self.attempts.len() >= ADDRESSES_MAX && !self.attempts.contains_key(&source(peer)) {
+            return Err(Problem::too_many_logins());
+        }
+        let (_, count) = self.attempts.entry(source(peer)).or_insert((now, 0));
+        if *count >= ATTEMPTS_MAX {
+            return Err(Problem::too_many_logins());
+        }
+        *count += 1;
+        Ok(())
+    }
+
+    /// Begins the session of a user whose login from `peer` has succeeded.
+    pub fn begin(&mut self, user: Arc<User>, peer: IpAddr, now: Instant) {
+        if let Some((_, count)) = self.attempts.get_mut(&source(peer)) {
+            *count = count.saturating_sub(1);
+        }
+        self.sessions.push(Session { user, begun: now, used: now });
+        if self.sessions.len() > SESSIONS_MAX {
+            let all = &self.sessions;
+            let held = |name: &str| all.iter().filter(|it| it.user.name == name).count();
+            let rank = |at: &usize| (held(&all[*at].user.name), now - all[*at].used);
+            let first_to_go = (0..SESSIONS_MAX).max_by_key(rank).unwrap_or_default();
+            self.sessions.remove(first_to_go);
+        }
+    }
+
+    /// The user whose cookie has the value `token`.
+    pub fn find(&mut self, token: &str, now: Instant) -> Option<Arc<User>> {
+        let token = Secret::from(token);
+        let session = self.sessions.iter_mut().find(|it| it.user.token == token)?;
+        session.used = now;
+        Some(session.user.clone())
+    }
+
+    pub fn end(&mut self, user: &User) {
+        self.sessions.retain(|it| it.user.token != user.token);
+    }
+
+    /// Ends the sessions that are too old, and forgets old failures.
+    pub fn expire(&mut self, now: Instant) {
+        self.sessions.retain(|it| now < it.used + IDLE_MAX && now < it.begun + AGE_MAX);
+        self.attempts.retain(|_, (first, _)| now < *first + ATTEMPTS_KEPT);
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "a test needs one instant to count from")]
+mod tests {
+    use super::*;
+
+    const PEER: IpAddr = IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1));
+
+    fn user(name: &str, token: &str) -> Arc<User> {
+        Arc::new(User { name: name.into(), token: token.into(), ..User::default() })
+    }
+
+    #[test]
+    fn a_flood_of_sessions_ends_only_those_of_the_same_user() {
+        let (mut sessions, now) = (Sessions::default(), Instant::now());
+        sessions.begin(user("alice", "a"), PEER, now);
+        for count in 1..500 {
+            sessions.begin(user("eve", &count.to_string()), PEER, now + Duration::from_secs(count));
+        }
+        assert_eq!(sessions.count(), SESSIONS_MAX);
+        let found = ["a", "1", "499"].map(|token| sessions.find(token, now).is_some());
+        assert_eq!(found, [true, false, true]);
+    }
+
+    #[test]
+    fn a_session_ends_when_it_is_idle_or_old() {
+        let (mut sessions, begun) = (Sessions::default(), Instant::now());
+        sessions.begin(user("idle", "i"), PEER, begun);
+        sessions.begin(user("busy", "b"), PEER, begun);
+        for minutes in (10..=720).step_by(10) {
+            let now = begun + Duration::from_secs(minutes * 60);
+            sessions.expire(now);
+            assert_eq!(sessions.find("b", now).is_some(), minutes < 720);
+            assert_eq!(sessions.count() == 2, minutes < 60);
+        }
+    }
+
+    #[test]
+    fn a_network_may_fail_again_after_a_minute() {
+        let (mut sessions, now) = (Sessions::default(), Instant::now());
+        let from = |host| Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, host).into();
+        let allowed = (0..99).filter(|host| sessions.count_attempt(from(*host), now).is_ok());
+        assert_eq!(allowed.count(), ATTEMPTS_MAX as usize);
+        assert!(sessions.count_attempt([10, 0, 0, 1].into(), now).is_ok());
+        sessions.expire(now + ATTEMPTS_KEPT);
+        assert!(sessions.count_attempt(PEER, now).is_ok());
+    }
+}

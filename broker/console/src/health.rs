@@ -1,0 +1,469 @@
+//! Decides what `/health` and `/ready` answer. `broker/docs/monitoring.md` explains the answers.
+//!
+//! `/health` is for people and alerts: it reports everything that makes clients fail. `/ready` is
+//! for probes that restart the broker: it must not fail for a problem elsewhere in the cluster.
+//!
+//! To add a problem, put its facts into [`Snapshot`] or [`ProcessStatus`], write a [`Check`], and
+//! list that in [`HEALTH_CHECKS`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
+
+use ringlog_metadata::cluster::availability::{PartitionList, Shortage};
+use ringlog_metadata::cluster::fitness::Fitness;
+use ringlog_node::metrics::Snapshot;
+use ringlog_node::offline::Cause;
+use ringlog_node::status::{ControllerOutage, ProcessStatus};
+use ringlog_partition::tier::replica::Problem;
+use serde_json::{Value, json};
+
+/// Everything that is known about the broker at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    /// How many shards run. It is 0 while the broker starts.
+    pub shards: usize,
+    /// The snapshots of the shards that have answered.
+    pub snapshots: Vec<Snapshot>,
+    /// What the process knows outside its shards.
+    pub status: ProcessStatus,
+    /// Whether `/ready` has answered 200 before.
+    pub was_ready: bool,
+}
+
+impl Survey {
+    /// Whether the broker has not begun to serve. A process that is only a controller has none.
+    fn is_starting(&self) -> bool {
+        self.shards == 0 && !self.status.controller.as_ref().is_some_and(|it| it.is_alone)
+    }
+
+    fn any_shard(&self, test: impl Fn(&Snapshot) -> bool) -> bool {
+        self.snapshots.iter().any(test)
+    }
+
+    fn sum(&self, count: impl Fn(&Snapshot) -> usize) -> usize {
+        self.snapshots.iter().map(count).sum()
+    }
+}
+
+/// Looks for one kind of problem. Each text that it returns says what is wrong and what to do.
+type Check = fn(&Survey) -> Vec<String>;
+
+/// The problems that make `/health` answer 503.
+const HEALTH_CHECKS: &[Check] = &[
+    silent_shards,
+    stalled,
+    own_controller,
+    missing_controller,
+    fenced,
+    damaged_objects,
+    offline_replicas,
+    damaged_replicas,
+    stalled_tiers,
+    stalled_shares,
+    internal_errors,
+    full_disk,
+    configuration_problems,
+    tls_stores,
+    missing_signing_keys,
+    unusable_bucket,
+    failing_backups,
+    leaderless_partitions,
+    partitions_under_min_isr,
+];
+
+/// The states in which `/ready` answers 503.
+const READINESS_CHECKS: &[Check] =
+    &[starting, silent_shards, failed_only_controller, no_usable_log, out_of_service];
+
+/// The answer of `/health` or `/ready`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Verdict {
+    /// Whether the HTTP status is 200. Otherwise it is 503.
+    pub is_good: bool,
+    /// The JSON body.
+    pub body: Value,
+}
+
+impl Verdict {
+    /// Runs the checks. `word` is the status if none of them finds anything.
+    fn of(survey: &Survey, checks: &[Check], word: &str) -> Verdict {
+        let found = checks.iter().flat_map(|check| check(survey));
+        let reasons: Vec<String> = found.map(|it| ringlog_bucket::without_message(&it)).collect();
+        let (is_good, opening) = (reasons.is_empty(), survey.status.opening);
+        let mut body = match survey.shards {
+            0 => json!({
+                "logs": opening.logs,
+                "logs_opening": opening.logs - opening.logs_done,
+                "bytes_read": opening.bytes_read,
+            }),
+            shards => json!({
+                "shards": shards,
+                "logs_opening": survey.sum(|shard| shard.logs_opening),
+                "logs_failed": survey.sum(|shard| shard.logs_failed),
+            }),
+        };
+        body["status"] = if is_good { word } else { "unavailable" }.into();
+        if !is_good {
+            body["reasons"] = reasons.into();
+        }
+        Verdict { is_good, body }
+    }
+
+    /// The body as one line.
+    pub fn line(&self) -> String {
+        format!("{}\n", self.body)
+    }
+}
+
+/// Whether everything works. A long start is not a problem by itself.
+pub fn health(survey: &Survey) -> Verdict {
+    Verdict::of(survey, HEALTH_CHECKS, if survey.is_starting() { "starting" } else { "healthy" })
+}
+
+/// Whether this process serves clients, if only with reads.
+pub fn ready(survey: &Survey) -> Verdict {
+    Verdict::of(survey, READINESS_CHECKS, "ready")
+}
+
+fn problem_if(is_present: bool, text: &str) -> Vec<String> {
+    Vec::from_iter(is_present.then(|| text.to_string()))
+}
+
+fn starting(survey: &Survey) -> Vec<String> {
+    let opening = survey.status.opening;
+    let text = match opening.logs {
+        0 => "The node is starting: it is reading the metadata.".to_string(),
+        logs => format!("The broker is starting: {} of {logs} logs are open.", opening.logs_done),
+    };
+    problem_if(survey.is_starting(), &text)
+}
+
+fn silent_shards(survey: &Survey) -> Vec<String> {
+    let silent = (0..survey.shards).filter(|shard| !survey.any_shard(|it| it.shard == *shard));
+    let problem = |shard| {
+        format!(
+            "Shard {shard} does not answer. Check whether the machine is overloaded, and restart \
+             the broker if this lasts."
+        )
+    };
+    silent.map(problem).collect()
+}
+
+fn stalled(survey: &Survey) -> Vec<String> {
+    problem_if(
+        survey.status.fitness == Fitness::Stalled,
+        "This broker's writes do not complete, or one of its shards is stuck. It hands its \
+         partitions to the replicas that can write, and returns by itself. Check whether the disk \
+         is frozen or failing (dmesg).",
+    )
+}
+
+fn failed_only_controller(survey: &Survey) -> Vec<String> {
+    Vec::from_iter(survey.status.final_failure().map(str::to_string))
+}
+
+fn own_controller(survey: &Survey) -> Vec<String> {
+    survey.status.controller.iter().filter_map(|it| it.problem.clone()).collect()
+}
+
+fn missing_controller(survey: &Survey) -> Vec<String> {
+    let problem = |ControllerOutage { last_tried, why }: &ControllerOutage| {
+        format!(
+            "No active controller can be reached (last tried {last_tried}: {why}). Leaders, \
+             in-sync replicas, topics and settings cannot change, and no broker can start. Check \
+             that a majority of the controllers is running and that this broker can reach them."
+        )
+    };
+    let has_other_cause = survey.status.final_failure().is_some();
+    survey.status.controller_outage.iter().filter(|_| !has_other_cause).map(problem).collect()
+}
+
+fn fenced(survey: &Survey) -> Vec<String> {
+    problem_if(
+        survey.any_shard(|shard| shard.is_fenced && !shard.is_leaving)
+            && stalled(survey).is_empty(),
+        "This broker is fenced, so it leads no partitions. That is normal for a moment after a \
+         start. If it lasts, the controller does not get this broker's heartbeats: check the \
+         network and the broker's log.",
+    )
+}
+
+/// One problem for each cause, with the replicas that it has taken offline.
+fn offline_replicas(survey: &Survey) -> Vec<String> {
+    let mut offline: Vec<_> = survey.snapshots.iter().flat_map(|shard| &shard.offline).collect();
+    offline.sort_unstable();
+    let mut by_cause = BTreeMap::<Cause, PartitionList>::new();
+    for (cause, partition) in offline {
+        by_cause.entry(*cause).or_default().push(partition);
+    }
+    let problem = |(cause, partitions): (Cause, PartitionList)| {
+        format!("{} ({} offline: {partitions})", cause.advice(), partitions.count())
+    };
+    by_cause.into_iter().map(problem).collect()
+}
+
+fn damaged_objects(survey: &Survey) -> Vec<String> {
+    let keys = survey.snapshots.iter().flat_map(|shard| &shard.damaged_objects);
+    let mut damaged = PartitionList::default();
+    BTreeSet::from_iter(keys).into_iter().for_each(|key| damaged.push(key));
+    let text = format!(
+        "Objects in the bucket are missing or damaged (at least {}: {damaged}). Readers who \
+         need their records get CORRUPT_MESSAGE. Put the objects back if the bucket keeps old \
+         versions, or delete their records.",
+        damaged.count()
+    );
+    problem_if(damaged.count() > 0, &text)
+}
+
+fn damaged_replicas(survey: &Survey) -> Vec<String> {
+    let mut damaged = PartitionList::default();
+    survey.snapshots.iter().flat_map(|shard| &shard.unrepaired).for_each(|it| damaged.push(it));
+    let text = format!(
+        "Replicas have damaged records that could not be repaired from another replica ({} in all: \
+         {damaged}). Start the other replicas' brokers, and the repair is tried again. If the log \
+         shows another cause, move these replicas to other brokers.",
+        damaged.count()
+    );
+    problem_if(damaged.count() > 0, &text)
+}
+
+/// One problem for each kind of cause, in the words of the first replica that has it.
+fn stalled_tiers(survey: &Survey) -> Vec<String> {
+    let mut by_cause: Vec<(&Problem, PartitionList)> = Vec::new();
+    for (cause, partition) in survey.snapshots.iter().flat_map(|shard| &shard.stalled_tiers) {
+        let known = by_cause.iter().position(|(it, _)| discriminant(*it) == discriminant(cause));
+        let at = known.unwrap_or_else(|| {
+            by_cause.push((cause, PartitionList::default()));
+            by_cause.len() - 1
+        });
+        by_cause[at].1.push(partition);
+    }
+    let problem = |(cause, partitions): (&Problem, PartitionList)| {
+        let which = format!("{} in all: {partitions}", partitions.count());
+        format!("Tiered storage is stalled, so the disk may fill up ({which}). {cause}.")
+    };
+    by_cause.into_iter().map(problem).collect()
+}
+
+fn stalled_shares(survey: &Survey) -> Vec<String> {
+    let count: usize = survey.snapshots.iter().map(|shard| shard.stalled_shares).sum();
+    let problem = format!(
+        "Share groups stand still on {count} partitions, because their share coordinator is not \
+         available. Look at the leaders and replicas of the topic __share_group_state."
+    );
+    (count > 0).then_some(problem).into_iter().collect()
+}
+
+fn internal_errors(survey: &Survey) -> Vec<String> {
+    let problem = "A coordinator or a share partition has had an internal error in the last \
+                   minute. The broker retries by itself. Please report the error in its log.";
+    Vec::from_iter(survey.any_shard(|it| it.has_internal_error).then(|| problem.into()))
+}
+
+fn configuration_problems(survey: &Survey) -> Vec<String> {
+    survey.snapshots.first().map(|shard| shard.configuration_problems.clone()).unwrap_or_default()
+}
+
+fn tls_stores(survey: &Survey) -> Vec<String> {
+    survey.status.tls.iter().flat_map(|listener| listener.problems.clone()).collect()
+}
+
+fn missing_signing_keys(survey: &Survey) -> Vec<String> {
+    survey.status.key_problems.values().cloned().collect()
+}
+
+fn unusable_bucket(survey: &Survey) -> Vec<String> {
+    survey.status.bucket.iter().filter_map(|bucket| bucket.problem.clone()).collect()
+}
+
+/// The backups of all shards usually fail for the same reason, so one of them stands for all.
+fn failing_backups(survey: &Survey) -> Vec<String> {
+    Vec::from_iter(survey.status.backups.values().find_map(|shard| shard.problem.clone()))
+}
+
+fn full_disk(survey: &Survey) -> Vec<String> {
+    let text = format!("producers are refused: {}", Cause::DiskFull.advice());
+    problem_if(survey.any_shard(|shard| shard.space.is_full), &text)
+}
+
+fn leaderless_partitions(survey: &Survey) -> Vec<String> {
+    let problem = |Shortage { partitions, brokers }: &Shortage| {
+        format!(
+            "Partitions of the cluster have no leader and cannot be read or written ({} in all: \
+             {partitions}). They wait for {}. Start each broker that is down, and look at the \
+             health of those that run. If a broker is lost for good, run `ringlog cluster \
+             force-leaders`.",
+            partitions.count(),
+            named(brokers),
+        )
+    };
+    let found = survey.snapshots.iter().map(|shard| &shard.unavailable.leaderless);
+    found.filter(|it| it.partitions.count() > 0).map(problem).collect()
+}
+
+fn partitions_under_min_isr(survey: &Survey) -> Vec<String> {
+    let problem = |Shortage { partitions, brokers }: &Shortage| {
+        format!(
+            "Partitions that this broker leads are below min.insync.replicas and refuse writes \
+             with acks=all ({} in all: {partitions}). They wait for {}. Start each broker that is \
+             down, and look at the health of those that run.",
+            partitions.count(),
+            named(brokers),
+        )
+    };
+    let found = survey.snapshots.iter().map(|shard| &shard.unavailable.under_min_isr);
+    found.filter(|it| it.partitions.count() > 0).map(problem).collect()
+}
+
+/// For example "broker 2" or "brokers 2, 3".
+fn named(brokers: &BTreeSet<i32>) -> String {
+    let ids: Vec<String> = brokers.iter().map(i32::to_string).collect();
+    format!("{} {}", if ids.len() == 1 { "broker" } else { "brokers" }, ids.join(", "))
+}
+
+/// Reports that no log is usable. Only a restart reopens a log whose flush has failed.
+fn no_usable_log(survey: &Survey) -> Vec<String> {
+    let usable = survey.sum(|shard| shard.logs_open + shard.logs_opening);
+    problem_if(
+        usable == 0 && survey.sum(|shard| shard.logs_lost) > 0,
+        "No partition can be used, because flushes have failed. Check the disk, then restart the \
+         broker.",
+    )
+}
+
+fn out_of_service(survey: &Survey) -> Vec<String> {
+    // Only a controller can unfence a broker, and without a controller a restart would never end.
+    let waits_for_controller = survey.was_ready && survey.status.controller_outage.is_some();
+    if survey.any_shard(|shard| shard.stopping || shard.is_leaving) {
+        vec!["The broker is stopping.".into()]
+    } else if waits_for_controller {
+        Vec::new()
+    } else {
+        fenced(survey)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringlog_node::status::{ControllerStatus, OpeningProgress};
+
+    use super::*;
+
+    fn shard(shard: usize) -> Snapshot {
+        Snapshot {
+            shard,
+            refusals: 0,
+            stopping: false,
+            is_fenced: false,
+            is_leaving: false,
+            logs_opening: 0,
+            logs_failed: 0,
+            logs_lost: 0,
+            logs_open: 3,
+            offline: Vec::new(),
+            unrepaired: Vec::new(),
+            stalled_tiers: Vec::new(),
+            stalled_shares: 0,
+            has_internal_error: false,
+            unavailable: Default::default(),
+            configuration_problems: Vec::new(),
+            space: Default::default(),
+            damaged_objects: Vec::new(),
+            figures: None,
+        }
+    }
+
+    fn fenced() -> Snapshot {
+        Snapshot { is_fenced: true, ..shard(1) }
+    }
+
+    fn without_controller() -> ProcessStatus {
+        let outage = ControllerOutage { last_tried: "host:9093".into(), why: "refused".into() };
+        ProcessStatus { controller_outage: Some(outage), ..ProcessStatus::default() }
+    }
+
+    #[test]
+    fn each_reason_is_told() {
+        let stopping = Snapshot { stopping: true, ..shard(1) };
+        let offline = |cause, number| Snapshot {
+            offline: vec![(cause, format!("orders-{number}"))],
+            ..shard(number)
+        };
+        let full = |number| offline(Cause::DiskFull, number);
+        let dead =
+            |number| Snapshot { logs_lost: 2, logs_open: 0, ..offline(Cause::FlushFailed, number) };
+        // Healthy, ready, and a word of why not.
+        let cases = [
+            (vec![shard(0), shard(1)], true, true, ""),
+            (vec![shard(0), offline(Cause::Io, 1)], false, true, "disk error"),
+            (vec![full(0), full(1)], false, true, "by itself (2 offline: orders-0, orders-1)"),
+            (vec![dead(0), dead(1)], false, false, "No partition can be used"),
+            (vec![shard(0)], false, false, "Shard 1 does not answer"),
+            (vec![], false, false, "Shard 0 does not answer"),
+            (vec![shard(0), stopping], true, false, "stopping"),
+            (vec![shard(0), fenced()], false, false, "This broker is fenced"),
+            (vec![shard(0), Snapshot { is_leaving: true, ..fenced() }], true, false, "stopping"),
+        ];
+        for (snapshots, healthy, is_ready, why) in cases {
+            let survey = Survey { shards: 2, snapshots, ..Survey::default() };
+            let (health, ready) = (health(&survey), ready(&survey));
+            assert_eq!((health.is_good, ready.is_good), (healthy, is_ready), "{survey:?}");
+            let text = health.line() + &ready.line();
+            assert!(text.contains(why), "{text}");
+            assert_eq!(ready.line().lines().count(), 1);
+        }
+    }
+
+    #[test]
+    fn a_failed_controller_makes_a_node_unready_only_if_no_other_voter_can_lead() {
+        for voters in [1, 3] {
+            let problem = Some("The controller has stopped.".to_string());
+            let own = ControllerStatus {
+                has_failed: true,
+                is_voter: true,
+                voters,
+                problem,
+                ..Default::default()
+            };
+            let status = ProcessStatus { controller: Some(own), ..ProcessStatus::default() };
+            let survey = Survey { shards: 1, snapshots: vec![shard(0)], status, was_ready: true };
+            assert!(health(&survey).line().contains("The controller has stopped."));
+            assert_eq!(ready(&survey).is_good, voters > 1);
+        }
+    }
+
+    #[test]
+    fn the_words_of_the_buckets_server_are_left_out() {
+        let mut survey = Survey::default();
+        let problem = r#"It failed (403: Denied (message: "arn (a) is old")). Check it."#;
+        survey.status.backups.entry(0).or_default().problem = Some(problem.into());
+        assert_eq!(health(&survey).body["reasons"], json!(["It failed (403: Denied). Check it."]));
+    }
+
+    #[test]
+    fn a_recovery_is_healthy_but_not_ready_and_shows_its_progress() {
+        let mut survey = Survey::default();
+        survey.status.opening = OpeningProgress { logs: 9, logs_done: 2, bytes_read: 1234 };
+        let (health, ready) = (health(&survey), ready(&survey));
+        assert_eq!((health.is_good, ready.is_good), (true, false));
+        let body = json!({"status": "starting", "logs": 9, "logs_opening": 7, "bytes_read": 1234});
+        assert_eq!(health.body, body);
+        assert!(ready.line().contains("2 of 9 logs are open"), "{ready:?}");
+    }
+
+    #[test]
+    fn a_broker_that_cannot_start_without_a_controller_says_so() {
+        let health = health(&Survey { status: without_controller(), ..Survey::default() });
+        assert!(!health.is_good);
+        assert!(health.line().contains("(last tried host:9093: refused)"), "{health:?}");
+    }
+
+    #[test]
+    fn a_broker_that_has_served_stays_ready_while_no_controller_can_unfence_it() {
+        let (snapshots, status) = (vec![shard(0), fenced()], without_controller());
+        let survey = Survey { shards: 2, snapshots, status, was_ready: true };
+        assert!(ready(&survey).is_good);
+        assert!(!ready(&Survey { was_ready: false, ..survey.clone() }).is_good);
+        assert!(!ready(&Survey { status: ProcessStatus::default(), ..survey }).is_good);
+    }
+}

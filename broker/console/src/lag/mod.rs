@@ -1,0 +1,205 @@
+//! Collects the metrics of the groups that this broker coordinates.
+//!
+//! ```text
+//! scrape ──► thread "ringlog-lag" ──1. groups and committed offsets──► this broker's shards
+//!                                 ──2. the progress of share groups──► shards ──► coordinators
+//!                                 ──3. high watermarks───────────────► this broker's shards
+//!                                 ──3. ListOffsets───────────────────► the other leaders
+//! ```
+//!
+//! Invariants: nothing runs unless somebody scrapes. One collection runs at a time, and it asks for
+//! one bounded piece at a time. A scrape waits at most [`WAIT_MAX`], so a leader that is silent
+//! cannot make it fail.
+
+mod leaders;
+mod shares;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, Instant};
+
+use ringlog_config::Config;
+use ringlog_coordinators::group::GroupSummary;
+use ringlog_metadata::placement::Placement;
+use ringlog_metadata::{Image, TopicPartition};
+use ringlog_node::Message;
+use ringlog_node::clocks::Clocks;
+use ringlog_node::metrics::groups;
+use ringlog_node::metrics::groups::{EndOffsets, GroupQuery};
+use ringlog_node::metrics::text::{Kind, Text};
+use ringlog_shard::{Remote, ShardId};
+
+use self::leaders::Leaders;
+use self::shares::Shares;
+
+/// How long a scrape waits for the collection that it has begun. Then it gets the previous one.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+/// The least time between the beginnings of two collections.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// An older collection is not shown any more. Prometheus forgets a sample after the same time.
+const AGE_MAX: Duration = Duration::from_secs(5 * 60);
+/// How long a shard may take to answer one question. After that the collection is abandoned.
+const SHARD_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most partitions in one question to a shard or a leader, so that none is kept busy for long.
+const PARTITIONS_PER_QUESTION: usize = 1000;
+
+/// The scraping side's handle to the collecting thread. Dropping it ends the thread.
+pub struct GroupMetrics {
+    clocks: Clocks,
+    requests: Sender<Remote<Message>>,
+    /// One for each request; `None` if the collection was abandoned.
+    results: Receiver<Option<String>>,
+    /// When the last collection began.
+    begun: Option<Instant>,
+    is_collecting: bool,
+    /// The newest complete collection, and when it began.
+    latest: Option<(String, Instant)>,
+}
+
+impl GroupMetrics {
+    /// Starts the thread, unless `--group-series` is 0 or the node is not a broker.
+    pub fn start(config: &Config, clocks: Clocks) -> Option<GroupMetrics> {
+        if config.group_series == 0 || !config.is_broker {
+            return None;
+        }
+        let mut collector = Collector {
+            node_id: config.node_id,
+            series_max: config.group_series,
+            leaders: Leaders::new(&config.cluster, clocks),
+            ends: EndOffsets::new(),
+            shares: Shares::default(),
+        };
+        let ((requests, asked), (answer, results)) = (channel(), channel());
+        let run = move || {
+            for remote in asked {
+                // If the handle is gone, the loop ends next.
+                let _ = answer.send(collector.collect(&remote));
+            }
+        };
+        if let Err(error) = std::thread::Builder::new().name("ringlog-lag".into()).spawn(run) {
+            tracing::warn!(%error, "a thread cannot be started, so /metrics will show no groups");
+            return None;
+        }
+        let (begun, latest) = (None, None);
+        Some(GroupMetrics { clocks, requests, results, begun, is_collecting: false, latest })
+    }
+
+    /// The part of `/metrics` about groups. This blocks for at most [`WAIT_MAX`].
+    pub fn page(&mut self, remote: &Remote<Message>) -> String {
+        self.receive(Duration::ZERO);
+        let now = (self.clocks.now)();
+        if !self.is_collecting && self.begun.is_none_or(|begun| begun + INTERVAL_MIN <= now) {
+            self.begun = Some(now);
+            self.is_collecting = self.requests.send(remote.clone()).is_ok();
+            self.receive(WAIT_MAX);
+        }
+        self.latest.take_if(|(_, begun)| *begun + AGE_MAX < now);
+        let Some((page, begun)) = &self.latest else { return String::new() };
+        let mut text = Text::default();
+        let (help, age) = ("How long ago the metrics of groups were collected.", now - *begun);
+        text.single("ringlog_group_metrics_age_seconds", Kind::Gauge, help, age.as_secs_f64());
+        text.finish() + page
+    }
+
+    fn receive(&mut self, timeout: Duration) {
+        if let Ok(result) = self.results.recv_timeout(timeout) {
+            self.is_collecting = false;
+            self.latest = result.zip(self.begun).or(self.latest.take());
+        }
+    }
+}
+
+/// The state of the collecting thread.
+struct Collector {
+    node_id: i32,
+    series_max: usize,
+    leaders: Leaders,
+    /// The last known end of each partition. It stands in while the partition has no leader that
+    /// answers, so that an election does not make the lag drop and reset an alert.
+    ends: EndOffsets,
+    shares: Shares,
+}
+
+impl Collector {
+    /// Renders the metrics. Returns `None` if a shard does not answer.
+    fn collect(&mut self, remote: &Remote<Message>) -> Option<String> {
+        // A group can appear twice if its coordinator is reloaded between two pages.
+        let (mut by_id, mut metadata) = (BTreeMap::new(), None);
+        for shard in 0..remote.shards() {
+            let mut after = None;
+            loop {
+                let page = ask(remote, shard, |to| GroupQuery::Groups(after.take(), to))?;
+                by_id.extend(page.groups.into_iter().map(|group| (group.id.clone(), group)));
+                (after, metadata) = (page.next, Some((page.image, page.placement)));
+                if after.is_none() {
+                    break;
+                }
+            }
+        }
+        let (image, placement) = metadata?;
+        let mut groups: Vec<_> = by_id.into_values().collect();
+        let unknown = self.shares.fill_in(remote, &image, &mut groups);
+        let wanted = partitions_of(&groups);
+        let found = self.find_ends(remote, &image, &placement, &wanted)?;
+        let unanswered = wanted.iter().filter(|of| !found.contains_key(*of)).count();
+        self.ends.extend(found);
+        self.ends.retain(|of, _| wanted.contains(of));
+        Some(groups::page(&groups, &self.ends, unanswered + unknown, self.series_max))
+    }
+
+    /// Asks the leaders of `wanted` for their high watermarks.
+    fn find_ends(
+        &mut self,
+        remote: &Remote<Message>,
+        image: &Image,
+        placement: &Placement,
+        wanted: &BTreeSet<TopicPartition>,
+    ) -> Option<EndOffsets> {
+        let mut by_shard: BTreeMap<usize, Vec<_>> = BTreeMap::new();
+        let mut by_broker: BTreeMap<i32, Vec<_>> = BTreeMap::new();
+        for &of in wanted {
+            match image.partition(of.topic, of.index).map(|partition| partition.leader) {
+                Some(leader) if leader == self.node_id => {
+                    let Some(shard) = placement.shard_of(of.topic, of.index) else { continue };
+                    by_shard.entry(shard).or_default().push(of);
+                }
+                Some(leader) => by_broker.entry(leader).or_default().push(of),
+                None => {}
+            }
+        }
+        let mut found = EndOffsets::new();
+        for (shard, partitions) in by_shard {
+            for piece in partitions.chunks(PARTITIONS_PER_QUESTION) {
+                found.extend(ask(remote, shard, |to| GroupQuery::Ends(piece.to_vec(), to))?);
+            }
+        }
+        for (broker, partitions) in by_broker {
+            for piece in partitions.chunks(PARTITIONS_PER_QUESTION) {
+                let Some(ends) = self.leaders.ends(image, broker, piece) else { break };
+                found.extend(ends);
+            }
+        }
+        Some(found)
+    }
+}
+
+/// The partitions in which any of the groups has committed an offset.
+fn partitions_of(groups: &[GroupSummary]) -> BTreeSet<TopicPartition> {
+    let mut partitions = BTreeSet::new();
+    for topic in groups.iter().flat_map(|group| &group.topics) {
+        let indexes = topic.offsets.iter().map(|(index, _)| *index);
+        partitions.extend(indexes.map(|index| TopicPartition { topic: topic.id, index }));
+    }
+    partitions
+}
+
+/// Asks one shard and waits for its answer.
+fn ask<T>(
+    remote: &Remote<Message>,
+    shard: usize,
+    query: impl FnOnce(Sender<T>) -> GroupQuery,
+) -> Option<T> {
+    let (to, answer) = channel();
+    remote.post(ShardId(shard as u16), Message::Groups(Box::new(query(to))));
+    answer.recv_timeout(SHARD_TIMEOUT).ok()
+}

@@ -1,0 +1,159 @@
+//! The HTTP port, which serves `/metrics`, `/health`, `/ready` and the console.
+//!
+//! ```text
+//! server: hyper, on one thread with tokio
+//!   ├─ shards:  /metrics, /health and /ready, on one thread that waits for the shards
+//!   └─ console: its files, and its Kafka requests on a few threads of low priority
+//! ```
+//!
+//! Invariant: the thread with tokio never blocks, and the console shares no other thread with the
+//! three endpoints. So a busy console cannot delay a probe.
+#![forbid(unsafe_code)]
+
+mod app;
+pub mod health;
+mod lag;
+mod reply;
+mod server;
+mod shards;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+use std::thread::JoinHandle;
+
+use app::Console;
+use health::Survey;
+use ringlog_config::{Config, ConsoleAccess, HTTPS_LISTENER, HttpListen};
+use ringlog_node::Message;
+use ringlog_node::clocks::Clocks;
+use ringlog_node::metrics::Detail;
+use ringlog_node::status::SharedStatus;
+use ringlog_shard::{Remote, net, uring};
+use server::Site;
+use shards::{Endpoints, Shards};
+use tokio::sync::oneshot;
+
+/// A handle to the HTTP thread. Dropping it ends the thread.
+pub struct Http {
+    address: SocketAddr,
+    remote: Arc<OnceLock<Remote<Message>>>,
+    /// The thread ends when the sender is dropped.
+    running: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
+}
+
+/// Starts the HTTP thread as configured. Until [`Http::serve`] is called, the broker is reported as
+/// alive but not ready.
+///
+/// # Errors
+/// The operator has set `--http-listen`, and the server cannot listen on that address.
+pub fn start(
+    config: &Config,
+    clocks: Clocks,
+    status: &Arc<SharedStatus>,
+) -> Result<Option<Http>, String> {
+    let Some(listen) = config.http_listen else { return Ok(None) };
+    let address = listen.address;
+    match Http::start(config, listen, clocks, status) {
+        Ok(http) => {
+            tracing::info!(address = %http.address, "metrics, health and readiness over HTTP");
+            let scheme = if listen.has_tls { "https" } else { "http" };
+            let url = format!("{scheme}://{}/", http.address);
+            match &config.console.access {
+                ConsoleAccess::Open(_) => tracing::info!(url, "the console needs no login"),
+                ConsoleAccess::Login(_) => tracing::info!(url, "the console needs a login"),
+                ConsoleAccess::Closed(why) => tracing::info!(why, "the console is closed"),
+                ConsoleAccess::Off => {}
+            }
+            Ok(Some(http))
+        }
+        Err(error) if listen.is_explicit => Err(format!(
+            "--http-listen: cannot listen on {address}: {error}; choose another address, or none"
+        )),
+        Err(error) => {
+            tracing::warn!(
+                %address,
+                %error,
+                "this address is in use, so the console, /metrics, /health and /ready are not \
+                 served. Choose another address with --http-listen"
+            );
+            Ok(None)
+        }
+    }
+}
+
+/// Asks the shards how they are, without HTTP and without waiting. The function that is returned
+/// makes a survey from the answers that have arrived when it is called.
+pub fn begin_survey(
+    remote: &Remote<Message>,
+    status: Arc<SharedStatus>,
+) -> impl FnOnce() -> Survey + use<> {
+    let detail = Detail::All { partitions_max: 0 };
+    let (shards, answers) = (remote.shards(), shards::request_snapshots(remote, detail));
+    move || {
+        let (snapshots, status) = (answers.try_iter().collect(), status.lock().clone());
+        Survey { shards, snapshots, status, was_ready: false }
+    }
+}
+
+impl Http {
+    fn start(
+        config: &Config,
+        listen: HttpListen,
+        clocks: Clocks,
+        status: &Arc<SharedStatus>,
+    ) -> io::Result<Http> {
+        let listener = net::listen(listen.address)?;
+        listener.set_nonblocking(true)?;
+        let address = listener.local_addr()?;
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .max_blocking_threads(app::THREADS_MAX)
+            .thread_name("ringlog-console")
+            .on_thread_start(uring::run_in_background)
+            .build()?;
+        let entered = runtime.enter();
+        let listener = tokio::net::TcpListener::from_std(listener)?;
+        let remote = Arc::new(OnceLock::new());
+        let shards = Shards::new(remote.clone(), status.clone(), config, clocks);
+        let endpoints = Endpoints::start(shards)?;
+        let console = (config.console.access != ConsoleAccess::Off).then(|| {
+            let listen = HttpListen { address, ..listen };
+            Console::start(config, listen, clocks, status, &endpoints, remote.clone())
+        });
+        let tls = config.tls.of(HTTPS_LISTENER).filter(|_| listen.has_tls);
+        let tls = tls.and_then(|tls| tls.server.clone());
+        assert_eq!(tls.is_some(), listen.has_tls, "the configuration has loaded the key store");
+        let site = Site { endpoints, console, tls, hosts: config.console.hosts.clone() };
+        runtime.spawn(server::accept(listener, Arc::new(site)));
+        drop(entered);
+        let (stop, stopped) = oneshot::channel();
+        let thread = std::thread::Builder::new().name("ringlog-http".into()).spawn(move || {
+            let _ = runtime.block_on(stopped);
+            // A Kafka request of the console that still waits must not delay the broker's stop.
+            runtime.shutdown_background();
+        })?;
+        Ok(Http { address, remote, running: Some((stop, thread)) })
+    }
+
+    /// The address that the server listens on.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Tells the HTTP thread that the shards are running and can be asked for snapshots.
+    pub fn serve(&self, remote: Remote<Message>) {
+        assert!(self.remote.set(remote).is_ok(), "the shards start once");
+    }
+}
+
+impl Drop for Http {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.running.take() {
+            drop(stop);
+            // A panic of the HTTP thread has already been printed, and the broker is stopping
+            // anyway.
+            let _ = thread.join();
+        }
+    }
+}

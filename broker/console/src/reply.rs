@@ -1,0 +1,38 @@
+//! Builds HTTP responses.
+
+use http_body_util::Full;
+use hyper::body::Bytes;
+use hyper::header::{self, HeaderValue};
+use hyper::{Response, StatusCode};
+
+pub(crate) const JSON: &str = "application/json";
+
+/// A page may load only this server's files, runs no inline script, and cannot be put into another
+/// site's frame. With Trusted Types, the browser also refuses every assignment to `innerHTML`.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+                      font-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
+                      frame-ancestors 'none'; require-trusted-types-for 'script'";
+
+/// A response. Several responses may share the bytes of one body.
+pub(crate) type Reply = Response<Full<Bytes>>;
+
+/// A response that no browser caches, runs as a script of another site, or shows in a frame.
+pub(crate) fn reply(status: StatusCode, kind: &'static str, body: impl Into<Bytes>) -> Reply {
+    let mut reply = Response::new(Full::new(body.into()));
+    *reply.status_mut() = status;
+    for (name, value) in [
+        (header::CONTENT_TYPE, kind),
+        (header::CACHE_CONTROL, "no-store"),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "same-origin"),
+    ] {
+        reply.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    reply
+}
+
+/// A response with one line of plain text.
+pub(crate) fn text(status: StatusCode, line: &str) -> Reply {
+    reply(status, "text/plain; charset=utf-8", format!("{line}\n"))
+}

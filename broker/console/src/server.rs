@@ -1,0 +1,202 @@
+//! Accepts HTTP connections, and routes their requests.
+//!
+//! Invariants: at most [`CONNECTIONS_MAX`] connections are open, and a further one replaces the
+//! longest idle connection of the address that has most. A connection holds at most
+//! [`HEAD_BYTES_MAX`] of a request's head, and has a deadline whenever it waits for its client.
+
+use std::cmp::Reverse;
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::net::IpAddr;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use hyper::body::{Body, Incoming};
+use hyper::header::{CONNECTION, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use ringlog_shard::tls::ServerTls;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio_rustls::TlsAcceptor;
+
+use crate::app::{Console, OnBody, check_browser, source};
+use crate::reply;
+use crate::reply::Reply;
+use crate::shards::{Endpoint, Endpoints};
+
+/// The most connections that may be open at once. A browser opens at most 6 for all of its tabs.
+const CONNECTIONS_MAX: usize = 64;
+/// The most bytes of a request line and its headers together.
+const HEAD_BYTES_MAX: usize = 16 << 10;
+/// The longest time for a TLS handshake, and for the arrival of a connection's first request.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest time for sending a response and receiving the next request. The metrics page can
+/// have several megabytes.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most bytes that are read and discarded after the last response. Closing a socket with unread
+/// input could make the client lose that response.
+const DRAIN_BYTES_MAX: usize = 64 << 10;
+/// How long the server pauses after `accept` has failed.
+const ACCEPT_REST: Duration = Duration::from_millis(100);
+
+/// What the port serves.
+pub(crate) struct Site {
+    pub endpoints: Endpoints,
+    pub console: Option<Arc<Console>>,
+    pub tls: Option<ServerTls>,
+    /// The host names under which a browser may use the port.
+    pub hosts: Vec<String>,
+}
+
+/// What a connection is doing. The connection with the least value is the first to be replaced.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Activity {
+    /// The connection waits for its client.
+    Idle { since: Instant, deadline: Instant },
+    /// The server works on a request. That work has timeouts of its own.
+    Answering { since: Instant },
+}
+
+impl Activity {
+    fn idle_for(time: Duration) -> Activity {
+        let since = Instant::now();
+        Activity::Idle { since, deadline: since + time }
+    }
+}
+
+/// A connection's [`Activity`], which its task shares with the task that accepts connections.
+struct Progress(Mutex<Activity>);
+
+impl Progress {
+    fn get(&self) -> Activity {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set(&self, activity: Activity) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = activity;
+    }
+
+    fn deadline(&self) -> Instant {
+        match self.get() {
+            Activity::Idle { deadline, .. } => deadline,
+            Activity::Answering { .. } => Instant::now() + WRITE_TIMEOUT,
+        }
+    }
+}
+
+/// Serves the port until the runtime ends.
+pub(crate) async fn accept(listener: TcpListener, site: Arc<Site>) {
+    let mut open = Vec::<(Arc<Progress>, JoinHandle<()>, IpAddr)>::new();
+    loop {
+        let Ok((stream, peer)) = listener.accept().await else {
+            // The peer has disconnected already, or file descriptors have run out.
+            sleep(ACCEPT_REST).await;
+            continue;
+        };
+        open.retain(|(_, task, _)| !task.is_finished());
+        let rank = |at: &usize| {
+            let (progress, _, from) = &open[*at];
+            (Reverse(open.iter().filter(|other| other.2 == *from).count()), progress.get())
+        };
+        if open.len() >= CONNECTIONS_MAX
+            && let Some(oldest) = (0..open.len()).min_by_key(rank)
+        {
+            open.swap_remove(oldest).1.abort();
+        }
+        let progress = Arc::new(Progress(Mutex::new(Activity::idle_for(READ_TIMEOUT))));
+        let task = tokio::spawn(connection(stream, peer.ip(), site.clone(), progress.clone()));
+        open.push((progress, task, source(peer.ip())));
+        // The new connection reads its request before a flood of others can replace it.
+        tokio::task::yield_now().await;
+    }
+}
+
+async fn connection(stream: TcpStream, peer: IpAddr, site: Arc<Site>, progress: Arc<Progress>) {
+    // Without this option, a response only arrives later.
+    let _ = stream.set_nodelay(true);
+    let Some(tls) = &site.tls else { return converse(stream, peer, &site, &progress).await };
+    let secured = timeout(READ_TIMEOUT, TlsAcceptor::from(tls.config()).accept(stream)).await;
+    tls.count_handshake(matches!(secured, Ok(Ok(_))));
+    if let Ok(Ok(stream)) = secured {
+        progress.set(Activity::idle_for(READ_TIMEOUT));
+        converse(stream, peer, &site, &progress).await;
+    }
+}
+
+/// Answers the requests of one connection until it ends or misses its deadline.
+async fn converse<S>(mut stream: S, peer: IpAddr, site: &Arc<Site>, progress: &Arc<Progress>)
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    let shared = (site.clone(), progress.clone());
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        let (site, progress) = shared.clone();
+        async move {
+            let own = progress.clone();
+            let begin_answer = move || own.set(Activity::Answering { since: Instant::now() });
+            if request.body().is_end_stream() {
+                begin_answer();
+            } else {
+                progress.set(Activity::idle_for(WRITE_TIMEOUT));
+                request.extensions_mut().insert(OnBody(Arc::new(begin_answer)));
+            }
+            let reply = route(&site, request, peer).await;
+            progress.set(Activity::idle_for(WRITE_TIMEOUT));
+            Ok::<_, Infallible>(reply)
+        }
+    });
+    let mut http = http1::Builder::new();
+    http.max_buf_size(HEAD_BYTES_MAX).half_close(true).title_case_headers(true);
+    {
+        let mut serving = pin!(http.serve_connection(TokioIo::new(&mut stream), service));
+        while timeout_at(progress.deadline(), &mut serving).await.is_err() {
+            if progress.deadline() <= Instant::now() {
+                return;
+            }
+        }
+    }
+    // The connection is closed now, whatever the result.
+    let _ = timeout(READ_TIMEOUT, drain(stream)).await;
+}
+
+async fn drain(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> std::io::Result<()> {
+    poll_fn(|cx| Pin::new(&mut stream).poll_shutdown(cx)).await?;
+    let (mut bytes, mut drained) = ([0; 1024], 0);
+    while drained < DRAIN_BYTES_MAX {
+        let mut buffer = ReadBuf::new(&mut bytes);
+        poll_fn(|cx| Pin::new(&mut stream).poll_read(cx, &mut buffer)).await?;
+        match buffer.filled().len() {
+            0 => break,
+            count => drained += count,
+        }
+    }
+    Ok(())
+}
+
+async fn route(site: &Site, request: Request<Incoming>, peer: IpAddr) -> Reply {
+    let path = request.uri().path();
+    let mut reply = match (Endpoint::at(path), &site.console) {
+        (Some(endpoint), _) if request.method() == Method::GET => {
+            match check_browser(request.headers(), &site.hosts) {
+                Ok(()) => site.endpoints.get(endpoint).await.into(),
+                Err(why) => reply::text(StatusCode::FORBIDDEN, why),
+            }
+        }
+        (Some(_), _) => reply::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET is served here."),
+        (None, Some(console)) if Console::serves(path) => {
+            return console.answer(request, peer).await;
+        }
+        (None, _) => {
+            reply::text(StatusCode::NOT_FOUND, "Not found. Use /metrics, /health or /ready.")
+        }
+    };
+    // Only browsers keep their connection. A probe that is a shell script reads until the end.
+    reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    reply
+}

@@ -1,0 +1,225 @@
+//! The thread that answers `/metrics`, `/health` and `/ready` from a snapshot of each shard.
+//!
+//! Invariant: results are cached for [`SNAPSHOT_KEPT`], so HTTP requests cannot flood the shards
+//! with snapshot requests, and concurrent scrapes share one copy of the page.
+
+use std::io;
+use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use hyper::StatusCode;
+use hyper::body::Bytes;
+use ringlog_config::Config;
+use ringlog_node::Message;
+use ringlog_node::clocks::Clocks;
+use ringlog_node::metrics::report::{PARTITIONS_MAX, ProcessInfo};
+use ringlog_node::metrics::{Detail, Snapshot, report};
+use ringlog_node::status::SharedStatus;
+use ringlog_shard::{Remote, ShardId, process};
+use tokio::sync::oneshot;
+
+use crate::health;
+use crate::health::{Survey, Verdict};
+use crate::lag::GroupMetrics;
+use crate::reply::{JSON, Reply, reply};
+
+/// How long to wait for the shards' snapshots. A healthy shard reads its messages in every turn.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long collected metrics and health data are reused for further requests.
+const SNAPSHOT_KEPT: Duration = Duration::from_millis(100);
+/// The most requests that may wait for the thread. Only a flood at a silent shard reaches it.
+const WAITING_MAX: usize = 256;
+
+const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// The paths that need no login.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Endpoint {
+    Metrics,
+    Health,
+    Ready,
+}
+
+impl Endpoint {
+    pub(crate) fn at(path: &str) -> Option<Endpoint> {
+        match path {
+            "/metrics" => Some(Endpoint::Metrics),
+            "/health" => Some(Endpoint::Health),
+            "/ready" => Some(Endpoint::Ready),
+            _ => None,
+        }
+    }
+}
+
+/// What an endpoint answers.
+pub(crate) struct Answer {
+    /// Whether the HTTP status is 200. Otherwise it is 503.
+    is_good: bool,
+    kind: &'static str,
+    pub body: Bytes,
+}
+
+impl Answer {
+    fn of_silent_shard() -> Answer {
+        Answer { is_good: false, kind: TEXT, body: "a shard does not answer\n".into() }
+    }
+}
+
+impl From<Answer> for Reply {
+    fn from(Answer { is_good, kind, body }: Answer) -> Reply {
+        reply(if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, kind, body)
+    }
+}
+
+/// A handle to the thread, which ends with the last clone.
+#[derive(Clone)]
+pub(crate) struct Endpoints(SyncSender<(Endpoint, oneshot::Sender<Answer>)>);
+
+impl Endpoints {
+    pub(crate) fn start(mut shards: Shards) -> io::Result<Endpoints> {
+        let (sender, requests) = sync_channel::<(_, oneshot::Sender<_>)>(WAITING_MAX);
+        std::thread::Builder::new().name("ringlog-metrics".into()).spawn(move || {
+            for (endpoint, to) in requests.iter().filter(|(_, to)| !to.is_closed()) {
+                // The connection may have been closed meanwhile.
+                let _ = to.send(match endpoint {
+                    Endpoint::Metrics => shards.metrics(),
+                    Endpoint::Health => shards.health(),
+                    Endpoint::Ready => shards.ready(),
+                });
+            }
+        })?;
+        Ok(Endpoints(sender))
+    }
+
+    pub(crate) async fn get(&self, endpoint: Endpoint) -> Answer {
+        let (to, answer) = oneshot::channel();
+        // If the queue is full, `to` is dropped, and that ends the wait below.
+        let _ = self.0.try_send((endpoint, to));
+        answer.await.unwrap_or_else(|_| Answer::of_silent_shard())
+    }
+}
+
+/// A cached result and the time when it was collected.
+struct Kept<T> {
+    at: Instant,
+    what: T,
+}
+
+/// Queries the shards, and caches their answers.
+pub(crate) struct Shards {
+    remote: Arc<OnceLock<Remote<Message>>>,
+    status: Arc<SharedStatus>,
+    clocks: Clocks,
+    node_id: i32,
+    started_seconds: f64,
+    page: Option<Kept<Bytes>>,
+    survey: Option<Kept<Survey>>,
+    was_ready: bool,
+    groups: Option<GroupMetrics>,
+}
+
+impl Shards {
+    pub(crate) fn new(
+        remote: Arc<OnceLock<Remote<Message>>>,
+        status: Arc<SharedStatus>,
+        config: &Config,
+        clocks: Clocks,
+    ) -> Shards {
+        let started_seconds = (clocks.wall_ms)() as f64 / 1e3;
+        let (node_id, groups) = (config.node_id, GroupMetrics::start(config, clocks));
+        let (page, survey, was_ready) = (None, None, false);
+        Shards { remote, status, clocks, node_id, started_seconds, page, survey, was_ready, groups }
+    }
+
+    fn is_fresh<T>(&self, kept: &Kept<T>) -> bool {
+        (self.clocks.now)().saturating_duration_since(kept.at) < SNAPSHOT_KEPT
+    }
+
+    fn metrics(&mut self) -> Answer {
+        if let Some(kept) = self.page.as_ref().filter(|kept| self.is_fresh(kept)) {
+            return Answer { is_good: true, kind: TEXT, body: kept.what.clone() };
+        }
+        // Drop the old page first, so that two pages are not in memory at once.
+        self.page = None;
+        let partitions_max = PARTITIONS_MAX;
+        let snapshots = self.ask(Detail::All { partitions_max });
+        if snapshots.len() < self.shards() {
+            // Sums that lack one shard would look like counters that were reset.
+            return Answer::of_silent_shard();
+        }
+        let (shards, status) = (self.shards(), self.status.lock().clone());
+        let survey = Survey { shards, snapshots, status, was_ready: self.was_ready };
+        let info = ProcessInfo {
+            process: process::stats(),
+            started_seconds: self.started_seconds,
+            node_id: self.node_id,
+            is_healthy: health::health(&survey).is_good,
+            status: survey.status,
+        };
+        let mut page = report::page(&survey.snapshots, &info);
+        if let (Some(groups), Some(remote)) = (&mut self.groups, self.remote.get()) {
+            page += &groups.page(remote);
+        }
+        let page: Bytes = page.into();
+        self.page = Some(Kept { at: (self.clocks.now)(), what: page.clone() });
+        Answer { is_good: true, kind: TEXT, body: page }
+    }
+
+    fn health(&mut self) -> Answer {
+        say(&health::health(self.fresh_survey()))
+    }
+
+    fn ready(&mut self) -> Answer {
+        let verdict = health::ready(self.fresh_survey());
+        self.was_ready |= verdict.is_good;
+        say(&verdict)
+    }
+
+    /// How many shards run.
+    fn shards(&self) -> usize {
+        self.remote.get().map_or(0, Remote::shards)
+    }
+
+    fn fresh_survey(&mut self) -> &Survey {
+        let shards = self.shards();
+        let kept = self.survey.take().filter(|it| self.is_fresh(it) && it.what.shards == shards);
+        let kept = kept.unwrap_or_else(|| {
+            let snapshots = self.ask(Detail::Health);
+            let status = self.status.lock().clone();
+            let what = Survey { shards, snapshots, status, was_ready: self.was_ready };
+            Kept { at: (self.clocks.now)(), what }
+        });
+        &self.survey.insert(kept).what
+    }
+
+    /// Collects the snapshots of the shards that answer in time, sorted by shard.
+    fn ask(&self, detail: Detail) -> Vec<Snapshot> {
+        let Some(remote) = self.remote.get() else { return Vec::new() };
+        let answers = request_snapshots(remote, detail);
+        let until = (self.clocks.now)() + SNAPSHOT_TIMEOUT;
+        let mut found = Vec::new();
+        while found.len() < remote.shards() {
+            let left = until.saturating_duration_since((self.clocks.now)());
+            match answers.recv_timeout(left) {
+                Ok(snapshot) => found.push(snapshot),
+                Err(_) => break,
+            }
+        }
+        found.sort_by_key(|snapshot: &Snapshot| snapshot.shard);
+        found
+    }
+}
+
+/// Asks every shard for a snapshot. The answers arrive in any order.
+pub(crate) fn request_snapshots(remote: &Remote<Message>, detail: Detail) -> Receiver<Snapshot> {
+    let (to, answers) = channel();
+    for shard in 0..remote.shards() {
+        remote.post(ShardId(shard as u16), Message::Snapshot { detail, to: to.clone() });
+    }
+    answers
+}
+
+fn say(verdict: &Verdict) -> Answer {
+    Answer { is_good: verdict.is_good, kind: JSON, body: verdict.line().into() }
+}

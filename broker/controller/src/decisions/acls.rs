@@ -1,0 +1,157 @@
+//! CreateAcls and DeleteAcls (KIP-140, KIP-801).
+//!
+//! Invariants: the changes of one request are written as one batch, so no client ever sees a part
+//! of them. No two ACLs are equal.
+
+use std::collections::BTreeSet;
+
+use ringlog_metadata::access::acls::{ALLOW, Acl, Acls, DENY, LITERAL, PREFIXED};
+use ringlog_metadata::access::{Operation, Resource, ResourceKind, filter};
+use ringlog_metadata::batches::BATCH_RECORDS_MAX;
+use ringlog_metadata::{MetadataError, ids};
+use ringlog_wire::api::create_acls::{
+    AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
+};
+use ringlog_wire::api::delete_acls::{
+    DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsRequest, DeleteAclsResponse,
+};
+use ringlog_wire::records::{MetadataRecord, RemoveAccessControlEntryRecord};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use super::create::too_large;
+use super::machine::{Batches, Controller};
+
+/// The most pairs of a filter and an ACL that one request may compare. It takes the controller
+/// about a second, after which brokers' sessions would be in danger.
+const COMPARISONS_MAX: usize = 100_000_000;
+/// The most ACLs that one response lists. An ACL appears once for each filter that it matches.
+const MATCHES_MAX: usize = 100_000;
+
+impl Controller {
+    /// Adds ACLs. Adding one that exists succeeds and changes nothing. `ids` supplies random ids.
+    pub fn create_acls(
+        &mut self,
+        now_ms: i64,
+        request: &CreateAclsRequest,
+        ids: &mut dyn FnMut() -> Uuid,
+        out: &mut Batches,
+    ) -> CreateAclsResponse {
+        let (mut planned, mut records) = (Acls::clone(&self.image().acls), Vec::new());
+        let mut plan = |creation| {
+            let mut acl = checked(creation)?;
+            if records.len() <= BATCH_RECORDS_MAX && !planned.has_equal(&acl) {
+                acl.id = ids::draw(ids, |id| planned.has_id(id));
+                planned.add(acl.clone(), false);
+                records.push(MetadataRecord::from(acl));
+            }
+            Ok(())
+        };
+        let mut results: Vec<Result<(), MetadataError>> =
+            request.creations.iter().map(&mut plan).collect();
+        if !records.is_empty() && self.append_atomic(now_ms, records, out).is_err() {
+            results.iter_mut().filter(|it| it.is_ok()).for_each(|it| *it = Err(too_large()));
+        }
+        let result = |result: Result<(), MetadataError>| match result {
+            Ok(()) => AclCreationResult::default(),
+            Err((error_code, text)) => AclCreationResult { error_code, error_message: Some(text) },
+        };
+        let results = results.into_iter().map(result).collect();
+        CreateAclsResponse { throttle_time_ms: 0, results }
+    }
+
+    /// Removes the ACLs that match any of the request's filters.
+    pub fn delete_acls(
+        &mut self,
+        now_ms: i64,
+        request: &DeleteAclsRequest,
+        out: &mut Batches,
+    ) -> DeleteAclsResponse {
+        let filter_results = self.try_delete_acls(now_ms, request, out).unwrap_or_else(|| {
+            let text = format!(
+                "One request may delete at most {BATCH_RECORDS_MAX} ACLs. Use fewer or narrower \
+                 filters."
+            );
+            vec![refused((ErrorCode::InvalidRequest, text)); request.filters.len()]
+        });
+        DeleteAclsResponse { throttle_time_ms: 0, filter_results }
+    }
+
+    /// Returns `None`, and deletes nothing, if the request exceeds a limit.
+    fn try_delete_acls(
+        &mut self,
+        now_ms: i64,
+        request: &DeleteAclsRequest,
+        out: &mut Batches,
+    ) -> Option<Vec<DeleteAclsFilterResult>> {
+        let acls: Vec<&Acl> = self.image().acls.all().collect();
+        if acls.len() * request.filters.len() > COMPARISONS_MAX {
+            return None;
+        }
+        let (mut ids, mut results, mut matches_left) = (BTreeSet::new(), Vec::new(), MATCHES_MAX);
+        for asked in &request.filters {
+            if let Err(refusal) = filter::check(asked) {
+                results.push(refused(refusal));
+                continue;
+            }
+            let found: Vec<_> = acls.iter().filter(|acl| filter::matches(asked, acl)).collect();
+            matches_left = matches_left.checked_sub(found.len())?;
+            ids.extend(found.iter().map(|acl| acl.id));
+            let matching_acls = found.into_iter().map(|acl| deleted(acl)).collect();
+            let error_code = ErrorCode::None;
+            results.push(DeleteAclsFilterResult { error_code, error_message: None, matching_acls });
+        }
+        let records = ids.iter().map(|&id| RemoveAccessControlEntryRecord { id }.into()).collect();
+        (ids.is_empty() || self.append_atomic(now_ms, records, out).is_ok()).then_some(results)
+    }
+}
+
+/// The ACL that a request asks for, without an id.
+fn checked(creation: &AclCreation) -> Result<Acl, MetadataError> {
+    let acl = Acl {
+        id: Uuid::ZERO,
+        resource_type: creation.resource_type,
+        resource_name: creation.resource_name.clone(),
+        pattern_type: creation.resource_pattern_type,
+        principal: creation.principal.clone(),
+        host: creation.host.clone(),
+        operation: creation.operation,
+        permission_type: creation.permission_type,
+    };
+    let problem = match ResourceKind::from_code(acl.resource_type) {
+        None => "The resource type is not valid in an ACL.",
+        Some(ResourceKind::Cluster) if acl.resource_name != Resource::CLUSTER.name => {
+            "The name of the cluster resource must be kafka-cluster."
+        }
+        _ if acl.resource_name.is_empty() => "The resource name must not be empty.",
+        _ if !matches!(acl.pattern_type, LITERAL | PREFIXED) => {
+            "The pattern type must be literal or prefixed."
+        }
+        _ if Operation::from_code(acl.operation).is_none() => {
+            "The operation is not valid in an ACL."
+        }
+        _ if !matches!(acl.permission_type, ALLOW | DENY) => {
+            "The permission must be allow or deny."
+        }
+        _ if !acl.principal.contains(':') => "The principal must have a type, as in User:alice.",
+        _ => return Ok(acl),
+    };
+    Err((ErrorCode::InvalidRequest, problem.into()))
+}
+
+fn refused((error_code, text): MetadataError) -> DeleteAclsFilterResult {
+    DeleteAclsFilterResult { error_code, error_message: Some(text), matching_acls: Vec::new() }
+}
+
+fn deleted(acl: &Acl) -> DeleteAclsMatchingAcl {
+    DeleteAclsMatchingAcl {
+        error_code: ErrorCode::None,
+        error_message: None,
+        resource_type: acl.resource_type,
+        resource_name: acl.resource_name.clone(),
+        pattern_type: acl.pattern_type,
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+    }
+}

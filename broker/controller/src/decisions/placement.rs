@@ -1,0 +1,79 @@
+//! Chooses the brokers for the replicas of new partitions.
+//!
+//! Invariants: the first replica is on an active broker, and leaders go round all active brokers.
+//! A partition uses as many racks as it can. A fenced broker gets a replica only if the active
+//! brokers are too few.
+
+use std::collections::BTreeMap;
+
+use ringlog_metadata::{BrokerImage, Image, MetadataError};
+use ringlog_wire::ErrorCode;
+
+/// The replicas of `count` partitions. `first` is the number of partitions that were placed before;
+/// it makes each topic continue where the previous one stopped.
+pub(super) fn place(
+    image: &Image,
+    factor: usize,
+    first: usize,
+    count: usize,
+) -> Result<Vec<Vec<i32>>, MetadataError> {
+    let has_open_directory = |broker: &&BrokerImage| {
+        let cordoned = broker.cordoned_directories.as_deref().unwrap_or_default();
+        broker.directories.is_empty() || broker.directories.iter().any(|it| !cordoned.contains(it))
+    };
+    let usable = image.brokers.values().filter(has_open_directory);
+    let (active, fenced): (Vec<_>, Vec<_>) = usable.partition(|broker| broker.is_active());
+    let refuse = |why: String| {
+        let text = format!("Unable to replicate the partition {factor} time(s): {why}");
+        Err((ErrorCode::InvalidReplicationFactor, text))
+    };
+    if active.is_empty() {
+        return refuse("All brokers are currently fenced.".into());
+    }
+    if factor > active.len() + fenced.len() {
+        return refuse(format!(
+            "The target replication factor of {factor} cannot be reached because only {} broker(s) \
+             are registered or some brokers have all their log directories cordoned.",
+            active.len() + fenced.len()
+        ));
+    }
+    let ring = alternate_racks(active);
+    Ok((first..first + count).map(|number| replicas_of(number, factor, &ring, &fenced)).collect())
+}
+
+/// Orders brokers so that neighbours are in different racks where possible.
+fn alternate_racks(brokers: Vec<&BrokerImage>) -> Vec<&BrokerImage> {
+    let mut seen = BTreeMap::<&Option<String>, usize>::new();
+    let mut ranked = Vec::new();
+    for broker in brokers {
+        let count = seen.entry(&broker.rack).or_default();
+        ranked.push((*count, broker));
+        *count += 1;
+    }
+    ranked.sort_by_key(|(position, broker)| (*position, &broker.rack));
+    ranked.into_iter().map(|(_, broker)| broker).collect()
+}
+
+fn replicas_of(
+    number: usize,
+    factor: usize,
+    ring: &[&BrokerImage],
+    fenced: &[&BrokerImage],
+) -> Vec<i32> {
+    let mut candidates = ring.to_vec();
+    candidates.rotate_left(number % ring.len());
+    let mut chosen = vec![candidates.remove(0)];
+    // Each round gives a leader another first follower, so that the partitions of a failed broker
+    // move to several others.
+    let shift = number / ring.len() % candidates.len().max(1);
+    candidates.rotate_left(shift);
+    candidates.extend(fenced);
+    while chosen.len() < factor {
+        let cost = |it: &BrokerImage| {
+            (!it.is_active(), chosen.iter().filter(|other| other.rack == it.rack).count())
+        };
+        let best = (0..candidates.len()).min_by_key(|at| cost(candidates[*at]));
+        chosen.push(candidates.remove(best.expect("there are enough brokers")));
+    }
+    chosen.into_iter().map(|broker| broker.id).collect()
+}

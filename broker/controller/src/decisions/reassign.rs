@@ -1,0 +1,166 @@
+//! Moves partitions between brokers (KIP-455), with the error codes and messages of Kafka 4.3.1.
+//!
+//! During a move, a partition has its target replicas followed by the replicas that it will lose.
+//! The change that makes the last new replica in sync also ends the move.
+
+use ringlog_metadata::{Image, MetadataError, PartitionImage, names, tiering};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
+    ReassignablePartitionResponse, ReassignableTopicResponse,
+};
+use ringlog_wire::api::list_partition_reassignments::{
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+    OngoingPartitionReassignment, OngoingTopicReassignment,
+};
+
+use super::create;
+use super::elections::PartitionChange;
+use super::leaders::Batch;
+use super::machine::{Batches, Controller};
+
+/// Checks that a partition may get `replicas`, a list of node ids.
+///
+/// # Errors
+/// INVALID_REPLICA_ASSIGNMENT or INVALID_REPLICATION_FACTOR, with Kafka's message.
+fn check_move(
+    image: &Image,
+    partition: &PartitionImage,
+    replicas: &[i32],
+    factor_may_change: bool,
+) -> Result<(), MetadataError> {
+    create::check_assignment(image, replicas, None)
+        .map_err(|text| (ErrorCode::InvalidReplicaAssignment, text))?;
+    let (old, new) = (partition.replicas.len() - partition.removing.len(), replicas.len());
+    if !factor_may_change && old != new {
+        let text = format!("The replication factor is changed from {old} to {new}");
+        return Err((ErrorCode::InvalidReplicationFactor, text));
+    }
+    Ok(())
+}
+
+fn without(all: &[i32], others: &[i32]) -> Vec<i32> {
+    all.iter().copied().filter(|id| !others.contains(id)).collect()
+}
+
+impl Controller {
+    /// Begins, changes or cancels moves.
+    pub fn reassign(
+        &mut self,
+        now_ms: i64,
+        request: &AlterPartitionReassignmentsRequest,
+        out: &mut Batches,
+    ) -> AlterPartitionReassignmentsResponse {
+        let (mut batch, mut responses) = (Batch::default(), Vec::new());
+        let allow_replication_factor_change = request.allow_replication_factor_change;
+        for topic in &request.topics {
+            let result = |asked: &ReassignablePartition| {
+                let planned =
+                    self.plan_move(&topic.name, asked, allow_replication_factor_change, &mut batch);
+                let (error_code, error_message) = planned.err().unzip();
+                let (partition_index, error_code) =
+                    (asked.partition_index, error_code.unwrap_or_default());
+                ReassignablePartitionResponse { partition_index, error_code, error_message }
+            };
+            let partitions = topic.partitions.iter().map(result).collect();
+            responses.push(ReassignableTopicResponse { name: topic.name.clone(), partitions });
+        }
+        self.append_split(now_ms, batch.records, out);
+        AlterPartitionReassignmentsResponse {
+            allow_replication_factor_change,
+            error_message: None,
+            responses,
+            ..Default::default()
+        }
+    }
+
+    fn plan_move(
+        &self,
+        name: &str,
+        asked: &ReassignablePartition,
+        factor_may_change: bool,
+        batch: &mut Batch,
+    ) -> Result<(), MetadataError> {
+        let (index, unknown, shown) =
+            (asked.partition_index, ErrorCode::UnknownTopicOrPartition, names::shown(name));
+        let topic = self.image().topic_named(name);
+        let topic =
+            topic.ok_or_else(|| (unknown, format!("Unable to find a topic named {shown}.")))?;
+        let old = topic.partitions.get(&index);
+        let old =
+            old.ok_or_else(|| (unknown, format!("Unable to find partition {shown}:{index}.")))?;
+        if batch.has(topic, index) {
+            return Err((
+                ErrorCode::InvalidRequest,
+                "The request changes this partition twice.".into(),
+            ));
+        }
+        let original = without(&old.replicas, &old.adding);
+        let mut change = PartitionChange::new(self.config_sources(), topic, index);
+        if let Some(target) = &asked.replicas {
+            check_move(self.image(), old, target, factor_may_change)?;
+            if tiering::is_enabled(self.image(), name) {
+                tiering::check_brokers(self.image(), without(target, &old.replicas).iter())
+                    .map_err(|text| (ErrorCode::InvalidReplicaAssignment, text))?;
+            }
+            // A replica that an earlier move was adding goes at once, unless it may be needed.
+            let is_needed =
+                |id: &i32| [&original, &old.isr, &old.elr].iter().any(|it| it.contains(id));
+            change.new.removing = without(&old.replicas, target);
+            change.new.removing.retain(is_needed);
+            change.set_replicas([&target[..], &change.new.removing].concat());
+            change.new.adding = without(target, &original);
+            change.new.adding.sort_unstable();
+            change.new.removing.sort_unstable();
+        } else if old.adding.is_empty() && old.removing.is_empty() {
+            let text = "No partition reassignment is in progress.";
+            return Err((ErrorCode::NoReassignmentInProgress, text.into()));
+        } else {
+            let complete = if old.isr.is_empty() { &old.elr } else { &old.isr };
+            if !complete.iter().any(|id| original.contains(id)) && !change.allows_unclean() {
+                let text = format!(
+                    "Unable to revert partition assignment for {shown}:{index} because it would \
+                     require an unclean leader election."
+                );
+                return Err((ErrorCode::InvalidReplicaAssignment, text));
+            }
+            change.set_replicas(original);
+            (change.new.adding, change.new.removing) = (Vec::new(), Vec::new());
+        }
+        let record = change.finish().filter(|_| batch.is_first(topic, index));
+        batch.records.extend(record);
+        Ok(())
+    }
+
+    /// Lists the moves in progress.
+    pub fn list_moves(
+        &self,
+        request: &ListPartitionReassignmentsRequest,
+    ) -> ListPartitionReassignmentsResponse {
+        let mut topics = Vec::new();
+        for topic in self.image().topics_by_name() {
+            let mut moving: Vec<_> = topic
+                .partitions
+                .iter()
+                .filter(|(_, it)| it.adding.len() + it.removing.len() > 0)
+                .collect();
+            if let Some(asked) = request.topics.as_ref().filter(|_| !moving.is_empty()) {
+                let asked = asked.iter().filter(|it| *it.name == *topic.name);
+                let indexes: std::collections::BTreeSet<_> =
+                    asked.flat_map(|it| &it.partition_indexes).collect();
+                moving.retain(|(index, _)| indexes.contains(index));
+            }
+            let describe = |(index, it): (&i32, &PartitionImage)| OngoingPartitionReassignment {
+                partition_index: *index,
+                replicas: it.replicas.clone(),
+                adding_replicas: it.adding.clone(),
+                removing_replicas: it.removing.clone(),
+            };
+            if !moving.is_empty() {
+                let partitions = moving.into_iter().map(describe).collect();
+                topics.push(OngoingTopicReassignment { name: topic.name.to_string(), partitions });
+            }
+        }
+        ListPartitionReassignmentsResponse { error_message: None, topics, ..Default::default() }
+    }
+}

@@ -1,0 +1,11 @@
+//! The rules of a KRaft controller, as state machines that do no I/O.
+//!
+//! - [`quorum`]: the KRaft protocol, which replicates the metadata log among the controllers.
+//! - [`decisions`]: what the active controller writes to that log.
+#![forbid(unsafe_code)]
+
+pub mod decisions;
+mod planted;
+pub mod quorum;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,108 @@
+//! The quorum's writes. They run in order, one group at a time, and never block the quorum: a node
+//! with a slow disk still answers and still keeps its leader informed that it is alive.
+
+use std::sync::Arc;
+
+use ringlog_metadata::Position;
+use ringlog_metadata::snapshot::SnapshotId;
+
+use super::ids::{Commits, Election, Standing};
+use super::log::Entry;
+
+/// One change to the files of the metadata log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DiskOp {
+    /// Replace `quorum-state`.
+    Store(Election),
+    /// Append a batch.
+    Append(Entry),
+    /// Remove the batches after the record `last`. Before that, durably replace the mark of what
+    /// was flushed with `flushed`, so that a restart does not take the truncation for damage.
+    Truncate {
+        /// The last record that stays.
+        last: Position,
+        /// The new mark.
+        flushed: Position,
+    },
+    /// Write this snapshot, and then remove all batches.
+    Install(SnapshotId, Arc<[u8]>),
+}
+
+/// Writes that end with one flush.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DiskWork {
+    /// The writes, in order.
+    pub ops: Vec<DiskOp>,
+    /// The mark to note after the flush, for [`super::Stored::flushed`].
+    pub flushed: Position,
+    /// What to note with that mark, for [`super::Stored::commits`].
+    pub commits: Commits,
+}
+
+pub(super) struct DiskQueue {
+    queued: Vec<DiskOp>,
+    /// While writes run: the last record that they flush, and whether they store an election.
+    running: Option<(Position, bool)>,
+    has_queued_election: bool,
+    /// What the last writes have noted, or are about to note.
+    commits: Commits,
+    /// The last record of the log that is flushed.
+    pub durable: Position,
+}
+
+impl DiskQueue {
+    pub fn new(durable: Position, commits: Commits) -> DiskQueue {
+        DiskQueue {
+            queued: Vec::new(),
+            running: None,
+            has_queued_election: false,
+            commits,
+            durable,
+        }
+    }
+
+    pub fn push(&mut self, op: DiskOp) {
+        let kept = match op {
+            DiskOp::Truncate { last, .. } => Some(last),
+            DiskOp::Install(..) => Some(Position::START),
+            DiskOp::Store(_) | DiskOp::Append(_) => None,
+        };
+        if let Some(kept) = kept {
+            self.durable = self.durable.min(kept);
+            self.running.iter_mut().for_each(|(last, _)| *last = kept.min(*last));
+        }
+        self.has_queued_election |= matches!(op, DiskOp::Store(_));
+        self.queued.push(op);
+    }
+
+    pub fn is_storing_election(&self) -> bool {
+        self.has_queued_election || self.running.is_some_and(|(_, has_election)| has_election)
+    }
+
+    /// The standing on the disk, unless writes are running.
+    pub fn stored_standing(&self) -> Option<Standing> {
+        self.running.is_none().then_some(self.commits.standing)
+    }
+
+    pub fn take(
+        &mut self,
+        last: Position,
+        lost_until: Option<Position>,
+        commits: Commits,
+    ) -> Option<DiskWork> {
+        if self.running.is_some() || self.queued.is_empty() && commits == self.commits {
+            return None;
+        }
+        self.commits = commits;
+        self.running = Some((last, std::mem::take(&mut self.has_queued_election)));
+        let ops = std::mem::take(&mut self.queued);
+        Some(DiskWork { ops, flushed: lost_until.unwrap_or(last), commits })
+    }
+
+    /// Returns whether the writes that have ended stored an election.
+    pub fn done(&mut self) -> bool {
+        let (last, has_election) = self.running.take().expect("writes were running");
+        self.durable = last;
+        has_election
+    }
+}

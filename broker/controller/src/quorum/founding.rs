@@ -1,0 +1,114 @@
+//! Decides which cluster a controller with an empty data directory belongs to. This replaces
+//! Kafka's format step.
+//!
+//! The controller asks all other configured controllers. If one of them belongs to a cluster, it
+//! joins that cluster. If all voters are empty and agree on their configuration, the voter with the
+//! lowest id founds a new cluster, and the others then join it.
+//!
+//! Invariant: a majority is not enough to found a cluster. Otherwise two voters with wiped disks
+//! would found a new one while the third is down.
+
+use std::collections::BTreeMap;
+
+use ringlog_metadata::bootstrap;
+use ringlog_metadata::image::Voter;
+use ringlog_wire::api::found_quorum::FoundQuorumResponse;
+
+use super::HostPort;
+
+/// What another controller has said.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Peer {
+    /// Its data directory is empty too.
+    Empty(FoundQuorumResponse),
+    /// It belongs to a cluster. An Apache controller below `metadata.version` 3.7 does not say to
+    /// which.
+    Member(Option<String>),
+}
+
+/// The decision.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Verdict {
+    /// Ask again. The text says what the node is waiting for.
+    Wait(String),
+    /// Join the cluster with this id.
+    Join(String),
+    /// Found a cluster with these voters, and with the configured cluster id if there is one.
+    Found(Vec<Voter>, Option<String>),
+    /// The node must not start. The text says why.
+    Refuse(String),
+}
+
+/// Decides from the latest answers of the `peers` that can be reached. `own` is this node's answer,
+/// and `voters` are the configured voters, which may be none.
+pub fn decide(
+    own: &FoundQuorumResponse,
+    listener: &str,
+    voters: &BTreeMap<i32, HostPort>,
+    peers: &BTreeMap<HostPort, Peer>,
+) -> Verdict {
+    for ((host, port), peer) in peers {
+        match (peer, &own.cluster_id) {
+            (Peer::Empty(_), _) => {}
+            (Peer::Member(Some(theirs)), Some(ours)) if theirs != ours => {
+                return Verdict::Refuse(format!(
+                    "the controller at {host}:{port} belongs to cluster {theirs}, but --cluster-id \
+                     is {ours}"
+                ));
+            }
+            (Peer::Member(Some(id)), _) | (Peer::Member(None), Some(id)) => {
+                return Verdict::Join(id.clone());
+            }
+            (Peer::Member(None), None) => {
+                let why =
+                    format!("{host}:{port} does not tell its cluster's id. Give --cluster-id");
+                return Verdict::Wait(why);
+            }
+        }
+    }
+    let (mut founders, mut cluster_id) = (Vec::new(), own.cluster_id.clone());
+    for (&id, address @ (host, port)) in voters {
+        let answer = match peers.get(address) {
+            _ if id == own.node_id => own,
+            Some(Peer::Empty(answer)) => answer,
+            _ => {
+                return Verdict::Wait(format!(
+                    "voter {id} at {host}:{port} cannot be reached. A new cluster needs all of its \
+                     voters to run once at the same time"
+                ));
+            }
+        };
+        cluster_id = cluster_id.or(answer.cluster_id.clone());
+        if let Some(difference) = difference(own, id, &cluster_id, answer) {
+            return Verdict::Wait(format!("the node at {host}:{port} has {difference}"));
+        }
+        founders.push(bootstrap::voter(id, answer.directory_id, listener, address.clone()));
+    }
+    match voters.keys().next() {
+        Some(lowest) if *lowest == own.node_id => Verdict::Found(founders, cluster_id),
+        Some(lowest) => Verdict::Wait(format!("voter {lowest} has not founded the cluster yet")),
+        None => Verdict::Wait(
+            "no controller that belongs to a cluster can be reached. To found a new cluster, give \
+             --voters or controller.quorum.voters"
+                .into(),
+        ),
+    }
+}
+
+/// How the configuration of the voter `id` contradicts this node's.
+fn difference(
+    own: &FoundQuorumResponse,
+    id: i32,
+    cluster_id: &Option<String>,
+    other: &FoundQuorumResponse,
+) -> Option<String> {
+    if other.node_id != id {
+        Some(format!("node id {}, but the list of voters gives it id {id}", other.node_id))
+    } else if other.voters != own.voters {
+        let (theirs, ours) = (&other.voters, &own.voters);
+        Some(format!("the voters {theirs}, but this node has {ours}. Give all nodes the same list"))
+    } else {
+        let theirs = other.cluster_id.as_ref().filter(|id| Some(*id) != cluster_id.as_ref())?;
+        Some(format!("--cluster-id {theirs}, but another voter has a different one"))
+    }
+}

@@ -1,0 +1,314 @@
+//! JoinGroup (rule 68 of `wire/PROTOCOL.md`).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ringlog_wire::api::join_group::{
+    JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse, JoinGroupResponseMember,
+};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use super::member::protocols_bytes;
+use super::{ClassicGroup, Member, State, Turn, subscription};
+use crate::Ticket;
+use crate::group::any::Client;
+use crate::group::config::{GroupConfig, MEMBER_ID_BYTES_MAX};
+use crate::group::timers::Timer;
+
+/// From this JoinGroup version on, a new dynamic member first gets its id with MEMBER_ID_REQUIRED,
+/// and must join again with that id.
+const VERSION_MEMBER_ID_REQUIRED: i16 = 4;
+
+/// A JoinGroup request being processed.
+pub(crate) struct Joining {
+    pub to: Ticket,
+    pub client: Client,
+    pub version: i16,
+    pub request: JoinGroupRequest,
+}
+
+impl Joining {
+    /// Normalizes the request as Kafka does. Version 0 uses the session timeout as the rebalance
+    /// timeout, and duplicate protocols are dropped.
+    pub fn new(to: Ticket, client: Client, version: i16, mut request: JoinGroupRequest) -> Joining {
+        if version == 0 {
+            request.rebalance_timeout_ms = request.session_timeout_ms;
+        }
+        let mut seen = BTreeSet::new();
+        request.protocols.retain(|protocol| seen.insert(protocol.name.clone()));
+        Joining { to, client, version, request }
+    }
+
+    /// The number of topics that the preferred protocol subscribes to, if it is a consumer's.
+    pub fn topic_count(&self) -> usize {
+        let first = self.request.protocols.first();
+        first.and_then(|it| subscription::topics(&it.metadata)).map_or(0, |topics| topics.len())
+    }
+
+    /// The approximate memory that the new member will use, in bytes.
+    pub fn bytes(&self) -> usize {
+        protocols_bytes(&self.request.protocols)
+            + self.client.id.len()
+            + self.request.group_instance_id.as_ref().map_or(0, String::len)
+    }
+}
+
+/// Builds a member id from `prefix` and a UUID, as Kafka does. A long prefix is truncated to keep
+/// the id valid.
+fn member_id(prefix: &str, id: Uuid) -> Arc<str> {
+    const PREFIX_BYTES_MAX: usize = MEMBER_ID_BYTES_MAX / 2;
+    let mut text = format!("{}-", &prefix[..prefix.floor_char_boundary(PREFIX_BYTES_MAX)]);
+    for (place, byte) in id.0.iter().enumerate() {
+        if matches!(place, 4 | 6 | 8 | 10) {
+            text.push('-');
+        }
+        text.push_str(&format!("{byte:02x}"));
+    }
+    text.into()
+}
+
+/// Increments or decrements the number of supporters of each protocol.
+fn count(
+    supported: &mut BTreeMap<String, usize>,
+    protocols: &[JoinGroupRequestProtocol],
+    more: bool,
+) {
+    for JoinGroupRequestProtocol { name, .. } in protocols {
+        match (supported.get_mut(name), more) {
+            (Some(count), true) => *count += 1,
+            (None, true) => {
+                supported.insert(name.clone(), 1);
+            }
+            (Some(count), false) if *count > 1 => *count -= 1,
+            (_, false) => {
+                supported.remove(name);
+            }
+        }
+    }
+}
+
+impl ClassicGroup {
+    /// Handles a JoinGroup from a new or returning member.
+    pub fn join(&mut self, turn: &mut Turn, join: Joining, ids: &mut dyn FnMut() -> Uuid) {
+        let id = join.request.member_id.clone();
+        if !self.has_room_for(&id, turn.config) {
+            self.remove(turn, &id, ErrorCode::GroupMaxSizeReached);
+            return turn.join_error(join.to, "", ErrorCode::GroupMaxSizeReached);
+        }
+        if !self.supports(&join.request.protocol_type, &join.request.protocols) {
+            return turn.join_error(join.to, &id, ErrorCode::InconsistentGroupProtocol);
+        }
+        if !id.is_empty() {
+            return self.join_known(turn, join);
+        }
+        match join.request.group_instance_id.clone() {
+            Some(instance_id) => {
+                let new_id = member_id(&instance_id, ids());
+                match self.instances.get(&instance_id).cloned() {
+                    Some(old_id) => self.replace_static(turn, join, old_id, new_id),
+                    None => self.add_and_rebalance(turn, join, new_id),
+                }
+            }
+            None => {
+                let new_id = member_id(&join.client.id, ids());
+                if join.version < VERSION_MEMBER_ID_REQUIRED {
+                    return self.add_and_rebalance(turn, join, new_id);
+                }
+                let due_ms = turn.now_ms + i64::from(join.request.session_timeout_ms.max(1));
+                turn.timers.set(Timer::Member(self.id.clone(), new_id.clone()), due_ms);
+                turn.join_error(join.to, &new_id, ErrorCode::MemberIdRequired);
+                self.pending_joins.insert(new_id);
+            }
+        }
+    }
+
+    /// Whether the group has room for this member. During a rebalance only members that have
+    /// rejoined count, so an oversized group rejects the last ones.
+    fn has_room_for(&self, id: &str, config: &GroupConfig) -> bool {
+        let member = self.members.get(id);
+        match self.state {
+            State::Empty => true,
+            State::PreparingRebalance => {
+                member.is_some_and(|member| member.join.is_some())
+                    || self.joining < config.members_max
+            }
+            State::CompletingRebalance | State::Stable => {
+                member.is_some() || self.members.len() < config.members_max
+            }
+        }
+    }
+
+    /// Whether one of these protocols is supported by all members.
+    fn supports(&self, protocol_type: &str, protocols: &[JoinGroupRequestProtocol]) -> bool {
+        if self.state == State::Empty {
+            return !protocol_type.is_empty() && !protocols.is_empty();
+        }
+        let common =
+            |name: &str| self.supported.get(name).copied().unwrap_or(0) == self.members.len();
+        self.protocol_type.as_deref() == Some(protocol_type)
+            && protocols.iter().any(|protocol| common(&protocol.name))
+    }
+
+    /// Handles a JoinGroup that carries a member id.
+    fn join_known(&mut self, turn: &mut Turn, join: Joining) {
+        let request = &join.request;
+        if let Some(id) = self.pending_joins.get(&*request.member_id).cloned() {
+            if request.group_instance_id.is_some() {
+                // Only dynamic members are given an id before they join.
+                let error = ErrorCode::UnknownServerError;
+                return turn.join_error(join.to, &request.member_id, error);
+            }
+            return self.add_and_rebalance(turn, join, id);
+        }
+        let instance_id = request.group_instance_id.as_deref();
+        if let Err(error_code) = self.check_member(&request.member_id, instance_id) {
+            let member_id = request.member_id.clone();
+            let error = JoinGroupResponse {
+                member_id,
+                error_code,
+                protocol_name: None,
+                ..Default::default()
+            };
+            return turn.join_reply(join.to, error);
+        }
+        let same = self.members[&*request.member_id].protocols == request.protocols;
+        match self.state {
+            State::PreparingRebalance => self.update_and_rebalance(turn, join),
+            State::CompletingRebalance if same => {
+                // The member is retrying because its response was lost.
+                let response = self.generation_for(&request.member_id);
+                turn.join_reply(join.to, response);
+            }
+            State::Stable if same && !self.is_leader(&request.member_id) => {
+                let response = self.generation_for(&request.member_id);
+                turn.join_reply(join.to, response);
+            }
+            // A leader rejoins to request a rebalance, because the input of its assignment changed.
+            State::CompletingRebalance | State::Stable => self.update_and_rebalance(turn, join),
+            State::Empty => {
+                turn.join_error(join.to, &request.member_id, ErrorCode::UnknownMemberId);
+            }
+        }
+    }
+
+    /// The JoinGroup response for the current generation; the leader's lists all members.
+    pub(super) fn generation_for(&self, id: &str) -> JoinGroupResponse {
+        JoinGroupResponse {
+            member_id: id.to_owned(),
+            generation_id: self.generation,
+            protocol_type: self.protocol_type.clone(),
+            protocol_name: self.protocol_name.clone(),
+            leader: self.leader.as_deref().unwrap_or_default().to_owned(),
+            members: if self.is_leader(id) { self.told_to_leader() } else { Vec::new() },
+            ..Default::default()
+        }
+    }
+
+    pub(super) fn told_to_leader(&self) -> Vec<JoinGroupResponseMember> {
+        let protocol = self.protocol_name.as_deref().unwrap_or_default();
+        let tell = |member: &Member| JoinGroupResponseMember {
+            member_id: member.id.to_string(),
+            group_instance_id: member.instance_id.clone(),
+            metadata: member.metadata(protocol).to_vec(),
+        };
+        self.members().map(tell).collect()
+    }
+
+    /// Adds a member and starts a rebalance.
+    fn add_and_rebalance(&mut self, turn: &mut Turn, join: Joining, id: Arc<str>) {
+        let Joining { to, client, request, .. } = join;
+        if self.state == State::PreparingRebalance && self.from_empty {
+            self.newcomers = true;
+        }
+        let member = Member {
+            id: id.clone(),
+            instance_id: request.group_instance_id,
+            client_id: client.id,
+            client_host: client.host,
+            rebalance_timeout_ms: request.rebalance_timeout_ms,
+            session_timeout_ms: request.session_timeout_ms,
+            protocols: request.protocols,
+            assignment: Vec::new(),
+            is_new: true,
+            join: Some(to),
+            sync: None,
+        };
+        self.add(member, &request.protocol_type);
+        // A new member cannot send heartbeats yet, so only this timeout detects its failure. A
+        // member that is alive will retry.
+        let due_ms = turn.now_ms + GroupConfig::NEW_MEMBER_TIMEOUT_MS;
+        turn.timers.set(Timer::Member(self.id.clone(), id), due_ms);
+        self.rebalance_or_complete(turn);
+    }
+
+    fn update_and_rebalance(&mut self, turn: &mut Turn, join: Joining) {
+        let Joining { to, request, .. } = join;
+        let id = request.member_id.clone();
+        self.update(turn, &id, request, Some(to));
+        self.rebalance_or_complete(turn);
+    }
+
+    /// Adds a member to the group and its indexes, without starting a rebalance.
+    pub(super) fn add(&mut self, member: Member, protocol_type: &str) {
+        if self.members.is_empty() {
+            self.protocol_type = Some(protocol_type.to_owned());
+        }
+        if self.leader.is_none() {
+            self.leader = Some(member.id.clone());
+        }
+        if let Some(instance_id) = &member.instance_id {
+            self.instances.insert(instance_id.clone(), member.id.clone());
+        }
+        self.joining += usize::from(member.join.is_some());
+        count(&mut self.supported, &member.protocols, true);
+        self.pending_joins.remove(&member.id);
+        let before = self.members.insert(member.id.clone(), member);
+        assert!(before.is_none(), "a member comes in once");
+    }
+
+    /// Updates a rejoining member. Its earlier JoinGroup, if still pending, gets a retriable error;
+    /// Kafka drops it, but here every request is answered.
+    pub(super) fn update(
+        &mut self,
+        turn: &mut Turn,
+        id: &str,
+        request: JoinGroupRequest,
+        to: Option<Ticket>,
+    ) {
+        let Some(member) = self.members.get_mut(id) else { unreachable!("only members update") };
+        let old_ticket = std::mem::replace(&mut member.join, to);
+        let old_protocols = std::mem::replace(&mut member.protocols, request.protocols);
+        member.rebalance_timeout_ms = request.rebalance_timeout_ms;
+        member.session_timeout_ms = request.session_timeout_ms;
+        count(&mut self.supported, &old_protocols, false);
+        count(&mut self.supported, &member.protocols, true);
+        self.joining = self.joining + usize::from(to.is_some()) - usize::from(old_ticket.is_some());
+        if let Some(ticket) = old_ticket {
+            turn.join_error(ticket, id, ErrorCode::RebalanceInProgress);
+        }
+    }
+
+    /// Removes a member or a pending member id, and fails its pending requests with `error`.
+    pub(super) fn remove(&mut self, turn: &mut Turn, id: &str, error: ErrorCode) {
+        if let Some(pending) = self.pending_joins.take(id) {
+            turn.timers.cancel(Timer::Member(self.id.clone(), pending));
+        }
+        self.pending_syncs.remove(id);
+        let Some(member) = self.members.remove(id) else { return };
+        turn.timers.cancel(Timer::Member(self.id.clone(), member.id));
+        count(&mut self.supported, &member.protocols, false);
+        if let Some(instance_id) = &member.instance_id {
+            self.instances.remove(instance_id);
+        }
+        if self.is_leader(id) {
+            self.leader = self.members.keys().next().cloned();
+        }
+        if let Some(ticket) = member.join {
+            self.joining -= 1;
+            turn.join_error(ticket, "", error);
+        }
+        if let Some(ticket) = member.sync {
+            turn.sync_error(ticket, error);
+        }
+    }
+}

@@ -1,0 +1,302 @@
+//! A classic group: members join, the leader computes the assignment, members receive it through
+//! SyncGroup and then send heartbeats.
+//!
+//! ```text
+//!            a member joins             all joined, or their time is up
+//!    Empty ─────────────────► PreparingRebalance ─────────────────► CompletingRebalance
+//!      ▲                        │    ▲        ▲                             │
+//!      └────────────────────────┘    │        └──── a member comes, goes ───┤
+//!            nobody is left          │              or wants something else │ the leader's
+//!                                    └──────────────── Stable ◄─────────────┘ SyncGroup
+//! ```
+//!
+//! Invariants:
+//! - `joining` is the number of members with a pending JoinGroup. `instances` maps the instance id
+//!   of each static member to its member id.
+//! - The members have at least one protocol in common; `supported` counts them by protocol.
+//! - The leader is a member. A group without members has no leader.
+//! - A group is written to the log when it becomes Stable or Empty, and when a static member of a
+//!   Stable group is replaced. A Stable or Empty group therefore survives a restart unchanged.
+//!
+//! Kafka's state Dead is absent on purpose: a deleted group is removed immediately.
+
+mod join;
+mod kind;
+mod leave;
+mod member;
+mod rebalance;
+mod replay;
+mod statics;
+mod subscription;
+mod sync;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+pub(crate) use join::Joining;
+pub(crate) use member::{Member, protocols_bytes};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::join_group::JoinGroupResponse;
+use ringlog_wire::api::sync_group::SyncGroupResponse;
+use subscription::CONSUMER;
+
+use super::config::GroupConfig;
+use super::event::{Output, Response};
+use super::timers::{Timer, Timers};
+use crate::Ticket;
+
+/// The memory overhead of a group in bytes, excluding its members.
+const GROUP_OVERHEAD: usize = 768;
+/// The memory overhead in bytes of a name in one of the group's sets, excluding the name itself.
+const NAME_OVERHEAD: usize = 128;
+
+/// The state of a classic group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum State {
+    /// The group has no members.
+    Empty,
+    /// The group waits for its members to join.
+    PreparingRebalance,
+    /// The group waits for the leader's assignment.
+    CompletingRebalance,
+    /// The assignment is complete.
+    Stable,
+}
+
+impl State {
+    /// Kafka's name for the state.
+    pub fn name(self) -> &'static str {
+        match self {
+            State::Empty => "Empty",
+            State::PreparingRebalance => "PreparingRebalance",
+            State::CompletingRebalance => "CompletingRebalance",
+            State::Stable => "Stable",
+        }
+    }
+}
+
+/// The context of one step of a classic group.
+pub(crate) struct Turn<'a> {
+    /// The current time in milliseconds.
+    pub now_ms: i64,
+    /// The broker's group settings.
+    pub config: &'a GroupConfig,
+    /// All groups' timers.
+    pub timers: &'a mut Timers,
+    /// Collects the records and replies that the step produces.
+    pub out: &'a mut Output,
+}
+
+impl Turn<'_> {
+    fn join_reply(&mut self, to: Ticket, response: JoinGroupResponse) {
+        self.out.reply(to, Response::Join(response));
+    }
+
+    fn sync_reply(&mut self, to: Ticket, response: SyncGroupResponse) {
+        self.out.reply(to, Response::Sync(response));
+    }
+
+    fn join_error(&mut self, to: Ticket, member_id: &str, error_code: ErrorCode) {
+        let member_id = member_id.to_owned();
+        self.join_reply(to, JoinGroupResponse { member_id, error_code, ..Default::default() });
+    }
+
+    fn sync_error(&mut self, to: Ticket, error_code: ErrorCode) {
+        self.sync_reply(to, SyncGroupResponse { error_code, ..Default::default() });
+    }
+}
+
+/// The initial rebalance delay of an empty group, extended while new members arrive.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct InitialWait {
+    delay_ms: i64,
+    remaining_ms: i64,
+}
+
+/// The state machine of one group that uses the classic protocol.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct ClassicGroup {
+    pub(crate) id: Arc<str>,
+    state: State,
+    /// The time of the last state change, if known.
+    state_since_ms: Option<i64>,
+    protocol_type: Option<String>,
+    protocol_name: Option<String>,
+    generation: i32,
+    leader: Option<Arc<str>>,
+    members: BTreeMap<Arc<str>, Member>,
+    instances: BTreeMap<String, Arc<str>>,
+    /// Member ids that were issued but not yet used to join.
+    pending_joins: BTreeSet<Arc<str>>,
+    /// Members of this generation that have not sent SyncGroup yet.
+    pending_syncs: BTreeSet<Arc<str>>,
+    joining: usize,
+    supported: BTreeMap<String, usize>,
+    /// The topics that the members subscribe to, or `None` if their metadata does not tell.
+    subscribed: Option<BTreeSet<String>>,
+    /// Whether the group was empty when the current rebalance began.
+    from_empty: bool,
+    newcomers: bool,
+    initial_wait: Option<InitialWait>,
+}
+
+impl ClassicGroup {
+    /// Creates an empty group. `since_ms` is `None` for a group that only stores offsets.
+    pub fn new(id: Arc<str>, since_ms: Option<i64>) -> ClassicGroup {
+        ClassicGroup {
+            id,
+            state: State::Empty,
+            state_since_ms: since_ms,
+            protocol_type: None,
+            protocol_name: None,
+            generation: 0,
+            leader: None,
+            members: BTreeMap::new(),
+            instances: BTreeMap::new(),
+            pending_joins: BTreeSet::new(),
+            pending_syncs: BTreeSet::new(),
+            joining: 0,
+            supported: BTreeMap::new(),
+            subscribed: None,
+            from_empty: false,
+            newcomers: false,
+            initial_wait: None,
+        }
+    }
+
+    pub fn state(&self) -> State {
+        self.state
+    }
+
+    pub fn generation(&self) -> i32 {
+        self.generation
+    }
+
+    pub fn state_since_ms(&self) -> Option<i64> {
+        self.state_since_ms
+    }
+
+    pub fn protocol_type(&self) -> Option<&str> {
+        self.protocol_type.as_deref()
+    }
+
+    pub fn protocol_name(&self) -> Option<&str> {
+        self.protocol_name.as_deref()
+    }
+
+    pub fn members(&self) -> impl Iterator<Item = &Member> {
+        self.members.values()
+    }
+
+    pub fn member(&self, id: &str) -> Option<&Member> {
+        self.members.get(id)
+    }
+
+    pub fn is_pending(&self, id: &str) -> bool {
+        self.pending_joins.contains(id)
+    }
+
+    pub fn is_consumers(&self) -> bool {
+        self.protocol_type.as_deref() == Some(CONSUMER)
+    }
+
+    fn is_leader(&self, id: &str) -> bool {
+        self.leader.as_deref() == Some(id)
+    }
+
+    fn all_joined(&self) -> bool {
+        self.members.len() == self.joining && self.pending_joins.is_empty()
+    }
+
+    /// Whether a member subscribes to `topic`. If the subscriptions are unknown, the answer is true
+    /// for the protocol type "consumer" and false for other types.
+    pub fn reads(&self, topic: &str) -> bool {
+        match &self.subscribed {
+            Some(topics) => topics.contains(topic),
+            None => self.is_consumers(),
+        }
+    }
+
+    /// True when the topics that the members read are known.
+    pub fn knows_topics(&self) -> bool {
+        self.subscribed.is_some()
+    }
+
+    /// The group's rebalance timeout, which is the longest timeout of any member.
+    fn rebalance_timeout_ms(&self) -> i64 {
+        let longest = self.members().map(|member| member.rebalance_timeout_ms).max();
+        i64::from(longest.unwrap_or(0).max(0))
+    }
+
+    /// Checks that the member exists and has not been fenced by its instance id.
+    pub fn check_member(&self, id: &str, instance_id: Option<&str>) -> Result<(), ErrorCode> {
+        if let Some(instance_id) = instance_id {
+            match self.instances.get(instance_id) {
+                None => return Err(ErrorCode::UnknownMemberId),
+                Some(owner) if &**owner != id => return Err(ErrorCode::FencedInstanceId),
+                Some(_) => {}
+            }
+        }
+        if self.members.contains_key(id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
+    }
+
+    /// Whether offsets may be committed (rule 70 of `wire/PROTOCOL.md`).
+    pub fn check_commit(
+        &self,
+        id: &str,
+        instance_id: Option<&str>,
+        generation: i32,
+        transactional: bool,
+    ) -> Result<(), ErrorCode> {
+        if generation < 0 && self.state == State::Empty {
+            return Ok(());
+        }
+        if generation >= 0 || !id.is_empty() || instance_id.is_some() {
+            self.check_member(id, instance_id)?;
+            if generation != self.generation {
+                return Err(ErrorCode::IllegalGeneration);
+            }
+        } else if !transactional && self.state != State::Empty {
+            return Err(ErrorCode::UnknownMemberId);
+        }
+        if !transactional && self.state == State::CompletingRebalance {
+            return Err(ErrorCode::RebalanceInProgress);
+        }
+        Ok(())
+    }
+
+    /// Counts a commit as a heartbeat, except while members wait for their assignment.
+    pub fn committed(&self, turn: &mut Turn, id: &str) {
+        if matches!(self.state, State::Stable | State::PreparingRebalance) {
+            self.restart_session(turn, id);
+        }
+    }
+
+    /// Restarts a member's session timer.
+    fn restart_session(&self, turn: &mut Turn, id: &str) {
+        let Some(member) = self.members.get(id) else { return };
+        let due_ms = turn.now_ms.saturating_add(i64::from(member.session_timeout_ms.max(1)));
+        turn.timers.set(Timer::Member(self.id.clone(), member.id.clone()), due_ms);
+    }
+
+    /// The approximate memory use of the group, in bytes.
+    pub fn bytes(&self) -> usize {
+        let pending = self.pending_joins.iter().map(|id| NAME_OVERHEAD + 2 * id.len());
+        let subscribed = self.subscribed.iter().flatten().map(|name| NAME_OVERHEAD + name.len());
+        GROUP_OVERHEAD
+            + 3 * self.id.len()
+            + self.members().map(Member::bytes).sum::<usize>()
+            + pending.sum::<usize>()
+            + subscribed.sum::<usize>()
+    }
+
+    /// Cancels the group's timers before its removal, and returns its unanswered requests.
+    pub fn end(&self, timers: &mut Timers) -> Vec<Ticket> {
+        timers.cancel(Timer::Join(self.id.clone()));
+        timers.cancel(Timer::Sync(self.id.clone()));
+        for id in self.members.keys().chain(&self.pending_joins) {
+            timers.cancel(Timer::Member(self.id.clone(), id.clone()));
+        }
+        self.members().flat_map(|member| [member.join, member.sync]).flatten().collect()
+    }
+}

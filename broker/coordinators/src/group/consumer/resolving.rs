@@ -1,0 +1,70 @@
+//! The progress of matching a group's regular expressions against topic names, which can take
+//! several turns of the shard.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ringlog_metadata::access::{KeptRights, Operation, Resource};
+
+use super::regex;
+use super::step::Context;
+
+/// The cost of compiling 1 byte of a regular expression, in matching steps.
+const COMPILE_STEPS_PER_BYTE: usize = 1_000;
+
+/// A resolution in progress: the regular expressions that are waiting, being matched, and done.
+#[derive(Clone, Debug)]
+pub(super) struct Resolving {
+    /// When the resolution was requested.
+    pub since_ms: i64,
+    /// The rights of the member who requested it, if the broker has an authorizer.
+    pub rights: Option<Arc<KeptRights>>,
+    pub todo: BTreeSet<String>,
+    pub current: Option<Current>,
+    pub done: BTreeMap<String, BTreeSet<String>>,
+    /// The version of the topic metadata and the time at which matching began.
+    pub begun: Option<(i64, i64)>,
+}
+
+/// The regular expression that is being matched.
+#[derive(Clone, Debug)]
+pub(super) struct Current {
+    pub pattern: String,
+    /// `None` if the pattern does not compile. Such a pattern matches no topic.
+    regex: Option<regex::Expression>,
+    pub topics: BTreeSet<String>,
+    /// The number of topic names that have been tested so far.
+    position: usize,
+}
+
+impl Current {
+    pub fn new(pattern: String, steps: &mut usize) -> Current {
+        *steps = steps.saturating_sub(pattern.len() * COMPILE_STEPS_PER_BYTE);
+        // Ringlog validates a pattern on subscription, but one from Kafka's log may not compile.
+        let regex = regex::compile(&pattern).ok();
+        Current { pattern, regex, topics: BTreeSet::new(), position: 0 }
+    }
+
+    /// Tests topic names until `steps` is used up. Returns true if all names have been tested.
+    pub fn advance(
+        &mut self,
+        at: &Context<'_>,
+        rights: Option<&KeptRights>,
+        steps: &mut usize,
+    ) -> bool {
+        let Some(regex) = &self.regex else { return true };
+        for name in at.topics.names().skip(self.position) {
+            if *steps == 0 {
+                return false;
+            }
+            self.position += 1;
+            *steps = steps.saturating_sub(regex.steps(name));
+            let may_see = |it: &KeptRights| it.allows(Operation::Describe, Resource::topic(name));
+            // The rights come first, or the time of the match would tell about a hidden name.
+            if rights.is_none_or(may_see) && regex.is_match(name) {
+                self.topics.insert(name.to_string());
+            }
+        }
+        true
+    }
+}

@@ -1,0 +1,53 @@
+//! The input and the result of one step of a consumer group.
+
+use ringlog_wire::ErrorCode;
+use ringlog_wire::records::group::GroupRecord;
+
+use super::config::ConsumerGroupConfig;
+use super::snapshot::Downgrade;
+use crate::TopicsView;
+
+/// The time, metadata and settings that a step works with.
+#[derive(Clone, Copy)]
+pub struct Context<'a> {
+    /// The time, in milliseconds since 1970.
+    pub now_ms: i64,
+    /// The current topic metadata.
+    pub topics: &'a dyn TopicsView,
+    /// The settings of this group.
+    pub config: &'a ConsumerGroupConfig,
+}
+
+/// Why a request is refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupError {
+    /// The error code of the response.
+    pub code: ErrorCode,
+    /// The error message, for responses that can carry one.
+    pub message: String,
+}
+
+impl GroupError {
+    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> GroupError {
+        GroupError { code, message: message.into() }
+    }
+}
+
+/// The result of a step. Unless `downgrade` is set, the group has already applied the records.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Answer<R> {
+    /// Records to append, as one batch.
+    pub records: Vec<GroupRecord>,
+    /// The response to send once the records are durable.
+    pub response: R,
+    /// The classic group that replaces this group, if any. `records` then delete the consumer
+    /// group.
+    pub downgrade: Option<Downgrade>,
+}
+
+impl<R> Answer<R> {
+    /// An answer with no records.
+    pub(crate) fn only(response: R) -> Answer<R> {
+        Answer { records: Vec::new(), response, downgrade: None }
+    }
+}

@@ -1,0 +1,309 @@
+//! The group coordinator's events, commands and responses.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ringlog_wire::Uuid;
+use ringlog_wire::api::consumer_group_heartbeat::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+};
+use ringlog_wire::api::delete_groups::DeletableGroupResult;
+use ringlog_wire::api::describe_groups::{DescribedGroup, DescribedGroupMember};
+use ringlog_wire::api::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use ringlog_wire::api::join_group::{JoinGroupRequest, JoinGroupResponse};
+use ringlog_wire::api::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
+use ringlog_wire::api::list_groups::{ListGroupsRequest, ListGroupsResponse};
+use ringlog_wire::api::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use ringlog_wire::api::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
+use ringlog_wire::api::offset_fetch::{
+    OffsetFetchRequestGroup, OffsetFetchResponseGroup, OffsetFetchResponseTopics,
+};
+use ringlog_wire::api::streams_group_heartbeat::StreamsGroupHeartbeatResponse;
+use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use ringlog_wire::api::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use ringlog_wire::api::{consumer_group_describe, streams_group_describe};
+
+use super::any::Client;
+use super::records::GroupRecord;
+use super::rules::assignment_bytes;
+use super::{share, streams};
+use crate::Ticket;
+
+/// The filters of ListGroups. A listed group must pass both filters. Case is ignored.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Filters {
+    /// Group states in lower case; empty for all.
+    pub(super) states: BTreeSet<String>,
+    /// Group types in lower case; empty for all.
+    pub(super) kinds: BTreeSet<String>,
+}
+
+impl Filters {
+    /// The filters of a ListGroups request.
+    pub fn of(request: &ListGroupsRequest) -> Filters {
+        let lower = |names: &[String]| -> BTreeSet<String> {
+            names.iter().map(|name| name.to_lowercase().trim().to_owned()).collect()
+        };
+        // Kafka's coordinator spells one state of streams groups differently from its clients.
+        let states = lower(&request.states_filter).into_iter();
+        let states = states.map(|it| if it == "not_ready" { "notready".to_owned() } else { it });
+        Filters { states: states.collect(), kinds: lower(&request.types_filter) }
+    }
+}
+
+/// A deleted topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeletedTopic {
+    /// The topic's name.
+    pub name: String,
+    /// The topic's id. Offsets that were committed for another topic of the same name are kept.
+    pub id: Uuid,
+}
+
+/// An input to the group coordinator of one partition.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Event {
+    /// JoinGroup.
+    Join {
+        /// The request to answer.
+        to: Ticket,
+        /// The request's sender.
+        client: Client,
+        /// The request's version.
+        version: i16,
+        /// The request.
+        request: JoinGroupRequest,
+    },
+    /// SyncGroup.
+    Sync {
+        /// The request to answer.
+        to: Ticket,
+        /// The request.
+        request: SyncGroupRequest,
+    },
+    /// Heartbeat.
+    Heartbeat {
+        /// The request to answer.
+        to: Ticket,
+        /// The request.
+        request: HeartbeatRequest,
+    },
+    /// LeaveGroup.
+    Leave {
+        /// The request to answer.
+        to: Ticket,
+        /// The request's version: up to 2 the request names one member.
+        version: i16,
+        /// The request.
+        request: LeaveGroupRequest,
+    },
+    /// ConsumerGroupHeartbeat.
+    ConsumerHeartbeat {
+        /// The request to answer.
+        to: Ticket,
+        /// The request's sender.
+        client: Client,
+        /// The request's version. From version 1 on, members generate their own ids.
+        version: i16,
+        /// The request.
+        request: ConsumerGroupHeartbeatRequest,
+    },
+    /// One group of a ConsumerGroupDescribe.
+    ConsumerDescribe {
+        /// The request to answer.
+        to: Ticket,
+        /// The group id.
+        group_id: String,
+    },
+    /// An event for a streams group.
+    Streams(streams::Event),
+    /// OffsetCommit.
+    Commit {
+        /// The request to answer.
+        to: Ticket,
+        /// The request's version.
+        version: i16,
+        /// The request.
+        request: OffsetCommitRequest,
+    },
+    /// TxnOffsetCommit. The runtime must already have checked the producer's epoch and transaction,
+    /// because the coordinator cannot undo a commit that the log refuses.
+    TxnCommit {
+        /// The request to answer.
+        to: Ticket,
+        /// The request's version.
+        version: i16,
+        /// The request.
+        request: TxnOffsetCommitRequest,
+    },
+    /// One group of an OffsetFetch.
+    Fetch {
+        /// The request to answer.
+        to: Ticket,
+        /// The request's version.
+        version: i16,
+        /// Whether to answer UNSTABLE_OFFSET_COMMIT for offsets in open transactions.
+        require_stable: bool,
+        /// The group and the requested topics. Null means all topics.
+        group: OffsetFetchRequestGroup,
+    },
+    /// ListGroups.
+    List {
+        /// The request to answer.
+        to: Ticket,
+        /// The request's filters, which all coordinators share.
+        filters: Arc<Filters>,
+    },
+    /// One group of a DescribeGroups.
+    Describe {
+        /// The request to answer.
+        to: Ticket,
+        /// The request's version: from 6 an unknown group is an error.
+        version: i16,
+        /// The group id.
+        group_id: String,
+    },
+    /// One group of a DeleteGroups.
+    Delete {
+        /// The request to answer.
+        to: Ticket,
+        /// The group id.
+        group_id: String,
+    },
+    /// OffsetDelete.
+    DeleteOffsets {
+        /// The request to answer.
+        to: Ticket,
+        /// The request.
+        request: OffsetDeleteRequest,
+    },
+    /// A transaction marker is written to the partition's log. This event gets no reply.
+    EndTransaction {
+        /// The id of the transaction's producer.
+        producer_id: i64,
+        /// The producer's epoch.
+        producer_epoch: i16,
+        /// True for a commit, false for an abort.
+        committed: bool,
+    },
+    /// Topics were deleted, so their offsets must be deleted too.
+    TopicsDeleted(Vec<DeletedTopic>),
+    /// An event for a share group.
+    Share(share::Event),
+}
+
+/// The group coordinator's response to a request.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Response {
+    /// The response to JoinGroup.
+    Join(JoinGroupResponse),
+    /// The response to SyncGroup.
+    Sync(SyncGroupResponse),
+    /// The response to Heartbeat.
+    Heartbeat(HeartbeatResponse),
+    /// The response to LeaveGroup.
+    Leave(LeaveGroupResponse),
+    /// The response to ConsumerGroupHeartbeat.
+    ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
+    /// The result for one group of a ConsumerGroupDescribe.
+    ConsumerDescribe(consumer_group_describe::DescribedGroup),
+    /// The response to StreamsGroupHeartbeat.
+    StreamsHeartbeat(StreamsGroupHeartbeatResponse),
+    /// The result for one group of a StreamsGroupDescribe.
+    StreamsDescribe(streams_group_describe::DescribedGroup),
+    /// The response to OffsetCommit.
+    Commit(OffsetCommitResponse),
+    /// The response to TxnOffsetCommit.
+    TxnCommit(TxnOffsetCommitResponse),
+    /// The result for one group of an OffsetFetch.
+    Fetch(OffsetFetchResponseGroup),
+    /// The response to ListGroups.
+    List(ListGroupsResponse),
+    /// The result for one group of a DescribeGroups.
+    Describe(DescribedGroup),
+    /// The result for one group of a DeleteGroups.
+    Delete(DeletableGroupResult),
+    /// The response to OffsetDelete.
+    DeleteOffsets(OffsetDeleteResponse),
+    /// The response of a share group.
+    Share(share::Response),
+}
+
+impl Response {
+    /// The approximate memory use in bytes. Contents are counted only for responses that can be
+    /// large.
+    pub fn bytes(&self) -> usize {
+        let more = match self {
+            Response::Fetch(told) => told.topics.iter().map(fetched_bytes).sum(),
+            Response::StreamsDescribe(told) => streams::described_bytes(told),
+            Response::Describe(told) => told.members.iter().map(described_bytes).sum(),
+            Response::ConsumerDescribe(told) => told.members.iter().map(consumer_bytes).sum(),
+            Response::Share(told) => told.bytes(),
+            _ => 0,
+        };
+        size_of::<Response>() + more
+    }
+}
+
+fn text_bytes<'a>(texts: impl IntoIterator<Item = &'a String>) -> usize {
+    texts.into_iter().map(String::len).sum()
+}
+
+fn fetched_bytes(topic: &OffsetFetchResponseTopics) -> usize {
+    let partitions = topic.partitions.iter();
+    let partitions = partitions.map(|told| size_of_val(told) + text_bytes(&told.metadata));
+    size_of_val(topic) + topic.name.len() + partitions.sum::<usize>()
+}
+
+fn described_bytes(member: &DescribedGroupMember) -> usize {
+    let texts = [&member.member_id, &member.client_id, &member.client_host];
+    let texts = text_bytes(texts) + text_bytes(&member.group_instance_id);
+    size_of_val(member) + texts + member.member_metadata.len() + member.member_assignment.len()
+}
+
+fn consumer_bytes(member: &consumer_group_describe::Member) -> usize {
+    let names = member.subscribed_topic_names.iter();
+    let names: usize = names.map(|name| size_of_val(name) + name.len()).sum();
+    let optional = [&member.instance_id, &member.rack_id, &member.subscribed_topic_regex];
+    let texts = [&member.member_id, &member.client_id, &member.client_host];
+    size_of_val(member)
+        + names
+        + text_bytes(texts)
+        + text_bytes(optional.into_iter().flatten())
+        + assignment_bytes(&member.assignment)
+        + assignment_bytes(&member.target_assignment)
+}
+
+/// An action for the runtime to take once the step's records and all earlier records are durable.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Command {
+    /// Asks the controller for the internal topics of a streams group.
+    CreateTopics(streams::TopicCreation),
+    /// Answers a request.
+    Reply {
+        /// The request to answer.
+        to: Ticket,
+        /// The answer.
+        response: Response,
+    },
+    /// Sends a share group's requests to the share coordinator.
+    CallState(share::StateCall),
+}
+
+/// What a step decided.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Output {
+    /// The records to append to the log as one batch. Often empty.
+    pub records: Vec<GroupRecord>,
+    /// The producer id and epoch, if the records belong to a transaction.
+    pub transactional: Option<(i64, i16)>,
+    /// Commands to run, in order, once the records are durable.
+    pub commands: Vec<Command>,
+}
+
+impl Output {
+    /// Answers a request.
+    pub(crate) fn reply(&mut self, to: Ticket, response: Response) {
+        self.commands.push(Command::Reply { to, response });
+    }
+}

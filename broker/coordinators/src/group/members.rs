@@ -1,0 +1,247 @@
+//! Routes JoinGroup, SyncGroup, Heartbeat and LeaveGroup to their group.
+
+use std::sync::Arc;
+
+use ringlog_wire::api::heartbeat::HeartbeatRequest;
+use ringlog_wire::api::join_group::JoinGroupResponse;
+use ringlog_wire::api::leave_group::{
+    LeaveGroupRequest, LeaveGroupResponse, MemberIdentity, MemberResponse,
+};
+use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use ringlog_wire::{ErrorCode, Uuid};
+
+use super::classic::{self, ClassicGroup, Joining, Turn};
+use super::config::MEMBER_ID_BYTES_MAX;
+use super::consumer::{Answer, ConsumerGroup, Context, Member};
+use super::event::{Output, Response};
+use super::kind::Group;
+use super::{Groups, Now, records};
+use crate::Ticket;
+
+/// Up to this LeaveGroup version, the request names 1 member and the response has no member list.
+const LEAVE_VERSION_ONE_MEMBER: i16 = 2;
+/// The minimum memory use of a new group or member in bytes, excluding the data in its request.
+const NEW_MEMBER_BYTES: usize = 2_048;
+/// The memory overhead in bytes of a topic that a member of a consumer group subscribes to.
+const TOPIC_BYTES: usize = 256;
+
+impl Groups {
+    pub(super) fn join(
+        &mut self,
+        at: Now<'_>,
+        joining: Joining,
+        ids: &mut dyn FnMut() -> Uuid,
+        out: &mut Output,
+    ) {
+        let (group_id, id) = (joining.request.group_id.clone(), joining.request.member_id.clone());
+        let refuse = |error_code| {
+            let member_id = id.clone();
+            Response::Join(JoinGroupResponse { member_id, error_code, ..Default::default() })
+        };
+        if group_id.is_empty() {
+            return out.reply(joining.to, refuse(ErrorCode::InvalidGroupId));
+        }
+        let instance_bytes = joining.request.group_instance_id.as_ref().map_or(0, String::len);
+        if id.len().max(instance_bytes) > MEMBER_ID_BYTES_MAX {
+            return out.reply(joining.to, refuse(ErrorCode::InvalidRequest));
+        }
+        let sessions = self.config.session_timeout_ms_min..=self.config.session_timeout_ms_max;
+        if !sessions.contains(&joining.request.session_timeout_ms) {
+            return out.reply(joining.to, refuse(ErrorCode::InvalidSessionTimeout));
+        }
+        let group = self.groups.get(group_id.as_str());
+        let is_consumers = matches!(group, Some(Group::Consumer(_)));
+        let gives_way = group.is_some_and(|group| group.any().gives_way_to_classic());
+        let exists = group.is_some() && !gives_way;
+        if exists && !is_consumers && !matches!(group, Some(Group::Classic(_))) {
+            let error_code = ErrorCode::InconsistentGroupProtocol;
+            let response = JoinGroupResponse { error_code, ..Default::default() };
+            return out.reply(joining.to, Response::Join(response));
+        }
+        if !exists && !id.is_empty() {
+            return out.reply(joining.to, refuse(ErrorCode::UnknownMemberId));
+        }
+        if !self.has_room_for(&group_id, &joining) {
+            return out.reply(joining.to, refuse(ErrorCode::CoordinatorNotAvailable));
+        }
+        if is_consumers && exists {
+            return self.join_consumers(at, joining, ids, out);
+        }
+        if let Some(group) = self.groups.get(group_id.as_str()).filter(|_| gives_way) {
+            let ends = group.any().tombstones();
+            self.decide(ends, out);
+        }
+        if !exists {
+            let group = ClassicGroup::new(Arc::from(group_id.as_str()), Some(at.now_ms));
+            // Like Kafka, write a new group's record before its first member joins.
+            out.records.push(records::group(&group_id, Some(group.written_new())));
+            self.position += 1;
+            self.insert(Arc::from(group_id.as_str()), Group::Classic(Box::new(group)));
+        }
+        self.on_classic(at.now_ms, &group_id, out, |group, turn| group.join(turn, joining, ids));
+    }
+
+    /// A classic-protocol member joins a consumer group; it is answered immediately.
+    fn join_consumers(
+        &mut self,
+        at: Now<'_>,
+        joining: Joining,
+        ids: &mut dyn FnMut() -> Uuid,
+        out: &mut Output,
+    ) {
+        let Joining { to, client, version, request } = joining;
+        let join = |group: &mut ConsumerGroup, at: &Context<'_>| {
+            group.classic_join(at, &client, version, &request, ids).unwrap_or_else(|refusal| {
+                let member_id = request.member_id.clone();
+                let error_code = refusal.code;
+                Answer::only(JoinGroupResponse { member_id, error_code, ..Default::default() })
+            })
+        };
+        let response = self.on_consumer(at, &request.group_id, out, join);
+        out.reply(to, Response::Join(response));
+    }
+
+    /// Whether the join fits the memory limit; a quarter is reserved for existing members.
+    fn has_room_for(&self, group_id: &str, joining: &Joining) -> bool {
+        let id = joining.request.member_id.as_str();
+        let known = self.groups.get(group_id).and_then(|group| match group {
+            Group::Classic(group) => {
+                group.member(id).map(|member| classic::protocols_bytes(&member.protocols))
+            }
+            Group::Consumer(group) => group.members().get(id).map(Member::classic_bytes),
+            _ => None,
+        });
+        let mut bytes = joining.bytes();
+        // A consumer group also keeps the names in each member's subscription.
+        if let Some(Group::Consumer(group)) = self.groups.get(group_id) {
+            let before = group.members().get(id).map_or(0, |member| member.topics.len());
+            bytes += TOPIC_BYTES * joining.topic_count().saturating_sub(before);
+        }
+        match known {
+            Some(before) => bytes <= before || bytes - before <= self.room(group_id),
+            None => {
+                let bytes = bytes + NEW_MEMBER_BYTES + 3 * group_id.len();
+                bytes <= self.room_for_new(group_id)
+            }
+        }
+    }
+
+    pub(super) fn sync(
+        &mut self,
+        at: Now<'_>,
+        to: Ticket,
+        request: SyncGroupRequest,
+        out: &mut Output,
+    ) {
+        let group_id = request.group_id.clone();
+        let refuse =
+            |error_code| Response::Sync(SyncGroupResponse { error_code, ..Default::default() });
+        if group_id.is_empty() {
+            return out.reply(to, refuse(ErrorCode::InvalidGroupId));
+        }
+        match self.groups.get(group_id.as_str()) {
+            Some(Group::Classic(_)) => {}
+            Some(Group::Consumer(_)) => {
+                let sync = |group: &mut ConsumerGroup, at: &Context<'_>| {
+                    let told = group.classic_sync(at, &request).map(Response::Sync);
+                    Answer::only(told.unwrap_or_else(|refusal| refuse(refusal.code)))
+                };
+                let response = self.on_consumer(at, &group_id, out, sync);
+                return out.reply(to, response);
+            }
+            _ => return out.reply(to, refuse(ErrorCode::UnknownMemberId)),
+        }
+        // Only the leader sends assignments, and weighing the group takes time.
+        let room = if request.assignments.is_empty() { 0 } else { self.room(&group_id) };
+        self.on_classic(at.now_ms, &group_id, out, |group, turn| {
+            group.sync(turn, to, request, room)
+        });
+    }
+
+    pub(super) fn heartbeat(
+        &mut self,
+        at: Now<'_>,
+        request: &HeartbeatRequest,
+        out: &mut Output,
+    ) -> ErrorCode {
+        if request.group_id.is_empty() {
+            return ErrorCode::InvalidGroupId;
+        }
+        let Groups { config, groups, timers, .. } = self;
+        match groups.get_mut(request.group_id.as_str()) {
+            Some(Group::Classic(group)) => {
+                group.heartbeat(&mut Turn { now_ms: at.now_ms, config, timers, out }, request)
+            }
+            Some(Group::Consumer(_)) => {
+                let beat = |group: &mut ConsumerGroup, at: &Context<'_>| {
+                    let told = group.classic_heartbeat(at, request);
+                    Answer::only(told.map_or_else(|refusal| refusal.code, |told| told.error_code))
+                };
+                self.on_consumer(at, &request.group_id, out, beat)
+            }
+            _ => ErrorCode::UnknownMemberId,
+        }
+    }
+
+    pub(super) fn leave(
+        &mut self,
+        at: Now<'_>,
+        version: i16,
+        request: LeaveGroupRequest,
+        out: &mut Output,
+    ) -> LeaveGroupResponse {
+        let LeaveGroupRequest { group_id, member_id, members } = request;
+        if group_id.is_empty() {
+            let error_code = ErrorCode::InvalidGroupId;
+            return LeaveGroupResponse { error_code, ..Default::default() };
+        }
+        let one = version <= LEAVE_VERSION_ONE_MEMBER;
+        let members =
+            if one { vec![MemberIdentity { member_id, ..Default::default() }] } else { members };
+        let mut response = LeaveGroupResponse::default();
+        match self.groups.get(group_id.as_str()) {
+            Some(Group::Classic(_)) => {
+                let leave = |group: &mut ClassicGroup, turn: &mut Turn| {
+                    response = group.leave(turn, members);
+                };
+                self.on_classic(at.now_ms, &group_id, out, leave);
+            }
+            Some(Group::Consumer(_)) => {
+                response = self.leave_consumers(at, group_id, members, out);
+            }
+            _ => {
+                let refuse = |who: MemberIdentity| MemberResponse {
+                    member_id: who.member_id,
+                    group_instance_id: who.group_instance_id,
+                    error_code: ErrorCode::UnknownMemberId,
+                };
+                response.members = members.into_iter().map(refuse).collect();
+            }
+        }
+        if one {
+            let member = std::mem::take(&mut response.members).pop();
+            let told = member.map_or(ErrorCode::None, |member| member.error_code);
+            if response.error_code.is_none() {
+                response.error_code = told;
+            }
+        }
+        response
+    }
+
+    fn leave_consumers(
+        &mut self,
+        at: Now<'_>,
+        group_id: String,
+        members: Vec<MemberIdentity>,
+        out: &mut Output,
+    ) -> LeaveGroupResponse {
+        let request = LeaveGroupRequest { group_id, members, ..Default::default() };
+        let leave = |group: &mut ConsumerGroup, at: &Context<'_>| {
+            group.classic_leave(at, &request).unwrap_or_else(|refusal| {
+                let error_code = refusal.code;
+                Answer::only(LeaveGroupResponse { error_code, ..Default::default() })
+            })
+        };
+        self.on_consumer(at, &request.group_id, out, leave)
+    }
+}

@@ -1,0 +1,419 @@
+//! The group coordinator of one partition of `__consumer_offsets`: groups and committed offsets.
+//!
+//! ```text
+//!  replay (records, markers) ─► loaded ─► step, timer ─► Output: records, then commands
+//!                                              ▲                     │ records in the log?
+//!                                              └─── the runtime ◄────┘ then commands
+//! ```
+//!
+//! * [`classic`], [`consumer`]: the state machines of one group; [`kind`]: a group of any kind.
+//! * [`share`]: share groups, with their requests.
+//! * [`members`], [`consumers`]: route members' requests to their group.
+//! * [`streams`]: streams groups, with their requests.
+//! * [`offsets`], [`commit`], [`fetch`], [`expire`]: offsets, from commit to expiration.
+//! * [`admin`]: lists, descriptions, deletions.
+//!
+//! Invariants:
+//! - The coordinator has no clock, I/O or random source. The caller passes in the time and new ids.
+//! - A change applies in memory at once, but its response is sent only when its records are
+//!   durable. If the append fails, the caller discards the state and replays the log.
+//! - Replaying the log reproduces the state, except for rebalances in progress and pending member
+//!   ids, which Kafka does not store either.
+//! - Every request (`Ticket`) is answered exactly once.
+//! - Memory is bounded by [`GroupConfig::memory_bytes_max`]; a member has at most one pending
+//!   JoinGroup and one pending SyncGroup.
+
+mod admin;
+mod any;
+pub mod assignor;
+mod backup;
+mod classic;
+mod commit;
+mod config;
+pub mod consumer;
+mod consumers;
+mod deadlines;
+mod event;
+mod expire;
+mod fetch;
+mod kind;
+mod members;
+mod offsets;
+mod records;
+mod rules;
+pub mod share;
+pub mod streams;
+mod summary;
+mod timers;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub use any::Client;
+pub use backup::OffsetsCursor;
+use classic::{ClassicGroup, Joining, Turn};
+pub use config::GroupConfig;
+use consumers::HeartbeatCall;
+pub use event::{Command, DeletedTopic, Event, Filters, Output, Response};
+use kind::Group;
+use offsets::{Committed, Offsets};
+pub use records::GroupRecord;
+use ringlog_wire::Uuid;
+use ringlog_wire::api::heartbeat::HeartbeatResponse;
+pub use summary::{GroupSummary, TopicOffsets};
+use timers::{Timer, Timers};
+
+use crate::{Ticket, TopicsView};
+
+/// The most timers that one call of [`Groups::timer`] handles. The rest stay due for the next call.
+const TIMERS_PER_TURN: usize = 1_000;
+
+/// A group of up to this many bytes may take the last of the memory.
+const SMALL_GROUP_BYTES: usize = 64 << 10;
+
+/// The time of an event, and the topics at that time.
+#[derive(Clone, Copy)]
+struct Now<'a> {
+    now_ms: i64,
+    topics: &'a dyn TopicsView,
+}
+
+/// All groups and committed offsets of one partition.
+#[derive(Debug)]
+pub struct Groups {
+    config: GroupConfig,
+    groups: BTreeMap<Arc<str>, Group>,
+    groups_bytes: usize,
+    offsets: Offsets,
+    timers: Timers,
+    sweep: expire::Sweep,
+    /// Whether offsets stay beyond [`GroupConfig::offsets_retention_ms`].
+    is_expiration_suspended: bool,
+    /// The log position of the last applied record.
+    position: i64,
+}
+
+impl Groups {
+    /// Creates a coordinator without groups, ready to replay its log.
+    pub fn new(config: GroupConfig) -> Groups {
+        Groups {
+            config,
+            groups: BTreeMap::new(),
+            groups_bytes: 0,
+            offsets: Offsets::default(),
+            timers: Timers::default(),
+            sweep: expire::Sweep::default(),
+            is_expiration_suspended: false,
+            position: -1,
+        }
+    }
+
+    /// Replays the log's next record. `producer` is set if its batch is transactional.
+    pub fn replay(
+        &mut self,
+        record: GroupRecord,
+        producer: Option<(i64, i16)>,
+        offset: i64,
+        _timestamp_ms: i64,
+    ) {
+        assert!(offset > self.position, "a log is read in its order");
+        self.position = offset;
+        self.apply(record, producer.map(|(producer_id, _)| producer_id));
+    }
+
+    /// Replays the log's next transaction marker.
+    pub fn replay_marker(&mut self, producer_id: i64, committed: bool, offset: i64) {
+        assert!(offset > self.position, "a log is read in its order");
+        self.position = offset;
+        self.offsets.end_transaction(producer_id, committed);
+    }
+
+    /// Ends the replay and starts the timers.
+    pub fn loaded(&mut self, now_ms: i64, topics: &dyn TopicsView) -> Output {
+        let mut out = Output::default();
+        let Groups { config, groups, timers, .. } = self;
+        for (id, group) in groups {
+            match group {
+                Group::Classic(group) => {
+                    group.loaded(&mut Turn { now_ms, config, timers, out: &mut out });
+                }
+                Group::Streams(group) => {
+                    group.loaded(now_ms, topics.streams_settings(id).session_timeout_ms);
+                    timers.follow(id, group.next_deadline_ms());
+                }
+                Group::Consumer(group) => {
+                    group.loaded(now_ms, config.consumer.for_group(id, topics).session_timeout_ms);
+                    timers.follow(id, group.next_deadline_ms());
+                }
+                Group::Share(group) => group.loaded(now_ms, topics, timers),
+            }
+        }
+        self.position += out.records.len() as i64;
+        self.groups_bytes = self.groups.values().map(|group| group.any().bytes()).sum();
+        let due_ms = now_ms.saturating_add(self.config.offsets_retention_check_ms.max(1));
+        self.timers.set(Timer::Sweep, due_ms);
+        out
+    }
+
+    /// Handles one event.
+    pub fn step(
+        &mut self,
+        now_ms: i64,
+        event: Event,
+        topics: &dyn TopicsView,
+        ids: &mut dyn FnMut() -> Uuid,
+    ) -> Output {
+        let mut out = Output::default();
+        let now = Now { now_ms, topics };
+        match event {
+            Event::Join { to, client, version, request } => {
+                self.join(now, Joining::new(to, client, version, request), ids, &mut out);
+            }
+            Event::Sync { to, request } => self.sync(now, to, request, &mut out),
+            Event::Heartbeat { to, request } => {
+                let error_code = self.heartbeat(now, &request, &mut out);
+                let response = HeartbeatResponse { error_code, ..Default::default() };
+                out.reply(to, Response::Heartbeat(response));
+            }
+            Event::Leave { to, version, request } => {
+                let response = self.leave(now, version, request, &mut out);
+                out.reply(to, Response::Leave(response));
+            }
+            Event::ConsumerHeartbeat { to, client, version, request } => {
+                let call = HeartbeatCall { client, version, request };
+                let response = self.consumer_heartbeat(now, &call, ids, &mut out);
+                out.reply(to, Response::ConsumerHeartbeat(response));
+            }
+            Event::ConsumerDescribe { to, group_id } => {
+                let response = self.describe_consumers(now, group_id);
+                out.reply(to, Response::ConsumerDescribe(response));
+            }
+            Event::Streams(event) => self.streams_step(now, event, &mut out),
+            Event::Commit { to, version, request } => {
+                self.commit(now_ms, (to, version), request, topics, &mut out);
+            }
+            Event::TxnCommit { to, version, request } => {
+                self.txn_commit(now_ms, (to, version), request, topics, &mut out);
+            }
+            Event::Fetch { to, version, require_stable, group } => {
+                let response = self.fetch(version, require_stable, group, topics);
+                out.reply(to, Response::Fetch(response));
+            }
+            Event::List { to, filters } => out.reply(to, Response::List(self.list(&filters))),
+            Event::Describe { to, version, group_id } => {
+                out.reply(to, Response::Describe(self.describe(version, group_id)));
+            }
+            Event::Delete { to, group_id } => self.delete_any(now, to, group_id, &mut out),
+            Event::DeleteOffsets { to, request } => {
+                let response = self.delete_offsets(request, topics, &mut out);
+                out.reply(to, Response::DeleteOffsets(response));
+            }
+            Event::EndTransaction { producer_id, committed, .. } => {
+                self.position += 1;
+                self.offsets.end_transaction(producer_id, committed);
+            }
+            Event::TopicsDeleted(deleted) => self.topics_deleted(now_ms, deleted),
+            Event::Share(event) => self.share_step(now, event, &mut out),
+        }
+        out
+    }
+
+    /// Handles a bounded number of expired timers.
+    pub fn timer(&mut self, now_ms: i64, topics: &dyn TopicsView) -> Output {
+        let mut out = Output::default();
+        let (mut bytes, mut counted) = (0, 0);
+        for _ in 0..TIMERS_PER_TURN {
+            // Half a batch is left for what one timer may write.
+            bytes += out.records[counted..].iter().map(records::bytes).sum::<usize>();
+            counted = out.records.len();
+            if bytes > self.config.batch_bytes_max / 2 {
+                break;
+            }
+            let Some(timer) = self.timers.pop(now_ms) else { break };
+            match timer {
+                Timer::Sweep => {
+                    self.sweep(Now { now_ms, topics }, &mut out);
+                    // A sweep can fill a whole batch.
+                    break;
+                }
+                Timer::Join(id) => self.on_classic(now_ms, &id, &mut out, ClassicGroup::join_due),
+                Timer::Sync(id) => self.on_classic(now_ms, &id, &mut out, ClassicGroup::sync_due),
+                Timer::Member(id, member) => {
+                    let due = |group: &mut ClassicGroup, turn: &mut Turn| {
+                        group.member_due(turn, &member);
+                    };
+                    self.on_classic(now_ms, &id, &mut out, due);
+                }
+                Timer::Group(id) if !out.records.is_empty() => {
+                    // This timer may need a whole batch, so defer it to the next call.
+                    self.timers.set(Timer::Group(id), now_ms);
+                    break;
+                }
+                Timer::Group(id) => {
+                    if self.group_due(Now { now_ms, topics }, &id, &mut out) {
+                        break;
+                    }
+                }
+            }
+        }
+        out
+    }
+
+    /// Handles [`Timer::Group`]. Returns true if the step may have been slow.
+    fn group_due(&mut self, now: Now<'_>, id: &str, out: &mut Output) -> bool {
+        match self.groups.get(id) {
+            Some(Group::Consumer(_)) => self.consumer_due(now, id, out),
+            Some(Group::Streams(_)) => {
+                self.streams_due(now, id, out);
+                false
+            }
+            Some(Group::Share(_)) => {
+                self.share_due(now, id, out);
+                false
+            }
+            Some(Group::Classic(_)) | None => false,
+        }
+    }
+
+    /// When [`Groups::timer`] is to be called next.
+    pub fn next_deadline_ms(&self) -> Option<i64> {
+        self.timers.next_ms()
+    }
+
+    /// Drops all groups and returns their pending requests, which the caller must answer.
+    pub fn unload(&mut self) -> Vec<Ticket> {
+        let groups = std::mem::take(&mut self.groups);
+        self.groups_bytes = 0;
+        let timers = &mut self.timers;
+        groups
+            .into_values()
+            .flat_map(|group| match group {
+                Group::Classic(group) => group.end(timers),
+                group => {
+                    timers.cancel(Timer::Group(group.id().into()));
+                    // Apart from an operator's request to a share group, nothing waits in these.
+                    let Group::Share(group) = group else { return Vec::new() };
+                    Vec::from_iter(group.waiting())
+                }
+            })
+            .collect()
+    }
+
+    /// About how many bytes groups and offsets take in memory.
+    pub fn bytes(&self) -> usize {
+        self.groups_bytes + self.offsets.bytes()
+    }
+
+    /// The bytes by which the known members of group `id` may grow it.
+    fn room(&self, id: &str) -> usize {
+        self.room_within(id, 5, self.config.memory_bytes_max)
+    }
+
+    /// The bytes by which new members and offsets may grow group `id`.
+    fn room_for_new(&self, id: &str) -> usize {
+        self.room_within(id, 4, self.config.memory_bytes_for_new())
+    }
+
+    /// A group with its offsets may take only `eighths` of the memory that the other groups leave,
+    /// so that it cannot lock them out. All groups together may take `bytes_max`.
+    fn room_within(&self, id: &str, eighths: usize, bytes_max: usize) -> usize {
+        let own = self.groups.get(id).map_or(0, |it| it.any().bytes()) + self.offsets.bytes_of(id);
+        let left = self.config.memory_bytes_max.saturating_sub(self.bytes().saturating_sub(own));
+        let own_max = (left / 8 * eighths).max(SMALL_GROUP_BYTES);
+        own_max.saturating_sub(own).min(bytes_max.saturating_sub(self.bytes()))
+    }
+
+    /// Sets [`GroupConfig::memory_bytes_max`].
+    pub fn limit_bytes(&mut self, bytes_max: usize) {
+        self.config.memory_bytes_max = bytes_max;
+    }
+
+    /// Suspends or resumes the expiration of offsets by the broker's retention.
+    pub fn suspend_expiration(&mut self, is_suspended: bool) {
+        self.is_expiration_suspended = is_suspended;
+    }
+
+    /// Applies new records to the state and adds them to the output.
+    fn decide(&mut self, records: Vec<GroupRecord>, out: &mut Output) {
+        let producer_id = out.transactional.map(|(producer_id, _)| producer_id);
+        for record in &records {
+            self.position += 1;
+            self.apply(record.clone(), producer_id);
+        }
+        out.records.extend(records);
+    }
+
+    fn apply(&mut self, record: GroupRecord, producer_id: Option<i64>) {
+        match record {
+            GroupRecord::OffsetCommit { key, value: Some(value) }
+            | GroupRecord::LegacyOffsetCommit { key, value: Some(value) } => {
+                let group = self.group_of_commit(&key.group);
+                let value = Committed::read(self.position, value);
+                self.offsets.commit(&group, &key.topic, key.partition, value, producer_id);
+            }
+            GroupRecord::OffsetCommit { key, value: None }
+            | GroupRecord::LegacyOffsetCommit { key, value: None } => {
+                self.offsets.forget(&key.group, &key.topic, key.partition);
+            }
+            GroupRecord::GroupMetadata { key, value: Some(value) } => {
+                let id: Arc<str> = key.group.into();
+                self.remove_group(&id);
+                self.insert(id.clone(), Group::Classic(Box::new(ClassicGroup::read(id, value))));
+            }
+            GroupRecord::GroupMetadata { key, value: None } => self.remove_group(&key.group),
+            record if streams::group_of(&record).is_some() => self.apply_streams(&record),
+            record if Self::is_of_share_group(&record) => self.apply_share(record),
+            record => self.apply_consumer(&record),
+        }
+    }
+
+    /// The id of the group that a commit is for. A missing group is created, only to store offsets.
+    fn group_of_commit(&mut self, id: &str) -> Arc<str> {
+        if let Some((id, _)) = self.groups.get_key_value(id) {
+            return id.clone();
+        }
+        let id: Arc<str> = id.into();
+        let group = ClassicGroup::new(id.clone(), None);
+        self.insert(id.clone(), Group::Classic(Box::new(group)));
+        id
+    }
+
+    fn insert(&mut self, id: Arc<str>, group: Group) {
+        self.groups_bytes += group.any().bytes();
+        let before = self.groups.insert(id, group);
+        assert!(before.is_none(), "a group is there once");
+    }
+
+    /// Removes a group, but not its offsets. The group must have no pending requests.
+    fn remove_group(&mut self, id: &str) {
+        let Some(group) = self.groups.remove(id) else { return };
+        self.groups_bytes -= group.any().bytes();
+        let waiting = match &group {
+            Group::Classic(group) => group.end(&mut self.timers),
+            _ => {
+                self.timers.cancel(Timer::Group(id.into()));
+                Vec::new()
+            }
+        };
+        assert!(waiting.is_empty(), "who waits in a group keeps it");
+    }
+
+    /// Runs a step on a classic group, if it exists, and updates the memory count.
+    fn on_classic(
+        &mut self,
+        now_ms: i64,
+        id: &str,
+        out: &mut Output,
+        what: impl FnOnce(&mut ClassicGroup, &mut Turn),
+    ) {
+        let Groups { config, groups, timers, .. } = self;
+        let Some(Group::Classic(group)) = groups.get_mut(id) else { return };
+        let (bytes, records) = (group.bytes(), out.records.len());
+        what(group, &mut Turn { now_ms, config, timers, out });
+        self.groups_bytes = self.groups_bytes - bytes + group.bytes();
+        self.position += (out.records.len() - records) as i64;
+    }
+}

@@ -1,0 +1,281 @@
+//! Routes requests, timers and records to share groups, and applies what the groups decide.
+
+use std::collections::BTreeSet;
+
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::delete_groups::DeletableGroupResult;
+use ringlog_wire::api::share_group_describe::DescribedGroup;
+use ringlog_wire::api::share_group_heartbeat::{
+    EPOCH_JOIN, EPOCH_LEAVE, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+};
+
+use super::heartbeat::{self, Change};
+use super::{Event, Purpose, Response, ShareGroup, StateCall, StateResults, records};
+use crate::group::any::AnyGroup;
+use crate::group::consumer::GroupError;
+use crate::group::deadlines::{TOMBSTONE_BYTES, TimerKind};
+use crate::group::kind::Group;
+use crate::group::rules::{self, not_found};
+use crate::group::timers::Timers;
+use crate::group::{self, Client, Command, GroupRecord, Groups, Now, Output};
+use crate::{Ticket, TopicsView};
+
+impl ShareGroup {
+    /// Starts the members' sessions after the replay.
+    pub(in crate::group) fn loaded(
+        &mut self,
+        now_ms: i64,
+        topics: &dyn TopicsView,
+        timers: &mut Timers,
+    ) {
+        let end_ms = now_ms + i64::from(topics.share_settings(&self.id).session_timeout_ms);
+        for id in self.members.keys() {
+            self.deadlines.set(id, TimerKind::Session, end_ms);
+        }
+        timers.follow(&self.id, self.deadlines.next_ms());
+    }
+}
+
+impl Groups {
+    /// Handles an event for a share group.
+    pub(in crate::group) fn share_step(&mut self, now: Now<'_>, event: Event, out: &mut Output) {
+        let (to, response) = match event {
+            Event::Heartbeat { to, client, request } => {
+                let refused = |error: GroupError| ShareGroupHeartbeatResponse {
+                    error_code: error.code,
+                    error_message: Some(error.message),
+                    ..Default::default()
+                };
+                let response = self.share_heartbeat(now, &client, &request, out);
+                (to, Response::Heartbeat(response.unwrap_or_else(refused)))
+            }
+            Event::Describe { to, group_id } => {
+                (to, Response::Describe(self.describe_share_group(now, group_id)))
+            }
+            Event::Initialized { to, group_id } => {
+                let partitions =
+                    self.share_group(&group_id).map(|it| it.states.existing(now.topics));
+                (to, Response::Initialized(partitions.unwrap_or_default()))
+            }
+            Event::AlterOffsets { to, group_id, offsets } => {
+                let new = ShareGroup::new(&group_id);
+                let change = (self.share_group_or(&new))
+                    .and_then(|group| group.alter_offsets(now.topics, offsets));
+                return self.operate(&group_id, Purpose::AlterOffsets(to), change, out);
+            }
+            Event::DeleteOffsets { to, group_id, topics } => {
+                let change = (self.share_group(&group_id))
+                    .and_then(|group| group.delete_states(now.topics, BTreeSet::from_iter(topics)));
+                return self.operate(&group_id, Purpose::DeleteOffsets(to), change, out);
+            }
+            Event::StateAnswered { group_id, results } => {
+                let Some(Group::Share(group)) = self.groups.get_mut(&group_id) else { return };
+                let Some((purpose, records)) = group.end_call(now, &results) else { return };
+                self.decide(records, out);
+                return self.answer_operator(&group_id, purpose, Ok(results), out);
+            }
+        };
+        out.reply(to, group::Response::Share(response));
+    }
+
+    fn share_group(&self, id: &str) -> Result<&ShareGroup, GroupError> {
+        match self.groups.get(id) {
+            Some(Group::Share(group)) => Ok(group),
+            Some(_) => Err(not_found(format!("Group {id} is not a share group."))),
+            None => Err(not_found(format!("Group {id} not found."))),
+        }
+    }
+
+    /// The share group with the id of `new`, or `new` if no group has that id.
+    fn share_group_or<'a>(&'a self, new: &'a ShareGroup) -> Result<&'a ShareGroup, GroupError> {
+        if self.groups.contains_key(&new.id) { self.share_group(&new.id) } else { Ok(new) }
+    }
+
+    fn share_heartbeat(
+        &mut self,
+        now: Now<'_>,
+        client: &Client,
+        request: &ShareGroupHeartbeatRequest,
+        out: &mut Output,
+    ) -> Result<ShareGroupHeartbeatResponse, GroupError> {
+        heartbeat::check(request)?;
+        let (id, member) = (request.group_id.as_str(), request.member_id.as_str());
+        if request.member_epoch == EPOCH_LEAVE {
+            if !self.share_group(id)?.members.contains_key(member) {
+                return Err(rules::unknown_member(id, member));
+            }
+            self.remove_share_members(now, id, &[member], out);
+            let (member_id, member_epoch) = (Some(member.to_owned()), EPOCH_LEAVE);
+            return Ok(ShareGroupHeartbeatResponse {
+                member_id,
+                member_epoch,
+                ..Default::default()
+            });
+        }
+        if request.member_epoch != EPOCH_JOIN && !self.groups.contains_key(id) {
+            return Err(not_found(format!("Share group {id} not found.")));
+        }
+        let (new, settings) = (ShareGroup::new(id), now.topics.share_settings(id));
+        let group = self.share_group_or(&new)?;
+        let (change, response) = group.stay((now, &settings), client, request)?;
+        // A quarter of the memory is reserved for existing members.
+        let room = match group.members.contains_key(member) {
+            true => self.room(id),
+            false => self.room_for_new(id),
+        };
+        self.change_share_group(id, Purpose::Subscription, change, room, out)?;
+        let Some(Group::Share(group)) = self.groups.get_mut(id) else {
+            unreachable!("a group with a member has records")
+        };
+        group.compared_version = Some(now.topics.version());
+        group.retry_ms.take_if(|at_ms| *at_ms <= now.now_ms);
+        let end_ms = now.now_ms + i64::from(settings.session_timeout_ms);
+        group.deadlines.set(member, TimerKind::Session, end_ms);
+        self.timers.follow(&group.id, group.deadlines.next_ms());
+        Ok(response)
+    }
+
+    /// Applies a change and sends its requests, if it fits into a batch and into `bytes_max` of
+    /// memory. The first records of a group create it.
+    fn change_share_group(
+        &mut self,
+        id: &str,
+        purpose: Purpose,
+        Change { records, growth, requests }: Change,
+        room: usize,
+        out: &mut Output,
+    ) -> Result<(), GroupError> {
+        let base = if self.groups.contains_key(id) { 0 } else { ShareGroup::new(id).bytes() };
+        if growth > 0 && base + growth.unsigned_abs() > room {
+            return Err(rules::no_memory());
+        }
+        rules::check_batch(&records, self.config.batch_bytes_max)?;
+        if let Some(states @ GroupRecord::ShareGroupStatePartitionMetadata { .. }) = records.last()
+            && growth > 0
+        {
+            // The record of the results cannot be refused, and it may name each topic twice.
+            rules::check_batch(std::slice::from_ref(states), self.config.batch_bytes_max / 2)?;
+        }
+        self.decide(records, out);
+        if let Some(Group::Share(group)) = self.groups.get_mut(id).filter(|_| !requests.is_empty())
+        {
+            assert!(group.in_flight.replace(purpose).is_none(), "a group has one call in flight");
+            out.commands.push(Command::CallState(StateCall { group: group.id.clone(), requests }));
+        }
+        Ok(())
+    }
+
+    fn remove_share_members(&mut self, now: Now<'_>, id: &str, ids: &[&str], out: &mut Output) {
+        if let Some(group) = self.share_group(id).ok().filter(|_| !ids.is_empty()) {
+            self.decide(group.remove(ids, now.topics), out);
+        }
+        if let Some(Group::Share(group)) = self.groups.get(id) {
+            self.timers.follow(&group.id, group.deadlines.next_ms());
+        }
+    }
+
+    /// Removes the members of a share group whose sessions have expired.
+    pub(in crate::group) fn share_due(&mut self, now: Now<'_>, id: &str, out: &mut Output) {
+        let Some(Group::Share(group)) = self.groups.get_mut(id) else { return };
+        let bytes = |member: &str, _| Some(3 * (TOMBSTONE_BYTES + id.len() + member.len()));
+        let due = group.deadlines.pop_due(now.now_ms, self.config.batch_bytes_max, bytes);
+        let ids: Vec<&str> = due.keys().map(String::as_str).collect();
+        self.remove_share_members(now, id, &ids, out);
+    }
+
+    fn describe_share_group(&self, now: Now<'_>, group_id: String) -> DescribedGroup {
+        let (error_code, error_message) = match self.share_group(&group_id) {
+            _ if group_id.is_empty() => (ErrorCode::InvalidGroupId, None),
+            Ok(group) => return group.describe(now.topics),
+            Err(error) => (error.code, Some(error.message)),
+        };
+        DescribedGroup { group_id, error_code, error_message, ..Default::default() }
+    }
+
+    /// Handles DeleteGroups for a share group. Its states are deleted first.
+    pub(in crate::group) fn delete_share_group(
+        &mut self,
+        now: Now<'_>,
+        to: Ticket,
+        id: &str,
+        out: &mut Output,
+    ) {
+        let group = self.share_group(id);
+        let change =
+            group.and_then(|it| it.delete_states(now.topics, it.states.topics().collect()));
+        self.operate(id, Purpose::DeleteGroup(to), change, out);
+    }
+
+    /// Begins an operator's change. The operator is answered now, unless requests are sent.
+    fn operate(
+        &mut self,
+        id: &str,
+        purpose: Purpose,
+        change: Result<Change, GroupError>,
+        out: &mut Output,
+    ) {
+        let waits = change.as_ref().is_ok_and(|change| !change.requests.is_empty());
+        let room = self.room_for_new(id);
+        let begun = change.and_then(|it| self.change_share_group(id, purpose, it, room, out));
+        if begun.is_err() || !waits {
+            self.answer_operator(id, purpose, begun.map(|()| StateResults::new()), out);
+        }
+    }
+
+    fn answer_operator(
+        &mut self,
+        id: &str,
+        purpose: Purpose,
+        results: Result<StateResults, GroupError>,
+        out: &mut Output,
+    ) {
+        match purpose {
+            Purpose::Subscription => {}
+            Purpose::AlterOffsets(to) | Purpose::DeleteOffsets(to) => {
+                out.reply(to, group::Response::Share(Response::Offsets(results)));
+            }
+            Purpose::DeleteGroup(to) => {
+                let failure = match results {
+                    Ok(results) => results.into_values().find_map(Result::err).map(|it| it.code),
+                    Err(error) => Some(error.code),
+                };
+                let group_id = id.to_owned();
+                let result = match failure {
+                    Some(error_code) => {
+                        DeletableGroupResult { group_id, error_code, error_message: None }
+                    }
+                    None => self.delete(group_id, out),
+                };
+                out.reply(to, group::Response::Delete(result));
+            }
+        }
+    }
+
+    /// Whether a record belongs to a share group.
+    pub(in crate::group) fn is_of_share_group(record: &GroupRecord) -> bool {
+        records::group_of(record).is_some()
+    }
+
+    /// Applies a share group's record. A value creates the group if necessary, replacing any other
+    /// group with this id. A tombstone for an unknown group is ignored.
+    pub(in crate::group) fn apply_share(&mut self, record: GroupRecord) {
+        let Some((id, has_value)) = records::group_of(&record) else { return };
+        if !matches!(self.groups.get(id), Some(Group::Share(_))) {
+            if !has_value {
+                return;
+            }
+            self.remove_group(id);
+            let group = ShareGroup::new(id);
+            self.insert(group.id.clone(), Group::Share(Box::new(group)));
+        }
+        if matches!(record, GroupRecord::ShareGroupMetadata { value: None, .. }) {
+            return self.remove_group(id);
+        }
+        let Some(Group::Share(group)) = self.groups.get_mut(id) else {
+            unreachable!("it was put in")
+        };
+        let bytes = group.bytes();
+        group.replay(record);
+        self.groups_bytes = self.groups_bytes - bytes + group.bytes();
+    }
+}

@@ -1,0 +1,123 @@
+//! The events, responses and commands of share groups.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringlog_wire::Uuid;
+use ringlog_wire::api::share_group_describe::{DescribedGroup, Member};
+use ringlog_wire::api::share_group_heartbeat::{
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+};
+
+use crate::Ticket;
+use crate::group::Client;
+use crate::group::consumer::GroupError;
+use crate::group::rules::assignment_bytes;
+use crate::share::state::{StateError, StateRequest};
+
+/// A topic id and a partition index.
+pub type PartitionId = (Uuid, i32);
+
+/// The result of each request of a [`StateCall`].
+pub type StateResults = BTreeMap<PartitionId, Result<(), StateError>>;
+
+/// Requests to the share coordinator. The runtime answers all of them with one
+/// [`Event::StateAnswered`], unless it unloads the group coordinator first.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StateCall {
+    /// The group id.
+    pub group: Arc<str>,
+    /// One request for each partition. There is at least one.
+    pub requests: Vec<(PartitionId, StateRequest)>,
+}
+
+/// An input for a share group.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Event {
+    /// ShareGroupHeartbeat.
+    Heartbeat {
+        /// The request to answer.
+        to: Ticket,
+        /// The request's sender.
+        client: Client,
+        /// The request.
+        request: ShareGroupHeartbeatRequest,
+    },
+    /// One group of a ShareGroupDescribe.
+    Describe {
+        /// The request to answer.
+        to: Ticket,
+        /// The group id.
+        group_id: String,
+    },
+    /// Asks which partitions of a group have a state, for DescribeShareGroupOffsets.
+    Initialized {
+        /// The request to answer.
+        to: Ticket,
+        /// The group id.
+        group_id: Arc<str>,
+    },
+    /// AlterShareGroupOffsets.
+    AlterOffsets {
+        /// The request to answer.
+        to: Ticket,
+        /// The group id.
+        group_id: String,
+        /// The new start offset of each partition.
+        offsets: BTreeMap<PartitionId, i64>,
+    },
+    /// DeleteShareGroupOffsets.
+    DeleteOffsets {
+        /// The request to answer.
+        to: Ticket,
+        /// The group id.
+        group_id: String,
+        /// The topics whose states are deleted.
+        topics: Vec<Uuid>,
+    },
+    /// The share coordinator has answered a [`StateCall`]. This event gets no reply.
+    StateAnswered {
+        /// The group id.
+        group_id: Arc<str>,
+        /// The answers.
+        results: StateResults,
+    },
+}
+
+impl Event {
+    /// Whether the event changes nothing.
+    pub fn is_query(&self) -> bool {
+        matches!(self, Event::Describe { .. } | Event::Initialized { .. })
+    }
+}
+
+/// The response to an [`Event`].
+#[derive(Clone, Debug, PartialEq)]
+pub enum Response {
+    /// The response to ShareGroupHeartbeat.
+    Heartbeat(ShareGroupHeartbeatResponse),
+    /// The result for one group of a ShareGroupDescribe.
+    Describe(DescribedGroup),
+    /// The existing partitions that have a state, in order. Other kinds of group have none.
+    Initialized(Vec<PartitionId>),
+    /// The result of altering or deleting offsets. A topic that had no state to delete is left out.
+    Offsets(Result<StateResults, GroupError>),
+}
+
+impl Response {
+    /// The approximate memory use of a description, in bytes. Other responses count as 0.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Response::Describe(group) => group.members.iter().map(described_bytes).sum(),
+            _ => 0,
+        }
+    }
+}
+
+fn described_bytes(member: &Member) -> usize {
+    let texts = [&member.member_id, &member.client_id, &member.client_host].into_iter();
+    let texts = texts.chain(&member.rack_id).chain(&member.subscribed_topic_names);
+    size_of_val(member)
+        + texts.map(|text| size_of_val(text) + text.len()).sum::<usize>()
+        + assignment_bytes(&member.assignment)
+}

@@ -1,0 +1,282 @@
+//! Decides a ShareGroupHeartbeat: a member joins, stays alive, changes its subscription, or leaves.
+
+use std::collections::BTreeSet;
+
+use ringlog_metadata::group_config::ShareSettings;
+use ringlog_wire::api::share_group_heartbeat::{
+    Assignment, EPOCH_JOIN, EPOCH_LEAVE, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    TopicPartitions,
+};
+
+use super::assignor::{self, Assignable, Subscriber};
+use super::replay::partitions_bytes;
+use super::states::States;
+use super::{Current, Member, Metadata, PartitionId, ShareGroup, records};
+use crate::TopicsView;
+use crate::group::assignor::Partitions;
+use crate::group::consumer::{GroupError, hash};
+use crate::group::{Client, GroupRecord, Now, rules};
+use crate::planted::Bug;
+use crate::share::state::{NO_START_OFFSET, StateRequest};
+
+/// A change to a group that is decided, but not yet applied.
+#[derive(Default)]
+pub(super) struct Change {
+    pub records: Vec<GroupRecord>,
+    /// By how many bytes the group's memory grows.
+    pub growth: isize,
+    /// The requests to the share coordinator that follow the records.
+    pub requests: Vec<(PartitionId, StateRequest)>,
+}
+
+impl Change {
+    fn resize(&mut self, before: usize, after: usize) {
+        self.growth += after as isize - before as isize;
+    }
+
+    /// Adds the record that replaces the group's states, if they differ.
+    pub fn set_states(&mut self, group: &ShareGroup, states: &States) {
+        if *states != group.states {
+            self.resize(group.states.bytes(), states.bytes());
+            self.records.push(records::states(&group.id, Some(states)));
+        }
+    }
+}
+
+/// Checks that a heartbeat is well formed, before its group is looked up.
+pub(super) fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), GroupError> {
+    rules::not_blank(Some(&request.member_id), "MemberId")?;
+    rules::not_blank(Some(&request.group_id), "GroupId")?;
+    rules::not_blank(request.rack_id.as_deref(), "RackId")?;
+    match request.member_epoch {
+        EPOCH_JOIN if request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty) => {
+            Err(rules::invalid("SubscribedTopicNames must be set in first request."))
+        }
+        epoch if epoch < EPOCH_LEAVE => Err(rules::invalid("MemberEpoch is invalid.")),
+        _ => Ok(()),
+    }
+}
+
+impl ShareGroup {
+    /// Decides the heartbeat of a member that joins or stays.
+    pub(super) fn stay(
+        &self,
+        (now, settings): (Now<'_>, &ShareSettings),
+        client: &Client,
+        request: &ShareGroupHeartbeatRequest,
+    ) -> Result<(Change, ShareGroupHeartbeatResponse), GroupError> {
+        let (id, new) = (request.member_id.as_str(), Member::default());
+        let known = self.admit(request, settings)?;
+        let before = known.unwrap_or(&new);
+        let named = request.subscribed_topic_names.as_ref();
+        let metadata = Metadata {
+            rack_id: request.rack_id.clone().or_else(|| before.metadata.rack_id.clone()),
+            client_id: client.id.clone(),
+            client_host: client.host.clone(),
+            topics: named
+                .map_or_else(|| before.metadata.topics.clone(), |it| it.iter().cloned().collect()),
+        };
+        let mut change = Change::default();
+        if metadata != before.metadata {
+            change.records.push(records::metadata(&self.id, id, Some(&metadata)));
+        }
+        let (epoch, missing) =
+            self.update_epoch(now, &before.metadata.topics, &metadata.topics, &mut change);
+        let is_fresh =
+            rules::is_target_fresh(now.now_ms, self.target_ms, settings.assignment_interval_ms);
+        let computed = (self.target_epoch < epoch && !is_fresh)
+            .then(|| self.update_target(now, epoch, (id, &metadata.topics), &mut change));
+        let (target_epoch, target) = match &computed {
+            Some(target) => (epoch, Some(target)),
+            None => (self.target_epoch, self.target.get(id)),
+        };
+        let mut current = before.current.clone();
+        if current.epoch != target_epoch || epoch != self.epoch {
+            current = current.reconciled(target_epoch, target, &metadata.topics, now.topics);
+        }
+        if current != before.current {
+            change.records.push(records::current(&self.id, id, Some(&current)));
+        }
+        if !missing.is_empty() {
+            // All records of an added partition are newer than the subscription (KAFKA-20742).
+            let start = |topic| if self.states.has_started(topic) { 0 } else { NO_START_OFFSET };
+            let offsets = missing.into_iter().map(|partition| (partition, start(partition.0)));
+            self.initialize(now.topics, epoch, offsets, &mut change)?;
+        }
+
+        // A member that sends its previous epoch has missed a response.
+        let tells = named.is_some()
+            || request.member_epoch != before.current.epoch
+            || current.assigned != before.current.assigned;
+        if tells {
+            rules::may_see_all(client.rights.as_deref(), &metadata.topics)?;
+        }
+        let response = ShareGroupHeartbeatResponse {
+            member_id: Some(id.to_owned()),
+            member_epoch: current.epoch,
+            heartbeat_interval_ms: settings.heartbeat_interval_ms,
+            assignment: tells.then(|| assignment(&current.assigned)),
+            ..Default::default()
+        };
+        change.resize(known.map_or(0, |it| it.bytes(id)), Member { metadata, current }.bytes(id));
+        Ok((change, response))
+    }
+
+    /// Checks the sender of a heartbeat. Returns the member, unless it is new.
+    fn admit(
+        &self,
+        request: &ShareGroupHeartbeatRequest,
+        settings: &ShareSettings,
+    ) -> Result<Option<&Member>, GroupError> {
+        let known = self.members.get(&request.member_id);
+        match known {
+            Some(Member { current, .. }) => {
+                let epochs = (current.epoch, current.previous_epoch);
+                rules::check_epoch("share", request.member_epoch, epochs, || true)?;
+            }
+            None if self.members.len() >= settings.max_size => {
+                return Err(rules::full("share", settings.max_size));
+            }
+            None if request.member_epoch != EPOCH_JOIN => {
+                return Err(rules::unknown_member(&self.id, &request.member_id));
+            }
+            None => self.check_no_operator()?,
+        }
+        Ok(known)
+    }
+
+    /// Starts a new group epoch if the member's subscription, the topics or their states call for
+    /// one. Returns the group epoch, and the partitions to initialize now.
+    fn update_epoch(
+        &self,
+        now: Now<'_>,
+        before: &BTreeSet<String>,
+        after: &BTreeSet<String>,
+        change: &mut Change,
+    ) -> (i32, Vec<PartitionId>) {
+        let is_retry_due = self.retry_ms.is_some_and(|at_ms| at_ms <= now.now_ms);
+        if before == after && self.is_compared(now.topics) && !is_retry_due {
+            return (self.epoch, Vec::new());
+        }
+        let mut names = self.topics_without(&[before]);
+        names.extend(after.iter().map(String::as_str));
+        let hash = self.hash(&names, now.topics);
+        let mut missing = Vec::new();
+        if self.in_flight.is_none() && (self.retry_ms.is_none() || is_retry_due) {
+            missing.extend(names.iter().flat_map(|name| partitions_of(name, now.topics)));
+            missing.retain(|partition| !self.states.is_initialized(*partition));
+        }
+        let bumps = before != after
+            || hash != self.metadata_hash
+            || self.is_unfinished(&missing)
+            || (self.target_epoch >= self.epoch && self.has_unassigned(&names, now.topics));
+        if !bumps {
+            return (self.epoch, missing);
+        }
+        change.records.push(records::epoch(&self.id, Some((self.next_epoch(), hash))));
+        (self.next_epoch(), missing)
+    }
+
+    fn is_compared(&self, view: &dyn TopicsView) -> bool {
+        self.compared_version == Some(view.version())
+    }
+
+    /// The subscribed topics without those that only these subscriptions of members have.
+    fn topics_without(&self, gone: &[&BTreeSet<String>]) -> BTreeSet<&str> {
+        let is_left = |(name, count): &(&String, &usize)| {
+            gone.iter().filter(|topics| topics.contains(*name)).count() < **count
+        };
+        self.subscribers.iter().filter(is_left).map(|(name, _)| name.as_str()).collect()
+    }
+
+    /// The metadata hash of these topics. It is computed only if it can have changed.
+    fn hash(&self, names: &BTreeSet<&str>, view: &dyn TopicsView) -> i64 {
+        let subscribed = self.subscribers.keys().map(String::as_str);
+        if self.is_compared(view) && subscribed.eq(names.iter().copied()) {
+            return self.metadata_hash;
+        }
+        hash::of_existing(names.iter().copied(), view)
+    }
+
+    fn assignable<'a>(&self, names: &BTreeSet<&'a str>, view: &dyn TopicsView) -> Assignable<'a> {
+        let has_state = |it: &PartitionId| {
+            self.states.is_initialized(*it)
+                || (Bug::AssignInitializing.is_planted() && self.states.is_initializing(*it))
+        };
+        let topics = names.iter().map(|name| (*name, partitions_of(name, view).filter(has_state)));
+        let topics = topics.map(|(name, partitions)| (name, Vec::from_iter(partitions)));
+        topics.filter(|(_, partitions)| !partitions.is_empty()).collect()
+    }
+
+    /// Whether the target assignment lacks a partition of these topics that has a state.
+    fn has_unassigned(&self, names: &BTreeSet<&str>, view: &dyn TopicsView) -> bool {
+        let topics = self.target.values().flatten();
+        let assigned: BTreeSet<PartitionId> =
+            topics.flat_map(|(id, indexes)| indexes.iter().map(move |it| (*id, *it))).collect();
+        self.assignable(names, view).values().flatten().any(|it| !assigned.contains(it))
+    }
+
+    /// Computes the target assignment of `epoch`, in which the member `id` subscribes to `topics`.
+    /// Returns that member's target.
+    fn update_target(
+        &self,
+        now: Now<'_>,
+        epoch: i32,
+        (id, topics): (&str, &BTreeSet<String>),
+        change: &mut Change,
+    ) -> Partitions {
+        let others = self.members.iter().filter(|(other, _)| *other != id);
+        let others = others.map(|(other, member)| (other.as_str(), &member.metadata.topics));
+        let (ids, members): (Vec<&str>, Vec<Subscriber<'_>>) = (others.chain([(id, topics)]))
+            .map(|(id, topics)| (id, Subscriber { topics, previous: self.target.get(id) }))
+            .unzip();
+        let names = self.subscribers.keys().chain(topics).map(String::as_str).collect();
+        let mut targets = assignor::assign(&self.assignable(&names, now.topics), &members);
+        for ((id, member), target) in ids.into_iter().zip(members).zip(&targets) {
+            if member.previous != Some(target) {
+                change
+                    .resize(member.previous.map_or(0, partitions_bytes), partitions_bytes(target));
+                change.records.push(records::target(&self.id, id, Some(target)));
+            }
+        }
+        change.records.push(records::target_epoch(&self.id, Some((epoch, now.now_ms))));
+        targets.pop().expect("the member comes last")
+    }
+
+    /// The records that remove these members, with one new group epoch.
+    pub(super) fn remove(&self, ids: &[&str], view: &dyn TopicsView) -> Vec<GroupRecord> {
+        let gone: Vec<_> = ids.iter().map(|id| &self.members[*id].metadata.topics).collect();
+        let hash = self.hash(&self.topics_without(&gone), view);
+        let ends = ids.iter().flat_map(|id| records::end_of_member(&self.id, id));
+        ends.chain([records::epoch(&self.id, Some((self.next_epoch(), hash)))]).collect()
+    }
+}
+
+impl Current {
+    /// Moves to the target. An old target may have topics that the member no longer subscribes to.
+    fn reconciled(
+        self,
+        epoch: i32,
+        target: Option<&Partitions>,
+        topics: &BTreeSet<String>,
+        view: &dyn TopicsView,
+    ) -> Current {
+        let mut assigned = target.cloned().unwrap_or_default();
+        assigned.retain(|id, _| view.with_id(*id).is_some_and(|(name, _)| topics.contains(name)));
+        let previous_epoch = if epoch == self.epoch { self.previous_epoch } else { self.epoch };
+        Current { epoch, previous_epoch, assigned }
+    }
+}
+
+/// All partitions of the topic `name`, if it exists.
+fn partitions_of(name: &str, view: &dyn TopicsView) -> impl Iterator<Item = PartitionId> + use<> {
+    view.named(name).into_iter().flat_map(|(id, count)| (0..count).map(move |index| (id, index)))
+}
+
+fn assignment(partitions: &Partitions) -> Assignment {
+    let topics = partitions.iter().map(|(id, indexes)| TopicPartitions {
+        topic_id: *id,
+        partitions: indexes.iter().copied().collect(),
+    });
+    Assignment { topic_partitions: topics.collect() }
+}

@@ -1,0 +1,244 @@
+//! Share groups (KIP-932): members, their assignments, and which share partitions have a state in
+//! the share coordinator. The delivery of records is in [`crate::share`].
+//!
+//! ```text
+//! heartbeat ── subscribe ─ group epoch ─ target ─ member epoch ─→ records, response
+//!     └─ a partition has no state ─→ "initializing" ─ StateCall ─→ "initialized" ─→ assignable
+//! ```
+//!
+//! Several members may read one partition, so a member revokes nothing: it moves to the target
+//! assignment with its next heartbeat.
+//!
+//! Invariants:
+//! * The records define the state. A decision changes nothing until its records are applied with
+//!   [`ShareGroup::replay`]. Only deadlines and the [`StateCall`] in flight are not stored.
+//! * A partition is assigned only after its state was initialized.
+//! * A group has at most one [`StateCall`] in flight. If an operator has caused it, the group has
+//!   no members until it ends.
+//! * An initialization that follows an unfinished one has a higher state epoch. So the share
+//!   coordinator refuses the earlier one if it arrives late, and keeps the members' progress.
+
+mod assignor;
+mod coordinator;
+mod event;
+mod heartbeat;
+mod offsets;
+mod records;
+mod replay;
+mod states;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+pub use event::{Event, PartitionId, Response, StateCall, StateResults};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::share_group_describe::{DescribedGroup, Member as DescribedMember};
+use states::States;
+
+use super::any::{AnyGroup, Committer, Retention};
+use super::assignor::Partitions;
+use super::deadlines::Deadlines;
+use super::{GroupRecord, rules};
+use crate::{Ticket, TopicsView};
+
+/// What a member has told the coordinator about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Metadata {
+    rack_id: Option<String>,
+    client_id: String,
+    client_host: String,
+    topics: BTreeSet<String>,
+}
+
+/// What the coordinator has told a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Current {
+    epoch: i32,
+    /// A heartbeat with this epoch is accepted too, because a response may have been lost.
+    previous_epoch: i32,
+    assigned: Partitions,
+}
+
+impl Default for Current {
+    fn default() -> Current {
+        Current { epoch: 0, previous_epoch: -1, assigned: Partitions::new() }
+    }
+}
+
+/// A member. Each of the two parts is one record.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Member {
+    metadata: Metadata,
+    current: Current,
+}
+
+/// The reason for a [`StateCall`], with the request that waits for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Purpose {
+    /// Members have subscribed to partitions that have no state.
+    Subscription,
+    AlterOffsets(Ticket),
+    DeleteOffsets(Ticket),
+    DeleteGroup(Ticket),
+}
+
+/// The state machine of one share group.
+#[derive(Debug)]
+pub(crate) struct ShareGroup {
+    id: Arc<str>,
+    epoch: i32,
+    metadata_hash: i64,
+    target_epoch: i32,
+    /// When the target assignment was computed, in milliseconds. 0 means never.
+    target_ms: i64,
+    members: BTreeMap<String, Member>,
+    target: BTreeMap<String, Partitions>,
+    states: States,
+
+    // Derived from the above.
+    /// The number of members that subscribe to each topic.
+    subscribers: BTreeMap<String, usize>,
+    /// The approximate memory use of the members, the target and the states, in bytes.
+    bytes: usize,
+
+    // State that is not stored in the log.
+    /// The version of the topics with which the hash, the states and the target were last compared.
+    compared_version: Option<i64>,
+    deadlines: Deadlines,
+    in_flight: Option<Purpose>,
+    /// The number of initializations that have failed in a row.
+    failures: u32,
+    /// After a failure, the earliest time of the next initialization, in milliseconds.
+    retry_ms: Option<i64>,
+}
+
+impl ShareGroup {
+    fn new(id: &str) -> ShareGroup {
+        ShareGroup {
+            id: id.into(),
+            epoch: 1,
+            metadata_hash: 0,
+            target_epoch: 1,
+            target_ms: 0,
+            members: BTreeMap::new(),
+            target: BTreeMap::new(),
+            states: States::default(),
+            subscribers: BTreeMap::new(),
+            bytes: 0,
+            compared_version: None,
+            deadlines: Deadlines::default(),
+            in_flight: None,
+            failures: 0,
+            retry_ms: None,
+        }
+    }
+
+    /// The group id.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// The group epoch.
+    pub fn epoch(&self) -> i32 {
+        self.epoch
+    }
+
+    /// The number of members.
+    pub fn size(&self) -> usize {
+        self.members.len()
+    }
+
+    /// The existing partitions for which the group has state, in order.
+    pub fn partitions(&self, view: &dyn TopicsView) -> Vec<PartitionId> {
+        self.states.existing(view)
+    }
+
+    /// The request that waits for the share coordinator, if there is one.
+    pub fn waiting(&self) -> Option<Ticket> {
+        match self.in_flight? {
+            Purpose::Subscription => None,
+            Purpose::AlterOffsets(to) | Purpose::DeleteOffsets(to) | Purpose::DeleteGroup(to) => {
+                Some(to)
+            }
+        }
+    }
+
+    /// The next group epoch. A log may hold any epoch, so it saturates.
+    fn next_epoch(&self) -> i32 {
+        self.epoch.saturating_add(1)
+    }
+
+    fn describe(&self, topics: &dyn TopicsView) -> DescribedGroup {
+        let described = |(id, Member { metadata, current }): (&String, &Member)| DescribedMember {
+            member_id: id.clone(),
+            rack_id: metadata.rack_id.clone(),
+            member_epoch: current.epoch,
+            client_id: metadata.client_id.clone(),
+            client_host: metadata.client_host.clone(),
+            subscribed_topic_names: metadata.topics.iter().cloned().collect(),
+            assignment: rules::described_assignment(&current.assigned, topics),
+        };
+        DescribedGroup {
+            group_id: self.id.to_string(),
+            group_state: self.state_name().to_owned(),
+            group_epoch: self.epoch,
+            assignment_epoch: self.target_epoch,
+            assignor_name: assignor::NAME.to_owned(),
+            members: self.members.iter().map(described).collect(),
+            ..DescribedGroup::default()
+        }
+    }
+}
+
+/// A share group has no committed offsets, and it never expires.
+impl AnyGroup for ShareGroup {
+    fn kind(&self) -> &'static str {
+        "share"
+    }
+
+    fn state_name(&self) -> &'static str {
+        if self.members.is_empty() { "Empty" } else { "Stable" }
+    }
+
+    fn protocol_type(&self) -> &str {
+        "share"
+    }
+
+    fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    fn reads(&self, topic: &str) -> bool {
+        self.subscribers.contains_key(topic)
+    }
+
+    fn check_commit(&self, _: Committer) -> Result<(), ErrorCode> {
+        Err(ErrorCode::GroupIdNotFound)
+    }
+
+    fn check_fetch(&self, _: Option<&str>, _: i32) -> Result<(), ErrorCode> {
+        Ok(())
+    }
+
+    fn check_delete_offsets(&self) -> Result<(), ErrorCode> {
+        Err(ErrorCode::GroupIdNotFound)
+    }
+
+    fn check_delete(&self) -> Result<(), ErrorCode> {
+        if self.members.is_empty() { Ok(()) } else { Err(ErrorCode::NonEmptyGroup) }
+    }
+
+    fn tombstones(&self) -> Vec<GroupRecord> {
+        records::end_of_group(self)
+    }
+
+    fn retention(&self) -> Option<Retention> {
+        None
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes + size_of::<ShareGroup>() + replay::NODES_BYTES + 3 * self.id.len()
+    }
+}

@@ -1,0 +1,148 @@
+//! Which partitions of a share group have a state in the share coordinator.
+//!
+//! Invariant: a partition is noted here before a request to initialize its state is sent, and it
+//! stays until the deletion of its state has succeeded. So deleting a group leaves no state behind,
+//! whichever requests have failed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringlog_wire::Uuid;
+use ringlog_wire::records::share_group::{
+    ShareGroupStatePartitionMetadataValue, TopicInfo, TopicPartitionsInfo,
+};
+
+use super::PartitionId;
+use super::replay::topic_bytes;
+use crate::TopicsView;
+
+/// The name and some partition indexes of each topic.
+type Topics = BTreeMap<Uuid, (String, BTreeSet<i32>)>;
+
+/// The contents of a ShareGroupStatePartitionMetadata record.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct States {
+    /// The partitions whose last initialization has not succeeded yet.
+    initializing: Topics,
+    /// The partitions that have a state. One whose offset is being altered is also initializing.
+    initialized: Topics,
+    /// The names of the topics whose deletion has not succeeded yet.
+    deleting: BTreeMap<Uuid, String>,
+}
+
+fn has(topics: &Topics, (topic, index): PartitionId) -> bool {
+    topics.get(&topic).is_some_and(|(_, indexes)| indexes.contains(&index))
+}
+
+fn add(topics: &mut Topics, name: &str, (topic, index): PartitionId) {
+    topics.entry(topic).or_insert_with(|| (name.to_owned(), BTreeSet::new())).1.insert(index);
+}
+
+impl States {
+    pub fn read(value: ShareGroupStatePartitionMetadataValue) -> States {
+        let topics = |all: Vec<TopicPartitionsInfo>| -> Topics {
+            let all = all.into_iter();
+            all.map(|it| (it.topic_id, (it.topic_name, BTreeSet::from_iter(it.partitions))))
+                .collect()
+        };
+        let deleting = value.deleting_topics.into_iter().map(|it| (it.topic_id, it.topic_name));
+        States {
+            initializing: topics(value.initializing_topics),
+            initialized: topics(value.initialized_topics),
+            deleting: deleting.collect(),
+        }
+    }
+
+    pub fn stored(&self) -> ShareGroupStatePartitionMetadataValue {
+        let topic =
+            |(id, (name, indexes)): (&Uuid, &(String, BTreeSet<i32>))| TopicPartitionsInfo {
+                topic_id: *id,
+                topic_name: name.clone(),
+                partitions: indexes.iter().copied().collect(),
+            };
+        let deleting =
+            |(id, name): (&Uuid, &String)| TopicInfo { topic_id: *id, topic_name: name.clone() };
+        ShareGroupStatePartitionMetadataValue {
+            initializing_topics: self.initializing.iter().map(topic).collect(),
+            initialized_topics: self.initialized.iter().map(topic).collect(),
+            deleting_topics: self.deleting.iter().map(deleting).collect(),
+        }
+    }
+
+    /// The approximate memory use in bytes.
+    pub fn bytes(&self) -> usize {
+        let topics = self.initializing.values().chain(self.initialized.values());
+        let topics = topics.map(|(name, indexes)| topic_bytes(name, indexes.len()));
+        topics.chain(self.deleting.values().map(|name| topic_bytes(name, 0))).sum()
+    }
+
+    /// The number of partitions that have a state or are getting one.
+    pub fn count(&self) -> usize {
+        let begun = self.initializing.iter();
+        let begun = begun.flat_map(|(id, (_, indexes))| indexes.iter().map(move |it| (*id, *it)));
+        let initialized = self.initialized.values().map(|(_, indexes)| indexes.len());
+        begun.filter(|it| !self.is_initialized(*it)).count() + initialized.sum::<usize>()
+    }
+
+    pub fn is_initializing(&self, partition: PartitionId) -> bool {
+        has(&self.initializing, partition)
+    }
+
+    pub fn is_initialized(&self, partition: PartitionId) -> bool {
+        has(&self.initialized, partition)
+    }
+
+    /// Whether some partition of the topic has a state. The others then count as added later.
+    pub fn has_started(&self, topic: Uuid) -> bool {
+        self.initialized.contains_key(&topic)
+    }
+
+    /// The topics of which some partition may have a state. A topic may come more than once.
+    pub fn topics(&self) -> impl Iterator<Item = Uuid> {
+        self.initializing.keys().chain(self.initialized.keys()).chain(self.deleting.keys()).copied()
+    }
+
+    /// The existing partitions that have a state, in order.
+    pub fn existing(&self, view: &dyn TopicsView) -> Vec<PartitionId> {
+        let all = self.initialized.iter().flat_map(|(id, (_, indexes))| {
+            let count = view.with_id(*id).map_or(0, |(_, count)| count);
+            indexes.range(0..count).map(move |index| (*id, *index))
+        });
+        all.collect()
+    }
+
+    /// Notes that a partition of the topic `name` is about to be initialized.
+    pub fn begin_initializing(&mut self, name: &str, partition: PartitionId) {
+        self.deleting.remove(&partition.0);
+        add(&mut self.initializing, name, partition);
+    }
+
+    /// Notes a successful initialization, unless the topic was forgotten meanwhile.
+    pub fn end_initializing(&mut self, partition @ (topic, index): PartitionId) {
+        let Some((name, indexes)) = self.initializing.get_mut(&topic) else { return };
+        add(&mut self.initialized, name, partition);
+        indexes.remove(&index);
+        if indexes.is_empty() {
+            self.initializing.remove(&topic);
+        }
+    }
+
+    /// Notes that a topic's states are about to be deleted. Returns false if it has none.
+    pub fn begin_deleting(&mut self, topic: Uuid) -> bool {
+        let name = self.forget(topic);
+        name.map(|name| self.deleting.insert(topic, name)).is_some()
+    }
+
+    /// Drops a topic that has no states any more. Returns its name if it was noted.
+    pub fn forget(&mut self, topic: Uuid) -> Option<String> {
+        let noted = self.initializing.remove(&topic).or(self.initialized.remove(&topic));
+        noted.map(|(name, _)| name).or(self.deleting.remove(&topic))
+    }
+
+    /// Drops the topics that were deleted. The share coordinator deletes their states by itself.
+    pub fn forget_deleted(&mut self, view: &dyn TopicsView) {
+        let deleted: Vec<Uuid> = self.topics().filter(|id| view.with_id(*id).is_none()).collect();
+        for topic in deleted {
+            self.forget(topic);
+        }
+    }
+}

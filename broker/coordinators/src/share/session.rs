@@ -1,0 +1,219 @@
+//! Share sessions (KIP-932). A session holds the partitions from which one member fetches at this
+//! broker, and an epoch that puts the member's requests in order.
+//!
+//! A client may use its session on any of its connections, so all shards share the table. A shard
+//! keeps the sessions that its own connections have opened, and finds those without the table's
+//! lock.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ringlog_metadata::TopicPartition;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::share_acknowledge::SESSION_OPEN;
+
+use super::partition::Holder;
+
+/// One share session.
+#[derive(Debug)]
+pub struct Session {
+    /// The group id.
+    pub group: Arc<str>,
+    /// The member, and the number of this session.
+    pub holder: Holder,
+    /// `None` once the session is closed.
+    state: Mutex<Option<State>>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// The epoch that the next request must have.
+    epoch: i32,
+    partitions: BTreeSet<TopicPartition>,
+    fetches: Fetches,
+}
+
+/// The requests of a session that have asked for records.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Fetches {
+    /// How many there were.
+    pub count: u64,
+    /// When the last one began, on the steady clock, in milliseconds.
+    pub last_ms: Option<i64>,
+}
+
+/// How a request changes the partitions of its session.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Update<'a> {
+    /// The partitions that the request names.
+    pub named: &'a [TopicPartition],
+    /// The partitions that leave the session, even if they are named too.
+    pub forgotten: &'a [TopicPartition],
+    /// The most partitions that the session may have afterwards.
+    pub partitions_max: usize,
+}
+
+/// The partitions of a session after an [`Update`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Updated {
+    /// All of them, in ascending order.
+    pub all: Vec<TopicPartition>,
+    /// Those that the update has added.
+    pub added: Vec<TopicPartition>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Session {
+    /// Whether this is the open session of that member.
+    pub fn is_of(&self, group: &str, member: &str) -> bool {
+        *self.holder.member == *member && *self.group == *group && self.is_open()
+    }
+
+    /// Whether the session was neither closed nor replaced.
+    pub fn is_open(&self) -> bool {
+        lock(&self.state).is_some()
+    }
+
+    /// Notes a request for records, and returns what is known of the earlier ones.
+    pub fn note_fetch(&self, now_ms: i64) -> Fetches {
+        lock(&self.state).as_mut().map_or_else(Fetches::default, |State { fetches, .. }| {
+            let next = Fetches { count: fetches.count + 1, last_ms: Some(now_ms) };
+            std::mem::replace(fetches, next)
+        })
+    }
+
+    /// Takes the request with this epoch. Without an `update`, the result lists no partitions.
+    ///
+    /// # Errors
+    /// SHARE_SESSION_NOT_FOUND if the session is closed, INVALID_SHARE_SESSION_EPOCH for another
+    /// epoch than the next, and SHARE_SESSION_LIMIT_REACHED for too many partitions.
+    pub fn advance(&self, epoch: i32, update: Option<Update<'_>>) -> Result<Updated, ErrorCode> {
+        let mut state = lock(&self.state);
+        let state = state.as_mut().ok_or(ErrorCode::ShareSessionNotFound)?;
+        if epoch != state.epoch {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
+        let mut updated = Updated::default();
+        if let Some(Update { named, forgotten, partitions_max }) = update {
+            let is_new = |of: &&TopicPartition| !state.partitions.contains(of);
+            updated.added = named.iter().filter(is_new).copied().collect();
+            let count = state.partitions.len() + updated.added.len();
+            if !updated.added.is_empty() && count > partitions_max {
+                return Err(ErrorCode::ShareSessionLimitReached);
+            }
+            state.partitions.extend(&updated.added);
+            for of in forgotten {
+                state.partitions.remove(of);
+            }
+            updated.added.retain(|of| state.partitions.contains(of));
+            updated.all = state.partitions.iter().copied().collect();
+        }
+        state.epoch = epoch.checked_add(1).unwrap_or(1);
+        Ok(updated)
+    }
+}
+
+/// The share sessions of a broker.
+#[derive(Debug, Default)]
+pub struct Sessions(Mutex<Table>);
+
+#[derive(Debug, Default)]
+struct Table {
+    by_member: BTreeMap<(Arc<str>, Arc<str>), Arc<Session>>,
+    /// How many sessions were ever opened.
+    opened: u64,
+}
+
+impl Sessions {
+    /// Opens a session that expects [`SESSION_OPEN`]. It replaces the member's earlier session,
+    /// whose records stay locked.
+    ///
+    /// # Errors
+    /// SHARE_SESSION_LIMIT_REACHED if there are `sessions_max` other sessions.
+    pub fn open(
+        &self,
+        group: &str,
+        member: &str,
+        sessions_max: usize,
+    ) -> Result<Arc<Session>, ErrorCode> {
+        let (mut table, key) = (lock(&self.0), (Arc::from(group), Arc::from(member)));
+        if let Some(earlier) = table.by_member.remove(&key) {
+            *lock(&earlier.state) = None;
+        }
+        if table.by_member.len() >= sessions_max {
+            return Err(ErrorCode::ShareSessionLimitReached);
+        }
+        table.opened += 1;
+        let session = Arc::new(Session {
+            group: Arc::clone(&key.0),
+            holder: Holder { member: Arc::clone(&key.1), session: table.opened },
+            state: Mutex::new(Some(State {
+                epoch: SESSION_OPEN,
+                partitions: BTreeSet::new(),
+                fetches: Fetches::default(),
+            })),
+        });
+        table.by_member.insert(key, Arc::clone(&session));
+        Ok(session)
+    }
+
+    /// The open session of a member.
+    pub fn find(&self, group: &str, member: &str) -> Option<Arc<Session>> {
+        lock(&self.0).by_member.get(&(group.into(), member.into())).cloned()
+    }
+
+    /// Closes a session, and returns its partitions. A session that is closed already has none.
+    pub fn close(&self, session: &Session) -> BTreeSet<TopicPartition> {
+        let mut table = lock(&self.0);
+        let Some(state) = lock(&session.state).take() else { return BTreeSet::new() };
+        table.by_member.remove(&(Arc::clone(&session.group), Arc::clone(&session.holder.member)));
+        state.partitions
+    }
+
+    /// The number of open sessions.
+    pub fn count(&self) -> usize {
+        lock(&self.0).by_member.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringlog_wire::Uuid;
+
+    use super::*;
+
+    fn of(index: i32) -> TopicPartition {
+        TopicPartition { topic: Uuid([1; 16]), index }
+    }
+
+    #[test]
+    fn a_session_takes_its_requests_in_order() {
+        let session = Sessions::default().open("g", "m", 1).unwrap();
+        let update = |named, forgotten| Some(Update { named, forgotten, partitions_max: 3 });
+        let (first, second) = ([of(1), of(0)], [of(1), of(2)]);
+        assert_eq!(session.advance(0, update(&first, &[])).unwrap().all, [of(0), of(1)]);
+        assert_eq!(session.advance(0, None), Err(ErrorCode::InvalidShareSessionEpoch));
+        let updated = session.advance(1, update(&second, &first[1..])).unwrap();
+        assert_eq!((updated.all, updated.added), (second.to_vec(), vec![of(2)]));
+        let too_many = [of(7), of(8)];
+        let refused = session.advance(2, update(&too_many, &[]));
+        assert_eq!(refused, Err(ErrorCode::ShareSessionLimitReached));
+        assert_eq!(session.advance(2, None), Ok(Updated::default()));
+    }
+
+    #[test]
+    fn closing_a_replaced_session_leaves_its_successor_alone() {
+        let sessions = Sessions::default();
+        let [old, new] = [(); 2].map(|()| sessions.open("g", "m", 1).unwrap());
+        assert!(old.holder.session < new.holder.session);
+        assert_eq!(old.advance(0, None), Err(ErrorCode::ShareSessionNotFound));
+        assert_eq!(sessions.open("g", "other", 1).err(), Some(ErrorCode::ShareSessionLimitReached));
+        sessions.close(&old);
+        assert!(sessions.find("g", "m").is_some_and(|found| Arc::ptr_eq(&found, &new)));
+        sessions.close(&new);
+        assert_eq!(sessions.count(), 0);
+    }
+}

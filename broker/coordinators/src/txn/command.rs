@@ -1,0 +1,90 @@
+//! The transaction coordinator's commands and responses.
+
+use ringlog_wire::api::add_offsets_to_txn::AddOffsetsToTxnResponse;
+use ringlog_wire::api::add_partitions_to_txn::AddPartitionsToTxnResult;
+use ringlog_wire::api::describe_transactions::TransactionState;
+use ringlog_wire::api::end_txn::EndTxnResponse;
+use ringlog_wire::api::init_producer_id::InitProducerIdResponse;
+use ringlog_wire::api::list_transactions::ListTransactionsResponse;
+use ringlog_wire::error::ErrorCode;
+use ringlog_wire::records::TransactionRecord;
+
+use crate::Ticket;
+
+/// The records and commands that one step produces.
+#[derive(Debug, Default)]
+pub struct Output {
+    /// The records to append to the log as one batch.
+    pub records: Vec<TransactionRecord>,
+    /// The commands to execute once these records and all earlier records are durable.
+    pub commands: Vec<Command>,
+}
+
+impl Output {
+    pub(super) fn reply(&mut self, to: Ticket, response: Response) {
+        self.commands.push(Command::Reply { to, response });
+    }
+}
+
+/// An action for the runtime.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Command {
+    /// Answer a request.
+    Reply {
+        /// The request to answer.
+        to: Ticket,
+        /// The response.
+        response: Response,
+    },
+    /// Write a transaction's markers. The runtime must report each partition's outcome, good or
+    /// bad, with one [`super::Event::MarkerWritten`]. It may do so only when this command can no
+    /// longer write to the partition, because a late marker would end the next transaction.
+    WriteMarkers {
+        /// The transactional id.
+        transactional_id: String,
+        /// The producer's id.
+        producer_id: i64,
+        /// The producer epoch that the markers carry.
+        producer_epoch: i16,
+        /// The coordinator's epoch.
+        coordinator_epoch: i32,
+        /// True for a commit, false for an abort.
+        committed: bool,
+        /// Selects how the partition checks the producer epoch: 0, or 2 if the marker must carry a
+        /// new epoch (rule 35 of `wire/PROTOCOL.md`).
+        transaction_version: i8,
+        /// The partitions that need the marker.
+        partitions: Vec<(String, i32)>,
+    },
+}
+
+/// The transaction coordinator's response to a request.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Response {
+    /// The response to [`super::Event::InitProducerId`].
+    InitProducerId(InitProducerIdResponse),
+    /// The result for one transaction of an [`super::Event::AddPartitions`].
+    AddPartitions(AddPartitionsToTxnResult),
+    /// The response to [`super::Event::AddOffsets`].
+    AddOffsets(AddOffsetsToTxnResponse),
+    /// The response to [`super::Event::EndTxn`].
+    EndTxn(EndTxnResponse),
+    /// The response to [`super::Event::Verify`]: the coordinator's error code for each partition,
+    /// in request order. `api/produce/verify.rs` translates the codes for the producer.
+    Verify(Vec<(String, i32, ErrorCode)>),
+    /// The response to [`super::Event::Describe`].
+    Describe(TransactionState),
+    /// The response to [`super::Event::List`], with the transactions of this partition only.
+    List(ListTransactionsResponse),
+}
+
+impl Response {
+    /// The approximate memory use in bytes. Contents are counted only for `Describe`, which can be
+    /// large.
+    pub fn bytes(&self) -> usize {
+        let Response::Describe(told) = self else { return size_of::<Response>() };
+        let topics = told.topics.iter();
+        let topics = topics.map(|t| size_of_val(t) + t.topic.len() + 4 * t.partitions.len());
+        size_of::<Response>() + topics.sum::<usize>()
+    }
+}

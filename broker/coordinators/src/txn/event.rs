@@ -1,0 +1,156 @@
+//! The transaction coordinator's events.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+
+use ringlog_wire::api::add_offsets_to_txn::AddOffsetsToTxnRequest;
+use ringlog_wire::api::add_partitions_to_txn::AddPartitionsToTxnTransaction;
+use ringlog_wire::api::end_txn::EndTxnRequest;
+use ringlog_wire::api::init_producer_id::InitProducerIdRequest;
+use ringlog_wire::error::ErrorCode;
+
+use super::state::State;
+use crate::Ticket;
+
+/// The error code of each partition that cannot be added to a transaction, by topic and index.
+pub type Refused = BTreeMap<String, BTreeMap<i32, ErrorCode>>;
+
+/// An input to the transaction coordinator.
+#[derive(Clone, Debug)]
+pub enum Event {
+    /// A producer asks for its id and epoch.
+    InitProducerId {
+        /// The request to answer.
+        to: Ticket,
+        /// The request's version.
+        version: i16,
+        /// The request.
+        request: InitProducerIdRequest,
+    },
+    /// AddPartitionsToTxn: add partitions to a transaction, or verify that they are part of it.
+    AddPartitions {
+        /// The request to answer.
+        to: Ticket,
+        /// The request's version.
+        version: i16,
+        /// One transaction of the request; versions 0 to 3 have one only.
+        transaction: AddPartitionsToTxnTransaction,
+        /// The partitions that are unknown or forbidden, with their error codes. If there is any,
+        /// no partition is added (rule 37 of `wire/PROTOCOL.md`).
+        refused: Refused,
+    },
+    /// AddOffsetsToTxn: add a group's offsets to a transaction.
+    AddOffsets {
+        /// The request to answer.
+        to: Ticket,
+        /// The request's version.
+        version: i16,
+        /// The request.
+        request: AddOffsetsToTxnRequest,
+        /// The partition of `__consumer_offsets` that stores the group's offsets.
+        offsets_partition: i32,
+    },
+    /// EndTxn: commit or abort a transaction.
+    EndTxn {
+        /// The request to answer.
+        to: Ticket,
+        /// The request's version: from 5 on, each transaction has an epoch of its own.
+        version: i16,
+        /// The request.
+        request: EndTxnRequest,
+    },
+    /// A request to verify that partitions are part of a transaction. A partition's leader sends it
+    /// for a Produce, and a group coordinator for a TxnOffsetCommit.
+    Verify {
+        /// The request to answer.
+        to: Ticket,
+        /// The transactional id.
+        transactional_id: String,
+        /// The producer's id.
+        producer_id: i64,
+        /// The producer's epoch.
+        producer_epoch: i16,
+        /// The topic name and index of each partition to verify.
+        partitions: Vec<(String, i32)>,
+        /// Whether to add the partitions (Produce v12+, TxnOffsetCommit v5+) instead of only
+        /// checking that they were added.
+        add: bool,
+    },
+    /// The outcome of writing a marker to one partition.
+    MarkerWritten {
+        /// The transactional id.
+        transactional_id: String,
+        /// The marker's producer id.
+        producer_id: i64,
+        /// The marker's epoch.
+        producer_epoch: i16,
+        /// The coordinator epoch of the [`super::Command::WriteMarkers`] that this answers. Results
+        /// from earlier epochs are ignored: this coordinator's own marker is still in flight and
+        /// must not arrive during the next transaction.
+        coordinator_epoch: i32,
+        /// The partition's topic.
+        topic: String,
+        /// The partition index.
+        partition: i32,
+        /// The outcome. UNKNOWN_TOPIC_OR_PARTITION means that the marker's recipient does not know
+        /// the partition.
+        result: ErrorCode,
+    },
+    /// One id of a DescribeTransactions request.
+    Describe {
+        /// The request to answer.
+        to: Ticket,
+        /// The transactional id.
+        transactional_id: String,
+    },
+    /// A ListTransactions request.
+    List {
+        /// The request to answer.
+        to: Ticket,
+        /// The request's filters, which all coordinators share.
+        filters: Arc<Filters>,
+    },
+    /// Topics were deleted, so their partitions need no marker.
+    TopicsDeleted {
+        /// The names of the deleted topics.
+        topics: Vec<String>,
+    },
+}
+
+/// The filters of ListTransactions. A listed transaction must pass all of them.
+#[derive(Clone, Debug, Default)]
+pub struct Filters {
+    /// The states to list. `None` means all states.
+    pub states: Option<HashSet<State>>,
+    /// Producer ids; empty for all.
+    pub producer_ids: HashSet<i64>,
+    /// Only transactions running longer than this many milliseconds; negative for all.
+    pub duration_ms: Option<i64>,
+    /// Only transactional ids that match this filter.
+    pub id: Option<IdFilter>,
+}
+
+/// Parses state names for [`Filters::states`]. Also returns the unknown names, without duplicates.
+pub fn states_named(names: Vec<String>) -> (Option<HashSet<State>>, Vec<String>) {
+    if names.is_empty() {
+        return (None, Vec::new());
+    }
+    let (mut states, mut unknown) = (HashSet::new(), BTreeSet::new());
+    for name in names {
+        match State::from_name(&name) {
+            Some(state) => drop(states.insert(state)),
+            None => drop(unknown.insert(name)),
+        }
+    }
+    (Some(states), unknown.into_iter().collect())
+}
+
+/// A predicate on transactional ids; the caller compiles it from the request's pattern.
+#[derive(Clone)]
+pub struct IdFilter(pub Arc<dyn Fn(&str) -> bool + Send + Sync>);
+
+impl std::fmt::Debug for IdFilter {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("IdFilter")
+    }
+}

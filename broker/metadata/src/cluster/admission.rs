@@ -1,0 +1,208 @@
+//! Decides from a cluster's metadata whether this broker may join it with its data directory.
+//!
+//! The broker decides this before it registers and before it changes its directory. A registration
+//! would replace the record of the directories that the previous broker had. `ringlog check` runs
+//! the same rules. `broker/docs/migrating-from-kafka.md` explains them to operators.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ringlog_wire::Uuid;
+use ringlog_wire::security::SecurityProtocol;
+
+use crate::access::STANDARD_AUTHORIZER;
+use crate::{BrokerImage, Delta, Image, features, no_effect, tiering};
+
+/// How many partitions or topics a message names.
+const NAMED_MAX: usize = 5;
+
+/// What the rules need to know about the broker that wants to join.
+#[derive(Clone, Debug, Default)]
+pub struct Applicant {
+    /// The broker's `node.id`.
+    pub node_id: i32,
+    /// The id of its data directory.
+    pub directory: Uuid,
+    /// The name of the listener through which brokers reach each other.
+    pub listener: String,
+    /// The security protocol of that listener.
+    pub protocol: SecurityProtocol,
+    /// Whether the operator has set `authorizer.class.name`, if only to the empty string.
+    pub is_authorizer_decided: bool,
+    /// Whether an Apache broker has run on the data directory and Ringlog never has.
+    pub is_takeover: bool,
+    /// Whether a controller has used the data directory, and this node is only a broker.
+    pub was_controller: bool,
+    /// The partitions that have a directory in the data directory, by topic and number.
+    pub partitions: BTreeSet<(String, i32)>,
+}
+
+/// Checks whether the broker may join.
+///
+/// # Errors
+/// Every reason why it may not, each with its remedy.
+pub fn check(image: &Image, applicant: &Applicant) -> Result<(), String> {
+    let reasons = [
+        features::unsupported(image),
+        zookeeper_migration(image),
+        unenforced_acls(image, applicant.is_authorizer_decided),
+        no_common_listener(image, applicant),
+        copied_directory(image, applicant),
+        remaining_voter(image, applicant),
+        replicas_in_other_directories(image, applicant),
+        unknown_broker(image, applicant),
+    ];
+    let reasons: Vec<String> = reasons.into_iter().flatten().collect();
+    match reasons.is_empty() {
+        true => Ok(()),
+        false => Err(format!("{}. Nothing was touched.", reasons.join(". Also, "))),
+    }
+}
+
+/// Warns of a cluster that has ACLs while this node has no authorizer. `is_decided` says that the
+/// operator has set `authorizer.class.name`, either to the authorizer or to nothing.
+pub fn unenforced_acls(image: &Image, is_decided: bool) -> Option<String> {
+    (image.acls.count() > 0 && !is_decided).then(|| {
+        format!(
+            "the cluster has ACLs, but this node has no authorizer: every client that reaches it \
+             may read and change everything. Set authorizer.class.name={STANDARD_AUTHORIZER}. If \
+             the cluster is meant to run without one, give that setting an empty value"
+        )
+    })
+}
+
+fn zookeeper_migration(image: &Image) -> Option<String> {
+    let broker = image.brokers.values().find(|it| it.is_migrating_zk_broker && !it.fenced)?;
+    Some(format!(
+        "broker {} still runs with ZooKeeper. Finish the migration to KRaft first",
+        broker.id
+    ))
+}
+
+/// Brokers look each other up by the name of their listener, so without a common one nothing is
+/// replicated.
+fn no_common_listener(image: &Image, applicant: &Applicant) -> Option<String> {
+    let is_peer = |broker: &&BrokerImage| broker.id != applicant.node_id && !broker.fenced;
+    let mut endpoints = image.brokers.values().filter(is_peer).flat_map(|it| &it.endpoints);
+    let names: BTreeSet<&str> = endpoints.clone().map(|it| it.name.as_str()).collect();
+    let is_shared = endpoints.any(|it| {
+        it.name.eq_ignore_ascii_case(&applicant.listener)
+            && it.security_protocol == applicant.protocol.id()
+    });
+    (!is_shared && !names.is_empty()).then(|| {
+        format!(
+            "no other broker has a listener named {} with the protocol {}; their listeners are \
+             {}. Give inter.broker.listener.name the name and the protocol of the one that they \
+             use for replication",
+            applicant.listener,
+            applicant.protocol,
+            Vec::from_iter(names).join(", ")
+        )
+    })
+}
+
+/// The quorum would lack a vote that it counts on. Static voters, which the log does not name,
+/// cannot be removed.
+fn remaining_voter(image: &Image, applicant: &Applicant) -> Option<String> {
+    let (id, voters) = (applicant.node_id, &image.quorum.voters);
+    let is_voter = voters.is_empty() || voters.iter().any(|voter| voter.id == id);
+    (applicant.was_controller && is_voter).then(|| {
+        format!(
+            "node {id} is also a controller, and still a voter. Start it with the controller \
+             role, or first remove its vote with `kafka-metadata-quorum.sh remove-controller`"
+        )
+    })
+}
+
+fn copied_directory(image: &Image, applicant: &Applicant) -> Option<String> {
+    let mut others = image.brokers.values().filter(|it| it.id != applicant.node_id);
+    let owner = others.find(|it| it.directories.contains(&applicant.directory))?;
+    Some(format!(
+        "the data directory is a copy of a directory of broker {}. Use an empty one",
+        owner.id
+    ))
+}
+
+/// A start would set all replicas aside. A broker without a metadata log cannot tell whether it was
+/// removed, or whether the controllers have forgotten it.
+fn unknown_broker(image: &Image, applicant: &Applicant) -> Option<String> {
+    let Applicant { node_id, partitions, .. } = applicant;
+    let is_assigned = |(topic, number): &(String, i32)| {
+        let partition = image.topic_named(topic).and_then(|it| it.partitions.get(number));
+        partition.is_some_and(|it| it.replicas.contains(node_id))
+    };
+    let is_unknown = !image.brokers.is_empty() && !image.brokers.contains_key(node_id);
+    (is_unknown && !partitions.is_empty() && !partitions.iter().any(is_assigned)).then(|| {
+        format!(
+            "the controllers know neither broker {node_id} nor any of the replicas in its data \
+             directory. If a controller was restored from an old copy, stop that controller. If \
+             this broker was removed from the cluster, start it with an empty data directory"
+        )
+    })
+}
+
+/// Ringlog would create an empty copy of each replica that the directory lacks, and Apache Kafka
+/// does not start with two copies of a partition.
+///
+/// A missing replica is harmless if the controller has recorded it in this directory: its topic was
+/// created while the broker was down. A directory that no broker has used is a new disk.
+fn replicas_in_other_directories(image: &Image, applicant: &Applicant) -> Option<String> {
+    let Applicant { node_id, directory, .. } = *applicant;
+    let registered = image.brokers.get(&node_id).map_or(&[][..], |it| &it.directories);
+    let is_one_of_several = registered.len() > 1 && registered.contains(&directory);
+    if !applicant.is_takeover && !is_one_of_several {
+        return None;
+    }
+    let mut missing = Vec::new();
+    for topic in image.topics_by_name() {
+        for (number, partition) in &topic.partitions {
+            let replica = partition.replicas.iter().position(|id| *id == node_id);
+            if replica.is_some_and(|at| partition.directories[at] != directory)
+                && !applicant.partitions.contains(&(topic.name.to_string(), *number))
+            {
+                missing.push(format!("{}-{number}", topic.name));
+            }
+        }
+    }
+    (!missing.is_empty()).then(|| {
+        format!(
+            "broker {node_id} has replicas that are not in this data directory: {}. It is only \
+             one of several log.dirs, or it is the metadata.log.dir, and Ringlog uses a single \
+             directory. Start Apache Kafka again and move all replicas into one directory, or add \
+             Ringlog under a new node id and reassign the partitions to it",
+            some_of(&missing)
+        )
+    })
+}
+
+/// What the cluster has that does not keep broker `node_id` out, but does not work on it either.
+pub fn warnings(image: &Arc<Image>, node_id: i32, has_bucket: bool) -> Vec<String> {
+    let mut lines = no_effect::warnings(&Delta::between(Arc::new(Image::new("")), image.clone()));
+    let tiered = image.topics_by_name().filter(|topic| {
+        tiering::is_withheld(image, &topic.name, has_bucket)
+            && topic.partitions.values().any(|it| it.replicas.contains(&node_id))
+    });
+    let tiered: Vec<String> = tiered.map(|topic| topic.name.to_string()).collect();
+    if !tiered.is_empty() {
+        lines.push(format!(
+            "this broker's replicas of these topics stay offline, because the topics use tiered \
+             storage, and either this broker lacks --remote-storage or the cluster has Apache \
+             Kafka's kind of it: {}",
+            some_of(&tiered)
+        ));
+    }
+    let hosts = image.quotas.entities().filter_map(|(entity, _)| entity.host_name());
+    let hosts: Vec<String> = hosts.map(String::from).collect();
+    if !hosts.is_empty() {
+        let names = some_of(&hosts);
+        lines.push(format!("this broker ignores the quotas that are set for host names: {names}"));
+    }
+    lines
+}
+
+fn some_of(names: &[String]) -> String {
+    match names.len().saturating_sub(NAMED_MAX) {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names[..NAMED_MAX].join(", ")),
+    }
+}

@@ -1,0 +1,101 @@
+//! Finds the partitions that refuse clients for lack of replicas, for `/health` and the metrics.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use crate::PartitionImage;
+use crate::image::NO_LEADER;
+use crate::rules::TopicRules;
+use crate::topic_config::ConfigSources;
+
+/// How many partitions a [`PartitionList`] names. It only counts the others.
+const NAMED_MAX: usize = 10;
+
+/// Any number of partitions, in a form that is short enough for a message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PartitionList {
+    count: usize,
+    names: Vec<String>,
+}
+
+impl PartitionList {
+    /// Adds a partition.
+    pub fn push(&mut self, name: impl fmt::Display) {
+        self.count += 1;
+        if self.names.len() < NAMED_MAX {
+            self.names.push(name.to_string());
+        }
+    }
+
+    /// How many partitions were added.
+    pub fn count(&self) -> usize {
+        self.count
+    }
+}
+
+impl fmt::Display for PartitionList {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.names.join(", "))?;
+        match self.count - self.names.len() {
+            0 => Ok(()),
+            more => write!(out, " and {more} more"),
+        }
+    }
+}
+
+/// Partitions that lack replicas, and the brokers that they wait for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Shortage {
+    /// The partitions.
+    pub partitions: PartitionList,
+    /// The brokers whose return would help at least one of the partitions.
+    pub brokers: BTreeSet<i32>,
+}
+
+/// The partitions that refuse clients, according to one broker's metadata.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unavailable {
+    /// The partitions of the whole cluster that have no leader.
+    pub leaderless: Shortage,
+    /// The partitions that this broker leads with fewer in-sync replicas than their minimum.
+    pub under_min_isr: Shortage,
+}
+
+impl Unavailable {
+    /// Looks at every partition of the cluster.
+    pub fn find(sources: ConfigSources<'_>) -> Unavailable {
+        let mut found = Unavailable::default();
+        for topic in sources.image.topics_by_name() {
+            for (index, partition) in &topic.partitions {
+                let name = format_args!("{}-{index}", topic.name);
+                if partition.leader == NO_LEADER {
+                    found.leaderless.partitions.push(name);
+                    found.leaderless.brokers.extend(possible_leaders(partition));
+                } else if partition.leader == sources.node_id
+                    && is_under_min_isr(sources, &topic.name, partition)
+                {
+                    let absent = partition.replicas.iter().filter(|id| !partition.isr.contains(id));
+                    found.under_min_isr.partitions.push(name);
+                    found.under_min_isr.brokers.extend(absent);
+                }
+            }
+        }
+        found
+    }
+}
+
+/// Whether a partition has fewer in-sync replicas than `min.insync.replicas`, and could have more.
+pub fn is_under_min_isr(
+    sources: ConfigSources<'_>,
+    topic: &str,
+    partition: &PartitionImage,
+) -> bool {
+    let in_sync = partition.isr.len();
+    in_sync < partition.replicas.len() && in_sync < TopicRules::of(sources, topic).min_isr
+}
+
+/// The replicas from which the controller would elect a leader if they were running.
+fn possible_leaders(partition: &PartitionImage) -> Vec<i32> {
+    let eligible = [&partition.isr[..], &partition.elr].concat();
+    if eligible.is_empty() { partition.replicas.clone() } else { eligible }
+}

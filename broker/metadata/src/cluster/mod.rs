@@ -1,0 +1,17 @@
+//! A broker's side of a KRaft cluster (`broker/KRAFT.md` C and D). Each machine makes requests and
+//! takes responses; the node carries them. The rules of replication are in the crate `partition`.
+
+pub mod admission;
+pub mod availability;
+pub mod changes;
+pub mod directories;
+pub mod fair_queue;
+pub mod fitness;
+pub mod holds;
+pub mod membership;
+pub mod observer;
+pub mod outage;
+pub mod survey;
+#[cfg(test)]
+mod tests;
+pub mod throttle;

@@ -1,0 +1,221 @@
+//! DescribeConfigs: the effective settings of a topic, group or broker, with their sources and
+//! synonyms.
+//!
+//! Invariant: synonyms are chosen and ordered as in Kafka 4.3.1: by the precedence of their source,
+//! then of their name, starting at the first with the requested name. So `retention.ms` has no
+//! synonyms while only `log.retention.hours` is set, although that value applies.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::config_value::Kind;
+use crate::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use crate::topic_config::{ConfigSources, Source};
+use crate::{broker_config, config_docs, group_config, topic_config, unused_config};
+
+/// The value of a setting in one source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Synonym {
+    /// The setting's name in that source.
+    pub name: String,
+    /// The value; `None` if it is sensitive.
+    pub value: Option<String>,
+    /// The source.
+    pub source: Source,
+}
+
+/// One effective setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// The setting's name.
+    pub name: String,
+    /// The effective value, or `None` if it is unset or sensitive.
+    pub value: Option<String>,
+    /// Whether the setting cannot be changed while the broker runs.
+    pub read_only: bool,
+    /// Where the value comes from.
+    pub source: Source,
+    /// Whether the value is hidden.
+    pub is_sensitive: bool,
+    /// Every source that has a value, highest precedence first.
+    pub synonyms: Vec<Synonym>,
+    /// Kafka's number for the setting's type.
+    pub config_type: i8,
+    /// The setting's documentation.
+    pub documentation: Option<String>,
+}
+
+type Configs = BTreeMap<String, String>;
+
+impl ConfigSources<'_> {
+    fn dynamic(&self, resource: &str) -> Option<&Configs> {
+        self.image.configs_of(RESOURCE_BROKER, resource).map(|configs| &**configs)
+    }
+
+    /// The configured value of a broker setting, if any.
+    pub fn broker_value(&self, name: &str) -> Option<&str> {
+        self.dynamic_value(name).or_else(|| self.statics.get(name).map(String::as_str))
+    }
+
+    /// The value of a broker setting in the metadata log: this broker's, else the cluster's.
+    pub fn dynamic_value(&self, name: &str) -> Option<&str> {
+        self.image.broker_config(self.node_id, name).or_else(|| self.image.cluster_config(name))
+    }
+
+    /// Every source that has a value for a broker setting.
+    fn broker_synonyms(&self, name: &str) -> Vec<Synonym> {
+        let node = self.node_id.to_string();
+        let (broker, cluster) = (self.dynamic(&node), self.dynamic(""));
+        let names = broker_config::synonyms_of(name);
+        let mut found = Vec::new();
+        for source in [Source::Broker, Source::Cluster, Source::Static, Source::Default] {
+            for name in &names {
+                let value = match source {
+                    Source::Broker => broker.and_then(|configs| configs.get(*name)),
+                    Source::Cluster => cluster.and_then(|configs| configs.get(*name)),
+                    Source::Static => self.statics.get(*name),
+                    _ => None,
+                };
+                let value = value.map(String::as_str);
+                let value = value.or_else(|| match source {
+                    Source::Default => broker_config::find(name)?.default,
+                    _ => None,
+                });
+                if let Some(value) = value {
+                    let value = shown_kind(name).map(|kind| kind.normal(value));
+                    found.push(Synonym { name: name.to_string(), value, source });
+                }
+            }
+        }
+        let first = found.iter().position(|synonym| synonym.name == name);
+        found.split_off(first.unwrap_or(found.len()))
+    }
+
+    /// A topic's settings, all or those named.
+    pub fn describe_topic(&self, topic: &str, wanted: &Wanted<'_>) -> Vec<Entry> {
+        let own = self.image.configs_of(RESOURCE_TOPIC, topic).map(|configs| &**configs);
+        let settings = topic_config::shown(own).filter(|setting| wanted.has(setting.name));
+        let entry = |setting: &topic_config::Setting| {
+            let effective = self.effective(own, setting);
+            let mut synonyms = Vec::new();
+            if let Some(value) = own.and_then(|own| own.get(setting.name)) {
+                let value = Some(setting.kind.normal(value));
+                let name = setting.name.to_string();
+                synonyms.push(Synonym { name, value, source: Source::Topic });
+            }
+            if let Some((broker, _)) = setting.brokers.first() {
+                synonyms.extend(self.broker_synonyms(broker));
+            }
+            Entry {
+                name: setting.name.to_string(),
+                value: Some(setting.kind.normal(&effective.value)),
+                read_only: false,
+                source: synonyms.first().map_or(Source::Default, |first| first.source),
+                is_sensitive: false,
+                synonyms,
+                config_type: setting.kind.config_type(),
+                documentation: config_docs::of_topic(setting.name).map(str::to_string),
+            }
+        };
+        settings.map(entry).collect()
+    }
+
+    /// A group's settings, all or those named. The group need not exist.
+    pub fn describe_group(&self, group_id: &str, wanted: &Wanted<'_>) -> Vec<Entry> {
+        let own = self.image.configs_of(RESOURCE_GROUP, group_id);
+        let entry = |setting: &group_config::GroupSetting| {
+            let (name, broker_name) = (setting.name, setting.broker_name());
+            let synonym = |name: &str, value: &str, source| Synonym {
+                name: name.to_string(),
+                value: Some(setting.kind.normal(value)),
+                source,
+            };
+            let own = own.and_then(|own| own.get(name));
+            let mut synonyms = Vec::from_iter(own.map(|value| synonym(name, value, Source::Group)));
+            synonyms.extend(broker_name.iter().flat_map(|name| self.broker_synonyms(name)));
+            if synonyms.last().is_none_or(|last| last.source != Source::Default) {
+                let name = broker_name.as_deref().unwrap_or(name);
+                synonyms.push(synonym(name, setting.default, Source::Default));
+            }
+            Entry {
+                name: name.to_string(),
+                value: synonyms[0].value.clone(),
+                read_only: false,
+                source: synonyms[0].source,
+                is_sensitive: false,
+                synonyms,
+                config_type: setting.kind.config_type(),
+                documentation: config_docs::of_group(name),
+            }
+        };
+        group_config::SETTINGS
+            .iter()
+            .filter(|setting| wanted.has(setting.name))
+            .map(entry)
+            .collect()
+    }
+
+    /// This broker's settings, limited to `wanted`: those that Ringlog knows, and any others that
+    /// were set dynamically.
+    pub fn describe_broker(&self, wanted: &Wanted<'_>) -> Vec<Entry> {
+        let node = self.node_id.to_string();
+        let dynamic = [self.dynamic(&node), self.dynamic("")];
+        let served = broker_config::SETTINGS.iter().map(|setting| setting.name);
+        let set = dynamic.into_iter().flatten().flat_map(|configs| configs.keys());
+        let names: BTreeSet<&str> = served.chain(set.map(String::as_str)).collect();
+        let names = names.into_iter().filter(|name| wanted.has(name));
+        names.map(|name| self.broker_entry(name, self.broker_synonyms(name))).collect()
+    }
+
+    /// The cluster-wide dynamic defaults.
+    pub fn describe_brokers(&self, wanted: &Wanted<'_>) -> Vec<Entry> {
+        let names = self.dynamic("").into_iter().flat_map(|configs| configs.keys());
+        let names = names.filter(|name| wanted.has(name));
+        let entry = |name: &String| {
+            let mut synonyms = self.broker_synonyms(name);
+            synonyms.retain(|synonym| synonym.source == Source::Cluster);
+            self.broker_entry(name, synonyms)
+        };
+        names.map(entry).collect()
+    }
+
+    fn broker_entry(&self, name: &str, synonyms: Vec<Synonym>) -> Entry {
+        let kind: Option<Kind> = broker_config::kind_of(name);
+        let own = synonyms.iter().find(|synonym| synonym.name == name);
+        Entry {
+            name: name.to_string(),
+            value: own.and_then(|synonym| synonym.value.clone()),
+            read_only: match broker_config::find(name) {
+                Some(_) => broker_config::is_static(name),
+                None => unused_config::dynamic(name).is_none(),
+            },
+            source: synonyms.first().map_or(Source::Default, |first| first.source),
+            is_sensitive: shown_kind(name).is_none(),
+            synonyms,
+            config_type: kind.map_or(0, Kind::config_type),
+            documentation: config_docs::of_broker(name),
+        }
+    }
+}
+
+/// The type of a broker setting, or `None` if its value must be hidden. Passwords are hidden, and
+/// so are unknown settings, which could be passwords.
+fn shown_kind(name: &str) -> Option<Kind> {
+    broker_config::kind_of(name).filter(|kind| *kind != Kind::Password)
+}
+
+/// Which settings were asked for.
+#[derive(Clone, Debug)]
+pub struct Wanted<'a>(Option<BTreeSet<&'a str>>);
+
+impl<'a> Wanted<'a> {
+    /// Selects the given names, or all settings if none is given.
+    pub fn new(names: Option<&'a [String]>) -> Wanted<'a> {
+        let names = names.filter(|names| !names.is_empty());
+        Wanted(names.map(|names| names.iter().map(String::as_str).collect()))
+    }
+
+    /// True for a setting that was asked for.
+    pub fn has(&self, name: &str) -> bool {
+        self.0.as_ref().is_none_or(|names| names.contains(name))
+    }
+}

@@ -1,0 +1,61 @@
+//! The cluster's metadata: the image that results from replaying Kafka's metadata log.
+//!
+//! ```text
+//! log bytes ──replay──▶ Fold ──▶ Delta ──▶ DeltaQueue ──▶ every shard
+//! ```
+//!
+//! Invariants:
+//! - An [`Image`] depends only on the log's records up to its position. Which shard owns a
+//!   partition is not in the log, and each node chooses it ([`placement`]).
+//! - The cost of a change is proportional to its size: images share their unchanged entries, and a
+//!   [`Delta`] lists the changed ones.
+#![forbid(unsafe_code)]
+
+pub mod access;
+mod apply;
+pub mod batches;
+pub mod bootstrap;
+pub mod broker_config;
+pub mod cluster;
+pub mod config_docs;
+pub mod config_value;
+pub mod defaults;
+mod delta;
+mod delta_queue;
+pub mod describe;
+pub mod download;
+pub mod features;
+pub mod fold;
+pub mod format;
+pub mod group_config;
+pub mod ids;
+pub mod image;
+pub mod internal_topics;
+mod isolation;
+pub mod map;
+pub mod names;
+pub mod no_effect;
+mod offset_reset;
+pub mod placement;
+pub mod quota;
+pub mod rules;
+pub mod security;
+pub mod snapshot;
+pub mod snapshot_schedule;
+#[cfg(test)]
+mod tests;
+pub mod tiering;
+pub mod topic_config;
+mod topic_partition;
+pub mod unused_config;
+
+pub use bootstrap::Node;
+pub use delta::Delta;
+pub use delta_queue::DeltaQueue;
+pub use fold::{Fold, FoldError};
+pub use image::{BrokerImage, Endpoint, Image, PartitionImage, Position, TopicImage};
+pub use isolation::Isolation;
+pub use topic_partition::{TopicPartition, by_topic};
+
+/// The error code and message with which a change is rejected.
+pub type MetadataError = (ringlog_wire::ErrorCode, String);

@@ -1,0 +1,32 @@
+//! AddOffsetsToTxn · key 25 · v0–4.  v2: PRODUCER_FENCED.  v3: flexible.
+//!
+//! Adds the partition that stores a group's offsets to a transaction.
+
+use ringlog_coordinators::txn::{Event, Response};
+use ringlog_metadata::access::Operation::{Read, Write};
+use ringlog_metadata::access::Resource;
+use ringlog_wire::api::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+
+use super::{Outcome, Request, View};
+
+/// Answers an AddOffsetsToTxn request.
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match AddOffsetsToTxnRequest::decode(request.version, request.body) {
+        Ok(body) => body,
+        Err(error) => return Outcome::malformed(request.api, error),
+    };
+    let (id, version) = (body.transactional_id.clone(), request.version);
+    let refused = |error_code| AddOffsetsToTxnResponse { error_code, throttle_time_ms: 0 };
+    let allowed = view.guard.check(Write, Resource::transactional_id(&id));
+    let offsets_partition =
+        match allowed.and_then(|()| view.open(Read, Resource::group(&body.group_id))) {
+            Ok(world) => world.offsets_partition_of(&body.group_id),
+            Err(code) => return Outcome::Reply(request.reply_to().answer(&refused(code))),
+        };
+    let event = move |to| Event::AddOffsets { to, version, request: body, offsets_partition };
+    request.call_transaction(view, &id, event, move |answer| match answer {
+        Ok(Response::AddOffsets(response)) => response,
+        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+        Err(code) => refused(code),
+    })
+}

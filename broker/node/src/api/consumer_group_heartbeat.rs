@@ -1,0 +1,45 @@
+//! ConsumerGroupHeartbeat · key 68 · v0–1
+//!
+//! v1: regular expressions; member ids made by clients (KIP-848, KIP-1082; rule 75 of
+//! `wire/PROTOCOL.md`).
+
+use ringlog_coordinators::group::{Event, Response};
+use ringlog_metadata::access::Operation::{Describe, Read};
+use ringlog_metadata::access::Resource;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::consumer_group_heartbeat::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+};
+
+use super::{Outcome, Request, View};
+
+/// Answers a ConsumerGroupHeartbeat request.
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match ConsumerGroupHeartbeatRequest::decode(request.version, request.body) {
+        Ok(body) => body,
+        Err(error) => return Outcome::malformed(request.api, error),
+    };
+    if !view.has_consumer_groups() {
+        let refusal = ConsumerGroupHeartbeatResponse {
+            error_code: ErrorCode::UnsupportedVersion,
+            ..Default::default()
+        };
+        return Outcome::Reply(request.reply_to().answer(&refusal));
+    }
+    let mut topics = body.subscribed_topic_names.iter().flatten();
+    let allowed = view.guard.check(Read, Resource::group(&body.group_id)).and_then(|()| {
+        topics.try_for_each(|name| view.guard.check(Describe, Resource::topic(name)))
+    });
+    if let Err(error_code) = allowed {
+        let refusal = ConsumerGroupHeartbeatResponse { error_code, ..Default::default() };
+        return Outcome::Reply(request.reply_to().answer(&refusal));
+    }
+    let id = body.group_id.clone();
+    let (client, version) = (request.client(view), request.version);
+    let event = move |to| Event::ConsumerHeartbeat { to, client, version, request: body };
+    request.call_group(view, Read, &id, event, |answer| match answer {
+        Ok(Response::ConsumerHeartbeat(response)) => response,
+        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+        Err(error_code) => ConsumerGroupHeartbeatResponse { error_code, ..Default::default() },
+    })
+}

@@ -1,0 +1,227 @@
+//! DescribeConfigs · key 32 · v1–4.  v1: sources and synonyms.  v3: types and documentation.
+//!
+//! Any shard answers, from its image and the configuration. Broker loggers are those of
+//! [`crate::loggers`]. There are no client metrics subscriptions, so these have no settings.
+
+use std::collections::{BTreeMap, HashSet, VecDeque};
+
+use ringlog_controller::decisions::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
+use ringlog_metadata::access::Operation::DescribeConfigs;
+use ringlog_metadata::describe::{Entry, Wanted};
+use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use ringlog_metadata::names;
+use ringlog_metadata::topic_config::{ConfigSources, Source};
+use ringlog_wire::api::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
+    DescribeConfigsResult, DescribeConfigsSynonym,
+};
+use ringlog_wire::codec::Writer;
+use ringlog_wire::error::ErrorCode;
+use ringlog_wire::message::{Form, Wire};
+
+use super::guard::message_of;
+use super::{ELEMENTS_MAX, Outcome, Reply, ReplyTo, Request, View, World, screens, topology};
+
+/// The largest response, in bytes. A small request can ask for a lot. A topic takes 2.2 KB with
+/// synonyms, and 4.8 KB with documentation too.
+const ANSWER_BYTES_MAX: usize = 32 << 20;
+/// The resources that are described in one turn of the shard, which takes a few milliseconds.
+const RESOURCES_PER_TURN: usize = 128;
+/// `ConfigSource` of a broker logger's level.
+const SOURCE_LOGGER: i8 = 6;
+
+type ResourceError = (ErrorCode, String);
+/// The broker's static settings, computed on first use.
+type Statics = Option<BTreeMap<String, String>>;
+
+/// Answers a DescribeConfigs request.
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match DescribeConfigsRequest::decode(request.version, request.body) {
+        Ok(body) => body,
+        Err(error) => return Outcome::malformed(request.api, error),
+    };
+    if body.resources.len() > ELEMENTS_MAX {
+        return Outcome::too_many_elements(request.api);
+    }
+    // Describe a duplicate resource only once, as Metadata does with topics.
+    let mut seen = HashSet::new();
+    let asked = body.resources.iter().enumerate().filter(|(_, resource)| {
+        seen.insert((resource.resource_type, &resource.resource_name, &resource.configuration_keys))
+    });
+    let asked: VecDeque<usize> = asked.map(|(at, _)| at).collect();
+    let mut encoded = Vec::new();
+    encoded.put_i32(0);
+    encoded.put_count(request.api.is_flexible(request.version), Some(asked.len()));
+    step(view, Progress { to: request.reply_to(), body, asked, encoded, errors: Vec::new() })
+}
+
+/// A response that is being built.
+struct Progress {
+    to: ReplyTo,
+    body: DescribeConfigsRequest,
+    /// The positions of the resources that are not described yet.
+    asked: VecDeque<usize>,
+    encoded: Vec<u8>,
+    errors: Vec<ErrorCode>,
+}
+
+/// Describes as many resources as fit into one turn.
+fn step(view: &View<'_>, mut progress: Progress) -> Outcome {
+    let Progress { to, ref body, ref mut asked, ref mut encoded, ref mut errors } = progress;
+    let flexible = to.api.is_flexible(to.version);
+    let form = Form { version: to.version, flexible, nullable: false };
+    let mut statics = None;
+    for at in asked.drain(..asked.len().min(RESOURCES_PER_TURN)) {
+        let told = describe(view, body, &body.resources[at], &mut statics);
+        told.visit_errors(&mut |code| errors.push(code));
+        Wire::encode(&told, form, encoded);
+        if encoded.len() > ANSWER_BYTES_MAX {
+            let count = body.resources.len();
+            return Outcome::Close(format!(
+                "DescribeConfigs of {count} resources: the answer is larger than {} MiB",
+                ANSWER_BYTES_MAX >> 20
+            ));
+        }
+    }
+    if !asked.is_empty() {
+        let next = view.later_for(to.api, step);
+        return Outcome::Continue(Box::new(move |world| next(world, progress)));
+    }
+    if flexible {
+        encoded.put_uvarint(0);
+    }
+    let bytes = to.frame(|out| out.extend_from_slice(encoded));
+    Outcome::Reply(Reply { errors: progress.errors, ..Reply::from(bytes) })
+}
+
+fn describe(
+    view: &View<'_>,
+    body: &DescribeConfigsRequest,
+    resource: &DescribeConfigsResource,
+    statics: &mut Statics,
+) -> DescribeConfigsResult {
+    let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
+    let world = view.open(DescribeConfigs, guarded).map_err(|code| (code, message_of(code).into()));
+    let (error_code, error_message, configs) =
+        match world.and_then(|it| entries_of(it, resource, statics)) {
+            Ok(entries) => (ErrorCode::None, String::new(), entries),
+            Err((code, text)) => (code, text, Vec::new()),
+        };
+    DescribeConfigsResult {
+        error_code,
+        error_message: Some(error_message),
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.clone(),
+        configs: configs.into_iter().map(|entry| told(body, resource, entry)).collect(),
+    }
+}
+
+fn entries_of(
+    world: &World,
+    resource: &DescribeConfigsResource,
+    statics: &mut Statics,
+) -> Result<Vec<Entry>, ResourceError> {
+    let name = resource.resource_name.as_str();
+    let wanted = Wanted::new(resource.configuration_keys.as_deref());
+    let invalid = |text: String| (ErrorCode::InvalidRequest, text);
+    match resource.resource_type {
+        RESOURCE_TOPIC => {
+            names::check_topic_name(name)
+                .map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
+            if world.image.topic_named(name).is_none() {
+                return Err((ErrorCode::UnknownTopicOrPartition, String::new()));
+            }
+            Ok(world.config_sources().describe_topic(name, &wanted))
+        }
+        RESOURCE_BROKER if name.is_empty() => Ok(world.config_sources().describe_brokers(&wanted)),
+        RESOURCE_BROKER => {
+            let own = world.config.node_id;
+            check_broker_id(world, name, |id| {
+                format!("Unexpected broker id, expected {own} or empty string, but received {id}")
+            })
+            .map_err(invalid)?;
+            let statics = statics.get_or_insert_with(|| {
+                // A broker that joins after the last Apache broker has left learns from this one.
+                let mut statics = topology::statics(&world.config);
+                let learned = world.holds.unresolved(world.config_sources());
+                statics.extend(learned.map(|(_, it)| (it.name.to_string(), it.value.clone())));
+                statics
+            });
+            let sources = ConfigSources { statics, ..world.config_sources() };
+            Ok(sources.describe_broker(&wanted))
+        }
+        RESOURCE_BROKER_LOGGER if name.is_empty() => {
+            Err(invalid("Broker id must not be empty".into()))
+        }
+        RESOURCE_BROKER_LOGGER => {
+            let own = world.config.node_id;
+            check_broker_id(world, name, |id| {
+                format!("Unexpected broker id, expected {own} but received {id}")
+            })
+            .map_err(invalid)?;
+            let loggers = crate::loggers::lock();
+            let all = loggers.iter().flat_map(|loggers| loggers.all());
+            Ok(all.filter(|(name, _)| wanted.has(name)).map(logger).collect())
+        }
+        RESOURCE_CLIENT_METRICS if name.is_empty() => {
+            Err(invalid("Client metrics subscription name must not be empty".into()))
+        }
+        RESOURCE_GROUP if name.is_empty() => Err(invalid("Group name must not be empty".into())),
+        RESOURCE_GROUP => Ok(world.config_sources().describe_group(name, &wanted)),
+        RESOURCE_CLIENT_METRICS => Ok(Vec::new()),
+        kind => Err(invalid(format!("Unknown resource type {kind}"))),
+    }
+}
+
+/// Checks that `name` is this broker's id; the error is for the user.
+fn check_broker_id(
+    world: &World,
+    name: &str,
+    unexpected: impl Fn(i32) -> String,
+) -> Result<(), String> {
+    let not_a_number = || format!("Broker id must be an integer, but it is: {name}");
+    let id = name.parse::<i32>().map_err(|_| not_a_number())?;
+    if id == world.config.node_id { Ok(()) } else { Err(unexpected(id)) }
+}
+
+fn told(
+    body: &DescribeConfigsRequest,
+    resource: &DescribeConfigsResource,
+    entry: Entry,
+) -> DescribeConfigsResourceResult {
+    let synonyms = entry.synonyms.into_iter().map(|synonym| DescribeConfigsSynonym {
+        name: synonym.name,
+        value: synonym.value,
+        source: synonym.source as i8,
+    });
+    DescribeConfigsResourceResult {
+        name: entry.name,
+        value: entry.value,
+        read_only: entry.read_only,
+        config_source: match resource.resource_type {
+            RESOURCE_BROKER_LOGGER => SOURCE_LOGGER,
+            _ => entry.source as i8,
+        },
+        is_sensitive: entry.is_sensitive,
+        synonyms: if body.include_synonyms { synonyms.collect() } else { Vec::new() },
+        config_type: entry.config_type,
+        documentation: match body.include_documentation {
+            true => Some(entry.documentation.unwrap_or_default()),
+            false => None,
+        },
+    }
+}
+
+/// A logger and its level, as a setting.
+fn logger((name, level): (&str, &str)) -> Entry {
+    Entry {
+        name: name.into(),
+        value: Some(level.into()),
+        read_only: false,
+        source: Source::Static,
+        is_sensitive: false,
+        synonyms: Vec::new(),
+        config_type: 0,
+        documentation: None,
+    }
+}

@@ -1,0 +1,59 @@
+//! DescribeTransactions · key 65 · v0
+//!
+//! Describes the state of each requested transactional id (KIP-664).
+
+use ringlog_coordinators::txn::{Event, Response};
+use ringlog_coordinators::{Answer, CoordinatorRequest};
+use ringlog_metadata::access::Operation::Describe;
+use ringlog_metadata::internal_topics::Kind;
+use ringlog_wire::api::describe_transactions::{
+    DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionState,
+};
+use ringlog_wire::error::ErrorCode;
+
+use super::coordinators::{IDS_MAX, each_once};
+use super::outcome::Weight;
+use super::{Outcome, Request, View};
+
+/// Answers a DescribeTransactions request.
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match DescribeTransactionsRequest::decode(request.version, request.body) {
+        Ok(body) => body,
+        Err(error) => return Outcome::malformed(request.api, error),
+    };
+    if body.transactional_ids.len() > IDS_MAX {
+        return Outcome::Close(format!(
+            "DescribeTransactions names more than {IDS_MAX} transactional ids"
+        ));
+    }
+    let ids = each_once(body.transactional_ids);
+    let subrequests = ids.clone().into_iter().map(|id| {
+        let asked = id.clone();
+        let event = move |to| Event::Describe { to, transactional_id: id };
+        (asked, CoordinatorRequest::Transaction(Box::new(event)))
+    });
+    let respond = move |view: &View<'_>, answers: Vec<_>| {
+        let each = ids.into_iter().zip(answers).map(|(id, answer)| match answer {
+            Ok(Answer::Transaction(Response::Describe(mut told))) => {
+                told.topics.retain(|it| view.may_describe(&it.topic));
+                told
+            }
+            Ok(_) => unreachable!("a coordinator answers what it is asked"),
+            Err(code) => refused(id, code),
+        });
+        let transaction_states = each.collect();
+        DescribeTransactionsResponse { throttle_time_ms: 0, transaction_states }
+    };
+    request.call_coordinators(
+        view,
+        (Describe, Kind::Transactions),
+        subrequests,
+        Weight::LargeAnswers,
+        respond,
+    )
+}
+
+/// The result for a transactional id whose coordinator could not answer.
+fn refused(transactional_id: String, error_code: ErrorCode) -> TransactionState {
+    TransactionState { transactional_id, error_code, ..TransactionState::default() }
+}

@@ -1,0 +1,25 @@
+//! EndTxn · key 26 · v0–5.  v2: PRODUCER_FENCED.  v3: flexible.  v5: every transaction gets a new
+//! producer epoch, which the response returns (KIP-890).
+//!
+//! Answered when the decision is durable, before the markers are written (rule 34 of
+//! `wire/PROTOCOL.md`).
+
+use ringlog_coordinators::txn::{Event, Response};
+use ringlog_wire::api::end_txn::{EndTxnRequest, EndTxnResponse};
+
+use super::{Outcome, Request, View};
+
+/// Answers an EndTxn request.
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match EndTxnRequest::decode(request.version, request.body) {
+        Ok(body) => body,
+        Err(error) => return Outcome::malformed(request.api, error),
+    };
+    let (id, version) = (body.transactional_id.clone(), request.version);
+    let event = move |to| Event::EndTxn { to, version, request: body };
+    request.call_transaction(view, &id, event, |answer| match answer {
+        Ok(Response::EndTxn(response)) => response,
+        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+        Err(error_code) => EndTxnResponse { error_code, ..EndTxnResponse::default() },
+    })
+}

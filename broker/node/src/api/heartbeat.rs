@@ -1,0 +1,27 @@
+//! Heartbeat · key 12 · v0–4
+//!
+//! v3: static members.  v4: flexible (rule 70 of `wire/PROTOCOL.md`).
+
+use ringlog_coordinators::group::{Event, Response};
+use ringlog_metadata::access::Operation::Read;
+use ringlog_wire::api::heartbeat::{HeartbeatRequest, HeartbeatResponse};
+use ringlog_wire::error::ErrorCode;
+
+use super::{Outcome, Request, View};
+
+/// Answers a Heartbeat request.
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match HeartbeatRequest::decode(request.version, request.body) {
+        Ok(body) => body,
+        Err(error) => return Outcome::malformed(request.api, error),
+    };
+    let id = body.group_id.clone();
+    let event = move |to| Event::Heartbeat { to, request: body };
+    request.call_group(view, Read, &id, event, |answer| match answer {
+        Ok(Response::Heartbeat(response)) => response,
+        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+        // As in Kafka, a heartbeat succeeds while the coordinator is loading.
+        Err(ErrorCode::CoordinatorLoadInProgress) => HeartbeatResponse::default(),
+        Err(error_code) => HeartbeatResponse { error_code, ..Default::default() },
+    })
+}

@@ -1,0 +1,64 @@
+//! InitProducerId · key 22 · v0–5.  v3: the producer's id and epoch (KIP-360).
+//!
+//! A producer without a transactional id always gets a new id and epoch 0 (rule 30 of
+//! `wire/PROTOCOL.md`). The controller allocates ids in blocks, and a block that was partly used
+//! before a crash is never reused. With a transactional id, the transaction coordinator decides
+//! (rule 32).
+
+use ringlog_coordinators::txn::{Event, Response};
+use ringlog_metadata::access::Operation::Write;
+use ringlog_metadata::access::Resource;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::api::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use ringlog_wire::error::ErrorCode;
+
+use super::{Outcome, Reply, ReplyTo, Request, View};
+
+/// Answers an InitProducerId request.
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match InitProducerIdRequest::decode(request.version, request.body) {
+        Ok(body) => body,
+        Err(error) => return Outcome::malformed(request.api, error),
+    };
+    let to = request.reply_to();
+    let allowed = match &body.transactional_id {
+        Some(id) => view.guard.check(Write, Resource::transactional_id(id)),
+        None => view.guard.check_idempotent_write(),
+    };
+    if let Err(code) = allowed {
+        return Outcome::Reply(answer(to, Err(code)));
+    }
+    if (body.producer_id == -1) != (body.producer_epoch == -1) {
+        // A producer id without an epoch is invalid, and so is an epoch without an id.
+        return Outcome::Reply(answer(to, Err(ErrorCode::InvalidRequest)));
+    }
+    match body.transactional_id.clone() {
+        None => {}
+        Some(id) if id.is_empty() => {
+            return Outcome::Reply(answer(to, Err(ErrorCode::InvalidRequest)));
+        }
+        Some(id) => {
+            let version = request.version;
+            let event = move |to| Event::InitProducerId { to, version, request: body };
+            return request.call_transaction(view, &id, event, |answer| match answer {
+                Ok(Response::InitProducerId(response)) => response,
+                Ok(_) => unreachable!("a coordinator answers what it is asked"),
+                Err(code) => response(Err(code)),
+            });
+        }
+    }
+    Outcome::TakeProducerId(request.respond(response))
+}
+
+fn answer(to: ReplyTo, id: Result<i64, ErrorCode>) -> Reply<Slice> {
+    to.answer(&response(id))
+}
+
+fn response(id: Result<i64, ErrorCode>) -> InitProducerIdResponse {
+    InitProducerIdResponse {
+        throttle_time_ms: 0,
+        error_code: id.err().unwrap_or(ErrorCode::None),
+        producer_id: id.unwrap_or(-1),
+        producer_epoch: if id.is_ok() { 0 } else { -1 },
+    }
+}

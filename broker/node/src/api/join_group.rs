@@ -1,0 +1,34 @@
+//! JoinGroup · key 11 · v0–9
+//!
+//! v1: rebalance timeout.  v4: MEMBER_ID_REQUIRED (KIP-394).  v5: static members (KIP-345).
+//! v6: flexible.  v7: protocol type and name.  v8: reason.  v9: the leader may skip assigning
+//! (KIP-814).
+//!
+//! Answered when the group has its next generation (rules 68, 69, 71 of `wire/PROTOCOL.md`).
+
+use ringlog_coordinators::group::{Event, Response};
+use ringlog_metadata::access::Operation::Read;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::join_group::{JoinGroupRequest, JoinGroupResponse};
+
+use super::{Outcome, Request, View};
+
+/// Answers a JoinGroup request.
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match JoinGroupRequest::decode(request.version, request.body) {
+        Ok(body) => body,
+        Err(error) => return Outcome::malformed(request.api, error),
+    };
+    let (id, member_id) = (body.group_id.clone(), body.member_id.clone());
+    let (client, version) = (request.client(view), request.version);
+    let event = move |to| Event::Join { to, client, version, request: body };
+    request.call_group(view, Read, &id, event, move |answer| match answer {
+        Ok(Response::Join(response)) => response,
+        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+        // Kafka refuses the client before it looks at the member id.
+        Err(error_code @ ErrorCode::GroupAuthorizationFailed) => {
+            JoinGroupResponse { error_code, ..Default::default() }
+        }
+        Err(error_code) => JoinGroupResponse { error_code, member_id, ..Default::default() },
+    })
+}

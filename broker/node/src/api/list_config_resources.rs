@@ -1,0 +1,60 @@
+//! ListConfigResources · key 74 · v0–1.  v1: filters by resource type. v0 lists only client metrics
+//! subscriptions, of which there are none.
+//!
+//! Every topic and every broker is listed, and the groups that have settings of their own.
+
+use ringlog_controller::decisions::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
+use ringlog_metadata::group_config;
+use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
+use ringlog_wire::api::list_config_resources::{
+    ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
+};
+use ringlog_wire::error::ErrorCode;
+
+use super::{Outcome, Request, World};
+
+/// The resource types, in the order in which Kafka lists them.
+const KINDS: [i8; 5] = [
+    RESOURCE_GROUP,
+    RESOURCE_CLIENT_METRICS,
+    RESOURCE_BROKER_LOGGER,
+    RESOURCE_BROKER,
+    RESOURCE_TOPIC,
+];
+
+/// Answers a ListConfigResources request.
+pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
+    let view = match ListConfigResourcesRequest::decode(request.version, request.body) {
+        Ok(view) => view,
+        Err(error) => return Outcome::malformed(request.api, error),
+    };
+    let asked = match request.version {
+        0 => vec![RESOURCE_CLIENT_METRICS],
+        _ => view.resource_types,
+    };
+    let mut response = ListConfigResourcesResponse::default();
+    if asked.iter().any(|kind| !KINDS.contains(kind)) {
+        response.error_code = ErrorCode::UnsupportedVersion;
+    } else {
+        let wanted = KINDS.iter().filter(|kind| asked.is_empty() || asked.contains(kind));
+        response.config_resources = wanted.flat_map(|kind| resources(world, *kind)).collect();
+    }
+    let to = request.reply_to();
+    Outcome::Reply(to.answer(&response))
+}
+
+fn resources(world: &World, kind: i8) -> Vec<ConfigResource> {
+    let names: Vec<String> = match kind {
+        RESOURCE_TOPIC => {
+            world.image.topics_by_name().map(|topic| topic.name.to_string()).collect()
+        }
+        RESOURCE_BROKER | RESOURCE_BROKER_LOGGER => {
+            let brokers = world.image.brokers.values().filter(|broker| !broker.fenced);
+            brokers.map(|broker| broker.id.to_string()).collect()
+        }
+        RESOURCE_GROUP => group_config::configured_groups(&world.image).map(String::from).collect(),
+        _ => Vec::new(),
+    };
+    let resource = |resource_name| ConfigResource { resource_name, resource_type: kind };
+    names.into_iter().map(resource).collect()
+}

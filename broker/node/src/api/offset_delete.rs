@@ -1,0 +1,47 @@
+//! OffsetDelete · key 47 · v0
+//!
+//! Deletes committed offsets of partitions that no member of the group reads (KIP-496).
+
+use ringlog_coordinators::group::{Event, Response};
+use ringlog_metadata::access::Operation::{Delete, Read};
+use ringlog_metadata::access::Resource;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::offset_delete::{
+    OffsetDeleteRequest, OffsetDeleteRequestTopic, OffsetDeleteResponse,
+    OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
+};
+
+use super::{Outcome, Request, View};
+
+/// Answers an OffsetDelete request.
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let mut body = match OffsetDeleteRequest::decode(request.version, request.body) {
+        Ok(body) => body,
+        Err(error) => return Outcome::malformed(request.api, error),
+    };
+    let id = body.group_id.clone();
+    let forbidden = match view.guard.allows(Delete, Resource::group(&id)) {
+        true => view.take_refused(Read, &mut body.topics, |it| Ok(&it.name)),
+        false => Vec::new(),
+    };
+    let event = move |to| Event::DeleteOffsets { to, request: body };
+    request.call_group(view, Delete, &id, event, |answer| match answer {
+        Ok(Response::DeleteOffsets(mut response)) => {
+            if response.error_code.is_none() {
+                response.topics.extend(forbidden.into_iter().map(refused));
+            }
+            response
+        }
+        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+        Err(error_code) => OffsetDeleteResponse { error_code, ..Default::default() },
+    })
+}
+
+fn refused(
+    (topic, error_code): (OffsetDeleteRequestTopic, ErrorCode),
+) -> OffsetDeleteResponseTopic {
+    let indexes = topic.partitions.iter().map(|it| it.partition_index);
+    let partitions = indexes
+        .map(|partition_index| OffsetDeleteResponsePartition { partition_index, error_code });
+    OffsetDeleteResponseTopic { name: topic.name, partitions: partitions.collect() }
+}

@@ -1,0 +1,45 @@
+//! ShareGroupHeartbeat · key 76 · v1 (KIP-932)
+
+use ringlog_coordinators::group::{Event, Response, share};
+use ringlog_metadata::access::Operation::{Describe, Read};
+use ringlog_metadata::access::Resource;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::share_group_heartbeat::{
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+};
+
+use super::{Outcome, Request, View};
+
+/// The length of the longest member id in UTF-16 units, as in Kafka: a UUID with its dashes.
+const MEMBER_ID_LENGTH_MAX: usize = 36;
+
+/// Answers a ShareGroupHeartbeat request.
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match ShareGroupHeartbeatRequest::decode(request.version, request.body) {
+        Ok(body) => body,
+        Err(error) => return Outcome::malformed(request.api, error),
+    };
+    let refused = |error_code| ShareGroupHeartbeatResponse { error_code, ..Default::default() };
+    if let Err(code) = check(view, &body) {
+        return Outcome::Reply(request.reply_to().answer(&refused(code)));
+    }
+    let (id, client) = (body.group_id.clone(), request.client(view));
+    let event = move |to| Event::Share(share::Event::Heartbeat { to, client, request: body });
+    request.call_group(view, Read, &id, event, move |answer| match answer {
+        Ok(Response::Share(share::Response::Heartbeat(response))) => response,
+        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+        Err(code) => refused(code),
+    })
+}
+
+fn check(view: &View<'_>, body: &ShareGroupHeartbeatRequest) -> Result<(), ErrorCode> {
+    if !view.has_share_groups() {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    view.guard.check(Read, Resource::group(&body.group_id))?;
+    if !(1..=MEMBER_ID_LENGTH_MAX).contains(&body.member_id.encode_utf16().count()) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let mut topics = body.subscribed_topic_names.iter().flatten();
+    topics.try_for_each(|name| view.guard.check(Describe, Resource::topic(name)))
+}

@@ -1,0 +1,39 @@
+//! SyncGroup · key 14 · v0–5
+//!
+//! v3: static members.  v4: flexible.  v5: protocol type and name are checked (rule 69 of
+//! `wire/PROTOCOL.md`).
+//!
+//! Answered once the group's leader has sent the assignment.
+
+use ringlog_coordinators::group::{Event, Response};
+use ringlog_metadata::access::Operation::Read;
+use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use ringlog_wire::error::ErrorCode;
+
+use super::{Outcome, Request, View};
+
+/// Answers a SyncGroup request.
+pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
+    let body = match SyncGroupRequest::decode(request.version, request.body) {
+        Ok(body) => body,
+        Err(error) => return Outcome::malformed(request.api, error),
+    };
+    // From v5 on, protocol type and name are mandatory (KIP-559), whatever the group's state.
+    if request.version >= 5 && (body.protocol_type.is_none() || body.protocol_name.is_none()) {
+        let response = refused(ErrorCode::InconsistentGroupProtocol);
+        return Outcome::Reply(request.reply_to().answer(&response));
+    }
+    let id = body.group_id.clone();
+    let event = move |to| Event::Sync { to, request: body };
+    request.call_group(view, Read, &id, event, |answer| match answer {
+        Ok(Response::Sync(response)) => response,
+        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+        // This is the only retriable code that Java consumers handle here.
+        Err(ErrorCode::CoordinatorLoadInProgress) => refused(ErrorCode::RebalanceInProgress),
+        Err(error_code) => refused(error_code),
+    })
+}
+
+fn refused(error_code: ErrorCode) -> SyncGroupResponse {
+    SyncGroupResponse { error_code, ..Default::default() }
+}

@@ -1,0 +1,500 @@
+//! Splits a connection's input into frames and dispatches each frame to its API. A frame that
+//! cannot be handled now is held back and retried later.
+//!
+//! Invariants: a frame that is complete in the receive buffer is handled there, without a copy. A
+//! stalled connection stops receiving, so it keeps at most the bytes that had already arrived.
+//! Stalled connections resume in order. A connection that has used up its share of a turn
+//! ([`super::fair`]) waits until the others have had their shares.
+
+use std::sync::atomic::Ordering;
+
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::frame::{SIZE_BYTES, frame_size};
+use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
+
+use crate::api::fetch::Grant;
+use crate::api::table::{self, ListenerKind, Row};
+use crate::api::{Reply, Request};
+use crate::clients::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall, Started};
+use crate::clients::{Clients, output, pacing};
+use crate::context::{Context, MEMORY_RESERVE};
+use crate::metrics::Refused;
+use crate::outbox::{OUTPUT_PER_CONNECTION_MAX, ToClient};
+use crate::parts::Parts;
+use crate::replication::links::windows_bytes_max;
+
+/// What became of a frame.
+pub(super) enum Frame {
+    Handled,
+    /// The frame was not handled and must be retried later.
+    Held(Stall),
+    /// The connection is finished.
+    Closed,
+}
+
+/// Up to this many bytes of replies may wait behind an unanswered request without the client
+/// counting as stuck.
+const READY_SMALL: usize = 64 << 10;
+
+impl Clients {
+    /// Bytes arrived on `conn`.
+    pub fn on_bytes(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        conn: ConnId,
+        bytes: &[u8],
+    ) {
+        let frame_max = self.frame_bytes_max(cx, conn);
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        session.active_ms = cx.core.steady_ms();
+        if session.closing || cx.world.stopping {
+            return;
+        }
+        if session.stalled.is_some() {
+            return session.keep(bytes);
+        }
+        let mut rest = bytes;
+        if session.input_bytes() > 0 {
+            match session.complete(rest, frame_max) {
+                Err(error) => return self.refuse(cx, conn, &self.logins.explain(conn, error)),
+                Ok((_, false)) => return,
+                Ok((moved, true)) => rest = &rest[moved..],
+            }
+            if !self.handle_input(cx, parts, conn) {
+                if let Some(session) = self.sessions.get_mut(&conn) {
+                    session.keep(rest);
+                }
+                return;
+            }
+        }
+        let used = self.handle_frames(cx, parts, conn, rest);
+        let rest = &rest[used..];
+        if rest.is_empty() {
+            return;
+        }
+        let Some(session) = self.sessions.get(&conn) else { return };
+        let may_continue = session.stalled.is_none() && !session.closing;
+        if may_continue && self.land(cx, conn, rest) {
+            return;
+        }
+        if let Some(session) = self.sessions.get_mut(&conn) {
+            session.keep(rest);
+        }
+    }
+
+    /// Handles the frames that are whole in the held input. Says whether the connection may go on
+    /// reading.
+    fn handle_input(&mut self, cx: &mut Context<'_>, parts: &mut Parts, conn: ConnId) -> bool {
+        let Some(session) = self.sessions.get_mut(&conn) else { return false };
+        let (input, from) = session.take_input();
+        let used = self.handle_frames(cx, parts, conn, &input[from..]);
+        match self.sessions.get_mut(&conn) {
+            Some(session) => {
+                session.restore(input, from + used);
+                session.stalled.is_none() && !session.closing
+            }
+            None => false,
+        }
+    }
+
+    /// Handles whole frames from the front of `bytes`; says how many bytes they were.
+    fn handle_frames(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        conn: ConnId,
+        bytes: &[u8],
+    ) -> usize {
+        let mut used = 0;
+        loop {
+            let rest = &bytes[used..];
+            let size = match frame_size(rest, self.frame_bytes_max(cx, conn)) {
+                Ok(Some(size)) if size <= rest.len() => size,
+                Ok(_) => return used,
+                Err(error) => {
+                    self.refuse(cx, conn, &self.logins.explain(conn, error));
+                    return bytes.len();
+                }
+            };
+            match self.guard_frame(cx, parts, conn, &rest[SIZE_BYTES..size]) {
+                Frame::Handled => {
+                    used += size;
+                    self.input_handled(conn);
+                }
+                Frame::Closed => return bytes.len(),
+                Frame::Held(why) => {
+                    self.stall(cx, conn, why);
+                    return used;
+                }
+            }
+        }
+    }
+
+    /// Handles one request: parses the header, checks the version, and calls the API's handler.
+    pub(super) fn handle_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        conn: ConnId,
+        frame: &[u8],
+    ) -> Frame {
+        let prefix = match header::parse_prefix(frame) {
+            Ok(prefix) => prefix,
+            Err(_) => return self.close_frame(cx, conn, "the request is too short for a header"),
+        };
+        if self.sessions.get(&conn).is_none_or(|session| session.closing) {
+            return Frame::Closed;
+        }
+        let row = table::find(ListenerKind::Broker, prefix.key);
+        if let Some(why) = self.must_wait(cx, parts, conn, row, frame.len()) {
+            return Frame::Held(why);
+        }
+        let Some(row @ &Row { api, .. }) = row else {
+            let why = format!("unknown API key {}", prefix.key);
+            return self.close_frame(cx, conn, &why);
+        };
+        if !api.serves(prefix.version) {
+            return self.unserved_version(cx, conn, prefix, row);
+        }
+        let (header, body) = match RequestHeader::parse(api, frame) {
+            Ok(parsed) => parsed,
+            Err(error) => {
+                let why = format!("malformed {} header: {error}", api.name);
+                return self.close_frame(cx, conn, &why);
+            }
+        };
+        let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
+        let sequence = session.begin(Started { key: api.key, at: cx.core.now() });
+        cx.counters.request(api.key, header.version);
+        let principal = session.principal.clone();
+        let request = Request {
+            conn,
+            listener: session.listener,
+            sequence,
+            api,
+            version: header.version,
+            correlation_id: header.correlation_id,
+            principal: &principal,
+            peer: session.peer.ip(),
+            client_id: header.client_id,
+            body,
+        };
+        if row.has_large_reply {
+            session.hold_behind(sequence);
+        }
+        self.begin_request(cx, parts, row, &request, frame.len())
+    }
+
+    /// Runs a request, unless it costs more than its API allows.
+    #[inline]
+    fn begin_request(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        row: &Row,
+        request: &Request<'_>,
+        frame_bytes: usize,
+    ) -> Frame {
+        let conn = request.conn;
+        if pacing::applies(row, frame_bytes)
+            && let Err(why) = self.pacing.begin(row, request)
+        {
+            return self.close_frame(cx, conn, &why);
+        }
+        let landed = self.take_landed(conn);
+        let bytes = SIZE_BYTES + frame_bytes + landed.as_ref().map_or(0, |landed| landed.len());
+        let measured = self.throttles.begin(cx, request, bytes);
+        let grant = measured.map_or(Grant::ALL, |measured| measured.grant);
+        let decompressed = parts.request(cx, row, request, landed, grant);
+        if measured.is_some_and(|measured| self.throttles.end(cx, request, measured)) {
+            self.stall(cx, conn, Stall::Throttle);
+        }
+        if decompressed > 0
+            && let Some(session) = self.sessions.get_mut(&conn)
+        {
+            session.share.charge(decompressed);
+        }
+        self.send_replies(cx);
+        Frame::Handled
+    }
+
+    /// Rules 1 and 8 of `wire/PROTOCOL.md`: ApiVersions of any version is answered, anything else
+    /// closes the connection.
+    fn unserved_version(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        prefix: RequestPrefix,
+        row: &Row,
+    ) -> Frame {
+        let Some(make_reply) = row.unsupported_version else {
+            let why = format!("{} v{} is not served", row.api.name, prefix.version);
+            return self.close_frame(cx, conn, &why);
+        };
+        let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
+        let sequence = session.begin(Started { key: prefix.key, at: cx.core.now() });
+        cx.counters.request(prefix.key, prefix.version);
+        let reply = make_reply(prefix.correlation_id);
+        self.reply(cx, conn, sequence, Some(reply.into()));
+        Frame::Handled
+    }
+
+    /// Whether the next request of `conn`, of `bytes`, has to wait, and for what.
+    pub(super) fn must_wait(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        conn: ConnId,
+        row: Option<&Row>,
+        bytes: usize,
+    ) -> Option<Stall> {
+        if self.throttles.is_throttled(conn) {
+            return Some(Stall::Throttle);
+        }
+        let session = self.sessions.get_mut(&conn)?;
+        let bytes = bytes + session.landed_bytes();
+        // A follower's confirmations must not wait for the pushes that are queued for it.
+        let pushes_max = if row.is_some_and(Row::is_link) { windows_bytes_max(cx) } else { 0 };
+        if session.inflight() >= INFLIGHT_PER_CONNECTION_MAX
+            || session.is_held()
+            || cx.core.queued_bytes(conn) + session.ready_bytes()
+                >= OUTPUT_PER_CONNECTION_MAX + pushes_max
+        {
+            return Some(Stall::Replies);
+        }
+        if !session.share.take(self.turn, bytes) {
+            return Some(Stall::Turn);
+        }
+        if row.is_some_and(|row| pacing::applies(row, bytes)) {
+            return (!self.pacing.admit(conn, session.peer.ip(), bytes)).then_some(Stall::Pace);
+        }
+        if !row.is_some_and(Row::waits_for_memory) {
+            return None;
+        }
+        if cx.shared.slow_checks.holds_back(session.inflight()) {
+            return Some(Stall::Replies);
+        }
+        let bus = parts.produces.bus_memory(&cx.shared.config);
+        if bus.used > bus.budget || parts.produces.has_spent_turn() {
+            return Some(Stall::Memory);
+        }
+        // Connections that are already waiting have priority, so others must leave memory for them.
+        let is_next = self.stalled.front().is_none_or(|next| *next == conn);
+        let left = if is_next { 0 } else { MEMORY_RESERVE };
+        (!cx.make_room_for_records(bytes + left)).then_some(Stall::Memory)
+    }
+
+    /// Holds `conn` back: nothing more is received until its turn comes.
+    pub fn stall(&mut self, cx: &mut Context<'_>, conn: ConnId, why: Stall) {
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        if session.stalled.replace(why).is_none() {
+            cx.core.pause(conn);
+            match why {
+                Stall::Replies
+                | Stall::Pace
+                | Stall::Throttle
+                | Stall::Admission
+                | Stall::Start => {}
+                Stall::Memory => self.stalled.push_back(conn),
+                Stall::Turn => self.rotation.push(conn),
+                Stall::Input => self.input.waiting.push_back(conn),
+            }
+        }
+    }
+
+    /// Lets `conn` go on, if what it waited for is there.
+    pub fn unstall(&mut self, cx: &mut Context<'_>, parts: &mut Parts, conn: ConnId) {
+        if cx.world.stopping {
+            return;
+        }
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        if session.stalled.take_if(|why| *why != Stall::Admission).is_none() {
+            return;
+        }
+        let before = self.input_of(conn);
+        if self.handle_input(cx, parts, conn) {
+            cx.core.resume(conn);
+        }
+        self.input_changed(cx, conn, before);
+    }
+
+    /// Gives further shares, round-robin, to the connections that have used up their share. Then
+    /// ends the turn.
+    pub fn rotate(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
+        self.rotation.begin();
+        while !cx.world.stopping
+            && let Some(conn) = self.rotation.next_turn()
+        {
+            if let Some(session) = self.sessions.get_mut(&conn) {
+                session.share.renew();
+            }
+            self.unstall(cx, parts, conn);
+            let had = self.sessions.get_mut(&conn).map(|session| session.share.renew());
+            self.rotation.spend(had.unwrap_or_default());
+        }
+        while let Some(conn) = self.pacing.resume() {
+            self.unstall(cx, parts, conn);
+        }
+        self.turn += 1;
+    }
+
+    /// Gives connections that wait for memory their turn, first come first served. Requests of many
+    /// megabytes may wait as long as small ones keep coming.
+    pub fn resume_stalled(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
+        for _ in 0..self.stalled.len() {
+            let Some(&conn) = self.stalled.front() else { return };
+            if cx.world.stopping || parts.produces.has_spent_turn() || !cx.make_room(MEMORY_RESERVE)
+            {
+                return;
+            }
+            let waiting = self.stalled.len();
+            self.unstall(cx, parts, conn);
+            self.stalled.pop_front();
+            // The connection stalled again and went to the back of the queue.
+            if self.stalled.len() == waiting {
+                return;
+            }
+        }
+    }
+
+    /// Called when all queued output of `conn` has been sent.
+    pub fn on_drained(&mut self, cx: &mut Context<'_>, parts: &mut Parts, conn: ConnId) {
+        match self.sessions.get(&conn) {
+            Some(session) if session.stalled == Some(Stall::Replies) => {
+                self.unstall(cx, parts, conn)
+            }
+            _ => {}
+        }
+    }
+
+    /// Hands what the other parts have for clients to their connections.
+    pub fn send_replies(&mut self, cx: &mut Context<'_>) {
+        while let Some((conn, what)) = cx.outbox.to_clients.pop_front() {
+            match what {
+                ToClient::Reply(sequence, reply) => self.reply(cx, conn, sequence, reply),
+                ToClient::Close(why) => self.refuse(cx, conn, &why),
+            }
+        }
+    }
+
+    /// Stores the reply to request `sequence` of `conn`, and sends all replies that are next in
+    /// request order.
+    pub(super) fn reply(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        sequence: u64,
+        mut reply: Option<Reply<Slice>>,
+    ) {
+        if reply.as_ref().is_some_and(|reply| reply.bytes.is_empty()) {
+            return self.refuse(cx, conn, "the response exceeds the maximum frame size");
+        }
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        self.throttles.replying(cx, conn, sequence, reply.as_mut());
+        let errors =
+            reply.as_mut().map_or_else(Vec::new, |reply| std::mem::take(&mut reply.errors));
+        let encoded = reply.as_ref().map_or(0, |reply| reply.bytes.len());
+        let unsent = output::unsent(cx, conn, session);
+        session.encoded.add(encoded, unsent);
+        self.pacing.answered(conn, sequence, session.peer.ip(), encoded);
+        let started = session.answer(sequence, reply);
+        errors.into_iter().for_each(|code| cx.counters.error(started.key, code));
+        cx.counters.answered(started.key, cx.core.now().saturating_duration_since(started.at));
+        while let Some(reply) = session.next_reply() {
+            send(cx, conn, reply);
+        }
+        let below = session.inflight() < INFLIGHT_PER_CONNECTION_MAX / 2;
+        let quiet = session.inflight() == 0;
+        if session.closing && quiet {
+            cx.core.close(conn);
+        } else if session.stalled == Some(Stall::Replies)
+            && below
+            && !session.is_held()
+            && cx.core.queued_bytes(conn) + session.ready_bytes() < OUTPUT_PER_CONNECTION_MAX
+        {
+            // Resume later, because this may be called while another frame is being handled.
+            session.stalled = Some(Stall::Turn);
+            self.rotation.push(conn);
+        }
+        self.output_grew(cx, encoded);
+    }
+
+    fn close_frame(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) -> Frame {
+        self.refuse(cx, conn, why);
+        Frame::Closed
+    }
+
+    /// Closes a connection whose client broke the protocol, with one line that says how.
+    pub fn refuse(&mut self, cx: &mut Context<'_>, conn: ConnId, why: &str) {
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        if std::mem::replace(&mut session.closing, true) {
+            return;
+        }
+        cx.counters.refused(Refused::Protocol);
+        if cx.lines.allow() {
+            tracing::warn!(peer = %session.peer, why, "connection refused");
+        }
+        cx.core.abort(conn);
+    }
+
+    /// While any shard is short of memory, closes connections whose queued replies make no
+    /// progress. Replies can pin another shard's memory, because records are sent without a copy.
+    pub fn close_stuck_readers(&mut self, cx: &mut Context<'_>) {
+        let has_refused = std::mem::take(&mut cx.disk.has_refused_reads);
+        let is_short = has_refused || !cx.make_room(2 * MEMORY_RESERVE);
+        if std::mem::replace(&mut self.is_short, is_short) != is_short {
+            match is_short {
+                true => cx.shared.short_shards.fetch_add(1, Ordering::Relaxed),
+                false => cx.shared.short_shards.fetch_sub(1, Ordering::Relaxed),
+            };
+        }
+        let short = cx.shared.short_shards.load(Ordering::Relaxed) > 0;
+        let mut stuck = Vec::new();
+        for (conn, session) in &mut self.sessions {
+            // A few small replies behind a slow write hold too little memory to matter.
+            let ready = Some(session.ready_bytes()).filter(|bytes| *bytes > READY_SMALL);
+            let held = cx.core.queued_bytes(*conn) + cx.core.lent_bytes(*conn) + ready.unwrap_or(0);
+            if session.is_stuck(held, cx.core.sent_bytes(*conn)) && short {
+                stuck.push(*conn);
+            }
+        }
+        for conn in stuck {
+            self.refuse(cx, conn, "the client does not read its responses, and memory is low");
+        }
+    }
+
+    /// The size limit for the next frame of `conn`, in bytes.
+    pub fn frame_bytes_max(&self, cx: &Context<'_>, conn: ConnId) -> u32 {
+        let of_requests = cx.shared.config.defaults.socket_request_max_bytes as u32;
+        self.logins.frame_bytes_max(conn).unwrap_or(of_requests)
+    }
+
+    /// Closes connections that have been silent for `connections.max.idle.ms`.
+    pub fn close_idle_connections(&mut self, cx: &mut Context<'_>) {
+        let idle_ms = cx.shared.config.defaults.connections_max_idle_ms;
+        if idle_ms < 0 {
+            return;
+        }
+        let before = cx.core.steady_ms() - idle_ms;
+        let is_idle =
+            |session: &Session<Slice>| session.active_ms < before && session.inflight() == 0;
+        let idle: Vec<ConnId> =
+            self.sessions.iter().filter(|(_, s)| is_idle(s)).map(|(conn, _)| *conn).collect();
+        cx.counters.connections_closed.idle += idle.len() as u64;
+        for conn in idle {
+            cx.core.abort(conn);
+        }
+    }
+}
+
+fn send(cx: &mut Context<'_>, conn: ConnId, reply: Reply<Slice>) {
+    let mut sent = 0;
+    for (at, slice) in reply.splices {
+        cx.core.send(conn, &reply.bytes[sent..at]);
+        cx.core.send_slice(conn, slice);
+        sent = at;
+    }
+    cx.core.send(conn, &reply.bytes[sent..]);
+}

@@ -1,0 +1,190 @@
+//! Runs the [`Login`] of each connection whose listener has SASL.
+//!
+//! Invariants: such a connection's frames reach an API only through [`Clients::guard_frame`]. The
+//! replies of a login keep their place among the connection's other replies.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringlog_config::ListenerId;
+use ringlog_metadata::access::login::{Event, Login, Step, Surroundings};
+use ringlog_metadata::access::tokens::TokenKeys;
+use ringlog_shard::ConnId;
+use ringlog_wire::api::{sasl_authenticate, sasl_handshake};
+use ringlog_wire::frame::FrameError;
+use ringlog_wire::header;
+use rustc_hash::FxHashMap;
+
+use super::frames::Frame;
+use crate::clients::Clients;
+use crate::clients::session::Started;
+use crate::context::{Context, random_uuid};
+use crate::login_events::record_login;
+use crate::parts::Parts;
+
+/// The last reply of a connection whose login has failed.
+struct Delayed {
+    due: Instant,
+    delay: Duration,
+    conn: ConnId,
+    sequence: u64,
+    reply: Vec<u8>,
+}
+
+/// The logins of a shard's connections.
+#[derive(Default)]
+pub struct Logins {
+    /// This map is empty without SASL, and a lookup then ends before it computes a hash.
+    of: FxHashMap<ConnId, (Login, SocketAddr)>,
+    /// Ascending by time, because the delay is always the same.
+    delayed: VecDeque<Delayed>,
+    token_keys: TokenKeys,
+}
+
+impl Logins {
+    /// Demands a login of a new connection if its listener has SASL.
+    pub fn accepted(&mut self, cx: &Context<'_>, conn: ConnId, on: ListenerId, peer: SocketAddr) {
+        if let Some(settings) = cx.shared.config.logins.of(on) {
+            self.of.insert(conn, (Login::new(Arc::clone(settings)), peer));
+        }
+    }
+
+    /// A connection has ended.
+    pub fn closed(&mut self, conn: ConnId) {
+        self.of.remove(&conn);
+    }
+
+    /// The size limit of the connection's next frame in bytes, while it has yet to log in.
+    #[inline]
+    pub fn frame_bytes_max(&self, conn: ConnId) -> Option<u32> {
+        self.of.get(&conn)?.0.frame_bytes_max()
+    }
+
+    /// The connections that have yet to log in.
+    pub fn strangers(&self) -> impl Iterator<Item = ConnId> {
+        self.of.keys().copied().filter(|conn| self.frame_bytes_max(*conn).is_some())
+    }
+
+    /// Says why a frame's size is refused.
+    pub fn explain(&self, conn: ConnId, error: FrameError) -> String {
+        match (error, self.frame_bytes_max(conn)) {
+            (FrameError::TooLarge { size, .. }, Some(max)) => format!(
+                "a frame of {size} bytes before the login exceeds sasl.server.max.receive.size = \
+                 {max}"
+            ),
+            _ => error.to_string(),
+        }
+    }
+
+    /// When the next delayed reply is due.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.delayed.front().map(|it| it.due)
+    }
+}
+
+fn record(cx: &mut Context<'_>, login: &Login, peer: SocketAddr, event: &Event) {
+    record_login(event, (&login.settings().listener, peer.ip()), &cx.shared.status, cx.lines);
+}
+
+impl Clients {
+    /// Gives a frame to its API if the connection's login admits it, and otherwise to the login.
+    #[inline]
+    pub(super) fn guard_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        conn: ConnId,
+        frame: &[u8],
+    ) -> Frame {
+        let login = self.logins.of.get(&conn).map(|(login, _)| login);
+        if login.is_some_and(|login| !login.admits(cx.core.steady_ms(), frame)) {
+            return match self.must_wait(cx, parts, conn, None, frame.len()) {
+                Some(why) => Frame::Held(why),
+                None => self.advance_login(cx, conn, frame),
+            };
+        }
+        let is_stranger = login.is_some_and(|login| !login.is_complete());
+        let result = self.handle_frame(cx, parts, conn, frame);
+        if is_stranger
+            && matches!(result, Frame::Handled)
+            && let Some((login, _)) = self.logins.of.get_mut(&conn)
+        {
+            login.served(frame);
+        }
+        result
+    }
+
+    fn advance_login(&mut self, cx: &mut Context<'_>, conn: ConnId, frame: &[u8]) -> Frame {
+        let session = self.sessions.get_mut(&conn).filter(|session| !session.closing);
+        let Some((session, (login, peer))) = session.zip(self.logins.of.get_mut(&conn)) else {
+            return Frame::Closed;
+        };
+        let mut around = Surroundings {
+            now_ms: cx.core.steady_ms(),
+            wall_ms: cx.core.wall_ms(),
+            security: &cx.world.image.security,
+            cluster_id: &cx.world.image.cluster_id,
+            token_keys: &mut self.logins.token_keys,
+            random: random_uuid,
+        };
+        let Step { reply, closes, event } = login.advance(&mut around, frame);
+        // The metrics count a bare message, and any unexpected frame, as SaslAuthenticate v0.
+        let is_of_login =
+            |key| [sasl_handshake::API.key, sasl_authenticate::API.key].contains(&key);
+        let prefix = header::parse_prefix(frame).ok().filter(|it| is_of_login(it.key));
+        let (key, version) =
+            prefix.map_or((sasl_authenticate::API.key, 0), |it| (it.key, it.version));
+        cx.counters.request(key, version);
+        let sequence = session.begin(Started { key, at: cx.core.now() });
+        event.iter().for_each(|event| record(cx, login, *peer, event));
+        if let Some(Event::LoggedIn(principal)) = event {
+            session.principal = Rc::new(principal);
+        }
+        if !closes {
+            self.reply(cx, conn, sequence, Some(reply.into()));
+            return Frame::Handled;
+        }
+        session.closing = true;
+        let delay = Duration::from_millis(login.settings().failure_delay_ms as u64);
+        let due = cx.core.now() + delay;
+        self.logins.delayed.push_back(Delayed { due, delay, conn, sequence, reply });
+        Frame::Closed
+    }
+
+    /// Sends the delayed replies that are due, and closes their connections after the same delay
+    /// again. kafka-python drops a reply that it reads together with the end of the connection.
+    pub fn end_failed_logins(&mut self, cx: &mut Context<'_>) {
+        while self.logins.deadline().is_some_and(|due| due <= cx.core.now())
+            && let Some(mut delayed) = self.logins.delayed.pop_front()
+        {
+            let (conn, reply) = (delayed.conn, std::mem::take(&mut delayed.reply));
+            let is_next = self.sessions.get(&conn).is_some_and(|it| it.inflight() == 1);
+            if is_next && !reply.is_empty() {
+                cx.core.send(conn, &reply);
+                delayed.due = cx.core.now() + delayed.delay;
+                self.logins.delayed.push_back(delayed);
+            } else {
+                self.reply(cx, conn, delayed.sequence, (!reply.is_empty()).then(|| reply.into()));
+            }
+        }
+    }
+
+    /// Closes the connections whose login takes too long.
+    pub(super) fn close_overdue_logins(&mut self, cx: &mut Context<'_>) {
+        // A broker that is not ready reads no requests, so its clients cannot log in.
+        for (conn, (login, peer)) in self.logins.of.iter_mut().filter(|_| self.is_ready) {
+            if let Some(event) = login.check_time(cx.core.steady_ms()) {
+                record(cx, login, *peer, &event);
+                cx.core.abort(*conn);
+            }
+        }
+    }
+
+    /// When [`Clients::end_failed_logins`] has something to do.
+    pub fn login_deadline(&self) -> Option<Instant> {
+        self.logins.deadline()
+    }
+}

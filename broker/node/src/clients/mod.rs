@@ -1,0 +1,232 @@
+//! The client connections of a shard. [`frames`] turns bytes into requests, [`session`] sends
+//! replies in request order, and [`input`] and [`fair`] apply backpressure to clients that send too
+//! much. [`pacing`] and [`output`] bound the time of costly requests and the memory of unread
+//! responses. [`throttles`] enforces quotas.
+
+pub mod fair;
+mod frames;
+pub mod input;
+mod landing;
+mod logins;
+mod output;
+mod pacing;
+pub mod session;
+mod throttles;
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use ringlog_config::ListenerId;
+use ringlog_shard::buf::{Landing, Slice};
+use ringlog_shard::{CloseReason, ConnId};
+use rustc_hash::FxHashMap;
+
+use self::fair::Rotation;
+use self::input::Input;
+use self::logins::Logins;
+use self::pacing::Pacing;
+use self::throttles::Throttles;
+use crate::clients::session::{Session, Stall};
+use crate::context::Context;
+use crate::metrics::Refused;
+use crate::parts::Parts;
+
+/// The connections of one shard.
+#[derive(Default)]
+pub struct Clients {
+    sessions: FxHashMap<ConnId, Session<Slice>>,
+    /// Connections that wait for memory, first come first served.
+    stalled: VecDeque<ConnId>,
+    /// Connections that have more to handle than their share of a turn.
+    rotation: Rotation<ConnId>,
+    /// The number of the shard's turn.
+    turn: u64,
+    input: Input,
+    logins: Logins,
+    pacing: Pacing,
+    /// The bytes of the replies since [`output`] last checked its budget.
+    unchecked_output: usize,
+    /// The quotas of the connections.
+    pub throttles: Throttles,
+    /// This shard is counted in `Shared::short_shards`.
+    is_short: bool,
+    /// Whether requests are read. Until then, new connections wait.
+    is_ready: bool,
+}
+
+impl Clients {
+    /// Takes a new connection in, unless a limit is reached; says whether it did.
+    pub fn accepted(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        listener: ListenerId,
+        peer: SocketAddr,
+    ) -> bool {
+        // A listener on `[::]` sees IPv4 clients as `::ffff:a.b.c.d`.
+        let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+        let entered = match cx.world.stopping {
+            true => Err(Refused::Stopping),
+            false => cx.shared.connections.enter(peer.ip()),
+        };
+        let entered = entered.and_then(|()| {
+            let admitted = self.throttles.admit(cx, conn, listener, peer.ip());
+            admitted.inspect_err(|_| cx.shared.connections.leave(peer.ip()))
+        });
+        if let Err(why) = entered {
+            self.count_rejected(cx, peer, why);
+            return false;
+        }
+        cx.counters.connections_opened += 1;
+        self.sessions.insert(conn, Session::new(peer, listener, cx.core.steady_ms()));
+        if self.throttles.is_throttled(conn) {
+            self.stall(cx, conn, Stall::Admission);
+        } else {
+            self.open(cx, conn);
+        }
+        true
+    }
+
+    /// Begins to serve a connection that the rate of new connections has admitted.
+    fn open(&mut self, cx: &mut Context<'_>, conn: ConnId) {
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        let config = &cx.shared.config;
+        if let Some(tls) = config.tls.of(&config.listener(session.listener).name) {
+            tls.accept(cx.core, conn);
+        }
+        self.logins.accepted(cx, conn, session.listener, session.peer);
+        let has_waited = session.stalled.take().is_some();
+        if !self.is_ready {
+            self.stall(cx, conn, Stall::Start);
+        } else if has_waited && !cx.world.stopping {
+            cx.core.resume(conn);
+        }
+    }
+
+    /// A TLS handshake has ended. The client's certificate, if it has one, gives its principal.
+    pub fn secured(&mut self, cx: &mut Context<'_>, conn: ConnId, subject: Option<&str>) {
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        let config = &cx.shared.config;
+        let tls = config.tls.of(&config.listener(session.listener).name);
+        match tls.expect("its listener has TLS").principal(subject) {
+            Ok(Some(principal)) => session.principal = Rc::new(principal),
+            Ok(None) => {}
+            Err(why) => self.refuse(cx, conn, &why),
+        }
+    }
+
+    /// Begins to read requests, because the broker is unfenced.
+    pub fn begin_serving(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
+        self.is_ready = true;
+        for conn in self.connections().collect::<Vec<_>>() {
+            self.unstall(cx, parts, conn);
+        }
+    }
+
+    /// Lets the connections go on whose throttle time is over.
+    pub fn end_throttles(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
+        while let Some(conn) = self.throttles.pop_ended(cx.core.now()) {
+            match self.sessions.get(&conn).and_then(|session| session.stalled) {
+                Some(Stall::Throttle) => self.unstall(cx, parts, conn),
+                Some(Stall::Admission) => self.open(cx, conn),
+                _ => {}
+            }
+        }
+    }
+
+    /// Counts and logs a rejected connection.
+    fn count_rejected(&mut self, cx: &mut Context<'_>, peer: SocketAddr, why: Refused) {
+        cx.counters.refused(why);
+        if cx.lines.allow() {
+            let why = match why {
+                Refused::Stopping => "the broker is stopping".to_string(),
+                limit => format!("{} is reached", limit.name()),
+            };
+            tracing::warn!(%peer, why, "connection refused");
+        }
+    }
+
+    /// Bytes have arrived.
+    pub fn received(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        conn: ConnId,
+        bytes: &[u8],
+    ) {
+        let before = self.input_of(conn);
+        self.on_bytes(cx, parts, conn, bytes);
+        self.input_changed(cx, conn, before);
+    }
+
+    /// Records have arrived in memory that their log can keep.
+    pub fn landed(
+        &mut self,
+        cx: &mut Context<'_>,
+        parts: &mut Parts,
+        conn: ConnId,
+        landing: Landing,
+    ) {
+        let before = self.input_of(conn);
+        self.on_landed(cx, parts, conn, landing);
+        self.input_changed(cx, conn, before);
+    }
+
+    /// A connection has ended.
+    pub fn closed(&mut self, cx: &mut Context<'_>, conn: ConnId, why: CloseReason) {
+        if let Some(session) = self.sessions.remove(&conn) {
+            cx.shared.connections.leave(session.peer.ip());
+            cx.counters.connections_closed.all += 1;
+            self.input.left(&session);
+            if matches!(why, CloseReason::Tls(_)) && cx.lines.allow() {
+                tracing::warn!(peer = %session.peer, why = why.to_string(), "connection refused");
+            }
+            self.logins.closed(conn);
+            self.throttles.closed(conn);
+            tracing::debug!(peer = %session.peer, ?why, "connection closed");
+        }
+    }
+
+    /// Once a tick: closes connections that are idle, or that hold memory which others need.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.pacing.tick();
+        self.close_overdue_logins(cx);
+        self.close_idle_connections(cx);
+        self.close_stuck_readers(cx);
+        self.close_slow_writers(cx);
+        if cx.world.shard == 0 {
+            cx.shared.buckets().sweep(cx.core.steady_ms());
+        }
+    }
+
+    /// Whether a connection waits for memory; nothing signals when some is free.
+    pub fn waits_for_memory(&self) -> bool {
+        !self.stalled.is_empty()
+    }
+
+    /// Whether a connection has requests for the next turn.
+    pub fn has_backlog(&self) -> bool {
+        !self.rotation.is_empty() || self.pacing.has_backlog()
+    }
+
+    /// All connections.
+    pub fn connections(&self) -> impl Iterator<Item = ConnId> {
+        self.sessions.keys().copied()
+    }
+
+    /// How many connections are held back by backpressure.
+    pub fn stalled_count(&self) -> usize {
+        let stalls = self.sessions.values().filter_map(|session| session.stalled);
+        stalls
+            .filter(|why| {
+                !matches!(why, Stall::Turn | Stall::Pace | Stall::Throttle | Stall::Admission)
+            })
+            .count()
+    }
+
+    /// How many requests wait for their replies.
+    pub fn requests_in_flight(&self) -> usize {
+        self.sessions.values().map(Session::inflight).sum()
+    }
+}

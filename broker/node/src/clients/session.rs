@@ -1,0 +1,397 @@
+//! The state machine of one client connection. It assembles received bytes into frames, and puts
+//! replies back into request order.
+//!
+//! Invariants: replies are sent in the order of their requests (rule 11 of `wire/PROTOCOL.md`).
+//! Memory grows only with bytes that have arrived, never with a length that a client claims. At
+//! most [`INFLIGHT_PER_CONNECTION_MAX`] requests wait for their replies, and further requests stay
+//! unread. Replies that wait for an earlier reply count as queued output.
+
+use std::collections::VecDeque;
+use std::ops::Deref;
+use std::rc::Rc;
+use std::time::Instant;
+
+use ringlog_config::ListenerId;
+use ringlog_metadata::access::Principal;
+use ringlog_shard::buf::Landing;
+use ringlog_wire::frame::{FrameError, SIZE_BYTES, frame_size};
+
+use super::fair::Share;
+use crate::api::Reply;
+
+/// Requests of one connection that may wait for their replies at once.
+pub const INFLIGHT_PER_CONNECTION_MAX: usize = 64;
+
+/// The largest capacity, in bytes, that an empty input buffer may keep. It is small because
+/// thousands of idle connections may each keep that much.
+const INPUT_KEPT_MAX: usize = 4 << 10;
+
+/// Ticks without progress after which a reader counts as stuck.
+const STUCK_TICKS: u32 = 5;
+
+/// The API and arrival time of a request in flight.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Started {
+    /// The API's key.
+    pub key: i16,
+    /// When it was read.
+    pub at: Instant,
+}
+
+#[derive(Debug)]
+enum Slot<S> {
+    Waiting(Started),
+    /// The reply, or `None` for a Produce with acks = 0, and the bytes that it counts as queued.
+    Ready(Option<Reply<S>>, usize),
+}
+
+/// Why a connection's next request is not looked at yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stall {
+    /// [`INFLIGHT_PER_CONNECTION_MAX`] or the limit on queued replies is reached, or a request with
+    /// a possibly large reply, such as a fetch, is unanswered.
+    Replies,
+    /// The shard's memory for log chunks or for messages is used up.
+    Memory,
+    /// The shard's memory for unfinished requests is used up.
+    Input,
+    /// The connection waits for its next share; see [`super::fair`].
+    Turn,
+    /// The shard has begun enough costly requests for now; see [`super::pacing`].
+    Pace,
+    /// The client is over a quota; see [`super::throttles`].
+    Throttle,
+    /// A new connection waits for `max.connection.creation.rate`. It receives nothing, and its TLS
+    /// handshake has not begun.
+    Admission,
+    /// The broker has not been unfenced since its start, so it would tell clients of no leaders.
+    Start,
+}
+
+/// Records that are received directly into a chunk that their log can adopt.
+#[derive(Debug)]
+pub enum LandedRecords {
+    /// This many bytes are being received.
+    Receiving(usize),
+    /// The records have arrived.
+    Here(Landing),
+}
+
+/// The bytes that were encoded for a connection's replies since it last had nothing to send.
+#[derive(Debug, Default)]
+pub struct Encoded {
+    all: usize,
+    largest: usize,
+}
+
+impl Encoded {
+    /// Counts a reply of `bytes` without its records, which follows `unsent` bytes.
+    pub fn add(&mut self, bytes: usize, unsent: usize) {
+        let before = self.held(unsent);
+        *self = Encoded { all: before + bytes, largest: self.largest.min(before).max(bytes) };
+    }
+
+    /// About how many of the bytes are in memory. A reply is freed only when all of it is sent.
+    pub fn held(&self, unsent: usize) -> usize {
+        if unsent == 0 { 0 } else { self.all.min(unsent + self.largest) }
+    }
+}
+
+/// The state of one connection.
+#[derive(Debug)]
+pub struct Session<S> {
+    /// The start of an incomplete frame or, while stalled, all input that has arrived since. The
+    /// first `handled` bytes are already processed.
+    input: Vec<u8>,
+    handled: usize,
+    slots: VecDeque<Slot<S>>,
+    /// Sequence of the request in `slots[0]`.
+    first: u64,
+    ready_bytes: usize,
+    /// The memory of the replies; see [`super::output`].
+    pub encoded: Encoded,
+    /// The frames and bytes that the connection has used in the current turn.
+    pub share: Share,
+    /// The records of the first buffered request, if they are received into a separate chunk.
+    pub landed_records: Option<LandedRecords>,
+    /// Why the connection's requests are held back, if they are.
+    pub stalled: Option<Stall>,
+    /// No request is read any more; the connection closes when its replies are out.
+    pub closing: bool,
+    /// The sequence number of a pending request whose reply may be large. Later requests wait until
+    /// it is answered.
+    alone: Option<u64>,
+
+    /// The bytes of output that were held and that had been sent at the last tick, and for how many
+    /// ticks neither has changed.
+    pub output_seen: ((usize, u64), u32),
+    /// The bytes of an incomplete request at the last tick, and the number of consecutive ticks in
+    /// which the client sent slowly.
+    pub input_seen: (usize, u32),
+    /// Bytes set aside for the rest of a request that had to wait for memory.
+    pub reserved: usize,
+    /// The client's address, for log lines.
+    pub peer: std::net::SocketAddr,
+    /// Who the client is.
+    pub principal: Rc<Principal>,
+    /// The listener that accepted the connection.
+    pub listener: ListenerId,
+    /// The shard's clock when bytes last arrived, milliseconds.
+    pub active_ms: i64,
+}
+
+impl<S: Deref<Target = [u8]>> Session<S> {
+    /// A connection that has just been accepted.
+    pub fn new(peer: std::net::SocketAddr, listener: ListenerId, now_ms: i64) -> Session<S> {
+        Session {
+            input: Vec::new(),
+            handled: 0,
+            landed_records: None,
+            share: Share::default(),
+            slots: VecDeque::new(),
+            first: 0,
+            ready_bytes: 0,
+            encoded: Encoded::default(),
+            stalled: None,
+            closing: false,
+            alone: None,
+
+            output_seen: ((0, 0), 0),
+            input_seen: (0, 0),
+            reserved: 0,
+            peer,
+            principal: Rc::new(Principal::ANONYMOUS),
+            listener,
+            active_ms: now_ms,
+        }
+    }
+
+    /// Whether the client has stopped reading. Call it once a tick, with the bytes of output that
+    /// are `held` and that were ever `sent`.
+    pub fn is_stuck(&mut self, held: usize, sent: u64) -> bool {
+        let (seen, ticks) = self.output_seen;
+        let ticks = if held > 0 && (held, sent) == seen { ticks + 1 } else { 0 };
+        self.output_seen = ((held, sent), ticks);
+        ticks >= STUCK_TICKS
+    }
+
+    /// The input that is held.
+    pub fn input(&self) -> &[u8] {
+        &self.input[self.handled..]
+    }
+
+    /// Bytes of input held.
+    pub fn input_bytes(&self) -> usize {
+        self.input.len() - self.handled
+    }
+
+    /// The bytes of the first buffered request that were received into a separate chunk.
+    pub fn landed_bytes(&self) -> usize {
+        match &self.landed_records {
+            Some(LandedRecords::Here(landing)) => landing.len(),
+            _ => 0,
+        }
+    }
+
+    /// Bytes that the first frame held lacks; 0 if it is whole, or its size is invalid.
+    pub fn missing_bytes(&self) -> usize {
+        match frame_size(&self.input[self.handled..], u32::MAX) {
+            Ok(size) => size.unwrap_or(SIZE_BYTES).saturating_sub(self.input_bytes()),
+            Err(_) => 0,
+        }
+    }
+
+    /// Takes the input buffer, which [`Session::restore`] gives back. Also returns the position of
+    /// the first unprocessed byte.
+    pub fn take_input(&mut self) -> (Vec<u8>, usize) {
+        (std::mem::take(&mut self.input), std::mem::take(&mut self.handled))
+    }
+
+    /// Holds `bytes` back until more arrive or the stall ends.
+    pub fn keep(&mut self, bytes: &[u8]) {
+        self.input.extend_from_slice(bytes);
+    }
+
+    /// Gives back the input buffer, whose first `handled` bytes are now processed.
+    pub fn restore(&mut self, mut buffer: Vec<u8>, mut handled: usize) {
+        assert!(self.input.is_empty(), "input is taken and restored within one call");
+        if handled == buffer.len() {
+            buffer.clear();
+            handled = 0;
+            if buffer.capacity() > INPUT_KEPT_MAX {
+                return;
+            }
+        } else if handled > buffer.len() / 2 {
+            // Compact only occasionally, or each of thousands of small frames would move all the
+            // others.
+            buffer.drain(..handled);
+            handled = 0;
+        }
+        (self.input, self.handled) = (buffer, handled);
+    }
+
+    /// Copies as much of `bytes` as the incomplete frame still needs. Returns the number of bytes
+    /// copied and whether the frame is now complete.
+    ///
+    /// # Errors
+    /// The frame's size is negative, too small or above `frame_max`.
+    pub fn complete(&mut self, bytes: &[u8], frame_max: u32) -> Result<(usize, bool), FrameError> {
+        let mut moved = 0;
+        loop {
+            let size = frame_size(&self.input[self.handled..], frame_max)?;
+            if size.is_some_and(|size| self.input_bytes() >= size) {
+                return Ok((moved, true));
+            }
+            let want = size.unwrap_or(SIZE_BYTES);
+            let take = (want - self.input_bytes()).min(bytes.len() - moved);
+            if take == 0 {
+                return Ok((moved, false));
+            }
+            self.input.extend_from_slice(&bytes[moved..moved + take]);
+            moved += take;
+        }
+    }
+
+    /// Requests that wait for their replies.
+    pub fn inflight(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// Blocks later requests until request `sequence` is answered.
+    pub fn hold_behind(&mut self, sequence: u64) {
+        let index = sequence.checked_sub(self.first).and_then(|index| usize::try_from(index).ok());
+        if matches!(index.and_then(|index| self.slots.get(index)), Some(Slot::Waiting(_))) {
+            self.alone = Some(sequence);
+        }
+    }
+
+    /// Whether the next request has to wait for the answer to one before it.
+    pub fn is_held(&self) -> bool {
+        self.alone.is_some()
+    }
+
+    /// Bytes of replies that wait for an earlier one.
+    pub fn ready_bytes(&self) -> usize {
+        self.ready_bytes
+    }
+
+    /// Registers a new request. Returns the sequence number with which it must be answered.
+    pub fn begin(&mut self, started: Started) -> u64 {
+        assert!(self.slots.len() < INFLIGHT_PER_CONNECTION_MAX, "the caller stalls before");
+        self.slots.push_back(Slot::Waiting(started));
+        self.input_seen = (0, 0);
+        self.first + self.slots.len() as u64 - 1
+    }
+
+    /// Stores the reply to request `sequence`; `None` means that nothing is sent. Returns the value
+    /// that was passed to [`Session::begin`].
+    pub fn answer(&mut self, sequence: u64, reply: Option<Reply<S>>) -> Started {
+        self.alone.take_if(|alone| *alone == sequence);
+        let index = sequence.checked_sub(self.first).expect("a request is answered once");
+        // The oldest request's reply is sent at once, so it does not count as queued.
+        let bytes = if index == 0 { 0 } else { reply.as_ref().map_or(0, Reply::size) };
+        self.ready_bytes += bytes;
+        let slot = &mut self.slots[usize::try_from(index).expect("a small index")];
+        let waiting = std::mem::replace(slot, Slot::Ready(reply, bytes));
+        let Slot::Waiting(started) = waiting else { panic!("a request is answered once") };
+        started
+    }
+
+    /// The next reply in request order, if it is ready.
+    pub fn next_reply(&mut self) -> Option<Reply<S>> {
+        while let Some(&Slot::Ready(_, bytes)) = self.slots.front() {
+            self.first += 1;
+            self.ready_bytes -= bytes;
+            if let Some(Slot::Ready(Some(reply), _)) = self.slots.pop_front() {
+                return Some(reply);
+            }
+        }
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn session() -> Session<&'static [u8]> {
+        Session::new("127.0.0.1:1".parse().unwrap(), ListenerId(0), 0)
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "any time will do")]
+    fn started() -> Started {
+        Started { key: 0, at: Instant::now() }
+    }
+
+    fn reply(n: u8) -> Option<Reply<&'static [u8]>> {
+        Some(Reply { splices: vec![(1, &[0; 9])], ..Reply::from(vec![n]) })
+    }
+
+    #[test]
+    fn replies_leave_in_request_order() {
+        let mut s = session();
+        let (a, b, c) = (s.begin(started()), s.begin(started()), s.begin(started()));
+        s.answer(c, reply(3));
+        assert!(s.next_reply().is_none());
+        assert_eq!(s.ready_bytes(), 10, "it waits for an earlier one");
+        s.answer(a, reply(1));
+        assert_eq!(s.next_reply().unwrap().bytes, [1]);
+        assert!(s.next_reply().is_none());
+        assert_eq!(s.ready_bytes(), 10);
+        s.answer(b, None);
+        assert_eq!(s.next_reply().unwrap().bytes, [3], "silence takes a turn but no bytes");
+        assert_eq!((s.inflight(), s.ready_bytes()), (0, 0));
+    }
+
+    #[test]
+    fn frames_are_completed_from_any_pieces() {
+        let frame = [0, 0, 0, 9, 1, 2, 3, 4, 5, 6, 7, 8, 9];
+        for cut in 0..frame.len() {
+            let mut s = session();
+            assert_eq!(s.complete(&frame[..cut], 1000).unwrap(), (cut, false));
+            let rest = [&frame[cut..], &[0, 0]].concat();
+            assert_eq!(s.complete(&rest, 1000).unwrap(), (frame.len() - cut, true));
+            assert_eq!(s.take_input(), (frame.to_vec(), 0));
+        }
+    }
+
+    #[test]
+    fn what_the_first_frame_lacks_is_known() {
+        let frame = [0, 0, 0, 9, 1, 2, 3, 4, 5, 6, 7, 8, 9];
+        let mut s = session();
+        s.keep(&frame[..3]);
+        assert_eq!(s.missing_bytes(), 1, "the rest of its size");
+        s.keep(&frame[3..10]);
+        assert_eq!(s.missing_bytes(), 3);
+        s.keep(&frame[10..]);
+        s.keep(&frame[..5]);
+        assert_eq!(s.missing_bytes(), 0, "it is whole");
+        let (input, from) = s.take_input();
+        s.restore(input, from + frame.len());
+        assert_eq!(s.missing_bytes(), 8, "the one behind it is the first now");
+    }
+
+    #[test]
+    fn what_is_handled_is_not_held() {
+        let frames = [[0, 0, 0, 4, 1, 2, 3, 4]; 4].concat();
+        for used in 0..=frames.len() {
+            let mut s = session();
+            s.keep(&frames);
+            let (input, from) = s.take_input();
+            s.restore(input, from + used);
+            assert_eq!(s.input_bytes(), frames.len() - used, "{used}");
+            s.keep(&[9]);
+            let (input, from) = s.take_input();
+            assert_eq!(input[from..], [&frames[used..], &[9]].concat(), "{used}");
+        }
+    }
+
+    #[test]
+    fn absurd_sizes_are_errors_before_memory_is_taken() {
+        for size in [-1i32, i32::MIN, i32::MAX, 1001] {
+            let mut s = session();
+            assert!(s.complete(&size.to_be_bytes(), 1000).is_err(), "{size}");
+            assert!(s.input_bytes() <= 4);
+        }
+    }
+}

@@ -1,0 +1,355 @@
+//! Enforces quotas on a shard's connections. The rules are in [`ringlog_metadata::quota`].
+//!
+//! Invariants: while the cluster has no quota, no connection has a meter and nothing is measured.
+//! A connection looks its buckets up under a lock only for its first request, and when its client
+//! id or the quotas have changed. A throttled connection is not read, and its buffered requests
+//! wait too (KIP-219).
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringlog_config::ListenerId;
+use ringlog_metadata::access::{Operation, Principal, Resource};
+use ringlog_metadata::broker_config::CREATION_RATE;
+use ringlog_metadata::quota::{Entity, Limit, Meter, Quota, Quotas, Throttle};
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::api::{self, Api};
+use ringlog_wire::{Reader, link, throttle};
+use rustc_hash::FxHashMap;
+
+use crate::api::fetch::Grant;
+use crate::api::table::{self, Forwarding, ListenerKind};
+use crate::api::{Reply, Request, World};
+use crate::context::Context;
+use crate::metrics::Refused;
+
+/// The longest time for which a new connection waits for [`CREATION_RATE`], in milliseconds. Java
+/// clients give up after 10 s, so a longer queue would hold only abandoned connections.
+const ADMISSION_WAIT_MS_MAX: i64 = 10_000;
+
+/// A request whose response has to be counted or changed.
+#[derive(Clone, Copy, Debug)]
+struct Pending {
+    sequence: u64,
+    api: &'static Api,
+    version: i16,
+    throttle: Option<Throttle>,
+}
+
+/// The quotas of one connection.
+#[derive(Debug)]
+struct Metered {
+    /// The table, the user and the client id for which `meter` was made.
+    quotas: Arc<Quotas>,
+    client: (String, String),
+    meter: Meter,
+    /// These are among the connection's requests in flight, which bounds their number.
+    pending: Vec<Pending>,
+    /// Whether the log has said that this connection is throttled.
+    is_logged: bool,
+}
+
+impl Metered {
+    /// Makes the meter fit `quotas` and `client`. Returns whether its quotas have changed.
+    fn update(&mut self, cx: &Context<'_>, quotas: &Arc<Quotas>, client: (&str, &str)) -> bool {
+        if Arc::ptr_eq(&self.quotas, quotas) && (&*self.client.0, &*self.client.1) == client {
+            return false;
+        }
+        (self.quotas, self.client) = (Arc::clone(quotas), (client.0.into(), client.1.into()));
+        let meter = Meter::new(quotas, client, |limit| cx.shared.buckets().get(limit));
+        let has_changed = !meter.has_same_quotas(&self.meter);
+        if has_changed {
+            self.meter = meter;
+        }
+        has_changed
+    }
+}
+
+/// A request that counts against quotas, from [`Throttles::begin`] to [`Throttles::end`].
+#[derive(Clone, Copy, Debug)]
+pub struct Measurement {
+    /// What the request may read, if it is a fetch.
+    pub grant: Grant,
+    throttle: Option<Throttle>,
+    /// When the shard began to work on the request, if the client's time is limited.
+    begun: Option<Instant>,
+}
+
+/// The meters of a shard's connections, and the connections that are throttled.
+#[derive(Debug, Default)]
+pub struct Throttles {
+    /// The cluster's quotas, or `None` if it has none.
+    quotas: Option<Arc<Quotas>>,
+    connections: FxHashMap<ConnId, Metered>,
+    /// When each throttled connection may go on. `by_time` has the same entries.
+    until: FxHashMap<ConnId, Instant>,
+    by_time: BTreeSet<(Instant, ConnId)>,
+}
+
+impl Throttles {
+    /// Takes the quotas of the shard's metadata. A throttled connection whose own quotas have
+    /// changed goes on at once.
+    pub fn follow_metadata(&mut self, cx: &Context<'_>) {
+        let quotas = &cx.world.image.quotas;
+        if self.quotas.as_ref().map_or(quotas.is_empty(), |known| Arc::ptr_eq(known, quotas)) {
+            return;
+        }
+        self.quotas = (!quotas.is_empty()).then(|| Arc::clone(quotas));
+        for (_, conn) in self.by_time.clone() {
+            let Some(metered) = self.connections.get_mut(&conn) else { continue };
+            let (user, client_id) = metered.client.clone();
+            if metered.update(cx, quotas, (&user, &client_id)) {
+                metered.pending.iter_mut().for_each(|pending| pending.throttle = None);
+                self.set_deadline(conn, cx.core.now());
+            }
+        }
+        if self.quotas.is_none() {
+            self.connections.clear();
+        }
+    }
+
+    /// Counts a new connection against the limits on the rate of connections. The connection may
+    /// be throttled afterwards.
+    ///
+    /// # Errors
+    /// The limit for which the connection has to be closed.
+    pub fn admit(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        listener: ListenerId,
+        address: IpAddr,
+    ) -> Result<(), Refused> {
+        let now_ms = cx.core.steady_ms();
+        let record = |limit, wait_ms_max| {
+            cx.shared.buckets().get(limit).record_within(now_ms, 1, wait_ms_max)
+        };
+        if let Some(limit) = self.quotas.as_ref().and_then(|quotas| quotas.of_address(address)) {
+            record(limit, 0).ok_or(Refused::AddressRate)?;
+        }
+        let mut wait_ms = 0;
+        for limit in creation_limits(cx.world, listener) {
+            wait_ms = record(limit, ADMISSION_WAIT_MS_MAX).ok_or(Refused::Rate)?.max(wait_ms);
+        }
+        if let Some(throttle) = Throttle::of(Quota::Connections, wait_ms) {
+            cx.counters.throttled(throttle);
+            self.hold(cx, conn, throttle);
+        }
+        Ok(())
+    }
+
+    /// Counts a request of `bytes` before it is handled. Returns `None` if no quota applies to it.
+    #[inline]
+    pub fn begin(
+        &mut self,
+        cx: &Context<'_>,
+        request: &Request<'_>,
+        bytes: usize,
+    ) -> Option<Measurement> {
+        let quotas = self.quotas.as_ref()?;
+        let client = (&*request.principal.name, request.client_id.unwrap_or_default());
+        let metered = self.connections.entry(request.conn).or_insert_with(|| Metered {
+            quotas: Arc::clone(quotas),
+            client: (client.0.into(), client.1.into()),
+            meter: Meter::new(quotas, client, |limit| cx.shared.buckets().get(limit)),
+            pending: Vec::new(),
+            is_logged: false,
+        });
+        metered.update(cx, quotas, client);
+        let (meter, now_ms) = (&mut metered.meter, cx.core.steady_ms());
+        let is_limited = !meter.is_unlimited() || is_forwarded(request.api);
+        if !is_limited || is_exempt(cx.world, request) {
+            return None;
+        }
+        let (throttle, grant) = match *request.api {
+            api::produce::API => (meter.produced(now_ms, bytes), Grant::ALL),
+            api::fetch::API | api::share_fetch::API => {
+                let admitted = meter.admit_fetch(now_ms);
+                (admitted.err(), admitted.map_or(Grant::Throttled, Grant::Bytes))
+            }
+            _ => (None, Grant::ALL),
+        };
+        let is_timed = meter.limits_time() && !is_unacknowledged(request);
+        let begun = is_timed.then(|| cx.core.read_clock());
+        Some(Measurement { grant, throttle, begun })
+    }
+
+    /// Counts the time that the request took. Returns whether its connection is throttled now.
+    pub fn end(&mut self, cx: &Context<'_>, request: &Request<'_>, measured: Measurement) -> bool {
+        let &Request { conn, sequence, api, version, .. } = request;
+        let Some(metered) = self.connections.get_mut(&conn) else { return false };
+        let took = measured.begun.map(|begun| cx.core.read_clock().duration_since(begun));
+        let worked =
+            |took: Duration| metered.meter.worked(cx.core.steady_ms(), took.as_nanos() as u64);
+        // A fetch was judged before it read, so its time counts only for later requests.
+        let for_time = took.and_then(worked).filter(|_| !is_fetch(api));
+        let throttle = measured.throttle.max(for_time);
+        if throttle.is_some() || is_fetch(api) || is_forwarded(api) {
+            metered.pending.push(Pending { sequence, api, version, throttle });
+        }
+        throttle.inspect(|throttle| self.hold(cx, conn, *throttle)).is_some()
+    }
+
+    /// Counts the reply to request `sequence`, and writes the throttle time into it. The throttle
+    /// time runs from now. `reply` is `None` for a request that gets no response.
+    #[inline]
+    pub fn replying(
+        &mut self,
+        cx: &mut Context<'_>,
+        conn: ConnId,
+        sequence: u64,
+        reply: Option<&mut Reply<Slice>>,
+    ) {
+        let Some(metered) = self.connections.get_mut(&conn) else { return };
+        let Some(at) = metered.pending.iter().position(|it| it.sequence == sequence) else {
+            return;
+        };
+        let Pending { api, version, mut throttle, .. } = metered.pending.swap_remove(at);
+        if let Some(reply) = reply {
+            if is_fetch(api) && throttle.is_none() {
+                return metered.meter.fetched(cx.core.steady_ms(), reply.size());
+            }
+            if let Some(field) = throttle::field(api, version, &mut reply.bytes) {
+                // Only a controller's response has a throttle time already.
+                let by_controller = i32::from_be_bytes(*field).into();
+                throttle = throttle.max(Throttle::of(Quota::Mutations, by_controller));
+                *field = throttle.map_or(0, |throttle| throttle.ms).to_be_bytes();
+            }
+        }
+        let Some(throttle) = throttle else { return };
+        cx.counters.throttled(throttle);
+        if !std::mem::replace(&mut metered.is_logged, true) && cx.lines.allow() {
+            let cut = |name: &str| name.chars().take(200).collect::<String>();
+            let (user, client_id) = (cut(&metered.client.0), cut(&metered.client.1));
+            let (quota, throttle_ms) = (throttle.quota.name(), throttle.ms);
+            tracing::info!(user, client_id, quota, throttle_ms, "a client is over its quota");
+        }
+        self.hold(cx, conn, throttle);
+    }
+
+    /// Throttles `conn` from now on, unless it is already throttled for longer.
+    fn hold(&mut self, cx: &Context<'_>, conn: ConnId, throttle: Throttle) {
+        let until = cx.core.now() + Duration::from_millis(throttle.ms.unsigned_abs().into());
+        if self.until.get(&conn) < Some(&until) {
+            self.set_deadline(conn, until);
+        }
+    }
+
+    fn set_deadline(&mut self, conn: ConnId, until: Instant) {
+        if let Some(before) = self.until.insert(conn, until) {
+            self.by_time.remove(&(before, conn));
+        }
+        self.by_time.insert((until, conn));
+    }
+
+    /// Whether the requests of `conn` have to wait.
+    #[inline]
+    pub fn is_throttled(&self, conn: ConnId) -> bool {
+        self.until.contains_key(&conn)
+    }
+
+    /// The number of throttled connections.
+    pub fn count(&self) -> usize {
+        self.until.len()
+    }
+
+    /// When the next throttle ends.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.by_time.first().map(|(until, _)| *until)
+    }
+
+    /// Ends one throttle whose time is over, and returns its connection.
+    pub fn pop_ended(&mut self, now: Instant) -> Option<ConnId> {
+        self.deadline().filter(|until| *until <= now)?;
+        let (_, conn) = self.by_time.pop_first()?;
+        self.until.remove(&conn);
+        Some(conn)
+    }
+
+    /// Forgets a connection that has ended. Its use stays in the buckets.
+    pub fn closed(&mut self, conn: ConnId) {
+        self.connections.remove(&conn);
+        if let Some(until) = self.until.remove(&conn) {
+            self.by_time.remove(&(until, conn));
+        }
+    }
+}
+
+/// The limits that [`CREATION_RATE`] puts on a listener: its own, and the broker's. As in Kafka,
+/// the broker's limit spares the inter-broker listener, unless that is the only one.
+fn creation_limits(world: &World, listener: ListenerId) -> impl Iterator<Item = Limit> {
+    let name = world.config.listener(listener).name.to_lowercase();
+    let own = format!("listener.name.{name}.{CREATION_RATE}");
+    let is_spared = is_inter_broker(world, listener) && world.config.listeners.len() > 1;
+    let limit = |setting: &str| {
+        let rate: i32 = world.config_sources().broker_value(setting)?.trim().parse().ok()?;
+        // With a rate of 0, Kafka still accepts one connection per second.
+        let entity = Entity::new([(setting, None)]);
+        (rate < i32::MAX).then(|| Limit::new(Quota::Connections, entity, rate.max(1).into()))
+    };
+    [limit(&own), limit(CREATION_RATE).filter(|_| !is_spared)].into_iter().flatten()
+}
+
+fn is_inter_broker(world: &World, listener: ListenerId) -> bool {
+    world.config.listener(listener).name == world.config.cluster.listener
+}
+
+/// Whether the size of a response counts against the quota on fetched bytes.
+fn is_fetch(api: &Api) -> bool {
+    matches!(*api, api::fetch::API | api::share_fetch::API)
+}
+
+/// Whether the controller may answer the request, and so may throttle it.
+fn is_forwarded(api: &Api) -> bool {
+    table::find(ListenerKind::Broker, api.key).is_some_and(|it| it.forwarding == Forwarding::Always)
+}
+
+/// Whether a request is a Produce with acks = 0, whose time Kafka does not count.
+fn is_unacknowledged(request: &Request<'_>) -> bool {
+    let (mut body, is_flexible) =
+        (Reader::new(request.body), request.api.is_flexible(request.version));
+    *request.api == api::produce::API
+        && body.any_string_or_null(is_flexible).is_ok()
+        && body.i16().is_ok_and(|acks| acks == 0)
+}
+
+/// Whether no quota applies to a request, because it precedes a login or comes from a broker.
+fn is_exempt(world: &World, request: &Request<'_>) -> bool {
+    // Ringlog calls itself `ringlog-NODE-PURPOSE`, and Apache's replica fetchers `broker-NODE-…`.
+    let is_named_as_broker = || {
+        let mut words = request.client_id.unwrap_or_default().split('-');
+        matches!(words.next(), Some("ringlog" | "broker"))
+            && words.next().and_then(|id| id.parse::<i32>().ok()).is_some_and(|id| {
+                id != world.config.node_id && world.image.brokers.contains_key(&id)
+            })
+            && is_inter_broker(world, request.listener)
+    };
+    let claims_to_be_broker = match *request.api {
+        // Strangers must not use up a quota that every client needs before its login.
+        api::api_versions::API
+            if *request.principal == Principal::ANONYMOUS
+                && world.config.logins.of(request.listener).is_some() =>
+        {
+            return true;
+        }
+        link::API | api::write_txn_markers::API => true,
+        api::add_partitions_to_txn::API => request.version >= 4,
+        // A broker that repairs a replica fetches as a consumer, but names the cluster, which no
+        // consumer does. The client id must not count here, because any consumer can set it.
+        api::fetch::API => {
+            api::fetch::RequestView::parse(request.version, request.body).is_ok_and(|view| {
+                view.replica_id() >= 0 || view.cluster_id() == Some(&*world.image.cluster_id)
+            })
+        }
+        api::api_versions::API
+        | api::list_offsets::API
+        | api::offset_for_leader_epoch::API
+        | api::describe_configs::API => is_named_as_broker(),
+        _ => false,
+    };
+    claims_to_be_broker
+        && world.policy().guard(request).allows(Operation::ClusterAction, Resource::CLUSTER)
+}

@@ -1,0 +1,127 @@
+//! What the shards of a broker share with its control thread.
+
+use std::io;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use ringlog_config::cluster::ClusterConfig;
+use ringlog_metadata::cluster::throttle::Throttle;
+use ringlog_metadata::placement::Placement;
+use ringlog_metadata::{Image, TopicPartition};
+use ringlog_partition::replica::IsrChange;
+use ringlog_partition::slab::Key;
+use ringlog_shard::{Remote, ShardId};
+use ringlog_wire::api::broker_heartbeat::LogEnd;
+
+use crate::api::outcome::Wrapped;
+use crate::disk::space::DiskSpace;
+use crate::message::Message;
+use crate::offline::Offline;
+use crate::own_controller::{BrokerMessage, OwnController};
+use crate::peers::resolver::Resolver;
+
+/// The control thread's ring and clocks.
+pub type ControlCore = ringlog_shard::Core<Control>;
+
+/// A client's request on its way to the controller.
+pub struct Forward {
+    /// The shard that has the client's connection.
+    pub shard: usize,
+    /// The key under which that shard waits for the response.
+    pub key: Key,
+    pub wrapped: Wrapped,
+}
+
+/// A message for the control thread.
+pub enum Control {
+    /// The shards have started. `is_intact` is false if a log lacks records that it was known to
+    /// have. `on_ready` is called when the shards begin to serve clients.
+    Serve {
+        shards: Remote<Message>,
+        offline: Arc<Offline>,
+        space: Arc<DiskSpace>,
+        is_intact: bool,
+        on_ready: Box<dyn FnOnce() + Send>,
+    },
+    /// A shard has applied the last delta.
+    DeltaApplied,
+    /// The shard with this number, or the probe of the disk, gets its writes done.
+    Pulse(usize),
+    /// A leader proposes a new ISR.
+    ChangeIsr(TopicPartition, IsrChange),
+    /// Where a log ends whose partition has no leader.
+    LogEnd(LogEnd),
+    /// This shard needs a block of producer ids.
+    WantProducerIds(usize),
+    /// A client's request for the controller.
+    Forward(Forward),
+    /// The helper thread has written the file of the survey.
+    SurveySaved(io::Result<()>),
+    /// Stop the shards at once, and exit with this reason.
+    Fail(String),
+    /// Hand the leaderships over, then stop the shards.
+    Stop,
+}
+
+/// The process's membership in its cluster. A single node is a cluster of one.
+pub struct Cluster {
+    pub settings: ClusterConfig,
+    pub resolver: Resolver,
+    /// Which shard owns each partition.
+    pub placement: Arc<Placement>,
+    pub leader_throttle: Throttle,
+    pub follower_throttle: Throttle,
+    control: OnceLock<Remote<Control>>,
+    broker_epoch: AtomicI64,
+    stalled_image: Mutex<Option<Arc<Image>>>,
+}
+
+impl Cluster {
+    pub fn new(
+        settings: ClusterConfig,
+        own: Option<OwnController>,
+        placement: Placement,
+    ) -> Cluster {
+        Cluster {
+            resolver: Resolver::new(&settings, own),
+            settings,
+            placement: Arc::new(placement),
+            leader_throttle: Throttle::default(),
+            follower_throttle: Throttle::default(),
+            control: OnceLock::new(),
+            broker_epoch: AtomicI64::new(-1),
+            stalled_image: Mutex::default(),
+        }
+    }
+
+    /// The control thread has started.
+    pub fn attach(&self, control: Remote<Control>) {
+        self.control.get_or_init(|| control);
+    }
+
+    /// Sends the control thread a message.
+    pub fn post(&self, message: Control) {
+        self.control.get().expect("it starts before the shards").post(ShardId(0), message);
+    }
+
+    /// Sends a message to the controller of this process, if it has one.
+    pub fn tell_own_controller(&self, message: BrokerMessage) {
+        if let Some(own) = self.resolver.own_controller() {
+            (own.post)(message);
+        }
+    }
+
+    /// The epoch under which this broker fetches, while it is registered.
+    pub fn broker_epoch(&self) -> Option<i64> {
+        Some(self.broker_epoch.load(Ordering::Relaxed)).filter(|epoch| *epoch >= 0)
+    }
+
+    /// The newest metadata, while the broker is stalled. Its shards may get no deltas then.
+    pub fn stalled_image(&self) -> MutexGuard<'_, Option<Arc<Image>>> {
+        self.stalled_image.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_broker_epoch(&self, epoch: Option<i64>) {
+        self.broker_epoch.store(epoch.unwrap_or(-1), Ordering::Relaxed);
+    }
+}

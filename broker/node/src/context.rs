@@ -1,0 +1,271 @@
+//! The state that all components of a shard use. Each component owns its own state and gets the
+//! rest through a [`Context`]. It reaches components that it does not import through the
+//! [`Outbox`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringlog_config::Io;
+use ringlog_coordinators::{CoordinatorRequest, txn};
+use ringlog_metadata::cluster::holds::Holds;
+use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::{Image, TopicPartition};
+use ringlog_partition::tier::bucket::{Answer, Request};
+use ringlog_partition::tier::read_cache::{Cache, Limits};
+use ringlog_partition::topics::{Place, Topics};
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::{ErrorCode, Uuid};
+
+use crate::api::outcome::Respond;
+use crate::api::{Reply, ReplyTo, World};
+use crate::disk::caches;
+use crate::disk::scheduler::Class;
+use crate::disk::state::{DiskState, Queued};
+use crate::event::{Event, Verification};
+use crate::limiter::LogLimiter;
+use crate::logs::table::Logs;
+use crate::memory::piece_sizes;
+use crate::message::{Completion, CoordinatorCaller, Message, ShardCore};
+use crate::metrics::bucket::Asked;
+use crate::metrics::{Counters, TopicCounters};
+use crate::outbox::{Outbox, ToClient};
+use crate::shared::Shared;
+
+/// Bytes of memory that a request may need beyond its own size: a new chunk of the largest size for
+/// each of a few partitions.
+pub const MEMORY_RESERVE: usize = 4 << 20;
+
+/// The interval of a shard's housekeeping, such as produce timeouts, idle connections and
+/// checkpoints.
+pub const TICK: Duration = Duration::from_secs(1);
+
+/// Owns the state that a [`Context`] borrows.
+pub struct Common {
+    shared: Arc<Shared>,
+    world: World,
+    logs: Logs,
+    disk: DiskState,
+    downloads: Cache<Slice>,
+    outbox: Outbox,
+    counters: Counters,
+    lines: LogLimiter,
+}
+
+impl Common {
+    /// The state of a shard that knows `image` and has no log yet.
+    pub fn new(shared: Arc<Shared>, shard: usize, image: Arc<Image>) -> Common {
+        let (config, offline) = (shared.config.clone(), Arc::clone(&shared.offline));
+        let (chunk_bytes, index_bytes, flying_bytes) = config.download_memory_per_shard();
+        let weight: fn(usize) -> usize = |bytes| piece_sizes(bytes).sum();
+        Common {
+            downloads: Cache::new(Limits { chunk_bytes, index_bytes, flying_bytes, weight }),
+            outbox: Outbox::new(config.shards),
+            world: World {
+                config,
+                shard,
+                image,
+                topics: Topics::default(),
+                offline,
+                holds: Arc::new(Holds::before_survey()),
+                stopping: false,
+                audit: Default::default(),
+            },
+            shared,
+            logs: Logs::default(),
+            disk: DiskState::default(),
+            counters: Counters::default(),
+            lines: LogLimiter::default(),
+        }
+    }
+
+    /// Borrows this state as a context, together with the shard's core.
+    pub fn context<'a>(&'a mut self, core: &'a mut ShardCore) -> Context<'a> {
+        let Common { shared, world, logs, disk, downloads, outbox, counters, lines } = self;
+        Context { core, shared, world, logs, disk, downloads, outbox, counters, lines }
+    }
+}
+
+/// The shared state that a component of a shard may use during one call.
+pub struct Context<'a> {
+    /// The ring, the clocks and the memory pool.
+    pub core: &'a mut ShardCore,
+    /// The state of the process.
+    pub shared: &'a Shared,
+    /// Metadata, and where partitions are.
+    pub world: &'a mut World,
+    /// This shard's open logs.
+    pub logs: &'a mut Logs,
+    /// The disk scheduler, open files and disk operations in flight.
+    pub disk: &'a mut DiskState,
+    /// What this shard has read from the bucket.
+    pub downloads: &'a mut Cache<Slice>,
+    /// Replies, messages and events on their way.
+    pub outbox: &'a mut Outbox,
+    /// Metrics.
+    pub counters: &'a mut Counters,
+    /// Limits the log lines that clients can cause.
+    pub lines: &'a mut LogLimiter,
+}
+
+impl Context<'_> {
+    /// Sends a message to a shard, which may be this one.
+    pub fn post(&mut self, to: usize, message: Message) {
+        self.outbox.post(self.core, to, message);
+    }
+
+    /// Queues an event for another component of this shard.
+    pub fn emit(&mut self, event: Event) {
+        self.outbox.events.push_back(event);
+    }
+
+    /// Answers a client's request.
+    pub fn reply(&mut self, to: ReplyTo, reply: Reply<Slice>) {
+        self.outbox.to_clients.push_back((to.conn, ToClient::Reply(to.sequence, Some(reply))));
+    }
+
+    /// Answers a client's request with the response that `respond` builds from `answers`.
+    pub fn respond<A>(&mut self, (to, respond): (ReplyTo, Respond<A>), answers: A) {
+        self.reply(to, respond(self.world, answers));
+    }
+
+    /// Closes a client's connection, and logs why.
+    pub fn close(&mut self, conn: ConnId, why: String) {
+        self.outbox.to_clients.push_back((conn, ToClient::Close(why)));
+    }
+
+    /// Runs `job` on this shard's helper thread, after all earlier jobs.
+    pub fn spawn(&mut self, job: impl FnOnce() -> Completion + Send + 'static) {
+        self.core.blocking(Box::new(|| Message::Completed(Box::new(job()))));
+    }
+
+    /// Runs a `job` that flushes files on this shard's helper thread, when the scheduler has moved
+    /// direct writes out of its way. Later calls of [`Context::spawn`] may overtake it.
+    pub fn spawn_flush(&mut self, job: impl FnOnce() -> Completion + Send + 'static) {
+        if self.shared.config.io != Io::Auto {
+            return self.spawn(job);
+        }
+        self.shared.volume_load.enter(Class::Flush);
+        self.disk.scheduler.push(self.core.now(), Class::Flush, Queued::FlushJob(Box::new(job)));
+    }
+
+    /// Runs `job` on any of the process's helper threads.
+    pub fn spawn_unordered(&mut self, job: impl FnOnce() -> Completion + Send + 'static) {
+        self.core.blocking_unordered(Box::new(|| Message::Completed(Box::new(job()))));
+    }
+
+    /// Runs a short blocking `job` with the lowest disk and CPU priority. `bytes` estimates how
+    /// much it reads and writes. Jobs run in order, and jobs that have not started when the shard
+    /// stops are dropped.
+    pub fn run_background(
+        &mut self,
+        bytes: u64,
+        job: impl FnOnce() -> Completion + Send + 'static,
+    ) {
+        let job = Queued::Background(bytes, Box::new(job));
+        self.disk.scheduler.push(self.core.now(), Class::Background, job);
+    }
+
+    /// Sends a request to the bucket, which the broker must have. `then` runs on another thread,
+    /// and must not block.
+    pub fn ask_bucket(
+        &mut self,
+        request: Request,
+        then: impl FnOnce(Answer) -> Completion + Send + 'static,
+    ) {
+        let store = self.shared.config.tier.store.as_ref().expect("the broker has a bucket");
+        let post = self.core.return_address();
+        let (traffic, asked) = (Arc::clone(&self.shared.tier.traffic), Asked::of(&request));
+        let done = move |answer: Answer| {
+            traffic.count(asked, &answer);
+            post(Message::Completed(Box::new(then(answer))))
+        };
+        store.send(request, Box::new(done));
+    }
+
+    /// Sends a verification to the transaction's coordinator, on this broker or another.
+    pub fn verify_transaction(&mut self, verification: Verification) {
+        let of = self.world.coordinator_of(Kind::Transactions, &verification.transactional_id);
+        if let Some(broker) = of.ok().and_then(|of| self.world.remote_leader(of)) {
+            return self.emit(Event::SendVerification(broker, verification));
+        }
+        let Verification { caller, transactional_id, producer, partitions, add } = verification;
+        let (producer_id, producer_epoch) = producer;
+        let event = move |to| txn::Event::Verify {
+            to,
+            transactional_id,
+            producer_id,
+            producer_epoch,
+            partitions,
+            add,
+        };
+        self.call_coordinator(caller, of, CoordinatorRequest::Transaction(Box::new(event)));
+    }
+
+    /// Sends a request to the coordinator of partition `of`, on whichever shard it runs. `caller`
+    /// gets the response, or the error if `of` is one.
+    pub fn call_coordinator(
+        &mut self,
+        caller: CoordinatorCaller,
+        of: Result<TopicPartition, ErrorCode>,
+        subrequest: CoordinatorRequest,
+    ) {
+        let shard = match of.ok().and_then(|of| self.world.place(of)) {
+            Some(Place::OtherShard(shard)) => shard,
+            _ => self.world.shard,
+        };
+        let message = match of {
+            Ok(of) => Message::Coordinate { caller, of, subrequest },
+            Err(code) => Message::Coordinated { caller, answer: Err(code) },
+        };
+        self.post(shard, message);
+    }
+
+    /// Frees at least `bytes` of chunk memory by evicting from the caches of written and of read
+    /// records. Returns whether enough is free now. The caches fill the pool, so this must be
+    /// called before every allocation.
+    pub fn make_room(&mut self, bytes: usize) -> bool {
+        let now_ms = self.core.steady_ms();
+        let (pool, reads) = (self.core.pool(), &mut self.disk.read_cache);
+        while !pool.has_room(bytes) {
+            let has_evicted = reads.evict(pool.budget_bytes(), self.logs.oldest_serial())
+                || self.logs.evict_oldest()
+                || reads.evict(pool.budget_bytes(), None)
+                || self.downloads.evict(now_ms);
+            if !has_evicted {
+                return pool.free_bytes() >= bytes;
+            }
+        }
+        true
+    }
+
+    /// Frees memory for a request with `bytes` of records. Returns whether enough is free now.
+    pub fn make_room_for_records(&mut self, bytes: usize) -> bool {
+        // A request larger than the pool must not wait for ever. The log refuses records that do
+        // not fit.
+        let wanted = (bytes + MEMORY_RESERVE).min(self.core.pool().budget_bytes() / 2);
+        caches::avoid_page_faults(self.core.pool(), self.logs, wanted);
+        self.make_room(wanted)
+    }
+
+    /// The counters to update for a topic: those of the leader's log if it is open here, otherwise
+    /// those kept per topic or for deleted topics.
+    pub fn topic_counts(&mut self, place: Place, topic: Uuid) -> &mut TopicCounters {
+        if let Place::Leader(slot) = place
+            && let Some(hosted) = self.logs.get_mut(slot)
+        {
+            return &mut hosted.counts;
+        }
+        match self.world.topics.with_id(topic).is_some() {
+            true => self.counters.apart.entry(topic).or_default(),
+            false => &mut self.counters.gone,
+        }
+    }
+}
+
+/// A random id. It may be one of Kafka's reserved ids, in which case the controller draws again.
+pub fn random_uuid() -> Uuid {
+    let mut bytes = [0; 16];
+    ringlog_shard::fs::random(&mut bytes).expect("the kernel's random source works");
+    Uuid(bytes)
+}

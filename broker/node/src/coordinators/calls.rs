@@ -1,0 +1,257 @@
+//! Sends the entries of one client request to their coordinators, and gathers the responses in
+//! request order.
+//!
+//! A small request can cause a huge response: an id takes only a few bytes, and duplicates are
+//! answered twice, as in Kafka. So entries with large responses are sent a few at a time, and
+//! sending stops once the responses reach [`GATHERED_BYTES_MAX`]. The remaining ids get
+//! UNKNOWN_SERVER_ERROR, which clients do not retry.
+
+use std::collections::VecDeque;
+
+use ringlog_config::Config;
+use ringlog_coordinators::{ANSWER_BYTES_MAX, Answer, CoordinatorRequest};
+use ringlog_metadata::TopicPartition;
+use ringlog_partition::slab::{Key, Slab};
+use ringlog_wire::error::ErrorCode;
+
+use super::share_calls::ShareStateCalls;
+use super::share_offsets::ShareOffsetCalls;
+use crate::api::ReplyTo;
+use crate::api::outcome::{CoordinatorAnswers, CoordinatorCall, Respond, Weight};
+use crate::context::Context;
+use crate::message::CoordinatorCaller;
+use crate::metrics::snapshot::MemoryUse;
+
+/// Bytes of memory that the responses for one request may take. The response that crosses this
+/// limit is still kept.
+const GATHERED_BYTES_MAX: usize = ANSWER_BYTES_MAX;
+/// How many entries with large responses one request may have in flight.
+const LARGE_AT_ONCE: usize = 4;
+/// After this many entries, a request lets the shard end its turn.
+const ENTRIES_PER_TURN: usize = 2000;
+
+/// A request to a coordinator, with the coordinator's partition or the error from looking it up.
+type RoutedRequest = (Result<TopicPartition, ErrorCode>, CoordinatorRequest);
+
+/// The entries of one client request and the responses gathered so far.
+struct Gathering {
+    subrequests: VecDeque<RoutedRequest>,
+    answers: Vec<Result<Answer, ErrorCode>>,
+    /// The number of entries that were sent and are not answered yet.
+    outstanding: usize,
+    at_once: usize,
+    /// Bytes that answers may still take.
+    room: usize,
+}
+
+impl Gathering {
+    fn new(subrequests: VecDeque<RoutedRequest>, at_once: usize, room: usize) -> Self {
+        let answers = vec![Err(ErrorCode::UnknownServerError); subrequests.len()];
+        Gathering { subrequests, answers, outstanding: 0, at_once, room }
+    }
+
+    /// The next entry to send, with its position. Returns `None` if nothing may be sent now.
+    fn next(&mut self) -> Option<(usize, RoutedRequest)> {
+        if self.outstanding >= self.at_once {
+            return None;
+        }
+        let entry = self.answers.len() - self.subrequests.len();
+        let subrequest = self.subrequests.pop_front()?;
+        self.outstanding += 1;
+        Some((entry, subrequest))
+    }
+
+    fn take(&mut self, entry: usize, answer: Result<Answer, ErrorCode>) {
+        self.outstanding -= 1;
+        if self.room == 0 {
+            return;
+        }
+        self.room = self.room.saturating_sub(answer.as_ref().map_or(0, Answer::bytes));
+        self.answers[entry] = answer;
+        if self.room == 0 && !self.is_done() {
+            let (all, unasked) = (self.answers.len(), self.subrequests.len());
+            tracing::warn!(
+                all,
+                unasked,
+                "a coordinator response has reached its size limit: the remaining entries get an \
+                 error"
+            );
+            self.subrequests.clear();
+        }
+    }
+
+    fn is_done(&self) -> bool {
+        self.outstanding == 0 && self.subrequests.is_empty()
+    }
+}
+
+struct Call {
+    gathering: Gathering,
+    /// The entries that were sent since the request began or was last paused.
+    sent: usize,
+    /// This request's contribution to [`CoordinatorCalls::commit_bytes`].
+    commit_bytes: usize,
+    client: (ReplyTo, Respond<CoordinatorAnswers>),
+}
+
+/// The requests of one shard that wait for coordinators.
+#[derive(Default)]
+pub struct CoordinatorCalls {
+    calls: Slab<Call>,
+    /// The requests that have sent [`ENTRIES_PER_TURN`] entries, and go on in a later turn.
+    paused: VecDeque<Key>,
+    /// Memory of commits whose offsets wait for the disk, bytes.
+    commit_bytes: usize,
+    /// The shard's own calls to share coordinators.
+    pub share_state: ShareStateCalls,
+    /// The DescribeShareGroupOffsets requests.
+    pub share_offsets: ShareOffsetCalls,
+}
+
+impl CoordinatorCalls {
+    /// The memory use and budget of offset commits in flight. Beyond the budget, clients get a
+    /// retriable error.
+    pub fn memory(&self, config: &Config) -> MemoryUse {
+        let (used, budget) = (self.commit_bytes as u64, config.memory_per_shard / 16);
+        MemoryUse { name: "offsets", used, budget }
+    }
+
+    /// Starts sending a client's request to its coordinators.
+    pub fn begin(&mut self, cx: &mut Context<'_>, to: ReplyTo, call: CoordinatorCall) {
+        let (at_once, room, commit_bytes) = match call.weight {
+            Weight::Light => (usize::MAX, usize::MAX, 0),
+            Weight::LargeAnswers => (LARGE_AT_ONCE, GATHERED_BYTES_MAX, 0),
+            Weight::Commit(bytes) => (usize::MAX, usize::MAX, bytes),
+        };
+        let MemoryUse { used, budget, .. } = self.memory(&cx.shared.config);
+        // A commit that is alone may be larger than the budget.
+        if commit_bytes > 0 && used > 0 && used + commit_bytes as u64 > budget {
+            let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.subrequests.len()];
+            return cx.respond((to, call.respond), refused);
+        }
+        self.commit_bytes += commit_bytes;
+        let gathering = Gathering::new(call.subrequests.into(), at_once, room);
+        let key = self.calls.insert(Call {
+            gathering,
+            sent: 0,
+            commit_bytes,
+            client: (to, call.respond),
+        });
+        self.proceed(cx, key);
+    }
+
+    /// Stores a coordinator's response for entry `entry` of request `key`.
+    pub fn answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: Key,
+        entry: usize,
+        answer: Result<Answer, ErrorCode>,
+    ) {
+        let Some(call) = self.calls.get_mut(key) else { return };
+        call.gathering.take(entry, answer);
+        self.proceed(cx, key);
+    }
+
+    /// Whether a request waits for [`CoordinatorCalls::resume`].
+    pub fn has_paused(&self) -> bool {
+        !self.paused.is_empty()
+    }
+
+    /// Lets one paused request go on.
+    pub fn resume(&mut self, cx: &mut Context<'_>) {
+        let Some(key) = self.paused.pop_front() else { return };
+        let Some(call) = self.calls.get_mut(key) else { return };
+        call.sent = 0;
+        self.proceed(cx, key);
+    }
+
+    /// Sends the entries that may be sent now, and replies to the client once all are answered.
+    fn proceed(&mut self, cx: &mut Context<'_>, key: Key) {
+        let Some(call) = self.calls.get_mut(key) else { return };
+        while call.sent < ENTRIES_PER_TURN
+            && let Some((entry, (of, subrequest))) = call.gathering.next()
+        {
+            call.sent += 1;
+            self.paused.extend((call.sent == ENTRIES_PER_TURN).then_some(key));
+            cx.call_coordinator(CoordinatorCaller::Client(key, entry), of, subrequest);
+        }
+        if call.gathering.is_done()
+            && let Some(call) = self.calls.remove(key)
+        {
+            self.commit_bytes -= call.commit_bytes;
+            cx.respond(call.client, call.gathering.answers);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringlog_coordinators::group::{Event, Response};
+    use ringlog_wire::api::offset_fetch::{
+        OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
+    };
+
+    use super::*;
+
+    fn gathering(count: usize, room: usize) -> Gathering {
+        let event = |to| Event::Describe { to, version: 0, group_id: String::new() };
+        let subrequest =
+            || (Err(ErrorCode::NotCoordinator), CoordinatorRequest::Group(Box::new(event)));
+        let subrequests = (0..count).map(|_| subrequest()).collect();
+        Gathering::new(subrequests, 4, room)
+    }
+
+    fn of_bytes(bytes: usize) -> Result<Answer, ErrorCode> {
+        let metadata = Some("m".repeat(bytes));
+        let partition = OffsetFetchResponsePartitions { metadata, ..Default::default() };
+        let topic = OffsetFetchResponseTopics { partitions: vec![partition], ..Default::default() };
+        let group = OffsetFetchResponseGroup { topics: vec![topic], ..Default::default() };
+        Ok(Answer::Group(Response::Fetch(group)))
+    }
+
+    #[test]
+    fn the_same_group_named_ten_thousand_times_is_asked_until_the_answers_are_full() {
+        let mut gathering = gathering(10_000, 1 << 20);
+        let mut asked = VecDeque::new();
+        let (mut most, mut told) = (0, 0);
+        loop {
+            while let Some((entry, _)) = gathering.next() {
+                asked.push_back(entry);
+            }
+            most = most.max(asked.len());
+            let Some(entry) = asked.pop_front() else { break };
+            gathering.take(entry, of_bytes(64 << 10));
+            told += 1;
+        }
+        assert!(gathering.is_done());
+        assert_eq!(most, 4);
+        assert!(told <= 16 + 4, "{told} were asked");
+        let full = gathering.answers.iter().take_while(|answer| answer.is_ok()).count();
+        assert!((10..=16).contains(&full), "{full} have answers");
+        assert!(
+            gathering.answers[full..]
+                .iter()
+                .all(|a| { a.as_ref().is_err_and(|code| *code == ErrorCode::UnknownServerError) })
+        );
+    }
+
+    #[test]
+    fn one_answer_has_room_however_large_it_is() {
+        let mut gathering = gathering(1, 1 << 10);
+        let (entry, _) = gathering.next().expect("a question");
+        gathering.take(entry, of_bytes(1 << 20));
+        assert!(gathering.is_done() && gathering.answers[0].is_ok());
+    }
+
+    #[test]
+    fn all_small_answers_come_in_their_order() {
+        let mut gathering = gathering(10, 1 << 20);
+        while let Some((entry, _)) = gathering.next() {
+            gathering.take(entry, Err(ErrorCode::NotCoordinator));
+        }
+        assert!(gathering.is_done());
+        let told = |a: &Result<Answer, ErrorCode>| matches!(a, Err(ErrorCode::NotCoordinator));
+        assert!(gathering.answers.iter().all(told));
+    }
+}

@@ -1,0 +1,50 @@
+//! Tells a streams group what has become of its request for internal topics.
+
+use ringlog_coordinators::group::streams;
+use ringlog_coordinators::group::streams::TopicCreation;
+use ringlog_coordinators::{Event, group};
+use ringlog_partition::slab::Key;
+
+use super::Coordinators;
+use crate::api::forward::{self, Failure};
+use crate::context::Context;
+
+/// The topics that a group has asked the controller for.
+pub struct AskedTopics {
+    /// The slot of the log of the group's coordinator.
+    slot: Key,
+    group_id: String,
+    names: Vec<String>,
+}
+
+impl AskedTopics {
+    pub fn new(slot: Key, creation: &TopicCreation) -> AskedTopics {
+        let names = creation.topics.iter().map(|topic| topic.name.clone()).collect();
+        AskedTopics { slot, group_id: creation.group_id.clone(), names }
+    }
+}
+
+impl Coordinators {
+    /// Passes the controller's response on, if the group's coordinator is still here.
+    pub fn topics_created(
+        &mut self,
+        cx: &mut Context<'_>,
+        AskedTopics { slot, group_id, names }: AskedTopics,
+        result: Result<Vec<u8>, Failure>,
+    ) {
+        let failures = forward::not_created(names, result);
+        if let Some((topic, reason)) = failures.first()
+            && cx.lines.allow()
+        {
+            tracing::warn!(
+                group = group_id,
+                topics = failures.len(),
+                first = topic,
+                reason,
+                "internal topics of a streams group cannot be created, so it gets no tasks"
+            );
+        }
+        let event = group::Event::Streams(streams::Event::TopicsCreated { group_id, failures });
+        self.decide(cx, slot, |machine, context| machine.step(Event::Group(event), context));
+    }
+}

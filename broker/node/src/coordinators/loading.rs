@@ -1,0 +1,251 @@
+//! Loads a coordinator from its log.
+//!
+//! Invariant: a coordinator decides only after its whole log has been replayed. The log is read by
+//! offset, as a consumer reads it, so the cleaner may replace segments meanwhile. Like a consumer,
+//! a load has to end within `delete.retention.ms`, or it may miss tombstones and markers.
+
+use std::collections::VecDeque;
+
+use ringlog_coordinators::{Machine, Replay, Ticket};
+use ringlog_metadata::internal_topics::Kind;
+use ringlog_partition::slab::Key;
+use ringlog_shard::buf::Slice;
+use ringlog_shard::panics::contain;
+use ringlog_storage::ReadPlan;
+use ringlog_wire::error::ErrorCode;
+
+use super::{Coordinator, Coordinators, Reader};
+use crate::context::Context;
+use crate::disk::read::{ColdRead, ReadFor, within_a_read};
+use crate::event::Event;
+use crate::planted::Bug;
+
+/// The most bytes that one read of a coordinator's log returns during a load.
+const LOAD_BYTES: usize = 1 << 20;
+/// How long a failing read is retried, once per tick, before the load fails, in milliseconds.
+const READ_RETRY_MS: i64 = 10_000;
+/// The delay in milliseconds before an unreadable log is loaded again. The disk may have recovered.
+pub(super) const RELOAD_MS: i64 = 30_000;
+
+impl Coordinators {
+    /// Begins the scheduled loads, for the partitions that this node still leads.
+    pub fn load_opened(&mut self, cx: &mut Context<'_>) {
+        if cx.world.stopping {
+            return;
+        }
+        for slot in std::mem::take(&mut self.opened) {
+            self.load(cx, slot);
+        }
+    }
+
+    /// Begins to load the coordinator of a log, if it has one and this node leads it.
+    pub(super) fn load(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(hosted) = cx.logs.get(slot) else { return };
+        let Some(kind) = Kind::of_topic(&hosted.partition.topic.name) else { return };
+        if hosted.deleted || !hosted.partition.is_leader() || hosted.partition.log.is_failed() {
+            return;
+        }
+        let (of, next) = (hosted.of, hosted.partition.log.log_start_offset());
+        let (defaults, loaded_at) = (&cx.shared.config.defaults, super::clock(cx));
+        let machine = match contain(|| Machine::new(kind, defaults, loaded_at)) {
+            Ok(machine) => machine,
+            Err(why) => return self.panicked(cx, slot, None, &why),
+        };
+        self.incarnations += 1;
+        let coordinator = Coordinator {
+            of,
+            incarnation: self.incarnations,
+            machine,
+            loaded_at,
+            bytes: 0,
+            reader: Some(Reader { next, reading: false, failing_since_ms: None }),
+            held: VecDeque::new(),
+            deadline_ms: None,
+            unreplicated: None,
+            pruning: None,
+        };
+        self.remove(slot);
+        self.by_log.insert(slot, coordinator);
+        self.read_on(cx, slot);
+    }
+
+    /// Continues to load a coordinator's log, until a read has to wait for the disk.
+    pub fn read_on(&mut self, cx: &mut Context<'_>, slot: Key) {
+        loop {
+            let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+            let Some(reader) = &mut coordinator.reader else { return };
+            let Some(hosted) = cx.logs.get(slot) else { return };
+            if reader.reading {
+                return;
+            }
+            let log = &hosted.partition.log;
+            let (from, end) = (reader.next.max(log.log_start_offset()), log.end_offset());
+            let stops_early =
+                Bug::LoadToHighWatermark.is_planted() && from >= hosted.partition.high_watermark();
+            if from >= end || stops_early {
+                return self.read_to_the_end(cx, slot);
+            }
+            let upto = hosted.partition.high_watermark();
+            if from >= upto {
+                // Reading resumes when the log advances.
+                return;
+            }
+            match log.read(from, upto, LOAD_BYTES, true) {
+                Ok(ReadPlan::Memory { slices, .. }) => {
+                    if !self.replay(cx, slot, from, &slices) {
+                        return;
+                    }
+                }
+                Ok(ReadPlan::Empty) => return,
+                Ok(plan) => {
+                    reader.reading = true;
+                    let (incarnation, bytes_max) = (coordinator.incarnation, LOAD_BYTES);
+                    let purpose = ReadFor::Load { slot, incarnation, from, upto, bytes_max };
+                    let plan = within_a_read(plan);
+                    return cx.emit(Event::Read(ColdRead { slot, purpose, plan }));
+                }
+                Err(error) => return self.loading_failed(cx, slot, &format!("{error:?}")),
+            }
+        }
+    }
+
+    /// Handles a completed disk read of a coordinator's log. An empty result means that memory ran
+    /// out. The next tick then retries, as it does after an I/O error or a lack of file
+    /// descriptors.
+    pub fn load_read_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        (slot, incarnation): (Key, u64),
+        from: i64,
+        slices: Result<Vec<Slice>, ErrorCode>,
+    ) {
+        let coordinator = self.by_log.get_mut(&slot);
+        // Ignore a read for an unloaded coordinator: its successor reads the log from the start.
+        let coordinator = coordinator.filter(|it| it.incarnation == incarnation);
+        let Some(coordinator) = coordinator else { return };
+        let Some(reader) = &mut coordinator.reader else { return };
+        (reader.next, reader.reading) = (from, false);
+        let now_ms = cx.core.steady_ms();
+        let since_ms = reader.failing_since_ms.take().unwrap_or(now_ms);
+        match slices {
+            Ok(slices) if slices.is_empty() => {}
+            Ok(slices) => {
+                if self.replay(cx, slot, from, &slices) {
+                    self.read_on(cx, slot);
+                }
+            }
+            Err(ErrorCode::KafkaStorageError) if now_ms - since_ms < READ_RETRY_MS => {
+                reader.failing_since_ms = Some(since_ms);
+            }
+            Err(code) => self.loading_failed(cx, slot, &format!("{code:?}")),
+        }
+    }
+
+    /// Replays the batches from offset `from` on. Returns whether the load should read on at once.
+    /// It must not after a read without batches, which happens when the high watermark lies in a
+    /// gap that compaction has left. The same read would be repeated for ever.
+    fn replay(&mut self, cx: &mut Context<'_>, slot: Key, from: i64, slices: &[Slice]) -> bool {
+        let Some(coordinator) = self.by_log.get_mut(&slot) else { return false };
+        let Some(reader) = &mut coordinator.reader else { return false };
+        // A batch may lie across the log's chunks.
+        let bytes = slices.iter().map(|slice| &slice[..]).collect::<Vec<&[u8]>>().concat();
+        self.codecs.allow(u64::MAX);
+        let (machine, codecs) = (&mut coordinator.machine, &mut self.codecs);
+        match contain(|| ringlog_coordinators::replay(machine, codecs, &bytes, from)) {
+            Ok(Ok(replayed)) => {
+                reader.next = replayed.next;
+                self.weigh(slot);
+                self.log_skipped(cx, slot, &replayed);
+                replayed.next > from
+            }
+            Ok(Err(why)) => {
+                self.loading_failed(cx, slot, &why);
+                false
+            }
+            Err(why) => {
+                self.panicked(cx, slot, None, &why);
+                false
+            }
+        }
+    }
+
+    /// Logs the records that the replay skipped.
+    fn log_skipped(&self, cx: &Context<'_>, slot: Key, replayed: &Replay) {
+        let Replay { unknown, unreadable, why, .. } = replayed;
+        if *unknown == 0 && *unreadable == 0 {
+            return;
+        }
+        let dir = cx.logs.get(slot).map(|hosted| hosted.partition.log.dir().display());
+        let dir = dir.map(|dir| dir.to_string()).unwrap_or_default();
+        if *unknown > 0 {
+            tracing::warn!(dir, unknown, "skipped coordinator records of unknown types");
+        }
+        if *unreadable > 0 {
+            let why = why.join("; ");
+            tracing::error!(dir, unreadable, why, "skipped unreadable coordinator records");
+        }
+    }
+
+    /// Finishes the load, so that the coordinator starts serving.
+    fn read_to_the_end(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+        let of = coordinator.of;
+        coordinator.reader = None;
+        let epoch = cx.world.leader_epoch(of.topic, of.index);
+        self.decide(cx, slot, |machine, context| machine.loaded(context, epoch));
+    }
+
+    /// Retries loads that failed or lacked memory, and looks for logs that are stalled.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        let now_ms = cx.core.steady_ms();
+        let due = self.unread.extract_if(.., |(again_ms, _)| *again_ms <= now_ms);
+        let due: Vec<_> = due.map(|(_, slot)| slot).collect();
+        for slot in due {
+            if !cx.world.stopping && !self.by_log.contains_key(&slot) {
+                self.schedule_load(slot);
+            }
+        }
+        for slot in self.by_log.keys().copied().collect::<Vec<_>>() {
+            let is_stale = |it: &Coordinator| super::clock(cx).was_set_back_since(it.loaded_at);
+            if self.by_log.get(&slot).is_some_and(is_stale) {
+                self.unload(cx, slot);
+                self.schedule_load(slot);
+            }
+            self.watch_replication(cx, slot);
+            self.reload_if_stalled(cx, slot);
+            self.read_on(cx, slot);
+        }
+    }
+
+    fn loading_failed(&mut self, cx: &mut Context<'_>, slot: Key, why: &str) {
+        let dir = cx.logs.get(slot).map(|hosted| hosted.partition.log.dir().to_path_buf());
+        tracing::error!(partition = ?dir, why, "a coordinator's log cannot be read");
+        self.unload(cx, slot);
+        self.unread.push((cx.core.steady_ms() + RELOAD_MS, slot));
+    }
+
+    /// Unloads a coordinator, and answers its pending requests with NOT_COORDINATOR.
+    pub fn unload(&mut self, cx: &mut Context<'_>, slot: Key) {
+        if !self.remove(slot) {
+            return;
+        }
+        for ticket in self.waiting_for(slot) {
+            self.answer_caller(cx, ticket, Err(ErrorCode::NotCoordinator));
+        }
+    }
+
+    /// The requests that wait for the coordinator of a log.
+    pub(super) fn waiting_for(&self, slot: Key) -> Vec<Ticket> {
+        let callers = &self.callers;
+        let waiting =
+            callers.keys().filter(|key| callers.get(*key).is_some_and(|a| a.slot == slot));
+        waiting.map(|key| Ticket(key.to_u64())).collect()
+    }
+
+    /// Unloads all coordinators, at shutdown.
+    pub fn unload_all(&mut self, cx: &mut Context<'_>) {
+        for slot in self.by_log.keys().copied().collect::<Vec<_>>() {
+            self.unload(cx, slot);
+        }
+    }
+}

@@ -1,0 +1,547 @@
+//! Runs the coordinators whose partitions are on one shard. Each request leads to a *decision*:
+//! records to append to the coordinator's log, and commands (replies, markers) to run once those
+//! records are durable.
+//!
+//! Invariants: a coordinator decides only after its log has been read to the end. A decision's
+//! records form one batch. Commands run in the order of their decisions, once everything up to that
+//! batch is durable. Every request is answered exactly once, with NOT_COORDINATOR if the
+//! coordinator is unloaded meanwhile. `stalls.rs` bounds the wait for replicas.
+
+mod backups;
+pub mod calls;
+pub mod creations;
+mod loading;
+mod offsets;
+mod panics;
+mod producer_ids;
+mod pruning;
+pub mod share_calls;
+mod share_groups;
+mod share_offsets;
+mod stalls;
+mod summaries;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringlog_config::Config;
+use ringlog_coordinators::{
+    Answer, Clock, Command, CoordinatorRequest, Decision, Event, ImageView, Machine, Markers,
+    StepContext, Ticket, group, txn,
+};
+use ringlog_metadata::internal_topics::Kind;
+use ringlog_metadata::{Delta, TopicPartition};
+use ringlog_partition::replica::TopicName;
+use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::topics::Place;
+use ringlog_shard::panics::contain;
+use ringlog_storage::transaction::Marker;
+use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
+use ringlog_wire::error::ErrorCode;
+
+use self::producer_ids::ProducerIdPool;
+use crate::api::partitions::Answers;
+use crate::context::{Context, random_uuid};
+use crate::event;
+use crate::memory::PoolMemory;
+use crate::message::{CoordinatorCaller, Message};
+use crate::metrics::groups::ProgressCall;
+use crate::metrics::snapshot::MemoryUse;
+use crate::planted::Bug;
+
+/// Bytes of the pool that must be free before a coordinator handles a request: enough for a full
+/// batch (`max.message.bytes`) plus a margin.
+const ROOM_BYTES: usize = (1 << 20) + (256 << 10);
+/// The largest batch that one decision may write, in bytes. The coordinator is reloaded if a
+/// decision is larger.
+const BATCH_BYTES_MAX: usize = 64 << 20;
+
+/// One coordinator.
+struct Coordinator {
+    of: TopicPartition,
+    /// Distinguishes this coordinator from earlier ones of the same log.
+    incarnation: u64,
+    machine: Machine,
+    /// The clock readings with which the log's timestamps were converted during the load.
+    loaded_at: Clock,
+    /// The state machine's memory use in bytes, as last measured.
+    bytes: usize,
+    /// Present until the log has been replayed.
+    reader: Option<Reader>,
+    /// Commands that run once everything below their offset is durable, in ascending order of
+    /// offset.
+    held: VecDeque<(i64, Vec<Command>)>,
+    /// The coordinator's next deadline as stored in `deadlines`, in steady-clock milliseconds.
+    deadline_ms: Option<i64>,
+    /// The oldest records that wait for other replicas, as of the last tick.
+    unreplicated: Option<stalls::Unreplicated>,
+    /// The next log start offset of a share coordinator, while it waits for a flush.
+    pruning: Option<pruning::Pruning>,
+}
+
+/// The progress of loading a coordinator's log.
+struct Reader {
+    next: i64,
+    /// A read is under way.
+    reading: bool,
+    /// The time since which every read has failed, in steady-clock milliseconds.
+    failing_since_ms: Option<i64>,
+}
+
+impl Coordinator {
+    fn is_serving(&self) -> bool {
+        self.reader.is_none()
+    }
+}
+
+/// A request that waits for a coordinator's answer.
+struct PendingCaller {
+    shard: usize,
+    caller: CoordinatorCaller,
+    /// The coordinator's log.
+    slot: Key,
+    /// A copy of the request, if it is a query whose answer waits for replicas.
+    query: Option<Box<Event>>,
+}
+
+/// A share group's call that waits for results.
+struct GroupCall {
+    /// The log and the incarnation of the group's coordinator.
+    coordinator: (Key, u64),
+    group_id: Arc<str>,
+    outstanding: usize,
+    results: group::share::StateResults,
+}
+
+/// The coordinators whose partitions are on this shard.
+#[derive(Default)]
+pub struct Coordinators {
+    by_log: BTreeMap<Key, Coordinator>,
+    /// The memory use of all coordinators together, in bytes.
+    bytes: usize,
+    /// The part of `bytes` that share coordinators use.
+    share_bytes: usize,
+    deadlines: BTreeSet<(i64, Key)>,
+    callers: Slab<PendingCaller>,
+    /// Transactional commits that wait for their transaction's coordinator.
+    verifying: Slab<offsets::Verification>,
+    /// The calls of share groups that wait for share coordinators.
+    group_calls: Slab<GroupCall>,
+    /// The calls to share coordinators that the metrics wait for.
+    progress_calls: Slab<ProgressCall>,
+    /// Producer ids for transactional and idempotent producers.
+    pub producer_ids: ProducerIdPool,
+    /// The metadata offset of the last change to any topic.
+    topics_version: i64,
+    /// The metadata offset at which a topic was last created.
+    topics_created_version: i64,
+
+    /// Decompresses batches of logs that Apache Kafka wrote.
+    codecs: Codecs,
+    /// Logs whose coordinators are to be rebuilt.
+    opened: Vec<Key>,
+    /// Logs that could not be read or whose coordinators have panicked, and when they are loaded
+    /// again, on the steady clock, milliseconds.
+    unread: Vec<(i64, Key)>,
+    incarnations: u64,
+}
+
+impl Coordinators {
+    /// Creates an empty set of coordinators for a shard whose metadata is applied up to `offset`.
+    pub fn new(offset: i64) -> Coordinators {
+        Coordinators {
+            topics_version: offset,
+            topics_created_version: offset,
+
+            ..Coordinators::default()
+        }
+    }
+
+    /// Schedules the log's coordinator, if it has one, to be loaded at the end of the turn.
+    pub fn schedule_load(&mut self, slot: Key) {
+        self.opened.push(slot);
+    }
+
+    /// Advances the versions by which consumer groups notice that topics have changed.
+    pub fn note_topics_version(&mut self, delta: &Delta) {
+        // A deletion that is sent ahead of its name's reuse does not advance the image's offset.
+        let version = delta.new.applied.offset.max(self.topics_version + 1);
+        if delta.creates_topics() {
+            self.topics_version = version;
+            self.topics_created_version = version;
+        } else if delta.deleted_topics().next().is_some()
+            || delta.old.partition_count() != delta.new.partition_count()
+        {
+            self.topics_version = version;
+        }
+    }
+
+    /// A number that distinguishes the log's current coordinator from earlier ones. Returns `None`
+    /// if the log has no coordinator.
+    pub fn incarnation_of(&self, slot: Key) -> Option<u64> {
+        self.by_log.get(&slot).map(|coordinator| coordinator.incarnation)
+    }
+
+    /// The kind of the log's coordinator. Returns `None` if the log has no coordinator.
+    fn kind_of(&self, slot: Key) -> Option<Kind> {
+        self.by_log.get(&slot).map(|coordinator| coordinator.machine.kind())
+    }
+
+    /// The memory use and budget of all coordinators together.
+    pub fn memory(&self, config: &Config) -> MemoryUse {
+        let (used, budget) = (self.bytes as u64, config.coordinator_memory_per_shard() as u64);
+        MemoryUse { name: "coordinators", used, budget }
+    }
+
+    /// Updates the memory count of a coordinator.
+    fn weigh(&mut self, slot: Key) {
+        let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+        let bytes = coordinator.machine.bytes();
+        self.bytes = self.bytes - coordinator.bytes + bytes;
+        if coordinator.machine.kind() == Kind::Shares {
+            self.share_bytes = self.share_bytes - coordinator.bytes + bytes;
+        }
+        coordinator.bytes = bytes;
+    }
+
+    /// Takes a coordinator out; says whether there was one.
+    fn remove(&mut self, slot: Key) -> bool {
+        self.set_deadline(slot, None);
+        let Some(removed) = self.by_log.remove(&slot) else { return false };
+        self.bytes -= removed.bytes;
+        if removed.machine.kind() == Kind::Shares {
+            self.share_bytes -= removed.bytes;
+        }
+        true
+    }
+
+    fn set_deadline(&mut self, slot: Key, at: Option<i64>) {
+        let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+        let before = std::mem::replace(&mut coordinator.deadline_ms, at);
+        if before != at {
+            if let Some(before) = before {
+                self.deadlines.remove(&(before, slot));
+            }
+            if let Some(at) = at {
+                self.deadlines.insert((at, slot));
+            }
+        }
+    }
+}
+
+fn clock(cx: &Context<'_>) -> Clock {
+    Clock { now_ms: cx.core.steady_ms(), wall_ms: cx.core.wall_ms() }
+}
+
+impl Coordinators {
+    /// Handles a request from shard `from` to a coordinator on this shard.
+    pub fn asked(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: usize,
+        caller: CoordinatorCaller,
+        of: TopicPartition,
+        subrequest: CoordinatorRequest,
+    ) {
+        let slot = match self.find(cx, of) {
+            Ok(slot) => slot,
+            Err(code) => return cx.post(from, Message::Coordinated { caller, answer: Err(code) }),
+        };
+        self.reload_if_stalled(cx, slot);
+        let pending = PendingCaller { shard: from, caller, slot, query: None };
+        let ticket = Ticket(self.callers.insert(pending).to_u64());
+        let event = subrequest.event(ticket);
+        if !self.by_log.get(&slot).is_some_and(Coordinator::is_serving) {
+            return self.answer_while_loading(cx, slot, ticket, event);
+        }
+        if !cx.make_room(ROOM_BYTES) {
+            return self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorLoadInProgress));
+        }
+        self.keep_query(cx, ticket, &event);
+        let is_under_min_isr = cx.logs.get(slot).is_some_and(|it| it.partition.is_under_min_isr());
+        match event {
+            // A commit's records would stall the log, and so the heartbeats of all its groups.
+            Event::Group(group::Event::Commit { .. } | group::Event::TxnCommit { .. })
+                if is_under_min_isr =>
+            {
+                self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
+            }
+            Event::Share(..) if is_under_min_isr && event.query().is_none() => {
+                self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
+            }
+            Event::Group(event @ group::Event::TxnCommit { .. }) => {
+                self.verify_offsets(cx, slot, ticket, event);
+            }
+            event => self.decide_for(cx, slot, Some(ticket), |it, at| it.step(event, at)),
+        }
+    }
+
+    /// The slot of the log of a partition's coordinator. The coordinator may still be loading.
+    fn find(&self, cx: &Context<'_>, of: TopicPartition) -> Result<Key, ErrorCode> {
+        match cx.world.place(of) {
+            _ if cx.world.stopping => Err(ErrorCode::NotCoordinator),
+            Some(Place::Leader(slot)) if self.by_log.contains_key(&slot) => Ok(slot),
+            Some(Place::Leader(_)) => Err(ErrorCode::NotCoordinator),
+            Some(Place::Opening) => Err(ErrorCode::CoordinatorLoadInProgress),
+            Some(Place::Failed) => Err(ErrorCode::CoordinatorNotAvailable),
+            Some(Place::OtherShard(_) | Place::Follower(_) | Place::NoReplica) | None => {
+                Err(ErrorCode::NotCoordinator)
+            }
+        }
+    }
+
+    /// The topics as coordinators see them.
+    fn topics<'a>(&self, cx: &'a Context<'_>) -> ImageView<'a> {
+        ImageView {
+            metadata: cx.world.config_sources(),
+            version: self.topics_version,
+            created_version: self.topics_created_version,
+        }
+    }
+
+    /// Runs one step of a coordinator, appends its records and queues its commands.
+    fn decide(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        event: impl FnOnce(&mut Machine, StepContext<'_>) -> Decision,
+    ) {
+        self.decide_for(cx, slot, None, event);
+    }
+
+    /// Like [`Coordinators::decide`], for a step that may have a request as its `cause`.
+    fn decide_for(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        cause: Option<Ticket>,
+        event: impl FnOnce(&mut Machine, StepContext<'_>) -> Decision,
+    ) {
+        let topics = self.topics(cx);
+        let coordinator = self.by_log.get_mut(&slot);
+        let serving = coordinator.filter(|coordinator| coordinator.is_serving());
+        let Some(coordinator) = serving else { return };
+        let producer_ids = &mut self.producer_ids;
+        let context = StepContext {
+            clock: clock(cx),
+            end_offset: cx.logs.get(slot).map_or(0, |it| it.partition.log.end_offset()),
+            topics,
+            new_uuid: &mut random_uuid,
+            next_producer_id: &mut || producer_ids.take(),
+        };
+        let is_of_transactions = coordinator.machine.kind() == Kind::Transactions;
+        let others = self.bytes - coordinator.bytes;
+        let budget = cx.shared.config.coordinator_memory_per_shard();
+        coordinator.machine.limit_bytes(budget.saturating_sub(others));
+        // The states of share partitions leave half of the memory to groups and transactions.
+        let for_states = (budget / 2 + coordinator.bytes).saturating_sub(self.share_bytes);
+        coordinator.machine.limit_creation(for_states);
+        let (sources, kind) = (cx.world.config_sources(), coordinator.machine.kind());
+        coordinator.machine.suspend_expiration(cx.world.holds.suspends_expiration(sources, kind));
+        let machine = &mut coordinator.machine;
+        let step = || (event(machine, context), machine.next_deadline_ms());
+        let (decision, deadline) = match contain(step) {
+            Ok(outcome) => outcome,
+            Err(why) => return self.panicked(cx, slot, cause, &why),
+        };
+        // An overdue timer runs again in a later turn, not in this one.
+        let deadline = deadline.map(|at| at.max(cx.core.steady_ms() + 1));
+        self.set_deadline(slot, deadline);
+        self.weigh(slot);
+        if is_of_transactions {
+            self.producer_ids.refill(cx);
+        }
+        self.carry_out(cx, slot, decision);
+    }
+
+    fn carry_out(&mut self, cx: &mut Context<'_>, slot: Key, decision: Decision) {
+        let Decision { records, transactional, commands } = decision;
+        let end = match records.is_empty() {
+            true => cx.logs.get(slot).map(|hosted| hosted.partition.log.end_offset()),
+            false => Self::append_decision(cx, slot, &records, transactional),
+        };
+        let Some(end) = end else {
+            self.unload(cx, slot);
+            return self.schedule_load(slot);
+        };
+        let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+        let end = if Bug::DecideEarly.is_planted() { 0 } else { end };
+        coordinator.held.push_back((end, commands));
+        self.progress(cx, slot);
+    }
+
+    /// Appends a decision's records as one batch, and returns the new log end offset. Returns
+    /// `None` if the batch was refused.
+    fn append_decision(
+        cx: &mut Context<'_>,
+        slot: Key,
+        records: &[(Vec<u8>, Option<Vec<u8>>)],
+        transactional: Option<(i64, i16)>,
+    ) -> Option<i64> {
+        let now_ms = cx.core.wall_ms();
+        // Use sequence 0, as Kafka does: its cleaner cannot rewrite a producer's batch without a
+        // sequence.
+        let options = transactional
+            .map(|(id, epoch)| BatchOptions::transactional(id, epoch, 0))
+            .unwrap_or_default();
+        let mut builder = BatchBuilder::new(options);
+        for (key, value) in records {
+            builder.push(now_ms, Some(key), value.as_deref(), &[]);
+        }
+        if builder.size() > BATCH_BYTES_MAX {
+            return None;
+        }
+        let bytes = builder.finish();
+        cx.make_room(bytes.len() + ROOM_BYTES);
+        let (batch, _) = Batch::parse(&bytes).expect("it was just built");
+        let partition = &mut cx.logs.get_mut(slot)?.partition;
+        let mut memory = PoolMemory(cx.core.pool());
+        match partition.append_as_coordinator(now_ms, &mut memory, &batch) {
+            Ok(appended) => {
+                cx.logs.touch(slot);
+                Some(appended.last_offset + 1)
+            }
+            Err(code) => {
+                let dir = partition.log.dir().display();
+                tracing::error!(
+                    partition = %dir,
+                    ?code,
+                    "the coordinator cannot append its records to the log"
+                );
+                None
+            }
+        }
+    }
+
+    /// Runs the commands whose records have become durable.
+    pub fn progress(&mut self, cx: &mut Context<'_>, slot: Key) {
+        self.finish_pruning(cx, slot);
+        loop {
+            let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
+
+            if !coordinator.is_serving() {
+                return self.read_on(cx, slot);
+            }
+            let Some(hosted) = cx.logs.get(slot) else { return };
+            let durable = hosted.partition.high_watermark();
+            if coordinator.held.front().is_none_or(|(end, _)| *end > durable) {
+                return;
+            }
+            let Some((_, commands)) = coordinator.held.pop_front() else { return };
+
+            for command in commands {
+                self.run_command(cx, slot, command);
+            }
+        }
+    }
+
+    fn run_command(&mut self, cx: &mut Context<'_>, slot: Key, command: Command) {
+        match command {
+            Command::CreateTopics(it) => cx.emit(event::Event::CreateTopics(slot, Box::new(it))),
+            Command::Reply { to, answer } => self.answer_caller(cx, to, Ok(answer)),
+            Command::WriteMarkers(markers) => {
+                let Some(incarnation) = self.incarnation_of(slot) else { return };
+                cx.emit(event::Event::WriteMarkers((slot, incarnation), markers));
+            }
+            Command::CallState(call) => self.call_state(cx, slot, call),
+            Command::Prune(before) => self.begin_pruning(cx, slot, before),
+        }
+    }
+
+    fn answer_caller(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: Ticket,
+        answer: Result<Answer, ErrorCode>,
+    ) {
+        let pending = self.callers.remove(Key::from_u64(to.0));
+        let Some(PendingCaller { shard, caller, .. }) = pending else {
+            return tracing::error!(?to, "internal error: a coordinator answered a request twice");
+        };
+        cx.post(shard, Message::Coordinated { caller, answer });
+    }
+
+    /// Tells a group coordinator that a marker in its log has committed or aborted a transaction's
+    /// offsets.
+    pub fn marker_appended(&mut self, cx: &mut Context<'_>, slot: Key, marker: &Marker) {
+        let Some(kind) = self.kind_of(slot) else { return };
+        if kind == Kind::Groups {
+            let Marker { producer_id, producer_epoch, committed, .. } = *marker;
+            let committed = committed || Bug::CommitAbortedOffsets.is_planted();
+            let event = group::Event::EndTransaction { producer_id, producer_epoch, committed };
+            let event = Event::Group(event);
+            self.decide(cx, slot, |machine, context| machine.step(event, context));
+        }
+    }
+
+    /// The partitions have answered for a transaction's markers.
+    pub fn markers_written(
+        &mut self,
+        cx: &mut Context<'_>,
+        (slot, incarnation): (Key, u64),
+        markers: Markers,
+        answers: Answers,
+    ) {
+        let Markers { producer_id, producer_epoch, coordinator_epoch, .. } = markers;
+        if self.incarnation_of(slot) != Some(incarnation) {
+            // The coordinator was reloaded meanwhile, and its successor sends the markers again.
+            return;
+        }
+        for ((topic, partition), answer) in markers.partitions.into_iter().zip(answers) {
+            let error = answer.err().filter(|_| !Bug::IgnoreMarkerError.is_planted());
+            let event = txn::Event::MarkerWritten {
+                transactional_id: markers.transactional_id.clone(),
+                producer_id,
+                producer_epoch,
+                coordinator_epoch,
+                topic,
+                partition,
+                result: error.unwrap_or(ErrorCode::None),
+            };
+            let event = Event::Transaction(event);
+            self.decide(cx, slot, |machine, context| machine.step(event, context));
+        }
+    }
+
+    /// Runs the timers of the coordinators whose deadlines have passed.
+    pub fn timer(&mut self, cx: &mut Context<'_>) {
+        let now_ms = cx.core.steady_ms();
+        while let Some(&(at, slot)) = self.deadlines.first() {
+            if at > now_ms {
+                return;
+            }
+            if !cx.make_room(ROOM_BYTES) {
+                self.set_deadline(slot, Some(now_ms + 100));
+                continue;
+            }
+            self.decide(cx, slot, |machine, context| machine.timer(context));
+        }
+    }
+
+    /// The earliest deadline of any coordinator.
+    pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
+        let (at, _) = self.deadlines.first()?;
+        let wait = u64::try_from(at - cx.core.steady_ms()).unwrap_or(0);
+        Some(cx.core.now() + Duration::from_millis(wait))
+    }
+
+    /// Tells the coordinators that topics were deleted.
+    pub fn topics_deleted(&mut self, cx: &mut Context<'_>, topics: &[Arc<TopicName>]) {
+        let serving = self.by_log.iter().filter(|(_, it)| it.is_serving());
+        let slots: Vec<_> = serving.map(|(slot, it)| (*slot, it.machine.kind())).collect();
+        for (slot, kind) in slots {
+            let names = topics.iter().map(|topic| (topic.name.to_string(), topic.id));
+            let event = match kind {
+                Kind::Groups => Event::Group(group::Event::TopicsDeleted(
+                    names.map(|(name, id)| group::DeletedTopic { name, id }).collect(),
+                )),
+                Kind::Transactions => Event::Transaction(txn::Event::TopicsDeleted {
+                    topics: names.map(|(name, _)| name).collect(),
+                }),
+                Kind::Shares => Event::SharedTopicsDeleted(topics.iter().map(|it| it.id).collect()),
+            };
+            self.decide(cx, slot, |machine, context| machine.step(event, context));
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Transactional offset commits. Like other transactional records, they are appended only after the
+//! transaction coordinator has confirmed that this partition belongs to the transaction (rules 33,
+//! 34 of `wire/PROTOCOL.md`).
+//!
+//! Invariant: the offsets are appended in the same turn in which the confirmation is rechecked.
+
+use ringlog_coordinators::{Answer, Event, Ticket, group, txn};
+use ringlog_metadata::internal_topics::Kind;
+use ringlog_partition::replica::Guard;
+use ringlog_partition::slab::Key;
+use ringlog_wire::error::ErrorCode;
+
+use super::Coordinators;
+use crate::context::Context;
+use crate::event;
+use crate::message::CoordinatorCaller;
+
+/// The first version of TxnOffsetCommit that adds the group's partition to the transaction
+/// implicitly.
+const ADDS_SINCE: i16 = 5;
+/// The first version of TxnOffsetCommit whose clients understand TRANSACTION_ABORTABLE.
+const ABORTABLE_SINCE: i16 = 4;
+
+/// A commit that waits for its transaction's coordinator.
+pub(super) struct Verification {
+    slot: Key,
+    ticket: Ticket,
+    event: group::Event,
+    version: i16,
+    producer: (i64, i16),
+    guard: Guard,
+}
+
+impl Coordinators {
+    /// Passes a commit to the group coordinator once its transaction is verified for this
+    /// partition.
+    pub fn verify_offsets(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        ticket: Ticket,
+        event: group::Event,
+    ) {
+        let group::Event::TxnCommit { request, version, .. } = &event else {
+            unreachable!("only these are verified")
+        };
+        let (version, producer) = (*version, (request.producer_id, request.producer_epoch));
+        let claim = cx.world.claim(&request.transactional_id);
+        let begun = cx
+            .logs
+            .get_mut(slot)
+            .map(|it| it.partition.begin_offsets_verification(producer.0, producer.1, claim));
+        let guard = match begun.unwrap_or(Err(ErrorCode::NotCoordinator)) {
+            Ok(Some(guard)) => guard,
+            Ok(None) => return self.decide_offsets(cx, slot, ticket, event),
+            Err(code) => return self.answer_caller(cx, ticket, Err(code)),
+        };
+        let transactional_id = request.transactional_id.clone();
+        let partition = cx.world.offsets_partition_of(&request.group_id);
+        let partitions = vec![(Kind::Groups.topic().to_string(), partition)];
+        let waiting = Verification { slot, ticket, event, version, producer, guard };
+        let caller = CoordinatorCaller::OffsetCommit(self.verifying.insert(waiting));
+        let add = version >= ADDS_SINCE;
+        cx.verify_transaction(event::Verification {
+            caller,
+            transactional_id,
+            producer,
+            partitions,
+            add,
+        });
+    }
+
+    /// The transaction's coordinator has answered.
+    pub fn offsets_verified(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: Key,
+        answer: Result<Answer, ErrorCode>,
+    ) {
+        let Some(waiting) = self.verifying.remove(key) else { return };
+        let Verification { slot, ticket, event, version, producer, guard } = waiting;
+        if self.callers.get(Key::from_u64(ticket.0)).is_none() {
+            // The coordinator was unloaded meanwhile, and the client has already got an error.
+            return;
+        }
+        match verified(answer, version)
+            .and_then(|()| self.check_offsets_verification(cx, slot, producer, guard))
+        {
+            Ok(()) => self.decide_offsets(cx, slot, ticket, event),
+            Err(code) => self.answer_caller(cx, ticket, Err(code)),
+        }
+    }
+
+    fn decide_offsets(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        ticket: Ticket,
+        event: group::Event,
+    ) {
+        let event = Event::Group(event);
+        self.decide_for(cx, slot, Some(ticket), |machine, context| machine.step(event, context));
+    }
+
+    fn check_offsets_verification(
+        &self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        producer: (i64, i16),
+        guard: Guard,
+    ) -> Result<(), ErrorCode> {
+        let hosted = cx.logs.get_mut(slot).ok_or(ErrorCode::NotCoordinator)?;
+        if hosted.partition.is_under_min_isr() {
+            return Err(ErrorCode::CoordinatorNotAvailable);
+        }
+        hosted.partition.check_offsets_verification(producer.0, producer.1, guard)
+    }
+}
+
+/// Translates the transaction coordinator's response into error codes that group clients know.
+fn verified(answer: Result<Answer, ErrorCode>, version: i16) -> Result<(), ErrorCode> {
+    let code = match answer.map(Answer::into_transaction) {
+        Ok(txn::Response::Verify(partitions)) => {
+            partitions.first().map_or(ErrorCode::None, |(_, _, code)| *code)
+        }
+        Ok(_) => unreachable!("a coordinator answers what it is asked"),
+        Err(code) => code,
+    };
+    match code {
+        ErrorCode::None => Ok(()),
+        // These errors concern the transaction coordinator, but the client would rediscover the
+        // group's.
+        ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable => {
+            Err(ErrorCode::CoordinatorLoadInProgress)
+        }
+        ErrorCode::TransactionAbortable if version < ABORTABLE_SINCE => {
+            Err(ErrorCode::InvalidTxnState)
+        }
+        code => Err(code),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_the_other_coordinator_says_is_told_in_words_that_clients_of_groups_know() {
+        use ErrorCode::*;
+        let cases = [
+            (NotCoordinator, 5, CoordinatorLoadInProgress),
+            (CoordinatorNotAvailable, 5, CoordinatorLoadInProgress),
+            (TransactionAbortable, 3, InvalidTxnState),
+            (TransactionAbortable, 4, TransactionAbortable),
+            (ConcurrentTransactions, 5, ConcurrentTransactions),
+        ];
+        for (said, version, told) in cases {
+            let answer = txn::Response::Verify(vec![(String::new(), 0, said)]);
+            assert_eq!(verified(Ok(Answer::Transaction(answer)), version), Err(told), "{said}");
+            assert_eq!(verified(Err(said), version), Err(told), "{said}");
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Each shard gives out producer ids from a block that the controller has reserved for it, so no
+//! id is given out twice, even after a crash.
+
+use std::ops::Range;
+
+use ringlog_wire::ErrorCode;
+
+use crate::api::ReplyTo;
+use crate::api::outcome::Respond;
+use crate::cluster::handle::Control;
+use crate::context::Context;
+
+type Waiting = (ReplyTo, Respond<Result<i64, ErrorCode>>);
+
+/// How long a client waits for the controller to allocate producer ids, in milliseconds. After
+/// that, the client gets a retriable error.
+const WAIT_MS_MAX: i64 = 3000;
+
+/// The unused producer ids of one shard.
+#[derive(Default)]
+pub struct ProducerIdPool {
+    block: Range<i64>,
+    /// InitProducerId requests that wait for the next block, each with its time of arrival.
+    waiting: Vec<(i64, Waiting)>,
+    /// Whether a request for the next block is in flight.
+    is_refilling: bool,
+}
+
+impl ProducerIdPool {
+    /// The next id, if the block has one left.
+    pub fn take(&mut self) -> Option<i64> {
+        self.block.next()
+    }
+
+    /// Answers a client with an id, at once or when the next block has come.
+    pub fn serve(&mut self, cx: &mut Context<'_>, client: Waiting) {
+        match self.take() {
+            Some(id) => cx.respond(client, Ok(id)),
+            None => {
+                self.waiting.push((cx.core.steady_ms(), client));
+                self.refill(cx);
+            }
+        }
+    }
+
+    /// Answers the clients that have waited too long.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        let before_ms = cx.core.steady_ms() - WAIT_MS_MAX;
+        for (_, client) in self.waiting.extract_if(.., |(since_ms, _)| *since_ms <= before_ms) {
+            cx.respond(client, Err(ErrorCode::CoordinatorLoadInProgress));
+        }
+    }
+
+    /// Asks for the next block if this one is used up.
+    pub fn refill(&mut self, cx: &mut Context<'_>) {
+        if self.block.is_empty() && !std::mem::replace(&mut self.is_refilling, true) {
+            cx.shared.cluster.post(Control::WantProducerIds(cx.world.shard));
+        }
+    }
+
+    /// The controller has allocated a block.
+    pub fn refilled(&mut self, cx: &mut Context<'_>, block: Range<i64>) {
+        (self.block, self.is_refilling) = (block, false);
+        for (_, client) in std::mem::take(&mut self.waiting) {
+            self.serve(cx, client);
+        }
+    }
+}

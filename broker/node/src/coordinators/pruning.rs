@@ -1,0 +1,54 @@
+//! Moves the log start offset of a share coordinator's log.
+//!
+//! Invariant: records are pruned only after the snapshots that replace them are replicated, and
+//! flushed on this broker. The log start offset is flushed to its checkpoint file, so a power loss
+//! could otherwise take a share partition's new snapshot as well as its old one.
+
+use ringlog_partition::replica::Advanced;
+use ringlog_partition::slab::Key;
+
+use super::Coordinators;
+use crate::context::Context;
+use crate::event::Event;
+
+/// A new log start offset that waits for a flush.
+#[derive(Clone, Copy)]
+pub(super) struct Pruning {
+    before: i64,
+    /// The offset that the flush has to reach.
+    flush_end: i64,
+}
+
+impl Coordinators {
+    /// Flushes the log, so that the records below `before` can be pruned.
+    pub(super) fn begin_pruning(&mut self, cx: &mut Context<'_>, slot: Key, before: i64) {
+        if let Some(coordinator) = self.by_log.get_mut(&slot)
+            && let Some(hosted) = cx.logs.get_mut(slot)
+            && hosted.partition.log.log_start_offset() < before
+        {
+            let log = &mut hosted.partition.log;
+            log.flush();
+            // An earlier pruning keeps its place, or slow flushes would put both off for ever.
+            coordinator.pruning.get_or_insert(Pruning { before, flush_end: log.end_offset() });
+            cx.logs.touch(slot);
+        }
+    }
+
+    /// Prunes the log if the flush has ended. A failure leaves that to the next round.
+    pub(super) fn finish_pruning(&mut self, cx: &mut Context<'_>, slot: Key) {
+        if let Some(coordinator) = self.by_log.get_mut(&slot)
+            && let Some(Pruning { before, flush_end }) = coordinator.pruning
+            && let Some(hosted) = cx.logs.get_mut(slot)
+            && flush_end <= hosted.partition.log.flushed_offset()
+        {
+            coordinator.pruning = None;
+            let mut advanced = Advanced::default();
+            let old_start = hosted.partition.log.log_start_offset();
+            if let Ok(start) = hosted.partition.delete_records(before, &mut advanced) {
+                cx.counters.share_state.pruned_records += start.abs_diff(old_start);
+                cx.emit(Event::Advanced(slot, advanced));
+                cx.logs.touch(slot);
+            }
+        }
+    }
+}

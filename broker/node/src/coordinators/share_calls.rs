@@ -1,0 +1,227 @@
+//! Calls the share coordinator for the other parts of this shard, wherever it runs. A call creates
+//! `__share_group_state` if that is missing, and is retried while the coordinator is unavailable.
+//!
+//! Invariants:
+//! - Every call is answered exactly once. After a retriable error it may have taken effect.
+//! - Calls that initialize or delete the same share partition run one at a time, in their order.
+//!   No epoch would keep a retried deletion from removing the state that was created after it.
+//! - For the same reason, a group's call is not retried once its group coordinator has moved.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::{Duration, Instant};
+
+use ringlog_coordinators::CoordinatorRequest;
+use ringlog_coordinators::share::state::{ShareKey, StateError, StateRequest, StateResult};
+use ringlog_metadata::access::Principal;
+use ringlog_metadata::internal_topics::Kind;
+use ringlog_partition::slab::{Key, Slab};
+use ringlog_wire::api::create_topics::{self, CreateTopicsRequest, CreateTopicsResponse};
+use ringlog_wire::message::Message as _;
+use ringlog_wire::{ErrorCode, header};
+
+use crate::api::find_coordinator::topic_of;
+use crate::api::forward::CREATE_TOPICS_VERSION;
+use crate::api::outcome::{Failure, Wrapped};
+use crate::cluster::handle::{Control, Forward};
+use crate::context::Context;
+use crate::event::{Event, RemoteStateCall, StateCaller};
+use crate::message::CoordinatorCaller;
+use crate::peers::link::backoff;
+
+/// For how long a call is retried. It covers the failover of a broker and the load of its logs.
+const RETRY_SPAN: Duration = Duration::from_secs(10);
+/// How long an initialization or deletion waits for a connection before it counts as a failed
+/// attempt. That bounds how late it can be sent after its group coordinator has moved.
+const ORDERED_WAIT: Duration = Duration::from_millis(250);
+/// The pause after an attempt to create the topic.
+const CREATION_PAUSE: Duration = Duration::from_secs(1);
+
+/// The key under which the creation of the topic is forwarded. No slab gives it out.
+pub const CREATION: Key = Key::from_u64(u64::MAX - 83);
+
+struct Call {
+    caller: StateCaller,
+    key: ShareKey,
+    request: StateRequest,
+    expires_at: Instant,
+    failures: u32,
+}
+
+/// How far the creation of `__share_group_state` has come.
+#[derive(Default)]
+enum Creation {
+    #[default]
+    NotTried,
+    InFlight,
+    PausedUntil(Instant),
+}
+
+/// This shard's calls to share coordinators. Their callers bound their number.
+#[derive(Default)]
+pub struct ShareStateCalls {
+    calls: Slab<Call>,
+    /// The calls that are to be sent again, by time.
+    retries: BTreeSet<(Instant, Key)>,
+    /// The share partitions that are being initialized or deleted, with the calls that come next.
+    ordered: BTreeMap<ShareKey, VecDeque<Key>>,
+    creation: Creation,
+}
+
+fn is_ordered(request: &StateRequest) -> bool {
+    matches!(request, StateRequest::Initialize { .. } | StateRequest::Delete)
+}
+
+fn is_retriable(cx: &Context<'_>, key: &ShareKey, code: ErrorCode) -> bool {
+    match code {
+        ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::CoordinatorLoadInProgress
+        | ErrorCode::NotCoordinator => true,
+        // The coordinator's metadata may lag behind this shard's.
+        ErrorCode::UnknownTopicOrPartition => {
+            cx.world.image.partition(key.topic, key.partition).is_some()
+        }
+        _ => false,
+    }
+}
+
+impl ShareStateCalls {
+    /// Starts a call, which ends with [`Event::ShareStateAnswered`].
+    pub fn ask(
+        &mut self,
+        cx: &mut Context<'_>,
+        caller: StateCaller,
+        key: ShareKey,
+        request: StateRequest,
+    ) {
+        let ordered = is_ordered(&request).then(|| key.clone());
+        let expires_at = cx.core.now() + RETRY_SPAN;
+        let call = self.calls.insert(Call { caller, key, request, expires_at, failures: 0 });
+        match ordered.map(|key| self.ordered.entry(key)) {
+            Some(Entry::Occupied(waiting)) => return waiting.into_mut().push_back(call),
+            Some(Entry::Vacant(free)) => drop(free.insert_entry(VecDeque::new())),
+            None => {}
+        }
+        self.send(cx, call);
+    }
+
+    fn send(&mut self, cx: &mut Context<'_>, call: Key) {
+        let Some(Call { key, request, expires_at, .. }) = self.calls.get(call) else { return };
+        let (key, request, expires_at) = (key.clone(), request.clone(), *expires_at);
+        let of = cx.world.coordinator_of(Kind::Shares, &key);
+        if of.is_err() {
+            self.create_topic(cx);
+        }
+        match of.ok().and_then(|of| cx.world.remote_leader(of)) {
+            Some(broker) => {
+                let expires_at = match is_ordered(&request) {
+                    true => expires_at.min(cx.core.now() + ORDERED_WAIT),
+                    false => expires_at,
+                };
+                let remote = RemoteStateCall { call, key, request, expires_at };
+                cx.emit(Event::SendShareState(broker, remote));
+            }
+            None => {
+                let caller = CoordinatorCaller::ShareState(call);
+                cx.call_coordinator(caller, of, CoordinatorRequest::Share(key, request));
+            }
+        }
+    }
+
+    /// An attempt has ended.
+    pub fn answered(&mut self, cx: &mut Context<'_>, call: Key, result: StateResult) {
+        let Some(pending) = self.calls.get_mut(call) else { return };
+        if let Err(StateError { code, message }) = &result
+            && is_retriable(cx, &pending.key, *code)
+            && !cx.world.stopping
+        {
+            let again_at = cx.core.now() + backoff(pending.failures);
+            if again_at < pending.expires_at {
+                pending.failures += 1;
+                cx.counters.share_state.retries += 1;
+                self.retries.insert((again_at, call));
+                return;
+            }
+            cx.counters.share_state.unavailable += 1;
+            if cx.lines.allow() {
+                let (share_partition, why) = (pending.key.to_string(), message.as_deref());
+                tracing::warn!(share_partition, %code, why, "the share coordinator is unavailable");
+            }
+        }
+        self.finish(cx, call, result);
+    }
+
+    fn finish(&mut self, cx: &mut Context<'_>, call: Key, result: StateResult) {
+        let Some(Call { caller, key, request, .. }) = self.calls.remove(call) else { return };
+        cx.counters.share_state.calls += 1;
+        cx.emit(Event::ShareStateAnswered(caller, result));
+        if is_ordered(&request) {
+            match self.ordered.get_mut(&key).and_then(VecDeque::pop_front) {
+                Some(next) => _ = self.retries.insert((cx.core.now(), next)),
+                None => drop(self.ordered.remove(&key)),
+            }
+        }
+    }
+
+    /// When [`ShareStateCalls::timer`] has something to do.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.retries.first().map(|(at, _)| *at)
+    }
+
+    /// Sends the calls again whose back-off is over, unless their callers have abandoned them.
+    pub fn timer(&mut self, cx: &mut Context<'_>, has_abandoned: impl Fn(StateCaller) -> bool) {
+        while self.deadline().is_some_and(|at| at <= cx.core.now())
+            && let Some((_, call)) = self.retries.pop_first()
+        {
+            if self.calls.get(call).is_some_and(|it| has_abandoned(it.caller)) {
+                let error = StateError { code: ErrorCode::NotCoordinator, message: None };
+                self.finish(cx, call, Err(error));
+            } else {
+                self.send(cx, call);
+            }
+        }
+    }
+
+    /// Asks the controller for the topic, under the broker's own principal.
+    fn create_topic(&mut self, cx: &mut Context<'_>) {
+        match self.creation {
+            Creation::InFlight => return,
+            Creation::PausedUntil(until) if cx.core.now() < until => return,
+            _ => self.creation = Creation::InFlight,
+        }
+        let topics = vec![topic_of(&cx.world.config, Kind::Shares)];
+        let wrapped = Wrapped {
+            envelope: Default::default(),
+            principal: Principal::ANONYMOUS,
+            wait: RETRY_SPAN / 2,
+            is_optional: false,
+            own: Some(CreateTopicsRequest { topics, ..Default::default() }),
+            check: None,
+            bytes: 0,
+        };
+        let forward = Forward { shard: cx.world.shard, key: CREATION, wrapped };
+        cx.shared.cluster.post(Control::Forward(forward));
+    }
+
+    /// The attempt to create the topic has ended. The calls find the topic by their retries.
+    pub fn creation_ended(&mut self, cx: &mut Context<'_>, result: Result<Vec<u8>, Failure>) {
+        self.creation = Creation::PausedUntil(cx.core.now() + CREATION_PAUSE);
+        let why = result.map_or_else(|failure| Some(format!("{failure:?}")), |it| refusal(&it));
+        if let Some(why) = why.filter(|_| cx.lines.allow()) {
+            tracing::warn!(
+                why,
+                "__share_group_state cannot be created, so share groups cannot consume: see \
+                 share.coordinator.state.topic.replication.factor"
+            );
+        }
+    }
+}
+
+/// Why the controller has refused to create the topic, if it has.
+fn refusal(response: &[u8]) -> Option<String> {
+    let version = CREATE_TOPICS_VERSION;
+    let (_, body) = header::parse_response(&create_topics::API, version, response).ok()?;
+    let topic = CreateTopicsResponse::read(version, body).ok()?.topics.pop()?;
+    let is_there = matches!(topic.error_code, ErrorCode::None | ErrorCode::TopicAlreadyExists);
+    (!is_there).then(|| topic.error_message.unwrap_or_else(|| topic.error_code.to_string()))
+}

@@ -1,0 +1,70 @@
+//! Sends the requests of share groups to the share coordinators, and gives each group all results
+//! of its call at once.
+
+use ringlog_coordinators::group::share;
+use ringlog_coordinators::group::share::{PartitionId, StateCall, StateResults};
+use ringlog_coordinators::share::state::{ShareKey, StateResult};
+use ringlog_coordinators::{Event, group};
+use ringlog_partition::slab::Key;
+
+use super::{Coordinators, GroupCall};
+use crate::context::Context;
+use crate::event;
+use crate::event::StateCaller;
+
+impl Coordinators {
+    pub(super) fn call_state(&mut self, cx: &mut Context<'_>, slot: Key, call: StateCall) {
+        let Some(incarnation) = self.incarnation_of(slot) else { return };
+        let StateCall { group, requests } = call;
+        let call = self.group_calls.insert(GroupCall {
+            coordinator: (slot, incarnation),
+            group_id: group.clone(),
+            outstanding: requests.len(),
+            results: StateResults::new(),
+        });
+        for (id @ (topic, partition), request) in requests {
+            let key = ShareKey { group: group.clone(), topic, partition };
+            cx.emit(event::Event::AskShareState(StateCaller::Group(call, id), key, request));
+        }
+    }
+
+    /// Whether `caller` is a share group whose coordinator has been unloaded since its call.
+    pub fn has_abandoned(&self, caller: StateCaller) -> bool {
+        let StateCaller::Group(key, _) = caller else { return false };
+        let coordinator = self.group_calls.get(key).map(|call| call.coordinator);
+        coordinator.is_none_or(|(slot, incarnation)| self.incarnation_of(slot) != Some(incarnation))
+    }
+
+    /// A share coordinator has answered for one partition of a share group's call.
+    pub fn state_answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        (key, partition): (Key, PartitionId),
+        result: StateResult,
+    ) {
+        let Some(call) = self.group_calls.get_mut(key) else { return };
+        call.results.insert(partition, result.map(drop));
+        call.outstanding -= 1;
+        if call.outstanding > 0 {
+            return;
+        }
+        let Some(call) = self.group_calls.remove(key) else { return };
+        let GroupCall { coordinator: (slot, incarnation), group_id, results, .. } = call;
+        if self.incarnation_of(slot) != Some(incarnation) {
+            // The coordinator was reloaded meanwhile, and its log says what is unfinished.
+            return;
+        }
+        if let Some(error) = results.values().find_map(|it| it.as_ref().err())
+            && cx.lines.allow()
+        {
+            tracing::warn!(
+                group = &*group_id,
+                code = %error.code,
+                why = error.message.as_deref(),
+                "the state of a share group's partitions cannot be initialized or deleted"
+            );
+        }
+        let event = group::Event::Share(share::Event::StateAnswered { group_id, results });
+        self.decide(cx, slot, |machine, context| machine.step(Event::Group(event), context));
+    }
+}

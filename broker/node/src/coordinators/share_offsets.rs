@@ -1,0 +1,212 @@
+//! Runs DescribeShareGroupOffsets requests, in up to three rounds.
+//!
+//! ```text
+//! group coordinator: which partitions? ─► share coordinators: their states ─► leaders: log ends
+//! ```
+//!
+//! Invariant: every question is answered exactly once, with an error at the latest after its own
+//! timeout. So a request needs no deadline.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ringlog_coordinators::group::share::PartitionId;
+use ringlog_coordinators::group::{Response, share};
+use ringlog_coordinators::share::state::{NO_START_OFFSET, ShareKey, StateRequest, StateResult};
+use ringlog_coordinators::{Answer, CoordinatorRequest, group};
+use ringlog_metadata::TopicPartition;
+use ringlog_partition::slab::{Key, Slab};
+use ringlog_wire::ErrorCode;
+
+use crate::api::describe_share_group_offsets::{
+    ShareOffset, ShareOffsets, ShareOffsetsCall, Wanted,
+};
+use crate::api::outcome::Respond;
+use crate::api::{PARTITIONS_MAX, ReplyTo};
+use crate::context::Context;
+use crate::event::{EndLookup, Event, StateCaller};
+use crate::message::{CoordinatorCaller, Ends};
+
+/// The most partitions that all requests of a shard read at a time. Each takes a few hundred bytes.
+const ENTRIES_MAX: usize = 2 * PARTITIONS_MAX;
+/// A partition counts once more for this many bytes of its group's id, which is hashed to find the
+/// partition's share coordinator.
+const ID_BYTES_PER_ENTRY: usize = 128;
+
+struct Call {
+    client: (ReplyTo, Respond<ShareOffsets>),
+    ids: Vec<Arc<str>>,
+    offsets: ShareOffsets,
+    /// What the partitions in `offsets` count towards [`ENTRIES_MAX`].
+    entries: usize,
+    /// The offsets whose lag can be computed: the group's position, the position in the group, and
+    /// the start offset plus the number of later records that are done.
+    done: Vec<(usize, usize, i64)>,
+    /// The ends of the logs. `None` until the leaders are asked.
+    ends: Option<BTreeMap<PartitionId, Result<i64, ErrorCode>>>,
+    /// The number of questions that are not answered yet.
+    outstanding: usize,
+}
+
+/// The DescribeShareGroupOffsets requests of one shard's clients.
+#[derive(Default)]
+pub struct ShareOffsetCalls {
+    calls: Slab<Call>,
+    /// The sum of the entries of all calls.
+    entries: usize,
+}
+
+impl ShareOffsetCalls {
+    /// Starts a client's request.
+    pub fn begin(&mut self, cx: &mut Context<'_>, to: ReplyTo, call: ShareOffsetsCall) {
+        let ShareOffsetsCall { groups, respond } = call;
+        let key = self.calls.insert(Call {
+            client: (to, respond),
+            ids: groups.iter().map(|(id, _)| id.clone()).collect(),
+            offsets: vec![Ok(Vec::new()); groups.len()],
+            entries: 0,
+            done: Vec::new(),
+            ends: None,
+            outstanding: groups.len() + 1,
+        });
+        for (at, (group_id, wanted)) in groups.into_iter().enumerate() {
+            match wanted {
+                Ok(Wanted::All(of)) => {
+                    let event =
+                        |to| group::Event::Share(share::Event::Initialized { to, group_id });
+                    let caller = CoordinatorCaller::ShareOffsets(key, at);
+                    cx.call_coordinator(caller, Ok(of), CoordinatorRequest::Group(Box::new(event)));
+                }
+                Ok(Wanted::These(partitions)) => self.read_states(cx, key, at, Ok(partitions)),
+                Err(code) => self.read_states(cx, key, at, Err(code)),
+            }
+        }
+        self.answered(cx, key);
+    }
+
+    /// The coordinator of the group at position `at` has listed its partitions.
+    pub fn listed(
+        &mut self,
+        cx: &mut Context<'_>,
+        (key, at): (Key, usize),
+        answer: Result<Answer, ErrorCode>,
+    ) {
+        let partitions = answer.map(|answer| match answer.into_group() {
+            Response::Share(share::Response::Initialized(partitions)) => partitions,
+            _ => unreachable!("a coordinator answers what it is asked"),
+        });
+        self.read_states(cx, key, at, partitions);
+    }
+
+    fn read_states(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: Key,
+        at: usize,
+        partitions: Result<Vec<PartitionId>, ErrorCode>,
+    ) {
+        let Some(call) = self.calls.get_mut(key) else { return };
+        let count = partitions.as_ref().map_or(0, Vec::len);
+        let entries = count * (1 + call.ids[at].len() / ID_BYTES_PER_ENTRY);
+        call.offsets[at] = match partitions {
+            Err(code) => Err(code),
+            // Clients do not retry the first of these errors.
+            Ok(_) if call.entries + entries > ENTRIES_MAX => Err(ErrorCode::UnknownServerError),
+            Ok(_) if self.entries + entries > ENTRIES_MAX => {
+                Err(ErrorCode::CoordinatorLoadInProgress)
+            }
+            Ok(all) => {
+                self.entries += entries;
+                call.entries += entries;
+                for (entry, &(topic, partition)) in all.iter().enumerate() {
+                    if cx.world.image.partition(topic, partition).is_none() {
+                        continue;
+                    }
+                    call.outstanding += 1;
+                    let of = ShareKey { group: call.ids[at].clone(), topic, partition };
+                    let caller = StateCaller::Offsets(key, at, entry);
+                    cx.emit(Event::AskShareState(caller, of, StateRequest::Summary));
+                }
+                let (start_offset, lag) = (NO_START_OFFSET, Ok(-1));
+                let unread =
+                    |partition| ShareOffset { partition, start_offset, leader_epoch: 0, lag };
+                Ok(all.into_iter().map(unread).collect())
+            }
+        };
+        self.answered(cx, key);
+    }
+
+    /// A share coordinator has answered for one partition of the group at position `at`.
+    pub fn state_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        (key, at, entry): (Key, usize, usize),
+        result: StateResult,
+    ) {
+        let Some(call) = self.calls.get_mut(key) else { return };
+        if let (Ok(offsets), Ok(state)) = (&mut call.offsets[at], result) {
+            let offset = &mut offsets[entry];
+            (offset.start_offset, offset.leader_epoch) = (state.start_offset, state.leader_epoch);
+            if state.start_offset != NO_START_OFFSET && state.delivery_complete_count >= 0 {
+                let done = state.start_offset.saturating_add(state.delivery_complete_count.into());
+                call.done.push((at, entry, done));
+                offset.lag = Err(ErrorCode::LeaderNotAvailable);
+            }
+        }
+        self.answered(cx, key);
+    }
+
+    /// One broker has answered for the partitions that it leads.
+    pub fn ends_found(&mut self, cx: &mut Context<'_>, key: Key, ends: Ends) {
+        if let Some(known) = self.calls.get_mut(key).and_then(|call| call.ends.as_mut()) {
+            known.extend(ends.into_iter().map(|(of, end)| ((of.topic, of.index), end)));
+        }
+        self.answered(cx, key);
+    }
+
+    /// Counts an answer. After the last one of a round, begins the next round or replies.
+    fn answered(&mut self, cx: &mut Context<'_>, key: Key) {
+        let Some(call) = self.calls.get_mut(key) else { return };
+        call.outstanding -= 1;
+        if call.outstanding == 0 && call.ends.is_none() {
+            call.ask_leaders(cx, key);
+        }
+        if call.outstanding == 0
+            && let Some(Call { client, mut offsets, entries, done, ends, .. }) =
+                self.calls.remove(key)
+        {
+            self.entries -= entries;
+            let ends = ends.unwrap_or_default();
+            for (at, entry, done) in done {
+                if let Ok(offsets) = &mut offsets[at]
+                    && let Some(end) = ends.get(&offsets[entry].partition)
+                {
+                    offsets[entry].lag = end.map(|end| end.saturating_sub(done));
+                }
+            }
+            cx.respond(client, offsets);
+        }
+    }
+}
+
+impl Call {
+    fn ask_leaders(&mut self, cx: &mut Context<'_>, call: Key) {
+        let offsets = self.offsets.iter().flatten().flatten();
+        let wanted: BTreeSet<PartitionId> =
+            offsets.filter(|it| it.lag.is_err()).map(|it| it.partition).collect();
+        let mut by_leader: BTreeMap<i32, Vec<_>> = BTreeMap::new();
+        for (topic, index) in wanted {
+            let image = &cx.world.image;
+            if let Some((known, partition)) = image.topic(topic).zip(image.partition(topic, index))
+                && partition.leader >= 0
+            {
+                let entry = (known.name.clone(), TopicPartition { topic, index });
+                by_leader.entry(partition.leader).or_default().push(entry);
+            }
+        }
+        (self.ends, self.outstanding) = (Some(BTreeMap::new()), by_leader.len());
+        for (leader, partitions) in by_leader {
+            cx.emit(Event::FindEnds(leader, EndLookup { call, partitions }));
+        }
+    }
+}

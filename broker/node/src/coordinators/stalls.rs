@@ -1,0 +1,152 @@
+//! What a coordinator does while its log cannot be replicated.
+//!
+//! A coordinator applies a decision in memory at once, so its state is uncommitted for as long as
+//! the replicas lack the records. When that lasts, the log is *stalled*: the coordinator is dropped
+//! and loaded again. A load reads only up to the high watermark, so it rebuilds exactly the
+//! committed state, and then waits for the replicas. Meanwhile that state answers queries, no
+//! session expires, and all other requests get a retriable error.
+//!
+//! Invariant: a query about one group or transaction sees every change that a client was told of.
+//! A new leader cannot be sure of that until its high watermark has passed the records that it had
+//! at its election. Until then it only contributes to lists, which would otherwise hide the groups
+//! and transactions of all other partitions too. As in Kafka, a leader that has not learned of its
+//! successor still answers queries from its own committed state.
+
+use ringlog_coordinators::{Answer, Event, QueryKind, Ticket, group};
+use ringlog_metadata::internal_topics::Kind;
+use ringlog_partition::slab::Key;
+use ringlog_shard::panics::contain;
+use ringlog_wire::error::ErrorCode;
+
+use super::{Coordinators, clock};
+use crate::context::Context;
+
+/// How long a transaction coordinator waits for replicas, in milliseconds. It is longer than the
+/// controller needs to fence a dead follower, because a reload forgets which epoch a producer had
+/// last, and so fences a producer that repeats its InitProducerId.
+const TRANSACTIONS_WAIT_MS: i64 = 15_000;
+
+/// Records that are durable on this broker and wait for the other replicas.
+#[derive(Clone, Copy)]
+pub(super) struct Unreplicated {
+    /// The offset after the last of these records.
+    end: i64,
+    /// When the log counts as stalled, in milliseconds of the steady clock.
+    deadline_ms: i64,
+}
+
+impl Coordinators {
+    /// Whether a coordinator's log has records that are not going to be committed soon.
+    fn is_stalled(&self, cx: &Context<'_>, slot: Key) -> bool {
+        let Some((coordinator, hosted)) = self.by_log.get(&slot).zip(cx.logs.get(slot)) else {
+            return false;
+        };
+        let committed = hosted.partition.high_watermark();
+        let is_late =
+            |it: Unreplicated| committed < it.end && it.deadline_ms <= cx.core.steady_ms();
+        committed < hosted.partition.log.end_offset()
+            && (hosted.partition.is_under_min_isr()
+                || coordinator.unreplicated.is_some_and(is_late))
+    }
+
+    /// Starts a timeout for the records that wait for replicas, unless one runs for older records.
+    /// Without a controller, dead followers stay in the ISR, so only this timeout ends the wait.
+    pub(super) fn watch_replication(&mut self, cx: &Context<'_>, slot: Key) {
+        let Some((coordinator, hosted)) = self.by_log.get_mut(&slot).zip(cx.logs.get(slot)) else {
+            return;
+        };
+        let (committed, end) =
+            (hosted.partition.high_watermark(), hosted.partition.log.durable_offset());
+        coordinator.unreplicated.take_if(|it| it.end <= committed);
+        if committed < end && coordinator.unreplicated.is_none() {
+            let defaults = &cx.shared.config.defaults;
+            let wait_ms = match coordinator.machine.kind() {
+                Kind::Groups => defaults.number("offsets.commit.timeout.ms"),
+                Kind::Transactions => TRANSACTIONS_WAIT_MS,
+                Kind::Shares => defaults.number("share.coordinator.write.timeout.ms"),
+            };
+            let deadline_ms = cx.core.steady_ms() + wait_ms;
+            coordinator.unreplicated = Some(Unreplicated { end, deadline_ms });
+        }
+    }
+
+    /// If the log is stalled, reloads the committed state and answers all waiting requests.
+    pub(super) fn reload_if_stalled(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(coordinator) = self.by_log.get(&slot).filter(|it| it.is_serving()) else { return };
+        if cx.world.stopping || !self.is_stalled(cx, slot) {
+            return;
+        }
+        let (unreplicated, waiting) = (coordinator.unreplicated, self.waiting_for(slot));
+        self.remove(slot);
+        self.load(cx, slot);
+        if let Some(coordinator) = self.by_log.get_mut(&slot) {
+            coordinator.unreplicated = unreplicated;
+        }
+        for ticket in waiting {
+            // A coordinator that has failed meanwhile has answered all of its requests.
+            let Some(pending) = self.callers.get_mut(Key::from_u64(ticket.0)) else { continue };
+            match pending.query.take() {
+                Some(query) => self.answer_while_loading(cx, slot, ticket, *query),
+                None => self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable)),
+            }
+        }
+    }
+
+    /// Keeps a copy of a query whose answer has to wait for replicas, so that the committed state
+    /// can answer it if the log stalls.
+    pub(super) fn keep_query(&mut self, cx: &Context<'_>, ticket: Ticket, event: &Event) {
+        if event.query().is_some()
+            && let Some(pending) = self.callers.get_mut(Key::from_u64(ticket.0))
+            && let Some(hosted) = cx.logs.get(pending.slot)
+            && hosted.partition.high_watermark() < hosted.partition.log.end_offset()
+            && !hosted.partition.followers().is_empty()
+        {
+            pending.query = Some(Box::new(event.clone()));
+        }
+    }
+
+    /// Answers a request to a coordinator that has not read its whole log.
+    pub(super) fn answer_while_loading(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        ticket: Ticket,
+        event: Event,
+    ) {
+        match contain(|| self.ask_committed_state(cx, slot, event)) {
+            Ok(answer) => self.answer_caller(cx, ticket, answer),
+            Err(why) => self.panicked(cx, slot, Some(ticket), &why),
+        }
+    }
+
+    fn ask_committed_state(
+        &mut self,
+        cx: &Context<'_>,
+        slot: Key,
+        event: Event,
+    ) -> Result<Answer, ErrorCode> {
+        let (is_stalled, topics) = (self.is_stalled(cx, slot), self.topics(cx));
+        let partition = &cx.logs.get(slot).ok_or(ErrorCode::NotCoordinator)?.partition;
+        let coordinator = self.by_log.get_mut(&slot).ok_or(ErrorCode::NotCoordinator)?;
+        let read =
+            coordinator.reader.as_ref().map(|it| it.next.max(partition.log.log_start_offset()));
+        if !is_stalled || read < Some(partition.high_watermark()) {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
+        match (event.query(), &event) {
+            (Some(QueryKind::Lookup), _) if partition.is_high_watermark_stale() => {
+                Err(ErrorCode::CoordinatorNotAvailable)
+            }
+            (Some(_), _) => Ok(coordinator.machine.query(event, clock(cx), topics)),
+            // The Heartbeat handler turns this code into success, so members keep consuming. A
+            // stall caused by a timeout does not get this code, because another broker may be the
+            // coordinator by now.
+            (None, Event::Group(group::Event::Heartbeat { .. }))
+                if partition.is_under_min_isr() =>
+            {
+                Err(ErrorCode::CoordinatorLoadInProgress)
+            }
+            (None, _) => Err(ErrorCode::CoordinatorNotAvailable),
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! The last steps before a fetch is answered: its limit of bytes, and its metrics.
+
+use ringlog_partition::topics::Place;
+use ringlog_wire::error::ErrorCode;
+
+use crate::api::fetch::{Fetched, PartitionFetch, Requester, Tiered};
+use crate::context::Context;
+
+/// Trims the response to `bytes_max`, in request order. The first partition with records keeps all
+/// of them (rule 47 of `wire/PROTOCOL.md`). The limit can only be exceeded when several shards read
+/// in parallel.
+pub(super) fn within(
+    mut results: Vec<Fetched>,
+    fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
+    bytes_max: usize,
+) -> Vec<Fetched> {
+    let mut left = bytes_max;
+    let mut found = false;
+    for (result, (fetch, _)) in results.iter_mut().zip(fetches) {
+        let bytes = result.bytes();
+        if found && bytes > left.min(fetch.bytes_max) {
+            result.clear();
+            continue;
+        }
+        found |= bytes > 0;
+        left = left.saturating_sub(bytes);
+    }
+    results
+}
+
+/// Adds the answer to a fetch to the metrics.
+pub(super) fn count_fetched(
+    cx: &mut Context<'_>,
+    requester: Requester,
+    fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
+    results: &[Fetched],
+) {
+    let from_bucket = results.iter().filter(|result| result.tiered == Tiered::Bucket);
+    cx.counters.tier_reads.served_bytes += from_bucket.map(Fetched::bytes).sum::<usize>() as u64;
+    if let Requester::Follower(..) = requester {
+        cx.counters.replication.bytes_out +=
+            results.iter().map(Fetched::bytes).sum::<usize>() as u64;
+        return;
+    }
+    for ((fetch, place), result) in fetches.iter().zip(results) {
+        let is_error = !result.error.is_none();
+        let bytes = result.bytes() as u64;
+        let counts = cx.topic_counts(place.unwrap_or(Place::Failed), fetch.from.topic);
+        counts.fetch_requests += 1;
+        counts.fetch_failed += u64::from(is_error);
+        counts.bytes_out += bytes;
+        cx.counters.traffic.bytes_out += bytes;
+        if is_error {
+            cx.counters.error(ringlog_wire::api::fetch::API.key, result.error);
+        }
+    }
+}

@@ -1,0 +1,450 @@
+//! Runs requests that address many partitions. Each entry goes to the shard that owns its
+//! partition. When the last result has arrived, the results are passed on in request order.
+//!
+//! Invariants: every entry gets exactly one result. The owner answers at once from memory, with two
+//! exceptions: a marker is answered when it is replicated, and DeleteRecords waits for the
+//! checkpoint and the followers. A request causes one message per owning shard, however many
+//! partitions it has.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringlog_coordinators::Markers;
+use ringlog_partition::gather::{ByShard, Gathers};
+use ringlog_partition::replica::{Acks, Advanced, Waiter, WaitsFor};
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+use ringlog_storage::producer::ProducerEntry;
+use ringlog_storage::transaction::Marker;
+use ringlog_wire::api::describe_producers::ProducerState;
+use ringlog_wire::error::ErrorCode;
+
+use crate::api::ReplyTo;
+use crate::api::outcome::{PartitionCall, Respond};
+use crate::api::partitions::{Answer, Answers, PartitionRequest, PartitionRequests};
+use crate::context::Context;
+use crate::coordinators::Coordinators;
+use crate::data::PARTS_WAIT_MAX;
+use crate::event::{Event, RemoteMarker};
+use crate::memory::PoolMemory;
+use crate::message::{AfterCheckpoint, Answered, Completion, Message, RequestEntry};
+use crate::planted::Bug;
+
+/// The most producers that one shard lists in a response: about 10 MiB.
+const PRODUCERS_LISTED_MAX: usize = 1 << 18;
+
+/// The recipient of the answers.
+enum Origin {
+    Client(ReplyTo, Respond<Answers>),
+    /// A request from another shard: that shard, its key there, and each entry's position there.
+    Shard(usize, Key, Vec<u32>),
+    /// The transaction coordinator of (slot, incarnation), whose markers these are.
+    Coordinator((Key, u64), Markers),
+}
+
+/// A request whose results are being gathered.
+struct Pending {
+    answers: Answers,
+    origin: Origin,
+}
+
+/// An entry of a DeleteRecords request that waits for the followers.
+struct Deletion {
+    call_key: Key,
+    entry: u32,
+    log_start: i64,
+    deadline_ms: i64,
+}
+
+impl Deletion {
+    /// The deletion's result, or `None` while it still waits for followers.
+    fn outcome(&self, cx: &mut Context<'_>, slot: Key) -> Option<Result<(), ErrorCode>> {
+        let Some(hosted) = cx.logs.get_mut(slot).filter(|it| it.partition.is_leader()) else {
+            return Some(Err(ErrorCode::NotLeaderOrFollower));
+        };
+        // An eligible leader replica can be elected without ever fetching again.
+        let metadata = cx.world.image.partition(hosted.of.topic, hosted.of.index);
+        let is_awaited =
+            |id| cx.world.is_alive(id) || metadata.is_some_and(|it| it.elr.contains(&id));
+        match hosted.partition.confirm_deletion(self.log_start, is_awaited) {
+            true => Some(Ok(())),
+            false => {
+                (self.deadline_ms <= cx.core.steady_ms()).then_some(Err(ErrorCode::RequestTimedOut))
+            }
+        }
+    }
+}
+
+/// The requests in progress on one shard.
+#[derive(Default)]
+pub struct PartitionCalls {
+    pending: Gathers<Pending>,
+    /// The deletions that wait for followers, by the slot of their partition.
+    deletions: BTreeMap<Key, Vec<Deletion>>,
+}
+
+impl PartitionCalls {
+    /// Starts a client's request.
+    pub fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        to: ReplyTo,
+        call: PartitionCall,
+    ) {
+        let entry = call.subrequests.len() as u32;
+        let has_markers = call.subrequests.iter().any(is_marker);
+        let origin = Origin::Client(to, call.respond);
+        let key = self.begin_call(cx, coordinators, origin, call.subrequests);
+        if has_markers {
+            // The sender repeats a marker that has timed out.
+            self.pending.set_deadline(key, cx.core.now() + PARTS_WAIT_MAX);
+        }
+        let Some(pending) = self.pending.get_mut(key).filter(|_| call.with_volume) else {
+            return self.answered(cx, coordinators, key, []);
+        };
+        pending.answers.push(Err(ErrorCode::UnknownServerError));
+        let data = cx.shared.data.clone();
+        cx.spawn(move || {
+            let space = data.space().map(|space| Answer::Volume(space.total, space.usable));
+            let result = space.map_err(|error| {
+                tracing::error!(%error, "cannot read the size of the data directory's volume");
+                ErrorCode::KafkaStorageError
+            });
+            Completion::VolumeMeasured(key, Answered { entry, result })
+        });
+    }
+
+    /// Writes a transaction's markers, and tells its coordinator of each.
+    pub fn write_markers(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        coordinator: (Key, u64),
+        mut markers: Markers,
+    ) {
+        let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+        for (topic, index) in std::mem::take(&mut markers.partitions) {
+            let leader =
+                cx.world.placed(&topic, index).ok().and_then(|(of, _)| cx.world.remote_leader(of));
+            by_leader.entry(leader).or_default().push((topic, index));
+        }
+        for (leader, partitions) in by_leader {
+            let markers = Markers { partitions, ..markers.clone() };
+            let Some(leader) = leader else {
+                self.write_markers_here(cx, coordinators, coordinator, markers);
+                continue;
+            };
+            let answers = vec![Err(ErrorCode::UnknownServerError); markers.partitions.len()];
+            let origin = Origin::Coordinator(coordinator, markers.clone());
+            let call_key = self.pending.insert(Pending { answers, origin });
+            self.pending.add_parts(call_key, 1);
+            cx.emit(Event::SendMarker(leader, RemoteMarker { call_key, markers }));
+        }
+    }
+
+    fn write_markers_here(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        coordinator: (Key, u64),
+        markers: Markers,
+    ) {
+        let Markers { producer_id, producer_epoch, coordinator_epoch, committed, .. } = markers;
+        let marker = Marker { producer_id, producer_epoch, coordinator_epoch, committed };
+        let version = markers.transaction_version;
+        let subrequest = |(topic, index): &(String, i32)| {
+            let (of, place) = cx.world.placed(topic, *index)?;
+            Ok((of, place, PartitionRequest::WriteMarker { marker, version, is_own: true }))
+        };
+        let subrequests = markers.partitions.iter().map(subrequest).collect();
+        let origin = Origin::Coordinator(coordinator, markers);
+        let key = self.begin_call(cx, coordinators, origin, subrequests);
+        self.answered(cx, coordinators, key, []);
+    }
+
+    /// Shard `from` asks about partitions of this one.
+    pub fn serve_shard(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        from: usize,
+        request: Key,
+        entries: &[RequestEntry],
+    ) {
+        let subrequest = |item: &RequestEntry| match cx.world.place(item.of) {
+            // This shard's metadata may lag, so only the coordinator's metadata decides that a
+            // topic is gone.
+            None if matches!(item.subrequest, PartitionRequest::WriteMarker { .. }) => {
+                Err(ErrorCode::NotLeaderOrFollower)
+            }
+            None => Err(ErrorCode::UnknownTopicOrPartition),
+            Some(Place::OtherShard(_)) => Err(ErrorCode::NotLeaderOrFollower),
+            Some(place) => Ok((item.of, place, item.subrequest)),
+        };
+        let subrequests = entries.iter().map(subrequest).collect();
+        let origin = Origin::Shard(from, request, entries.iter().map(|ask| ask.entry).collect());
+        let key = self.begin_call(cx, coordinators, origin, subrequests);
+        self.answered(cx, coordinators, key, []);
+    }
+
+    /// One part of a request has ended, with these answers.
+    pub fn answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        key: Key,
+        answers: impl IntoIterator<Item = Answered>,
+    ) {
+        let Some(pending) = self.pending.get_mut(key) else { return };
+        for Answered { entry, result } in answers {
+            pending.answers[entry as usize] = result;
+        }
+        if self.pending.part_done(key) {
+            self.answer(cx, coordinators, key);
+        }
+    }
+
+    fn answer(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators, key: Key) {
+        let Some(Pending { answers, origin }) = self.pending.remove(key) else { return };
+        match origin {
+            Origin::Client(to, respond) => cx.respond((to, respond), answers),
+            Origin::Shard(shard, request, entries) => {
+                let answers = entries.into_iter().zip(answers);
+                let answers = answers.map(|(entry, result)| Answered { entry, result }).collect();
+                cx.post(shard, Message::Answers { request, answers });
+            }
+            Origin::Coordinator(which, markers) => {
+                coordinators.markers_written(cx, which, markers, answers);
+            }
+        }
+    }
+
+    /// Answers local entries and sends the others to their shards. The caller holds one open part,
+    /// so that the request cannot complete before the caller calls `answered`.
+    fn begin_call(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        origin: Origin,
+        subrequests: PartitionRequests,
+    ) -> Key {
+        let answers = subrequests.iter().map(|it| Err(if_unanswered(it))).collect();
+        let key = self.pending.insert(Pending { answers, origin });
+        let mut remote = ByShard::default();
+        let mut told = 0;
+        let mut deletions = Vec::new();
+        for (entry, subrequest) in (0..).zip(subrequests) {
+            let answer = match subrequest {
+                Err(code) => Some(Err(code)),
+                Ok((of, Place::OtherShard(shard), subrequest)) => {
+                    remote.push(shard, RequestEntry { entry, of, subrequest });
+                    None
+                }
+                Ok((_, place, subrequest @ PartitionRequest::WriteMarker { .. })) => self
+                    .write_marker(cx, coordinators, (key, entry), place, subrequest)
+                    .err()
+                    .map(Err),
+                Ok((_, place, subrequest)) => {
+                    let answer = self.answer_here(cx, place, subrequest, &mut told);
+                    if let (&Ok(Answer::LowWatermark(log_start)), Place::Leader(slot)) =
+                        (&answer, place)
+                        && let PartitionRequest::DeleteRecords { timeout_ms, .. } = subrequest
+                    {
+                        let deadline_ms = cx.core.steady_ms() + i64::from(timeout_ms);
+                        self.await_followers(
+                            slot,
+                            Deletion { call_key: key, entry, log_start, deadline_ms },
+                        );
+                        deletions.push((entry, slot));
+                    }
+                    Some(answer)
+                }
+            };
+            if let (Some(answer), Some(pending)) = (answer, self.pending.get_mut(key)) {
+                pending.answers[entry as usize] = answer;
+            }
+        }
+        self.pending.add_parts(key, 1 + remote.shards());
+        for (shard, entries) in remote.into_groups() {
+            cx.post(shard, Message::Subrequests { request: key, entries });
+        }
+        if !deletions.is_empty() && !Bug::AnswerDeletionEarly.is_planted() {
+            self.await_checkpoint(cx, key, deletions);
+        }
+        key
+    }
+
+    fn await_followers(&mut self, slot: Key, deletion: Deletion) {
+        self.pending.add_parts(deletion.call_key, 1);
+        self.deletions.entry(slot).or_default().push(deletion);
+    }
+
+    /// Completes the deletions of the log in `slot` that all live followers have applied or that
+    /// have timed out.
+    pub fn check_deletions(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(mut deletions) = self.deletions.remove(&slot) else { return };
+        deletions.retain(|deletion| {
+            let Some(outcome) = deletion.outcome(cx, slot) else { return true };
+            let failure =
+                outcome.err().map(|code| Answered { entry: deletion.entry, result: Err(code) });
+            cx.post(
+                cx.world.shard,
+                Message::Answers {
+                    request: deletion.call_key,
+                    answers: failure.into_iter().collect(),
+                },
+            );
+            false
+        });
+        if !deletions.is_empty() {
+            self.deletions.insert(slot, deletions);
+        }
+    }
+
+    /// Times deletions and markers out, once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
+        for key in self.pending.overdue(cx.core.now()) {
+            self.answer(cx, coordinators, key);
+        }
+        for slot in self.deletions.keys().copied().collect::<Vec<_>>() {
+            self.check_deletions(cx, slot);
+        }
+    }
+
+    /// Holds a request back until the log start offsets of its (entry, slot) pairs are on disk.
+    fn await_checkpoint(&mut self, cx: &mut Context<'_>, request: Key, deletions: Vec<(u32, Key)>) {
+        self.pending.add_parts(request, 1);
+        let (entries, slots): (Vec<_>, BTreeSet<_>) = deletions.into_iter().unzip();
+        let report = |slot| Some(cx.logs.get_mut(slot)?.report_offsets());
+        let ends = slots.into_iter().filter_map(report).collect();
+        cx.post(0, Message::RecoveryPoints(ends));
+        cx.post(0, Message::SaveCheckpoints(AfterCheckpoint::Deletions { request, entries }));
+    }
+
+    /// Appends a marker. Entry `entry` of request `key` is answered once the marker is replicated.
+    fn write_marker(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &mut Coordinators,
+        (key, entry): (Key, u32),
+        place: Place,
+        subrequest: PartitionRequest,
+    ) -> Result<(), ErrorCode> {
+        let PartitionRequest::WriteMarker { mut marker, version, is_own } = subrequest else {
+            unreachable!("only this is answered later")
+        };
+        let slot = match place {
+            Place::Leader(slot) => slot,
+            Place::Failed => return Err(ErrorCode::KafkaStorageError),
+            Place::Opening | Place::OtherShard(_) | Place::Follower(_) | Place::NoReplica => {
+                return Err(ErrorCode::NotLeaderOrFollower);
+            }
+        };
+        cx.make_room_for_records(0);
+        let now_ms = cx.core.wall_ms();
+        let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
+        let partition = &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
+        if is_own
+            && cx.shared.config.is_single_node()
+            && let Some(known) = partition.log.producers().get(marker.producer_id)
+        {
+            // A single node has no other coordinator. Its own markers must be written even if a
+            // client has claimed a higher epoch with WriteTxnMarkers, or the transaction would
+            // never end.
+            marker.coordinator_epoch = marker.coordinator_epoch.max(known.coordinator_epoch);
+        }
+        let (memory, mut advanced) = (&mut PoolMemory(cx.core.pool()), Advanced::default());
+        let appended = partition.append_marker(now_ms, memory, &marker, version, &mut advanced)?;
+        let waiter = Waiter {
+            what: WaitsFor::Marker,
+            shard: cx.world.shard,
+            request: key,
+            entry,
+            base_offset: appended.base_offset,
+            log_append_time: -1,
+        };
+        partition.wait(Acks::All, appended.last_offset + 1, waiter);
+        self.pending.add_parts(key, 1);
+        // A group coordinator learns of a marker in its log before it can append anything else.
+        for (marker, _) in &advanced.ended {
+            coordinators.marker_appended(cx, slot, marker);
+        }
+        cx.logs.touch(slot);
+        Ok(())
+    }
+
+    /// Answers one entry from a partition of this shard. `told` counts the producers listed so far.
+    fn answer_here(
+        &mut self,
+        cx: &mut Context<'_>,
+        place: Place,
+        subrequest: PartitionRequest,
+        told: &mut usize,
+    ) -> Result<Answer, ErrorCode> {
+        let slot = match place {
+            Place::Leader(slot) => slot,
+            Place::Failed => return Err(ErrorCode::KafkaStorageError),
+            Place::Follower(slot)
+                if matches!(
+                    subrequest,
+                    PartitionRequest::Size
+                        | PartitionRequest::Producers
+                        | PartitionRequest::EpochEnd { .. }
+                ) =>
+            {
+                slot
+            }
+            Place::Opening | Place::OtherShard(_) | Place::Follower(_) | Place::NoReplica => {
+                return Err(ErrorCode::NotLeaderOrFollower);
+            }
+        };
+        let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
+        let partition = &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
+        match subrequest {
+            PartitionRequest::EpochEnd { current_epoch, epoch } => {
+                partition.check_epoch(current_epoch)?;
+                Ok(Answer::EpochEnd(partition.end_of_epoch(epoch)))
+            }
+            PartitionRequest::DeleteRecords { before, .. } => {
+                let mut advanced = Advanced::default();
+                let low = partition.delete_records(before, &mut advanced)?;
+                cx.emit(Event::Advanced(slot, advanced));
+                cx.logs.touch(slot);
+                Ok(Answer::LowWatermark(low))
+            }
+            PartitionRequest::Producers => {
+                let producers = partition.log.producers();
+                *told += producers.count();
+                if *told > PRODUCERS_LISTED_MAX {
+                    return Err(ErrorCode::UnknownServerError);
+                }
+                let mut found: Vec<_> =
+                    producers.iter().map(|(id, entry)| producer_state(id, entry)).collect();
+                found.sort_unstable_by_key(|state| state.producer_id);
+                Ok(Answer::Producers(found))
+            }
+            PartitionRequest::Size => Ok(Answer::Size(partition.log.size_bytes())),
+            PartitionRequest::WriteMarker { .. } => unreachable!("a marker is answered later"),
+        }
+    }
+}
+
+fn is_marker<P>(subrequest: &Result<(P, Place, PartitionRequest), ErrorCode>) -> bool {
+    matches!(subrequest, Ok((_, _, PartitionRequest::WriteMarker { .. })))
+}
+
+/// The error that an entry has until its result arrives. Only a marker can end without a result.
+fn if_unanswered<P>(subrequest: &Result<(P, Place, PartitionRequest), ErrorCode>) -> ErrorCode {
+    if is_marker(subrequest) { ErrorCode::RequestTimedOut } else { ErrorCode::UnknownServerError }
+}
+
+fn producer_state(producer_id: i64, entry: &ProducerEntry) -> ProducerState {
+    ProducerState {
+        producer_id,
+        producer_epoch: i32::from(entry.epoch),
+        last_sequence: entry.last().map_or(-1, |batch| batch.last_sequence),
+        last_timestamp: entry.timestamp,
+        coordinator_epoch: entry.coordinator_epoch,
+        current_txn_start_offset: entry.transaction_first_offset.unwrap_or(-1),
+    }
+}

@@ -1,0 +1,699 @@
+//! Runs Produce requests.
+//!
+//! The request is parsed in place. For each partition, the batch is validated and appended to its
+//! log, on this shard or over the bus on the owning shard. The response is sent once all batches
+//! are durable. A request with acks = 0 gets no response, and an error closes its connection (rule
+//! 11 of `wire/PROTOCOL.md`). On each shard, a limit of 100 MiB bounds the decompressed size of
+//! a request's batches, and that size counts against the connection's share of the turn. A batch
+//! that begins a transaction in its partition first waits for the transaction coordinator
+//! ([`verify`]), and one that takes long to check waits for a helper thread ([`slow`]).
+
+mod slow;
+mod verify;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use ringlog_config::Config;
+use ringlog_metadata::access::{Operation, Resource};
+use ringlog_metadata::rules::TopicRules;
+use ringlog_metadata::{TopicPartition, names};
+use ringlog_partition::gather::{ByShard, Gathers};
+use ringlog_partition::replica::early::{EarlyProducers, UnknownPartitions};
+use ringlog_partition::replica::{Acks, Guard, Partition, Role, TopicName, Waiter, WaitsFor};
+use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::topics::Place;
+use ringlog_partition::validate;
+use ringlog_partition::validate::{BatchContext, ProduceError};
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Landing;
+use ringlog_storage::Appended;
+use ringlog_wire::api::produce::{RequestView, TopicView};
+use ringlog_wire::batch::{Batch, BatchHeader, Codecs, HEADER_BYTES};
+use ringlog_wire::error::ErrorCode;
+use smallvec::SmallVec;
+
+use self::slow::{Allowance, REQUEST_WORK, SlowChecks, TURN_WORK};
+use self::verify::{PendingVerification, Unverified, origin_of};
+use crate::api::produce::{
+    self, Entry, RECORD_ERRORS_MAX, acks_of, refuse_all, refuse_transaction,
+};
+use crate::api::{ReplyTo, Request};
+use crate::context::Context;
+use crate::logs::table::Hosted;
+use crate::memory::{LogChunk, LogMemory, PoolMemory};
+use crate::message::{Forwarded, Message, OnBus, ProduceFor, ProducePart, Produced};
+use crate::metrics::snapshot::MemoryUse;
+use crate::outbox::ToClient;
+use crate::planted::Bug;
+
+/// A produce request that waits for its partitions; each waiting entry is one part. Most requests
+/// have one partition and need no extra allocation.
+#[derive(Debug)]
+struct PendingProduce {
+    to: ReplyTo,
+    acks: Acks,
+    /// Each topic, with the number of entries that belong to it.
+    topics: SmallVec<[(Arc<TopicName>, usize); 1]>,
+    entries: SmallVec<[Entry; 1]>,
+}
+
+/// How far a batch has come on its way to the log.
+#[derive(Clone, Copy)]
+enum Stage {
+    /// The batch is as its client has sent it.
+    Received,
+    /// The batch is valid, and has the form in which it is stored.
+    Checked,
+    /// The batch is checked, and its transaction was verified under this guard.
+    Verified(Guard),
+}
+
+/// The parameters and state shared by all appends of one request.
+struct Terms {
+    on_behalf: ProduceFor,
+    allowance: Allowance,
+    acks: Acks,
+    version: i16,
+    /// How many more record errors the response may list.
+    problems_left: usize,
+    transactional_id: Option<Arc<str>>,
+    /// The batches that wait for the transaction coordinator.
+    unverified: Vec<Unverified>,
+    /// [`ProducePart::is_overtaking`] for the records that are being appended.
+    is_overtaking: bool,
+    /// The records of the request's only partition, if they were received into a separate chunk.
+    landed: Option<Landing>,
+}
+
+impl Terms {
+    fn new(on_behalf: ProduceFor, version: i16, transactional_id: Option<Arc<str>>) -> Terms {
+        let (problems_left, unverified) = (RECORD_ERRORS_MAX, Vec::new());
+        Terms {
+            on_behalf,
+            allowance: Allowance::WHOLE,
+            acks: match on_behalf {
+                ProduceFor::Request(_, acks) => acks,
+                ProduceFor::Nobody(_) => Acks::None,
+            },
+            version,
+            problems_left,
+            transactional_id,
+            unverified,
+            is_overtaking: false,
+            landed: None,
+        }
+    }
+
+    fn context<'a>(&self, rules: &'a TopicRules, now_ms: i64) -> BatchContext<'a> {
+        BatchContext {
+            rules,
+            produce_version: self.version,
+            now_ms,
+            problems_max: self.problems_left,
+        }
+    }
+
+    /// A partition's records, from the request itself or from the separate chunk.
+    fn records<'a>(&'a self, of_request: Option<&'a [u8]>) -> Option<&'a [u8]> {
+        of_request.or(self.landed.as_deref())
+    }
+}
+
+/// The state of a request while its partitions are being processed.
+struct Plan {
+    pending: PendingProduce,
+    /// The key under which the request will wait.
+    key: Key,
+    terms: Terms,
+    refusal: Option<ProduceError>,
+    /// Whether the request's error takes precedence over an unknown partition.
+    refused_first: bool,
+    /// Whether the client may write to the coordinators' topics.
+    is_admin: bool,
+    /// Parts for other shards, by shard.
+    remote: ByShard<ProducePart>,
+}
+
+/// Closes the connection after a produce with acks = 0 has failed. The client has no other way to
+/// learn of the error.
+pub fn fail_unacked(cx: &mut Context<'_>, conn: ConnId, error: ErrorCode) {
+    cx.close(conn, format!("a produce with acks = 0 failed: {}", error.name()));
+}
+
+fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
+    for entry in pending.entries.iter().filter(|entry| !entry.error.is_none()) {
+        cx.counters.error(pending.to.api.key, entry.error);
+    }
+    let bytes = produce::reply(cx.world, pending.to, &pending.topics, &pending.entries);
+    cx.reply(pending.to, bytes.into());
+}
+
+/// Whether a producer sends a batch again after the log refused it with this error.
+fn is_retried_by_producer(error: ErrorCode) -> bool {
+    matches!(
+        error,
+        ErrorCode::RequestTimedOut | ErrorCode::KafkaStorageError | ErrorCode::NotEnoughReplicas
+    )
+}
+
+/// Queues the answer for an appended batch until the partition has what `acks` asks for.
+fn wait_for_acks(
+    partition: &mut Partition<LogMemory>,
+    acks: Acks,
+    appended: &Appended,
+    waiter: Waiter,
+) {
+    let Appended { base_offset, last_offset, log_append_time, .. } = *appended;
+    let end = if Bug::AcknowledgeEarly.is_planted() { base_offset } else { last_offset + 1 };
+    partition.wait(acks, end, Waiter { base_offset, log_append_time, ..waiter });
+}
+
+/// Whether a batch was received into a separate chunk at exactly the position that its log needs,
+/// so that the log can adopt the chunk without a copy.
+fn lies_in_place(
+    partition: &Partition<LogMemory>,
+    now_ms: i64,
+    batch: &Batch<'_>,
+    landed: Option<&Landing>,
+) -> bool {
+    landed.is_some_and(|landing| {
+        std::ptr::eq(batch.body(), &landing[HEADER_BYTES..])
+            // Copy a batch that fits the log's last chunk, or that chunk would be cached mostly
+            // empty.
+            && partition.log.chunk_room() < batch.header().size()
+            && partition.log.lands_at(now_ms, batch.header()) == Some(landing.start())
+    })
+}
+
+/// Refuses a batch for which the disk has no space, or that would overtake a refused one.
+fn admit_in_order(
+    early: &mut EarlyProducers,
+    hosted: &Hosted,
+    header: &BatchHeader,
+    is_overtaking: bool,
+    has_space: bool,
+    steady_ms: i64,
+) -> Result<(), ProduceError> {
+    // A log that knows the producer detects sequence gaps itself.
+    let is_unknown = || hosted.partition.log.producers().get(header.producer_id).is_none();
+    let overtakes = (early.must_wait(hosted.of, header) || is_overtaking) && is_unknown();
+    if !has_space {
+        if is_unknown() {
+            early.refused(hosted.of, header, steady_ms);
+        }
+        return Err((ErrorCode::KafkaStorageError, "The broker's disk is nearly full.").into());
+    }
+    if overtakes {
+        let why = "An earlier batch of this producer was refused and must be sent again first.";
+        return Err((ErrorCode::OutOfOrderSequenceNumber, why).into());
+    }
+    Ok(())
+}
+
+/// The produce requests in flight on one shard.
+#[derive(Default)]
+pub struct Produces {
+    pending: Gathers<PendingProduce>,
+    /// Verifications sent to transaction coordinators, with the records that wait for them.
+    verifications: Slab<PendingVerification>,
+    /// The bytes of all records in `verifications`.
+    verifying_bytes: usize,
+    /// Bytes of records that were sent to other shards and are not in their logs yet.
+    bus_bytes: Arc<AtomicUsize>,
+    /// Records of other shards that wait for memory, oldest first. They count in their senders'
+    /// `bus_bytes`, which bounds this queue and holds their producers back.
+    backlog: VecDeque<(usize, Forwarded)>,
+    /// Producers whose batches were refused while their log was not open or the disk was full.
+    early: EarlyProducers,
+    unknown: UnknownPartitions,
+    /// Decompresses batches, one at a time.
+    codecs: Codecs,
+    slow: SlowChecks,
+    /// The [work](slow) of this turn for this shard's clients.
+    client_work: u64,
+    /// The same for other shards. It is counted apart, so that neither can starve the other.
+    bus_work: u64,
+}
+
+impl Produces {
+    /// Appends the batches of a client's request. `landed` holds the records if they were received
+    /// into a separate chunk. Returns how many bytes were decompressed.
+    pub fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &Request<'_>,
+        view: &RequestView<'_>,
+        landed: Option<Landing>,
+    ) -> usize {
+        let pending = PendingProduce {
+            to: request.reply_to(),
+            acks: acks_of(view.acks()).unwrap_or(Acks::Leader),
+            topics: SmallVec::with_capacity(view.topics().len()),
+            entries: SmallVec::new(),
+        };
+
+        let guard = cx.world.policy().guard(request);
+        let refused_first = refuse_transaction(&guard, view, landed.as_deref());
+        let transactional_id = view.transactional_id().map(Arc::from);
+        let on_behalf = match pending.acks {
+            Acks::None => ProduceFor::Nobody(request.conn),
+            acks => ProduceFor::Request(self.pending.next_key(), acks),
+        };
+        let mut plan = Plan {
+            terms: Terms { landed, ..Terms::new(on_behalf, request.version, transactional_id) },
+            pending,
+            key: self.pending.next_key(),
+            is_admin: produce::may_write_internal(&guard, request.client_id),
+            refused_first: refused_first.is_some(),
+            refusal: refused_first.or_else(|| refuse_all(view)),
+            remote: ByShard::default(),
+        };
+        for topic in view.topics() {
+            self.produce_topic(cx, request, &mut plan, &topic);
+        }
+        let Plan { pending, key, remote, mut terms, .. } = plan;
+        let timeout = Duration::from_millis(u64::try_from(view.timeout_ms()).unwrap_or(0));
+        self.park(cx, pending, key, timeout);
+        for (shard, parts) in remote.into_groups() {
+            let transactional_id = terms.transactional_id.clone();
+            let version = terms.version;
+            let forwarded = Forwarded { on_behalf, version, transactional_id, parts };
+            cx.post(shard, Message::Produce(forwarded));
+        }
+        self.verify(cx, &mut terms);
+        self.client_work += REQUEST_WORK - terms.allowance.work;
+        terms.allowance.inflated as usize
+    }
+
+    /// Whether further requests have to wait, because this turn has decompressed enough.
+    pub fn has_spent_turn(&self) -> bool {
+        self.client_work >= TURN_WORK
+    }
+
+    /// Renews the work that a turn may do, and gives a slow batch to a helper.
+    pub fn renew_turn(&mut self, cx: &mut Context<'_>) {
+        (self.client_work, self.bus_work) = (0, 0);
+        self.slow.start(cx);
+    }
+
+    /// Lets the request wait, or answers it when nothing is left to wait for.
+    fn park(&mut self, cx: &mut Context<'_>, pending: PendingProduce, key: Key, timeout: Duration) {
+        let waiting = pending.entries.iter().filter(|entry| !entry.done).count();
+        let ReplyTo { conn, sequence, .. } = pending.to;
+        if pending.acks == Acks::None {
+            match pending.entries.iter().find(|entry| !entry.error.is_none()) {
+                Some(entry) => fail_unacked(cx, conn, entry.error),
+                None => cx.outbox.to_clients.push_back((conn, ToClient::Reply(sequence, None))),
+            }
+        } else if waiting == 0 {
+            reply(cx, &pending);
+        } else {
+            let inserted = self.pending.insert(pending);
+            assert!(inserted == key, "nothing was parked while the request was taken apart");
+            self.pending.add_parts(key, waiting);
+            self.pending.set_deadline(key, cx.core.now() + timeout);
+        }
+    }
+
+    /// Whether no request of this shard's clients waits.
+    pub fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// The memory use and budget of records on their way to other shards. Producers wait while the
+    /// budget is exceeded.
+    pub fn bus_memory(&self, config: &Config) -> MemoryUse {
+        let used = self.bus_bytes.load(Ordering::Relaxed) as u64;
+        MemoryUse { name: "bus", used, budget: config.memory_per_shard / 16 }
+    }
+
+    fn produce_topic(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &Request<'_>,
+        plan: &mut Plan,
+        view: &TopicView<'_>,
+    ) {
+        let by_id = plan.terms.version >= 13;
+        let topic = match by_id {
+            true => cx.world.topics.with_id(view.topic_id).cloned(),
+            false => cx.world.topics.named(view.name).cloned(),
+        };
+        let name = match &topic {
+            Some(topic) => Arc::clone(&topic.name),
+            None => Arc::new(TopicName { name: view.name.into(), id: view.topic_id }),
+        };
+        let to = |index| TopicPartition { topic: name.id, index };
+        let mut refusal = plan.refusal.clone();
+        if refusal.is_none() && !plan.is_admin && names::is_internal(&name.name) {
+            let why = "Clients may not write to this topic.";
+            refusal = Some((ErrorCode::InvalidTopicException, why).into());
+        }
+        plan.pending.topics.push((Arc::clone(&name), view.partitions().len()));
+        plan.pending.entries.reserve(view.partitions().len());
+        // An unknown id has no name to judge, and is unknown for every client.
+        if !plan.refused_first
+            && (topic.is_some() || !by_id)
+            && let Err(code) = cx
+                .world
+                .policy()
+                .guard(request)
+                .check(Operation::Write, Resource::topic(&name.name))
+        {
+            let refused = view.partitions().map(|it| Entry::refused(it.index, code));
+            return plan.pending.entries.extend(refused);
+        }
+        for partition in view.partitions() {
+            let index = partition.index;
+            let place = topic.as_ref().and_then(|topic| topic.place(index));
+            let named = (view.name, view.topic_id, request.principal);
+            let records = plan.terms.records(partition.records).unwrap_or_default();
+            if place.is_none() {
+                self.unknown.refused(named, index, records, cx.core.steady_ms());
+            }
+            plan.terms.is_overtaking =
+                place.is_some() && self.unknown.is_overtaking(named, index, records);
+            // An unknown partition takes precedence over other errors.
+            let entry = match (place, &refusal) {
+                (_, Some(refusal)) if plan.refused_first => {
+                    Entry::refused_for(index, refusal.clone())
+                }
+                (None, _) if by_id && topic.is_none() => {
+                    Entry::refused(index, ErrorCode::UnknownTopicId)
+                }
+                (None, _) => Entry::refused(index, ErrorCode::UnknownTopicOrPartition),
+                (Some(_), Some(refusal)) => Entry::refused_for(index, refusal.clone()),
+                (Some(place), None) => {
+                    self.produce_partition(cx, plan, place, to(index), partition.records)
+                }
+            };
+            plan.pending.entries.push(entry);
+        }
+    }
+
+    /// Appends one partition's records, forwards them to the owning shard, or refuses them.
+    fn produce_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        plan: &mut Plan,
+        place: Place,
+        to: TopicPartition,
+        records: Option<&[u8]>,
+    ) -> Entry {
+        let entry = plan.pending.entries.len() as u32;
+        let acks = plan.pending.acks;
+        match place {
+            Place::Leader(slot) => {
+                let waiter = Waiter {
+                    what: WaitsFor::Produce,
+                    shard: cx.world.shard,
+                    request: plan.key,
+                    entry,
+                    base_offset: -1,
+                    log_append_time: -1,
+                };
+                match self.append(cx, slot, &mut plan.terms, records, waiter, Stage::Received) {
+                    Ok(()) if acks == Acks::None => Entry::done(to.index),
+                    Ok(()) => Entry::waiting(to.index),
+                    Err(refusal) => {
+                        cx.topic_counts(place, to.topic).refused();
+                        Entry::refused_for(to.index, refusal)
+                    }
+                }
+            }
+            Place::OtherShard(shard) => {
+                let records = plan.terms.records(records).unwrap_or_default();
+                let records = OnBus::new(records, &self.bus_bytes);
+                let part =
+                    ProducePart { entry, to, records, is_overtaking: plan.terms.is_overtaking };
+                plan.remote.push(shard, part);
+                match acks {
+                    Acks::None => Entry::done(to.index),
+                    _ => Entry::waiting(to.index),
+                }
+            }
+            Place::Opening | Place::Failed | Place::Follower(_) | Place::NoReplica => {
+                let records = plan.terms.records(records);
+                Entry::refused(to.index, self.refuse_early(cx, to, Some(place), records))
+            }
+        }
+    }
+
+    /// Rejects records for a log that is not open, and remembers their producer.
+    fn refuse_early(
+        &mut self,
+        cx: &Context<'_>,
+        to: TopicPartition,
+        place: Option<Place>,
+        records: Option<&[u8]>,
+    ) -> ErrorCode {
+        // This node may be the leader by the time that the next batch arrives.
+        if let Some(Ok(header)) = records.map(BatchHeader::parse) {
+            self.early.refused(to, &header, cx.core.steady_ms());
+        }
+        match place {
+            Some(Place::Failed) if cx.world.role(to) == Role::Leader => {
+                ErrorCode::KafkaStorageError
+            }
+            _ => ErrorCode::NotLeaderOrFollower,
+        }
+    }
+
+    /// Validates and appends one partition's records. `waiter` is notified when they are durable.
+    /// Records whose transaction needs verification are stored in `terms` instead.
+    fn append(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        terms: &mut Terms,
+        records: Option<&[u8]>,
+        waiter: Waiter,
+        stage: Stage,
+    ) -> Result<(), ProduceError> {
+        let work = terms.allowance.work;
+        let appended = self.check_and_append(cx, slot, terms, records, waiter, stage);
+        terms.allowance.settle(&self.codecs);
+        if terms.allowance.work != work || appended.is_err() {
+            // The log has the batch, so the decompression buffers can be released.
+            self.codecs.trim();
+        }
+        if let Err(refusal) = &appended {
+            terms.problems_left -= refusal.records.len();
+        }
+        appended
+    }
+
+    fn check_and_append(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        terms: &mut Terms,
+        records: Option<&[u8]>,
+        waiter: Waiter,
+        stage: Stage,
+    ) -> Result<(), ProduceError> {
+        let Terms { acks, version: produce_version, .. } = *terms;
+        let landed = terms.landed.take();
+        let records = records.or(landed.as_deref()).unwrap_or_default();
+        // Each partition of a request may begin a chunk, however small its batch is.
+        cx.make_room_for_records(records.len());
+        let gone = (ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
+        let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted).ok_or(gone)?;
+        let now_ms = cx.core.wall_ms();
+        let (of, context) = (hosted.of, terms.context(&hosted.partition.rules, now_ms));
+        let batch = match stage {
+            Stage::Received if self.slow.has_queue(of) => None,
+            Stage::Received => terms.allowance.check(records, context, &mut self.codecs)?,
+            _ => Some(validate::checked_earlier(records, context)),
+        };
+        let Some(batch) = batch else {
+            let rules = hosted.partition.rules;
+            return self.park_slow(cx, (of, rules), terms, records, waiter);
+        };
+        let header = *batch.header();
+        let has_space = cx.disk.space.admit(&cx.shared.space, header.size() as u64);
+        let (early, steady_ms) = (&mut self.early, cx.core.steady_ms());
+        admit_in_order(early, hosted, &header, terms.is_overtaking, has_space, steady_ms)?;
+        let partition = &mut hosted.partition;
+        let origin = origin_of(produce_version);
+        let claim = cx.world.claim(terms.transactional_id.as_deref().unwrap_or_default());
+        let memory = &mut PoolMemory(cx.core.pool());
+        let appended = match stage {
+            _ if acks == Acks::All && partition.is_under_min_isr() => {
+                Err(ErrorCode::NotEnoughReplicas)
+            }
+            Stage::Verified(it) => partition.append_verified((it, origin), now_ms, memory, &batch),
+            _ if partition.needs_verification(&header, origin, claim) => {
+                let why = "Too many transactions are being verified.";
+                let guard = partition.begin_verification(&header, claim).map_err(|it| (it, why))?;
+                let producer = (header.producer_id, header.producer_epoch);
+                let records = slow::copy(&batch);
+                let batch = Unverified { slot, of, waiter, guard, producer, records };
+                return self.park_unverified(terms, batch);
+            }
+            _ if lies_in_place(partition, now_ms, &batch, landed.as_ref()) => partition
+                .append_landed(now_ms, &header, |before, head| {
+                    LogChunk::landed(landed.expect("it lies there"), before, head)
+                }),
+            _ => partition.append(now_ms, memory, &batch),
+        };
+        let appended = appended.map_err(|error| {
+            if is_retried_by_producer(error) {
+                self.early.refused(hosted.of, &header, cx.core.steady_ms());
+            }
+            (error, "The log did not take the batch.")
+        })?;
+        let records = (appended.last_offset + 1 - appended.base_offset) as u64;
+        hosted.counts.appended(records, header.size());
+        cx.counters.traffic.messages_in += records;
+        cx.counters.traffic.bytes_in += header.size() as u64;
+        cx.disk.rates.appended(&mut hosted.write_rate, header.size(), cx.core.now());
+        wait_for_acks(partition, acks, &appended, waiter);
+        cx.logs.touch(slot);
+        Ok(())
+    }
+
+    /// Handles records that another shard has forwarded for partitions of this shard.
+    pub fn serve_shard(&mut self, cx: &mut Context<'_>, from: usize, forwarded: Forwarded) {
+        self.backlog.push_back((from, forwarded));
+        self.resume_backlog(cx);
+    }
+
+    /// Appends other shards' records as far as there is memory for them. At a stop, those without
+    /// memory are refused.
+    pub fn resume_backlog(&mut self, cx: &mut Context<'_>) {
+        while let Some((from, forwarded)) = self.backlog.pop_front() {
+            let bytes = forwarded.parts.iter().map(|part| part.records.len()).sum();
+            let must_wait = self.bus_work >= TURN_WORK || !cx.make_room_for_records(bytes);
+            if must_wait && !cx.world.stopping {
+                return self.backlog.push_front((from, forwarded));
+            }
+            self.append_forwarded(cx, from, forwarded);
+        }
+    }
+
+    /// Whether records of other shards wait for memory or for the next turn, or a slow batch waits
+    /// for a free helper.
+    pub fn has_backlog(&self) -> bool {
+        !self.backlog.is_empty() || self.slow.needs_helper()
+    }
+
+    fn append_forwarded(&mut self, cx: &mut Context<'_>, from: usize, forwarded: Forwarded) {
+        let Forwarded { on_behalf, version, transactional_id, parts } = forwarded;
+        let request = match on_behalf {
+            ProduceFor::Request(request, _) => request,
+            ProduceFor::Nobody(_) => Key::from_u64(0),
+        };
+        let mut results = Vec::new();
+        let mut terms = Terms::new(on_behalf, version, transactional_id);
+
+        for ProducePart { entry, to, records, is_overtaking } in parts {
+            terms.is_overtaking = is_overtaking;
+            let place = cx.world.place(to);
+            let waiter = Waiter {
+                what: WaitsFor::Produce,
+                shard: from,
+                request,
+                entry,
+                base_offset: -1,
+                log_append_time: -1,
+            };
+            let appended = match place {
+                Some(Place::Leader(slot)) => {
+                    self.append(cx, slot, &mut terms, Some(&records), waiter, Stage::Received)
+                }
+                _ => Err((self.refuse_early(cx, to, place, Some(&records)), "").into()),
+            };
+            if let Err(refusal) = appended {
+                let place = place.unwrap_or(Place::Failed);
+                cx.topic_counts(place, to.topic).refused();
+                results.push(Produced::failed(entry, refusal.code, Some(Box::new(refusal))));
+            }
+        }
+        self.verify(cx, &mut terms);
+        self.bus_work += REQUEST_WORK - terms.allowance.work;
+        let Some(first) = results.first() else { return };
+        let message = match on_behalf {
+            ProduceFor::Request(request, _) => Message::Produced { request, results },
+            ProduceFor::Nobody(conn) => Message::UnackedFailed { conn, error: first.error },
+        };
+        cx.post(from, message);
+    }
+
+    /// The partition in `slot` has acknowledged a batch, or has failed with `error`.
+    pub fn acknowledged(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        waiter: Waiter,
+        error: ErrorCode,
+    ) {
+        let Waiter { shard, request, entry, base_offset, log_append_time, .. } = waiter;
+        let log_start = cx.logs.get(slot).map_or(-1, |it| it.partition.log.log_start_offset());
+        let result = match error.is_none() {
+            true => {
+                Produced { entry, error, refusal: None, base_offset, log_append_time, log_start }
+            }
+            false => Produced::failed(entry, error, None),
+        };
+        match shard == cx.world.shard {
+            true => self.produced(cx, request, [result]),
+            false => cx.post(shard, Message::Produced { request, results: vec![result] }),
+        }
+    }
+
+    /// Records results for partitions of a waiting request, and sends the response once all
+    /// partitions have one.
+    pub fn produced(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: Key,
+        results: impl IntoIterator<Item = Produced>,
+    ) {
+        for result in results {
+            let Some(pending) = self.pending.get_mut(request) else { return };
+            let entry = &mut pending.entries[result.entry as usize];
+            assert!(!entry.done, "a partition is acknowledged once");
+            entry.done = true;
+            entry.error = result.error;
+            entry.refusal = result.refusal;
+            entry.base_offset = result.base_offset;
+            entry.log_append_time = result.log_append_time;
+            entry.log_start = result.log_start;
+            if self.pending.part_done(request) {
+                self.answer_produce(cx, request);
+            }
+        }
+    }
+
+    fn answer_produce(&mut self, cx: &mut Context<'_>, request: Key) {
+        let Some(pending) = self.pending.remove(request) else { return };
+        reply(cx, &pending);
+    }
+
+    /// The log in `slot` has failed: the retries of its unacknowledged batches must not be
+    /// overtaken.
+    pub fn log_failed(&mut self, cx: &Context<'_>, slot: Key) {
+        let Some(Hosted { of, partition, .. }) = cx.logs.get(slot) else { return };
+        let (producers, now_ms) = (partition.log.producers(), cx.core.steady_ms());
+        self.early.log_failed(*of, producers, partition.high_watermark(), now_ms);
+    }
+
+    /// Answers requests whose timeout has passed. Their unacknowledged records may still become
+    /// durable.
+    pub fn expire(&mut self, cx: &mut Context<'_>) {
+        self.early.expire(cx.core.steady_ms());
+        self.unknown.expire(cx.core.steady_ms());
+        for key in self.pending.overdue(cx.core.now()) {
+            let Some(pending) = self.pending.get_mut(key) else { continue };
+            for entry in pending.entries.iter_mut().filter(|entry| !entry.done) {
+                entry.error = ErrorCode::RequestTimedOut;
+                entry.done = true;
+            }
+            self.answer_produce(cx, key);
+        }
+    }
+}

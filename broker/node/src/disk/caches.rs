@@ -1,0 +1,117 @@
+//! Claims the memory of the caches, and keeps indexes within their share of `--memory`.
+//!
+//! The first access to a page can cost more CPU than producing into it, so a thread pre-faults the
+//! pool while the core is idle. If the operator has set `--memory`, that memory is claimed from the
+//! start. The default is only a guess at what the machine can spare, so then the pool is claimed as
+//! the caches grow. On a core without idle time, the cache of written records grows only to a part
+//! of the pool; see [`avoid_page_faults`].
+
+use std::cmp::Reverse;
+
+use ringlog_partition::slab::Key;
+use ringlog_shard::buf::Pool;
+
+use crate::context::Context;
+use crate::disk::read::READING_SHARE;
+use crate::logs::table::{Hosted, Logs};
+
+/// A pool of at most this many bytes is always claimed as it is used. Its page faults add up to a
+/// fraction of a second, and small brokers often share their machine.
+const SMALL_POOL_BYTES: usize = 256 << 20;
+
+/// Written records may take one in this many bytes of the pool, even if that costs page faults.
+const BUSY_SHARE: usize = 4;
+
+/// A segment is rolled to free index memory only if its indexes take at least this many bytes. At
+/// Kafka's default index interval, such a segment has at least 5 MiB. Without this minimum, a shard
+/// with many logs would create tiny files.
+const ROLL_INDEX_BYTES_MIN: usize = 64 << 10;
+
+/// At the start: begins to pre-fault the whole pool if the operator has set `--memory`.
+pub fn claim_granted_memory(cx: &mut Context<'_>) {
+    let pool = cx.core.pool();
+    if cx.shared.config.is_memory_granted && pool.budget_bytes() > SMALL_POOL_BYTES {
+        pool.touch_all();
+    }
+}
+
+/// Evicts written records until `bytes` of pre-faulted memory are free. It evicts nothing while
+/// written records take less than [`BUSY_SHARE`] of the pool.
+///
+/// Pre-faulted memory runs out only if the core has no idle time. A shard that then takes the page
+/// faults itself writes at 0.4 of its rate on a virtual machine (`perf/DECISIONS.md`).
+pub fn avoid_page_faults(pool: &mut Pool, logs: &mut Logs, bytes: usize) {
+    let kept = SMALL_POOL_BYTES.max(pool.budget_bytes() / BUSY_SHARE);
+    while !pool.has_touched_room(bytes)
+        && pool.used_bytes() - pool.reading_bytes() > kept
+        && logs.evict_oldest()
+    {}
+}
+
+/// Whether reads may use this much more memory, after evicting from the read caches if needed. A
+/// single read always may, so that the largest batch can be fetched.
+pub fn may_read(cx: &mut Context<'_>, bytes: usize) -> bool {
+    let (now_ms, pool) = (cx.core.steady_ms(), cx.core.pool());
+    let budget = pool.budget_bytes();
+    while pool.reading_bytes() > (budget / READING_SHARE).saturating_sub(bytes) {
+        if !cx.downloads.evict(now_ms) && !cx.disk.read_cache.evict(budget, None) {
+            cx.disk.has_refused_reads = true;
+            return false;
+        }
+    }
+    true
+}
+
+/// Counts `bytes` of indexes that a read has loaded for the log in `slot`.
+pub fn index_loaded(cx: &mut Context<'_>, slot: Key, bytes: usize) {
+    cx.logs.index_bytes += bytes;
+    if cx.logs.index_bytes > cx.shared.config.index_memory_per_shard() {
+        evict_indexes(cx, Some(slot));
+    }
+}
+
+/// Once a tick: brings indexes back within their budget.
+pub fn limit_indexes(cx: &mut Context<'_>) {
+    evict_indexes(cx, None);
+    // Active segments leave a quarter of the budget to the closed ones that consumers read.
+    let allowed = cx.shared.config.index_memory_per_shard() / 4 * 3;
+    if cx.logs.index_bytes <= allowed || cx.world.stopping {
+        return;
+    }
+    let size = |(slot, it): (Key, &Hosted)| (slot, it.partition.log.active_index_bytes());
+    let mut active: Vec<_> = partitions(cx).map(size).collect();
+    let mut total: usize = active.iter().map(|(_, bytes)| bytes).sum();
+    active.sort_by_key(|(_, bytes)| Reverse(*bytes));
+    for (slot, bytes) in active {
+        if total <= allowed || bytes < ROLL_INDEX_BYTES_MIN {
+            break;
+        }
+        cx.logs.get_mut(slot).expect("it is listed").partition.log.roll_now();
+        cx.logs.touch(slot);
+        total -= bytes;
+    }
+}
+
+/// Counts all indexes. Beyond the budget, drops those of closed segments, beginning with the log
+/// that was least recently read from the disk.
+fn evict_indexes(cx: &mut Context<'_>, spared: Option<Key>) {
+    let budget = cx.shared.config.index_memory_per_shard();
+    let mut total: usize = partitions(cx).map(|(_, it)| it.partition.log.index_bytes()).sum();
+    if total > budget {
+        let mut logs: Vec<_> = partitions(cx).map(|(slot, it)| (it.read_at, slot)).collect();
+        logs.sort_unstable();
+        for (_, slot) in logs.into_iter().filter(|(_, slot)| Some(*slot) != spared) {
+            total -= cx.logs.get_mut(slot).expect("it is listed").partition.log.evict_indexes();
+            // Some room is left, so that the next loads need not walk over all logs.
+            if total <= budget - budget / 16 {
+                break;
+            }
+        }
+    }
+    cx.logs.index_bytes = total;
+}
+
+fn partitions<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (Key, &'a Hosted)> {
+    let logs = &*cx.logs;
+    logs.keys().filter_map(|slot| Some((slot, logs.get(slot).filter(|hosted| !hosted.deleted)?)))
+}

@@ -1,0 +1,45 @@
+//! Logs where a read has found a damaged segment: once for each place, however often it is read.
+
+use std::collections::BTreeSet;
+
+use ringlog_partition::slab::Key;
+use ringlog_storage::ReadError;
+
+use crate::context::Context;
+
+/// How many corrupt positions a shard remembers. Further positions are logged at a limited rate
+/// instead of once.
+const PLACES_MAX: usize = 1024;
+
+/// The places that were logged: log, base offset of the segment, position.
+#[derive(Debug, Default)]
+pub struct Corruptions(BTreeSet<(Key, i64, u64)>);
+
+impl Corruptions {
+    /// A read of the log in `slot` has failed with `error`, which need not mean damage.
+    pub fn report(&mut self, cx: &mut Context<'_>, slot: Key, error: &ReadError) {
+        let (base_offset, position, bytes, what) = match *error {
+            ReadError::Corrupt { base_offset, position } => {
+                (base_offset, position, format!("{position}.."), "no valid batch at this position")
+            }
+            ReadError::BadBatch { base_offset, position, end, what } => {
+                (base_offset, position, format!("{position}..{end}"), what)
+            }
+            _ => return,
+        };
+        cx.counters.faults.corrupt_reads += 1;
+        let place = (slot, base_offset, position);
+        let is_news = match self.0.len() < PLACES_MAX {
+            true => self.0.insert(place),
+            false => !self.0.contains(&place) && cx.lines.allow(),
+        };
+        let Some(hosted) = cx.logs.get(slot).filter(|_| is_news) else { return };
+        let dir = cx.shared.data.path(hosted.partition.log.dir());
+        let file = format!("{}/{base_offset:020}.log", dir.display());
+        tracing::error!(
+            file,
+            bytes,
+            "corrupt segment: {what}; readers get CORRUPT_MESSAGE unless it can be repaired"
+        );
+    }
+}

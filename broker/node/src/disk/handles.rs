@@ -1,0 +1,104 @@
+//! Open segment files are a bounded cache, so that a shard serves more partitions than it has file
+//! descriptors, and no consumer can use them up.
+//!
+//! Read handles are closed oldest first, and at the latest after [`READ_HANDLE_TTL`]. Write handles
+//! stay open until another log needs a descriptor. Then an idle log closes its handle.
+//!
+//! Invariant: a lack of descriptors delays a log's operation and never fails it, unless the broker
+//! is stopping.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use ringlog_config::Io;
+use ringlog_partition::slab::Key;
+use ringlog_shard::fs::File;
+use ringlog_storage::FileId;
+
+use crate::disk::segment_file::{Lease, SegmentFile};
+use crate::shared::Shared;
+
+/// Descriptors that a log may need: two to write (direct and buffered) and one to read.
+const PER_LOG: usize = 3;
+/// A shard reserves descriptors for this many extra logs, to cover segment rolls and several
+/// readers of one log.
+const SPARE_LOGS: usize = 32;
+/// A shard with more logs than this opens no second handle for buffered writes.
+const BUFFERED_LOGS_MAX: usize = 1024;
+/// A read handle is closed this long after it was opened; opening it again costs microseconds.
+const READ_HANDLE_TTL: Duration = Duration::from_secs(10);
+
+/// File system work of a log for a helper thread. It can be repeated.
+pub type FileJob = Box<dyn Fn() -> io::Result<Option<SegmentFile>> + Send>;
+
+/// The open segment files of one shard.
+#[derive(Default)]
+pub struct Handles {
+    /// Descriptors that the shard has reserved.
+    budget: usize,
+    /// Descriptors that are open for writing, or being opened.
+    writing: Arc<AtomicUsize>,
+
+    reading: BTreeMap<(Key, FileId), File>,
+    /// When each read handle was opened, oldest first. Some may be closed already.
+    opened: VecDeque<(Instant, (Key, FileId))>,
+}
+
+impl Handles {
+    /// Whether another segment may be opened for writing.
+    pub fn has_room(&self) -> bool {
+        self.writing.load(Ordering::Relaxed) < (self.budget / PER_LOG * 2).max(2)
+    }
+
+    /// Chooses the I/O mode for writing a segment on a shard with `logs` logs, and leases the
+    /// descriptors.
+    pub fn lease(&self, io: Io, logs: usize) -> (Io, Arc<Lease>) {
+        let is_scarce = logs > BUFFERED_LOGS_MAX.min(self.budget / PER_LOG);
+        let io = if io == Io::Auto && is_scarce { Io::Direct } else { io };
+        let count = if io == Io::Auto { 2 } else { 1 };
+        (io, Arc::new(Lease::new(&self.writing, count)))
+    }
+
+    /// Keeps a handle for reading; the oldest makes room for it.
+    pub fn keep_reader(&mut self, now: Instant, segment: (Key, FileId), file: File) {
+        while self.opened.len() >= self.budget / PER_LOG && self.close_oldest_reader() {}
+        if self.reading.insert(segment, file).is_none() {
+            self.opened.push_back((now, segment));
+        }
+    }
+
+    /// Closes the read handles of a log: deleted files take space until then.
+    pub fn close_readers(&mut self, slot: Key) {
+        let of_log = (slot, FileId(0))..=(slot, FileId(u32::MAX));
+        self.reading.extract_if(of_log, |_, _| true).for_each(drop);
+    }
+
+    /// An open handle for reading that segment, if there is one.
+    pub fn reader(&self, segment: (Key, FileId)) -> Option<&File> {
+        self.reading.get(&segment)
+    }
+
+    /// Reserves descriptors for a shard with `logs` logs.
+    pub fn reserve(&mut self, shared: &Shared, logs: usize) {
+        let wanted = (logs + SPARE_LOGS) * PER_LOG;
+        if wanted != self.budget {
+            self.budget =
+                shared.connections.reserve_descriptors(self.budget, wanted, shared.config.shards);
+        }
+    }
+
+    /// Closes old read handles, or all of them if descriptors have run out.
+    pub fn expire_readers(&mut self, now: Instant, have_run_out: bool) {
+        let life = if have_run_out { Duration::ZERO } else { READ_HANDLE_TTL };
+        while self.opened.front().is_some_and(|(at, _)| *at + life <= now) {
+            self.close_oldest_reader();
+        }
+    }
+
+    fn close_oldest_reader(&mut self) -> bool {
+        self.opened.pop_front().map(|(_, segment)| self.reading.remove(&segment)).is_some()
+    }
+}

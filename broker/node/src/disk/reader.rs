@@ -1,0 +1,341 @@
+//! Cold reads: reads of records that are no longer in memory. They run on io_uring, in as many
+//! steps as the log plans, and serve a fetch, a coordinator load or a timestamp search.
+//!
+//! Invariant: a read that was begun ends exactly once, with slices or with Kafka's code.
+
+mod cached;
+mod search;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+
+use ringlog_partition::replica::read_error;
+use ringlog_partition::slab::Key;
+use ringlog_shard::buf::{ReadBuf, Slice};
+use ringlog_shard::fs::{self, File, OpenMode};
+use ringlog_storage::{DiskPlan, FileId, IndexPlan, ReadError, ReadPlan};
+use ringlog_wire::error::ErrorCode;
+
+use self::cached::{SharedRead, sequential_plan};
+use crate::context::Context;
+use crate::disk::caches;
+use crate::disk::corruption::Corruptions;
+use crate::disk::read::{
+    BlockingRead, ColdRead, READ_BYTES_MAX, ReadFor, ReadOwner, within_a_read,
+};
+use crate::disk::read_cache::SegmentOffset;
+use crate::disk::scheduler::Class;
+use crate::disk::segment_file::open_segment;
+use crate::disk::state::{DiskWork, Queued};
+use crate::event::Event;
+use crate::message::Completion;
+use crate::metrics::DiskKindOf;
+
+/// The read path of one shard.
+#[derive(Debug, Default)]
+pub struct DiskReader {
+    /// Searches by time that are decompressing a batch.
+    searches_running: usize,
+    /// Searches that wait for their turn. Bounded by the partitions of the requests in flight.
+    searches_waiting: VecDeque<ColdRead>,
+    corruptions: Corruptions,
+    /// The reads of records on the ring, by the offset at which they begin.
+    in_flight: BTreeMap<SegmentOffset, SharedRead>,
+}
+
+impl DiskReader {
+    /// A buffer for a read of `bytes`, unless unsent replies hold all read memory.
+    fn read_buffer(&mut self, cx: &mut Context<'_>, bytes: usize) -> Option<ReadBuf> {
+        if !caches::may_read(cx, bytes) {
+            return None;
+        }
+        cx.make_room(bytes);
+        cx.core.pool().read_buf(bytes)
+    }
+
+    /// Takes the next step of a read.
+    pub fn start_read(&mut self, cx: &mut Context<'_>, read: ColdRead) {
+        let Some(read) = self.share(cx, read) else { return };
+        if let Some(hosted) = cx.logs.get_mut(read.slot) {
+            hosted.read_at = Some(cx.core.now());
+        }
+        match &read.plan {
+            ReadPlan::Disk(plan) if plan.bytes > READ_BYTES_MAX => {
+                let plan = plan.clone();
+                self.read_large(cx, read, plan);
+            }
+            ReadPlan::Disk(_) => {
+                let is_free = class_of(&read) == Class::Read
+                    && cx.disk.scheduler.is_free(cx.core.now(), Class::Read);
+                self.read_on_ring(cx, read, is_free);
+            }
+            ReadPlan::Index(plan) => {
+                let plan = plan.clone();
+                self.read_index(cx, read, plan);
+            }
+            ReadPlan::Memory { slices, .. } => {
+                let slices = slices.clone();
+                end_read(cx, read.purpose, Ok(slices));
+            }
+            ReadPlan::Empty => end_read(cx, read.purpose, Ok(Vec::new())),
+        }
+    }
+
+    fn read_on_ring(&mut self, cx: &mut Context<'_>, mut read: ColdRead, has_turn: bool) {
+        let ReadPlan::Disk(mut plan) = read.plan.clone() else { unreachable!("it needs the disk") };
+        let Some(hosted) = cx.logs.get(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        let Some(file) = read_handle(cx, read.slot, plan.file) else {
+            let path = hosted.partition.log.dir().join(&plan.path);
+            let (data, io, id) = (cx.shared.data.clone(), cx.shared.config.io, plan.file);
+            let job =
+                move || BlockingRead::File(id, open_segment(&data, &path, io, OpenMode::Read));
+            return read_blocking(cx, read, job);
+        };
+        if !has_turn {
+            return cx.disk.scheduler.push(cx.core.now(), class_of(&read), Queued::Read(read));
+        }
+        if let Some(start) = read.start() {
+            plan = sequential_plan(cx, start, plan);
+            read.plan = ReadPlan::Disk(plan.clone());
+        }
+        let Some(buffer) = self.read_buffer(cx, plan.bytes) else {
+            // Unsent replies hold all read memory. A fetch returns empty and a search fails with a
+            // retriable error.
+            return end_read(cx, read.purpose, Ok(Vec::new()));
+        };
+        self.read_file(cx, ReadOwner::Request(read), &file, &plan, buffer);
+    }
+
+    /// Hands a read to the ring.
+    fn read_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        by: ReadOwner,
+        file: &File,
+        plan: &DiskPlan,
+        buffer: ReadBuf,
+    ) {
+        let begun = cx.counters.disk_begun(DiskKindOf::Read, cx.core.now());
+        let class = if let ReadOwner::Request(read) = &by { class_of(read) } else { Class::Read };
+        let ticket = cx.disk.scheduler.begin(cx.core.now(), class, plan.bytes);
+        if let Some(start) = by.start() {
+            let earlier = self.in_flight.insert(start, SharedRead::of(plan));
+            assert!(earlier.is_none(), "reads from the same offset share one disk read");
+        }
+        let token = cx.disk.in_flight.insert(DiskWork::Read { by, ticket, begun }).to_u64();
+        cx.core.read(file, plan.at, buffer, plan.bytes, token);
+    }
+
+    fn read_index(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: IndexPlan) {
+        let Some(hosted) = cx.logs.get(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        let dir = hosted.partition.log.dir().to_path_buf();
+        let data = cx.shared.data.clone();
+        let job = move || {
+            // A missing or unreadable index counts as empty, and the log then scans the segment
+            // instead.
+            let read = |name| match data.read_file(dir.join(name)) {
+                Err(error) if fs::is_out_of_descriptors(&error) => Err(error),
+                bytes => Ok(bytes.unwrap_or_default()),
+            };
+            let both = read(&plan.index).and_then(|index| Ok((index, read(&plan.timeindex)?)));
+            BlockingRead::Index(plan.file, both)
+        };
+        read_blocking(cx, read, job);
+    }
+
+    /// A batch larger than a read buffer: rare enough for the helper thread.
+    fn read_large(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: DiskPlan) {
+        if !caches::may_read(cx, plan.bytes) {
+            return end_read(cx, read.purpose, Ok(Vec::new()));
+        }
+        let Some(hosted) = cx.logs.get(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        let path = hosted.partition.log.dir().join(&plan.path);
+        let data = cx.shared.data.clone();
+        let job = move || {
+            let mut bytes = vec![0; plan.bytes];
+            let result = data.read_at(&path, plan.at, &mut bytes).map(|count| {
+                bytes.truncate(count);
+                bytes
+            });
+            BlockingRead::Large(plan, result)
+        };
+        read_blocking(cx, read, job);
+    }
+
+    /// A step on the helper thread has ended.
+    pub fn blocking_read_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        read: ColdRead,
+        result: BlockingRead,
+    ) {
+        if let BlockingRead::Searched(found) = result {
+            return self.batch_searched(cx, read, found);
+        }
+        let Some(hosted) = cx.logs.get_mut(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        match result {
+            BlockingRead::Searched(_) => {
+                unreachable!("it was just handled")
+            }
+            // After a failed swap of the cleaner, the name may belong to another file.
+            _ if hosted.partition.log.is_failed() => {
+                end_read(cx, read.purpose, Err(ErrorCode::KafkaStorageError));
+            }
+            // Do not cache the handle of a deleted segment: it would keep the space allocated.
+            BlockingRead::File(id, Ok(_)) if hosted.partition.log.is_retired(id) => {
+                self.read_again(cx, read);
+            }
+            BlockingRead::File(id, Ok(file)) => {
+                cx.disk.handles.keep_reader(cx.core.now(), (read.slot, id), file);
+                self.start_read(cx, read);
+            }
+            BlockingRead::Index(id, Ok((index, timeindex))) => {
+                hosted.partition.log.load_index(id, &index, &timeindex);
+                caches::index_loaded(cx, read.slot, index.len() + timeindex.len());
+                self.read_again(cx, read);
+            }
+            BlockingRead::Large(plan, Ok(bytes)) => self.on_large_read(cx, read, &plan, &bytes),
+            BlockingRead::File(_, Err(error))
+            | BlockingRead::Index(_, Err(error))
+            | BlockingRead::Large(_, Err(error)) => {
+                self.read_failed(cx, &read, &error);
+            }
+        }
+    }
+
+    pub fn read_failed(&mut self, cx: &mut Context<'_>, read: &ColdRead, error: &io::Error) {
+        let is_retired = read.file().is_some_and(|file| cx.logs.is_retired((read.slot, file)));
+        if error.kind() == io::ErrorKind::NotFound && is_retired {
+            // The segment was deleted after the read was planned, so ask the log for a new plan.
+            return self.read_again(cx, read.clone());
+        }
+        if cx.lines.allow() {
+            let dir = cx.logs.get(read.slot).map(|h| h.partition.log.dir().to_path_buf());
+            tracing::error!(partition = ?dir, %error, "a read failed");
+        }
+        end_read(cx, read.purpose, Err(ErrorCode::KafkaStorageError));
+    }
+
+    /// Handles the bytes of [`DiskReader::read_large`]. They are not cached, because the kernel has
+    /// read them through its page cache.
+    fn on_large_read(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: &DiskPlan, raw: &[u8]) {
+        let Some(hosted) = cx.logs.get(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        let Some((from, upto, bytes_max)) = read.purpose.range() else {
+            return self.on_search_bytes_read(cx, read, plan, raw);
+        };
+        match hosted.partition.log.finish_read(plan, from, upto, bytes_max, true, raw) {
+            Ok(found) => {
+                let slices = self.copied(cx, &raw[found.range]);
+                end_read(cx, read.purpose, slices);
+            }
+            Err(error) => self.nothing_found(cx, read, error),
+        }
+    }
+
+    /// The bytes that were read do not hold the wanted batch. Takes the next step, or fails.
+    fn nothing_found(&mut self, cx: &mut Context<'_>, mut read: ColdRead, error: ReadError) {
+        match error {
+            ReadError::NeedMore(plan) => {
+                read.plan = ReadPlan::Disk(plan);
+                self.start_read(cx, read);
+            }
+            ReadError::Continue { from } => cx.emit(Event::Gap(read, from)),
+            ReadError::Stale => self.read_again(cx, read),
+            error => {
+                self.corruptions.report(cx, read.slot, &error);
+                match (read_error(error), read.purpose.range()) {
+                    (ErrorCode::CorruptMessage, Some((from, ..))) => {
+                        cx.emit(Event::Damaged(read.slot, from, read.purpose))
+                    }
+                    (code, _) => end_read(cx, read.purpose, Err(code)),
+                }
+            }
+        }
+    }
+
+    /// Continues a read behind a gap, at offset `next`.
+    pub fn skip_to(&mut self, cx: &mut Context<'_>, mut read: ColdRead, next: i64) {
+        if let ReadFor::Fetch { from, .. }
+        | ReadFor::Push { from, .. }
+        | ReadFor::Load { from, .. } = &mut read.purpose
+        {
+            *from = next;
+        }
+        self.read_again(cx, read);
+    }
+
+    /// Slices with a copy of `bytes`, for what did not fit a read buffer.
+    fn copied(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Result<Vec<Slice>, ErrorCode> {
+        let mut slices = Vec::new();
+        if !caches::may_read(cx, bytes.len()) {
+            return Ok(slices);
+        }
+        cx.make_room(bytes.len() + READ_BYTES_MAX);
+        for piece in bytes.chunks(READ_BYTES_MAX) {
+            let Some(mut chunk) = cx.core.pool().take_for_reading(READ_BYTES_MAX) else {
+                return Ok(Vec::new());
+            };
+            chunk.append(piece);
+            slices.push(chunk.slice(0..piece.len()));
+        }
+        Ok(slices)
+    }
+
+    /// Asks the log for a new plan.
+    pub fn read_again(&mut self, cx: &mut Context<'_>, mut read: ColdRead) {
+        let Some((from, upto, bytes_max)) = read.purpose.range() else {
+            return cx.emit(Event::Search(read));
+        };
+        let Some(hosted) = cx.logs.get(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        match hosted.partition.log.read(from, upto, bytes_max, true) {
+            Ok(plan) => {
+                read.plan = within_a_read(plan);
+                self.start_read(cx, read);
+            }
+            // Only the bucket has the records now. The reader tries again, and finds them there.
+            Err(ReadError::Stale) => end_read(cx, read.purpose, Ok(Vec::new())),
+            Err(error) => end_read(cx, read.purpose, Err(read_error(error))),
+        }
+    }
+
+    /// Starts a read that has waited in the scheduler.
+    pub fn resume(&mut self, cx: &mut Context<'_>, read: ColdRead) {
+        if let Some(read) = self.share(cx, read) {
+            self.read_on_ring(cx, read, true);
+        }
+    }
+}
+
+fn class_of(read: &ColdRead) -> Class {
+    if matches!(read.purpose, ReadFor::Load { .. }) { Class::Load } else { Class::Read }
+}
+
+/// A handle to read that segment with, if one is open.
+fn read_handle(cx: &Context<'_>, slot: Key, id: FileId) -> Option<File> {
+    let writing = cx.logs.get(slot)?.file(id).map(|file| &file.main);
+    writing.or(cx.disk.handles.reader((slot, id))).cloned()
+}
+
+fn read_blocking(
+    cx: &mut Context<'_>,
+    read: ColdRead,
+    job: impl FnOnce() -> BlockingRead + Send + 'static,
+) {
+    cx.spawn(move || Completion::Read(read, job()));
+}
+
+fn end_read(cx: &mut Context<'_>, purpose: ReadFor, slices: Result<Vec<Slice>, ErrorCode>) {
+    cx.emit(Event::ReadDone(purpose, slices));
+}

@@ -1,0 +1,122 @@
+//! Finds the first record at or after a time, step by step: index, segment, compressed batch.
+
+use ringlog_partition::replica::read_error;
+use ringlog_storage::{DiskPlan, OpenBatch, ReadError, ReadPlan, TimeAnswer, TimePlan, TimeStep};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::batch::{BatchError, Codecs};
+
+use super::{DiskReader, end_read, read_blocking};
+use crate::context::Context;
+use crate::disk::read::{BlockingRead, ColdRead, ReadFor};
+use crate::event::Event;
+
+/// The most compressed batches that a shard decompresses at once for timestamp searches.
+const SEARCHES_MAX: usize = 2;
+
+impl DiskReader {
+    /// Asks the log where to look next for a time.
+    pub fn search(&mut self, cx: &mut Context<'_>, mut read: ColdRead) {
+        let ReadFor::Offsets { request, at, target, from, upto } = read.purpose else { return };
+
+        let Some(hosted) = cx.logs.get(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        let found = match hosted.partition.log.offset_for_timestamp(target, from, upto) {
+            TimePlan::Found(answer) => Some((answer.offset, answer.timestamp, answer.leader_epoch)),
+            TimePlan::NotFound => None,
+            TimePlan::Open(batch) => return self.search_batch(cx, read, batch),
+            TimePlan::Disk(plan) => {
+                read.plan = ReadPlan::Disk(plan);
+                return self.start_read(cx, read);
+            }
+            TimePlan::Index(plan, from) => {
+                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
+                read.plan = ReadPlan::Index(plan);
+                return self.start_read(cx, read);
+            }
+        };
+        cx.emit(Event::SearchDone { request, at, found });
+    }
+
+    /// Bytes for a search by time came.
+    pub fn on_search_bytes_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut read: ColdRead,
+        plan: &DiskPlan,
+        raw: &[u8],
+    ) {
+        let ReadFor::Offsets { request, at, target, from, upto } = read.purpose else { return };
+        let Some(hosted) = cx.logs.get(read.slot) else {
+            return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
+        };
+        let log = &hosted.partition.log;
+        match log.finish_offset_for_timestamp(plan, target, from, upto, raw) {
+            Ok(TimeStep::Found(answer)) => {
+                let found = Some((answer.offset, answer.timestamp, answer.leader_epoch));
+                cx.emit(Event::SearchDone { request, at, found });
+            }
+            Ok(TimeStep::Open(batch)) => self.search_batch(cx, read, batch),
+            Ok(TimeStep::NotFound) => cx.emit(Event::SearchDone { request, at, found: None }),
+            Ok(TimeStep::Continue { from }) => {
+                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
+                cx.emit(Event::Search(read));
+            }
+            Err(ReadError::NeedMore(plan)) => {
+                read.plan = ReadPlan::Disk(plan);
+                self.start_read(cx, read);
+            }
+            Err(ReadError::Continue { from }) => {
+                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
+                cx.emit(Event::Search(read));
+            }
+            Err(ReadError::Stale) => cx.emit(Event::Search(read)),
+            Err(error) => {
+                self.corruptions.report(cx, read.slot, &error);
+                end_read(cx, read.purpose, Err(read_error(error)));
+            }
+        }
+    }
+
+    /// Decompresses a batch for a timestamp search. It runs on the helper thread so that the shard
+    /// is not blocked, and only a few run at once so that segment rolls are not delayed.
+    pub fn search_batch(&mut self, cx: &mut Context<'_>, read: ColdRead, batch: OpenBatch) {
+        if self.searches_running == SEARCHES_MAX {
+            // The batch is dropped here, and read again when the search gets its turn.
+            self.searches_waiting.push_back(read);
+            return;
+        }
+        self.searches_running += 1;
+        let job = move || BlockingRead::Searched(batch.search(&mut Codecs::new()));
+        read_blocking(cx, read, job);
+    }
+
+    /// A compressed batch was opened for a search by time.
+    pub fn batch_searched(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut read: ColdRead,
+        found: Result<Result<TimeAnswer, i64>, BatchError>,
+    ) {
+        self.searches_running -= 1;
+        let ReadFor::Offsets { request, at, target, upto, .. } = read.purpose else { return };
+        match found {
+            Ok(Ok(answer)) => {
+                let found = (answer.offset, answer.timestamp, answer.leader_epoch);
+                let found = Some(found).filter(|_| answer.offset < upto);
+                cx.emit(Event::SearchDone { request, at, found });
+            }
+            Ok(Err(from)) => {
+                read.purpose = ReadFor::Offsets { request, at, target, from, upto };
+                cx.emit(Event::Search(read));
+            }
+            // The batch is corrupt: its topic validates only headers, so it was stored unchecked.
+            Err(_) => end_read(cx, read.purpose, Err(ErrorCode::CorruptMessage)),
+        }
+    }
+
+    /// The next search that has waited to decompress a batch, if it may now.
+    pub fn next_search(&mut self) -> Option<ColdRead> {
+        (self.searches_running < SEARCHES_MAX).then(|| self.searches_waiting.pop_front())?
+    }
+}

@@ -1,0 +1,106 @@
+//! Keeps the [free space](super::space) up to date: once a second, and sooner the faster the volume
+//! fills. Shard 0 tells the operator when producers are refused and when they resume.
+
+use std::sync::Arc;
+
+use ringlog_partition::slab::Key;
+use ringlog_storage::{DiskKind, DiskOp};
+
+use crate::context::Context;
+use crate::disk::space::Preallocation;
+use crate::memory::LogWrite;
+use crate::message::Completion;
+use crate::offline::Cause;
+
+/// A segment is preallocated only if this many bytes remain for producers. On a fuller volume, one
+/// partition could hold unused space while other partitions are refused.
+const PREALLOCATION_KEEP_BYTES: u64 = 1 << 30;
+/// The volume is measured early once the shards have used 1/8 of the available space.
+const MEASURE_SHARE: u64 = 8;
+/// A space shortage is logged as over after this many ticks without one, so that a volume that
+/// hovers at the limit causes only one log line.
+const QUIET_TICKS: u32 = 3;
+
+/// One shard's state for measuring the free disk space.
+#[derive(Debug, Default)]
+pub struct SpaceMonitor {
+    is_measuring: bool,
+    /// Ticks until the logged shortage counts as over; 0 if there is none.
+    shortage_ticks: u32,
+}
+
+impl SpaceMonitor {
+    /// Once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        let is_full = cx.shared.space.is_full();
+        if is_full {
+            cx.logs.deleted_files.hurry();
+        }
+        settle(cx);
+        if cx.world.shard == 0 {
+            self.report(cx, is_full);
+            self.measure(cx, is_full);
+        }
+    }
+
+    /// At the end of a turn: measures early if this shard has used much of what is left.
+    pub fn poll(&mut self, cx: &mut Context<'_>) {
+        let used = cx.disk.space.recent * MEASURE_SHARE * cx.shared.config.shards as u64;
+        if used > 0 && !self.is_measuring && used > cx.shared.space.available() {
+            settle(cx);
+            self.measure(cx, false);
+        }
+    }
+
+    /// A measurement has ended.
+    pub fn measured(&mut self) {
+        self.is_measuring = false;
+    }
+
+    fn measure(&mut self, cx: &mut Context<'_>, may_resume: bool) {
+        if cx.world.stopping || std::mem::replace(&mut self.is_measuring, true) {
+            return;
+        }
+        let (space, deleted) = (Arc::clone(&cx.shared.space), Arc::clone(&cx.shared.deleted_dirs));
+        cx.spawn_unordered(move || {
+            deleted.retry();
+            space.measure(may_resume);
+            Completion::SpaceMeasured
+        });
+    }
+
+    fn report(&mut self, cx: &Context<'_>, is_full: bool) {
+        let free_bytes = cx.shared.space.figures().free_bytes;
+        match (is_full, self.shortage_ticks) {
+            (true, 0) => {
+                tracing::error!(free_bytes, "producers are refused: {}", Cause::DiskFull.advice());
+            }
+            (false, 1) => tracing::info!(free_bytes, "there is disk space for producers again"),
+            _ => {}
+        }
+        let left = self.shortage_ticks.saturating_sub(1);
+        self.shortage_ticks = if is_full { QUIET_TICKS } else { left };
+    }
+}
+
+fn settle(cx: &mut Context<'_>) {
+    if cx.disk.space.is_settled() {
+        return;
+    }
+    let log = |slot| cx.logs.get(slot).map(|hosted| &hosted.partition.log);
+    let unwritten = cx.logs.keys().filter_map(log).map(|log| log.unwritten_bytes()).sum();
+    let account = &mut cx.disk.space;
+    account.preallocations.retain(|it| log(it.slot).is_some_and(|log| log.is_in_flight(it.id)));
+    account.settle(&cx.shared.space, unwritten);
+}
+
+/// Charges the space that `op` preallocates, if any. Returns false if there is not enough space.
+pub fn may_preallocate(cx: &mut Context<'_>, slot: Key, op: &DiskOp<LogWrite>) -> bool {
+    let bytes = match op.kind {
+        DiskKind::Create { size, .. } => size,
+        DiskKind::Allocate { from, to } => to - from,
+        _ => return true,
+    };
+    let wanted = Preallocation { slot, id: op.id, bytes };
+    cx.disk.space.preallocate(&cx.shared.space, wanted, PREALLOCATION_KEEP_BYTES)
+}

@@ -1,0 +1,322 @@
+//! Runs log compaction on a shard: one round at a time, the dirtiest log first.
+//!
+//! The steps of a round are background jobs, so the shard itself neither reads nor hashes records.
+//! A swap runs on the shard's ordered helper thread, like every read that opens a file by name. So
+//! such a read either opens the old file, or completes after the log has declared its plan stale.
+//!
+//! Invariant: a log is not removed, reopened or closed during its round. The round is cancelled
+//! after the step in flight.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::rules::CleanerSettings;
+use ringlog_partition::slab::Key;
+use ringlog_storage::cleaner::{CleanError, Cleaner, Progress, STEP_READ_BYTES_MAX, Swap, Traffic};
+use ringlog_storage::{DiskError, DiskErrorKind};
+
+use crate::context::{Context, random_uuid};
+use crate::disk::blocking::BlockingDisk;
+use crate::disk::space::DiskSpace;
+use crate::event::Event;
+use crate::message::{CleanerJob, Completion, Message};
+
+/// The offset map may use at most 1/8 of a shard's pool. If the keys do not fit, compaction needs
+/// more rounds.
+const MAP_MEMORY_SHARE: usize = 8;
+/// How often a pending swap checks whether its log has been flushed. This is about the duration of
+/// one flush.
+const FLUSH_POLL: Duration = Duration::from_millis(10);
+/// How often a round that lacks disk space checks whether removing deleted files has freed some.
+const SPACE_POLL: Duration = Duration::from_millis(250);
+/// Even while it pauses for producers, the cleaner may do I/O at this many times the growth rate of
+/// the compacted logs. With the default dirty ratio it reads 3 bytes and writes 1 for each new
+/// byte.
+const TRAFFIC_PER_NEW_BYTE: u64 = 4;
+/// The longest pause after a step, so that a tiny rate limit can be corrected at run time.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// The compaction of one shard's logs.
+#[derive(Default)]
+pub struct LogCleaner {
+    round: Option<Round>,
+    /// When the cleaner last looked for a log to compact, in steady-clock milliseconds.
+    idle_since_ms: Option<i64>,
+    /// Logs with a corrupt file. They are skipped until they are repaired or opened again.
+    uncleanable: BTreeSet<Key>,
+    /// Logs whose last round failed with a disk error, with the time of the failure in steady-clock
+    /// milliseconds. Such a log is skipped for `log.cleaner.backoff.ms`. It is also never retried
+    /// directly after a failed round, because failing logs could otherwise starve the healthy ones.
+    postponed: BTreeMap<Key, i64>,
+    /// The sizes of the compacted logs at the last tick, bytes.
+    sizes: BTreeMap<Key, u64>,
+    /// How fast the compacted logs grew between the last two ticks, in bytes per second.
+    growth: u64,
+}
+
+struct Round {
+    slot: Key,
+    began: Instant,
+    traffic: Traffic,
+    /// The cleaner and its pending swap, if any. This is `None` while a job is running with them.
+    paused: Option<(Box<Cleaner>, Option<Swap>)>,
+    /// When the next job may begin; while one runs, when it began.
+    resumes_at: Instant,
+}
+
+impl LogCleaner {
+    /// Looks for work, if `log.cleaner.backoff.ms` has passed. Call it once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.uncleanable.retain(|slot| is_compacted(cx, *slot));
+        cx.counters.cleanup.uncleanable = self.uncleanable.len() as u64;
+        self.measure_growth(cx);
+        let now_ms = cx.core.steady_ms();
+        let idle_ms = now_ms - *self.idle_since_ms.get_or_insert(now_ms);
+
+        self.postponed.retain(|slot, _| is_compacted(cx, *slot));
+        if self.round.is_none() && idle_ms >= settings(cx).backoff_ms {
+            self.begin_round(cx, true);
+        }
+    }
+
+    /// Lets a log be compacted again, because its damage was repaired.
+    pub fn repaired(&mut self, slot: Key) {
+        self.uncleanable.remove(&slot);
+    }
+
+    fn measure_growth(&mut self, cx: &Context<'_>) {
+        let size = |slot| Some((slot, cx.logs.get(slot)?.partition.log.size_bytes()));
+        let sizes =
+            cx.logs.keys().filter(|&slot| is_compacted(cx, slot)).filter_map(size).collect();
+        let before = std::mem::replace(&mut self.sizes, sizes);
+        let grown = |(slot, bytes): (&Key, &u64)| bytes.checked_sub(*before.get(slot)?);
+        self.growth = self.sizes.iter().filter_map(grown).sum();
+    }
+
+    /// When [`LogCleaner::resume`] has something to do.
+    pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
+        let round = self.round.as_ref().filter(|round| round.paused.is_some())?;
+        Some(if is_compacted(cx, round.slot) { round.resumes_at } else { cx.core.now() })
+    }
+
+    fn begin_round(&mut self, cx: &mut Context<'_>, may_retry: bool) {
+        self.idle_since_ms = Some(cx.core.steady_ms());
+        let now_ms = cx.core.wall_ms();
+        let retried_ms =
+            if may_retry { cx.core.steady_ms() - settings(cx).backoff_ms } else { i64::MIN };
+        let is_skipped = |slot| {
+            self.uncleanable.contains(&slot)
+                || self.postponed.get(&slot).is_some_and(|failed_ms| *failed_ms > retried_ms)
+        };
+        let candidates = cx.logs.keys().filter(|&slot| is_compacted(cx, slot) && !is_skipped(slot));
+        let due = candidates.filter_map(|slot| {
+            let partition = &cx.logs.get(slot)?.partition;
+            Some((slot, partition.log.needs_cleaning(now_ms, partition.high_watermark())?))
+        });
+        // Logs that are retried go first, starting with the oldest failure.
+        let turn = |slot| self.postponed.get(&slot).map(Reverse);
+        let dirtiest = due.max_by(|left, right| {
+            turn(left.0).cmp(&turn(right.0)).then(left.1.total_cmp(&right.1))
+        });
+        cx.counters.cleanup.dirty_percent = dirtiest.map_or(0, |(_, ratio)| (ratio * 100.0) as u64);
+        let Some((slot, _)) = dirtiest.filter(|_| settings(cx).is_enabled) else { return };
+        let hosted = cx.logs.get_mut(slot).expect("it was just found");
+        let (of, partition) = (hosted.of, &mut hosted.partition);
+        let plan = partition.log.begin_cleaning(now_ms, partition.high_watermark());
+        let mut plan = plan.expect("a round is due");
+        if !is_fully_replicated(cx, of) {
+            plan.keep_tombstones();
+            cx.counters.cleanup.rounds_keeping_tombstones += 1;
+        }
+        let partition = &mut cx.logs.get_mut(slot).expect("it was just found").partition;
+        partition.purged_below = partition.purged_below.max(plan.purges_below());
+        cx.shared.cleaning_shards.fetch_add(1, Relaxed);
+        let mut limits = settings(cx).limits;
+        limits.map_bytes = limits.map_bytes.min(cx.core.pool().budget_bytes() / MAP_MEMORY_SHARE);
+        let cleaner = Cleaner::new(plan, limits, &random_uuid().0);
+        let (now, paused) = (cx.core.now(), Some((Box::new(cleaner), None)));
+        let traffic = Traffic::default();
+        self.round = Some(Round { slot, began: now, traffic, paused, resumes_at: now });
+        self.resume(cx);
+    }
+
+    /// Starts the round's next job, if it is due.
+    pub fn resume(&mut self, cx: &mut Context<'_>) {
+        let Some(round) = &mut self.round else { return };
+        let (now, is_cancelled) = (cx.core.now(), !is_compacted(cx, round.slot));
+        let is_due = is_cancelled || round.resumes_at <= now;
+        let Some((cleaner, swap)) = round.paused.take_if(|_| is_due) else { return };
+        round.resumes_at = now;
+        let mut disk = BlockingDisk(cx.shared.data.clone());
+        let (space, may_wait) = (Arc::clone(&cx.shared.space), cx.logs.deleted_files.hold_space());
+        let step = move |cleaner, disk| Completion::Cleaner(step(cleaner, disk, &space, may_wait));
+        let log = &mut cx.logs.get_mut(round.slot).expect("it stays for its round").partition.log;
+        match swap {
+            _ if is_cancelled => cx.spawn_unordered(move || {
+                // Files that cannot be removed now are removed by the next round or when the log is
+                // opened.
+                let _ = cleaner.remove_unfinished(&mut disk);
+                Completion::Cleaner(CleanerJob::Ended(Ok(None)))
+            }),
+            Some(swap) if log.begin_swap(&swap) => cx.spawn_flush(move || {
+                let deleted = swap.run(&mut disk);
+                Completion::Cleaner(CleanerJob::Swapped(cleaner, swap, deleted))
+            }),
+            Some(swap) => {
+                (round.paused, round.resumes_at) = (Some((cleaner, Some(swap))), now + FLUSH_POLL);
+                cx.logs.touch(round.slot);
+            }
+            None if cleaner.is_segment_complete() => cx.spawn_flush(move || step(cleaner, disk)),
+            None => {
+                let bytes = settings(cx).limits.step_bytes.min(STEP_READ_BYTES_MAX) as u64;
+                cx.run_background(bytes, move || step(cleaner, disk));
+            }
+        }
+    }
+
+    /// A job of the round has ended.
+    pub fn job_done(&mut self, cx: &mut Context<'_>, job: CleanerJob) {
+        let round = self.round.as_mut().expect("a job belongs to a round");
+        match job {
+            CleanerJob::Stepped(cleaner, Traffic { read, written }, swap) => {
+                for total in [&mut round.traffic, &mut cx.counters.cleanup.traffic] {
+                    total.read += read;
+                    total.written += written;
+                }
+                let time_at = |bytes_per_second: f64| {
+                    let seconds = (read + written) as f64 / bytes_per_second;
+                    Duration::from_secs_f64(seconds.min(PAUSE_MAX.as_secs_f64()))
+                };
+                let took = cx.core.now() - round.resumes_at;
+                let paced = took + cx.disk.scheduler.cpu_pause(cx.core.now(), took);
+                let keeping_up = time_at((self.growth * TRAFFIC_PER_NEW_BYTE).max(1) as f64);
+                round.resumes_at +=
+                    paced.min(keeping_up).max(time_at(settings(cx).bytes_per_second));
+                round.paused = Some((cleaner, swap));
+            }
+            CleanerJob::NoRoom(cleaner) => {
+                cx.logs.deleted_files.hurry();
+                round.resumes_at = cx.core.now() + SPACE_POLL;
+                round.paused = Some((cleaner, None));
+            }
+            CleanerJob::Swapped(cleaner, swap, deleted) => {
+                if let Err(error) = finish_swap(cx, round.slot, &swap, deleted) {
+                    return self.end_round(cx, Err(error.into()));
+                }
+                round.paused = Some((cleaner, None));
+            }
+            CleanerJob::Ended(result) => return self.end_round(cx, result),
+        }
+        self.resume(cx);
+    }
+
+    fn end_round(&mut self, cx: &mut Context<'_>, result: Result<Option<i64>, CleanError>) {
+        let Round { slot, began, traffic, .. } = self.round.take().expect("a round ends once");
+        cx.shared.cleaning_shards.fetch_sub(1, Relaxed);
+        let hosted = cx.logs.get_mut(slot).expect("it stays for its round");
+        let log = &mut hosted.partition.log;
+        log.end_cleaning(result.as_ref().ok().copied().flatten());
+        let partition = log.dir().display();
+        cx.counters.cleanup.rounds_failed += u64::from(result.is_err());
+        let may_retry = result.is_ok();
+        self.postponed.remove(&slot);
+        match result {
+            Ok(None) => {}
+            Ok(Some(offset)) => {
+                cx.counters.cleanup.rounds += 1;
+                let (Traffic { read, written }, took) = (traffic, cx.core.now() - began);
+                tracing::debug!(%partition, offset, read, written, ?took, "compacted");
+                let offsets = hosted.report_offsets();
+                cx.post(0, Message::RecoveryPoints(vec![offsets]));
+            }
+            Err(CleanError::Disk(error)) => {
+                self.postponed.insert(slot, cx.core.steady_ms());
+                if cx.lines.allow() {
+                    tracing::warn!(%partition, %error, "compaction failed and will be retried");
+                }
+            }
+            Err(error) => {
+                self.uncleanable.insert(slot);
+                tracing::error!(
+                    %partition,
+                    %error,
+                    "compaction failed: this partition is not compacted again until it is \
+                     repaired from another replica, or the broker restarts"
+                );
+                cx.emit(Event::Verify(slot));
+            }
+        }
+        cx.logs.touch(slot);
+        self.begin_round(cx, may_retry);
+    }
+}
+
+fn settings(cx: &Context<'_>) -> CleanerSettings {
+    CleanerSettings::of(cx.world.config_sources(), cx.shared.cleaning_shards.load(Relaxed).max(1))
+}
+
+/// Whether every assigned replica is in sync, and so has all records below the high watermark. Only
+/// then may tombstones and markers go: a replica that never got them would keep the deleted or
+/// aborted records, and serve them when it leads.
+fn is_fully_replicated(cx: &Context<'_>, of: TopicPartition) -> bool {
+    let partition = cx.world.image.partition(of.topic, of.index);
+    partition.is_some_and(|it| it.replicas.iter().all(|replica| it.isr.contains(replica)))
+}
+
+/// Whether the log in `slot` is in service and its policy is to compact.
+fn is_compacted(cx: &Context<'_>, slot: Key) -> bool {
+    cx.logs.get(slot).is_some_and(|hosted| {
+        let log = &hosted.partition.log;
+        log.config().cleanup.compact
+            && !log.is_failed()
+            && !hosted.deleted
+            && hosted.partition.requested_truncation().is_none()
+            && !cx.world.stopping
+    })
+}
+
+/// Runs on a helper thread, which also frees the cleaner's memory at the end. Without disk space
+/// the round is abandoned, unless it `may_wait` for deleted files, such as those it has replaced.
+fn step(
+    mut cleaner: Box<Cleaner>,
+    mut disk: BlockingDisk,
+    space: &DiskSpace,
+    may_wait: bool,
+) -> CleanerJob {
+    if may_wait && !space.has_room_for_cleaner() {
+        return CleanerJob::NoRoom(cleaner);
+    }
+    let (mut progress, traffic) = (cleaner.step(&mut disk), cleaner.take_traffic());
+    let will_grow = traffic.written > 0 && !cleaner.is_segment_complete();
+    if will_grow && !may_wait && !space.has_room_for_cleaner() {
+        progress = Err(DiskError::new(DiskErrorKind::NoSpace).into());
+    }
+    match progress {
+        Ok(Progress::More) => CleanerJob::Stepped(cleaner, traffic, None),
+        Ok(Progress::Swap(swap)) => CleanerJob::Stepped(cleaner, traffic, Some(swap)),
+        Ok(Progress::Done(offset)) => CleanerJob::Ended(Ok(Some(offset))),
+        Err(error) => {
+            // The first error is the one to report.
+            let _ = cleaner.remove_unfinished(&mut disk);
+            CleanerJob::Ended(Err(error))
+        }
+    }
+}
+
+fn finish_swap(
+    cx: &mut Context<'_>,
+    slot: Key,
+    swap: &Swap,
+    deleted: Result<Vec<PathBuf>, DiskError>,
+) -> Result<(), DiskError> {
+    let log = &mut cx.logs.get_mut(slot).expect("it stays for its round").partition.log;
+    let result = log.finish_swap(swap, deleted);
+    cx.disk.handles.close_readers(slot);
+    cx.logs.touch(slot);
+    result
+}

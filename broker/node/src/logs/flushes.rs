@@ -1,0 +1,47 @@
+//! Implements `flush.ms`: a log is flushed that long after its first unflushed append.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringlog_partition::slab::Key;
+
+use crate::context::Context;
+
+/// The timers of one shard, at most one for each log. Times are steady milliseconds.
+#[derive(Debug, Default)]
+pub struct FlushTimers {
+    by_time: BTreeSet<(i64, Key)>,
+    by_slot: BTreeMap<Key, i64>,
+}
+
+impl FlushTimers {
+    /// Starts the log's timer if it needs one, or shortens it if `flush.ms` was lowered.
+    pub fn after_commit(&mut self, cx: &Context<'_>, slot: Key) {
+        let Some(log) = cx.logs.get(slot).map(|hosted| &hosted.partition.log) else { return };
+        let Some(ms) = log.config().flush.ms else { return };
+        let due_ms = cx.core.steady_ms().saturating_add(ms);
+        if log.unflushed_messages() > 0 && self.by_slot.get(&slot).is_none_or(|at| due_ms < *at) {
+            if let Some(later) = self.by_slot.insert(slot, due_ms) {
+                self.by_time.remove(&(later, slot));
+            }
+            self.by_time.insert((due_ms, slot));
+        }
+    }
+
+    /// When [`FlushTimers::step`] has something to do.
+    pub fn next_due_ms(&self) -> Option<i64> {
+        self.by_time.first().map(|(due_ms, _)| *due_ms)
+    }
+
+    /// Requests the flushes that are due.
+    pub fn step(&mut self, cx: &mut Context<'_>) {
+        while self.next_due_ms().is_some_and(|due_ms| due_ms <= cx.core.steady_ms())
+            && let Some((_, slot)) = self.by_time.pop_first()
+        {
+            self.by_slot.remove(&slot);
+            if let Some(hosted) = cx.logs.get_mut(slot) {
+                hosted.partition.log.flush();
+                cx.logs.touch(slot);
+            }
+        }
+    }
+}

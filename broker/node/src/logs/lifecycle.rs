@@ -1,0 +1,536 @@
+//! Opens and removes logs while the shard runs, and reopens those that have failed. This file runs
+//! the steps, and [`ClosedLogs`] decides their order.
+//!
+//! Invariant: a failed or deleted log is not reopened or removed until all its disk operations have
+//! ended. Other logs are not affected.
+
+mod tiered;
+
+use std::sync::Arc;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::image::NO_LEADER;
+use ringlog_partition::datadir;
+use ringlog_partition::datadir::PartitionEnd;
+use ringlog_partition::replica::lifecycle::{Attempt, ClosedLogs, REOPEN_AFTER_MS, retry_time};
+use ringlog_partition::replica::{Advanced, Partition, Role, TopicName};
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+use ringlog_storage::{
+    AppendError, Disk, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport, Truncation,
+};
+use ringlog_wire::Uuid;
+use ringlog_wire::error::ErrorCode;
+
+use crate::cluster::handle::Control;
+use crate::context::{Context, random_uuid};
+use crate::disk::blocking::{BlockingDisk, disk_error, partition_dir};
+use crate::disk::deleted_dirs::DeletedDirs;
+use crate::event::Event;
+use crate::logs::outages::Outages;
+use crate::logs::table::Hosted;
+use crate::memory::{LogMemory, PoolMemory};
+use crate::message::{AfterCheckpoint, Completion, Message, Opened};
+use crate::offline::Cause;
+use crate::own_controller::BrokerMessage;
+use crate::planted::Bug;
+use crate::shared::ClosedLog;
+
+/// A log that was opened before its shard started.
+pub struct OpenedLog {
+    /// The partition that the log belongs to.
+    pub of: TopicPartition,
+    /// The checkpointed offsets, kept for a retry if opening failed.
+    pub hint: RecoveryHint,
+    /// The log, or why there is none. `None`: it was not opened, because it is tiered.
+    pub opened: Option<Opened>,
+}
+
+/// Tracks the logs of a shard that are being opened or removed.
+#[derive(Default)]
+pub struct Lifecycle {
+    closed: ClosedLogs<LogMemory>,
+    /// The partitions that take no writes.
+    pub outages: Outages,
+}
+
+impl Lifecycle {
+    /// Takes in a log that was opened before the shard started.
+    pub fn adopt(&mut self, cx: &mut Context<'_>, OpenedLog { of, hint, opened }: OpenedLog) {
+        let Some(opened) = opened else { return self.withhold(cx, of, hint) };
+        self.place_opened(cx, of, hint, opened);
+    }
+
+    /// Brings a partition in line with the metadata image. A new replica gets a log, an open log
+    /// gets its role, and a replica that has left this node is deleted. A log that is being opened
+    /// gets its role once it is open.
+    pub fn apply_role(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
+        match cx.world.place(of) {
+            Some(Place::NoReplica) if cx.world.role(of) != Role::NoReplica => {
+                cx.world.set_place(of, Place::Opening);
+                self.closed.create(of);
+                self.open_next(cx);
+            }
+            Some(place) if cx.world.role(of) == Role::NoReplica => self.drop_replica(cx, of, place),
+            Some(Place::Leader(slot) | Place::Follower(slot)) => lead_or_follow(cx, slot),
+            _ => {}
+        }
+    }
+
+    /// Whether every new log is open or known to be unusable, and every deleted log's name is free.
+    pub fn is_settled(&self) -> bool {
+        self.closed.is_settled()
+    }
+
+    /// Adds an open log to the table of logs, and gives it its role as leader or follower.
+    ///
+    /// # Errors
+    /// The log has failed before, and now refuses the records that it had pushed to followers.
+    fn host(
+        &mut self,
+        cx: &mut Context<'_>,
+        of: TopicPartition,
+        (log, report): (Log<LogMemory>, RecoveryReport),
+        name: Arc<TopicName>,
+        high_watermark: i64,
+    ) -> Result<(), AppendError> {
+        let is_damaged = report.is_loss() || log.end_offset() < high_watermark;
+        // The settings may have changed while the log was being opened.
+        let (rules, config) = cx.world.settings_of(&name.name);
+        let mut partition = Partition::new(name, of.index, rules, log, high_watermark);
+        partition.log.reconfigure(config);
+        partition.is_recovered = !report.clean && partition.log.end_offset() > 0;
+        if let Some(leader) = self.closed.leader(of).filter(|_| !Bug::ReuseOffsets.is_planted()) {
+            cx.make_room_for_records(leader.unwritten_bytes());
+            let (now_ms, epoch) = (cx.core.wall_ms(), cx.world.leader_epoch(of.topic, of.index));
+            partition.restore_pushed(now_ms, &mut PoolMemory(cx.core.pool()), leader, epoch)?;
+        }
+        if let Some(leader) = self.closed.forget(of) {
+            partition.resume(leader);
+        }
+        let mut hosted = Hosted::new(of, partition);
+        hosted.is_damaged = is_damaged;
+        let slot = cx.logs.insert(hosted);
+        cx.disk.handles.reserve(cx.shared, cx.logs.len());
+        lead_or_follow(cx, slot);
+        if report.may_lack_segment {
+            cx.emit(Event::Verify(slot));
+        }
+        Ok(())
+    }
+
+    /// Puts a log into service, or reports why it stays offline.
+    fn place_opened(
+        &mut self,
+        cx: &mut Context<'_>,
+        of: TopicPartition,
+        hint: RecoveryHint,
+        opened: Opened,
+    ) {
+        let Some(topic) = cx.world.topics.with_id(of.topic) else {
+            return drop(self.closed.forget(of));
+        };
+        let (name, now_ms) = (Arc::clone(&topic.name), cx.core.steady_ms());
+        let retry_ms = match opened {
+            Ok((log, report)) => {
+                let dir = partition_dir(&name.name, of.index);
+                log_recovery(&dir, &report, self.outages.contains(of));
+                let Err(error) = self.host(cx, of, (log, report), name, hint.high_watermark) else {
+                    return;
+                };
+                self.outages.went_offline(cx, of, Cause::Io, &error);
+                Some(now_ms + REOPEN_AFTER_MS)
+            }
+            Err(error) => {
+                self.outages.went_offline(cx, of, Cause::of_open_error(&error), &error);
+                retry_time(now_ms, &error)
+            }
+        };
+        self.closed.fail(of, hint, retry_ms);
+        cx.world.set_place(of, Place::Failed);
+    }
+
+    /// Gives the helper threads the next logs to open.
+    fn open_next(&mut self, cx: &mut Context<'_>) {
+        while let Some(of) = self.closed.next_queued() {
+            let Some(topic) = cx.world.topics.with_id(of.topic) else {
+                // Its topic was deleted meanwhile.
+                self.closed.forget(of);
+                continue;
+            };
+            if let Some(hint) = self.closed.hint(of).filter(|_| tiered::is_withheld(cx, of)) {
+                // A new replica has no files that would need recovery.
+                self.withhold(cx, of, RecoveryHint { clean: self.closed.is_new(of), ..hint });
+                continue;
+            }
+            let Some(attempt) = self.closed.begin_attempt(of) else { continue };
+            // If a replica that has lost records became leader, the other replicas would truncate
+            // their copies.
+            let is_checked = !cx.shared.config.is_single_node();
+            let name = Arc::clone(&topic.name);
+            let (_, config) = cx.world.settings_of(&topic.name.name);
+            let mut disk = BlockingDisk(cx.shared.data.clone());
+            let deleted = Arc::clone(&cx.shared.deleted_dirs);
+            let open = move || match attempt {
+                Attempt::Truncate(truncating) => truncating.0.truncate(&mut disk, truncating.1),
+                Attempt::Open { hint, promised_offset: expected } => {
+                    let opened = open_or_replace(disk, &deleted, &name, of.index, config, hint)?;
+                    match opened.0.end_offset() {
+                        end if is_checked && end < expected => {
+                            Err(OpenError::RecordsLost { end, expected })
+                        }
+                        _ => Ok(opened),
+                    }
+                }
+            };
+            cx.spawn_unordered(move || Completion::LogOpened(of, Box::new(open())));
+        }
+    }
+
+    /// An attempt to open a log has ended.
+    pub fn log_opened(&mut self, cx: &mut Context<'_>, of: TopicPartition, opened: Opened) {
+        if let Some(deleted) = self.closed.end_attempt(of) {
+            self.remove_dir(cx, &deleted, of.index);
+        }
+        self.open_next(cx);
+        // The replica may have been taken from this node meanwhile.
+        let Some(hint) = self.closed.hint(of) else { return };
+        match tiered::is_withheld(cx, of) {
+            true => self.withhold(cx, of, RecoveryHint { clean: false, ..hint }),
+            false => self.place_opened(cx, of, hint, opened),
+        }
+    }
+
+    /// After a commit, reports a failed log or removes a deleted one.
+    pub fn after_commit(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let now_ms = cx.core.steady_ms();
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        if hosted.partition.log.ops_in_flight() == 0 && hosted.partition.log.is_failed() {
+            hosted.files.clear();
+        }
+        if let (Some(&failure), None) = (hosted.partition.log.failure(), hosted.failed_ms) {
+            hosted.failed_ms = Some(now_ms);
+            let of = hosted.of;
+            let known = cx.world.image.partition(of.topic, of.index);
+            hosted.failed_epoch = known.map_or(0, |partition| partition.leader_epoch);
+            self.outages.went_offline(cx, of, Cause::of_failure(&failure), &failure);
+            cx.emit(Event::LogFailed(slot));
+            cx.emit(Event::Resigned(slot));
+        }
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let log = &hosted.partition.log;
+        match hosted.partition.requested_truncation() {
+            _ if !hosted.partition.is_quiet() => {}
+            _ if hosted.deleted => self.remove_log(cx, slot),
+            Some(truncation) if !log.is_failed() && !cx.world.stopping => {
+                self.truncate(cx, slot, truncation)
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes a follower's log out of service to truncate it, and saves its lowered checkpoints.
+    fn truncate(&mut self, cx: &mut Context<'_>, slot: Key, truncation: Truncation) {
+        let Some(mut hosted) = take_out(cx, slot, ErrorCode::NotLeaderOrFollower) else { return };
+        let offset = truncation.offset();
+        let ((of, mut end), log) = (hosted.report_offsets(), hosted.partition.log);
+        let (partition, log_end) = (log.dir().display(), log.end_offset());
+        match offset < end.high_watermark && log.size_bytes() > 0 {
+            _ if matches!(truncation, Truncation::Resume(_)) => {
+                cx.counters.tier.resumes += 1;
+                let what = "replacing the log with one that continues after the bucket's records";
+                tracing::info!(%partition, log_end, ?truncation, "{what}")
+            }
+            true => {
+                let why = "the leader lacks them (an unclean election) or has deleted them";
+                tracing::warn!(%partition, log_end, ?truncation, why, "dropping committed records")
+            }
+            false if cx.lines.allow() => {
+                tracing::info!(%partition, log_end, ?truncation, "truncating to follow the leader")
+            }
+            false => {}
+        }
+        self.closed.truncate(of, log, truncation, &mut end);
+        cx.post(0, Message::RecoveryPoints(vec![(of, end)]));
+        cx.post(0, Message::SaveCheckpoints(AfterCheckpoint::Truncation(of)));
+    }
+
+    /// Continues a truncation after the checkpoint write.
+    pub fn checkpoints_saved(&mut self, cx: &mut Context<'_>, of: TopicPartition, is_saved: bool) {
+        self.closed.checkpoints_saved(cx.core.steady_ms(), of, is_saved);
+        self.open_next(cx);
+    }
+
+    /// Whether a failed log needs a new leader epoch before it reopens. With `durability=memory` it
+    /// may have lost records that consumers saw, and new ones would reuse their offsets in that
+    /// epoch. Only a single node has that durability, so its own controller is the active one.
+    fn must_lead_again(&mut self, cx: &mut Context<'_>, slot: Key) -> bool {
+        let Some(hosted) = cx.logs.get(slot) else { return false };
+        let (partition, of) = (&hosted.partition, hosted.of);
+        let has_lost = partition.has_exposed_unwritten() && !Bug::ReopenInSameEpoch.is_planted();
+        if !has_lost || cx.world.leader_epoch(of.topic, of.index) > hosted.failed_epoch {
+            return false;
+        }
+        // On a full disk the log would fail again, and each new epoch would use up the reserve.
+        let message = BrokerMessage::LeadAgain(of, hosted.failed_epoch);
+        if self.outages.has_space(cx) {
+            cx.shared.cluster.tell_own_controller(message);
+        }
+        true
+    }
+
+    /// Reopens logs that failed at least `REOPEN_AFTER_MS` ago and have no operation in flight.
+    pub fn reopen_failed_logs(&mut self, cx: &mut Context<'_>) {
+        let before = cx.core.steady_ms() - REOPEN_AFTER_MS;
+        let due = |hosted: &Hosted| {
+            hosted.failed_ms.is_some_and(|at| at <= before)
+                && hosted.partition.may_reopen()
+                && !hosted.deleted
+        };
+        let slots: Vec<Key> = cx.logs.keys().collect();
+        for slot in slots {
+            if !cx.logs.get(slot).is_some_and(due) || self.must_lead_again(cx, slot) {
+                continue;
+            }
+            let Some(hosted) = take_out(cx, slot, ErrorCode::KafkaStorageError) else { continue };
+            self.closed.reopen(hosted.of, hosted.partition);
+        }
+        self.closed.retry(cx.core.steady_ms(), |of| cx.world.topics.with_id(of.topic).is_some());
+        self.open_next(cx);
+    }
+
+    /// Handles a topic's deletion. Each of its logs is removed once it has no operation in flight.
+    pub fn drop_topic(&mut self, cx: &mut Context<'_>, id: Uuid) {
+        let Some(topic) = cx.world.topics.remove(id) else { return };
+        if let Some(counts) = cx.counters.apart.remove(&id) {
+            cx.counters.gone.add(&counts);
+        }
+        for (index, place) in (0..).zip(&topic.places) {
+            self.drop_log(cx, &topic.name, index, *place, ErrorCode::UnknownTopicOrPartition);
+        }
+    }
+
+    /// A reassignment has taken a replica from this node.
+    fn drop_replica(&mut self, cx: &mut Context<'_>, of: TopicPartition, place: Place) {
+        let topic = cx.world.topics.with_id(of.topic).map(|topic| Arc::clone(&topic.name));
+        let (Some(topic), false) =
+            (topic, matches!(place, Place::OtherShard(_) | Place::NoReplica))
+        else {
+            return;
+        };
+        self.closed.forget_replica(of);
+        self.drop_log(cx, &topic, of.index, place, ErrorCode::NotLeaderOrFollower);
+        cx.world.set_place(of, Place::NoReplica);
+    }
+
+    /// Schedules a log for removal once it has no operation in flight. Requests that wait for the
+    /// log fail with `code`.
+    fn drop_log(
+        &mut self,
+        cx: &mut Context<'_>,
+        topic: &Arc<TopicName>,
+        index: i32,
+        place: Place,
+        code: ErrorCode,
+    ) {
+        let of = TopicPartition { topic: topic.id, index };
+        let slot = match place {
+            Place::OtherShard(_) | Place::NoReplica => return,
+            Place::Leader(slot) | Place::Follower(slot) => slot,
+            Place::Opening | Place::Failed => {
+                if self.closed.begin_removal(of, topic) {
+                    self.remove_dir(cx, topic, index);
+                }
+                return;
+            }
+        };
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        hosted.deleted = true;
+        self.closed.begin_removal(of, topic);
+        let mut advanced = Advanced::default();
+        hosted.partition.fail(code, &mut advanced);
+        cx.emit(Event::Advanced(slot, advanced));
+        cx.emit(Event::Resigned(slot));
+        cx.logs.touch(slot);
+    }
+
+    /// Removes a deleted log with nothing in flight.
+    fn remove_log(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(hosted) = cx.logs.remove(slot) else { return };
+
+        cx.disk.handles.close_readers(slot);
+        cx.counters.gone.add(&hosted.counts);
+        match self.closed.is_withheld(hosted.of) {
+            true => Lifecycle::close_withheld(cx, hosted),
+            false => self.remove_dir(cx, &hosted.partition.topic, hosted.of.index),
+        }
+    }
+
+    fn remove_dir(&self, cx: &mut Context<'_>, topic: &TopicName, index: i32) {
+        let dir = partition_dir(&topic.name, index);
+        let marked = datadir::delete_dir(&topic.name, index, random_uuid());
+        let deleted = Arc::clone(&cx.shared.deleted_dirs);
+        cx.spawn(move || {
+            deleted.remove(&dir, marked);
+            Completion::LogRemoved
+        });
+    }
+
+    /// A deleted partition's name may be used again.
+    pub fn log_removed(&mut self) {
+        self.closed.end_removal();
+    }
+
+    /// Partitions of this shard without an open log: the directory is not clean with them, unless
+    /// they were left closed in a clean state.
+    pub fn unopened_logs(&self, cx: &Context<'_>) -> Vec<ClosedLog> {
+        let topics = cx.world.topics.ids().filter_map(|id| cx.world.topics.with_id(id));
+        let unopened = topics.flat_map(|topic| {
+            let places = topic.places.iter().zip(0..);
+            let unopened =
+                places.filter(|(place, _)| matches!(place, Place::Opening | Place::Failed));
+            unopened.map(|(_, index)| {
+                let of = TopicPartition { topic: topic.name.id, index };
+                let hint = self.closed.hint(of).unwrap_or_default();
+                let end = PartitionEnd::unopened(&topic.name.name, index, hint);
+                ClosedLog { end, clean: hint.clean && self.closed.is_withheld(of), history: None }
+            })
+        });
+        unopened.collect()
+    }
+
+    /// Takes the checkpoint offsets of logs that could not be opened, unless they were already
+    /// reported.
+    pub fn take_unreported(&mut self, cx: &Context<'_>) -> Vec<(TopicPartition, PartitionEnd)> {
+        let end = |(of, hint): (TopicPartition, _)| {
+            let topic = cx.world.topics.with_id(of.topic)?;
+            Some((of, PartitionEnd::unopened(&topic.name.name, of.index, hint)))
+        };
+        self.closed.take_unreported().into_iter().filter_map(end).collect()
+    }
+}
+
+/// Removes a log from the table until it is reopened. Requests that wait for the log fail with
+/// `code`.
+fn take_out(cx: &mut Context<'_>, slot: Key, code: ErrorCode) -> Option<Hosted> {
+    let mut hosted = cx.logs.remove(slot)?;
+    let mut advanced = Advanced::default();
+    hosted.partition.fail(code, &mut advanced);
+    cx.disk.handles.close_readers(slot);
+    cx.counters.apart.entry(hosted.of.topic).or_default().add(&hosted.counts);
+    cx.emit(Event::Advanced(slot, advanced));
+    cx.world.set_place(hosted.of, Place::Opening);
+    Some(hosted)
+}
+
+/// Gives an open partition its role, leader epoch and replicas from the image. A coordinator lasts
+/// for one leader epoch: another leader may have written to its log between two of them.
+fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
+    let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    let (of, partition) = (hosted.of, &mut hosted.partition);
+    let Some(metadata) = cx.world.image.partition(of.topic, of.index) else { return };
+    hosted.partition_epoch = metadata.partition_epoch;
+    let (led, mut advanced) = (partition.is_leader(), Advanced::default());
+    let in_sync_before = 1 + partition.followers().iter().filter(|it| it.is_in_sync).count();
+    let has_changed = partition.apply_metadata(cx.shared.config.node_id, metadata, &mut advanced);
+    let (leads, followed) = (partition.is_leader(), partition.followed());
+    if leads && !has_changed {
+        cx.counters.replication.isr_shrinks += u64::from(metadata.isr.len() < in_sync_before);
+        cx.counters.replication.isr_expands += u64::from(metadata.isr.len() > in_sync_before);
+    }
+    hosted.is_damaged &= metadata.leader == NO_LEADER;
+    if metadata.leader == NO_LEADER && metadata.replicas.len() > 1 {
+        cx.shared.cluster.post(Control::LogEnd(partition.log_end(hosted.is_damaged)));
+    }
+    let is_tiered = partition.tier.is_some();
+    // A leader that resumes with a reopened log has lost its coordinator.
+    let is_new = has_changed || cx.world.place(of) != Some(Place::Leader(slot));
+    cx.world.set_place(of, if leads { Place::Leader(slot) } else { Place::Follower(slot) });
+    if is_tiered {
+        cx.emit(Event::TierRole(slot));
+    }
+    if has_changed && led {
+        cx.emit(Event::Resigned(slot));
+    }
+    if let Some(leader) = followed.filter(|_| has_changed) {
+        cx.emit(Event::Follow(of, leader));
+    }
+    if is_new && leads {
+        cx.emit(Event::Elected(slot));
+    }
+    cx.emit(Event::Advanced(slot, advanced));
+    cx.logs.touch(slot);
+}
+
+/// Opens a partition's log. If a directory with that name belongs to another topic, the directory
+/// is removed if that topic was deleted. Otherwise it is renamed to `-stray`, as at startup.
+fn open_or_replace(
+    mut disk: BlockingDisk,
+    deleted: &DeletedDirs,
+    topic: &TopicName,
+    index: i32,
+    config: LogConfig,
+    hint: RecoveryHint,
+) -> Opened {
+    let dir = partition_dir(&topic.name, index);
+    let freed = deleted.free_name(&dir);
+    freed
+        .map_err(|error| OpenError::Disk { path: dir.clone().into(), error: disk_error(&error) })?;
+    match Log::open(&mut disk, &dir, config.clone(), hint, topic.id) {
+        Err(OpenError::TopicId { found, .. }) => {
+            let stray = datadir::stray_dir(&topic.name, index, random_uuid());
+            tracing::warn!(
+                dir,
+                found,
+                stray,
+                "the partition's directory has another topic id: renaming it to *-stray"
+            );
+            let renamed = disk.rename(dir.as_ref(), stray.as_ref());
+            renamed.map_err(|error| OpenError::Disk { path: dir.clone().into(), error })?;
+            Log::open(&mut disk, &dir, config, hint, topic.id)
+        }
+        opened => opened,
+    }
+}
+
+/// Logs what recovery found. `is_offline` means that the log is reopened after a failed write, so a
+/// truncated tail is expected.
+fn log_recovery(dir: &str, report: &RecoveryReport, is_offline: bool) {
+    if let Some(cut) = report.cut.filter(|_| !is_offline) {
+        let (offset, bytes, reason) = (cut.offset, cut.bytes, cut.reason);
+        match report.is_loss() {
+            true => tracing::warn!(
+                partition = dir,
+                offset,
+                bytes,
+                ?reason,
+                "recovery truncated the log after its last valid batch"
+            ),
+            false => tracing::info!(
+                partition = dir,
+                offset,
+                bytes,
+                ?reason,
+                "recovery trimmed unwritten space"
+            ),
+        }
+    }
+    if !report.corrected_offsets.is_empty() {
+        tracing::warn!(
+            partition = dir,
+            offsets = ?report.corrected_offsets,
+            "recovery corrected the damaged base offsets of batches: check the disk"
+        );
+    }
+    if report.lost_below_recovery_point {
+        tracing::error!(partition = dir, "flushed records are missing: check the disk");
+    }
+    if !report.removed_segments.is_empty() {
+        let segments = &report.removed_segments;
+        tracing::error!(
+            partition = dir,
+            ?segments,
+            "recovery removed the segments after a corrupt batch"
+        );
+    }
+}

@@ -1,0 +1,90 @@
+//! Keeps a replica closed if its topic has segments in a remote store that this broker cannot read.
+//! [`tiering`] gives the reasons.
+//!
+//! Invariant: the files of such a replica and its lines in the checkpoint files stay as they are.
+//! Its directory is removed only when its topic is deleted or it is reassigned to another broker.
+
+use std::sync::Arc;
+
+use ringlog_metadata::image::RESOURCE_TOPIC;
+use ringlog_metadata::{Delta, TopicPartition, tiering};
+use ringlog_partition::topics::Place;
+use ringlog_storage::RecoveryHint;
+use ringlog_wire::ErrorCode;
+
+use super::Lifecycle;
+use crate::context::Context;
+use crate::disk::blocking::BlockingDisk;
+use crate::logs::table::Hosted;
+use crate::message::Completion;
+use crate::offline::Cause;
+
+/// Whether the partition's topic has tiered storage that this broker cannot use.
+pub(super) fn is_withheld(cx: &Context<'_>, of: TopicPartition) -> bool {
+    let image = &cx.world.image;
+    image.topic(of.topic).is_some_and(|topic| {
+        tiering::is_withheld(image, &topic.name, cx.shared.config.has_bucket())
+    })
+}
+
+impl Lifecycle {
+    /// Takes a replica offline without opening its log. `hint` describes its files.
+    pub(super) fn withhold(
+        &mut self,
+        cx: &mut Context<'_>,
+        of: TopicPartition,
+        hint: RecoveryHint,
+    ) {
+        self.closed.withhold(of, hint);
+        self.outages.went_offline(cx, of, Cause::Tiered, &"Ringlog cannot read remote segments");
+        cx.world.set_place(of, Place::Failed);
+    }
+
+    /// Follows the topics for which `delta` switches tiered storage on or off. A broker that cannot
+    /// read their remote segments closes their logs, and opens them when the segments are given up.
+    pub fn apply_tiering(&mut self, cx: &mut Context<'_>, delta: &Delta) {
+        for (_, name) in delta.changed_configs().iter().filter(|(kind, _)| *kind == RESOURCE_TOPIC)
+        {
+            let Some(topic) = cx.world.topics.named(name).map(Arc::clone) else { continue };
+            let is_withheld = tiering::is_withheld(&delta.new, name, cx.shared.config.has_bucket());
+            let is_switched =
+                tiering::is_enabled(&delta.old, name) != tiering::is_enabled(&delta.new, name);
+            let is_given_up = tiering::is_given_up(&delta.new, name);
+            for (index, &place) in (0..).zip(&topic.places) {
+                let of = TopicPartition { topic: topic.name.id, index };
+                match place {
+                    Place::Leader(slot) | Place::Follower(slot) if is_withheld => {
+                        let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+                        let hint = hosted.report_offsets().1.lower_to(i64::MAX);
+                        self.drop_log(
+                            cx,
+                            &topic.name,
+                            index,
+                            place,
+                            ErrorCode::NotLeaderOrFollower,
+                        );
+                        self.withhold(cx, of, hint);
+                    }
+                    Place::Leader(_) | Place::Follower(_) if is_switched => self.apply_role(cx, of),
+                    Place::Failed if is_given_up && self.closed.release(of) => {
+                        cx.world.set_place(of, Place::Opening);
+                        self.open_next(cx);
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    /// Closes the log of a withheld replica as a clean stop does. Nothing of it is in flight.
+    pub(super) fn close_withheld(cx: &mut Context<'_>, hosted: Hosted) {
+        let (of, log) = (hosted.of, hosted.partition.log);
+        let mut disk = BlockingDisk(cx.shared.data.clone());
+        cx.spawn(move || Completion::LogClosed(of, log.close(&mut disk)));
+    }
+
+    /// The log of a withheld replica is closed.
+    pub fn log_closed(&mut self, of: TopicPartition, is_clean: bool) {
+        self.closed.end_closing(of, is_clean);
+    }
+}

@@ -1,0 +1,124 @@
+//! Reports partitions that take no writes: once in the log, and to `/health` and Metadata for as
+//! long as it lasts. A log that is reopened and fails again every second is one outage.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+use ringlog_metadata::TopicPartition;
+use ringlog_partition::topics::Place;
+
+use crate::context::Context;
+use crate::disk::blocking::partition_dir;
+use crate::offline::Cause;
+
+/// An outage is over when the partition has not failed for this long. The period covers several
+/// attempts to reopen and write the log.
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
+/// A volume with fewer free bytes than this has no room for the files that reopening a log writes.
+const SPACE_BYTES_MIN: u64 = 256 << 10;
+/// A disk operation that takes longer is logged.
+const SLOW_OPERATION: Duration = Duration::from_secs(1);
+
+/// The outages of one shard.
+#[derive(Debug, Default)]
+pub struct Outages {
+    /// When each offline partition last failed.
+    partitions: BTreeMap<TopicPartition, Instant>,
+    /// When each cause was last seen.
+    causes: BTreeMap<Cause, Instant>,
+}
+
+impl Outages {
+    /// Notes that `cause` is seen now; true if it was not seen lately.
+    fn is_news(&mut self, cause: Cause, now: Instant) -> bool {
+        self.causes.insert(cause, now).is_none_or(|last| now > last + QUIET_PERIOD)
+    }
+
+    /// Logs that file descriptors have run out, unless that was logged lately.
+    pub fn out_of_descriptors(&mut self, now: Instant) {
+        if self.is_news(Cause::NoDescriptors, now) {
+            tracing::error!("{}", Cause::NoDescriptors.advice());
+        }
+    }
+
+    /// Whether the partition is offline.
+    pub fn contains(&self, of: TopicPartition) -> bool {
+        self.partitions.contains_key(&of)
+    }
+
+    /// Whether the volume has room for more than a few writes.
+    pub fn has_space(&self, cx: &Context<'_>) -> bool {
+        cx.shared.space.figures().free_bytes >= SPACE_BYTES_MIN
+    }
+
+    fn dir_of(&self, cx: &Context<'_>, of: TopicPartition) -> Option<String> {
+        cx.world.topics.with_id(of.topic).map(|topic| partition_dir(&topic.name.name, of.index))
+    }
+
+    /// A partition's log has failed, or could not be opened.
+    pub fn went_offline(
+        &mut self,
+        cx: &mut Context<'_>,
+        of: TopicPartition,
+        cause: Cause,
+        error: &dyn Display,
+    ) {
+        let Some(partition) = self.dir_of(cx, of) else { return };
+        self.partitions.insert(of, cx.core.now());
+        let is_news = self.is_news(cause, cx.core.now());
+        if cx.world.offline.cause(of.topic, of.index) == Some(cause) {
+            return;
+        }
+        cx.world.offline.set(of, Some(cause));
+        cx.counters.faults.failures += 1;
+        // A cause that affects the whole volume is logged for the first partition only.
+        if is_news || cause.may_be_loss() || cause == Cause::BadDirectory {
+            tracing::error!(partition, %error, "{}", cause.advice());
+        }
+    }
+
+    /// The directories of this shard's offline partitions, with the causes.
+    pub fn offline_partitions(&self, cx: &Context<'_>) -> Vec<(Cause, String)> {
+        let named = |of: &TopicPartition| {
+            cx.world.offline.cause(of.topic, of.index).zip(self.dir_of(cx, *of))
+        };
+        self.partitions.keys().filter_map(named).collect()
+    }
+
+    /// Once a tick: logs the slowest disk operation if it was slow, and ends outages that are over.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        if let Some((took, kind)) = cx.counters.slowest_disk_operation.take()
+            && took > SLOW_OPERATION
+        {
+            let (operation, took_ms) = (kind.name(), took.as_millis() as u64);
+            tracing::warn!(operation, took_ms, "slow disk: check its load, or run `ringlog check`");
+        }
+        if self.partitions.is_empty() {
+            return;
+        }
+        let has_space = self.has_space(cx);
+        for (of, failed_at) in self.partitions.clone() {
+            let is_over = match cx.world.place(of) {
+                Some(Place::Leader(slot) | Place::Follower(slot)) => {
+                    let failure = cx.logs.get(slot).and_then(|it| it.partition.log.failure());
+                    if let Some(&failure) = failure {
+                        // A flush may have failed after the first error.
+                        self.went_offline(cx, of, Cause::of_failure(&failure), &failure);
+                        continue;
+                    }
+                    has_space && cx.core.now() >= failed_at + QUIET_PERIOD
+                }
+                Some(Place::Opening | Place::Failed) => false,
+                Some(Place::OtherShard(_) | Place::NoReplica) | None => true,
+            };
+            if is_over {
+                self.partitions.remove(&of);
+                cx.world.offline.set(of, None);
+            }
+        }
+        if self.partitions.is_empty() {
+            tracing::info!(shard = cx.world.shard, "writing has resumed");
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Keeps the producer state of a shard's logs within a memory budget, and spreads its periodic work
+//! (expiration and snapshots) over many turns.
+//!
+//! Invariant: after each turn the tables of all logs together are within the budget. Only producers
+//! with an open transaction may go beyond it, and these are bounded by their coordinators' memory.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use ringlog_partition::slab::Key;
+use ringlog_storage::producer::PRODUCER_BYTES;
+
+use crate::context::{Context, TICK};
+use crate::metrics::snapshot::MemoryUse;
+
+/// The most producers that are checked for expiry in one turn, which keeps turns short.
+const LOOKS_PER_TURN: usize = 1024;
+/// The most producer snapshots in progress at once. Each holds a copy of its log's producer state.
+const SNAPSHOTS_MAX: usize = 4;
+/// A log evicts 1/16 of its producers at a time, which keeps the cost per evicted producer low.
+const EVICTED_SHARE: usize = 16;
+
+/// The state of eviction, expiry and snapshots.
+#[derive(Debug, Default)]
+pub struct ProducerUpkeep {
+    /// When the last round of checkpoints began, on the steady clock, milliseconds.
+    pub round_ms: i64,
+    /// How many evictions have been logged.
+    evictions_logged: u64,
+    /// The logs that evict producers next, in rotation.
+    to_evict: VecDeque<Key>,
+    /// Logs whose recovery point moves in this interval.
+    due: VecDeque<Key>,
+    /// When the next log's checkpoint begins, and the time between two checkpoints. Each checkpoint
+    /// takes several flushes, and writes would queue behind a burst of them.
+    next_at: Option<Instant>,
+    spacing: Duration,
+    /// Logs that are taking a snapshot of many producers.
+    encoding: Vec<Key>,
+}
+
+impl ProducerUpkeep {
+    /// The memory use and budget of the shard's producer state.
+    pub fn memory(cx: &Context<'_>) -> MemoryUse {
+        let bytes = |count: usize| (count * PRODUCER_BYTES) as u64;
+        let (used, budget) =
+            (bytes(cx.logs.producers_count), bytes(cx.shared.config.producers_per_shard()));
+        MemoryUse { name: "producers", used, budget }
+    }
+
+    /// When [`ProducerUpkeep::step`] has something to do.
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        match self.encoding.is_empty() {
+            true => self.next_at.filter(|_| !self.due.is_empty()),
+            false => Some(now),
+        }
+    }
+
+    /// Counts a log's producers after something was done with it.
+    pub fn count_producers(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let log = &mut hosted.partition.log;
+        cx.counters.producers_evicted += log.take_evicted_producers();
+        let count = log.producers().count();
+        let before = std::mem::replace(&mut hosted.producers_counted, count);
+        cx.logs.producers_count = cx.logs.producers_count + count - before;
+    }
+
+    /// Remembers a log that is taking a producer snapshot, so that the snapshot continues in the
+    /// next turn.
+    pub fn note_encoding(&mut self, cx: &Context<'_>, slot: Key) {
+        let is_encoding =
+            cx.logs.get(slot).is_some_and(|hosted| hosted.partition.log.is_taking_snapshot());
+        if is_encoding && !self.encoding.contains(&slot) {
+            self.encoding.push(slot);
+        }
+    }
+
+    /// Evicts the longest-idle producers from the largest producer tables until the shard is within
+    /// its budget.
+    pub fn evict_producers(&mut self, cx: &mut Context<'_>) {
+        let budget = cx.shared.config.producers_per_shard();
+        let mut before_round = usize::MAX;
+        while cx.logs.producers_count > budget {
+            let Some(slot) = self.to_evict.pop_front() else {
+                if cx.logs.producers_count >= before_round {
+                    return;
+                }
+                before_round = cx.logs.producers_count;
+                let known = cx.logs.keys().filter(|slot| {
+                    cx.logs.get(*slot).is_some_and(|hosted| hosted.producers_counted > 0)
+                });
+                self.to_evict = known.collect();
+                continue;
+            };
+            let mean = cx.logs.producers_count / cx.logs.len().max(1);
+            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+            let count = hosted.producers_counted;
+            if count >= mean {
+                hosted.partition.log.evict_producers(count.div_ceil(EVICTED_SHARE));
+            }
+            self.count_producers(cx, slot);
+        }
+    }
+
+    /// Starts a round that advances every log's recovery point. Each costs a flush, so the round is
+    /// spread over half the interval to avoid stalling producers.
+    fn begin_checkpoints(&mut self, cx: &Context<'_>) {
+        let evicted = cx.counters.producers_evicted;
+        let forgotten = evicted - std::mem::replace(&mut self.evictions_logged, evicted);
+        if forgotten > 0 {
+            tracing::warn!(
+                forgotten,
+                "there is not enough memory for all idempotent producers, so those idle the \
+                 longest are evicted. If an evicted producer retries a batch, it is appended \
+                 twice; raise --memory"
+            );
+        }
+        self.due = cx.logs.keys().collect();
+    }
+
+    /// Once a tick: begins a round of checkpoints when it is due.
+    pub fn tick(&mut self, cx: &Context<'_>) {
+        let now_ms = cx.core.steady_ms();
+        let interval_ms = cx.shared.config.defaults.log_flush_offset_checkpoint_interval_ms;
+        if now_ms - self.round_ms >= interval_ms {
+            self.round_ms = now_ms;
+            self.begin_checkpoints(cx);
+            let span = Duration::from_millis(interval_ms.max(0) as u64 / 2);
+            self.spacing = TICK.min(span / self.due.len().max(1) as u32);
+            self.next_at = Some(cx.core.now());
+        }
+    }
+
+    /// Once a turn, continues the snapshots, producer expiry and checkpoints that are spread over
+    /// turns.
+    pub fn step(&mut self, cx: &mut Context<'_>) {
+        let logs = &cx.logs;
+        let is_encoding = |slot: &Key| {
+            logs.get(*slot).is_some_and(|hosted| hosted.partition.log.is_taking_snapshot())
+        };
+        self.encoding.retain(is_encoding);
+        for at in 0..self.encoding.len() {
+            cx.logs.touch(self.encoding[at]);
+        }
+        let now_ms = cx.core.wall_ms();
+        let mut looks = LOOKS_PER_TURN;
+        while looks > 0
+            && let Some(at) = self.next_at.filter(|at| *at <= cx.core.now())
+            && self.encoding.len() < SNAPSHOTS_MAX
+            && let Some(slot) = self.due.pop_front()
+        {
+            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+            let log = &mut hosted.partition.log;
+            let is_through = log.expire_producers(now_ms, looks);
+            looks = looks.saturating_sub(1 + log.producers().count());
+            if !is_through {
+                self.due.push_front(slot);
+                break;
+            }
+            log.checkpoint();
+            self.next_at = Some(at + self.spacing);
+            cx.logs.touch(slot);
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! A shard's part in handing over the partitions of a [stalled](ringlog_metadata::cluster::fitness)
+//! broker.
+
+use std::collections::BTreeMap;
+
+use ringlog_partition::replica::Advanced;
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+use ringlog_wire::ErrorCode;
+
+use crate::cluster::handle::Control;
+use crate::context::Context;
+use crate::event::Event;
+
+/// Watches whether a shard's logs get their records onto the disk.
+#[derive(Default)]
+pub struct Pulse {
+    /// The durable offsets of the logs that had further records at the last tick.
+    waiting: BTreeMap<Key, i64>,
+}
+
+impl Pulse {
+    /// Sends the control thread a pulse, unless a log has made no progress since the last tick.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        let waiting = cx.logs.keys().filter_map(|slot| {
+            let log = &cx.logs.get(slot)?.partition.log;
+            // The errors of one log are no reason to give up the others.
+            let may_have_error = log.is_failed() || log.awaits_checkpoint();
+            let durable = log.durable_offset();
+            (durable < log.end_offset() && !may_have_error).then_some((slot, durable))
+        });
+        let before = std::mem::replace(&mut self.waiting, waiting.collect());
+        if self.waiting.iter().all(|(slot, durable)| before.get(slot) != Some(durable)) {
+            cx.shared.cluster.post(Control::Pulse(cx.world.shard));
+        }
+        resign_where_replaced(cx);
+    }
+}
+
+/// Refuses the writes for partitions that have another leader by now. The delta that says so may
+/// wait for a stuck shard, and all records with acks=1 would be lost until it arrives.
+fn resign_where_replaced(cx: &mut Context<'_>) {
+    let Some(image) = cx.shared.cluster.stalled_image().clone() else { return };
+    for slot in cx.logs.keys().collect::<Vec<_>>() {
+        let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+        let (of, partition) = (hosted.of, &mut hosted.partition);
+        let is_replaced = image.partition(of.topic, of.index).is_some_and(|it| {
+            it.leader_epoch > partition.leader_epoch && it.leader != cx.shared.config.node_id
+        });
+        if is_replaced && cx.world.place(of) == Some(Place::Leader(slot)) {
+            let mut advanced = Advanced::default();
+            partition.fail(ErrorCode::NotLeaderOrFollower, &mut advanced);
+            cx.world.set_place(of, Place::Follower(slot));
+            cx.emit(Event::Resigned(slot));
+            cx.emit(Event::Advanced(slot, advanced));
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Applies retention to a shard's logs every `log.retention.check.interval.ms`, and removes the
+//! files of deleted segments when their delay is over.
+//!
+//! Invariant: no request waits for either. A check is spread over many turns, and files are removed
+//! by background jobs, a few megabytes at a time.
+
+use std::io;
+use std::path::PathBuf;
+
+use ringlog_partition::replica::Advanced;
+use ringlog_partition::slab::Key;
+use ringlog_storage::Expired;
+
+use crate::context::Context;
+use crate::event::Event;
+use crate::message::Completion;
+
+/// The most logs that are checked in one turn. This takes a few microseconds if nothing has
+/// expired.
+const LOGS_PER_TURN: usize = 64;
+/// The pause after a log with expired segments, milliseconds. Rolling and renaming take a few
+/// flushes, and writes would queue behind those of thousands of logs that expire together.
+const PAUSE_MS: i64 = 5;
+/// The bytes that the disk scheduler charges for one step of a removal. They stand for the file
+/// system's metadata writes.
+const REMOVAL_COST_BYTES: u64 = 256 << 10;
+/// The delay before a failed removal is tried again, milliseconds.
+const RETRY_MS: i64 = 10_000;
+
+/// Removals become urgent when they are late by a whole retention check interval, and by at least
+/// this many milliseconds.
+const OVERDUE_MS_MIN: i64 = 10_000;
+
+/// The retention checks of one shard. Times are steady milliseconds.
+#[derive(Debug, Default)]
+pub struct RetentionChecks {
+    next_check_ms: i64,
+    /// The logs that the current check has not reached yet.
+    unchecked: Vec<Key>,
+    paused_until_ms: i64,
+}
+
+impl RetentionChecks {
+    /// Schedules the first check.
+    pub fn start(&mut self, cx: &Context<'_>) {
+        self.schedule_check(cx, "log.initial.task.delay.ms");
+    }
+
+    fn schedule_check(&mut self, cx: &Context<'_>, delay_setting: &str) {
+        let delay_ms = cx.shared.config.defaults.number(delay_setting);
+        self.next_check_ms = cx.core.steady_ms().saturating_add(delay_ms);
+    }
+
+    /// When [`RetentionChecks::step`] has something to do.
+    pub fn next_due_ms(&self, cx: &Context<'_>) -> i64 {
+        let check =
+            if self.unchecked.is_empty() { self.next_check_ms } else { self.paused_until_ms };
+        let files = &cx.logs.deleted_files;
+        let removal = files.next_due_ms().filter(|_| !files.is_removing);
+        removal.map_or(check, |removal| removal.min(check))
+    }
+
+    /// Once a turn: goes on with the check and with the removals.
+    pub fn step(&mut self, cx: &mut Context<'_>) {
+        let now_ms = cx.core.steady_ms();
+        if self.unchecked.is_empty()
+            && (cx.logs.deleted_files.take_hurry() || self.next_check_ms <= now_ms)
+        {
+            self.unchecked = cx.logs.keys().collect();
+            self.schedule_check(cx, "log.retention.check.interval.ms");
+        }
+        for _ in 0..LOGS_PER_TURN {
+            let Some(slot) = self.unchecked.pop_if(|_| self.paused_until_ms <= now_ms) else {
+                break;
+            };
+            if check_log(cx, slot) {
+                self.paused_until_ms = now_ms + PAUSE_MS;
+            }
+        }
+        if !cx.logs.deleted_files.is_removing
+            && let Some(paths) = cx.logs.deleted_files.take_due(now_ms)
+        {
+            self.remove(cx, paths);
+        }
+    }
+
+    /// Takes the next step in removing `paths`. If removals are overdue or producers wait for
+    /// space, whole files are removed at normal priority.
+    fn remove(&mut self, cx: &mut Context<'_>, mut paths: Vec<PathBuf>) {
+        let interval_ms = cx.shared.config.defaults.number("log.retention.check.interval.ms");
+        let late_ms =
+            cx.logs.deleted_files.next_due_ms().map(|due_ms| cx.core.steady_ms() - due_ms);
+        let is_urgent =
+            late_ms > Some(interval_ms.max(OVERDUE_MS_MIN)) || cx.shared.space.is_full();
+        let data = cx.shared.data.clone();
+        let step = move || {
+            while let Some(path) = paths.last() {
+                let is_gone = match is_urgent {
+                    true => data.remove(path).map(|()| true),
+                    false => data.remove_gradually(path),
+                };
+                match is_gone {
+                    Ok(false) => break,
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                        return Completion::FilesRemoved(paths, Err(error));
+                    }
+                    _ => paths.pop(),
+                };
+            }
+            Completion::FilesRemoved(paths, Ok(()))
+        };
+        cx.logs.deleted_files.is_removing = true;
+        match is_urgent {
+            true => cx.spawn_unordered(step),
+            false => cx.run_background(REMOVAL_COST_BYTES, step),
+        }
+    }
+
+    /// Queues the files that the log in `slot` has renamed to `.deleted`.
+    pub fn after_commit(cx: &mut Context<'_>, slot: Key) {
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let log = &mut hosted.partition.log;
+        let due_ms =
+            cx.core.steady_ms().saturating_add(log.config().retention.file_delete_delay_ms);
+        let paths = log.take_deleted_files();
+        cx.logs.deleted_files.schedule(paths, due_ms);
+    }
+
+    /// A step of a removal has ended; `paths` are still there.
+    pub fn removed(&mut self, cx: &mut Context<'_>, paths: Vec<PathBuf>, result: io::Result<()>) {
+        cx.logs.deleted_files.is_removing = false;
+        let error = match result {
+            Ok(()) if paths.is_empty() => return,
+            Ok(()) => return self.remove(cx, paths),
+            Err(error) => error,
+        };
+        if cx.lines.allow() {
+            tracing::warn!(?paths, %error, "deleted files cannot be removed: retrying");
+        }
+        cx.logs.deleted_files.schedule(paths, cx.core.steady_ms() + RETRY_MS);
+    }
+}
+
+/// Applies retention to one log; returns whether anything has expired.
+fn check_log(cx: &mut Context<'_>, slot: Key) -> bool {
+    let Some(hosted) = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted) else { return false };
+    let mut advanced = Advanced::default();
+    let expired = hosted.partition.apply_retention(cx.core.wall_ms(), &mut advanced);
+    let Some(Expired { by_size, by_time, bytes }) = expired else { return false };
+    let log = &hosted.partition.log;
+    let (partition, log_start) = (log.dir().display(), log.log_start_offset());
+    tracing::info!(%partition, by_size, by_time, bytes, log_start, "segments have expired");
+    let total = &mut cx.counters.cleanup.expired;
+    total.by_size += by_size;
+    total.by_time += by_time;
+    total.bytes += bytes;
+    cx.emit(Event::Advanced(slot, advanced));
+    cx.logs.touch(slot);
+    true
+}

@@ -1,0 +1,209 @@
+//! The metrics of groups: their states, and how far they lag behind the ends of their partitions.
+//!
+//! Invariant: clients choose the names and the number of groups, so both are limited here. The
+//! size of the text depends only on `--group-series`.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+
+use ringlog_coordinators::group::{GroupSummary, TopicOffsets};
+use ringlog_coordinators::share::state::ShareKey;
+use ringlog_metadata::placement::Placement;
+use ringlog_metadata::{Image, TopicPartition};
+use ringlog_partition::slab::Key;
+
+use super::text::{Kind, Text};
+
+/// The longest group id that becomes a label, in bytes. Kafka's protocol allows 32,767.
+const NAME_BYTES_MAX: usize = 255;
+/// The series of a group itself: its state, its members and its rebalances.
+const SERIES_PER_GROUP: usize = 3;
+/// The states of all types of group. Each is counted, even if no group is in it.
+const STATES: [&str; 7] = [
+    "Empty",
+    "Stable",
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Assigning",
+    "Reconciling",
+    "NotReady",
+];
+
+/// The last group of a page: the slot of its coordinator's log, and its id.
+pub type GroupCursor = (Key, Arc<str>);
+
+/// The high watermarks of partitions.
+pub type EndOffsets = HashMap<TopicPartition, i64>;
+
+/// A share partition, and its start offset plus the number of later records that are done. This
+/// sum takes the place of a committed offset. It is `None` before the group's first fetch.
+pub type ShareProgress = (ShareKey, Option<i64>);
+
+/// A share partition about which the metrics have asked, and the channel for the answer.
+pub type ProgressCall = (ShareKey, Sender<ShareProgress>);
+
+/// Some of the groups of one shard.
+#[derive(Debug)]
+pub struct GroupPage {
+    /// The groups.
+    pub groups: Vec<GroupSummary>,
+    /// Where the next page begins. `None` on the last page.
+    pub next: Option<GroupCursor>,
+    /// The shard's metadata, which names the partitions' leaders.
+    pub image: Arc<Image>,
+    /// Says which shard to ask about a partition that this broker leads.
+    pub placement: Arc<Placement>,
+}
+
+/// A question to a shard, and the channel for its answer.
+#[derive(Debug)]
+pub enum GroupQuery {
+    /// Asks for the page of groups that follows the cursor, or for the first page.
+    Groups(Option<GroupCursor>, Sender<GroupPage>),
+    /// Asks for the high watermarks of those of these partitions that the shard leads.
+    Ends(Vec<TopicPartition>, Sender<Vec<(TopicPartition, i64)>>),
+    /// Has the shard ask the share coordinators about these share partitions. Each result is sent
+    /// by itself, and a failure sends nothing. The channel closes after the last one.
+    Shares(Vec<ShareKey>, Sender<ShareProgress>),
+}
+
+/// A group's progress in one topic.
+struct Progress<'a> {
+    topic: &'a str,
+    /// The sum of the committed offsets.
+    committed: i64,
+    /// The lag in the partitions whose ends are known. `None` if no end is known.
+    lag: Option<i64>,
+}
+
+impl<'a> Progress<'a> {
+    fn of(topic: &'a TopicOffsets, ends: &EndOffsets) -> Progress<'a> {
+        // A client can commit any offset, also one beyond the end.
+        let lags = topic.offsets.iter().filter_map(|&(index, offset)| {
+            let end = ends.get(&TopicPartition { topic: topic.id, index })?;
+            Some(end.saturating_sub(offset).max(0))
+        });
+        let committed = topic.offsets.iter().map(|(_, offset)| *offset);
+        Progress {
+            topic: &topic.name,
+            committed: committed.fold(0, i64::saturating_add),
+            lag: lags.reduce(i64::saturating_add),
+        }
+    }
+
+    fn series(&self) -> usize {
+        1 + usize::from(self.lag.is_some())
+    }
+}
+
+/// The groups that get series, by id, each with the topics that get series.
+type Listed<'a> = BTreeMap<&'a str, (&'a GroupSummary, Vec<Progress<'a>>)>;
+
+/// Whether a group id may become a label. Control characters could attack the terminal of an
+/// operator who reads the page.
+fn is_printable(id: &str) -> bool {
+    id.len() <= NAME_BYTES_MAX && !id.chars().any(char::is_control)
+}
+
+/// Chooses at most `series_max` series: active groups before abandoned ones, and then by lag. Also
+/// returns the number of series that are left out.
+fn choose<'a>(
+    groups: &'a [GroupSummary],
+    ends: &EndOffsets,
+    series_max: usize,
+) -> (Listed<'a>, usize) {
+    let (mut candidates, mut series_all) = (Vec::new(), 0);
+    for group in groups {
+        let topics: Vec<_> = group.topics.iter().map(|topic| Progress::of(topic, ends)).collect();
+        series_all += SERIES_PER_GROUP + topics.iter().map(Progress::series).sum::<usize>();
+        if is_printable(&group.id) {
+            candidates.extend(topics.is_empty().then_some((group, None)));
+            candidates.extend(topics.into_iter().map(|progress| (group, Some(progress))));
+        }
+    }
+    candidates.sort_by_key(|(group, progress)| {
+        Reverse((group.is_active, progress.as_ref().and_then(|it| it.lag), group.members))
+    });
+    let (mut listed, mut series_listed) = (Listed::new(), 0);
+    for (group, progress) in candidates {
+        let of_group = if listed.contains_key(&*group.id) { 0 } else { SERIES_PER_GROUP };
+        let series = of_group + progress.as_ref().map_or(0, Progress::series);
+        if series_listed + series > series_max {
+            break;
+        }
+        series_listed += series;
+        listed.entry(&*group.id).or_insert((group, Vec::new())).1.extend(progress);
+    }
+    (listed, series_all - series_listed)
+}
+
+/// Renders the metrics of `groups`, whose ids must differ. At most `series_max` series name a
+/// group. `unanswered` is the number of partitions whose end or share state is unknown this time.
+pub fn page(
+    groups: &[GroupSummary],
+    ends: &EndOffsets,
+    unanswered: usize,
+    series_max: usize,
+) -> String {
+    let (listed, left_out) = choose(groups, ends, series_max);
+    let mut text = Text::default();
+    let help = "Groups that this broker coordinates, by state.";
+    text.family("ringlog_groups", Kind::Gauge, help);
+    for state in STATES {
+        text.sample(&[("state", state)], groups.iter().filter(|it| it.state == state).count());
+    }
+    let help = "Series of groups that are left out, because of --group-series or the group's name.";
+    text.single("ringlog_group_series_not_listed", Kind::Gauge, help, left_out);
+    let help = "Partitions whose leader has not told their end, or whose share coordinator has not \
+                told a group's progress. The lag there may be larger than reported.";
+    text.single("ringlog_group_lag_unknown_partitions", Kind::Gauge, help, unanswered);
+    states(&mut text, &listed);
+    lags(&mut text, &listed);
+    text.finish()
+}
+
+fn states(text: &mut Text, listed: &Listed<'_>) {
+    let help = "Always 1. The labels tell the group's state and its type.";
+    text.family("ringlog_group_state", Kind::Gauge, help);
+    for (id, (group, _)) in listed {
+        text.sample(&[("group", id), ("state", group.state), ("type", group.kind)], 1);
+    }
+    text.family("ringlog_group_members", Kind::Gauge, "The members of the group.");
+    for (id, (group, _)) in listed {
+        text.sample(&[("group", id)], group.members);
+    }
+    let help = "The generation of a classic group, or the epoch of any other group.";
+    text.family("ringlog_group_rebalances_total", Kind::Counter, help);
+    for (id, (group, _)) in listed {
+        text.sample(&[("group", id)], group.epoch.max(0));
+    }
+}
+
+fn lags(text: &mut Text, listed: &Listed<'_>) {
+    type Figure = fn(&Progress<'_>) -> Option<i64>;
+    let families: [(&'static str, &'static str, Figure); 2] = [
+        (
+            "ringlog_group_lag",
+            "Offsets between the group's commits and the high watermarks, summed over the topic's \
+             partitions. For a share group, the records that are not done.",
+            |progress| progress.lag,
+        ),
+        (
+            "ringlog_group_committed_offsets",
+            "The sum of the group's committed offsets in the topic. It rises as the group reads. \
+             A share group has its start offsets here, plus the later records that are done.",
+            |progress| Some(progress.committed),
+        ),
+    ];
+    for (name, help, figure) in families {
+        text.family(name, Kind::Gauge, help);
+        for (id, (_, topics)) in listed {
+            for progress in topics {
+                let Some(value) = figure(progress) else { continue };
+                text.sample(&[("group", id), ("topic", progress.topic)], value);
+            }
+        }
+    }
+}

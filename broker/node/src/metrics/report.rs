@@ -1,0 +1,719 @@
+//! Renders the shards' metrics as the page that Prometheus scrapes.
+//!
+//! Metric names follow the usual rules of the Prometheus JMX exporter for Kafka's MBeans (lower
+//! case, `PerSec` counters as `_total`), so that Kafka dashboards work. Metrics that Kafka lacks
+//! begin with `ringlog_`. As in Kafka, each `brokertopicmetrics` family has one sample per topic,
+//! plus an unlabelled sum of all topics.
+
+use std::collections::BTreeMap;
+
+use ringlog_metadata::quota::Quota;
+use ringlog_shard::process::ProcessStats;
+use ringlog_wire::api;
+use ringlog_wire::error::ErrorCode;
+
+use super::counters::{ApiCounters, DiskCounters, TopicCounters};
+use super::snapshot::{Figures, PartitionFigures, SpaceFigures};
+use super::text::{Kind, Text};
+use super::{DiskKindOf, Histogram, Refused, Snapshot};
+use crate::status::{ControllerStatus, ProcessStatus};
+
+/// The most topics that get their own series, in order of name. The remaining topics are summed
+/// under [`OTHER`].
+pub const TOPICS_MAX: usize = 10_000;
+/// The most partitions that get their own series, in order of topic and index.
+pub const PARTITIONS_MAX: usize = 10_000;
+/// The topic label for the sum of all topics beyond [`TOPICS_MAX`]. It is not a valid topic name,
+/// so it cannot collide.
+pub const OTHER: &str = "(other)";
+
+/// The process-wide values that the page shows in addition to the shards' metrics.
+#[derive(Clone, Debug)]
+pub struct ProcessInfo {
+    /// The process, as the kernel sees it.
+    pub process: ProcessStats,
+    /// When it started, seconds since 1970.
+    pub started_seconds: f64,
+    /// The broker's id.
+    pub node_id: i32,
+    /// Whether `/health` answers 200.
+    pub is_healthy: bool,
+    /// What the process knows outside its shards.
+    pub status: ProcessStatus,
+}
+
+/// Renders the metrics page. `snapshots` has one entry for each shard that answered.
+pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
+    let mut text = Text::default();
+    let shards: Vec<Shard<'_>> = snapshots
+        .iter()
+        .filter_map(|snapshot| {
+            let figures = snapshot.figures.as_deref()?;
+            Some(Shard { name: snapshot.shard.to_string(), figures })
+        })
+        .collect();
+    topics(&mut text, &shards);
+    requests(&mut text, &shards);
+    connections(&mut text, &shards);
+    super::tls::families(&mut text, &info.status.tls);
+    super::bucket::families(&mut text, info.status.bucket.as_ref());
+    logins(&mut text, &info.status);
+    super::backups::families(&mut text, &info.status);
+    console(&mut text, &info.status);
+    refusals(&mut text, snapshots, &info.status);
+    let tier_reads: Vec<_> = shards.iter().map(|shard| shard.figures.tier_reads).collect();
+    super::tier_reads::report(&mut text, &tier_reads);
+    let shares: Vec<_> = shards.iter().map(|shard| shard.figures.shares).collect();
+    super::shares::report(&mut text, &shares);
+    quotas(&mut text, &shards);
+    partitions(&mut text, &shards);
+    replicas(&mut text, &shards);
+    let share_state = Vec::from_iter(shards.iter().map(|it| it.figures.share_state));
+    super::share_state::report(&mut text, &share_state);
+    super::internal_errors::report(&mut text, shards.iter().map(|it| it.figures.internal_errors));
+    super::tier::report(&mut text, &Vec::from_iter(shards.iter().map(|it| it.figures.tier)));
+    standing(&mut text, snapshots, &info.status);
+    if let Some(controller) = &info.status.controller {
+        quorum(&mut text, controller);
+    }
+    cleaner(&mut text, &shards);
+    sends(&mut text, &shards);
+    loops(&mut text, &shards);
+    shard_memory(&mut text, &shards);
+    disks(&mut text, &shards);
+    if let Some(snapshot) = snapshots.first() {
+        space(&mut text, snapshot.space);
+    }
+    process(&mut text, info);
+    text.finish()
+}
+
+/// A metric family: its name, type, help text, and the function that reads its value.
+type Row<T> = (&'static str, Kind, &'static str, fn(&T) -> u64);
+
+/// One shard's figures, and its number as a label.
+struct Shard<'a> {
+    name: String,
+    figures: &'a Figures,
+}
+
+fn total(shards: &[Shard<'_>], figure: impl Fn(&Figures) -> u64) -> u64 {
+    shards.iter().map(|shard| figure(shard.figures)).sum()
+}
+
+fn refusals(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
+    let of_controller = status.controller.as_ref().map_or(0, |it| it.refusals);
+    let help = "Rights that this node's broker and controller have refused to clients.";
+    let count = snapshots.iter().map(|shard| shard.refusals).sum::<u64>() + of_controller;
+    text.single("ringlog_authorization_refusals_total", Kind::Counter, help, count);
+}
+
+fn console(text: &mut Text, ProcessStatus { console, .. }: &ProcessStatus) {
+    let help = "Users' sessions in the console.";
+    text.single("ringlog_console_sessions", Kind::Gauge, help, console.sessions);
+    let help = "Requests of browsers for which the console has asked the cluster.";
+    text.single("ringlog_console_requests_total", Kind::Counter, help, console.requests);
+    let help = "Requests to the console from another site, for an unknown host, or over a limit.";
+    text.single("ringlog_console_refusals_total", Kind::Counter, help, console.refused);
+}
+
+/// The figures of a node that has a controller.
+fn quorum(text: &mut Text, it: &ControllerStatus) {
+    let gauges = [
+        (
+            "kafka_controller_kafkacontroller_activecontrollercount",
+            "1 if this node is the active controller.",
+            u64::from(it.is_active),
+        ),
+        (
+            "kafka_controller_kafkacontroller_fencedbrokercount",
+            "Registered brokers that are fenced.",
+            it.fenced_brokers as u64,
+        ),
+        (
+            "kafka_controller_kafkacontroller_offlinepartitionscount",
+            "Partitions that have no leader.",
+            it.offline_partitions as u64,
+        ),
+        (
+            "kafka_controller_kafkacontroller_globaltopiccount",
+            "Topics of the cluster.",
+            it.topics as u64,
+        ),
+        (
+            "kafka_controller_kafkacontroller_globalpartitioncount",
+            "Partitions of the cluster.",
+            it.partitions as u64,
+        ),
+        (
+            "kafka_server_snapshotemitter_latestsnapshotgeneratedbytes",
+            "Size of the newest metadata snapshot.",
+            it.snapshot_bytes as u64,
+        ),
+        (
+            "kafka_server_raft_current_epoch",
+            "The quorum's epoch. It rises with each election.",
+            it.epoch as u64,
+        ),
+        (
+            "kafka_server_raft_high_watermark",
+            "The offset below which the metadata log is committed.",
+            it.high_watermark as u64,
+        ),
+        (
+            "kafka_server_raft_log_end_offset",
+            "The offset after the last record of this node's metadata log.",
+            it.end_offset as u64,
+        ),
+        ("kafka_server_raft_number_of_voters", "The voters of the quorum.", it.voters as u64),
+        (
+            "ringlog_quorum_has_leader",
+            "1 while this controller knows the quorum's leader.",
+            u64::from(it.leader.is_some()),
+        ),
+        (
+            "ringlog_quorum_is_voting",
+            "1 while this controller is a voter and has not failed.",
+            u64::from(it.is_voter && !it.has_failed),
+        ),
+    ];
+    for (name, help, value) in gauges {
+        text.single(name, Kind::Gauge, help, value);
+    }
+}
+
+/// The broker's place in its cluster, and the progress of its start.
+fn standing(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
+    let gauges = [
+        (
+            "ringlog_cluster_controller_missing",
+            "1 while this broker cannot reach an active controller.",
+            u64::from(status.controller_outage.is_some()),
+        ),
+        (
+            "ringlog_cluster_broker_fenced",
+            "1 while this broker is fenced.",
+            u64::from(snapshots.iter().any(|shard| shard.is_fenced)),
+        ),
+        (
+            "ringlog_cluster_broker_cannot_write",
+            "1 while a full or frozen disk or a stuck shard makes this broker give up partitions.",
+            u64::from(status.fitness.problem().is_some()),
+        ),
+        (
+            "ringlog_configuration_problems",
+            "Problems in /health about missing retention settings or unenforced ACLs.",
+            snapshots.first().map_or(0, |shard| shard.configuration_problems.len() as u64),
+        ),
+        (
+            "kafka_log_logmanager_remaininglogstorecover",
+            "Logs that the starting broker has not opened yet.",
+            (status.opening.logs - status.opening.logs_done) as u64,
+        ),
+    ];
+    for (name, help, value) in gauges {
+        text.single(name, Kind::Gauge, help, value);
+    }
+}
+
+fn logins(text: &mut Text, status: &ProcessStatus) {
+    let counters = [
+        (
+            "kafka_server_socketservermetrics_successful_authentication_total",
+            "SASL logins that have succeeded.",
+            status.logins.successful,
+        ),
+        (
+            "kafka_server_socketservermetrics_failed_authentication_total",
+            "SASL logins that have failed or have taken too long.",
+            status.logins.failed,
+        ),
+        (
+            "kafka_server_socketservermetrics_successful_reauthentication_total",
+            "Re-authentications that have succeeded.",
+            status.logins.renewed,
+        ),
+        (
+            "kafka_server_socketservermetrics_failed_reauthentication_total",
+            "Re-authentications that have failed.",
+            status.logins.renewals_failed,
+        ),
+        (
+            "ringlog_sessions_lapsed_total",
+            "Connections closed because their session ended without a re-authentication.",
+            status.logins.lapsed,
+        ),
+    ];
+    for (name, help, value) in counters {
+        text.single(name, Kind::Counter, help, value);
+    }
+    let help = "Key sets for OAUTHBEARER whose last fetch has failed.";
+    text.single("ringlog_signing_key_sets_failing", Kind::Gauge, help, status.key_problems.len());
+}
+
+fn space(text: &mut Text, space: SpaceFigures) {
+    let gauges = [
+        ("ringlog_disk_full", "1 while producers are refused.", u64::from(space.is_full)),
+        ("ringlog_disk_free_bytes", "Free bytes of the data volume.", space.free_bytes),
+        (
+            "ringlog_disk_available_bytes",
+            "Free bytes that producers may still fill.",
+            space.available_bytes,
+        ),
+        ("ringlog_disk_reserve_bytes", "The size of the reserve file.", space.reserve_bytes),
+    ];
+    for (name, help, value) in gauges {
+        text.single(name, Kind::Gauge, help, value);
+    }
+}
+
+fn topics(text: &mut Text, shards: &[Shard<'_>]) {
+    let mut all = TopicCounters::default();
+    let mut by_name: BTreeMap<&str, TopicCounters> = BTreeMap::new();
+    for shard in shards {
+        all.add(&shard.figures.gone);
+        for topic in &shard.figures.topics {
+            all.add(&topic.counters);
+            by_name.entry(&topic.name.name).or_default().add(&topic.counters);
+        }
+    }
+    let mut named: Vec<(&str, TopicCounters)> = by_name.into_iter().collect();
+    if named.len() > TOPICS_MAX {
+        let mut other = TopicCounters::default();
+        named.drain(TOPICS_MAX..).for_each(|(_, counters)| other.add(&counters));
+        named.push((OTHER, other));
+    }
+    type Figure = fn(&TopicCounters) -> u64;
+    let families: [(&'static str, &'static str, Figure); 7] = [
+        ("kafka_server_brokertopicmetrics_messagesin_total", "Records appended.", |counters| {
+            counters.messages_in
+        }),
+        (
+            "kafka_server_brokertopicmetrics_bytesin_total",
+            "Bytes of record batches appended.",
+            |counters| counters.bytes_in,
+        ),
+        (
+            "kafka_server_brokertopicmetrics_bytesout_total",
+            "Bytes of record batches sent to consumers.",
+            |counters| counters.bytes_out,
+        ),
+        (
+            "kafka_server_brokertopicmetrics_totalproducerequests_total",
+            "Partitions written by produce requests.",
+            |counters| counters.produce_requests,
+        ),
+        (
+            "kafka_server_brokertopicmetrics_failedproducerequests_total",
+            "Partitions refused in produce requests.",
+            |counters| counters.produce_failed,
+        ),
+        (
+            "kafka_server_brokertopicmetrics_totalfetchrequests_total",
+            "Partitions read by fetch requests.",
+            |counters| counters.fetch_requests,
+        ),
+        (
+            "kafka_server_brokertopicmetrics_failedfetchrequests_total",
+            "Partitions answered with an error in fetch requests.",
+            |counters| counters.fetch_failed,
+        ),
+    ];
+    for (name, help, figure) in families {
+        text.single(name, Kind::Counter, help, figure(&all));
+        for (topic, counters) in &named {
+            text.sample(&[("topic", topic)], figure(counters));
+        }
+    }
+}
+
+fn cleaner(text: &mut Text, shards: &[Shard<'_>]) {
+    let rows: [Row<Figures>; 5] = [
+        (
+            "ringlog_cleaner_rounds_total",
+            Kind::Counter,
+            "Completed rounds of log compaction.",
+            |it| it.cleanup.rounds,
+        ),
+        (
+            "ringlog_cleaner_failed_rounds_total",
+            Kind::Counter,
+            "Rounds abandoned because of a full disk, an I/O error or a corrupt file.",
+            |it| it.cleanup.rounds_failed,
+        ),
+        ("ringlog_cleaner_read_bytes_total", Kind::Counter, "Bytes read by compaction.", |it| {
+            it.cleanup.traffic.read
+        }),
+        (
+            "ringlog_cleaner_written_bytes_total",
+            Kind::Counter,
+            "Bytes written by compaction.",
+            |it| it.cleanup.traffic.written,
+        ),
+        (
+            "ringlog_cleaner_uncleanable_partitions",
+            Kind::Gauge,
+            "Partitions that are not compacted because a file is corrupt.",
+            |it| it.cleanup.uncleanable,
+        ),
+    ];
+    for (name, kind, help, figure) in rows {
+        text.single(name, kind, help, total(shards, figure));
+    }
+    let percent = shards.iter().map(|it| it.figures.cleanup.dirty_percent).max().unwrap_or(0);
+    let help = "Dirty share of the dirtiest log that is due for compaction.";
+    text.single("kafka_log_logcleanermanager_max_dirty_percent", Kind::Gauge, help, percent);
+}
+
+fn requests(text: &mut Text, shards: &[Shard<'_>]) {
+    let of_api = |key: i16| {
+        let mut sum = ApiCounters::default();
+        for shard in shards {
+            let Some(counters) = shard.figures.apis.get(key as usize) else { continue };
+            sum.latency.add(&counters.latency);
+            for (into, from) in sum.requests.iter_mut().zip(&counters.requests) {
+                *into += from;
+            }
+        }
+        sum
+    };
+    let apis: Vec<_> = api::API_LIST.iter().map(|api| (api, of_api(api.key))).collect();
+    text.family(
+        "kafka_network_requestmetrics_requests_total",
+        Kind::Counter,
+        "Requests read, by API and version.",
+    );
+    for (api, counters) in &apis {
+        for (version, count) in counters.requests.iter().enumerate().filter(|(_, n)| **n > 0) {
+            text.sample(&[("request", api.name), ("version", &version.to_string())], count);
+        }
+    }
+    let mut errors: BTreeMap<(i16, ErrorCode), u64> = BTreeMap::new();
+    for (key, count) in shards.iter().flat_map(|shard| &shard.figures.errors) {
+        *errors.entry(*key).or_default() += count;
+    }
+    text.family(
+        "kafka_network_requestmetrics_errors_total",
+        Kind::Counter,
+        "Errors answered, by API and Kafka's name for the error.",
+    );
+    for ((key, code), count) in errors {
+        let name = api::find(key).map_or("unknown", |api| api.name);
+        text.sample(&[("request", name), ("error", code.name())], count);
+    }
+    text.family(
+        "kafka_network_requestmetrics_totaltime_seconds",
+        Kind::Histogram,
+        "Time from reading a request to answering it.",
+    );
+    for (api, counters) in apis.iter().filter(|(_, counters)| counters.latency.count() > 0) {
+        text.histogram(&[("request", api.name)], &counters.latency);
+    }
+    text.single(
+        "ringlog_requests_waiting",
+        Kind::Gauge,
+        "Requests whose answer waits for a disk, another shard or more records.",
+        total(shards, |figures| figures.requests_waiting as u64),
+    );
+}
+
+fn connections(text: &mut Text, shards: &[Shard<'_>]) {
+    let each: [Row<Figures>; 5] = [
+        (
+            "kafka_server_socketservermetrics_connections",
+            Kind::Gauge,
+            "Connections, by the shard that serves them.",
+            |figures| figures.connections_opened - figures.connections_closed.all,
+        ),
+        (
+            "kafka_server_socketservermetrics_connection_creation_total",
+            Kind::Counter,
+            "Connections accepted.",
+            |figures| figures.connections_opened,
+        ),
+        (
+            "kafka_server_socketservermetrics_connection_close_total",
+            Kind::Counter,
+            "Connections that have ended.",
+            |figures| figures.connections_closed.all,
+        ),
+        (
+            "kafka_server_socketservermetrics_expired_connections_killed_total",
+            Kind::Counter,
+            "Connections closed after being idle for connections.max.idle.ms.",
+            |figures| figures.connections_closed.idle,
+        ),
+        (
+            "ringlog_connections_stalled",
+            Kind::Gauge,
+            "Connections whose next request waits for memory or for their turn.",
+            |figures| figures.held_back.stalled as u64,
+        ),
+    ];
+    for (name, kind, help, figure) in each {
+        text.family(name, kind, help);
+        for shard in shards {
+            let labels = [("networkprocessor", &*shard.name)];
+            text.sample(&labels, figure(shard.figures));
+        }
+    }
+    text.family(
+        "ringlog_connections_refused_total",
+        Kind::Counter,
+        "Connections refused or closed by the broker, by reason.",
+    );
+    for (at, why) in Refused::ALL.into_iter().enumerate() {
+        let count = total(shards, |figures| figures.connections_refused[at]);
+        text.sample(&[("reason", why.name())], count);
+    }
+    let count = total(shards, |figures| figures.core.connections_refused);
+    text.sample(&[("reason", "resources")], count);
+}
+
+fn quotas(text: &mut Text, shards: &[Shard<'_>]) {
+    let help = "Connections that are not read now because of a quota.";
+    let count = total(shards, |figures| figures.held_back.throttled as u64);
+    text.single("ringlog_connections_throttled", Kind::Gauge, help, count);
+    let help = "Requests and new connections that were throttled, by quota.";
+    text.family("ringlog_throttled_total", Kind::Counter, help);
+    for quota in Quota::ALL {
+        let count = total(shards, |figures| figures.held_back.by_quota[quota as usize].count);
+        text.sample(&[("quota", quota.name())], count);
+    }
+    let help = "The sum of the throttle times that clients were given, by quota.";
+    text.family("ringlog_throttled_seconds_total", Kind::Counter, help);
+    for quota in Quota::ALL {
+        let ms = total(shards, |figures| figures.held_back.by_quota[quota as usize].ms);
+        text.sample(&[("quota", quota.name())], ms as f64 / 1000.0);
+    }
+}
+
+fn partitions(text: &mut Text, shards: &[Shard<'_>]) {
+    let mut all: Vec<&PartitionFigures> =
+        shards.iter().flat_map(|shard| &shard.figures.partitions).collect();
+    all.sort_by(|a, b| (&a.topic.name, a.index).cmp(&(&b.topic.name, b.index)));
+    all.truncate(PARTITIONS_MAX);
+    let online = total(shards, |figures| figures.partitions_online as u64);
+    type Figure = fn(&PartitionFigures) -> i64;
+    let families: [(&'static str, &'static str, Figure); 4] = [
+        ("kafka_log_log_logendoffset", "The offset of the next record.", |p| p.end_offset),
+        ("kafka_log_log_logstartoffset", "The first offset.", |p| p.start_offset),
+        ("kafka_log_log_size", "Bytes of all batches.", |p| p.size_bytes as i64),
+        ("kafka_log_log_numlogsegments", "Segments.", |p| p.segments as i64),
+    ];
+    for (name, help, figure) in families {
+        text.family(name, Kind::Gauge, help);
+        for partition in &all {
+            let index = partition.index.to_string();
+            let labels = [("topic", &*partition.topic.name), ("partition", &*index)];
+            text.sample(&labels, figure(partition));
+        }
+    }
+    text.single(
+        "ringlog_partitions_not_listed",
+        Kind::Gauge,
+        "Partitions left out of the per-partition metrics, because there are too many.",
+        online.saturating_sub(all.len() as u64),
+    );
+}
+
+fn replicas(text: &mut Text, shards: &[Shard<'_>]) {
+    let replication: Vec<_> = shards.iter().map(|shard| shard.figures.replication).collect();
+    super::replication::report(text, &replication);
+    let online = total(shards, |figures| figures.partitions_online as u64);
+    let offline = total(shards, |figures| figures.partitions_offline as u64);
+    let mut gauge = |name, help, value: u64| text.single(name, Kind::Gauge, help, value);
+
+    gauge(
+        "kafka_server_replicamanager_partitioncount",
+        "Partitions that have a replica here.",
+        online + offline,
+    );
+    gauge(
+        "kafka_server_replicamanager_offlinereplicacount",
+        "Replicas here whose log cannot be used.",
+        offline,
+    );
+    let failures = total(shards, |figures| figures.faults.failures);
+    let help = "Logs that failed, or could not be opened.";
+    text.single("ringlog_log_failures_total", Kind::Counter, help, failures);
+    let corrupt = total(shards, |figures| figures.faults.corrupt_reads);
+    let help = "Reads that found a damaged segment.";
+    text.single("ringlog_corrupt_reads_total", Kind::Counter, help, corrupt);
+    let segments =
+        total(shards, |figures| figures.cleanup.expired.by_size + figures.cleanup.expired.by_time);
+    let help = "Segments deleted by retention.ms or retention.bytes.";
+    text.single("ringlog_retention_deleted_segments_total", Kind::Counter, help, segments);
+    let bytes = total(shards, |figures| figures.cleanup.expired.bytes);
+    let help = "Bytes of the segments deleted by retention.";
+    text.single("ringlog_retention_deleted_bytes_total", Kind::Counter, help, bytes);
+    let evicted = total(shards, |figures| figures.producers_evicted);
+    let help = "Idempotent producers evicted for lack of memory. Their retries can be duplicated.";
+    text.single("ringlog_producers_evicted_total", Kind::Counter, help, evicted);
+    let rounds = total(shards, |figures| figures.cleanup.rounds_keeping_tombstones);
+    let help = "Rounds of compaction that kept all tombstones because a replica was not in sync.";
+    text.single("ringlog_cleaner_rounds_keeping_tombstones_total", Kind::Counter, help, rounds);
+}
+
+fn sends(text: &mut Text, shards: &[Shard<'_>]) {
+    let help = "Bytes sent to clients and other brokers: with a copy in the kernel, without one, \
+                or with a copy although the broker asked for none.";
+    text.family("ringlog_sent_bytes_total", Kind::Counter, help);
+    let sent = || shards.iter().map(|shard| shard.figures.core.sent);
+    for (path, bytes) in [
+        ("copy", sent().map(|it| it.copy).sum::<u64>()),
+        ("zerocopy", sent().map(|it| it.zero_copy).sum()),
+        ("zerocopy_copied", sent().map(|it| it.zero_copy_copied).sum()),
+    ] {
+        text.sample(&[("path", path)], bytes);
+    }
+}
+
+fn loops(text: &mut Text, shards: &[Shard<'_>]) {
+    text.family(
+        "ringlog_shard_cpu_seconds_total",
+        Kind::Counter,
+        "Processor time of the shard's thread.",
+    );
+    for shard in shards {
+        text.sample(&[("shard", &shard.name)], shard.figures.core.cpu.as_secs_f64());
+    }
+    let each: [Row<Figures>; 8] = [
+        (
+            "ringlog_shard_turns_total",
+            Kind::Counter,
+            "Iterations of the shard's event loop.",
+            |f| f.core.turns,
+        ),
+        (
+            "ringlog_shard_turns_busy_total",
+            Kind::Counter,
+            "Iterations of the event loop that found work.",
+            |figures| figures.core.turns_busy,
+        ),
+        (
+            "ringlog_shard_submissions_total",
+            Kind::Counter,
+            "System calls that submitted work to io_uring, or waited in io_uring or in epoll.",
+            |figures| figures.core.submissions,
+        ),
+        (
+            "ringlog_shard_bus_messages_total",
+            Kind::Counter,
+            "Messages from other shards and from outside.",
+            |figures| figures.core.messages,
+        ),
+        (
+            "ringlog_shard_bus_wakeups_total",
+            Kind::Counter,
+            "Times that the shard woke a sleeping shard to deliver messages.",
+            |figures| figures.core.wakeups,
+        ),
+        (
+            "ringlog_shard_bus_waiting",
+            Kind::Gauge,
+            "Messages from other shards that wait to be processed.",
+            |figures| figures.core.messages_waiting as u64,
+        ),
+        ("ringlog_shard_leaders", Kind::Gauge, "Partitions that the shard leads.", |figures| {
+            figures.replication.leaders
+        }),
+        (
+            "ringlog_shard_bus_held",
+            Kind::Gauge,
+            "Messages for other shards held back by a full queue.",
+            |figures| figures.messages_held as u64,
+        ),
+    ];
+    for (name, kind, help, figure) in each {
+        text.family(name, kind, help);
+        for shard in shards {
+            text.sample(&[("shard", &shard.name)], figure(shard.figures));
+        }
+    }
+}
+
+fn shard_memory(text: &mut Text, shards: &[Shard<'_>]) {
+    for (name, help) in [
+        ("ringlog_memory_used_bytes", "Memory that a shard uses, by purpose."),
+        ("ringlog_memory_budget_bytes", "Memory that a shard may use, by purpose."),
+    ] {
+        text.family(name, Kind::Gauge, help);
+        for shard in shards {
+            for share in &shard.figures.memory {
+                let is_used = name == "ringlog_memory_used_bytes";
+                let value = if is_used { share.used } else { share.budget };
+                text.sample(&[("shard", &shard.name), ("use", share.name)], value);
+            }
+        }
+    }
+}
+
+fn disks(text: &mut Text, shards: &[Shard<'_>]) {
+    let families: [Row<DiskCounters>; 4] = [
+        ("ringlog_disk_operations_total", Kind::Counter, "Disk operations completed.", |disk| {
+            disk.latency.count()
+        }),
+        (
+            "ringlog_disk_operations_failed_total",
+            Kind::Counter,
+            "Disk operations that ended with an error.",
+            |disk| disk.failed,
+        ),
+        ("ringlog_disk_bytes_total", Kind::Counter, "Bytes read or written.", |disk| disk.bytes),
+        (
+            "ringlog_disk_operations_in_flight",
+            Kind::Gauge,
+            "Disk operations submitted and not yet completed.",
+            |disk| disk.begun.saturating_sub(disk.latency.count()),
+        ),
+    ];
+    for (name, kind, help, figure) in families {
+        text.family(name, kind, help);
+        for shard in shards {
+            for (of, disk) in DiskKindOf::ALL.into_iter().zip(&shard.figures.disk) {
+                text.sample(&[("shard", &shard.name), ("op", of.name())], figure(disk));
+            }
+        }
+    }
+    text.family(
+        "ringlog_disk_latency_seconds",
+        Kind::Histogram,
+        "Time from submitting a disk operation until the shard sees its completion.",
+    );
+    for (at, of) in DiskKindOf::ALL.into_iter().enumerate() {
+        let mut sum = Histogram::default();
+        shards.iter().for_each(|shard| sum.add(&shard.figures.disk[at].latency));
+        text.histogram(&[("op", of.name())], &sum);
+    }
+}
+
+fn process(text: &mut Text, info: &ProcessInfo) {
+    let process = &info.process;
+    let mut gauge = |name, help, value: Option<u64>| {
+        if let Some(value) = value {
+            text.single(name, Kind::Gauge, help, value);
+        }
+    };
+    gauge("process_resident_memory_bytes", "Resident memory.", process.resident_bytes);
+    gauge("process_virtual_memory_bytes", "Virtual memory.", process.virtual_bytes);
+    gauge("process_open_fds", "Open file descriptors.", process.open_files);
+    gauge("process_max_fds", "The limit on open file descriptors.", process.open_files_max);
+    gauge("process_threads", "Threads.", process.threads);
+    if let Some(seconds) = process.cpu_seconds {
+        let help = "Processor time of all threads.";
+        text.single("process_cpu_seconds_total", Kind::Counter, help, seconds);
+    }
+    let help = "1 while /health reports no problem.";
+    text.single("ringlog_healthy", Kind::Gauge, help, u8::from(info.is_healthy));
+    let help = "When the process started, seconds since 1970.";
+    text.single("process_start_time_seconds", Kind::Gauge, help, info.started_seconds);
+    if let Some(backend) = info.status.io_backend {
+        let help = "Always 1. The label says whether the node uses io_uring or epoll.";
+        text.family("ringlog_io_backend_info", Kind::Gauge, help);
+        text.sample(&[("backend", backend.name())], 1);
+    }
+    text.family("ringlog_build_info", Kind::Gauge, "Always 1. The labels describe the build.");
+    let node = info.node_id.to_string();
+    text.sample(&[("version", env!("CARGO_PKG_VERSION")), ("node_id", &node)], 1);
+}

@@ -1,0 +1,206 @@
+//! A copy of a shard's metrics and health.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringlog_metadata::cluster::availability::Unavailable;
+use ringlog_partition::replica::TopicName;
+use ringlog_partition::tier::replica::Problem;
+use ringlog_shard::CoreStats;
+use ringlog_wire::error::ErrorCode;
+
+use super::counters::{ApiCounters, CleanupCounters, Closed, DiskCounters, Traffic};
+use super::{Histogram, TopicCounters};
+
+/// How much a snapshot contains.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    /// Only the shard's health.
+    Health,
+    /// All metrics, with per-partition metrics for a limited number of partitions.
+    All {
+        /// The most partitions of this shard that get their own metrics.
+        partitions_max: usize,
+    },
+}
+
+/// A share of the shard's memory, with its limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryUse {
+    /// The purpose of this memory, used as a metric label.
+    pub name: &'static str,
+    /// Bytes in use.
+    pub used: u64,
+    /// The limit, in bytes.
+    pub budget: u64,
+}
+
+/// The counters of one topic on one shard.
+#[derive(Clone, Debug)]
+pub struct TopicFigures {
+    /// The topic's name and id.
+    pub name: Arc<TopicName>,
+    /// The topic's traffic counters.
+    pub counters: TopicCounters,
+}
+
+/// The metrics of one partition's log.
+#[derive(Clone, Debug)]
+pub struct PartitionFigures {
+    /// Its topic.
+    pub topic: Arc<TopicName>,
+    /// Its number.
+    pub index: i32,
+    /// The offset of the next record.
+    pub end_offset: i64,
+    /// The first offset.
+    pub start_offset: i64,
+    /// Bytes of all batches.
+    pub size_bytes: u64,
+    /// The number of segments.
+    pub segments: usize,
+}
+
+/// The connections that a shard does not read.
+#[derive(Clone, Debug)]
+pub struct HeldBack {
+    /// Connections that are held back by backpressure.
+    pub stalled: usize,
+    /// Connections that are held back by a quota.
+    pub throttled: usize,
+    /// All throttling since the start, by kind of quota.
+    pub by_quota: Vec<super::counters::Throttled>,
+}
+
+/// All figures of a shard.
+#[derive(Clone, Debug)]
+pub struct Figures {
+    /// The statistics of the shard's loop.
+    pub core: CoreStats,
+    /// The request counters, indexed by API key.
+    pub apis: Box<[ApiCounters]>,
+    /// Errors that were answered, by API key and code.
+    pub errors: HashMap<(i16, ErrorCode), u64>,
+    /// The disk counters, by kind of operation.
+    pub disk: Vec<DiskCounters>,
+    /// Connections that were accepted.
+    pub connections_opened: u64,
+    /// Connections that have ended.
+    pub connections_closed: Closed,
+    /// Refused connections, by [`super::Refused`].
+    pub connections_refused: Vec<u64>,
+    /// Connections whose next request waits.
+    pub held_back: HeldBack,
+    /// Requests that wait for their answer.
+    pub requests_waiting: usize,
+    /// Messages for other shards that found their lane full.
+    pub messages_held: usize,
+    /// The shard's memory use, by purpose.
+    pub memory: Vec<MemoryUse>,
+    /// Counts of log failures and corrupt reads.
+    pub faults: super::counters::LogFaults,
+    /// The replication metrics.
+    pub replication: super::replication::ReplicationFigures,
+    /// The metrics of tiered replicas.
+    pub tier: super::tier::TierFigures,
+    /// What retention and compaction have done since the start.
+    pub cleanup: CleanupCounters,
+    /// Idempotent producers that were forgotten for lack of memory, since the start.
+    pub producers_evicted: u64,
+    /// The share coordinators and the calls to them, since the start.
+    pub share_state: super::share_state::ShareStateCounters,
+    /// The panics that were contained, since the start.
+    pub internal_errors: u64,
+    /// The reads from the bucket, since the start.
+    pub tier_reads: super::tier_reads::TierReadCounters,
+    /// The metrics of share partitions.
+    pub shares: super::shares::ShareFigures,
+    /// Replicas on this shard whose logs are open and usable, whether they lead or follow.
+    pub partitions_online: usize,
+    /// Partitions of this shard that cannot be used.
+    pub partitions_offline: usize,
+    /// The counters of each topic.
+    pub topics: Vec<TopicFigures>,
+    /// The counters of topics that were deleted or never existed.
+    pub gone: TopicCounters,
+    /// The metrics of individual partitions, up to the requested number.
+    pub partitions: Vec<PartitionFigures>,
+}
+
+/// The free space of the data volume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SpaceFigures {
+    /// Producers are refused.
+    pub is_full: bool,
+    /// Free bytes at the last measurement.
+    pub free_bytes: u64,
+    /// Bytes that producers may still add.
+    pub available_bytes: u64,
+    /// The size of the reserve file.
+    pub reserve_bytes: u64,
+}
+
+/// The few sums of one shard from which the console draws its charts. Unlike a [`Snapshot`], they
+/// cost the same for any number of partitions.
+#[derive(Clone, Debug, Default)]
+pub struct Totals {
+    /// The shard's index.
+    pub shard: usize,
+    /// The traffic since the start.
+    pub traffic: Traffic,
+    /// The latencies of Produce requests, of Fetch requests and of disk writes.
+    pub latencies: [Histogram; 3],
+    /// Processor time that the shard's thread has used.
+    pub cpu: Duration,
+    /// The number of connections.
+    pub connections: usize,
+    /// Bytes of the shard's memory for records that are in use, mostly as a cache.
+    pub memory_used: u64,
+    /// The limit of that memory, in bytes.
+    pub memory_budget: u64,
+}
+
+/// The state of one shard at one moment.
+#[derive(Clone, Debug)]
+pub struct Snapshot {
+    /// The shard's index.
+    pub shard: usize,
+    /// Whether the shard is stopping.
+    pub stopping: bool,
+    /// The controller has fenced this broker, or has not unfenced it since it started.
+    pub is_fenced: bool,
+    /// The broker is in a controlled shutdown and hands its partitions over.
+    pub is_leaving: bool,
+    /// Logs that are being opened.
+    pub logs_opening: usize,
+    /// Logs that have failed or could not be opened.
+    pub logs_failed: usize,
+    /// The offline logs whose flush failed; only a restart may reopen them.
+    pub logs_lost: usize,
+    /// Logs that can be used, or will be in a moment.
+    pub logs_open: usize,
+    /// The partitions that take no writes, each with the cause and its directory name.
+    pub offline: Vec<(crate::offline::Cause, String)>,
+    /// The directories of the logs with damage that could not be repaired.
+    pub unrepaired: Vec<String>,
+    /// The tiered replicas whose work keeps failing, each with the cause and its directory name.
+    pub stalled_tiers: Vec<(Problem, String)>,
+    /// How many share partitions cannot reach their share coordinator.
+    pub stalled_shares: usize,
+    /// Whether a coordinator or a share partition has panicked recently.
+    pub has_internal_error: bool,
+    /// The partitions that lack replicas. Only shard 0 looks for them.
+    pub unavailable: Unavailable,
+    /// Where the broker's configuration falls short of its cluster's. All shards say the same.
+    pub configuration_problems: Vec<String>,
+    /// The disk space of the data directory. Every shard reports the same values.
+    pub space: SpaceFigures,
+    /// The keys of the objects in the bucket that readers or listings have found missing or
+    /// damaged.
+    pub damaged_objects: Vec<String>,
+    /// Rights that were refused to clients, since the start.
+    pub refusals: u64,
+    /// The full metrics, if they were requested.
+    pub figures: Option<Box<Figures>>,
+}

@@ -1,0 +1,131 @@
+//! The partitions of this node that take no writes, and why. The shard that owns a partition keeps
+//! its entry; every shard reads them to answer Metadata.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI8, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::cluster::fitness::Fitness;
+use ringlog_storage::{DiskError, DiskErrorKind, Failure, OpenError};
+use ringlog_wire::Uuid;
+
+/// Why a partition takes no writes, by what the operator has to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Cause {
+    /// The volume is full, or a quota is reached.
+    DiskFull,
+    /// The limit of open files is reached.
+    NoDescriptors,
+    /// The volume is read-only, or permissions are missing.
+    Denied,
+    /// Any other error of the disk.
+    Io,
+    /// A flush failed. It is never retried: a second one could succeed without the lost data.
+    FlushFailed,
+    /// A replica's reopened log lacks records that it had written.
+    RecordsLost,
+    /// The directory holds something else than this partition's log.
+    BadDirectory,
+    /// A part of the log is, or may come to be, in Apache Kafka's tiered storage.
+    Tiered,
+}
+
+impl Cause {
+    /// The cause of an open log's failure.
+    pub fn of_failure(failure: &Failure) -> Cause {
+        if failure.is_flush() { Cause::FlushFailed } else { Cause::of_error(failure.error) }
+    }
+
+    /// The cause of a failure to open a log.
+    pub fn of_open_error(error: &OpenError) -> Cause {
+        match error {
+            OpenError::Disk { error, .. } => Cause::of_error(*error),
+            OpenError::RecordsLost { .. } => Cause::RecordsLost,
+            OpenError::Flush { .. } => Cause::FlushFailed,
+            _ => Cause::BadDirectory,
+        }
+    }
+
+    fn of_error(error: DiskError) -> Cause {
+        match error.kind {
+            DiskErrorKind::NoSpace => Cause::DiskFull,
+            DiskErrorKind::NoDescriptors => Cause::NoDescriptors,
+            DiskErrorKind::Denied => Cause::Denied,
+            DiskErrorKind::NotFound | DiskErrorKind::Exists | DiskErrorKind::Io => Cause::Io,
+        }
+    }
+
+    /// Whether this replica may have lost records that it had acknowledged.
+    pub fn may_be_loss(self) -> bool {
+        matches!(self, Cause::FlushFailed | Cause::RecordsLost)
+    }
+
+    /// What is wrong and what to do, for the log and `/health`.
+    pub fn advice(self) -> &'static str {
+        match self {
+            Cause::DiskFull => "disk full: free space, writing resumes by itself",
+            Cause::NoDescriptors => {
+                "too many open files: raise the limit (ulimit -n), writing resumes by itself"
+            }
+            Cause::Denied => {
+                "writing is not permitted: check the mount and the owner, writing resumes by itself"
+            }
+            Cause::Io => "disk error: check the disk (dmesg), writing resumes by itself",
+            Cause::FlushFailed => "a flush failed: check the disk (dmesg), then restart the broker",
+            Cause::RecordsLost => "records are missing: check the disk, then restart the broker",
+            Cause::BadDirectory => {
+                "unusable directory: see the broker's log, repair the directory, then restart the \
+                 broker"
+            }
+            Cause::Tiered => {
+                "the topic uses tiered storage, and this broker cannot read its remote segments, \
+                 so this replica stays offline and untouched: give the broker its cluster's \
+                 --remote-storage. If Apache Kafka has tiered the topic, move the replica to an \
+                 Apache broker, or give the remote segments up with remote.storage.enable=false \
+                 and remote.log.delete.on.disable=true"
+            }
+        }
+    }
+}
+
+/// The table of offline partitions. It is never locked on the data path.
+#[derive(Debug, Default)]
+pub struct Offline {
+    partitions: Mutex<BTreeMap<TopicPartition, Cause>>,
+    fitness: AtomicI8,
+}
+
+impl Offline {
+    /// Records why a partition is offline, or with `None` that it no longer is.
+    pub fn set(&self, of: TopicPartition, cause: Option<Cause>) {
+        match cause {
+            Some(cause) => self.lock().insert(of, cause),
+            None => self.lock().remove(&of),
+        };
+    }
+
+    /// Why a partition is offline, if it is.
+    pub fn cause(&self, topic: Uuid, index: i32) -> Option<Cause> {
+        self.lock().get(&TopicPartition { topic, index }).copied()
+    }
+
+    /// All offline partitions.
+    pub fn all(&self) -> BTreeMap<TopicPartition, Cause> {
+        self.lock().clone()
+    }
+
+    /// Whether the broker as a whole can write.
+    pub fn fitness(&self) -> Fitness {
+        Fitness::of_code(self.fitness.load(Ordering::Relaxed))
+    }
+
+    /// Records the control thread's judgement of that.
+    pub fn set_fitness(&self, fitness: Fitness) {
+        self.fitness.store(fitness as i8, Ordering::Relaxed);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Cause>> {
+        self.partitions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

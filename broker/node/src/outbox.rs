@@ -1,0 +1,85 @@
+//! The outgoing queues of a shard: replies to clients, messages to shards, and events between its
+//! components. The number of requests in flight bounds each queue.
+
+use std::collections::VecDeque;
+
+use ringlog_shard::buf::Slice;
+use ringlog_shard::{ConnId, ShardId};
+
+use crate::api::outcome::Step;
+use crate::api::{Reply, ReplyTo};
+use crate::event::Event;
+use crate::message::{Message, ShardCore};
+
+/// A connection's next request is not processed while more than this many bytes of replies are
+/// queued for sending or wait for an earlier reply.
+pub const OUTPUT_PER_CONNECTION_MAX: usize = 4 << 20;
+
+/// Something for a client's connection.
+pub enum ToClient {
+    /// The reply to the request of that sequence; `None` for Produce with acks = 0.
+    Reply(u64, Option<Reply<Slice>>),
+    /// Close it, and log this reason.
+    Close(String),
+}
+
+/// A request whose handler goes on in a later turn.
+pub struct Unfinished {
+    pub to: ReplyTo,
+    pub step: Step,
+}
+
+/// The outgoing queues of one shard.
+pub struct Outbox {
+    /// For this shard's connections.
+    pub to_clients: VecDeque<(ConnId, ToClient)>,
+    /// For other parts of this shard.
+    pub events: VecDeque<Event>,
+    /// Messages of this shard to itself, delivered at the end of the turn.
+    pub local: VecDeque<Message>,
+    /// Only the first of these requests advances, so that only one large response is being built.
+    pub unfinished: VecDeque<Unfinished>,
+    /// Messages that found their lane of the bus full, by shard.
+    overflow: Vec<VecDeque<Message>>,
+}
+
+impl Outbox {
+    /// Creates empty queues for a node with `shards` shards.
+    pub fn new(shards: usize) -> Outbox {
+        Outbox {
+            to_clients: VecDeque::new(),
+            events: VecDeque::new(),
+            local: VecDeque::new(),
+            unfinished: VecDeque::new(),
+            overflow: (0..shards).map(|_| VecDeque::new()).collect(),
+        }
+    }
+
+    /// Sends `message` to shard `to`, in order: at once, or as soon as its lane has room.
+    pub fn post(&mut self, core: &mut ShardCore, to: usize, message: Message) {
+        if to == core.shard().index() {
+            self.local.push_back(message);
+        } else if !self.overflow[to].is_empty() {
+            self.overflow[to].push_back(message);
+        } else if let Err(message) = core.post(ShardId(to as u16), message) {
+            self.overflow[to].push_back(message);
+        }
+    }
+
+    /// Moves waiting messages into the lanes that have room again.
+    pub fn flush(&mut self, core: &mut ShardCore) {
+        for (to, queue) in self.overflow.iter_mut().enumerate() {
+            while let Some(message) = queue.pop_front() {
+                if let Err(message) = core.post(ShardId(to as u16), message) {
+                    queue.push_front(message);
+                    break;
+                }
+            }
+        }
+    }
+
+    /// The number of messages that are not on their way yet.
+    pub fn messages_held(&self) -> usize {
+        self.local.len() + self.overflow.iter().map(VecDeque::len).sum::<usize>()
+    }
+}

@@ -1,0 +1,668 @@
+//! Routes requests, messages, completions and events to the components (*parts*) of a shard that
+//! own them. This module makes no decisions itself.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringlog_coordinators::group::streams::TopicCreation;
+use ringlog_coordinators::share::state::StateResult;
+use ringlog_partition::replica::{Advanced, WaitsFor};
+use ringlog_partition::slab::{Key, Slab};
+use ringlog_shard::buf::{Landing, ReadBuf, Slice};
+use ringlog_wire::ErrorCode;
+
+use crate::api;
+use crate::api::fetch::Grant;
+use crate::api::outcome::{AfterForward, Failure};
+use crate::api::partitions::Answer;
+use crate::api::right::{self, Screened};
+use crate::api::table::{Handler, Row};
+use crate::api::{Outcome, ReplyTo, Request};
+use crate::cluster::handle::{Control, Forward};
+use crate::context::Context;
+use crate::coordinators::Coordinators;
+use crate::coordinators::calls::CoordinatorCalls;
+use crate::coordinators::creations::AskedTopics;
+use crate::coordinators::share_calls::CREATION;
+use crate::data::fetch::Fetches;
+use crate::data::offsets::OffsetLookups;
+use crate::data::partition_calls::PartitionCalls;
+use crate::data::produce::{Produces, fail_unacked};
+use crate::disk::caches;
+use crate::disk::read::{ColdRead, ReadFor};
+use crate::disk::reader::DiskReader;
+use crate::disk::scheduler::Class;
+use crate::disk::space_monitor::SpaceMonitor;
+use crate::disk::state::{DiskWork, Queued};
+use crate::disk::writer::DiskWriter;
+use crate::event::{Event, StateCaller};
+use crate::logs::checkpoints::Checkpoints;
+use crate::logs::cleaner::LogCleaner;
+use crate::logs::flushes::FlushTimers;
+use crate::logs::lifecycle::Lifecycle;
+use crate::logs::producers::ProducerUpkeep;
+use crate::logs::pulse::Pulse;
+use crate::logs::retention::RetentionChecks;
+use crate::message::{Answered, Completion, CoordinatorCaller, LinkMessage, Message};
+use crate::offline::Cause;
+use crate::outbox::Unfinished;
+use crate::peers::Peers;
+use crate::planted::Bug;
+use crate::publish::Publisher;
+use crate::replication::{Replication, repair, upkeep};
+use crate::shares::Shares;
+use crate::tier::{TierParts, downloads};
+
+/// The most requests of a shard whose handlers wait for a later turn.
+const UNFINISHED_MAX: usize = 16;
+
+/// The components that use the disk for all others.
+#[derive(Default)]
+pub struct DiskParts {
+    pub writer: DiskWriter,
+    pub reader: DiskReader,
+    pub space: SpaceMonitor,
+    pub pulse: Pulse,
+}
+
+/// Who waits for the controller's response to a forwarded request.
+pub enum Forwarder {
+    /// A client, with the function that decides what it gets.
+    Client(ReplyTo, AfterForward),
+    /// A streams group that needs its internal topics.
+    Group(AskedTopics),
+}
+
+/// All components of a shard except its client connections.
+#[derive(Default)]
+pub struct Parts {
+    pub produces: Produces,
+    pub fetches: Fetches,
+    pub shares: Shares,
+    pub offsets: OffsetLookups,
+    pub partition_calls: PartitionCalls,
+    pub coordinators: Coordinators,
+    pub coordinator_calls: CoordinatorCalls,
+    /// The requests that wait for the controller.
+    pub forwarded: Slab<Forwarder>,
+    pub publisher: Publisher,
+    pub peers: Peers,
+    pub replication: Replication,
+    pub lifecycle: Lifecycle,
+    pub retention: RetentionChecks,
+    pub tier: TierParts,
+    pub cleaner: LogCleaner,
+    pub flushes: FlushTimers,
+    pub checkpoints: Checkpoints,
+    pub producers: ProducerUpkeep,
+    pub disk: DiskParts,
+    /// A buffer for one log's commit; only its capacity is kept.
+    pub advanced: Advanced,
+}
+
+impl Parts {
+    /// Handles a client's request. The reply goes through the outbox, now or later. `landed` holds
+    /// a produce request's records if they were received into a separate chunk, and `grant` is what
+    /// a fetch may read. Returns how many bytes were decompressed.
+    pub fn request(
+        &mut self,
+        cx: &mut Context<'_>,
+        row: &Row,
+        request: &Request<'_>,
+        landed: Option<Landing>,
+        grant: Grant,
+    ) -> usize {
+        let (to, mut decompressed) = (request.reply_to(), 0);
+        let admitted = row.right.admit(&cx.world.policy().guard(request), &cx.world.image, request);
+        match (admitted, row.handler()) {
+            (Err(refusal), _) => self.carry_out(cx, to, refusal),
+            (Ok(Some(Screened { body, complete })), handler) => {
+                let outcome = handler.run(cx.world, &Request { body: &body, ..*request });
+                self.carry_out(cx, to, right::completed(outcome, complete));
+            }
+            (Ok(None), Handler::Produce) => match api::produce::parse(request) {
+                Ok(view) => decompressed = self.produces.begin(cx, request, &view, landed),
+                Err(outcome) => self.carry_out(cx, to, outcome),
+            },
+            (Ok(None), Handler::Fetch) => match api::fetch::parse(request) {
+                Ok(view) => self.fetches.begin(cx, request, &view, grant),
+                Err(outcome) => self.carry_out(cx, to, outcome),
+            },
+            (Ok(None), Handler::Share) => match api::share_fetch::parse(cx.world, request) {
+                Ok(parsed) => self.shares.begin(cx, request, parsed, grant),
+                Err(outcome) => self.carry_out(cx, to, outcome),
+            },
+            (Ok(None), Handler::Link) => self.replication.links.report(cx, request),
+            (Ok(None), handler) => self.carry_out(cx, to, handler.run(cx.world, request)),
+        }
+        self.deliver_events(cx);
+        decompressed
+    }
+
+    fn carry_out(&mut self, cx: &mut Context<'_>, to: ReplyTo, outcome: Outcome) {
+        match outcome {
+            Outcome::Reply(reply) => cx.reply(to, reply),
+            Outcome::Close(why) => cx.close(to.conn, why),
+            Outcome::Continue(_) if cx.outbox.unfinished.len() >= UNFINISHED_MAX => {
+                cx.close(to.conn, "too many long requests wait for their turn".into())
+            }
+            Outcome::Continue(step) => cx.outbox.unfinished.push_back(Unfinished { to, step }),
+            Outcome::CallCoordinators(call) => self.coordinator_calls.begin(cx, to, call),
+            Outcome::CallPartitions(call) => {
+                self.partition_calls.begin(cx, &mut self.coordinators, to, call)
+            }
+            Outcome::FindOffsets(lookups, respond) => self.offsets.begin(cx, to, lookups, respond),
+            Outcome::ReadShareOffsets(call) => {
+                self.coordinator_calls.share_offsets.begin(cx, to, call)
+            }
+            Outcome::Forward(wrapped, after) => {
+                let mut wrapped = *wrapped;
+                let (shard, key) =
+                    (cx.world.shard, self.forwarded.insert(Forwarder::Client(to, after)));
+                match wrapped.check.take() {
+                    Some(check) => {
+                        cx.spawn_unordered(move || Completion::Checked(key, wrapped, check()))
+                    }
+                    None => {
+                        cx.shared.cluster.post(Control::Forward(Forward { shard, key, wrapped }))
+                    }
+                }
+            }
+            Outcome::TakeProducerId(respond) => {
+                self.coordinators.producer_ids.serve(cx, (to, respond))
+            }
+        }
+    }
+
+    /// Runs one step of the oldest unfinished handler, and one of a long call to coordinators.
+    pub fn continue_requests(&mut self, cx: &mut Context<'_>) {
+        self.coordinator_calls.resume(cx);
+        let Some(Unfinished { to, step }) = cx.outbox.unfinished.pop_front() else { return };
+        match step(cx.world) {
+            Outcome::Continue(step) => cx.outbox.unfinished.push_front(Unfinished { to, step }),
+            outcome => self.carry_out(cx, to, outcome),
+        }
+    }
+
+    /// Forwards the request of the coordinator in `slot` for a streams group's internal topics.
+    fn create_topics(&mut self, cx: &mut Context<'_>, slot: Key, creation: TopicCreation) {
+        let key = self.forwarded.insert(Forwarder::Group(AskedTopics::new(slot, &creation)));
+        let (shard, wrapped) = (cx.world.shard, api::forward::for_streams_group(creation));
+        cx.shared.cluster.post(Control::Forward(Forward { shard, key, wrapped }));
+    }
+
+    /// Group commit, at the end of a turn. Every log that was touched acknowledges its newly
+    /// durable records and submits its new writes. This also delivers the shard's messages to
+    /// itself.
+    pub fn commit(&mut self, cx: &mut Context<'_>) {
+        loop {
+            self.deliver_events(cx);
+            self.publisher.report(cx, &self.lifecycle, &self.checkpoints);
+            if let Some(message) = cx.outbox.local.pop_front() {
+                self.message(cx, cx.world.shard, message);
+            } else if let Some(slot) = cx.logs.next_dirty() {
+                self.commit_log(cx, slot);
+            } else if self.replication.pushing.has_work() {
+                self.replication.pushing.push(cx);
+            } else if self.fetches.has_woken() {
+                // Run fetches after all logs, so that one pass covers all partitions that have
+                // changed.
+                self.fetches.run_woken(cx);
+            } else if let Some(next) = cx.disk.scheduler.pop(cx.core.now(), &cx.shared.volume_load)
+            {
+                self.start_queued(cx, next);
+            } else {
+                break;
+            }
+        }
+    }
+
+    /// Starts what the disk scheduler has chosen.
+    fn start_queued(&mut self, cx: &mut Context<'_>, request: Queued) {
+        match request {
+            Queued::Commit(slot) => self.disk.writer.submit(cx, slot),
+            Queued::Flush(slot, op) => self.disk.writer.start_flush(cx, slot, op),
+            Queued::FlushJob(job) => cx.spawn(|| Completion::Flushed(Box::new(job()))),
+            Queued::Read(read) if self.is_wanted(&read.purpose) => {
+                self.disk.reader.resume(cx, read)
+            }
+            Queued::Read(_) => {}
+            Queued::Background(bytes, job) => {
+                let ticket = cx.disk.scheduler.begin(cx.core.now(), Class::Background, 1);
+                cx.core.blocking_in_background(Box::new(move || {
+                    let done = Completion::Background { ticket, bytes, result: Box::new(job()) };
+                    Message::Completed(Box::new(done))
+                }));
+            }
+        }
+    }
+
+    fn commit_log(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let mut advanced = std::mem::take(&mut self.advanced);
+        hosted.partition.advance(&mut advanced);
+        self.replication.pushing.partition_changed(hosted.of);
+        if let Some(leader) = hosted.partition.followed() {
+            self.peers.log_changed(hosted.of, leader);
+        }
+        self.notify(cx, slot, &mut advanced);
+        self.advanced = advanced;
+        upkeep::propose_isr(cx, slot);
+        self.partition_calls.check_deletions(cx, slot);
+        self.coordinators.progress(cx, slot);
+        self.disk.writer.commit(cx, slot);
+        self.flushes.after_commit(cx, slot);
+        RetentionChecks::after_commit(cx, slot);
+        self.producers.count_producers(cx, slot);
+        self.producers.note_encoding(cx, slot);
+        self.lifecycle.after_commit(cx, slot);
+    }
+
+    /// Notifies the fetches, produce requests and markers that wait for the partition in `slot`.
+    fn notify(&mut self, cx: &mut Context<'_>, slot: Key, advanced: &mut Advanced) {
+        // Wake consumers first, so that an acknowledged record can be read on any connection.
+        self.fetches.notify(cx, advanced);
+        self.shares.partitions.log_changed(cx, slot);
+        for (waiter, error) in advanced.acknowledged.drain(..) {
+            match waiter.what {
+                WaitsFor::Produce => self.produces.acknowledged(cx, slot, waiter, error),
+                WaitsFor::Marker => {
+                    let result = if error.is_none() { Ok(Answer::Written) } else { Err(error) };
+                    let answer = Answered { entry: waiter.entry, result };
+                    self.partition_calls.answered(
+                        cx,
+                        &mut self.coordinators,
+                        waiter.request,
+                        [answer],
+                    );
+                }
+            }
+        }
+    }
+
+    /// A message from shard `from`, or from a helper thread.
+    pub fn message(&mut self, cx: &mut Context<'_>, from: usize, message: Message) {
+        let Parts { produces, fetches, offsets, partition_calls, coordinators, .. } = self;
+        match message {
+            Message::Produce(forwarded) => produces.serve_shard(cx, from, forwarded),
+            Message::Produced { request, results } => produces.produced(cx, request, results),
+            Message::UnackedFailed { conn, error } => fail_unacked(cx, conn, error),
+            Message::Fetch(part) => fetches.serve_shard(cx, from, part),
+            Message::Fetched { request, pass, results } => {
+                fetches.fetched(cx, request, pass, results);
+            }
+            Message::Wake { .. } if Bug::DropRemoteWake.is_planted() => {}
+            Message::Wake { request } => fetches.wake_fetch(cx, request),
+            Message::Moved { session, places } => fetches.session_moved(cx, session, &places),
+            Message::Handover(message) => fetches.hand_over(cx, from, *message),
+            Message::Share(message) => self.shares.message(cx, fetches, from, *message),
+            Message::Link(link, LinkMessage::Report(report, _)) => {
+                self.replication.pushing.report(cx, link, report)
+            }
+            Message::Link(link, LinkMessage::Pushes(pushes)) => {
+                self.replication.links.pushed(cx, link, pushes)
+            }
+            Message::Link(link, LinkMessage::Closed) => self.replication.pushing.link_closed(link),
+            Message::Offsets { request, lookups, wanted } => {
+                offsets.serve_shard(cx, from, (request, wanted), lookups);
+            }
+            Message::OffsetsFound { request, results } => {
+                offsets.offsets_found(cx, request, results);
+            }
+            Message::EndsFound { request, ends } => {
+                self.coordinator_calls.share_offsets.ends_found(cx, request, ends);
+            }
+            Message::Subrequests { request, entries } => {
+                partition_calls.serve_shard(cx, coordinators, from, request, &entries);
+            }
+            Message::Answers { request, answers } => {
+                partition_calls.answered(cx, coordinators, request, answers);
+            }
+            Message::Coordinate { caller, of, subrequest } => {
+                coordinators.asked(cx, from, caller, of, subrequest);
+            }
+            Message::Coordinated { caller, answer } => match caller {
+                CoordinatorCaller::Client(key, entry) => {
+                    self.coordinator_calls.answered(cx, key, entry, answer);
+                }
+                CoordinatorCaller::Produce(key) => produces.transaction_verified(cx, key, answer),
+                CoordinatorCaller::OffsetCommit(key) => {
+                    coordinators.offsets_verified(cx, key, answer);
+                }
+                CoordinatorCaller::ShareState(key) => {
+                    let result = ringlog_coordinators::Answer::state_result(answer);
+                    self.coordinator_calls.share_state.answered(cx, key, result);
+                }
+                CoordinatorCaller::ShareOffsets(key, at) => {
+                    self.coordinator_calls.share_offsets.listed(cx, (key, at), answer);
+                }
+            },
+            message => self.control_message(cx, from, message),
+        }
+    }
+
+    /// The messages that are not part of a client's request to a partition or coordinator.
+    fn control_message(&mut self, cx: &mut Context<'_>, from: usize, message: Message) {
+        let Parts { coordinators, lifecycle, .. } = self;
+        match message {
+            Message::ProducerIds(block) => coordinators.producer_ids.refilled(cx, block),
+            Message::Forwarded(CREATION, _, result) => {
+                self.coordinator_calls.share_state.creation_ended(cx, result)
+            }
+            Message::Forwarded(key, envelope, result) => match self.forwarded.remove(key) {
+                Some(Forwarder::Client(to, after)) => {
+                    self.carry_out(cx, to, after(cx.world, &envelope, result));
+                }
+                Some(Forwarder::Group(asked)) => coordinators.topics_created(cx, asked, result),
+                None => {}
+            },
+            Message::IsrChangeRefused(of, change) => upkeep::isr_change_refused(cx, of, &change),
+            Message::CheckpointsSaved(of, is_saved) => {
+                lifecycle.checkpoints_saved(cx, of, is_saved)
+            }
+            Message::Delta(delta) => {
+                self.publisher.apply(cx, &delta, lifecycle, &mut self.checkpoints, coordinators);
+                self.peers.brokers_changed(cx);
+                self.tier.upkeep.follow(cx, &delta);
+                self.shares.metadata_changed();
+                if cx.world.config.authorizer.is_some()
+                    && !Arc::ptr_eq(&delta.old.acls, &delta.new.acls)
+                {
+                    self.fetches.rights_changed(cx);
+                    self.shares.requests.end_fetches(cx);
+                    self.replication.links.rights_changed(cx);
+                }
+                if delta.begins_leadership_of(cx.shared.config.node_id) {
+                    self.fetches.expect_new_partitions(cx);
+                }
+            }
+            Message::Holds(holds) => Publisher::apply_holds(cx, holds),
+            Message::LogStartsSaved(starts) => self.peers.log_starts_saved(cx, starts),
+            Message::RecoveryPoints(ends) => self.checkpoints.reported(ends),
+            Message::SaveCheckpoints(of) => self.checkpoints.save(cx, from, of),
+            Message::Completed(completion) => self.completed(cx, *completion),
+            _ => unreachable!("the caller or the whole node takes the others"),
+        }
+    }
+
+    fn completed(&mut self, cx: &mut Context<'_>, completion: Completion) {
+        match completion {
+            Completion::LogOp { token, job, result } => {
+                self.disk.writer.blocking_done(cx, token, job, result);
+            }
+            Completion::Checked(key, wrapped, Ok(())) => {
+                let shard = cx.world.shard;
+                cx.shared.cluster.post(Control::Forward(Forward { shard, key, wrapped }));
+            }
+            Completion::Checked(key, wrapped, Err(why)) => {
+                let failed =
+                    Message::Forwarded(key, wrapped.envelope.into(), Err(Failure::Invalid(why)));
+                self.message(cx, cx.world.shard, failed);
+            }
+            Completion::BatchChecked(checked) => self.produces.batch_checked(cx, checked),
+            Completion::Flushed(result) => {
+                cx.shared.volume_load.leave(Some(Class::Flush));
+                self.completed(cx, *result);
+            }
+            Completion::Background { ticket, bytes, result } => {
+                cx.disk.scheduler.end(cx.core.now(), &cx.shared.volume_load, ticket, bytes);
+                self.completed(cx, *result);
+            }
+            Completion::Read(read, result) => {
+                self.disk.reader.blocking_read_done(cx, read, result);
+                while let Some(read) = self.disk.reader.next_search() {
+                    self.search(cx, read);
+                }
+            }
+            Completion::AbortedIndex { entry_ref, slot, step, bytes } => {
+                self.fetches.on_index_read(cx, entry_ref, slot, step, bytes);
+            }
+            Completion::Bucket(job) => self.tier.upkeep.job_done(cx, job),
+            Completion::Backup(job) => self.tier.backups.job_done(cx, &self.coordinators, job),
+            Completion::Cleaner(job) => self.cleaner.job_done(cx, job),
+            Completion::Tier(slot, job) => self.tier.replicas.job_done(cx, slot, job),
+            Completion::Download(download, result) => downloads::answered(cx, download, result),
+            Completion::Repair(check, job) => self.replication.repairs.job_done(cx, check, job),
+            Completion::LogOpened(of, opened) => self.lifecycle.log_opened(cx, of, *opened),
+            Completion::FilesRemoved(paths, result) => self.retention.removed(cx, paths, result),
+            Completion::LogRemoved => self.lifecycle.log_removed(),
+            Completion::LogClosed(of, result) => self.lifecycle.log_closed(of, result.is_ok()),
+            Completion::SpaceMeasured => self.disk.space.measured(),
+            Completion::CheckpointsWritten(result) => self.checkpoints.written(cx, result),
+            Completion::VolumeMeasured(key, answer) => {
+                self.partition_calls.answered(cx, &mut self.coordinators, key, [answer]);
+            }
+        }
+    }
+
+    /// An operation on the ring has ended.
+    pub fn disk_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        token: u64,
+        result: io::Result<u32>,
+        buffer: Option<ReadBuf>,
+    ) {
+        match cx.disk.in_flight.remove(Key::from_u64(token)) {
+            Some(DiskWork::Log(op)) => self.disk.writer.ring_done(cx, op, result),
+            Some(DiskWork::WriteBack { slot, file }) => {
+                self.disk.writer.write_back_done(cx, slot, file, result);
+            }
+            Some(DiskWork::Read { by, ticket, begun }) => {
+                let (now, bytes) = (cx.core.now(), result.as_ref().ok().copied().map(u64::from));
+                cx.counters.disk_ended(begun, now, bytes);
+                cx.disk.scheduler.end(now, &cx.shared.volume_load, ticket, bytes.unwrap_or(0));
+                let buffer = result.map(|_| buffer.expect("a read on the ring has a buffer"));
+                self.disk.reader.read_done(cx, by, buffer);
+            }
+            None => tracing::error!(token, "internal error: an unknown disk operation completed"),
+        }
+    }
+
+    /// Delivers the parts' events to each other until none is left.
+    pub fn deliver_events(&mut self, cx: &mut Context<'_>) {
+        while let Some(event) = cx.outbox.events.pop_front() {
+            match event {
+                Event::Advanced(slot, mut advanced) => {
+                    self.notify(cx, slot, &mut advanced);
+                    self.offsets.resume_searches(cx, slot);
+                }
+                Event::Elected(slot) => self.coordinators.schedule_load(slot),
+                Event::Resigned(slot) => {
+                    self.coordinators.unload(cx, slot);
+                    self.shares.partitions.resigned(cx, slot);
+                }
+                Event::Follow(of, leader) => self.peers.follow(cx, of, leader),
+                Event::TierRole(slot) => self.tier.replicas.role_applied(cx, slot),
+                Event::GateOpened(of) => self.lifecycle.apply_role(cx, of),
+                Event::NoSpaceToFollow(of) => {
+                    let why = "there is no disk space to replicate the leader's records";
+                    self.lifecycle.outages.went_offline(cx, of, Cause::DiskFull, &why);
+                }
+                Event::SendMarker(leader, marker) => self.peers.write_marker(cx, leader, marker),
+                Event::SendVerification(broker, asked) => self.peers.verify(cx, broker, asked),
+                Event::AskShareState(caller, key, request) => {
+                    self.coordinator_calls.share_state.ask(cx, caller, key, request)
+                }
+                Event::ShareStateAnswered(to, result) => self.share_state_answered(cx, to, result),
+                Event::SendShareState(broker, call) => self.peers.ask_share_state(cx, broker, call),
+                Event::FindEnds(leader, lookup) if leader == cx.world.config.node_id => {
+                    self.offsets.find_ends(cx, lookup)
+                }
+                Event::FindEnds(leader, lookup) => self.peers.find_ends(cx, leader, lookup),
+                Event::LogFailed(slot) => self.produces.log_failed(cx, slot),
+                Event::Read(read) => self.disk.reader.start_read(cx, read),
+                Event::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
+                Event::ShareRead(key, from, read) => {
+                    self.shares.partitions.read_done(cx, key, from, read)
+                }
+                Event::ShareStartFound(key, found) => {
+                    self.shares.partitions.start_found(cx, key, found)
+                }
+                Event::Damaged(slot, offset, purpose) => {
+                    let waits = self.replication.repairs.found(cx, slot, offset);
+                    let slices =
+                        if waits { Ok(Vec::new()) } else { Err(ErrorCode::CorruptMessage) };
+                    self.read_done(cx, purpose, slices);
+                }
+                Event::Gap(read, end) => self.gap_found(cx, read, end),
+                Event::Verify(slot) => self.replication.repairs.verify(cx, slot),
+                Event::Repaired(slot) => self.cleaner.repaired(slot),
+                Event::Search(read) => self.search(cx, read),
+                Event::SearchDone { request, at, found } => {
+                    self.offsets.offset_search_done(cx, request, at, Ok(found));
+                }
+                Event::CreateTopics(slot, creation) => self.create_topics(cx, slot, *creation),
+                Event::WriteMarkers(coordinator, markers) => {
+                    self.partition_calls.write_markers(
+                        cx,
+                        &mut self.coordinators,
+                        coordinator,
+                        markers,
+                    );
+                }
+                Event::OutOfDescriptors => self.lifecycle.outages.out_of_descriptors(cx.core.now()),
+            }
+        }
+    }
+
+    /// Lets a read wait for the records before `end`, or skip them. Another broker's repair always
+    /// skips, or two replicas with the same gap would wait for each other.
+    fn gap_found(&mut self, cx: &mut Context<'_>, read: ColdRead, end: i64) {
+        match read.purpose.range().filter(|_| !self.fetches.is_for_repair(read.purpose)) {
+            Some((from, ..)) if repair::must_fill(cx, read.slot, from..end) => {
+                cx.emit(Event::Damaged(read.slot, end - 1, read.purpose))
+            }
+            _ => self.disk.reader.skip_to(cx, read, end),
+        }
+    }
+
+    fn share_state_answered(&mut self, cx: &mut Context<'_>, to: StateCaller, result: StateResult) {
+        match to {
+            StateCaller::Metrics(call) => self.coordinators.progress_answered(call, result),
+            StateCaller::Partition(key) => {
+                self.shares.partitions.state_answered(cx, &mut self.offsets, key, result)
+            }
+            StateCaller::Group(call, of) => {
+                self.coordinators.state_answered(cx, (call, of), result)
+            }
+            StateCaller::Offsets(call, at, entry) => {
+                self.coordinator_calls.share_offsets.state_read(cx, (call, at, entry), result)
+            }
+        }
+    }
+
+    fn read_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        purpose: ReadFor,
+        slices: Result<Vec<Slice>, ErrorCode>,
+    ) {
+        match purpose {
+            ReadFor::Fetch { request, pass, at, .. } => {
+                self.fetches.fetch_read_done(cx, (request, pass, at), slices);
+            }
+            ReadFor::Push { link, stream, slot, .. } => {
+                self.replication.pushing.read_done(cx, (link, stream, slot), slices);
+            }
+            ReadFor::Load { slot, incarnation, from, .. } => {
+                self.coordinators.load_read_done(cx, (slot, incarnation), from, slices);
+            }
+            ReadFor::Offsets { request, at, .. } => {
+                // A timestamp search returns no slices, so success here means that memory ran out.
+                // Clients of every version retry on this error code.
+                let found = slices.and(Err(ErrorCode::LeaderNotAvailable));
+                self.offsets.offset_search_done(cx, request, at, found);
+            }
+        }
+    }
+
+    fn search(&mut self, cx: &mut Context<'_>, read: ColdRead) {
+        match read.purpose {
+            ReadFor::Offsets { request, .. } if self.offsets.is_wanted(request) => {
+                self.offsets.search(cx, &mut self.disk.reader, read);
+            }
+            purpose => self.read_done(cx, purpose, Err(ErrorCode::NetworkException)),
+        }
+    }
+
+    fn is_wanted(&self, purpose: &ReadFor) -> bool {
+        match *purpose {
+            ReadFor::Fetch { request, .. } => self.fetches.contains(request),
+            ReadFor::Push { .. } => true,
+            ReadFor::Offsets { request, .. } => self.offsets.contains(request),
+            ReadFor::Load { slot, incarnation, .. } => {
+                self.coordinators.incarnation_of(slot) == Some(incarnation)
+            }
+        }
+    }
+
+    /// When [`Parts::timer`] or [`Parts::commit`] has something to do.
+    pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
+        let requests = [
+            cx.outbox.unfinished.front().map(|_| cx.core.now()),
+            self.coordinator_calls.has_paused().then(|| cx.core.now()),
+            self.fetches.deadline(),
+            self.shares.deadline(cx),
+            self.peers.deadline(cx.core.now()),
+            self.replication.pushing.deadline(),
+            self.replication.repairs.deadline(cx.core.now()),
+            self.coordinators.deadline(cx),
+            self.coordinator_calls.share_state.deadline(),
+            downloads::deadline(cx),
+        ];
+        let disk = [cx.disk.scheduler.deadline(cx.core.now(), &cx.shared.volume_load)];
+        requests.into_iter().chain(disk).flatten().chain(self.cleaner.deadline(cx)).min()
+    }
+
+    /// When retention or `flush.ms` has something to do.
+    pub fn log_timers_deadline(&self, cx: &Context<'_>) -> Option<Instant> {
+        let flush_ms = self.flushes.next_due_ms().unwrap_or(i64::MAX);
+        let wait_ms = flush_ms.min(self.retention.next_due_ms(cx)) - cx.core.steady_ms();
+        // Settings may be as large as `i64::MAX`, which no clock can add.
+        let wait_ms = u32::try_from(wait_ms.max(0)).ok()?;
+        Some(cx.core.now() + Duration::from_millis(wait_ms.into()))
+    }
+
+    /// Does what is due.
+    pub fn timer(&mut self, cx: &mut Context<'_>) {
+        self.fetches.timer(cx);
+        self.shares.timer(cx);
+        self.replication.pushing.timer(cx.core.now());
+        self.coordinators.timer(cx);
+        self.coordinator_calls.share_state.timer(cx, |it| self.coordinators.has_abandoned(it));
+        self.cleaner.resume(cx);
+    }
+
+    /// Housekeeping, once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.produces.expire(cx);
+        self.offsets.tick(cx);
+        self.shares.partitions.tick(cx);
+        self.partition_calls.tick(cx, &mut self.coordinators);
+        upkeep::tick(cx);
+        self.replication.links.tick(cx);
+        self.replication.repairs.tick(cx);
+        self.disk.space.tick(cx);
+        self.disk.pulse.tick(cx);
+        self.tier.upkeep.poll(cx);
+        self.disk.writer.tick(cx);
+        self.producers.tick(cx);
+        Checkpoints::report(cx, self.lifecycle.take_unreported(cx));
+        self.checkpoints.write(cx);
+        self.coordinators.tick(cx);
+        self.coordinators.producer_ids.tick(cx);
+        self.tier.backups.tick(cx, &self.coordinators);
+        self.cleaner.tick(cx);
+        self.tier.replicas.tick(cx);
+        downloads::tick(cx);
+        self.lifecycle.reopen_failed_logs(cx);
+        self.lifecycle.outages.tick(cx);
+        caches::limit_indexes(cx);
+        cx.disk.read_cache.free_segments(|segment| cx.logs.is_retired(segment));
+        self.publisher.change_log.tick();
+        cx.lines.report();
+        cx.world.audit.tick();
+    }
+}

@@ -1,0 +1,189 @@
+//! A shard's requests to other brokers. A [`Follower`] replicates their partitions,
+//! [`transactions`] sends markers and verifications, and [`share_state`] calls their share
+//! coordinators. Requests from other brokers arrive like any client's requests.
+//!
+//! A shard has at most four connections to each broker, however many partitions they share. Share
+//! groups add up to 20, depending on how many groups are busy at the same time.
+
+mod ends;
+pub mod link;
+pub mod resolver;
+mod share_state;
+mod transactions;
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_partition::slab::Key;
+use ringlog_shard::buf::Landing;
+use ringlog_shard::{CloseReason, ConnId};
+
+use self::link::{Destination, Link};
+use self::share_state::StateSender;
+use self::transactions::Sender;
+use crate::context::Context;
+use crate::event::{EndLookup, RemoteMarker, RemoteStateCall, Verification};
+use crate::replication::follower::Follower;
+
+/// The connections to one broker. Markers wait for replication, so verifications have their own.
+struct Peer {
+    follower: Follower,
+    markers: Sender<RemoteMarker>,
+    verifications: Sender<Verification>,
+    ends: Sender<EndLookup>,
+    share_state: StateSender,
+}
+
+impl Peer {
+    fn links(&self) -> [&Link; 4] {
+        [&self.follower.link, &self.markers.link, &self.verifications.link, &self.ends.link]
+    }
+
+    fn all_links(&self) -> impl Iterator<Item = &Link> {
+        self.links().into_iter().chain(self.share_state.links())
+    }
+
+    /// Updates the broker's address. A fenced broker has no address, so pending calls fail at once
+    /// and their callers look up the new leader.
+    fn locate(&mut self, cx: &mut Context<'_>, id: i32) {
+        let Peer { follower, markers, verifications, ends, share_state } = self;
+        let links =
+            [&mut follower.link, &mut markers.link, &mut verifications.link, &mut ends.link];
+        for link in links.into_iter().chain(share_state.links_mut()) {
+            link.set_destination(cx.core, Destination::broker(cx.world, id));
+        }
+    }
+}
+
+/// The other brokers, by node id.
+#[derive(Default)]
+pub struct Peers {
+    by_id: BTreeMap<i32, Peer>,
+}
+
+impl Peers {
+    fn peer(&mut self, cx: &mut Context<'_>, id: i32) -> &mut Peer {
+        self.by_id.entry(id).or_insert_with(|| {
+            let link = |purpose| Link::to_broker(purpose, cx.shared.config.node_id);
+            let mut peer = Peer {
+                follower: Follower::new(link("fetcher"), id),
+                markers: Sender::new(link("markers")),
+                verifications: Sender::new(link("verifications")),
+                ends: Sender::new(link("share-lag")),
+                share_state: StateSender::default(),
+            };
+            peer.locate(cx, id);
+            peer
+        })
+    }
+
+    /// Brokers have registered, moved or been fenced.
+    pub fn brokers_changed(&mut self, cx: &mut Context<'_>) {
+        self.by_id.iter_mut().for_each(|(id, peer)| peer.locate(cx, *id));
+    }
+
+    /// Begins to copy a partition from `leader`. The follower of its last leader drops it by
+    /// itself.
+    pub fn follow(&mut self, cx: &mut Context<'_>, of: TopicPartition, leader: i32) {
+        self.peer(cx, leader).follower.add(of);
+    }
+
+    /// The durable offset or the log start offset of a replica that follows `leader` may have
+    /// moved.
+    pub fn log_changed(&mut self, of: TopicPartition, leader: i32) {
+        if let Some(peer) = self.by_id.get_mut(&leader) {
+            peer.follower.log_changed(of);
+        }
+    }
+
+    /// Lets the followers in these slots report these log start offsets, which are now on the disk.
+    pub fn log_starts_saved(&mut self, cx: &mut Context<'_>, starts: Vec<(Key, i64)>) {
+        for (slot, log_start) in starts {
+            let Some(hosted) = cx.logs.get_mut(slot) else { continue };
+            hosted.partition.saved_log_start = log_start;
+            if let Some(peer) = hosted.partition.followed().and_then(|id| self.by_id.get_mut(&id)) {
+                peer.follower.log_start_saved(hosted.of);
+            }
+        }
+    }
+
+    /// Has `leader` write a transaction marker.
+    pub fn write_marker(&mut self, cx: &mut Context<'_>, leader: i32, marker: RemoteMarker) {
+        self.peer(cx, leader).markers.push(cx.core.now(), marker);
+    }
+
+    /// Has the transaction coordinator on broker `id` verify or add partitions.
+    pub fn verify(&mut self, cx: &mut Context<'_>, id: i32, verification: Verification) {
+        self.peer(cx, id).verifications.push(cx.core.now(), verification);
+    }
+
+    /// Sends a request to a share coordinator on broker `id`.
+    pub fn ask_share_state(&mut self, cx: &mut Context<'_>, id: i32, call: RemoteStateCall) {
+        self.peer(cx, id).share_state.push(call);
+    }
+
+    /// Asks broker `id` for the high watermarks of partitions that it leads.
+    pub fn find_ends(&mut self, cx: &mut Context<'_>, id: i32, lookup: EndLookup) {
+        self.peer(cx, id).ends.push(cx.core.now(), lookup);
+    }
+
+    /// Sends what can be sent, at the end of a turn.
+    pub fn poll(&mut self, cx: &mut Context<'_>) {
+        let cluster = &cx.shared.cluster;
+        for (id, peer) in &mut self.by_id {
+            peer.follower.poll(cx);
+            peer.markers.poll(cx, &cluster.resolver);
+            peer.verifications.poll(cx, &cluster.resolver);
+            peer.ends.poll(cx, &cluster.resolver);
+            peer.share_state.poll(cx, *id);
+        }
+    }
+
+    /// When [`Peers::poll`] has something to do even if nothing arrives.
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        let deadlines = self.by_id.values().flat_map(|peer| {
+            let links = peer.all_links().map(Link::deadline);
+            links.chain(peer.follower.deadlines()).chain([peer.verifications.deadline(now)])
+        });
+        deadlines.flatten().filter(|at| *at > now).min()
+    }
+
+    /// Whether `conn` is a connection that this shard has made.
+    pub fn owns(&self, conn: ConnId) -> bool {
+        self.by_id.values().flat_map(Peer::all_links).any(|link| link.owns(conn))
+    }
+
+    /// Handles bytes that have arrived on a connection to another broker.
+    pub fn received(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) {
+        for peer in self.by_id.values_mut() {
+            match peer.links().map(|link| link.owns(conn)) {
+                [true, ..] => peer.follower.received(cx, conn, bytes),
+                [_, true, ..] => peer.markers.received(cx, bytes),
+                [.., true, _] => peer.verifications.received(cx, bytes),
+                [.., true] => peer.ends.received(cx, bytes),
+                _ => peer.share_state.received(cx, conn, bytes),
+            }
+        }
+    }
+
+    /// Handles records that a connection to another broker has received directly into a chunk.
+    pub fn landed(&mut self, cx: &mut Context<'_>, conn: ConnId, landing: Landing) {
+        if let Some(peer) = self.by_id.values_mut().find(|peer| peer.follower.link.owns(conn)) {
+            peer.follower.landed(cx, conn, landing);
+        }
+    }
+
+    /// Handles the end of a connection to another broker.
+    pub fn closed(&mut self, cx: &mut Context<'_>, conn: ConnId, why: CloseReason) {
+        for peer in self.by_id.values_mut() {
+            match peer.links().map(|link| link.owns(conn)) {
+                [true, ..] => peer.follower.closed(cx, why),
+                [_, true, ..] => peer.markers.closed(cx, why),
+                [.., true, _] => peer.verifications.closed(cx, why),
+                [.., true] => peer.ends.closed(cx, why),
+                _ => peer.share_state.closed(cx, conn, why),
+            }
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Copies a leader's records with Kafka's Fetch requests. Apache brokers and older Ringlogs are
+//! followed in this way.
+//!
+//! The follower repeats a cycle: fetch, append, and wait until the records are durable. The next
+//! fetch acknowledges those records to the leader.
+//!
+//! A new partition joins the session with the next fetch. The fetch in flight is never given up for
+//! it: with a distant or busy leader, no fetch would ever complete while partitions keep coming.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use ringlog_metadata::{TopicPartition, by_topic};
+use ringlog_partition::replica::session::FollowerSession;
+use ringlog_partition::replica::{FetchPosition, WRITE_WAIT_MAX};
+use ringlog_shard::buf::Landing;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::fetch::{
+    self, ArrivingResponse, FetchRequest, PartitionDataView, ResponseView,
+};
+use ringlog_wire::api::list_offsets::{
+    self, EARLIEST, LATEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopic,
+};
+
+use super::followed::{Followed, Records, next_fetch, partition_bytes_max, window_bytes};
+use crate::context::Context;
+use crate::peers::link::{Link, backoff};
+
+/// The state of fetching from one leader.
+#[derive(Default)]
+pub struct Fetching {
+    session: FollowerSession,
+    /// Partitions that got OFFSET_OUT_OF_RANGE, each with its fetch position and the offset to look
+    /// up on the leader (earliest or latest).
+    lookups: BTreeMap<TopicPartition, (FetchPosition, i64)>,
+    /// The partitions whose writes the next fetch waits for, until `writes_until`. Partitions that
+    /// are still writing then are left out of the fetch.
+    writing: Vec<TopicPartition>,
+    writes_until: Option<Instant>,
+    arriving: ArrivingResponse,
+    /// The partition whose records are being received into a chunk.
+    landing_for: Option<TopicPartition>,
+}
+
+impl Fetching {
+    /// Whether the leader's session has any partition.
+    pub fn has_partitions(&self) -> bool {
+        !self.session.is_empty()
+    }
+
+    /// When [`Fetching::poll`] has something to do even if nothing arrives.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.writes_until
+    }
+
+    /// Sends the next request, if it is time for one. The `link` must be idle.
+    pub fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        link: &mut Link,
+        followed: &mut Followed,
+        broker_epoch: i64,
+    ) {
+        if !self.lookups.is_empty() {
+            return self.send_lookups(cx, link);
+        }
+        let is_written = |of: &mut TopicPartition| {
+            followed.replica(cx, *of).is_none_or(|(_, it)| next_fetch(it).is_some())
+        };
+        while self.writing.pop_if(is_written).is_some() {}
+        if self.writing.is_empty() || self.writes_until.is_none_or(|until| until <= cx.core.now()) {
+            self.send_fetch(cx, link, followed, broker_epoch);
+        }
+    }
+
+    fn send_fetch(
+        &mut self,
+        cx: &mut Context<'_>,
+        link: &mut Link,
+        followed: &mut Followed,
+        broker_epoch: i64,
+    ) {
+        let due = followed.schedule.take_due().into_iter();
+        let changes = due.map(|of| (of, followed.position(cx, of))).collect();
+        let (settings, now) = (&cx.shared.cluster.settings, cx.core.now());
+        let resumes_in = followed.schedule.resume_at().map_or(Duration::MAX, |at| at - now);
+        let version = link.version(&fetch::API).unwrap_or_default();
+        let request = FetchRequest {
+            max_wait_ms: settings.fetch_wait.min(resumes_in).as_micros().div_ceil(1000) as i32,
+            min_bytes: 1,
+            max_bytes: window_bytes(cx),
+            ..FetchRequest::of_replica(version, cx.shared.config.node_id, broker_epoch)
+        };
+        let request = self.session.request(request, changes, partition_bytes_max(cx));
+        self.writing.clear();
+        self.writes_until = None;
+        if self.session.is_empty() {
+            return self.reset(followed);
+        }
+        self.arriving = ArrivingResponse::default();
+        link.send(cx.core, &fetch::API, settings.socket_timeout, |_| request);
+    }
+
+    /// Gives the session up, and makes its partitions due.
+    pub fn reset(&mut self, followed: &mut Followed) {
+        self.lookups.clear();
+        self.session.reset().for_each(|of| followed.schedule.revisit(of));
+    }
+
+    /// Takes bytes from the leader.
+    pub fn received(
+        &mut self,
+        cx: &mut Context<'_>,
+        link: &mut Link,
+        followed: &mut Followed,
+        bytes: &[u8],
+    ) {
+        let Some(response) = link.received(cx.core, bytes) else {
+            self.landing_for = self.land(cx, link, followed);
+            return;
+        };
+        if response.api.key == list_offsets::API.key {
+            let found = link.decode(cx.core, &response).unwrap_or_default();
+            return self.looked_up(cx, followed, &found);
+        }
+        match ResponseView::parse(response.version, response.body()) {
+            Ok(view) if view.error_code().is_none() => {
+                self.session.answered(view.session_id());
+                for topic in view.topics() {
+                    for data in topic.partitions() {
+                        let of = TopicPartition { topic: topic.topic_id, index: data.index };
+                        self.fetched(cx, followed, of, &data);
+                    }
+                }
+                self.writes_until = Some(cx.core.now() + WRITE_WAIT_MAX);
+            }
+            Ok(_) => {
+                self.reset(followed);
+                link.pause(cx.core.now() + backoff(0));
+            }
+            Err(error) => link.abort(cx.core, Some(format!("malformed response: {error}"))),
+        }
+        link.recycle(response);
+    }
+
+    /// If many bytes of a partition's records are still to arrive, arranges to receive them
+    /// directly into a chunk.
+    fn land(
+        &mut self,
+        cx: &mut Context<'_>,
+        link: &mut Link,
+        followed: &Followed,
+    ) -> Option<TopicPartition> {
+        let (conn, arrived) = link.arriving(&fetch::API)?;
+        let records = self.arriving.advance(arrived)?;
+        let of = TopicPartition { topic: records.topic_id, index: records.index };
+        let landing =
+            followed.landing(cx, of, records.range.len(), &arrived[records.range.start..])?;
+        self.arriving.cut(arrived, &records);
+        cx.core.land(conn, landing);
+        Some(of)
+    }
+
+    /// Handles records that were received directly into a chunk. They are written while the rest of
+    /// the response arrives. The leader's offsets are applied when the response is complete.
+    pub fn landed(&mut self, cx: &mut Context<'_>, followed: &mut Followed, landing: Landing) {
+        if let Some(of) = self.landing_for.take()
+            && let Some(position) = self.session.position(of)
+            && followed.is_at(cx, of, position)
+        {
+            self.writing.push(of);
+            followed.append(cx, of, position, Records::Landed(landing));
+        }
+    }
+
+    /// Applies the leader's answer for one partition.
+    fn fetched(
+        &mut self,
+        cx: &mut Context<'_>,
+        followed: &mut Followed,
+        of: TopicPartition,
+        data: &PartitionDataView<'_>,
+    ) {
+        let Some(position) = self.session.position(of) else { return };
+        followed.schedule.revisit(of);
+        let diverging = data.diverging_epoch.filter(|(epoch, end)| *epoch >= 0 && *end >= 0);
+        if data.error_code.is_none() && diverging.is_none() {
+            let (high_watermark, log_start) = (data.high_watermark, data.log_start_offset);
+            followed.update(cx, of, |it| it.leader_answered(position, high_watermark, log_start));
+        }
+        if !followed.is_at(cx, of, position) {
+            return;
+        }
+        match (data.error_code, diverging) {
+            (ErrorCode::None, Some((epoch, end))) => followed.diverged(cx, of, epoch, end),
+            (ErrorCode::None, _) if data.records.is_empty() => followed.schedule.clear_failures(of),
+            (ErrorCode::None, _) => {
+                self.writing.push(of);
+                followed.append(cx, of, position, Records::Received(data.records));
+            }
+            (ErrorCode::OffsetOutOfRange, _) => drop(self.lookups.insert(of, (position, EARLIEST))),
+            (code, _) => followed.fail(cx, of, &code),
+        }
+    }
+
+    fn send_lookups(&mut self, cx: &mut Context<'_>, link: &mut Link) {
+        let partitions = self.lookups.iter().map(|(of, &(position, timestamp))| {
+            let current_leader_epoch = position.leader_epoch;
+            (
+                *of,
+                ListOffsetsPartition { partition_index: of.index, current_leader_epoch, timestamp },
+            )
+        });
+        let topics = by_topic(partitions, |id, partitions| {
+            let name = cx.world.image.topic(id).map(|it| it.name.to_string()).unwrap_or_default();
+            ListOffsetsTopic { name, partitions }
+        });
+        let replica_id = cx.shared.config.node_id;
+        let request = ListOffsetsRequest { replica_id, topics, ..ListOffsetsRequest::default() };
+        let timeout = cx.shared.cluster.settings.socket_timeout;
+        link.send(cx.core, &list_offsets::API, timeout, |_| request);
+    }
+
+    /// Handles the leader's ListOffsets response. The leader's log start offset is looked up first,
+    /// and its log end offset only if the start does not explain OFFSET_OUT_OF_RANGE.
+    fn looked_up(
+        &mut self,
+        cx: &mut Context<'_>,
+        followed: &mut Followed,
+        response: &ListOffsetsResponse,
+    ) {
+        for (of, (position, wanted)) in std::mem::take(&mut self.lookups) {
+            let replica = followed.replica(cx, of).filter(|(_, it)| it.is_at(position));
+            let Some((_, partition)) = replica else { continue };
+            let topic = response.topics.iter().filter(|it| it.name == *partition.topic.name);
+            let found =
+                topic.flat_map(|it| &it.partitions).find(|it| it.partition_index == of.index);
+            let found = found.filter(|it| it.error_code.is_none()).map(|it| it.offset);
+            let is_truncating = found.and_then(|offset| {
+                followed.update(cx, of, |it| match wanted {
+                    EARLIEST => it.truncate_to_leaders_start(position, offset),
+                    _ => it.truncate_to_leaders_end(position, offset),
+                })
+            });
+            match (is_truncating, wanted) {
+                (Some(true), _) => {}
+                (Some(false), EARLIEST) => drop(self.lookups.insert(of, (position, LATEST))),
+                _ => followed.fail(cx, of, &ErrorCode::OffsetOutOfRange),
+            }
+        }
+    }
+}

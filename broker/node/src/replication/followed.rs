@@ -1,0 +1,285 @@
+//! The replicas that follow one leader. Both transports apply the leader's answers through this
+//! file (`broker/KRAFT.md` D1, D2).
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use ringlog_metadata::cluster::throttle;
+use ringlog_metadata::cluster::throttle::Side;
+use ringlog_metadata::{TopicPartition, names};
+use ringlog_partition::replica::schedule::Schedule;
+use ringlog_partition::replica::{FetchPosition, FollowerError, Partition};
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+use ringlog_shard::buf::{CHUNK_BYTES_MAX, Landing};
+use ringlog_storage::epochs::EpochEnd;
+use ringlog_storage::{AppendError, BLOCK_BYTES};
+use ringlog_wire::batch::BatchHeader;
+
+use crate::context::Context;
+use crate::event::Event;
+use crate::memory::{LogChunk, LogMemory, PoolMemory};
+use crate::peers::link::backoff;
+use crate::planted::Bug;
+
+/// After this many consecutive failures (about 3 seconds), a partition's error is logged. Fewer
+/// failures are normal while metadata propagates.
+const FAILURES_LOGGED: u32 = 10;
+
+/// Records are received directly into a chunk if at least this many of their bytes have not arrived
+/// yet. Fewer bytes are cheaper to copy than to receive separately.
+const LANDING_BYTES_MIN: usize = 32 << 10;
+
+const BLOCKS_PER_CHUNK: i32 = (CHUNK_BYTES_MAX as u64 / BLOCK_BYTES) as i32;
+
+/// A partition's records, in a receive buffer or in a chunk of their own.
+pub enum Records<'a> {
+    Received(&'a [u8]),
+    Landed(Landing),
+}
+
+impl Records<'_> {
+    pub fn bytes(&self) -> &[u8] {
+        match self {
+            Records::Received(bytes) => bytes,
+            Records::Landed(landing) => landing,
+        }
+    }
+}
+
+/// This shard's replicas that follow one leader.
+pub struct Followed {
+    /// The leader's node id.
+    pub leader: i32,
+    pub schedule: Schedule,
+}
+
+/// The most bytes of records that may be on their way from one leader.
+pub fn window_bytes(cx: &Context<'_>) -> i32 {
+    let wanted = cx.shared.cluster.settings.fetch_bytes_max;
+    wanted.min(super::window_bytes_max(cx)) as i32
+}
+
+/// The most bytes to receive for one partition at a time. With Kafka's default limit, the records
+/// then fit into one chunk, wherever the log ends.
+pub fn partition_bytes_max(cx: &Context<'_>) -> i32 {
+    let wanted = cx.shared.cluster.settings.partition_bytes_max;
+    wanted - wanted / BLOCKS_PER_CHUNK
+}
+
+/// The position at which the replica can fetch next, or `None` if it cannot fetch now.
+pub fn next_fetch(partition: &Partition<LogMemory>) -> Option<FetchPosition> {
+    partition
+        .next_fetch()
+        .or_else(|| Bug::FetchAheadOfDisk.is_planted().then(|| partition.position()))
+}
+
+/// The bytes per second at which this replica may catch up, if it is throttled.
+pub fn throttled_rate(cx: &Context<'_>, of: TopicPartition) -> Option<i64> {
+    let (image, node_id) = (&cx.world.image, cx.shared.config.node_id);
+    let topic = image.topic(of.topic)?;
+    topic.partitions.get(&of.index).filter(|partition| !partition.isr.contains(&node_id))?;
+    throttle::rate(image, Side::Follower, node_id, &topic.name, of.index)
+}
+
+impl Followed {
+    /// The open replica of a partition with the key of its log, if it follows this leader.
+    pub fn replica<'a>(
+        &self,
+        cx: &'a Context<'_>,
+        of: TopicPartition,
+    ) -> Option<(Key, &'a Partition<LogMemory>)> {
+        following(cx, of, self.leader)
+    }
+
+    /// Changes a replica that follows this leader, and marks its log for the next commit.
+    pub fn update<R>(
+        &self,
+        cx: &mut Context<'_>,
+        of: TopicPartition,
+        change: impl FnOnce(&mut Partition<LogMemory>) -> R,
+    ) -> Option<R> {
+        let (slot, _) = self.replica(cx, of)?;
+        cx.logs.touch(slot);
+        Some(change(&mut cx.logs.get_mut(slot)?.partition))
+    }
+
+    /// Whether the leader's records after `position` may be appended to a partition now.
+    pub fn is_at(&self, cx: &Context<'_>, of: TopicPartition, position: FetchPosition) -> bool {
+        self.replica(cx, of).is_some_and(|(_, partition)| partition.is_at(position))
+            && !cx.world.stopping
+            && !self.schedule.is_delayed(of)
+    }
+
+    /// The position at which to ask for a partition now, or `None` to leave the partition out.
+    pub fn position(&mut self, cx: &Context<'_>, of: TopicPartition) -> Option<FetchPosition> {
+        let Some((_, partition)) = self.replica(cx, of) else {
+            self.schedule.clear_failures(of);
+            return None;
+        };
+        if self.schedule.is_delayed(of) {
+            return None;
+        }
+        let throttle = &cx.shared.cluster.follower_throttle;
+        let is_throttled = throttled_rate(cx, of)
+            .is_some_and(|rate| throttle.is_exceeded(cx.core.steady_ms(), rate));
+        let Some(end) = next_fetch(partition).filter(|_| !is_throttled) else {
+            self.delay(cx, of, backoff(2));
+            return None;
+        };
+        Some(self.schedule.position(of, end))
+    }
+
+    fn delay(&mut self, cx: &Context<'_>, of: TopicPartition, pause: Duration) {
+        self.schedule.delay(of, cx.core.now() + pause);
+    }
+
+    /// Leaves a partition out for a while, and logs `why` if its failures last.
+    pub fn fail(&mut self, cx: &mut Context<'_>, of: TopicPartition, why: &dyn Display) {
+        let failures = self.schedule.count_failure(of);
+        if failures == FAILURES_LOGGED && cx.lines.allow() {
+            let (topic, leader) = (cx.world.image.topic(of.topic).map(|it| &*it.name), self.leader);
+            tracing::warn!(
+                topic,
+                partition = of.index,
+                leader,
+                %why,
+                "cannot replicate a partition from its leader: retrying"
+            );
+        }
+        self.delay(cx, of, backoff(failures - 1));
+    }
+
+    /// Counts and logs damaged records from the leader, which are requested again after a pause.
+    pub fn refuse_damaged(&mut self, cx: &mut Context<'_>, of: TopicPartition, why: &dyn Display) {
+        cx.counters.replication.damaged_transfers += 1;
+        let failures = self.schedule.count_failure(of);
+        if [1, FAILURES_LOGGED].contains(&failures) && cx.lines.allow() {
+            tracing::warn!(
+                topic = cx.world.image.topic(of.topic).map(|it| &*it.name),
+                partition = of.index,
+                leader = self.leader,
+                %why,
+                "records from a leader arrived damaged: asking again. Check the network and the \
+                 memory of both brokers"
+            );
+        }
+        self.delay(cx, of, backoff(failures - 1));
+    }
+
+    /// Has a log truncated that diverges from the leader's. The partition is added again
+    /// afterwards.
+    pub fn diverged(&self, cx: &mut Context<'_>, of: TopicPartition, epoch: i32, end_offset: i64) {
+        let end_offset = Bug::TruncateOneLate.corrupt(end_offset, end_offset.saturating_add(1));
+        self.update(cx, of, |it| it.truncate_diverged(EpochEnd { epoch, end_offset }));
+    }
+
+    /// Memory that can receive `bytes` of a partition's records and then become a chunk of its log.
+    /// It is filled with the records that have `arrived`. Returns `None` if a copy is cheaper.
+    pub fn landing(
+        &self,
+        cx: &mut Context<'_>,
+        of: TopicPartition,
+        bytes: usize,
+        arrived: &[u8],
+    ) -> Option<Landing> {
+        let start = self.replica(cx, of)?.1.log.last_block_bytes();
+        let end = start + bytes;
+        if bytes < arrived.len() + LANDING_BYTES_MIN
+            || end > CHUNK_BYTES_MAX
+            || !cx.make_room_for_records(end)
+        {
+            return None;
+        }
+        let mut landing = cx.core.pool().landing(start..end)?;
+        landing.fill(arrived);
+        Some(landing)
+    }
+
+    /// Appends the leader's records after `position`. Returns where the log ends afterwards, or
+    /// `None` if some records were refused. The partition is then delayed or truncated.
+    pub fn append(
+        &mut self,
+        cx: &mut Context<'_>,
+        of: TopicPartition,
+        position: FetchPosition,
+        records: Records<'_>,
+    ) -> Option<FetchPosition> {
+        let (slot, partition) = self.replica(cx, of)?;
+        // As on a leader, the coordinators write until the disk is really full.
+        let is_internal = names::is_internal(&partition.topic.name);
+        if !is_internal && !cx.disk.space.admit(&cx.shared.space, records.bytes().len() as u64) {
+            cx.emit(Event::NoSpaceToFollow(of));
+            self.fail(cx, of, &"the disk is nearly full");
+            return None;
+        }
+        let exceeds_memory = records.bytes().len() > cx.core.pool().budget_bytes() / 2;
+        let error = match append(cx, slot, position, records) {
+            Ok(end) => {
+                self.schedule.clear_failures(of);
+                return Some(end);
+            }
+            Err(error) => error,
+        };
+        if let FollowerError::StartsAt(base_offset) = error {
+            self.schedule.restarts_in_batch(of, base_offset, position.offset);
+        }
+        match error {
+            _ if self.update(cx, of, |it| it.truncate_for(&error)) == Some(true) => {}
+            FollowerError::Append(AppendError::NoMemory) if exceeds_memory => {
+                self.fail(cx, of, &"a batch is too large for this shard's memory: raise --memory")
+            }
+            FollowerError::Append(AppendError::NoMemory) => self.delay(cx, of, backoff(0)),
+            FollowerError::Corrupt(why) => self.refuse_damaged(cx, of, &why),
+            _ => self.fail(cx, of, &error),
+        }
+        None
+    }
+}
+
+/// The open replica of a partition with the key of its log, if it follows `leader`.
+pub fn following<'a>(
+    cx: &'a Context<'_>,
+    of: TopicPartition,
+    leader: i32,
+) -> Option<(Key, &'a Partition<LogMemory>)> {
+    let Some(Place::Follower(slot)) = cx.world.place(of) else { return None };
+    let partition = &cx.logs.get(slot)?.partition;
+    (partition.followed() == Some(leader)).then_some((slot, partition))
+}
+
+fn append(
+    cx: &mut Context<'_>,
+    slot: Key,
+    position: FetchPosition,
+    records: Records<'_>,
+) -> Result<FetchPosition, FollowerError> {
+    let (bytes, now_ms) = (records.bytes().len(), cx.core.wall_ms());
+    cx.make_room_for_records(bytes);
+    cx.logs.touch(slot);
+    let hosted = cx.logs.get_mut(slot).ok_or(FollowerError::Stale)?;
+    let (of, partition) = (hosted.of, &mut hosted.partition);
+    let adoptable = match &records {
+        Records::Landed(landing) => partition.adoptable(now_ms, position, landing, landing.start()),
+        Records::Received(_) => None,
+    };
+    match (records, adoptable) {
+        (Records::Landed(mut landing), Some(headers)) => {
+            landing.truncate(headers.iter().map(BatchHeader::size).sum());
+            partition.log.adopt_as_follower(now_ms, &headers, |before| {
+                LogChunk::landed(landing, before, &[])
+            });
+        }
+        (records, _) => {
+            let memory = &mut PoolMemory(cx.core.pool());
+            partition.append_as_follower(now_ms, memory, position, records.bytes())?;
+        }
+    }
+    let end = partition.position();
+    cx.disk.rates.appended(&mut hosted.write_rate, bytes, cx.core.now());
+    cx.counters.replication.bytes_in += bytes as u64;
+    if let Some(rate) = throttled_rate(cx, of) {
+        cx.shared.cluster.follower_throttle.record(cx.core.steady_ms(), bytes, rate);
+    }
+    Ok(end)
+}

@@ -1,0 +1,130 @@
+//! A shard's connection to one leader, over which it copies all partitions that this leader has for
+//! it. The connection becomes a peer link if the leader offers that, and carries Fetch requests
+//! otherwise. Each new connection chooses again, so the leader may be upgraded or replaced.
+
+use std::time::Instant;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_partition::replica::schedule::Schedule;
+use ringlog_shard::buf::Landing;
+use ringlog_shard::{CloseReason, ConnId};
+use ringlog_wire::link;
+
+use super::fetching::Fetching;
+use super::followed::Followed;
+use super::receiving::Receiving;
+use crate::context::Context;
+use crate::peers::link::Link;
+use crate::planted::Bug;
+
+/// Follows one leader.
+pub struct Follower {
+    pub link: Link,
+    followed: Followed,
+    fetching: Fetching,
+    /// Present while the connection is a peer link.
+    receiving: Option<Receiving>,
+}
+
+impl Follower {
+    pub fn new(link: Link, leader: i32) -> Follower {
+        let followed = Followed { leader, schedule: Schedule::default() };
+        Follower { link, followed, fetching: Fetching::default(), receiving: None }
+    }
+
+    /// A partition follows this leader in a new epoch, or with a reopened log.
+    pub fn add(&mut self, of: TopicPartition) {
+        self.followed.schedule.add(of);
+    }
+
+    /// A partition's durable offset or log start offset may have moved.
+    pub fn log_changed(&mut self, of: TopicPartition) {
+        if let Some(receiving) = &mut self.receiving {
+            receiving.receiver.log_changed(of);
+        }
+    }
+
+    /// A partition has a new log start offset to report.
+    pub fn log_start_saved(&mut self, of: TopicPartition) {
+        match &mut self.receiving {
+            Some(receiving) => receiving.receiver.log_changed(of),
+            None => self.followed.schedule.revisit(of),
+        }
+    }
+
+    /// The times at which [`Follower::poll`] has something to do, besides the link's.
+    pub fn deadlines(&self) -> [Option<Instant>; 2] {
+        let transport =
+            self.receiving.as_ref().map_or(self.fetching.deadline(), Receiving::deadline);
+        [self.followed.schedule.resume_at(), transport]
+    }
+
+    fn has_partitions(&self) -> bool {
+        let has_streams = self.receiving.as_ref().is_some_and(|it| it.receiver.has_streams());
+        has_streams || self.fetching.has_partitions()
+    }
+
+    /// Sends what is due.
+    pub fn poll(&mut self, cx: &mut Context<'_>) {
+        let cluster = &cx.shared.cluster;
+        let broker_epoch = cluster.broker_epoch().filter(|_| !cx.world.stopping);
+        let has_work = self.followed.schedule.has_due(cx.core.now()) || self.has_partitions();
+        // An open link sends keepalives even if it has no stream.
+        let has_work = (has_work || self.receiving.is_some()) && broker_epoch.is_some();
+        let is_ready = self.link.poll(cx.core, &cluster.resolver, has_work);
+        let Some(broker_epoch) = broker_epoch.filter(|_| is_ready) else { return };
+        let (link, followed) = (&mut self.link, &mut self.followed);
+        if self.receiving.is_none() && cluster.settings.pushes && link.version(&link::API).is_some()
+        {
+            link.begin_streaming(cx.core.now(), cluster.settings.socket_timeout);
+            self.receiving = Some(Receiving::default());
+            cx.counters.replication.links += 1;
+        }
+        match &mut self.receiving {
+            Some(receiving) => receiving.poll(cx, link, followed, broker_epoch),
+            None => self.fetching.poll(cx, link, followed, broker_epoch),
+        }
+    }
+
+    /// Takes bytes from the leader.
+    pub fn received(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) {
+        let (link, followed) = (&mut self.link, &mut self.followed);
+        let Some(receiving) = &mut self.receiving else {
+            return self.fetching.received(cx, link, followed, bytes);
+        };
+        match receiving.received(cx, followed, conn, bytes) {
+            Ok(pushes) => link.heard(cx.core.now(), pushes > 0),
+            Err(fault) => link.abort(cx.core, Some(fault)),
+        }
+    }
+
+    /// Handles records that were received directly into a chunk.
+    pub fn landed(&mut self, cx: &mut Context<'_>, conn: ConnId, landing: Landing) {
+        self.link.heard(cx.core.now(), false);
+        match &mut self.receiving {
+            _ if landing.missing() > 0 => cx.core.land(conn, landing),
+            Some(receiving) => receiving.landed(cx, &mut self.followed, landing),
+            None => self.fetching.landed(cx, &mut self.followed, landing),
+        }
+    }
+
+    /// The connection has ended. Its partitions start again on the next one.
+    pub fn closed(&mut self, cx: &mut Context<'_>, why: CloseReason) {
+        if let Some(why) = self.link.closed(cx.core.now(), why)
+            && self.has_partitions()
+        {
+            cx.counters.replication.connection_failures += 1;
+            if self.link.failures() == 1 && cx.lines.allow() {
+                let leader = self.followed.leader;
+                tracing::warn!(leader, why, "cannot replicate from a leader: retrying");
+            }
+        }
+        self.fetching.reset(&mut self.followed);
+        if let Some(receiving) = self.receiving.take() {
+            let partitions = receiving.receiver.partitions();
+            let partitions = partitions.filter(|_| !Bug::ForgetStreams.is_planted());
+            partitions.for_each(|of| self.followed.schedule.revisit(of));
+            cx.counters.replication.links -= 1;
+        }
+    }
+}

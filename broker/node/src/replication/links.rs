@@ -1,0 +1,151 @@
+//! The leader's end of peer links ([`ringlog_wire::link`]), on the shard that has accepted the
+//! connection. This is where the bus continues over TCP: the entries of a report go to the shards
+//! that own their partitions, and the pushes of those shards go to the socket.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::access::{Operation, Resource, Subject};
+use ringlog_partition::replica::pusher::LinkId;
+use ringlog_partition::topics::Place;
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::link::{API, Entry, PUSH_BYTES, Push, Report, Terms};
+
+use crate::api::Request;
+use crate::context::Context;
+use crate::message::{LinkMessage, Message};
+use crate::outbox::ToClient;
+
+/// The most reports of one link that may wait for other shards. A follower that keeps to the
+/// protocol reports only what it was sent, so it stays far below this.
+const REPORTS_WAITING_MAX: usize = 10_000;
+
+/// A silent link is closed after `replica.socket.timeout.ms`, but not before this many
+/// milliseconds. That is the time of 10 keepalives.
+const SILENCE_MS_MIN: i64 = 5000;
+
+struct OpenLink {
+    conn: ConnId,
+    /// The follower, if the broker has an authorizer.
+    subject: Option<Subject>,
+    /// The shards that have got entries of this link.
+    owners: BTreeSet<usize>,
+    /// Every report on the bus holds a clone of this.
+    waiting: Arc<()>,
+    /// When the last report arrived, in steady-clock milliseconds.
+    heard_ms: i64,
+}
+
+/// The peer links that followers have opened to this shard, by the number of the connection.
+#[derive(Default)]
+pub struct Links(BTreeMap<u64, OpenLink>);
+
+/// The most bytes that the two windows of a link can put into the connection's output queue.
+pub fn windows_bytes_max(cx: &Context<'_>) -> usize {
+    2 * super::window_bytes_max(cx) as usize
+}
+
+impl Links {
+    /// Handles a follower's report, which gets no response.
+    pub fn report(&mut self, cx: &mut Context<'_>, request: &Request<'_>) {
+        let conn = request.conn;
+        let Report { terms, is_keepalive, entries } = match Report::decode(request.body) {
+            Ok(report) => report,
+            Err(error) => return cx.close(conn, error.to_string()),
+        };
+        let link = self.0.entry(conn.as_u64()).or_insert_with(|| OpenLink {
+            conn,
+            subject: cx.world.policy().guard(request).subject(),
+            owners: BTreeSet::new(),
+            waiting: Arc::new(()),
+            heard_ms: 0,
+        });
+        if Arc::strong_count(&link.waiting) > REPORTS_WAITING_MAX {
+            return cx.close(conn, "the peer link sends reports too fast".into());
+        }
+        link.heard_ms = cx.core.steady_ms();
+        cx.outbox.to_clients.push_back((conn, ToClient::Reply(request.sequence, None)));
+        let mut by_owner = BTreeMap::<usize, Vec<Entry>>::new();
+        for entry in entries {
+            let of: TopicPartition = entry.stream.into();
+            let other = match cx.world.place(of) {
+                Some(Place::OtherShard(shard)) => Some(shard),
+                Some(_) => None,
+                // The owner may already know a partition that this shard does not know yet.
+                None => cx.shared.cluster.placement.shard_of(of.topic, of.index),
+            };
+            let owner = other.unwrap_or(cx.world.shard);
+            link.owners.insert(owner);
+            by_owner.entry(owner).or_default().push(entry);
+        }
+        if is_keepalive {
+            link.owners.iter().for_each(|owner| _ = by_owner.entry(*owner).or_default());
+            send(cx, conn, [(Push::Alive, Vec::new())]);
+        }
+        // The owners share the link's window. Each may always have one push in flight.
+        let window_bytes = u64::from(terms.window_bytes).min(super::window_bytes_max(cx));
+        let terms = Terms {
+            window_bytes: (window_bytes / link.owners.len().max(1) as u64).max(1) as u32,
+            push_bytes_max: terms.push_bytes_max.min(window_bytes as u32).max(1),
+            ..terms
+        };
+        let id = LinkId { shard: cx.world.shard, conn: conn.as_u64() };
+        for (owner, entries) in by_owner {
+            let report = Report { terms, is_keepalive, entries };
+            let message = LinkMessage::Report(report, Arc::clone(&link.waiting));
+            cx.post(owner, Message::Link(id, message));
+        }
+    }
+
+    /// Sends an owner's pushes to the follower, if the link is still open.
+    pub fn pushed(&self, cx: &mut Context<'_>, id: LinkId, pushes: Vec<(Push, Vec<Slice>)>) {
+        if let Some(link) = self.0.get(&id.conn) {
+            send(cx, link.conn, pushes);
+        }
+    }
+
+    /// A connection has ended. If it was a link, its streams end too.
+    pub fn disconnected(&mut self, cx: &mut Context<'_>, conn: ConnId) {
+        let id = LinkId { shard: cx.world.shard, conn: conn.as_u64() };
+        for owner in self.0.remove(&id.conn).into_iter().flat_map(|link| link.owners) {
+            cx.post(owner, Message::Link(id, LinkMessage::Closed));
+        }
+    }
+
+    /// The ACLs have changed. Closes the links whose followers have lost ClusterAction, because a
+    /// stream goes on without further requests.
+    pub fn rights_changed(&mut self, cx: &mut Context<'_>) {
+        let is_revoked = |link: &&OpenLink| {
+            link.subject.as_ref().is_some_and(|Subject { principal, host }| {
+                let guard = cx.world.policy().guard_of(&API, principal, *host);
+                guard.check(Operation::ClusterAction, Resource::CLUSTER).is_err()
+            })
+        };
+        for conn in self.0.values().filter(is_revoked).map(|it| it.conn).collect::<Vec<_>>() {
+            self.disconnected(cx, conn);
+            cx.close(conn, "the follower on this peer link has lost ClusterAction".into());
+        }
+    }
+
+    /// Closes the links whose followers have stopped reporting. Call it once a second.
+    pub fn tick(&self, cx: &mut Context<'_>) {
+        let timeout_ms = cx.shared.cluster.settings.socket_timeout.as_millis() as i64;
+        let before_ms = cx.core.steady_ms() - timeout_ms.max(SILENCE_MS_MIN);
+        for link in self.0.values().filter(|link| link.heard_ms < before_ms) {
+            cx.close(link.conn, "the follower on this peer link has stopped reporting".into());
+        }
+    }
+}
+
+/// Queues pushes on a connection. The records are sent from the log's own memory.
+fn send(cx: &mut Context<'_>, conn: ConnId, pushes: impl IntoIterator<Item = (Push, Vec<Slice>)>) {
+    let mut header = Vec::with_capacity(PUSH_BYTES);
+    for (push, slices) in pushes {
+        header.clear();
+        push.encode(&mut header);
+        cx.core.send(conn, &header);
+        slices.into_iter().for_each(|slice| cx.core.send_slice(conn, slice));
+    }
+}

@@ -1,0 +1,39 @@
+//! Runs replication on a shard. The rules are in [`ringlog_partition::replica`].
+//!
+//! | file | side | what it does |
+//! |--|--|--|
+//! | [`follower`] | follower | connects to one leader, and chooses the transport |
+//! | [`followed`] | follower | applies the leader's answers to the logs, for both transports |
+//! | [`fetching`] | follower | the transport with Kafka's Fetch requests |
+//! | [`receiving`] | follower | the transport with a peer link |
+//! | [`links`] | leader | the connections of peer links, on the shard that accepted them |
+//! | [`pushing`] | leader | reads the records to push, on the shard that owns the partition |
+//! | [`upkeep`] | leader | changes of the ISR, and checkpoints of high watermarks |
+//! | [`repair`] | both | replaces damaged batches with another replica's |
+//!
+//! A leader serves Fetch requests from followers like those from consumers, in `data/fetch.rs`.
+
+mod fetching;
+mod followed;
+pub mod follower;
+pub mod links;
+pub mod pushing;
+mod receiving;
+pub mod repair;
+pub mod upkeep;
+
+use crate::context::Context;
+
+/// The most bytes of records that one window may hold, on a leader and on a follower. It is 1/16
+/// of a shard's memory, whatever the settings or the peer ask for.
+fn window_bytes_max(cx: &Context<'_>) -> u64 {
+    cx.shared.config.memory_per_shard / 16
+}
+
+/// The parts of replication that do not belong to one connection to a leader.
+#[derive(Default)]
+pub struct Replication {
+    pub links: links::Links,
+    pub pushing: pushing::Pushing,
+    pub repairs: repair::Repairs,
+}

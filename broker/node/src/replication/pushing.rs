@@ -1,0 +1,256 @@
+//! Runs the [`Pusher`] of a shard: it applies followers' reports to the partitions that this shard
+//! leads, reads the records to push, and hands them to the shards that have the connections.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::cluster::throttle;
+use ringlog_metadata::cluster::throttle::{Side, Throttle};
+use ringlog_partition::replica::pusher::{LinkId, Pusher, Step};
+use ringlog_partition::replica::{Partition, read_error};
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+use ringlog_shard::buf::Slice;
+use ringlog_storage::ReadPlan;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::batch::Run;
+use ringlog_wire::link::{Action, Entry, Push, Report, StreamId};
+
+use super::upkeep;
+use crate::context::Context;
+use crate::disk::read::{ColdRead, ReadFor, within_a_read};
+use crate::event::Event;
+use crate::memory::LogMemory;
+use crate::message::{LinkMessage, Message};
+use crate::planted::Bug;
+use crate::tier::reads;
+use crate::tier::reads::{Blocked, Read};
+
+/// How long a stream waits after it was throttled, found no memory for a disk read, or found its
+/// records missing in the cache of the bucket.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// The most disk reads for pushes that a shard has open. The windows do not limit them, because a
+/// follower can abandon a stream during its read.
+const DISK_READS_MAX: usize = 256;
+
+/// The streams of the partitions that this shard leads.
+#[derive(Default)]
+pub struct Pushing {
+    pusher: Pusher,
+    /// The pushes of this turn, which go to each link in one message.
+    unsent: BTreeMap<LinkId, Vec<(Push, Vec<Slice>)>>,
+    /// The streams that get another turn at `retry_at`.
+    paused: BTreeSet<(TopicPartition, LinkId)>,
+    retry_at: Option<Instant>,
+    disk_reads: usize,
+}
+
+/// The throttle for what a leader sends to the follower `id`, with its bytes per second, if one
+/// applies.
+pub fn leader_throttle<'a>(
+    cx: &Context<'a>,
+    partition: &Partition<LogMemory>,
+    id: i32,
+) -> Option<(&'a Throttle, i64)> {
+    if partition.is_in_sync(id) {
+        return None;
+    }
+    let (node_id, topic) = (cx.shared.config.node_id, &partition.topic.name);
+    let rate = throttle::rate(&cx.world.image, Side::Leader, node_id, topic, partition.index)?;
+    Some((&cx.shared.cluster.leader_throttle, rate))
+}
+
+/// The key of a partition's open log, or the error that a Fetch request would get.
+fn slot_of(cx: &Context<'_>, of: TopicPartition) -> Result<Key, ErrorCode> {
+    match cx.world.place(of) {
+        Some(Place::Leader(slot) | Place::Follower(slot)) => Ok(slot),
+        Some(Place::Failed) => Err(ErrorCode::KafkaStorageError),
+        Some(_) => Err(ErrorCode::NotLeaderOrFollower),
+        None => Err(ErrorCode::UnknownTopicId),
+    }
+}
+
+/// Plans the read for a push from the open log in `slot`, or from the bucket's part of that log.
+/// Also returns the offset at which the plan begins.
+fn plan_read(
+    cx: &mut Context<'_>,
+    slot: Key,
+    offsets: Range<i64>,
+    bytes_max: usize,
+) -> (i64, Result<ReadPlan<Slice>, ErrorCode>) {
+    let plan = match reads::read(cx, slot, offsets.clone(), bytes_max, true) {
+        Ok(Read::Local(from)) => {
+            let log = &cx.logs.get(slot).expect("the log is open").partition.log;
+            let plan = log.read(from, offsets.end, bytes_max, true);
+            return (from, plan.map(within_a_read).map_err(read_error));
+        }
+        Ok(Read::Records(slices, _)) => {
+            let bytes = slices.iter().map(|slice| slice.len()).sum();
+            cx.counters.tier_reads.served_bytes += bytes as u64;
+            Ok(ReadPlan::Memory { slices, bytes })
+        }
+        Err(Blocked::Loading | Blocked::Unavailable) => Ok(ReadPlan::Empty),
+        Err(Blocked::Refused(code)) => Err(code),
+    };
+    (offsets.start, plan)
+}
+
+impl Pushing {
+    /// Applies the part of a follower's report that concerns this shard.
+    pub fn report(&mut self, cx: &mut Context<'_>, link: LinkId, report: Report) {
+        self.pusher.open(link, report.terms);
+        for Entry { stream, mut action } in report.entries {
+            let slot = slot_of(cx, stream.into());
+            slot.into_iter().for_each(|slot| cx.logs.touch(slot));
+            match (&mut action, slot) {
+                (Action::Verify, Ok(slot)) => cx.emit(Event::Verify(slot)),
+                (Action::Start { last_epoch, .. }, _) => {
+                    *last_epoch = Bug::StreamForgetsEpoch.corrupt(*last_epoch, -1)
+                }
+                _ => {}
+            }
+            let replica = slot.and_then(|slot| {
+                let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
+                Ok((slot, &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition))
+            });
+            let broker = cx.world.image.brokers.get(&report.terms.node_id);
+            let entry = (link, Entry { stream, action });
+            if let Some(push) = self.pusher.apply(cx.core.steady_ms(), entry, replica, broker) {
+                if let (Push::Diverged { .. }, Action::Start { last_epoch, .. }, Ok(slot)) =
+                    (push, action, slot)
+                {
+                    upkeep::check_divergence(cx, slot, report.terms.node_id, last_epoch);
+                }
+                self.queue(link, push, Vec::new());
+            }
+        }
+        if report.is_keepalive {
+            self.pusher.send_quiet_news(link);
+        }
+    }
+
+    /// A link has been closed.
+    pub fn link_closed(&mut self, link: LinkId) {
+        self.pusher.close(link);
+    }
+
+    /// A partition's log or metadata may have changed.
+    pub fn partition_changed(&mut self, of: TopicPartition) {
+        self.pusher.partition_changed(of);
+    }
+
+    /// Whether [`Pushing::push`] has something to do.
+    pub fn has_work(&self) -> bool {
+        self.pusher.has_turns() || !self.unsent.is_empty()
+    }
+
+    /// When [`Pushing::timer`] has something to do.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.retry_at
+    }
+
+    /// Gives the paused streams another turn, if it is time.
+    pub fn timer(&mut self, now: Instant) {
+        if self.retry_at.take_if(|at| *at <= now).is_some() {
+            for (of, link) in std::mem::take(&mut self.paused) {
+                self.pusher.wake(of, link);
+            }
+        }
+    }
+
+    /// Pushes as much as the windows allow.
+    pub fn push(&mut self, cx: &mut Context<'_>) {
+        let is_urgent = cx.shared.cluster.settings.selects_by_rack;
+        while let Some((link, stream, slot, follower)) = self.pusher.next_turn() {
+            if cx.world.stopping {
+                continue;
+            }
+            let partition = cx.logs.get(slot).filter(|it| !it.deleted).map(|it| &it.partition);
+            let (from, upto, bytes_max) =
+                match self.pusher.step((link, stream), partition, is_urgent) {
+                    Step::Read { from, upto, bytes_max } => (from, upto, bytes_max),
+                    Step::Send(push) => {
+                        self.queue(link, push, Vec::new());
+                        continue;
+                    }
+                    Step::Wait => continue,
+                };
+            let partition = partition.expect("only an open log is read");
+            let (throttle, now_ms) =
+                (leader_throttle(cx, partition, follower), cx.core.steady_ms());
+            let (from, plan) = match throttle {
+                Some((it, rate)) if it.is_exceeded(now_ms, rate) => (from, Ok(ReadPlan::Empty)),
+                _ => plan_read(cx, slot, from..upto, bytes_max),
+            };
+            cx.counters.replication.partition_reads += 1;
+            if let Some((throttle, rate)) = throttle {
+                match &plan {
+                    Ok(ReadPlan::Memory { bytes, .. }) => throttle.record(now_ms, *bytes, rate),
+                    Ok(ReadPlan::Disk(it)) => {
+                        throttle.record(now_ms, it.bytes.min(bytes_max), rate)
+                    }
+                    Ok(ReadPlan::Index(_)) => throttle.record(now_ms, bytes_max, rate),
+                    _ => {}
+                }
+            }
+            let slices = match plan {
+                Ok(ReadPlan::Memory { slices, .. }) => Ok(slices),
+                Ok(ReadPlan::Empty) => Ok(Vec::new()),
+                Ok(_) if self.disk_reads >= DISK_READS_MAX => Ok(Vec::new()),
+                Ok(plan) => {
+                    self.disk_reads += 1;
+                    let purpose = ReadFor::Push { link, stream, slot, from, upto, bytes_max };
+                    cx.emit(Event::Read(ColdRead { slot, purpose, plan }));
+                    continue;
+                }
+                Err(code) => Err(code),
+            };
+            self.send_records(cx, (link, stream, slot), slices);
+        }
+        for (link, pushes) in std::mem::take(&mut self.unsent) {
+            cx.post(link.shard, Message::Link(link, LinkMessage::Pushes(pushes)));
+        }
+    }
+
+    /// A disk read for a stream has ended.
+    pub fn read_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        stream: (LinkId, StreamId, Key),
+        slices: Result<Vec<Slice>, ErrorCode>,
+    ) {
+        self.disk_reads -= 1;
+        self.send_records(cx, stream, slices);
+    }
+
+    /// Pushes the records that were read. No slices mean that the stream has to try again later.
+    fn send_records(
+        &mut self,
+        cx: &mut Context<'_>,
+        (link, stream, slot): (LinkId, StreamId, Key),
+        slices: Result<Vec<Slice>, ErrorCode>,
+    ) {
+        let read = slices.as_ref().map_err(|code| *code);
+        let read = read.map(|slices| Run::of(slices.iter().map(|slice| &slice[..])));
+        let partition = cx.logs.get_mut(slot).filter(|it| !it.deleted).map(|it| &mut it.partition);
+        match self.pusher.read_done((link, stream), partition, read) {
+            Some(push @ Push::Records { bytes, .. }) => {
+                cx.counters.replication.bytes_out += u64::from(bytes);
+                cx.counters.replication.bytes_pushed += u64::from(bytes);
+                self.queue(link, push, slices.unwrap_or_default());
+            }
+            Some(refusal) => self.queue(link, refusal, Vec::new()),
+            None => {
+                self.paused.insert((stream.into(), link));
+                self.retry_at.get_or_insert(cx.core.now() + RETRY_PAUSE);
+            }
+        }
+    }
+
+    fn queue(&mut self, link: LinkId, push: Push, slices: Vec<Slice>) {
+        self.unsent.entry(link).or_default().push((push, slices));
+    }
+}

@@ -1,0 +1,244 @@
+//! Copies a leader's records over a peer link ([`ringlog_wire::link`]). The leader pushes them, and
+//! this side confirms what has become durable.
+
+use std::time::{Duration, Instant};
+
+use ringlog_metadata::TopicPartition;
+use ringlog_partition::replica::FetchPosition;
+use ringlog_partition::replica::receiver::Receiver;
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::Landing;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::batch::Run;
+use ringlog_wire::link::{self, ENTRIES_MAX, Push, PushDecoder, Report, StreamId, Terms};
+
+use super::followed::{
+    Followed, Records, following, partition_bytes_max, throttled_rate, window_bytes,
+};
+use crate::context::Context;
+use crate::peers::link::Link;
+use crate::planted::Bug;
+
+/// Keepalives are sent every `replica.fetch.wait.max.ms`, but within these bounds.
+const KEEPALIVE_MIN: Duration = Duration::from_millis(10);
+const KEEPALIVE_MAX: Duration = Duration::from_millis(500);
+
+/// The largest capacity in bytes that the buffer for incomplete records keeps between pushes.
+const BUFFER_KEPT_MAX: usize = 1 << 20;
+
+/// The follower's end of one link.
+#[derive(Default)]
+pub struct Receiving {
+    pub receiver: Receiver,
+    decoder: PushDecoder,
+    /// The stream whose records are arriving, their total size in bytes, and the checksum of their
+    /// headers.
+    arriving: Option<(StreamId, usize, u32)>,
+    /// What has arrived of those records, unless they are received into a chunk.
+    buffer: Vec<u8>,
+    keepalive_at: Option<Instant>,
+}
+
+impl Receiving {
+    /// When the next keepalive is due.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.keepalive_at
+    }
+
+    /// Starts the streams that are due, and tells the leader what has become durable.
+    pub fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        link: &mut Link,
+        followed: &mut Followed,
+        broker_epoch: i64,
+    ) {
+        let (now, leader) = (cx.core.now(), followed.leader);
+        let is_keepalive = self.keepalive_at.is_none_or(|at| at <= now);
+        if is_keepalive {
+            let interval = cx.shared.cluster.settings.fetch_wait;
+            self.keepalive_at = Some(now + interval.clamp(KEEPALIVE_MIN, KEEPALIVE_MAX));
+            self.receiver.stop_stalled(now);
+        }
+        let offsets = |of, position| {
+            let (_, replica) = following(cx, of, leader).filter(|(_, it)| it.is_at(position))?;
+            let (durable, end) = (replica.log.durable_offset(), replica.log.end_offset());
+            Some((Bug::ConfirmUnwritten.corrupt(durable, end), replica.saved_log_start))
+        };
+        self.receiver.confirm(now, &mut followed.schedule, offsets);
+        for of in followed.schedule.take_due() {
+            let Some(position) = followed.position(cx, of) else {
+                self.receiver.stop(of);
+                continue;
+            };
+            self.receiver.start(of, position, throttled_rate(cx, of).is_some());
+        }
+        let terms = Terms {
+            node_id: cx.shared.config.node_id,
+            broker_epoch,
+            window_bytes: window_bytes(cx) as u32,
+            push_bytes_max: partition_bytes_max(cx) as u32,
+        };
+        let entries = self.receiver.take_entries();
+        let reports = entries.chunks(ENTRIES_MAX).map(|entries| (false, entries.to_vec()));
+        for (is_keepalive, entries) in reports.chain(is_keepalive.then_some((true, Vec::new()))) {
+            link.post(cx.core, &link::API, |out| {
+                Report { terms, is_keepalive, entries }.encode(out)
+            });
+        }
+    }
+
+    /// Takes bytes from the leader. Returns how many pushes they have completed.
+    ///
+    /// # Errors
+    /// What the leader has done wrong. The link must be closed.
+    pub fn received(
+        &mut self,
+        cx: &mut Context<'_>,
+        followed: &mut Followed,
+        conn: ConnId,
+        mut input: &[u8],
+    ) -> Result<usize, String> {
+        let mut pushes = 0;
+        loop {
+            if !self.take_records(cx, followed, conn, &mut input) {
+                return Ok(pushes);
+            }
+            let Some(push) = self.decoder.next(&mut input).map_err(|error| error.to_string())?
+            else {
+                return Ok(pushes);
+            };
+            self.apply(cx, followed, push)?;
+            pushes += 1;
+        }
+    }
+
+    /// Takes the records of the last header from `input`. Returns false if some are still missing.
+    fn take_records(
+        &mut self,
+        cx: &mut Context<'_>,
+        followed: &mut Followed,
+        conn: ConnId,
+        input: &mut &[u8],
+    ) -> bool {
+        let Some((stream, bytes, _)) = self.arriving else { return true };
+        let (arrived, rest) = input.split_at(input.len().min(bytes - self.buffer.len()));
+        *input = rest;
+        if arrived.len() == bytes {
+            self.append(cx, followed, Records::Received(arrived));
+            return true;
+        }
+        if self.buffer.is_empty()
+            && self.receiver.position(stream).is_some()
+            && let Some(landing) = followed.landing(cx, stream.into(), bytes, arrived)
+        {
+            cx.core.land(conn, landing);
+            return false;
+        }
+        self.buffer.extend_from_slice(arrived);
+        if self.buffer.len() < bytes {
+            return false;
+        }
+        let mut buffer = std::mem::take(&mut self.buffer);
+        self.append(cx, followed, Records::Received(&buffer));
+        if buffer.capacity() <= BUFFER_KEPT_MAX {
+            buffer.clear();
+            self.buffer = buffer;
+        }
+        true
+    }
+
+    /// Appends the records of the last header, unless their stream has ended.
+    pub fn append(&mut self, cx: &mut Context<'_>, followed: &mut Followed, records: Records<'_>) {
+        let Some((stream, _, headers_crc)) = self.arriving.take() else { return };
+        let Some(position) = self.position(cx, followed, stream) else { return };
+        let of = stream.into();
+        if Run::of([records.bytes()].into_iter()).is_none_or(|it| it.headers_crc != headers_crc) {
+            followed.refuse_damaged(cx, of, &"the checksum of the batch headers does not match");
+            return self.receiver.stop(of);
+        }
+        match followed.append(cx, of, position, records) {
+            Some(end) => {
+                self.receiver.appended(cx.core.now(), of, end, throttled_rate(cx, of).is_some())
+            }
+            None => self.receiver.stop(of),
+        }
+    }
+
+    /// Handles records that were received directly into a chunk.
+    pub fn landed(&mut self, cx: &mut Context<'_>, followed: &mut Followed, landing: Landing) {
+        self.append(cx, followed, Records::Landed(landing));
+    }
+
+    /// Where the log of a stream ends, if the stream's pushes still apply to it. A stream whose
+    /// replica has changed is stopped, and starts again if the replica still follows this leader.
+    fn position(
+        &mut self,
+        cx: &Context<'_>,
+        followed: &mut Followed,
+        stream: StreamId,
+    ) -> Option<FetchPosition> {
+        let (of, position) = (stream.into(), self.receiver.position(stream)?);
+        if followed.is_at(cx, of, position) {
+            return Some(position);
+        }
+        self.receiver.stop(of);
+        followed.schedule.revisit(of);
+        None
+    }
+
+    fn apply(
+        &mut self,
+        cx: &mut Context<'_>,
+        followed: &mut Followed,
+        push: Push,
+    ) -> Result<(), String> {
+        let (Push::Records { stream, .. }
+        | Push::Diverged { stream, .. }
+        | Push::Refused { stream, .. }) = push
+        else {
+            return Ok(());
+        };
+        if let Push::Records { bytes: bytes @ 1.., headers_crc, .. } = push {
+            self.arriving = Some((stream, bytes as usize, headers_crc));
+        }
+        let of = TopicPartition::from(stream);
+        let Some(position) = self.position(cx, followed, stream) else { return Ok(()) };
+        match push {
+            Push::Records { from, .. } if from != position.offset => {
+                return Err(format!("it pushed offset {from} in place of {}", position.offset));
+            }
+            Push::Records { bytes, high_watermark, log_start, wants_confirmation, .. } => {
+                followed
+                    .update(cx, of, |it| it.leader_answered(position, high_watermark, log_start));
+                if bytes == 0 {
+                    followed.schedule.clear_failures(of);
+                }
+                if wants_confirmation && !Bug::NeverConfirmAgain.is_planted() {
+                    self.receiver.confirm_again(of);
+                }
+                return Ok(());
+            }
+            Push::Diverged { epoch, end_offset, .. } if epoch < 0 || end_offset < 0 => {
+                return Err("it reported a divergence at a negative epoch or offset".into());
+            }
+            Push::Diverged { epoch, end_offset, .. } => {
+                followed.diverged(cx, of, epoch, end_offset)
+            }
+            Push::Refused { error_code, log_start, log_end, .. } => {
+                let code = ErrorCode::from_code(error_code);
+                let is_truncating = code == ErrorCode::OffsetOutOfRange
+                    && followed.update(cx, of, |it| {
+                        it.truncate_to_leaders_start(position, log_start)
+                            || it.truncate_to_leaders_end(position, log_end)
+                    }) == Some(true);
+                if !is_truncating {
+                    followed.fail(cx, of, &code);
+                }
+            }
+            Push::Alive => {}
+        }
+        self.receiver.stop(of);
+        Ok(())
+    }
+}

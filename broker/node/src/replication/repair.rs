@@ -1,0 +1,534 @@
+//! Repairs damaged segments with batches from other replicas.
+//!
+//! When a read or a compaction finds damage, the shard checks the segment around that place
+//! ([`SegmentCheck`]), fetches the damaged offsets from the other replicas, and overwrites the
+//! damaged bytes. It then checks the whole log in the background, and asks the other replicas to
+//! check theirs. The replica keeps its role meanwhile, and its readers wait.
+//!
+//! A gap between two segments that compaction does not explain is [refilled](Refill)
+//! in the same way. Readers skip it only when all other replicas have said that they lack it too.
+//!
+//! The other replicas are asked with a consumer's Fetch request. So they send only committed
+//! records, and they may be Apache brokers.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use ringlog_metadata::TopicPartition;
+use ringlog_partition::slab::Key;
+use ringlog_shard::{CloseReason, ConnId};
+use ringlog_storage::{CHECK_STEP_BYTES, Checked, DiskError, Log, Refill, SegmentCheck};
+use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use ringlog_wire::link::{self, Action, Entry, Report};
+
+use crate::context::Context;
+use crate::disk::blocking::BlockingDisk;
+use crate::event::Event;
+use crate::memory::LogMemory;
+use crate::message::{Completion, RepairJob};
+use crate::peers::link::{Destination, Link};
+
+/// For how many milliseconds readers wait for a repair. After that they get CORRUPT_MESSAGE.
+const READERS_WAIT_MS: i64 = 30_000;
+/// How many milliseconds pass before a failed repair is tried again.
+const RETRY_MS: i64 = 5000;
+/// How long another replica may take to answer.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// After this many attempts (about a second), a broker whose name does not resolve is skipped.
+const LOOKUPS_MAX: u32 = 8;
+/// How many bytes of batches are fetched for one repair. Longer damage cannot be repaired.
+const COPY_BYTES_MAX: i32 = 1 << 20;
+/// How often a repair looks whether its connection is ready, or its segment is sealed.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Damage in one log that is not repaired yet.
+struct Damage {
+    offset: i64,
+    /// When it was found, in steady-clock milliseconds.
+    since_ms: i64,
+    /// When to look at it again. It is `None` while a task for it is waiting or running.
+    retry_ms: Option<i64>,
+    /// Whether a reader or a check has met it since the last retry. If not, it is forgotten.
+    is_confirmed: bool,
+    /// Whether a repair has failed.
+    has_failed: bool,
+    /// Whether the other replicas still have to be asked to check their logs.
+    must_warn: bool,
+}
+
+/// The check of one log.
+struct Task {
+    slot: Key,
+    /// The offset that a reader waits for. It is `None` if the whole log is checked.
+    wanted: Option<i64>,
+    /// Whether the other replicas are asked to check their logs if damage is found.
+    warns_others: bool,
+    check: SegmentCheck,
+    /// The offset that this task has patched last.
+    patched: Option<i64>,
+}
+
+/// The batches that another replica has sent.
+struct Fetched {
+    broker: i32,
+    batches: Vec<u8>,
+    /// The producer id and the first offset of their aborted transactions, if they are for a gap.
+    aborted: Vec<(i64, i64)>,
+}
+
+enum Stage {
+    /// A helper thread is checking or patching.
+    Job,
+    /// The replicas in `brokers` are asked for their batches, the last one first.
+    Fetching { brokers: Vec<i32>, copies: Vec<Fetched> },
+    /// The patch waits until its segment is sealed and no compaction runs.
+    Sealing { copies: Vec<Fetched> },
+}
+
+/// The repairs of one shard. It runs one task at a time.
+#[derive(Default)]
+pub struct Repairs {
+    damaged: BTreeMap<Key, Damage>,
+    /// A log has at most one task for a reader, and one for the whole log.
+    waiting: VecDeque<Task>,
+    running: Option<(Task, Stage)>,
+    /// The connection to the replica that is being asked. It is made when first needed.
+    link: Option<Link>,
+    /// How often a connection could not begin since the last request.
+    lookups: u32,
+}
+
+/// The log in `slot`, if it is in service and its partition has other replicas.
+fn repairable<'a>(cx: &'a Context<'_>, slot: Key) -> Option<&'a Log<LogMemory>> {
+    let hosted = cx.logs.get(slot).filter(|it| !it.deleted && !cx.world.stopping)?;
+    let replicas = &cx.world.image.partition(hosted.of.topic, hosted.of.index)?.replicas;
+    Some(&hosted.partition.log).filter(|log| replicas.len() > 1 && !log.is_failed())
+}
+
+/// Whether a reader has to wait at a gap between two segments, because it may be refilled.
+pub fn must_fill(cx: &mut Context<'_>, slot: Key, gap: Range<i64>) -> bool {
+    let is_suspect = cx.logs.get(slot).is_some_and(|it| it.partition.log.is_gap_suspect(gap.end));
+    if is_suspect && other_replicas(cx, slot).is_empty() {
+        give_up(cx, slot, gap);
+        return false;
+    }
+    is_suspect
+}
+
+/// Lets readers skip offsets that no replica has.
+fn give_up(cx: &mut Context<'_>, slot: Key, offsets: Range<i64>) {
+    let Some(log) = cx.logs.get_mut(slot).map(|it| &mut it.partition.log) else { return };
+    log.accept_gap(offsets.end);
+    cx.counters.faults.corrupt_reads += 1;
+    tracing::error!(
+        partition = %log.dir().display(),
+        ?offsets,
+        "no replica has these offsets, so readers skip them. Unless the topic was once compacted, \
+         a segment was lost"
+    );
+}
+
+impl Repairs {
+    /// A read at `offset` has found damage. Returns whether the reader should wait for the repair.
+    pub fn found(&mut self, cx: &Context<'_>, slot: Key, offset: i64) -> bool {
+        if repairable(cx, slot).is_none() {
+            return false;
+        }
+        if !self.damaged.contains_key(&slot) {
+            let damage = self.note(cx, slot, offset);
+            (damage.retry_ms, damage.must_warn) = (None, true);
+            self.begin(cx, slot, Some(offset), true);
+            self.verify(cx, slot);
+        }
+        cx.core.steady_ms() - self.note(cx, slot, offset).since_ms < READERS_WAIT_MS
+    }
+
+    fn note(&mut self, cx: &Context<'_>, slot: Key, offset: i64) -> &mut Damage {
+        let since_ms = cx.core.steady_ms();
+        let retry_ms = Some(since_ms + RETRY_MS);
+        let new = Damage {
+            offset,
+            since_ms,
+            retry_ms,
+            is_confirmed: true,
+            has_failed: false,
+            must_warn: false,
+        };
+        let damage = self.damaged.entry(slot).or_insert(new);
+        (damage.offset, damage.is_confirmed) = (offset, true);
+        damage
+    }
+
+    /// Checks a whole log in the background, unless that is happening already.
+    pub fn verify(&mut self, cx: &Context<'_>, slot: Key) {
+        let mut tasks = self.waiting.iter().chain(self.running.iter().map(|(task, _)| task));
+        if !tasks.any(|task| task.slot == slot && task.wanted.is_none()) {
+            self.begin(cx, slot, None, false);
+        }
+    }
+
+    fn begin(&mut self, cx: &Context<'_>, slot: Key, wanted: Option<i64>, warns_others: bool) {
+        match repairable(cx, slot).and_then(|log| log.check_from(wanted.unwrap_or(0))) {
+            Some(check) => self.queue(Task { slot, wanted, warns_others, check, patched: None }),
+            None if wanted.is_some() => drop(self.damaged.remove(&slot)),
+            None => {}
+        }
+    }
+
+    fn queue(&mut self, task: Task) {
+        match task.wanted {
+            Some(_) => self.waiting.push_front(task),
+            None => self.waiting.push_back(task),
+        }
+    }
+
+    /// Continues a task at `offset` with a new check, or ends it if nothing is left to check.
+    fn continue_at(&mut self, cx: &Context<'_>, task: Task, offset: i64) {
+        let is_wanted = task.wanted.is_none_or(|wanted| offset <= wanted);
+        match repairable(cx, task.slot).and_then(|log| log.check_from(offset)) {
+            Some(check) if is_wanted => self.queue(Task { check, ..task }),
+            _ => self.end(cx, &task),
+        }
+    }
+
+    /// Ends a task. If it has repaired nothing for its reader, it is repeated later.
+    fn end(&mut self, cx: &Context<'_>, task: &Task) {
+        let Some(damage) = self.damaged.get_mut(&task.slot).filter(|_| task.wanted.is_some())
+        else {
+            return;
+        };
+        damage.retry_ms = Some(cx.core.steady_ms() + RETRY_MS);
+        if task.patched.is_some() && !damage.has_failed {
+            self.damaged.remove(&task.slot);
+        }
+    }
+
+    /// Retries failed repairs, and forgets damage that is gone. Call it once a second.
+    pub fn tick(&mut self, cx: &Context<'_>) {
+        let (now_ms, mut due) = (cx.core.steady_ms(), Vec::new());
+        self.damaged.retain(|slot, damage| {
+            if damage.retry_ms.take_if(|at_ms| *at_ms <= now_ms).is_none() {
+                return true;
+            }
+            due.extend(damage.is_confirmed.then_some((*slot, damage.offset, damage.must_warn)));
+            std::mem::take(&mut damage.is_confirmed)
+        });
+        for (slot, offset, must_warn) in due {
+            self.begin(cx, slot, Some(offset), must_warn);
+        }
+    }
+
+    /// The directories of the logs whose repair has failed, for `/health`.
+    pub fn unrepaired(&self, cx: &Context<'_>) -> Vec<String> {
+        let failed = self.damaged.iter().filter(|(_, damage)| damage.has_failed);
+        let logs = failed.filter_map(|(slot, _)| cx.logs.get(*slot));
+        logs.map(|hosted| hosted.partition.log.dir().display().to_string()).collect()
+    }
+
+    /// When [`Repairs::poll`] has something to do even if nothing arrives.
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        match &self.running {
+            Some((_, Stage::Job)) => None,
+            Some(_) => Some(now + POLL_INTERVAL),
+            None => (!self.waiting.is_empty()).then_some(now),
+        }
+    }
+
+    /// Takes the next step, at the end of a turn.
+    pub fn poll(&mut self, cx: &mut Context<'_>) {
+        let next = match self.running {
+            Some((_, Stage::Job)) => None,
+            Some(_) => self.running.take(),
+            None => self.waiting.pop_front().map(|task| (task, Stage::Job)),
+        };
+        let Some((task, stage)) = next else { return };
+        if repairable(cx, task.slot).is_none_or(|log| log.is_check_stale(&task.check)) {
+            self.link.iter_mut().for_each(|link| link.set_address(cx.core, None));
+            let offset = task.wanted.unwrap_or(task.check.offset());
+            return self.continue_at(cx, task, offset);
+        }
+        let stage = match stage {
+            Stage::Fetching { brokers, copies } => self.fetch(cx, &task, brokers, copies),
+            Stage::Sealing { copies } if task.check.gap().is_some() => {
+                return self.refill(cx, task, copies);
+            }
+            Stage::Sealing { copies } if copies.is_empty() => {
+                return self.fail(cx, task, &"no other replica has sent the damaged batch");
+            }
+            Stage::Sealing { copies } => patch(cx, &task, copies),
+            Stage::Job => check(cx, &task),
+        };
+        self.running = Some((task, stage));
+    }
+
+    /// Asks the last of `brokers` for the damaged batches, once the connection is ready.
+    fn fetch(
+        &mut self,
+        cx: &mut Context<'_>,
+        task: &Task,
+        mut brokers: Vec<i32>,
+        copies: Vec<Fetched>,
+    ) -> Stage {
+        let link =
+            self.link.get_or_insert_with(|| Link::to_broker("repair", cx.shared.config.node_id));
+        while brokers.pop_if(|id| cx.world.address_of(*id).is_none()).is_some() {}
+        link.set_destination(
+            cx.core,
+            brokers.last().and_then(|id| Destination::broker(cx.world, *id)),
+        );
+        let (Some(hosted), false) = (cx.logs.get(task.slot), brokers.is_empty()) else {
+            return Stage::Sealing { copies };
+        };
+        let failures = link.failures();
+        if link.poll(cx.core, &cx.shared.cluster.resolver, true) {
+            self.lookups = 0;
+            let TopicPartition { topic: topic_id, index } = hosted.of;
+            if task.warns_others && link.version(&link::API).is_some() {
+                let entries = vec![Entry { stream: hosted.of.stream(0), action: Action::Verify }];
+                let report = Report { entries, ..Report::default() };
+                link.post(cx.core, &link::API, |out| report.encode(out));
+                self.damaged.entry(task.slot).and_modify(|damage| damage.must_warn = false);
+            }
+            let partitions = vec![FetchPartition {
+                partition: index,
+                fetch_offset: task.check.offset().max(hosted.partition.log.log_start_offset()),
+                partition_max_bytes: COPY_BYTES_MAX,
+                ..FetchPartition::default()
+            }];
+            let topics = vec![FetchTopic { topic: String::new(), topic_id, partitions }];
+            // The wait lets the replica read from its disk, if it is short of memory for a moment.
+            let (max_wait_ms, min_bytes) = (500, 1);
+            // The cluster's id exempts the request from the quotas of consumers.
+            let cluster_id = Some(cx.world.image.cluster_id.to_string());
+            // Only read_committed lists the aborted transactions, which a new segment needs.
+            let isolation_level = i8::from(task.check.gap().is_some());
+            let request = FetchRequest {
+                cluster_id,
+                isolation_level,
+                topics,
+                max_wait_ms,
+                min_bytes,
+                ..Default::default()
+            };
+            link.send(cx.core, &fetch::API, FETCH_TIMEOUT, |_| request);
+        } else if link.failures() > failures {
+            // The broker's host name is not resolved yet.
+            self.lookups += 1;
+            if self.lookups.is_multiple_of(LOOKUPS_MAX) {
+                brokers.pop();
+            }
+        }
+        Stage::Fetching { brokers, copies }
+    }
+
+    /// Whether `conn` is the connection to the replica that is being asked.
+    pub fn owns(&self, conn: ConnId) -> bool {
+        self.link.as_ref().is_some_and(|link| link.owns(conn))
+    }
+
+    /// Takes bytes from the replica that is being asked.
+    pub fn received(&mut self, cx: &mut Context<'_>, bytes: &[u8]) {
+        let Some(response) = self.link.as_mut().and_then(|it| it.received(cx.core, bytes)) else {
+            return;
+        };
+        let Some((task, Stage::Fetching { brokers, copies })) = &mut self.running else { return };
+        let (Some(broker), Some(log)) = (brokers.pop(), repairable(cx, task.slot)) else { return };
+        let Ok(response) = FetchResponse::decode(response.version, response.body()) else { return };
+        let Some(data) = response.responses.first().and_then(|it| it.partitions.first()) else {
+            return;
+        };
+        let batches = log.shared_batches(data.records.as_deref().unwrap_or_default()).to_vec();
+        let aborted = data.aborted_transactions.iter().flatten();
+        let aborted = aborted.map(|it| (it.producer_id, it.first_offset)).collect();
+        copies.extend((!batches.is_empty()).then_some(Fetched { broker, batches, aborted }));
+    }
+
+    /// Starts to write the best of `copies` into the task's gap, if the log allows that now.
+    fn refill(&mut self, cx: &mut Context<'_>, task: Task, copies: Vec<Fetched>) {
+        let (gap, others) =
+            (task.check.offset()..task.check.end_offset(), other_replicas(cx, task.slot));
+        let partition = &mut cx.logs.get_mut(task.slot).expect("it is repairable").partition;
+        let start = gap.start.max(partition.log.log_start_offset());
+        let kept_from = partition.followers().iter().map(|it| it.log_start).min().unwrap_or(0);
+        let kept_from = kept_from.min(gap.end).min(partition.high_watermark());
+        if start == partition.log.log_start_offset() && start < kept_from {
+            // All followers have deleted these records too, so they have expired and are not lost.
+            partition.log.advance_log_start(kept_from);
+            cx.logs.touch(task.slot);
+            return self.continue_in_gap(cx, task, kept_from);
+        }
+        let plan = |it: &Fetched| partition.log.plan_refill(gap.clone(), &it.batches, &it.aborted);
+        let best = copies.iter().filter_map(plan).min_by_key(|it| it.first_offset());
+        let absent = start..best.as_ref().map_or(gap.end, |it| it.first_offset());
+        let lacks_them = |id: &i32| {
+            // A new follower has nothing to send, and waits at this very gap.
+            let mut followers = partition.followers().iter();
+            followers.any(|it| it.id == *id && (0..=start).contains(&it.durable_offset))
+                || copies.iter().any(|it| it.broker == *id)
+        };
+        if !absent.is_empty() && !others.iter().all(lacks_them) {
+            return self.fail(
+                cx,
+                task,
+                &format_args!("no other replica has sent the missing offsets {absent:?}"),
+            );
+        }
+        if best.is_some() && !partition.log.begin_patch(&task.check) {
+            self.running = Some((task, Stage::Sealing { copies }));
+            return;
+        }
+        if !absent.is_empty() {
+            give_up(cx, task.slot, absent);
+        }
+        let Some(refill) = best else { return self.continue_in_gap(cx, task, gap.end) };
+        let (check, mut disk) = (task.check.clone(), BlockingDisk(cx.shared.data.clone()));
+        cx.spawn_flush(move || {
+            let written = refill.write(&mut disk).map(|()| Box::new(refill));
+            Completion::Repair(check, RepairJob::Refilled(written))
+        });
+        self.running = Some((task, Stage::Job));
+    }
+
+    /// Continues a task that has made progress with its gap. The readers' wait begins anew.
+    fn continue_in_gap(&mut self, cx: &Context<'_>, task: Task, offset: i64) {
+        if let Some(damage) = self.damaged.get_mut(&task.slot) {
+            (damage.has_failed, damage.since_ms) = (false, cx.core.steady_ms());
+        }
+        let (wanted, patched) =
+            (task.wanted.map(|_| task.check.end_offset() - 1), Some(task.check.offset()));
+        self.continue_at(cx, Task { wanted, warns_others: false, patched, ..task }, offset);
+    }
+
+    fn refilled(&mut self, cx: &mut Context<'_>, task: Task, refill: &Refill) {
+        let log =
+            &mut cx.logs.get_mut(task.slot).expect("a log stays during its patch").partition.log;
+        log.finish_refill(refill);
+        cx.counters.replication.repairs += 1;
+        let (partition, offset) = (log.dir().display(), task.check.offset());
+        if cx.lines.allow() {
+            let what = "fetched missing records from another replica: check this disk";
+            tracing::warn!(%partition, offset, "{what}");
+        }
+        self.continue_in_gap(cx, task, offset);
+    }
+
+    /// The connection has ended. If that was a failure, the next replica is asked.
+    pub fn closed(&mut self, now: Instant, why: CloseReason) {
+        if self.link.as_mut().and_then(|link| link.closed(now, why)).is_some()
+            && let Some((_, Stage::Fetching { brokers, .. })) = &mut self.running
+        {
+            brokers.pop();
+        }
+    }
+
+    /// A job on a helper thread has ended.
+    pub fn job_done(&mut self, cx: &mut Context<'_>, mut check: SegmentCheck, job: RepairJob) {
+        let (task, _) = self.running.take().expect("a job belongs to the running task");
+        if let RepairJob::Patched(_) | RepairJob::Refilled(_) = job {
+            let hosted = cx.logs.get_mut(task.slot).expect("a log stays during its patch");
+            hosted.partition.log.end_patch(&mut check);
+            cx.disk.handles.close_readers(task.slot);
+            cx.logs.touch(task.slot);
+        }
+        let task = Task { check, ..task };
+        let (offset, end_offset) = (task.check.offset(), task.check.end_offset());
+        let is_at_gap = task.check.gap().is_some()
+            && repairable(cx, task.slot).is_some_and(|log| log.is_gap_suspect(end_offset));
+        match job {
+            RepairJob::Refilled(Ok(refill)) => self.refilled(cx, task, &refill),
+            // The next poll finds that the check is stale, and plans a new one.
+            _ if repairable(cx, task.slot).is_none_or(|it| it.is_check_stale(&task.check)) => {
+                self.queue(task)
+            }
+            RepairJob::Checked(Ok(Checked::Damaged)) if task.patched == Some(offset) => {
+                self.fail(cx, task, &"the disk does not keep the repaired bytes")
+            }
+            RepairJob::Checked(Ok(Checked::Intact)) if !is_at_gap => {
+                self.continue_at(cx, task, end_offset)
+            }
+            RepairJob::Checked(Ok(Checked::Damaged | Checked::Intact)) => {
+                let brokers = other_replicas(cx, task.slot);
+                self.running = Some((task, Stage::Fetching { brokers, copies: Vec::new() }));
+            }
+            RepairJob::Checked(Ok(Checked::More)) if task.wanted.is_some_and(|it| it < offset) => {
+                self.end(cx, &task)
+            }
+            RepairJob::Checked(Ok(Checked::More)) => self.queue(task),
+            RepairJob::Patched(Ok(true)) => self.repaired(cx, task),
+            RepairJob::Patched(Ok(false)) => {
+                self.fail(cx, task, &"the other replicas' batches do not fit the damaged place")
+            }
+            RepairJob::Checked(Err(error))
+            | RepairJob::Patched(Err(error))
+            | RepairJob::Refilled(Err(error)) => self.fail(cx, task, &error),
+        }
+    }
+
+    fn repaired(&mut self, cx: &mut Context<'_>, task: Task) {
+        let (file, position) = (cx.shared.data.path(task.check.path()), task.check.position());
+        tracing::warn!(
+            file = %file.display(),
+            position,
+            "repaired a damaged segment from another replica: check this disk"
+        );
+        cx.counters.replication.repairs += 1;
+        cx.emit(Event::Repaired(task.slot));
+        if let Some(damage) = self.damaged.get_mut(&task.slot) {
+            damage.has_failed = false;
+        }
+        // The task goes on at the same place, so it reads the patch back.
+        let patched = Some(task.check.offset());
+        self.queue(Task { warns_others: false, patched, ..task });
+    }
+
+    fn fail(&mut self, cx: &mut Context<'_>, task: Task, why: &dyn std::fmt::Display) {
+        cx.counters.replication.repairs_failed += 1;
+        let damage = self.note(cx, task.slot, task.wanted.unwrap_or(task.check.offset()));
+        if !std::mem::replace(&mut damage.has_failed, true) {
+            let (file, position) = (cx.shared.data.path(task.check.path()), task.check.position());
+            let file = file.display();
+            tracing::error!(%file, position, %why, "cannot repair a damaged segment: retrying");
+        }
+        let end_offset = task.check.end_offset();
+        self.continue_at(cx, task, end_offset);
+    }
+}
+
+/// The other replicas of the log in `slot`.
+fn other_replicas(cx: &Context<'_>, slot: Key) -> Vec<i32> {
+    let of = cx.logs.get(slot).map(|hosted| hosted.of);
+    let partition = of.and_then(|of| cx.world.image.partition(of.topic, of.index));
+    let replicas = partition.iter().flat_map(|partition| &partition.replicas);
+    replicas.copied().filter(|id| *id != cx.shared.config.node_id).collect()
+}
+
+/// Starts one step of a check. It has a low priority unless a reader waits for it.
+fn check(cx: &mut Context<'_>, task: &Task) -> Stage {
+    let (mut check, mut disk) = (task.check.clone(), BlockingDisk(cx.shared.data.clone()));
+    let job = move || {
+        let job = RepairJob::Checked(check.step(&mut disk));
+        Completion::Repair(check, job)
+    };
+    match task.wanted {
+        Some(_) => cx.spawn_unordered(job),
+        None => cx.run_background(CHECK_STEP_BYTES as u64, job),
+    }
+    Stage::Job
+}
+
+/// Starts to patch the segment with the first of `copies` that fits, if the log allows that now.
+fn patch(cx: &mut Context<'_>, task: &Task, copies: Vec<Fetched>) -> Stage {
+    cx.logs.touch(task.slot);
+    let log = cx.logs.get_mut(task.slot).map(|hosted| &mut hosted.partition.log);
+    if !log.is_some_and(|log| log.begin_patch(&task.check)) {
+        return Stage::Sealing { copies };
+    }
+    let (mut check, mut disk) = (task.check.clone(), BlockingDisk(cx.shared.data.clone()));
+    cx.spawn_flush(move || {
+        let mut results = copies.iter().map(|copy| check.patch(&mut disk, &copy.batches));
+        let result: Option<Result<bool, DiskError>> = results.find(|it| *it != Ok(false));
+        Completion::Repair(check, RepairJob::Patched(result.unwrap_or(Ok(false))))
+    });
+    Stage::Job
+}

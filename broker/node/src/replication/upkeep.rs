@@ -1,0 +1,86 @@
+//! The upkeep of replicated partitions: leaders' proposals go to the controller, lagging followers
+//! are found, and high watermarks are checkpointed.
+
+use ringlog_metadata::TopicPartition;
+use ringlog_partition::replica::IsrChange;
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+
+use crate::cluster::handle::Control;
+use crate::context::Context;
+use crate::message::Message;
+
+/// The interval between checkpoints of high watermarks, in seconds: Kafka's
+/// `replica.high.watermark.checkpoint.interval.ms`. After a crash, a leader with too few followers
+/// lets consumers read only up to the checkpoint.
+const CHECKPOINT_SECONDS: i64 = 5;
+
+/// Sends the proposal of the leader in `slot` on its way, if it has a new one.
+pub fn propose_isr(cx: &mut Context<'_>, slot: Key) {
+    if let Some(hosted) = cx.logs.get_mut(slot)
+        && let Some(change) = hosted.partition.take_isr_change()
+    {
+        let in_sync =
+            hosted.partition.followers().iter().filter(|it| it.is_in_sync).map(|it| it.id);
+        let lagging: Vec<_> =
+            in_sync.filter(|id| change.followers.iter().all(|it| it.0 != *id)).collect();
+        if !lagging.is_empty() && cx.lines.allow() {
+            let partition = hosted.partition.log.dir().display();
+            tracing::warn!(%partition, ?lagging, "removing lagging followers from the ISR");
+        }
+        cx.shared.cluster.post(Control::ChangeIsr(hosted.of, change));
+    }
+}
+
+/// Logs an error if a follower whose last record has `last_epoch` has diverged within the present
+/// leader epoch. That must never happen, because this leader has appended all records of its epoch.
+pub fn check_divergence(cx: &mut Context<'_>, slot: Key, replica_id: i32, last_epoch: i32) {
+    if let Some(partition) = cx.logs.get(slot).map(|hosted| &hosted.partition)
+        && last_epoch == partition.leader_epoch
+        && cx.lines.allow()
+    {
+        let (dir, end) = (partition.log.dir().display(), partition.log.end_offset());
+        tracing::error!(
+            %dir,
+            replica_id,
+            end,
+            "a follower's log diverges from the leader's within the current leader epoch"
+        );
+    }
+}
+
+/// The controller has refused a proposal.
+pub fn isr_change_refused(cx: &mut Context<'_>, of: TopicPartition, change: &IsrChange) {
+    cx.counters.replication.isr_refusals += 1;
+    if let Some(Place::Leader(slot)) = cx.world.place(of)
+        && let Some(hosted) = cx.logs.get_mut(slot)
+    {
+        hosted.partition.isr_change_refused(change);
+        cx.logs.touch(slot);
+    }
+}
+
+/// Once a second, checks for lagging followers and reports high watermarks when a checkpoint is
+/// due.
+pub fn tick(cx: &mut Context<'_>) {
+    let (now_ms, mut ends) = (cx.core.steady_ms(), Vec::new());
+    let checkpoints = now_ms / 1000 % CHECKPOINT_SECONDS == 0;
+    for slot in cx.logs.keys().collect::<Vec<_>>() {
+        let Some(hosted) = cx.logs.get_mut(slot).filter(|it| !it.deleted) else { continue };
+        // The only replica of a partition needs no checkpoint: all that it has is committed.
+        let is_replicated =
+            !hosted.partition.is_leader() || !hosted.partition.followers().is_empty();
+        if checkpoints
+            && is_replicated
+            && hosted.reported_high_watermark != hosted.partition.high_watermark()
+        {
+            ends.push(hosted.report_offsets());
+        }
+        if hosted.partition.check_followers(now_ms, cx.shared.cluster.settings.lag_ms_max) {
+            cx.logs.touch(slot);
+        }
+    }
+    if !ends.is_empty() {
+        cx.post(0, Message::RecoveryPoints(ends));
+    }
+}

@@ -1,0 +1,141 @@
+//! What all shards of a process share. Nothing in it is locked on the data path.
+
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ringlog_config::Config;
+use ringlog_coordinators::share::session::Sessions;
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::cluster::throttle::Throttle;
+use ringlog_metadata::quota::Buckets;
+use ringlog_partition::datadir::PartitionEnd;
+use ringlog_shard::fs::{DataDir, Volume};
+use ringlog_storage::producer::ProducerHistory;
+
+use crate::cluster::handle::Cluster;
+use crate::connections::Connections;
+use crate::disk::deleted_dirs::DeletedDirs;
+use crate::disk::scheduler::VolumeLoad;
+use crate::disk::space::DiskSpace;
+use crate::metrics::bucket::BucketTraffic;
+use crate::offline::Offline;
+use crate::status::SharedStatus;
+
+/// The state of the process.
+pub struct Shared {
+    /// The configuration.
+    pub config: Config,
+    /// What the shards share with the control thread.
+    pub cluster: Arc<Cluster>,
+    /// What `/health` and `/metrics` show beside the shards' own figures.
+    pub status: Arc<SharedStatus>,
+    /// The data directory.
+    pub data: DataDir,
+    /// The volume of the data directory. It is opened before the first write, so that flushing it
+    /// reports every write-back error since then.
+    pub volume: Arc<Volume>,
+    /// How segments grow on its file system.
+    pub growth: Growth,
+    /// The connections of all shards, and their limits.
+    pub connections: Connections,
+    /// The use of quotas. A connection keeps its buckets, and records its use without this lock.
+    pub quota_buckets: Mutex<Buckets>,
+    /// The produced batches that helper threads check.
+    pub slow_checks: SlowLoad,
+    /// How many shards are short of memory.
+    pub short_shards: AtomicUsize,
+    /// How many shards are in a round of compaction.
+    pub cleaning_shards: AtomicUsize,
+    /// The latency of the volume, and its pending flushes.
+    pub volume_load: VolumeLoad,
+    /// The partitions that take no writes.
+    pub offline: Arc<Offline>,
+    /// How many shards may still forward records to other shards. A shutdown waits for this to
+    /// reach 0.
+    pub answering: AtomicUsize,
+    /// The free space of the volume.
+    pub space: Arc<DiskSpace>,
+    /// Removes the directories of deleted partitions.
+    pub deleted_dirs: Arc<DeletedDirs>,
+    /// The state of tiered storage.
+    pub tier: SharedTier,
+    /// The share sessions. A connection keeps its session, and uses it without the table's lock.
+    pub share_sessions: Sessions,
+    /// The closed logs that each shard hands over when it stops.
+    pub closed: Mutex<Vec<Vec<ClosedLog>>>,
+}
+
+impl Shared {
+    /// Locks the table of quota buckets.
+    pub fn buckets(&self) -> MutexGuard<'_, Buckets> {
+        self.quota_buckets.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The load of all shards' batches that take too long to check on a shard.
+#[derive(Debug, Default)]
+pub struct SlowLoad {
+    /// The bytes of the batches that wait.
+    pub bytes: AtomicUsize,
+    /// The checks that are running.
+    pub jobs: AtomicUsize,
+}
+
+impl SlowLoad {
+    /// Whether a producer with `inflight` requests has to wait for an answer. While 4 MiB of
+    /// batches wait, a connection gets the 5 requests of an idempotent producer. That slows the
+    /// producers of those batches down before they are refused, and stops nobody else.
+    #[inline]
+    pub fn holds_back(&self, inflight: usize) -> bool {
+        inflight >= 5 && self.bytes.load(Ordering::Relaxed) > 4 << 20
+    }
+}
+
+/// What the shards share for tiered storage.
+#[derive(Debug, Default)]
+pub struct SharedTier {
+    /// 0 stands for a generation that is not known.
+    generation: AtomicU32,
+    /// Counts the requests to the bucket.
+    pub traffic: Arc<BucketTraffic>,
+    /// Enforces `remote.log.manager.copy.max.bytes.per.second`.
+    pub upload_throttle: Throttle,
+    /// Enforces `remote.log.manager.fetch.max.bytes.per.second`.
+    pub download_throttle: Throttle,
+}
+
+impl SharedTier {
+    /// The generation with which this cluster owns the bucket, from 1. Until it is known, the
+    /// broker neither reads nor writes any partition's objects.
+    pub fn generation(&self) -> Option<u32> {
+        Some(self.generation.load(Ordering::Relaxed)).filter(|generation| *generation > 0)
+    }
+
+    /// Lets the shards use the bucket. `None` after a generation stops them for good.
+    pub fn set_generation(&self, generation: Option<u32>) {
+        self.generation.store(generation.unwrap_or(0), Ordering::Relaxed);
+    }
+}
+
+/// One log that was closed, or could not be.
+#[derive(Clone, Debug)]
+pub struct ClosedLog {
+    /// The offsets to write to the checkpoint files.
+    pub end: PartitionEnd,
+    /// Whether everything is on disk as a clean stop leaves it.
+    pub clean: bool,
+    /// The producer history that the log's producer snapshot does not contain.
+    pub history: Option<(TopicPartition, ProducerHistory)>,
+}
+
+/// How the file of a segment grows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Growth {
+    /// `fallocate` reserves space ahead of the writes.
+    Allocated,
+    /// The file system lacks `fallocate`, so the file's size is set ahead of the writes.
+    Resized,
+    /// The writes extend the file. This is for tmpfs, where `fallocate` saves no later work, and
+    /// blocks all writes to the file while it allocates each page.
+    ByWrites,
+}

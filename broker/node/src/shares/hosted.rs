@@ -1,0 +1,410 @@
+//! One share partition on the shard that leads its partition: the state machine, the fetches that
+//! wait for it, and its reads of the log.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use ringlog_coordinators::share::partition::{
+    Acquired, Holder, LogBatch, Refusal, SharePartition, Tally, Turn,
+};
+use ringlog_coordinators::share::state::{ShareKey, StateRequest};
+use ringlog_metadata::group_config::ShareSettings;
+use ringlog_metadata::{Isolation, TopicPartition};
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+use ringlog_shard::buf::Slice;
+use ringlog_shard::panics::contain;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::batch::{Outline, end_offset, outlines};
+
+use crate::api::fetch::{Fetched, Tiered};
+use crate::api::share_fetch::Appetite;
+use crate::context::Context;
+use crate::data::fetch::Fetches;
+use crate::disk::read::READ_BYTES_MAX;
+use crate::event::{Event, StateCaller};
+use crate::share_message::{Portion, ShareMessage};
+
+/// The bytes of a visit's first read. A fetch counts records and not bytes, so it begins with a
+/// small read, and doubles the size until it has enough.
+const FIRST_READ_BYTES: usize = 64 << 10;
+/// The most reads of one partition in one visit.
+const READS_MAX: u32 = 16;
+/// For how many milliseconds a share partition refuses requests after a panic. The same state will
+/// probably panic again.
+const BROKEN_MS: i64 = 30_000;
+/// The answer of a share partition whose state machine has panicked.
+pub const BROKEN: Refusal =
+    (ErrorCode::UnknownServerError, "The share partition has had an internal error.");
+
+/// An entry of a request on some shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Asker {
+    pub shard: usize,
+    pub request: Key,
+    pub entry: u32,
+}
+
+impl Asker {
+    /// Tells the request the result of its acknowledgements.
+    pub fn acknowledged(self, cx: &mut Context<'_>, refusal: Option<Refusal>) {
+        let Asker { shard, request, entry } = self;
+        cx.post(shard, ShareMessage::Acknowledged { request, entry, refusal }.into());
+    }
+
+    /// Tells the fetch that it is its turn.
+    pub fn wake(self, cx: &mut Context<'_>) {
+        let Asker { shard, request, entry } = self;
+        cx.post(shard, ShareMessage::Wake { request, entry }.into());
+    }
+}
+
+/// How far a share partition is with its start.
+pub enum Stage {
+    /// It waits for its state from the share coordinator.
+    Loading,
+    /// It is new, and waits for the offset that `share.auto.offset.reset` chooses. `end` was the
+    /// high watermark when that search began.
+    Seeking { state_epoch: i32, end: i64 },
+    /// It delivers records.
+    Ready(Box<SharePartition>),
+    /// It could not start, and tries again at the next tick. Fetches get this error meanwhile.
+    /// Without one, they wait.
+    Failed(Option<ErrorCode>),
+    /// Its state machine has panicked. It is dropped at this time on the steady clock, in
+    /// milliseconds, and the next fetch loads it again.
+    Broken { until_ms: i64 },
+}
+
+impl Stage {
+    /// The error that fetches get in this stage.
+    pub fn error(&self) -> Option<ErrorCode> {
+        match self {
+            Stage::Failed(error) => *error,
+            Stage::Broken { .. } => Some(BROKEN.0),
+            _ => None,
+        }
+    }
+}
+
+/// The read that had to wait for the disk.
+pub enum DiskRead {
+    /// There is none.
+    None,
+    /// It is under way.
+    Open,
+    /// Its result serves the fetches of these offsets. It is dropped when it was not used for a
+    /// tick.
+    Done { offsets: Range<i64>, fetched: Box<Fetched>, is_used: bool },
+}
+
+/// One share partition.
+pub struct Hosted {
+    /// The key under which the shard keeps it.
+    pub key: Key,
+    pub name: ShareKey,
+    /// The partition's log.
+    pub slot: Key,
+    pub leader_epoch: i32,
+    /// The group's settings at the last request.
+    pub settings: ShareSettings,
+    pub stage: Stage,
+    /// The fetches that wait for records. Only the first may acquire them.
+    pub queue: VecDeque<Asker>,
+    /// Whether the first fetch was woken, and has not visited since.
+    pub is_woken: bool,
+    /// Whether some fetch in the queue waits only while [`Hosted::may_have_backlog`] holds.
+    pub is_backlog_awaited: bool,
+    /// The acknowledgements that wait for the write with this number, in ascending order.
+    pub unconfirmed: VecDeque<(u64, Asker)>,
+    pub disk_read: DiskRead,
+    /// Whether the last request to the share coordinator has found it unavailable. Then only a tick
+    /// begins a write.
+    pub is_stalled: bool,
+    /// When the last fetch has visited, on the steady clock, in milliseconds.
+    pub visited_ms: i64,
+}
+
+impl Hosted {
+    /// The partition.
+    pub fn of(&self) -> TopicPartition {
+        TopicPartition { topic: self.name.topic, index: self.name.partition }
+    }
+
+    /// Asks the share coordinator for the state.
+    pub fn load(&mut self, cx: &mut Context<'_>) {
+        self.stage = Stage::Loading;
+        self.ask(cx, StateRequest::Read { leader_epoch: self.leader_epoch });
+    }
+
+    /// Sends the changes to the share coordinator, unless a write is under way.
+    pub fn write(&mut self, cx: &mut Context<'_>) {
+        let epoch = self.leader_epoch;
+        if let Some(state) = self.call(cx, |machine, _| machine.begin_write(epoch)).flatten() {
+            self.ask(cx, StateRequest::Write(state));
+        }
+    }
+
+    fn ask(&self, cx: &mut Context<'_>, request: StateRequest) {
+        cx.emit(Event::AskShareState(StateCaller::Partition(self.key), self.name.clone(), request));
+    }
+
+    /// Runs `change` on the state machine, if that is ready.
+    pub fn run<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        tally: &mut Tally,
+        change: impl FnOnce(&mut SharePartition, &mut Turn<'_>) -> T,
+    ) -> Option<T> {
+        let now_ms = cx.core.steady_ms();
+        self.call(cx, |machine, settings| change(machine, &mut Turn { now_ms, settings, tally }))
+    }
+
+    /// Calls the state machine. Returns `None` if that is not ready, or panics.
+    pub fn call<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        call: impl FnOnce(&mut SharePartition, &ShareSettings) -> T,
+    ) -> Option<T> {
+        let Stage::Ready(machine) = &mut self.stage else { return None };
+        let outcome = contain(|| call(machine, &self.settings));
+        outcome.inspect_err(|why| self.panicked(cx, why)).ok()
+    }
+
+    /// Begins to deliver, with the state machine that `make` returns.
+    pub fn start(&mut self, cx: &mut Context<'_>, make: impl FnOnce() -> SharePartition) {
+        match contain(make) {
+            Ok(machine) => self.stage = Stage::Ready(Box::new(machine)),
+            Err(why) => self.panicked(cx, &why),
+        }
+    }
+
+    /// Discards the state machine, and fails the requests that wait for it.
+    fn panicked(&mut self, cx: &mut Context<'_>, why: &str) {
+        let now_ms = cx.core.steady_ms();
+        cx.counters.internal_errors.add(now_ms);
+        let topic = cx.world.topics.with_id(self.name.topic).map_or("", |it| &it.name.name);
+        let group: String = self.name.group.chars().take(200).collect();
+        let line = "internal error in a share partition. Please report this";
+        tracing::error!(group, topic, partition = self.name.partition, why, "{line}");
+        self.stage = Stage::Broken { until_ms: now_ms + BROKEN_MS };
+        self.unconfirmed.drain(..).for_each(|(_, asker)| asker.acknowledged(cx, Some(BROKEN)));
+        self.wake_first(cx);
+    }
+
+    /// Whether loading the state again would lose nothing.
+    pub fn is_at_rest(&self) -> bool {
+        matches!(&self.stage, Stage::Ready(machine) if machine.is_at_rest())
+    }
+
+    /// Takes a fetch out of the queue.
+    pub fn leave(&mut self, shard: usize, request: Key) {
+        if let Some(at) =
+            self.queue.iter().position(|it| (it.shard, it.request) == (shard, request))
+        {
+            self.queue.remove(at);
+            self.is_woken &= at > 0;
+        }
+    }
+
+    /// Wakes the first fetch in the queue, if there are records or an error for it. Wakes all
+    /// fetches if one of them waits for a backlog that does not exist.
+    pub fn wake_first(&mut self, cx: &mut Context<'_>) {
+        if self.is_backlog_awaited && !self.may_have_backlog(cx) {
+            self.is_backlog_awaited = false;
+            self.queue.iter().for_each(|asker| asker.wake(cx));
+        } else if let Some(&first) = self.queue.front()
+            && !self.is_woken
+            && (self.stage.error().is_some() || self.next_offset(cx).is_some())
+        {
+            self.is_woken = true;
+            first.wake(cx);
+        }
+    }
+
+    /// Whether the log may have records to deliver, once the state is loaded and they are read.
+    pub fn may_have_backlog(&mut self, cx: &mut Context<'_>) -> bool {
+        match &self.stage {
+            Stage::Failed(_) | Stage::Broken { .. } => false,
+            Stage::Ready(machine) if machine.has_started() => {
+                matches!(self.disk_read, DiskRead::Open) || self.next_offset(cx).is_some()
+            }
+            _ => !self.is_stalled,
+        }
+    }
+
+    /// The offset from which records can be delivered now, if there is one.
+    fn next_offset(&mut self, cx: &mut Context<'_>) -> Option<i64> {
+        let end = cx.logs.get(self.slot)?.partition.readable_offset(self.settings.isolation_level);
+        let is_reading = matches!(self.disk_read, DiskRead::Open);
+        self.call(cx, SharePartition::next_offset)?.filter(|next| *next < end && !is_reading)
+    }
+
+    /// A read from the disk that began at offset `from` has ended.
+    pub fn read_done(&mut self, from: i64, fetched: Box<Fetched>) {
+        let end = end_offset(fetched.slices.iter().map(|slice| &slice[..]));
+        self.disk_read = match end.or((!fetched.error.is_none()).then_some(from + 1)) {
+            Some(end) => DiskRead::Done { offsets: from..end, fetched, is_used: true },
+            None => DiskRead::None,
+        };
+    }
+
+    /// Acquires records for a fetch, as far as they are in memory. Returns whether anything has
+    /// changed, so that the next fetch may find something new.
+    pub fn deliver(
+        &mut self,
+        cx: &mut Context<'_>,
+        (fetches, tally): (&mut Fetches, &mut Tally),
+        (holder, appetite): (&Holder, &mut Appetite),
+        portion: &mut Portion,
+    ) -> bool {
+        let log_start = cx.logs.get(self.slot).map_or(0, |it| it.partition.earliest_offset());
+        self.run(cx, tally, |machine, _| machine.skip_to(log_start));
+        let mut previous = None;
+        for reads in 0..READS_MAX {
+            let Some(from) = self.next_offset(cx) else { return reads > 0 };
+            if previous.replace(from) == Some(from) {
+                // The read had nothing. An event of the log or the next tick wakes the fetch.
+                return reads > 1;
+            } else if from < portion.sent_to {
+                appetite.demand.records = 0;
+            }
+            if appetite.is_full() {
+                break;
+            }
+            let bytes_max = (FIRST_READ_BYTES << reads).min(READ_BYTES_MAX);
+            let Some(mut fetched) = self.read(cx, fetches, appetite, (from, bytes_max)) else {
+                continue;
+            };
+            if fetched.error == ErrorCode::OffsetOutOfRange {
+                // The log start has moved during a read. The next visit skips to it.
+                continue;
+            } else if !fetched.error.is_none() {
+                portion.error = fetched.error;
+                break;
+            }
+            // A read from the bucket lists aborted transactions at every isolation level.
+            fetched.aborted.retain(|_| self.settings.isolation_level == Isolation::Committed);
+            fetched.aborted.sort_unstable_by_key(|txn| (txn.producer_id, txn.last_offset));
+            let mut is_cut = false;
+            let batches = batches(&fetched, from, *appetite, &mut is_cut);
+            let ran = self.run(cx, tally, |machine, turn| {
+                let demand = &mut appetite.demand;
+                machine.acquire(turn, (holder, demand), (from, batches), &mut portion.acquired);
+            });
+            if ran.is_none() {
+                break;
+            }
+            let bytes = take_batches(&fetched.slices, from, portion);
+            appetite.has_records |= bytes > 0;
+            appetite.bytes_missing = appetite.bytes_missing.saturating_sub(bytes);
+            appetite.bytes_left = match is_cut && appetite.has_records {
+                true => 0,
+                false => appetite.bytes_left.saturating_sub(bytes),
+            };
+            self.count(cx, &fetched, bytes as u64);
+        }
+        true
+    }
+
+    /// The batches from `from` on. Returns `None` if they have to be read from the disk first.
+    fn read(
+        &mut self,
+        cx: &mut Context<'_>,
+        fetches: &mut Fetches,
+        appetite: &mut Appetite,
+        (from, bytes_max): (i64, usize),
+    ) -> Option<Fetched> {
+        if let DiskRead::Done { offsets, fetched, is_used } = &mut self.disk_read
+            && offsets.contains(&from)
+        {
+            *is_used = true;
+            let fetched = Fetched::clone(fetched);
+            if !fetched.error.is_none() {
+                self.disk_read = DiskRead::None;
+            }
+            return Some(fetched);
+        }
+        let (place, isolation) = ((self.of(), self.slot), self.settings.isolation_level);
+        let waiter = appetite.may_read_disk().then_some(self.key);
+        let fetched = fetches.read_for_share(cx, waiter, place, (from, bytes_max), isolation);
+        if fetched.is_none() && waiter.is_some() {
+            (self.disk_read, appetite.awaits_disk) = (DiskRead::Open, true);
+        }
+        let is_downloading = fetched.as_ref().is_some_and(|it| it.tiered == Tiered::Awaited);
+        appetite.awaits_disk |= is_downloading && appetite.is_slow;
+        fetched
+    }
+
+    /// Adds delivered bytes to the metrics.
+    fn count(&self, cx: &mut Context<'_>, fetched: &Fetched, bytes: u64) {
+        cx.topic_counts(Place::Leader(self.slot), self.name.topic).bytes_out += bytes;
+        cx.counters.traffic.bytes_out += bytes;
+        if fetched.tiered == Tiered::Bucket {
+            cx.counters.tier_reads.served_bytes += bytes;
+        }
+    }
+}
+
+/// The outlines of the batches that have offsets from `from` on.
+fn outlines_from(slices: &[Slice], from: i64) -> impl Iterator<Item = Outline> {
+    outlines(slices.iter().map(|slice| &slice[..])).skip_while(move |it| it.offsets.end <= from)
+}
+
+/// The batches from `from` on, as far as they fit into the response. `is_cut` is set when one does
+/// not fit. The aborted transactions must be sorted by producer and offset.
+fn batches<'a>(
+    fetched: &'a Fetched,
+    from: i64,
+    appetite: Appetite,
+    is_cut: &'a mut bool,
+) -> impl Iterator<Item = LogBatch> + 'a {
+    let mut start = None;
+    let fitting = outlines_from(&fetched.slices, from).take_while(move |batch| {
+        let is_first = start.is_none() && !appetite.has_records;
+        let bytes = batch.bytes.end - *start.get_or_insert(batch.bytes.start);
+        *is_cut = !is_first && bytes > appetite.bytes_left;
+        !*is_cut
+    });
+    fitting.map(|Outline { offsets, has_data, transaction, .. }| {
+        let is_aborted = transaction.is_some_and(|producer_id| {
+            let aborted = &fetched.aborted;
+            let at = aborted.partition_point(|it| {
+                (it.producer_id, it.last_offset) < (producer_id, offsets.start)
+            });
+            aborted
+                .get(at)
+                .is_some_and(|it| it.producer_id == producer_id && it.first_offset < offsets.end)
+        });
+        LogBatch { offsets, is_deliverable: has_data && !is_aborted }
+    })
+}
+
+/// Adds the batches from `from` on that have acquired offsets to the portion. Returns their bytes.
+fn take_batches(slices: &[Slice], from: i64, portion: &mut Portion) -> usize {
+    let mut acquired: &[Acquired] = &portion.acquired;
+    let mut taken: Vec<Range<usize>> = Vec::new();
+    for batch in outlines_from(slices, from) {
+        let passed = acquired.partition_point(|it| it.offsets.end <= batch.offsets.start.max(from));
+        acquired = &acquired[passed..];
+        let Some(next) = acquired.first() else { break };
+        if next.offsets.start < batch.offsets.end {
+            portion.sent_to = batch.offsets.end;
+            match taken.last_mut() {
+                Some(last) if last.end == batch.bytes.start => last.end = batch.bytes.end,
+                _ => taken.push(batch.bytes),
+            }
+        }
+    }
+    for range in &taken {
+        let mut at = 0;
+        for slice in slices {
+            let (start, end) = (range.start.max(at), range.end.min(at + slice.len()));
+            if start < end {
+                portion.slices.push(slice.slice(start - at..end - at));
+            }
+            at += slice.len();
+        }
+    }
+    taken.iter().map(Range::len).sum()
+}

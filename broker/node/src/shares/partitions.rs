@@ -1,0 +1,468 @@
+//! The share partitions of the logs that one shard leads, from their first fetch until the
+//! leadership ends or nobody uses them.
+//!
+//! Invariants: a share partition has at most one request at the share coordinator. Every
+//! acknowledgement is answered exactly once. When a share partition is dropped, its waiting fetches
+//! are woken.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringlog_coordinators::share::partition::{Refusal, SharePartition, Tally};
+use ringlog_coordinators::share::session::Session;
+use ringlog_coordinators::share::state::{ShareKey, StateError, StateResult};
+use ringlog_metadata::group_config::{OffsetReset, ShareSettings};
+use ringlog_metadata::{Isolation, TopicPartition};
+use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::topics::Place;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
+use rustc_hash::FxHashMap;
+
+use super::hosted::{Asker, BROKEN, DiskRead, Hosted, Stage};
+use crate::api::fetch::Fetched;
+use crate::api::partitions::{OffsetFound, OffsetLookup};
+use crate::context::Context;
+use crate::data::fetch::Fetches;
+use crate::data::offsets::OffsetLookups;
+use crate::metrics::shares::ShareFigures;
+use crate::planted::Bug;
+use crate::share_message::{Change, ShareMessage, Visit};
+
+/// The most share partitions on one shard. Each takes about 1 KiB, unless its records in flight
+/// have many different states.
+const SHARE_PARTITIONS_MAX: usize = 100_000;
+/// After how many milliseconds without a fetch a share partition is dropped from memory.
+const IDLE_MS: i64 = 60_000;
+/// The shortest time between two searches for locks that have run out, in milliseconds. A search
+/// looks at every share partition.
+const EXPIRY_INTERVAL_MS: i64 = 50;
+
+const NOT_LEADER: Refusal = (ErrorCode::NotLeaderOrFollower, "");
+
+/// The share partitions of one shard.
+#[derive(Default)]
+pub struct SharePartitions {
+    all: Slab<Hosted>,
+    /// Their keys, by log and group.
+    by_log: FxHashMap<Key, BTreeMap<Arc<str>, Key>>,
+    /// No lock runs out before this time on the steady clock, in milliseconds.
+    expiry_ms: Option<i64>,
+    tally: Tally,
+    state_errors: u64,
+}
+
+/// The log of a partition that this shard leads.
+fn slot_of(cx: &Context<'_>, of: TopicPartition) -> Result<Key, ErrorCode> {
+    match cx.world.place(of) {
+        Some(Place::Leader(slot)) if cx.logs.get(slot).is_some_and(|it| !it.deleted) => {
+            let partition = &cx.logs.get(slot).expect("it was just found").partition;
+            match partition.log.is_failed() {
+                true => Err(ErrorCode::KafkaStorageError),
+                false => partition.check_epoch(-1).map(|()| slot),
+            }
+        }
+        Some(Place::Failed) => Err(ErrorCode::KafkaStorageError),
+        Some(_) => Err(ErrorCode::NotLeaderOrFollower),
+        None => Err(ErrorCode::UnknownTopicOrPartition),
+    }
+}
+
+/// What a client is told when a request to the share coordinator has failed with this error.
+fn for_client(code: ErrorCode) -> ErrorCode {
+    use ErrorCode::*;
+    match code {
+        FencedLeaderEpoch | FencedStateEpoch => NotLeaderOrFollower,
+        GroupIdNotFound | UnknownTopicOrPartition => code,
+        NotCoordinator
+        | CoordinatorNotAvailable
+        | CoordinatorLoadInProgress
+        | RequestTimedOut
+        | NetworkException => CoordinatorNotAvailable,
+        _ => UnknownServerError,
+    }
+}
+
+impl SharePartitions {
+    fn find(&self, slot: Key, group: &str) -> Option<Key> {
+        self.by_log.get(&slot)?.get(group).copied()
+    }
+
+    /// The share partition of this group. One that is not in memory begins to load.
+    fn find_or_load(
+        &mut self,
+        cx: &mut Context<'_>,
+        (group, settings): (&Arc<str>, ShareSettings),
+        of: TopicPartition,
+    ) -> Result<Key, ErrorCode> {
+        let slot = slot_of(cx, of)?;
+        if let Some(key) = self.find(slot, group) {
+            return Ok(key);
+        }
+        if self.all.len() >= SHARE_PARTITIONS_MAX {
+            if cx.lines.allow() {
+                tracing::warn!(
+                    limit = SHARE_PARTITIONS_MAX,
+                    "a shard has too many share partitions"
+                );
+            }
+            return Err(ErrorCode::UnknownServerError);
+        }
+        let key = self.all.next_key();
+        let mut hosted = Hosted {
+            key,
+            name: ShareKey { group: Arc::clone(group), topic: of.topic, partition: of.index },
+            slot,
+            leader_epoch: cx.logs.get(slot).map_or(-1, |it| it.partition.leader_epoch),
+            settings,
+            stage: Stage::Loading,
+            queue: VecDeque::new(),
+            is_woken: false,
+            is_backlog_awaited: false,
+            unconfirmed: VecDeque::new(),
+            disk_read: DiskRead::None,
+            is_stalled: false,
+            visited_ms: cx.core.steady_ms(),
+        };
+        hosted.load(cx);
+        self.by_log.entry(slot).or_default().insert(Arc::clone(group), key);
+        Ok(self.all.insert(hosted))
+    }
+
+    /// Drops a share partition. Its unconfirmed acknowledgements fail with `refusal`.
+    fn remove(&mut self, cx: &mut Context<'_>, key: Key, refusal: Refusal) {
+        let Some(hosted) = self.all.remove(key) else { return };
+        if let Some(groups) = self.by_log.get_mut(&hosted.slot) {
+            groups.remove(&hosted.name.group);
+            if groups.is_empty() {
+                self.by_log.remove(&hosted.slot);
+            }
+        }
+        hosted.unconfirmed.iter().for_each(|(_, asker)| asker.acknowledged(cx, Some(refusal)));
+        hosted.queue.iter().for_each(|asker| asker.wake(cx));
+    }
+
+    /// Does what a change of a share partition may have made due.
+    fn settle(&mut self, cx: &mut Context<'_>, key: Key) {
+        let Some(hosted) = self.all.get_mut(key) else { return };
+        // An acknowledgement does not wait for the tick.
+        if !hosted.is_stalled || !hosted.unconfirmed.is_empty() {
+            hosted.write(cx);
+        }
+        hosted.wake_first(cx);
+        if let Stage::Ready(machine) = &hosted.stage {
+            self.expiry_ms = self.expiry_ms.into_iter().chain(machine.expiry_ms()).min();
+        }
+    }
+
+    /// Applies a change that a member has sent from shard `from`.
+    pub fn change(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: usize,
+        (session, settings): (&Session, ShareSettings),
+        (of, change): (TopicPartition, Change),
+    ) {
+        let found = slot_of(cx, of).and_then(|slot| {
+            self.find(slot, &session.group).ok_or(ErrorCode::UnknownTopicOrPartition)
+        });
+        let (key, hosted) = match (found, &change) {
+            (Ok(key), _) => (key, self.all.get_mut(key).expect("the index is current")),
+            (Err(code), &Change::Acknowledge { request, entry, .. }) => {
+                return Asker { shard: from, request, entry }.acknowledged(cx, Some((code, "")));
+            }
+            (Err(_), _) => return,
+        };
+        hosted.settings = settings;
+        match change {
+            // The group may have been empty, and its offset may have been reset meanwhile.
+            Change::Join if hosted.is_at_rest() => hosted.load(cx),
+            Change::Join => {}
+            Change::Release => {
+                hosted
+                    .run(cx, &mut self.tally, |it, turn| it.release_session(turn, &session.holder));
+            }
+            Change::Acknowledge { request, entry, acknowledgements } => {
+                let asker = Asker { shard: from, request, entry };
+                let write = hosted.run(cx, &mut self.tally, |machine, turn| {
+                    let write =
+                        machine.acknowledge(turn, &session.holder.member, &acknowledgements)?;
+                    Ok(Some(write).filter(|write| !machine.is_stored(*write)))
+                });
+                let not_held = (ErrorCode::InvalidRecordState, "The member holds no records.");
+                let is_broken = matches!(hosted.stage, Stage::Broken { .. });
+                match write.unwrap_or(Err(if is_broken { BROKEN } else { not_held })) {
+                    Ok(Some(write)) => hosted.unconfirmed.push_back((write, asker)),
+                    answer => asker.acknowledged(cx, answer.err()),
+                }
+            }
+        }
+        self.settle(cx, key);
+    }
+
+    /// Lets a fetch from shard `from` acquire records, or puts it into the queues.
+    pub fn visit(
+        &mut self,
+        cx: &mut Context<'_>,
+        fetches: &mut Fetches,
+        (from, settings): (usize, ShareSettings),
+        mut visit: Visit,
+    ) {
+        let Visit { request, session, appetite, portions } = &mut visit;
+        let (mut visited, mut changed) = (Vec::new(), Vec::new());
+        for (at, portion) in portions.iter_mut().enumerate() {
+            if appetite.is_full() {
+                break;
+            } else if appetite.stops_for_disk() && portion.queue.is_none() {
+                continue;
+            }
+            let asker = Asker { shard: from, request: *request, entry: portion.entry };
+            match self.find_or_load(cx, (&session.group, settings), portion.of) {
+                Ok(key) => {
+                    let hosted = self.all.get_mut(key).expect("it was just found");
+                    (hosted.settings, hosted.visited_ms) = (settings, cx.core.steady_ms());
+                    if hosted.stage.error().is_none()
+                        && hosted.queue.front().is_none_or(|first| *first == asker)
+                    {
+                        hosted.is_woken = false;
+                        let (parts, who) = ((&mut *fetches, &mut self.tally), &session.holder);
+                        changed.extend(
+                            hosted.deliver(cx, parts, (who, appetite), portion).then_some(key),
+                        );
+                    }
+                    let is_loading = matches!(hosted.stage, Stage::Loading) && !hosted.is_stalled;
+                    if is_loading && portion.is_first && appetite.is_slow {
+                        (appetite.awaits_disk, hosted.is_backlog_awaited) = (true, true);
+                    }
+                    if let Some(code) = hosted.stage.error() {
+                        // After a panic, nobody holds the records that this visit has acquired.
+                        (portion.error, portion.acquired, portion.slices) = (code, vec![], vec![]);
+                    }
+                    visited.push((at, key, asker));
+                }
+                Err(code) => portion.error = code,
+            }
+            if !portion.error.is_none() {
+                appetite.bytes_missing = 0;
+            }
+        }
+        for (at, key, asker) in visited {
+            let (portion, Some(hosted)) = (&mut portions[at], self.all.get_mut(key)) else {
+                continue;
+            };
+            portion.awaits_backlog = appetite.is_satisfied()
+                && !appetite.is_served()
+                && portion.error.is_none()
+                && hosted.may_have_backlog(cx);
+            hosted.is_backlog_awaited |= portion.awaits_backlog;
+            let waits = !appetite.is_satisfied() || portion.awaits_backlog;
+            let mut is_queued = portion.queue == Some(key);
+            // A fetch that has got records lets the others go first.
+            if is_queued && (!waits || !portion.acquired.is_empty()) {
+                hosted.leave(from, asker.request);
+                changed.push(key);
+                is_queued = false;
+            }
+            if !is_queued && waits {
+                hosted.queue.push_back(asker);
+            }
+            portion.queue = waits.then_some(key);
+        }
+        cx.post(from, ShareMessage::Visited(visit).into());
+        changed.into_iter().for_each(|key| self.settle(cx, key));
+    }
+
+    /// Takes a fetch, given by its shard and key, out of these queues.
+    pub fn leave(&mut self, cx: &mut Context<'_>, (shard, request): (usize, Key), queues: &[Key]) {
+        for key in queues {
+            if let Some(hosted) = self.all.get_mut(*key) {
+                hosted.leave(shard, request);
+                hosted.wake_first(cx);
+            }
+        }
+    }
+
+    /// The share coordinator has answered the request of this share partition.
+    pub fn state_answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        offsets: &mut OffsetLookups,
+        key: Key,
+        result: StateResult,
+    ) {
+        let Some(hosted) = self.all.get_mut(key) else { return };
+        let error = result.as_ref().err().map(|error| for_client(error.code));
+        hosted.is_stalled = error == Some(ErrorCode::CoordinatorNotAvailable);
+        if let Err(error) = &result {
+            self.state_errors += 1;
+            log_failure(cx, hosted, error);
+        }
+        match (&hosted.stage, result) {
+            (Stage::Broken { .. }, _) => {}
+            (Stage::Ready(_), _) if error.is_none() || hosted.is_stalled => {
+                let ended = hosted.call(cx, |machine, _| machine.end_write(error.is_none()));
+                let Some(ended) = ended else { return };
+                let why = "The share coordinator is not available. The outcome is unknown.";
+                while let Some(&(write, asker)) = hosted.unconfirmed.front()
+                    && write <= ended
+                {
+                    hosted.unconfirmed.pop_front();
+                    asker.acknowledged(cx, error.map(|code| (code, why)));
+                }
+            }
+            (Stage::Ready(_), _) => {
+                let why = "The group's offsets were changed, or the partition has a new leader.";
+                return self.remove(cx, key, error.map_or(NOT_LEADER, |code| (code, why)));
+            }
+            // Java's consumer would throw COORDINATOR_NOT_AVAILABLE from `poll`.
+            (_, Err(_)) => hosted.stage = Stage::Failed(error.filter(|_| !hosted.is_stalled)),
+            (_, Ok(mut state)) if state.start_offset >= 0 => {
+                state.batches = Bug::ForgetShareBatches.corrupt(state.batches, Vec::new());
+                hosted.start(cx, || SharePartition::load(&state));
+            }
+            (_, Ok(state)) => seek(cx, offsets, hosted, state.state_epoch),
+        }
+        self.settle(cx, key);
+    }
+
+    /// The search for the first start offset of this share partition has ended.
+    pub fn start_found(&mut self, cx: &mut Context<'_>, key: Key, found: OffsetFound) {
+        let Some(hosted) = self.all.get_mut(key) else { return };
+        let Stage::Seeking { state_epoch, end } = hosted.stage else { return };
+        hosted.stage = match found.error {
+            ErrorCode::None => {
+                let start = if found.offset >= 0 { found.offset } else { end };
+                Stage::Ready(Box::new(SharePartition::starting_at(state_epoch, start)))
+            }
+            code @ ErrorCode::CorruptMessage => Stage::Failed(Some(code)),
+            _ => Stage::Failed(None),
+        };
+        self.settle(cx, key);
+    }
+
+    /// A read from the disk that began at offset `from` has ended.
+    pub fn read_done(&mut self, cx: &mut Context<'_>, key: Key, from: i64, fetched: Box<Fetched>) {
+        if let Some(hosted) = self.all.get_mut(key) {
+            hosted.read_done(from, fetched);
+            // After a read without batches, a fetch would only repeat it. The tick wakes that one.
+            if matches!(hosted.disk_read, DiskRead::Done { .. }) {
+                hosted.wake_first(cx);
+            }
+        }
+    }
+
+    /// The log in `slot` may have more to read.
+    pub fn log_changed(&mut self, cx: &mut Context<'_>, slot: Key) {
+        for key in self.by_log.get(&slot).into_iter().flat_map(BTreeMap::values) {
+            self.all.get_mut(*key).expect("the index is current").wake_first(cx);
+        }
+    }
+
+    /// This broker no longer leads the log in `slot`.
+    pub fn resigned(&mut self, cx: &mut Context<'_>, slot: Key) {
+        for key in self.by_log.remove(&slot).unwrap_or_default().into_values() {
+            self.remove(cx, key, NOT_LEADER);
+        }
+    }
+
+    /// When the next lock may run out.
+    pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
+        let wait_ms = u64::try_from(self.expiry_ms? - cx.core.steady_ms()).unwrap_or(0);
+        Some(cx.core.now() + Duration::from_millis(wait_ms))
+    }
+
+    /// Releases the records whose locks have run out.
+    pub fn expire_locks(&mut self, cx: &mut Context<'_>) {
+        let now_ms = cx.core.steady_ms();
+        if self.expiry_ms.take_if(|at| *at <= now_ms).is_none() {
+            return;
+        }
+        for key in self.all.keys().collect::<Vec<_>>() {
+            let Some(hosted) = self.all.get_mut(key) else { continue };
+            let Stage::Ready(machine) = &hosted.stage else { continue };
+            let Some(at) = machine.expiry_ms() else { continue };
+            if at <= now_ms {
+                hosted.run(cx, &mut self.tally, SharePartition::expire);
+            }
+            self.settle(cx, key);
+        }
+        self.expiry_ms = self.expiry_ms.map(|at| at.max(now_ms + EXPIRY_INTERVAL_MS));
+    }
+
+    /// Repeats what has failed, and frees what nobody uses. Call it once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        let now_ms = cx.core.steady_ms();
+        for key in self.all.keys().collect::<Vec<_>>() {
+            let Some(hosted) = self.all.get_mut(key) else { continue };
+            if let DiskRead::Done { is_used, .. } = &mut hosted.disk_read
+                && !std::mem::take(is_used)
+            {
+                hosted.disk_read = DiskRead::None;
+            }
+            let has_failed = matches!(hosted.stage, Stage::Failed(_));
+            let is_idle = hosted.visited_ms < now_ms - IDLE_MS && hosted.is_at_rest();
+            let may_retry =
+                matches!(hosted.stage, Stage::Broken { until_ms } if until_ms <= now_ms);
+            if may_retry || (hosted.queue.is_empty() && (has_failed || is_idle)) {
+                self.remove(cx, key, NOT_LEADER);
+            } else if has_failed {
+                hosted.load(cx);
+            } else {
+                hosted.write(cx);
+                hosted.wake_first(cx);
+            }
+        }
+    }
+
+    /// How many share partitions cannot reach their share coordinator.
+    pub fn stalled(&self) -> usize {
+        self.all.keys().filter(|key| self.all.get(*key).is_some_and(|it| it.is_stalled)).count()
+    }
+
+    /// The metrics.
+    pub fn figures(&self, cx: &Context<'_>) -> ShareFigures {
+        let in_flight = self.all.keys().filter_map(|key| match &self.all.get(key)?.stage {
+            Stage::Ready(machine) => Some(machine.in_flight().end - machine.in_flight().start),
+            _ => None,
+        });
+        ShareFigures {
+            records: self.tally,
+            partitions: self.all.len() as u64,
+            in_flight: in_flight.fold(0, i64::saturating_add) as u64,
+            state_errors: self.state_errors,
+            sessions: if cx.world.shard == 0 { cx.shared.share_sessions.count() as u64 } else { 0 },
+        }
+    }
+}
+
+/// Begins the search for the offset that `share.auto.offset.reset` chooses.
+fn seek(cx: &mut Context<'_>, offsets: &mut OffsetLookups, hosted: &mut Hosted, state_epoch: i32) {
+    let end = cx.logs.get(hosted.slot).map_or(0, |it| it.partition.high_watermark());
+    hosted.stage = Stage::Seeking { state_epoch, end };
+    let lookup = OffsetLookup {
+        entry: 0,
+        of: hosted.of(),
+        leader_epoch: hosted.leader_epoch,
+        timestamp: match hosted.settings.auto_offset_reset {
+            OffsetReset::Earliest => EARLIEST,
+            OffsetReset::Latest => LATEST,
+            OffsetReset::ByDuration(ms) => cx.core.wall_ms().saturating_sub(ms).max(0),
+        },
+        isolation: Isolation::Uncommitted,
+        is_for_any_replica: false,
+        timeout: None,
+    };
+    offsets.find_for_share(cx, hosted.key, lookup, hosted.slot);
+}
+
+fn log_failure(cx: &mut Context<'_>, hosted: &Hosted, StateError { code, message }: &StateError) {
+    if cx.lines.allow() {
+        let topic = cx.world.topics.with_id(hosted.name.topic).map_or("", |it| &it.name.name);
+        let group: String = hosted.name.group.chars().take(200).collect();
+        let action = if let Stage::Ready(_) = hosted.stage { "write" } else { "read" };
+        let (partition, why) = (hosted.name.partition, message.as_deref().unwrap_or_default());
+        let line = format!("cannot {action} a share partition's state");
+        tracing::warn!(group, topic, partition, %code, why, "{line}");
+    }
+}

@@ -1,0 +1,482 @@
+//! The ShareFetch and ShareAcknowledge requests of one shard's connections, and their sessions.
+//!
+//! Invariants: a connection has one such request in progress at a time. A request is answered when
+//! all its acknowledgements are answered and its fetch has ended. A fetch leaves every queue that
+//! it has joined, also when its connection ends.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringlog_coordinators::share::partition::{Acknowledgement, Refusal};
+use ringlog_coordinators::share::session::{Session, Update, Updated};
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::group_config::ShareSettings;
+use ringlog_partition::gather::ByShard;
+use ringlog_partition::slab::{Key, Slab};
+use ringlog_partition::tier::read_cache::EXPECTED_MS;
+use ringlog_partition::topics::Place;
+use ringlog_shard::ConnId;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::share_acknowledge::{SESSION_CLOSE, SESSION_OPEN};
+use rustc_hash::FxHashMap;
+
+use crate::api::fetch::Grant;
+use crate::api::share_fetch::{self, Appetite, ShareRequest, ShareResult};
+use crate::api::{ReplyTo, Request};
+use crate::context::Context;
+use crate::data::fetch::{FETCH_WAIT_MAX, PASS_WAIT_MIN};
+use crate::share_message::{Change, Portion, ShareMessage, Visit};
+
+/// How many more partitions a session may have than the cluster has. A client may know of new
+/// topics before this broker does, and may not know yet that others are deleted.
+const UNKNOWN_PARTITIONS_MAX: usize = 10_000;
+
+/// One partition of a request or of its session.
+struct Entry {
+    result: ShareResult,
+    /// Whether the response has the partition even without records or errors. As in Kafka, these
+    /// are the new partitions of the session, and all that a request with acknowledgements names.
+    is_listed: bool,
+    /// The shard that owns the partition.
+    shard: usize,
+    /// See [`Portion::sent_to`].
+    sent_to: i64,
+    /// See [`Portion::queue`].
+    queue: Option<Key>,
+    /// See [`Portion::awaits_backlog`].
+    awaits_backlog: bool,
+}
+
+/// The part of a request that fetches.
+struct Fetch {
+    session: Arc<Session>,
+    appetite: Appetite,
+    /// The entries that are to be visited, in this order.
+    to_visit: VecDeque<u32>,
+    /// The entry with which the fetch has begun.
+    first: u32,
+    is_visiting: bool,
+    /// When [`Appetite::is_slow`] is cleared.
+    slow_wait_end: Instant,
+}
+
+struct Pending {
+    to: ReplyTo,
+    /// The time for which records are locked, in milliseconds.
+    lock_ms: i32,
+    /// They are in the order of their partitions.
+    entries: Vec<Entry>,
+    open_acknowledgements: usize,
+    /// Present until the fetch has ended.
+    fetch: Option<Fetch>,
+    /// Until when the request may wait for records.
+    deadline: Instant,
+    /// The error of the whole request, which is sent at the deadline.
+    refusal: Option<Refusal>,
+}
+
+/// The requests in progress on one shard.
+#[derive(Default)]
+pub struct ShareRequests {
+    pending: Slab<Pending>,
+    by_connection: FxHashMap<ConnId, Key>,
+    deadlines: BTreeSet<(Instant, Key)>,
+    /// The sessions that each connection has opened. They end with the connection.
+    opened: FxHashMap<ConnId, Vec<Arc<Session>>>,
+}
+
+impl ShareRequests {
+    /// Begins a client's request.
+    pub fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &Request<'_>,
+        parsed: ShareRequest,
+        (settings, grant): (&ShareSettings, Grant),
+    ) {
+        let wait = Duration::from_millis(parsed.wait_ms).min(FETCH_WAIT_MAX);
+        let mut pending = Pending {
+            to: request.reply_to(),
+            lock_ms: settings.record_lock_duration_ms,
+            entries: Vec::new(),
+            open_acknowledgements: 0,
+            fetch: None,
+            deadline: cx.core.now() + wait,
+            refusal: None,
+        };
+        match self.advance_session(cx, request.conn, &parsed, settings) {
+            Ok((session, updated)) => {
+                let is_last = parsed.epoch == SESSION_CLOSE;
+                let plan = Plan { key: self.pending.next_key(), session: &session, updated, grant };
+                plan.carry_out(cx, request, parsed, &mut pending);
+                if is_last {
+                    close(cx, &session);
+                }
+            }
+            // As in Kafka, this refusal waits, so that the client does not ask again at once.
+            Err(code @ ErrorCode::ShareSessionLimitReached) => {
+                if cx.lines.allow() {
+                    let limit = settings.max_share_sessions;
+                    tracing::warn!(
+                        limit,
+                        "a share session is refused: see group.share.max.share.sessions"
+                    );
+                }
+                pending.refusal = Some((code, "The broker has too many share sessions."));
+            }
+            Err(code) => return cx.reply(pending.to, share_fetch::refuse(pending.to, (code, ""))),
+        }
+        if pending.fetch.as_ref().is_some_and(|it| it.appetite.is_satisfied()) {
+            // This fetch waits only for the backlog, and needs the time to read it.
+            pending.deadline = cx.core.now() + wait.max(PASS_WAIT_MIN);
+        }
+        let deadline = pending.deadline;
+        let key = self.pending.insert(pending);
+        self.by_connection.insert(request.conn, key);
+        self.deadlines.insert((deadline, key));
+        self.proceed(cx, key);
+    }
+
+    /// Opens or finds the request's session, and applies the request to it.
+    fn advance_session(
+        &mut self,
+        cx: &Context<'_>,
+        conn: ConnId,
+        ShareRequest { group, member, epoch, named, forgotten, .. }: &ShareRequest,
+        settings: &ShareSettings,
+    ) -> Result<(Arc<Session>, Updated), ErrorCode> {
+        let sessions = &cx.shared.share_sessions;
+        let session = match *epoch {
+            SESSION_OPEN => {
+                let session = sessions.open(group, member, settings.max_share_sessions)?;
+                let opened = self.opened.entry(conn).or_default();
+                opened.retain(|session| session.is_open());
+                opened.push(Arc::clone(&session));
+                session
+            }
+            _ => {
+                let mut own = self.opened.get(&conn).into_iter().flatten();
+                let own = own.find(|session| session.is_of(group, member)).cloned();
+                own.or_else(|| sessions.find(group, member))
+                    .ok_or(ErrorCode::ShareSessionNotFound)?
+            }
+        };
+        if *epoch == SESSION_CLOSE {
+            return Ok((session, Updated::default()));
+        }
+        let named: Vec<_> = named.keys().copied().collect();
+        let partitions_max = cx.world.image.partition_count() + UNKNOWN_PARTITIONS_MAX;
+        let update = forgotten.as_deref().map(|forgotten| Update {
+            named: &named,
+            forgotten,
+            partitions_max,
+        });
+        let updated = session.advance(*epoch, update)?;
+        Ok((session, updated))
+    }
+
+    /// Sends the next visit, ends the fetch or answers the request, whichever is due.
+    fn proceed(&mut self, cx: &mut Context<'_>, key: Key) {
+        let Some(pending) = self.pending.get_mut(key) else { return };
+        let is_late = pending.deadline <= cx.core.now() || cx.world.stopping;
+        if let Some(fetch) = &mut pending.fetch {
+            if fetch.is_visiting {
+                return;
+            }
+            let is_woken = |entry: &u32| pending.entries[*entry as usize].queue.is_some();
+            fetch.appetite.awaits_disk &= !fetch.to_visit.front().is_some_and(is_woken);
+            if fetch.appetite.is_slow && (is_late || fetch.slow_wait_end <= cx.core.now()) {
+                (fetch.appetite.is_slow, fetch.appetite.awaits_disk) = (false, false);
+            } else if fetch.appetite.is_slow && fetch.appetite.awaits_disk {
+                // An entry that outlives its request is harmless.
+                self.deadlines.insert((fetch.slow_wait_end, key));
+            }
+            let may_visit = !fetch.appetite.is_full() && !fetch.appetite.stops_for_disk();
+            if may_visit && !fetch.to_visit.is_empty() {
+                return fetch.visit_next_shard(cx, key, &pending.entries);
+            }
+            let waits = !fetch.appetite.is_satisfied()
+                || (!fetch.appetite.is_served()
+                    && pending.entries.iter().any(|it| it.awaits_backlog));
+            if waits && !is_late {
+                return;
+            }
+            pending.fetch = None;
+            leave_queues(cx, key, pending.entries.iter().map(|it| (it.shard, it.queue)));
+        }
+        if pending.open_acknowledgements > 0 || (pending.refusal.is_some() && !is_late) {
+            return;
+        }
+        let Some(Pending { to, lock_ms, entries, refusal, .. }) = self.remove(key) else { return };
+        let has_news = |it: &Entry| {
+            !it.result.error.is_none()
+                || it.result.refusal.is_some()
+                || !it.result.acquired.is_empty()
+        };
+        let results = entries.into_iter().filter(|entry| entry.is_listed || has_news(entry));
+        let results: Vec<_> = results.map(|entry| entry.result).collect();
+        let reply = match refusal {
+            Some(refusal) => share_fetch::refuse(to, refusal),
+            None => share_fetch::reply(to, cx.world, lock_ms, &results),
+        };
+        cx.reply(to, reply);
+    }
+
+    fn remove(&mut self, key: Key) -> Option<Pending> {
+        let pending = self.pending.remove(key)?;
+        self.deadlines.remove(&(pending.deadline, key));
+        self.by_connection.remove(&pending.to.conn);
+        Some(pending)
+    }
+
+    /// The acknowledgements of an entry are stored, or have failed.
+    pub fn acknowledged(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: Key,
+        entry: u32,
+        refusal: Option<Refusal>,
+    ) {
+        let Some(pending) = self.pending.get_mut(key) else { return };
+        pending.entries[entry as usize].result.refusal = refusal;
+        pending.open_acknowledgements -= 1;
+        self.proceed(cx, key);
+    }
+
+    /// Takes the results of a visit to shard `from`.
+    pub fn visited(&mut self, cx: &mut Context<'_>, from: usize, visit: Visit) {
+        let Visit { request: key, appetite, portions, .. } = visit;
+        let Some(Pending { entries, fetch: Some(fetch), .. }) = self.pending.get_mut(key) else {
+            return leave_queues(cx, key, portions.iter().map(|it| (from, it.queue)));
+        };
+        (fetch.appetite, fetch.is_visiting) = (appetite, false);
+        for mut portion in portions {
+            let entry = &mut entries[portion.entry as usize];
+            (entry.sent_to, entry.queue) = (portion.sent_to, portion.queue);
+            entry.awaits_backlog = portion.awaits_backlog;
+            if appetite.stops_for_disk() && portion.queue.is_none() {
+                fetch.to_visit.push_back(portion.entry);
+            }
+            entry.result.slices.append(&mut portion.slices);
+            entry.result.acquired.append(&mut portion.acquired);
+            // A client ignores records that come with an error. The next fetch meets it again.
+            if entry.result.acquired.is_empty() {
+                entry.result.error = portion.error;
+            }
+        }
+        self.proceed(cx, key);
+    }
+
+    /// It is the fetch's turn at the partition of this entry.
+    pub fn wake(&mut self, cx: &mut Context<'_>, key: Key, entry: u32) {
+        if let Some(Pending { fetch: Some(fetch), .. }) = self.pending.get_mut(key) {
+            fetch.to_visit.push_front(entry);
+            self.proceed(cx, key);
+        }
+    }
+
+    /// When the next request stops waiting.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.deadlines.first().map(|(at, _)| *at)
+    }
+
+    /// Ends the waits whose time is up.
+    pub fn timer(&mut self, cx: &mut Context<'_>) {
+        while let Some(&(at, key)) = self.deadlines.first()
+            && at <= cx.core.now()
+        {
+            self.deadlines.pop_first();
+            self.proceed(cx, key);
+        }
+    }
+
+    /// Ends all fetches with what they have. Call it at a shutdown, and when the ACLs have changed:
+    /// the next request of each client is judged anew.
+    pub fn end_fetches(&mut self, cx: &mut Context<'_>) {
+        for key in self.pending.keys().collect::<Vec<_>>() {
+            let Some(pending) = self.pending.get_mut(key) else { continue };
+            self.deadlines.remove(&(pending.deadline, key));
+            pending.deadline = cx.core.now();
+            pending.fetch.iter_mut().for_each(|fetch| fetch.to_visit.clear());
+            self.proceed(cx, key);
+        }
+    }
+
+    /// A connection has ended. The records of the sessions that it has opened are released.
+    pub fn disconnected(&mut self, cx: &mut Context<'_>, conn: ConnId) {
+        if let Some(&key) = self.by_connection.get(&conn)
+            && let Some(Pending { entries, fetch: Some(_), .. }) = self.remove(key)
+        {
+            leave_queues(cx, key, entries.iter().map(|it| (it.shard, it.queue)));
+        }
+        for session in self.opened.remove(&conn).unwrap_or_default() {
+            close(cx, &session);
+        }
+    }
+}
+
+/// What a request needs in order to make its entries.
+struct Plan<'a> {
+    key: Key,
+    session: &'a Arc<Session>,
+    updated: Updated,
+    grant: Grant,
+}
+
+impl Plan<'_> {
+    /// Lists the partitions of the request and of its session, and sends their changes.
+    fn carry_out(
+        self,
+        cx: &mut Context<'_>,
+        request: &Request<'_>,
+        parsed: ShareRequest,
+        pending: &mut Pending,
+    ) {
+        let appetite = parsed.appetite.and_then(|appetite| match self.grant {
+            Grant::Bytes(bytes) => {
+                Some(Appetite { bytes_left: appetite.bytes_left.min(bytes.max(1)), ..appetite })
+            }
+            Grant::Throttled => None,
+        });
+        let fetched = if appetite.is_some() { &self.updated.all[..] } else { &[] };
+        let has_acknowledgements = parsed.named.values().any(|it| it.as_ref() != Ok(&Vec::new()));
+        let mut all: BTreeMap<_, Option<Result<Vec<Acknowledgement>, Refusal>>> =
+            fetched.iter().map(|of| (*of, None)).collect();
+        all.extend(parsed.named.into_iter().map(|(of, named)| (of, Some(named))));
+        let guard = cx.world.policy().guard(request);
+        let (mut changes, mut to_visit) = (ByShard::default(), VecDeque::new());
+        for (entry, (of, named)) in (0..).zip(all) {
+            let shard = share_fetch::shard_of(cx.world, &guard, of);
+            let (error, slices, acquired) = (ErrorCode::None, Vec::new(), Vec::new());
+            let mut result = ShareResult { of, error, refusal: None, slices, acquired };
+            let is_added = self.updated.added.binary_search(&of).is_ok();
+            let is_listed = is_added || (named.is_some() && has_acknowledgements);
+            match (named.unwrap_or(Ok(Vec::new())), shard) {
+                (Err(refusal), _) => result.refusal = Some(refusal),
+                // A ShareAcknowledge has no other place for the error.
+                (Ok(none), _) if none.is_empty() && parsed.forgotten.is_some() => {}
+                (Ok(_), Err(code)) => result.refusal = Some((code, "")),
+                (Ok(none), _) if none.is_empty() => {}
+                (Ok(acknowledgements), Ok(shard)) => {
+                    pending.open_acknowledgements += 1;
+                    let change = Change::Acknowledge { request: self.key, entry, acknowledgements };
+                    changes.push(shard, (of, change));
+                }
+            }
+            if let (Ok(shard), true) = (shard, is_added) {
+                changes.push(shard, (of, Change::Join));
+            }
+            match shard {
+                _ if fetched.binary_search(&of).is_err() => {}
+                Ok(_) => to_visit.push_back(entry),
+                Err(code) => result.error = code,
+            }
+            let shard = shard.unwrap_or(cx.world.shard);
+            pending.entries.push(Entry {
+                result,
+                is_listed,
+                shard,
+                sent_to: 0,
+                queue: None,
+                awaits_backlog: false,
+            });
+        }
+        send_changes(cx, self.session, changes);
+        if let Some(appetite) = appetite.filter(|_| !to_visit.is_empty()) {
+            pending.fetch = Some(Fetch::new(cx, self.session, appetite, to_visit));
+        }
+    }
+}
+
+impl Fetch {
+    fn new(
+        cx: &Context<'_>,
+        session: &Arc<Session>,
+        mut appetite: Appetite,
+        mut to_visit: VecDeque<u32>,
+    ) -> Fetch {
+        let (now_ms, slow_wait_end) = (cx.core.steady_ms(), cx.core.now() + PASS_WAIT_MIN);
+        let earlier = session.note_fetch(now_ms);
+        appetite.is_slow = earlier.last_ms.is_none_or(|at| at + EXPECTED_MS <= now_ms);
+        // Each session and each fetch begins with another partition, so that a full one starves no
+        // others. The epoch would not do, because acknowledgements use epochs too.
+        to_visit.rotate_left((session.holder.session + earlier.count) as usize % to_visit.len());
+        Fetch {
+            session: Arc::clone(session),
+            appetite,
+            first: to_visit[0],
+            to_visit,
+            is_visiting: false,
+            slow_wait_end,
+        }
+    }
+
+    /// Visits the shard of the next entry, for all entries that are due there.
+    fn visit_next_shard(&mut self, cx: &mut Context<'_>, request: Key, entries: &[Entry]) {
+        let shard = entries[self.to_visit[0] as usize].shard;
+        let mut portions: Vec<Portion> = Vec::new();
+        // An entry may have been woken twice.
+        let mut seen = BTreeSet::new();
+        self.to_visit.retain(|&entry| {
+            let Entry { result, shard: owner, sent_to, queue, .. } = &entries[entry as usize];
+            if *owner == shard && (queue.is_none() || seen.insert(entry)) {
+                let (of, sent_to, queue) = (result.of, *sent_to, *queue);
+                let (error, slices, acquired) = (ErrorCode::None, Vec::new(), Vec::new());
+                portions.push(Portion {
+                    entry,
+                    of,
+                    is_first: entry == self.first,
+                    sent_to,
+                    error,
+                    slices,
+                    acquired,
+                    queue,
+                    awaits_backlog: false,
+                });
+            }
+            *owner != shard
+        });
+        self.is_visiting = true;
+        let (session, appetite) = (Arc::clone(&self.session), self.appetite);
+        cx.post(shard, ShareMessage::Visit(Visit { request, session, appetite, portions }).into());
+    }
+}
+
+/// Takes a fetch out of the queues in which it waits. Each is given with its shard.
+fn leave_queues(
+    cx: &mut Context<'_>,
+    request: Key,
+    queues: impl Iterator<Item = (usize, Option<Key>)>,
+) {
+    let mut by_shard = ByShard::default();
+    for (shard, queue) in queues {
+        queue.into_iter().for_each(|queue| by_shard.push(shard, queue));
+    }
+    for (shard, queues) in by_shard.into_groups() {
+        cx.post(shard, ShareMessage::Leave { request, queues }.into());
+    }
+}
+
+/// Closes a session, and releases its member's records.
+fn close(cx: &mut Context<'_>, session: &Arc<Session>) {
+    let mut changes = ByShard::default();
+    for of in cx.shared.share_sessions.close(session) {
+        match cx.world.place(of) {
+            Some(Place::OtherShard(shard)) => changes.push(shard, (of, Change::Release)),
+            Some(_) => changes.push(cx.world.shard, (of, Change::Release)),
+            None => {}
+        }
+    }
+    send_changes(cx, session, changes);
+}
+
+fn send_changes(
+    cx: &mut Context<'_>,
+    session: &Arc<Session>,
+    changes: ByShard<(TopicPartition, Change)>,
+) {
+    for (shard, changes) in changes.into_groups() {
+        cx.post(shard, ShareMessage::Changes(Arc::clone(session), changes).into());
+    }
+}

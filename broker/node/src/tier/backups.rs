@@ -1,0 +1,190 @@
+//! Runs the [`Writer`]s of a shard's backups: one for each of its group coordinators, and on shard
+//! 0 one for the metadata.
+//!
+//! Invariants: a shard works on one backup at a time. It only copies bounded pages of offsets, and
+//! helper threads do the encoding. A coordinator is backed up only after it has read its whole log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringlog_coordinators::group::OffsetsCursor;
+use ringlog_metadata::Image;
+use ringlog_metadata::internal_topics::CommittedOffsets;
+use ringlog_metadata::topic_config::ConfigSources;
+use ringlog_partition::slab::Key;
+use ringlog_partition::tier::backup;
+use ringlog_partition::tier::backup::{Backup, Draft, Head, Next, Stamp, Writer};
+use ringlog_partition::tier::settings::TierSettings;
+
+use crate::context::Context;
+use crate::coordinators::Coordinators;
+use crate::message::{BackupJob, Completion};
+use crate::status::BackupStatus;
+
+/// What a backup holds.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Metadata,
+    /// The offsets of the coordinator with this slot and incarnation.
+    Offsets(Key, u64),
+}
+
+/// The backups of one shard.
+#[derive(Default)]
+pub struct Backups {
+    writers: BTreeMap<Subject, Writer>,
+    /// The backup whose round is under way, and the metadata at the start of that round.
+    round: Option<(Subject, Arc<Image>)>,
+    failures: u64,
+    /// Whether the log says that the backups are failing.
+    has_warned: bool,
+}
+
+impl Backups {
+    /// Once a second, follows the shard's coordinators, reports, and begins a round that is due.
+    pub fn tick(&mut self, cx: &mut Context<'_>, coordinators: &Coordinators) {
+        if !cx.shared.config.has_bucket() {
+            return;
+        }
+        let (now_ms, mut before) = (cx.core.steady_ms(), std::mem::take(&mut self.writers));
+        let metadata =
+            (cx.world.shard == 0).then(|| (Subject::Metadata, backup::METADATA_KEY.into()));
+        let offsets = coordinators.serving_groups().map(|(slot, incarnation, of)| {
+            (Subject::Offsets(slot, incarnation), backup::offsets_key(of.index))
+        });
+        for (subject, key) in metadata.into_iter().chain(offsets) {
+            let writer = before.remove(&subject).unwrap_or_else(|| Writer::new(key, now_ms));
+            self.writers.insert(subject, writer);
+        }
+        self.report(cx);
+        self.begin_round(cx, coordinators);
+    }
+
+    fn report(&mut self, cx: &Context<'_>) {
+        let now_ms = cx.core.steady_ms();
+        let problem = self.writers.values().find_map(|writer| writer.report(now_ms));
+        match (&problem, std::mem::replace(&mut self.has_warned, problem.is_some())) {
+            (Some(problem), false) => tracing::warn!("{problem}"),
+            (None, true) => tracing::info!("the backups no longer fail"),
+            _ => {}
+        }
+        let oldest = |of_metadata: bool| {
+            let writers = self.writers.iter();
+            let chosen = writers.filter(|(it, _)| (**it == Subject::Metadata) == of_metadata);
+            chosen.map(|(_, writer)| writer.age_ms(now_ms)).max()
+        };
+        let status = BackupStatus {
+            metadata_age_ms: oldest(true),
+            offsets_age_ms: oldest(false),
+            failures: self.failures,
+            problem,
+        };
+        cx.shared.status.lock().backups.insert(cx.world.shard, status);
+    }
+
+    /// Begins the round that has been due for the longest time, unless one is under way.
+    fn begin_round(&mut self, cx: &mut Context<'_>, coordinators: &Coordinators) {
+        let is_free = self.round.is_none() && !cx.world.stopping;
+        let Some(generation) = cx.shared.tier.generation().filter(|_| is_free) else { return };
+        let now_ms = cx.core.steady_ms();
+        // The backup of the metadata notes the other brokers' retention, unless they stay silent.
+        let is_surveyed = !cx.world.holds.is_incomplete || !cx.world.holds.overdue.is_empty();
+        let due = self.writers.iter_mut().filter(|(subject, writer)| {
+            writer.due_ms() <= now_ms && (is_surveyed || **subject != Subject::Metadata)
+        });
+        let Some((&subject, writer)) = due.min_by_key(|(_, writer)| writer.due_ms()) else {
+            return;
+        };
+        // If the coordinator is gone, the next tick drops its writer.
+        let Some(head) = head_of(cx, coordinators, subject, generation) else { return };
+        let interval_ms = TierSettings::of(cx.world.config_sources()).interval_ms;
+        let next = writer.begin(now_ms, interval_ms, head);
+        self.round = Some((subject, Arc::clone(&cx.world.image)));
+        self.carry_out(cx, coordinators, next);
+    }
+
+    /// A request or a helper's job of the present round has ended.
+    pub fn job_done(&mut self, cx: &mut Context<'_>, coordinators: &Coordinators, job: BackupJob) {
+        let writer = self.round.as_ref().and_then(|(subject, _)| self.writers.get_mut(subject));
+        let Some(writer) = writer.filter(|_| !cx.world.stopping) else {
+            self.round = None;
+            return;
+        };
+        let next = match job {
+            BackupJob::Answered(answer) => writer.answered(cx.core.steady_ms(), answer),
+            BackupJob::Sealed(sealed) => writer.sealed(*sealed),
+            BackupJob::TooLarge => writer.too_large(cx.core.steady_ms()),
+            BackupJob::Paged { draft, body, after } => {
+                return self.encode(cx, coordinators, (draft, body), Some(after));
+            }
+        };
+        self.failures += u64::from(matches!(next, Next::Done) && writer.has_failed());
+        self.carry_out(cx, coordinators, next);
+    }
+
+    fn carry_out(&mut self, cx: &mut Context<'_>, coordinators: &Coordinators, next: Next) {
+        match next {
+            Next::Ask(request) => {
+                cx.ask_bucket(request, |answer| Completion::Backup(BackupJob::Answered(answer)))
+            }
+            Next::Encode(draft) => self.encode(cx, coordinators, (draft, Vec::new()), None),
+            Next::Done => {
+                self.round = None;
+                self.begin_round(cx, coordinators);
+            }
+        }
+    }
+
+    /// Has a helper thread encode the metadata, or add the offsets that follow `after` to `body`.
+    fn encode(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinators: &Coordinators,
+        (draft, mut body): (Box<Draft>, Vec<u8>),
+        after: Option<OffsetsCursor>,
+    ) {
+        let (subject, image) = self.round.clone().expect("a round is under way");
+        let seal = |draft: Draft, body| BackupJob::Sealed(Box::new(draft.seal(body)));
+        let Subject::Offsets(slot, incarnation) = subject else {
+            let ConfigSources { statics, node_id, .. } = cx.world.config_sources();
+            let (statics, holds) = (statics.clone(), Arc::clone(&cx.world.holds));
+            return cx.spawn_unordered(move || {
+                let own = ConfigSources { image: &image, statics: &statics, node_id };
+                let image = backup::settings::image_to_back_up(own, &holds);
+                Completion::Backup(seal(*draft, Backup::body_of_metadata(&image)))
+            });
+        };
+        let Some((page, next)) =
+            coordinators.page_of_offsets(cx, (slot, incarnation), after.as_ref())
+        else {
+            self.round = None;
+            return;
+        };
+        cx.spawn_unordered(move || {
+            CommittedOffsets::append(&page, &mut body);
+            Completion::Backup(match next {
+                _ if body.len() > backup::OFFSETS_BYTES_MAX => BackupJob::TooLarge,
+                Some(after) => BackupJob::Paged { draft, body, after },
+                None => seal(*draft, body),
+            })
+        });
+    }
+}
+
+/// Describes the present state of `subject`. Returns `None` if its coordinator is gone.
+fn head_of(
+    cx: &Context<'_>,
+    coordinators: &Coordinators,
+    subject: Subject,
+    generation: u32,
+) -> Option<Head> {
+    let (image, wall_ms) = (&cx.world.image, cx.core.wall_ms());
+    let Subject::Offsets(slot, incarnation) = subject else {
+        return Some(Head::of_metadata(image, generation, wall_ms));
+    };
+    let is_live = coordinators.incarnation_of(slot) == Some(incarnation);
+    let partition = &cx.logs.get(slot).filter(|_| is_live)?.partition;
+    let stamp =
+        Stamp { generation, epoch: partition.leader_epoch, offset: partition.log.end_offset() };
+    Some(Head::of_offsets(&image.cluster_id, partition.topic.id, stamp, wall_ms))
+}

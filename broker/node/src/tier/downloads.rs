@@ -1,0 +1,137 @@
+//! Runs the downloads that the shard's cache of the bucket asks for. The shard only takes memory
+//! from its pool. The store's thread verifies the bytes and copies them there, so no write waits
+//! for that work.
+
+use std::time::{Duration, Instant};
+
+use ringlog_metadata::TopicPartition;
+use ringlog_partition::replica::Advanced;
+use ringlog_partition::tier::bucket::BucketError;
+use ringlog_partition::tier::read_cache::{Download, Fault};
+use ringlog_partition::tier::settings::TierSettings;
+use ringlog_partition::topics::Place;
+use ringlog_shard::buf::{AppendChunk, Slice};
+
+use crate::context::Context;
+use crate::disk::caches;
+use crate::event::Event;
+use crate::memory::piece_sizes;
+use crate::message::{Completion, Downloaded};
+
+/// How often queued downloads look for memory, or at the throttle.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// When [`start`] may have something to do even if nothing arrives.
+pub fn deadline(cx: &Context<'_>) -> Option<Instant> {
+    (cx.downloads.has_queue() && !cx.world.stopping).then(|| cx.core.now() + RETRY_PAUSE)
+}
+
+/// At the end of a turn, begins the queued downloads as far as memory and the throttle allow.
+pub fn start(cx: &mut Context<'_>) {
+    if !cx.downloads.has_queue() || cx.world.stopping {
+        return;
+    }
+    let rate = TierSettings::of(cx.world.config_sources()).download_rate;
+    let (throttle, now_ms) = (&cx.shared.tier.download_throttle, cx.core.steady_ms());
+    while rate.is_none_or(|rate| !throttle.is_exceeded(now_ms, rate))
+        && let Some(bytes) = cx.downloads.make_room(now_ms)
+    {
+        let is_too_large = bytes > cx.core.pool().budget_bytes();
+        let Some(pieces) = (if is_too_large { Some(Vec::new()) } else { allocate(cx, bytes) })
+        else {
+            return;
+        };
+        let mut download = cx.downloads.begin_download();
+        if is_too_large {
+            let error = BucketError::Failed(format!("--memory is too small for {bytes} bytes"));
+            ended(cx, download, Err(Fault::Unavailable(error)));
+            continue;
+        }
+        rate.into_iter().for_each(|rate| throttle.record(now_ms, bytes, rate));
+        cx.counters.tier_reads.requests += 1;
+        cx.ask_bucket(download.request(), move |answer| {
+            let is_missing = matches!(answer, Err(BucketError::NotFound));
+            let result = download.verify(answer, |bytes| fill(pieces, bytes));
+            Completion::Download(download, Some(result).filter(|_| !is_missing))
+        });
+    }
+}
+
+fn allocate(cx: &mut Context<'_>, bytes: usize) -> Option<Vec<AppendChunk>> {
+    let total = piece_sizes(bytes).sum();
+    if total > 0 && !(caches::may_read(cx, total) && cx.make_room(total)) {
+        return None;
+    }
+    piece_sizes(bytes).map(|size| cx.core.pool().take_for_reading(size)).collect()
+}
+
+fn fill(pieces: Vec<AppendChunk>, mut bytes: &[u8]) -> Vec<Slice> {
+    let fill_one = |mut piece: AppendChunk| {
+        let part = bytes.split_off(..piece.room().min(bytes.len())).unwrap_or_default();
+        piece.append(part);
+        piece.slice(0..part.len())
+    };
+    pieces.into_iter().map(fill_one).collect()
+}
+
+/// The bucket has answered. Without a `result`, it has no such object.
+pub fn answered(cx: &mut Context<'_>, download: Box<Download>, result: Option<Downloaded>) {
+    match result {
+        Some(result) => ended(cx, download, result),
+        None => cx.ask_bucket(download.manifest_request(), move |answer| {
+            let fault = download.explain(answer);
+            Completion::Download(download, Some(Err(fault)))
+        }),
+    }
+}
+
+fn ended(cx: &mut Context<'_>, download: Box<Download>, result: Downloaded) {
+    let object = &download.key;
+    match &result {
+        Ok(_) => cx.counters.tier_reads.downloaded_bytes += download.bytes() as u64,
+        Err(Fault::Expired) => {}
+        Err(Fault::Unavailable(error)) => {
+            cx.counters.tier_reads.errors += 1;
+            if cx.downloads.should_report_failure(cx.core.steady_ms()) {
+                tracing::warn!(object, %error, "a read from the bucket has failed; readers wait");
+            }
+        }
+        Err(Fault::Damaged) => {
+            cx.counters.tier_reads.errors += 1;
+            if !cx.downloads.damaged().any(|known| known == object) && cx.lines.allow() {
+                tracing::error!(
+                    object,
+                    offsets = ?download.offsets,
+                    "an object in the bucket is missing or damaged; readers get CORRUPT_MESSAGE"
+                );
+            }
+        }
+    }
+    if cx.downloads.ended(cx.core.steady_ms(), &download, result) {
+        wake(cx, download.id.of);
+    }
+}
+
+/// Once a second, frees what the cache no longer needs, and lets readers repeat failed downloads.
+pub fn tick(cx: &mut Context<'_>) {
+    for of in cx.downloads.expire(cx.core.steady_ms()) {
+        wake(cx, of);
+    }
+    let (world, logs) = (&*cx.world, &*cx.logs);
+    cx.downloads.forget_damage_below(|of| match world.place(of) {
+        Some(Place::Leader(slot) | Place::Follower(slot)) => {
+            logs.get(slot).map_or(i64::MAX, |hosted| hosted.partition.earliest_offset())
+        }
+        _ => i64::MAX,
+    });
+}
+
+/// Wakes the fetches, the searches and the streams of a partition.
+fn wake(cx: &mut Context<'_>, of: TopicPartition) {
+    let Some(Place::Leader(slot) | Place::Follower(slot)) = cx.world.place(of) else { return };
+    let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    let mut advanced = Advanced::default();
+    hosted.partition.wake_bucket_readers(&mut advanced);
+    cx.emit(Event::Advanced(slot, advanced));
+    cx.logs.touch(slot);
+}

@@ -1,0 +1,151 @@
+//! Serves reads below the local start offset from the shard's [`Cache`] of the bucket. Nothing here
+//! waits: a miss queues a download, and [`downloads`](super::downloads) wakes the partition later.
+
+use std::ops::Range;
+
+use ringlog_partition::slab::Key;
+use ringlog_partition::tier::read_cache::{Cache, Fault, Miss, Source};
+use ringlog_shard::buf::Slice;
+use ringlog_storage::OpenBatch;
+use ringlog_storage::transaction::AbortedTxn;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::list_offsets::{LATEST_TIERED, MAX_TIMESTAMP};
+
+use crate::context::Context;
+
+/// Why the bucket gives nothing now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Blocked {
+    /// A download or the manifest is on its way.
+    Loading,
+    /// The bucket has failed, and is asked again later.
+    Unavailable,
+    /// The reader gets this error.
+    Refused(ErrorCode),
+}
+
+/// The result of a read.
+pub enum Read {
+    /// Whole batches with their aborted transactions. There are none if the first does not fit.
+    Records(Vec<Slice>, Vec<AbortedTxn>),
+    /// Read the local segments from this offset on.
+    Local(i64),
+}
+
+/// The next step of a search by time.
+pub enum Step {
+    /// Look for a record with at least this timestamp in the batch.
+    Batch(i64, OpenBatch),
+    /// Search the local segments for this timestamp.
+    Local(i64),
+    /// The answer is this offset, without a timestamp, or that there is none.
+    Offset(Option<i64>),
+}
+
+/// Runs `read` on the cache, for the replica in `slot`.
+fn with_source<T>(
+    cx: &mut Context<'_>,
+    slot: Key,
+    read: impl FnOnce(&mut Cache<Slice>, &Source<'_>) -> Result<T, Miss>,
+) -> Result<T, Blocked> {
+    let hosted = cx.logs.get_mut(slot).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
+    let (of, local_start) = (hosted.of, hosted.partition.log.local_start_offset());
+    let tier = hosted.partition.tier.as_deref_mut().ok_or(Blocked::Unavailable)?;
+    let (keys, now_ms) = (tier.keys(), cx.core.steady_ms());
+    let source = tier.manifest().map(|manifest| Source { of, keys, manifest, local_start, now_ms });
+    let result = source.ok_or(Miss::Outdated).and_then(|source| read(cx.downloads, &source));
+    result.map_err(|miss| match miss {
+        Miss::Loading => Blocked::Loading,
+        Miss::Failed(Fault::Unavailable(_)) => Blocked::Unavailable,
+        Miss::Failed(Fault::Damaged) => Blocked::Refused(ErrorCode::CorruptMessage),
+        Miss::Outdated | Miss::Failed(Fault::Expired) => {
+            tier.refresh_manifest();
+            if tier.problem().is_some() { Blocked::Unavailable } else { Blocked::Loading }
+        }
+    })
+}
+
+/// Reads batches at these `offsets` of the replica in `slot`, if the first of them is only in the
+/// bucket. The limits are those of [`Log::read`](ringlog_storage::Log::read).
+///
+/// # Errors
+/// The first batch is not in the cache.
+pub fn read(
+    cx: &mut Context<'_>,
+    slot: Key,
+    offsets: Range<i64>,
+    bytes_max: usize,
+    min_one: bool,
+) -> Result<Read, Blocked> {
+    let partition = cx.logs.get(slot).map(|hosted| &hosted.partition);
+    let Some(partition) = partition.filter(|it| it.is_only_in_bucket(offsets.start)) else {
+        return Ok(Read::Local(offsets.start));
+    };
+    if offsets.start < partition.earliest_offset() {
+        return Err(Blocked::Refused(partition.out_of_range()));
+    }
+    if bytes_max == 0 && !min_one {
+        return Ok(Read::Records(Vec::new(), Vec::new()));
+    }
+    let local_start = partition.log.local_start_offset();
+    let records = with_source(cx, slot, |cache, it| cache.read(it, offsets, bytes_max, min_one))?;
+    if records.bytes == 0 && records.next_offset >= local_start {
+        // Compaction had removed all records from there to the local segments.
+        return Ok(Read::Local(local_start));
+    }
+    let slices = records.parts.into_iter().map(|(piece, part)| piece.slice(part));
+    Ok(Read::Records(slices.collect(), records.aborted))
+}
+
+/// Takes one step of a ListOffsets lookup from offset `from` on. `target` is a timestamp, or one of
+/// the special values that only the bucket can answer.
+///
+/// # Errors
+/// Something is not in the cache.
+pub fn search(cx: &mut Context<'_>, slot: Key, target: i64, from: i64) -> Result<Step, Blocked> {
+    let hosted = cx.logs.get(slot).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
+    let (partition, log) = (&hosted.partition, &hosted.partition.log);
+    let from = from.max(partition.earliest_offset());
+    let is_remote = partition.is_only_in_bucket(from);
+    let target = match target {
+        0.. => target,
+        MAX_TIMESTAMP => {
+            // Take the largest timestamp of all replicated records, whatever the isolation level.
+            // If an open transaction hides that record, the search finds nothing, as in Kafka.
+            let local = log.max_timestamp(log.local_start_offset(), partition.high_watermark());
+            let local = local.unwrap_or(-1);
+            match is_remote {
+                true => with_source(cx, slot, |cache, it| cache.max_timestamp(it, from, local))?,
+                false => local,
+            }
+        }
+        _ => return upload_offset(cx, slot, target == LATEST_TIERED).map(Step::Offset),
+    };
+    if target < 0 {
+        return Ok(Step::Offset(None));
+    }
+    let batch = match is_remote {
+        true => with_source(cx, slot, |cache, it| cache.batch_for_timestamp(it, target, from))?,
+        false => None,
+    };
+    Ok(batch.map_or(Step::Local(target), |batch| Step::Batch(target, batch)))
+}
+
+/// The last offset that was uploaded, or else the first offset that waits for its upload.
+fn upload_offset(cx: &Context<'_>, slot: Key, wants_last: bool) -> Result<Option<i64>, Blocked> {
+    let partition = cx.logs.get(slot).map(|hosted| &hosted.partition);
+    let Some((partition, tier)) = partition.and_then(|it| Some((it, it.tier.as_deref()?))) else {
+        return Ok(None);
+    };
+    // Until its claim, a new leader may have the outdated manifest of a follower.
+    let manifest = match (tier.manifest(), tier.problem().is_some()) {
+        (Some(manifest), has_failed) if tier.has_claim() || has_failed => manifest,
+        (_, true) => return Err(Blocked::Unavailable),
+        (_, false) => return Err(Blocked::Loading),
+    };
+    let pending = manifest.end_offset.max(partition.earliest_offset());
+    Ok(match wants_last {
+        true => manifest.last_uploaded,
+        false => (pending < partition.log.end_offset()).then_some(pending),
+    })
+}

@@ -1,0 +1,368 @@
+//! Runs the [`Tier`] of each tiered replica of a shard: it sends their requests to the bucket, and
+//! reads the parts of their uploads in the background.
+//!
+//! Invariant: the requests in flight and the parts in memory are bounded, however many partitions
+//! the shard has. No client's write waits for any of them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::path::Path;
+
+use ringlog_partition::replica::Advanced;
+use ringlog_partition::slab::Key;
+use ringlog_partition::tier::bucket::{Answer, BucketError, Request};
+use ringlog_partition::tier::replica::{
+    Command, Gate, Problem, Purpose, Surroundings, Ticket, Tier,
+};
+use ringlog_partition::tier::settings::TierSettings;
+use ringlog_storage::{Piece, UploadError};
+
+use crate::context::{Context, random_uuid};
+use crate::disk::blocking::BlockingDisk;
+use crate::event::Event;
+use crate::memory::PoolMemory;
+use crate::message::{Completion, TierJob};
+use crate::planted;
+use crate::replication::repair::must_fill;
+
+/// No replica begins a task while the shard's replicas have this many requests in flight.
+const REQUESTS_MAX: usize = 32;
+/// The most deletions in flight, and the most checks. Each kind has a limit of its own, because a
+/// shorter retention can cause hours of them, and the other work must go on meanwhile.
+const BACKGROUND_REQUESTS_MAX: usize = 16;
+/// The most replicas that are polled in one turn. A poll that finds nothing takes about 100 ns.
+const POLLS_PER_TURN: usize = 256;
+/// How long the leaders behind gates that are ajar wait for a bucket that answers none of them, in
+/// milliseconds.
+const AJAR_MS_MAX: i64 = 3000;
+/// Failures are reported when they have lasted for this many milliseconds. Shorter ones are normal
+/// during a change of leaders.
+const STALLED_AFTER_MS: i64 = 5000;
+/// The pause between two log lines about stalled replicas, in milliseconds.
+const REMINDER_MS: i64 = 60_000;
+
+/// The requests of one [`Purpose`] that may be put off.
+#[derive(Default)]
+struct RequestQueue {
+    in_flight: usize,
+    waiting: VecDeque<(Key, Ticket, Request)>,
+}
+
+/// The tiered replicas of one shard.
+#[derive(Default)]
+pub struct TieredReplicas {
+    /// The replicas that wait to be polled.
+    due: VecDeque<Key>,
+    /// The leaders that upload a segment, in the order in which they began.
+    uploading: VecDeque<Key>,
+    /// Since when each leader has waited behind a gate that is ajar, in steady milliseconds.
+    ajar: BTreeMap<Key, i64>,
+    /// When the bucket last answered one of those leaders. The others may only be queued behind it.
+    ajar_answered_ms: i64,
+    /// How many requests the bucket had answered at the last tick, until its owner is known.
+    early_answers: u64,
+    knows_owner: bool,
+    /// The requests in flight, apart from deletions and checks.
+    requests: usize,
+    deletions: RequestQueue,
+    checks: RequestQueue,
+    /// The parts that are being read or sent.
+    parts: usize,
+    /// When the log last said that replicas are stalled, if they still are.
+    warned_ms: Option<i64>,
+}
+
+/// The replicas whose work with the bucket keeps failing, each with the cause and its directory.
+pub fn stalled_tiers<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = (&'a Problem, &'a Path)> {
+    cx.logs.keys().filter_map(|slot| {
+        let partition = &cx.logs.get(slot).filter(|hosted| !hosted.deleted)?.partition;
+        let (problem, since_ms) = partition.tier.as_ref()?.problem()?;
+        let has_lasted = cx.core.steady_ms().saturating_sub(since_ms) >= STALLED_AFTER_MS;
+        has_lasted.then(|| (problem, partition.log.dir()))
+    })
+}
+
+/// The keys that readers have found missing or damaged, and the prefixes that the leaders'
+/// listings have lacked.
+pub fn damaged_objects(cx: &Context<'_>) -> Vec<String> {
+    let hosted = cx.logs.keys().filter_map(|slot| cx.logs.get(slot).filter(|it| !it.deleted));
+    let tiers = hosted.filter_map(|hosted| hosted.partition.tier.as_ref());
+    let missing = tiers.flat_map(|tier| tier.missing()).cloned();
+    cx.downloads.damaged().map(String::from).chain(missing).collect()
+}
+
+fn tier_in<'a>(cx: &'a mut Context<'_>, slot: Key) -> Option<&'a mut Tier> {
+    cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted)?.partition.tier.as_deref_mut()
+}
+
+/// Returns `None` until the broker knows that the bucket belongs to its cluster.
+fn surroundings(cx: &Context<'_>) -> Option<Surroundings> {
+    Some(Surroundings {
+        generation: cx.shared.tier.generation()?,
+        now_ms: cx.core.steady_ms(),
+        wall_ms: cx.core.wall_ms(),
+        metadata_offset: cx.world.image.applied.offset,
+        interval_ms: TierSettings::of(cx.world.config_sources()).interval_ms,
+        page_segments: cx.shared.config.tier.page_segments,
+        random: u128::from_be_bytes(random_uuid().0) as u64,
+        planted: planted::in_tier(),
+    })
+}
+
+impl TieredReplicas {
+    /// Once a second, queues all replicas for a poll.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        if cx.shared.config.tier.store.is_none() {
+            return;
+        }
+        if self.due.is_empty() {
+            let is_tiered =
+                |slot: &Key| cx.logs.get(*slot).is_some_and(|it| it.partition.tier.is_some());
+            self.due = cx.logs.keys().filter(is_tiered).collect();
+        }
+        let now_ms = cx.core.steady_ms();
+        self.follow_check_of_owner(cx);
+        self.ajar.retain(|&slot, since_ms| {
+            let is_ajar = tier_in(cx, slot).is_some_and(|tier| *tier.gate() == Gate::Ajar);
+            if is_ajar && now_ms - self.ajar_answered_ms.max(*since_ms) >= AJAR_MS_MAX {
+                open_gate(cx, slot);
+            }
+            is_ajar
+        });
+        self.log_stalls(cx);
+    }
+
+    /// No leader asks the bucket before the broker has checked its owner, which takes several
+    /// requests. So the answers to those requests count for the waiting leaders too.
+    fn follow_check_of_owner(&mut self, cx: &Context<'_>) {
+        if self.knows_owner {
+            return;
+        }
+        self.knows_owner = cx.shared.tier.generation().is_some();
+        let answers = cx.shared.tier.traffic.figures().requests.iter().sum();
+        let goes_well = cx.shared.status.lock().bucket.iter().all(|it| it.problem.is_none());
+        if std::mem::replace(&mut self.early_answers, answers) < answers && goes_well {
+            self.ajar_answered_ms = cx.core.steady_ms();
+        }
+    }
+
+    fn log_stalls(&mut self, cx: &Context<'_>) {
+        let (mut stalled, now_ms) = (stalled_tiers(cx), cx.core.steady_ms());
+        match stalled.next() {
+            Some(_) if self.warned_ms.is_some_and(|at_ms| now_ms - at_ms < REMINDER_MS) => {}
+            Some((problem, dir)) => {
+                let (partition, others) = (dir.display(), stalled.count());
+                tracing::warn!(%partition, others, "tiered storage is stalled. {problem}");
+                self.warned_ms = Some(now_ms);
+            }
+            None if self.warned_ms.take().is_some() => tracing::info!("tiered storage works again"),
+            None => {}
+        }
+    }
+
+    /// A replica has got a role in the metadata. Clients may be waiting for its claim.
+    pub fn role_applied(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let now_ms = cx.core.steady_ms();
+        let Some(tier) = tier_in(cx, slot).filter(|tier| tier.is_new()) else { return };
+        match tier.gate() {
+            Gate::Open => return self.due.push_back(slot),
+            Gate::Ajar => _ = self.ajar.entry(slot).or_insert(now_ms),
+            Gate::Closed | Gate::Opening(_) => {}
+        }
+        self.due.push_front(slot);
+    }
+
+    /// Whether [`TieredReplicas::step`] has replicas to poll.
+    pub fn has_work(&self) -> bool {
+        !self.due.is_empty() && self.requests < REQUESTS_MAX
+    }
+
+    /// Once a turn, polls some of the queued replicas, and reads the next parts of the uploads.
+    pub fn step(&mut self, cx: &mut Context<'_>) {
+        if self.has_work() {
+            let Some(mut around) = surroundings(cx) else { return self.due.clear() };
+            for _ in 0..POLLS_PER_TURN {
+                let Some(slot) = self.due.pop_front() else { break };
+                around.random = around.random.wrapping_add(1);
+                self.run(cx, &around, slot, None);
+                if self.requests >= REQUESTS_MAX {
+                    break;
+                }
+            }
+        }
+        if !self.uploading.is_empty() {
+            self.read_parts(cx);
+        }
+    }
+
+    fn run(
+        &mut self,
+        cx: &mut Context<'_>,
+        around: &Surroundings,
+        slot: Key,
+        answer: Option<(Ticket, Answer)>,
+    ) {
+        let Some(tier) = tier_in(cx, slot) else { return };
+        let (was_uploading, was_whole) = (tier.is_uploading(), tier.missing().is_empty());
+        let Some(partition) = cx.logs.get_mut(slot).map(|it| &mut it.partition) else { return };
+        let marks = |log: &ringlog_storage::Log<_>| {
+            (log.log_start_offset(), log.local_start_offset(), log.segments_count())
+        };
+        let (before, has_answer) = (marks(&partition.log), answer.is_some());
+        let mut advanced = Advanced::default();
+        let requests = partition.run_tier(around, answer, &mut advanced);
+        if has_answer || marks(&partition.log) != before {
+            cx.emit(Event::Advanced(slot, advanced));
+            cx.logs.touch(slot);
+        }
+        requests.into_iter().for_each(|request| self.send(cx, slot, request, 0));
+        let Some(tier) = tier_in(cx, slot) else { return };
+        if tier.is_uploading() && !was_uploading && !self.uploading.contains(&slot) {
+            self.uploading.push_back(slot);
+        }
+        let newly_missing = tier.missing().first().filter(|_| was_whole).cloned();
+        if matches!(tier.gate(), Gate::Opening(_)) {
+            open_gate(cx, slot);
+        }
+        if let Some(object) = newly_missing
+            && cx.lines.allow()
+        {
+            tracing::error!(
+                object,
+                "an object has vanished from the bucket; check the bucket's lifecycle rules"
+            );
+        }
+    }
+
+    fn send(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        asked: (Ticket, Request),
+        part_bytes: usize,
+    ) {
+        let (ticket, request) = asked;
+        match self.queue_for(ticket) {
+            None => self.requests += 1,
+            Some(queue) if queue.in_flight < BACKGROUND_REQUESTS_MAX => queue.in_flight += 1,
+            Some(queue) => return queue.waiting.push_back((slot, ticket, request)),
+        }
+        cx.ask_bucket(request, move |answer| {
+            Completion::Tier(slot, TierJob::Answered { ticket, part_bytes, answer })
+        });
+    }
+
+    fn queue_for(&mut self, ticket: Ticket) -> Option<&mut RequestQueue> {
+        match ticket.purpose {
+            Purpose::Task => None,
+            Purpose::Deletion => Some(&mut self.deletions),
+            Purpose::Check => Some(&mut self.checks),
+        }
+    }
+
+    fn end_request(&mut self, cx: &mut Context<'_>, ticket: Ticket) {
+        let Some(queue) = self.queue_for(ticket) else {
+            self.requests -= 1;
+            return;
+        };
+        queue.in_flight -= 1;
+        // A broker that has lost the bucket to a restore never gets it back.
+        let may_send = cx.shared.tier.generation().is_some() && !cx.world.stopping;
+        if may_send && let Some((slot, ticket, request)) = queue.waiting.pop_front() {
+            self.send(cx, slot, (ticket, request), 0);
+        }
+    }
+
+    /// Lets the oldest uploads read their next parts, as far as memory and the throttle allow.
+    fn read_parts(&mut self, cx: &mut Context<'_>) {
+        let (part_bytes, parts_max) = cx.shared.config.upload_parts();
+        let mut at = 0;
+        while let Some(&slot) = self.uploading.get(at).filter(|_| self.parts < parts_max) {
+            let Some(tier) = tier_in(cx, slot).filter(|tier| tier.is_uploading()) else {
+                self.uploading.remove(at);
+                continue;
+            };
+            at += 1;
+            if !tier.has_part_to_read() {
+                continue;
+            }
+            let rate = TierSettings::of(cx.world.config_sources()).upload_rate;
+            let (throttle, now_ms) = (&cx.shared.tier.upload_throttle, cx.core.steady_ms());
+            if rate.is_some_and(|rate| throttle.is_exceeded(now_ms, rate)) {
+                return;
+            }
+            let Some((ticket, mut upload)) = tier_in(cx, slot).and_then(Tier::take_upload) else {
+                continue;
+            };
+            // The throttle forgives a debt after a few seconds, so a low rate needs small parts.
+            let part_bytes = rate.map_or(part_bytes, |it| part_bytes.min(it.max(4096) as usize));
+            let mut disk = BlockingDisk(cx.shared.data.clone());
+            self.parts += 1;
+            cx.run_background(part_bytes as u64, move || {
+                let piece = upload.step(&mut disk, part_bytes);
+                Completion::Tier(slot, TierJob::Read { ticket, upload, piece })
+            });
+        }
+    }
+
+    /// A request or a read of the replica in `slot` has ended. The replica may be gone.
+    pub fn job_done(&mut self, cx: &mut Context<'_>, slot: Key, job: TierJob) {
+        match &job {
+            TierJob::Answered { ticket, part_bytes, answer } => {
+                self.end_request(cx, *ticket);
+                if self.ajar.contains_key(&slot) && !matches!(answer, Err(BucketError::Failed(_))) {
+                    self.ajar_answered_ms = cx.core.steady_ms();
+                }
+                self.parts -= usize::from(*part_bytes > 0);
+                match answer {
+                    Ok(_) => cx.counters.tier.uploaded_bytes += *part_bytes as u64,
+                    Err(BucketError::Failed(_)) => cx.counters.tier.errors += 1,
+                    Err(BucketError::NotFound | BucketError::ConditionFailed) => {}
+                }
+            }
+            TierJob::Read { piece, .. } => {
+                self.parts -= 1;
+                cx.counters.tier.errors += u64::from(piece.is_err());
+            }
+        }
+        let Some(around) = surroundings(cx).filter(|_| !cx.world.stopping) else { return };
+        let (ticket, upload, piece) = match job {
+            TierJob::Answered { ticket, answer, .. } => {
+                return self.run(cx, &around, slot, Some((ticket, answer)));
+            }
+            TierJob::Read { ticket, upload, piece } => (ticket, upload, piece),
+        };
+        let part_bytes = if let Ok(Piece::Part(_, bytes)) = &piece { bytes.len() } else { 0 };
+        if let Some(rate) = TierSettings::of(cx.world.config_sources()).upload_rate {
+            cx.shared.tier.upload_throttle.record(around.now_ms, part_bytes, rate);
+        }
+        let needs_repair = match &piece {
+            Err(UploadError::Gap(gap)) => must_fill(cx, slot, gap.clone()),
+            other => matches!(other, Err(UploadError::Damaged(_))),
+        };
+        if needs_repair {
+            cx.emit(Event::Verify(slot));
+        }
+        let Some(tier) = tier_in(cx, slot) else { return };
+        let mut commands = Vec::new();
+        tier.stepped(&around, (ticket, upload), piece, &mut commands);
+        for command in commands {
+            if let Command::Ask(ticket, request) = command {
+                self.parts += usize::from(part_bytes > 0);
+                self.send(cx, slot, (ticket, request), part_bytes);
+            }
+        }
+    }
+}
+
+/// Lets the leader in `slot` serve. If it lacks the memory for its markers, the next poll tries
+/// again.
+fn open_gate(cx: &mut Context<'_>, slot: Key) {
+    cx.make_room_for_records(0);
+    let now_ms = cx.core.wall_ms();
+    let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    if hosted.partition.open_gate(now_ms, &mut PoolMemory(cx.core.pool())).is_ok() {
+        let of = hosted.of;
+        cx.emit(Event::GateOpened(of));
+    }
+    cx.logs.touch(slot);
+}

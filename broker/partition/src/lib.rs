@@ -1,0 +1,20 @@
+//! The rules for the replicas of one broker, as state machines that do no I/O.
+//!
+//! - [`replica`]: one partition's log, its replication, its high watermark and its waiters.
+//! - [`validate`]: what a batch must satisfy before it is appended.
+//! - [`tier`]: how segments go to a bucket and leave the disk.
+//! - [`fetch_session`]: incremental fetches (KIP-227).
+//! - [`topics`], [`gather`]: which shard has a partition, and requests that need several shards.
+//! - [`datadir`]: the steps that open and close a data directory.
+//! - [`space`]: which writers may use the last free bytes of a volume.
+#![forbid(unsafe_code)]
+
+pub mod datadir;
+pub mod fetch_session;
+pub mod gather;
+pub mod replica;
+pub mod slab;
+pub mod space;
+pub mod tier;
+pub mod topics;
+pub mod validate;

@@ -1,0 +1,747 @@
+//! One replica of a partition as a state machine: its log, its [`Role`], its high watermark and the
+//! requests that wait for them.
+//!
+//! All rules of replication are in this folder. `leader.rs` and `follower.rs` have the rules for
+//! one replica, and [`schedule`] decides which partitions a follower asks about. Two transports
+//! carry the records: Kafka's Fetch ([`session`]), and peer links ([`pusher`] and [`receiver`]).
+//! [`lifecycle`] tracks the logs that are being opened, truncated or removed.
+//!
+//! Invariants: only the owning shard touches a partition. Only a leader accepts writes. The high
+//! watermark is the smallest durable offset of the in-sync replicas, and goes back only when a
+//! follower truncates. A write is acknowledged when it is durable here (acks = 1) or below the high
+//! watermark (acks = all). A single broker is a leader whose list of followers is empty.
+
+pub mod early;
+mod follower;
+pub mod isr_changes;
+mod leader;
+pub mod lifecycle;
+pub mod pusher;
+pub mod receiver;
+pub mod schedule;
+pub mod session;
+#[cfg(test)]
+mod tests;
+mod tiered;
+mod verification;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use follower::Follower;
+pub use follower::{FetchPosition, FollowerError, WRITE_WAIT_MAX};
+pub use leader::{FollowerFetch, IsrChange, Leader, Replica};
+use ringlog_metadata::image::NO_LEADER;
+use ringlog_metadata::rules::TopicRules;
+use ringlog_metadata::{Isolation, PartitionImage};
+use ringlog_storage::producer::{Origin, ProducerError};
+use ringlog_storage::transaction::Marker;
+use ringlog_storage::{
+    AppendError, Appended, Chunk, Expired, Log, LogConfig, Memory, ReadError, ReadPlan,
+};
+use ringlog_wire::Uuid;
+use ringlog_wire::api::delete_records::HIGH_WATERMARK;
+use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES};
+use ringlog_wire::error::ErrorCode;
+pub use verification::{Claim, Guard, VERIFICATIONS_MAX, Verifications};
+
+use crate::slab::Key;
+use crate::tier::replica::Tier;
+
+/// A topic's name and id.
+#[derive(Debug, PartialEq, Eq)]
+pub struct TopicName {
+    /// The topic's name.
+    pub name: Box<str>,
+    /// The topic's id (KIP-516).
+    pub id: Uuid,
+}
+
+/// A node's role for one partition, according to the metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// The node leads the partition, and serves clients and followers.
+    Leader,
+    /// The node has a replica, but another node leads or there is no leader.
+    Follower,
+    /// The node has no replica, and therefore no log.
+    NoReplica,
+}
+
+impl Role {
+    /// The role of node `node_id`.
+    pub fn of(node_id: i32, metadata: &PartitionImage) -> Role {
+        match metadata.replicas.contains(&node_id) {
+            true if metadata.leader == node_id => Role::Leader,
+            true => Role::Follower,
+            false => Role::NoReplica,
+        }
+    }
+}
+
+/// The part of a replica's state that is replaced with every leader epoch.
+enum State {
+    Leader(Leader),
+    Follower(Follower),
+}
+
+/// Which acknowledgement a producer asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acks {
+    /// `acks=0`: the producer gets no acknowledgement.
+    None,
+    /// `acks=1`: the write must be durable on the leader.
+    Leader,
+    /// `acks=-1`: the write must be durable on every in-sync replica.
+    All,
+}
+
+/// The kind of request that waits for an acknowledgement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaitsFor {
+    /// A part of a Produce request.
+    Produce,
+    /// A transaction marker, requested by this shard.
+    Marker,
+}
+
+/// A write that waits to be acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Waiter {
+    /// The kind of request.
+    pub what: WaitsFor,
+    /// The shard on which the request waits.
+    pub shard: usize,
+    /// The request's key on that shard.
+    pub request: Key,
+    /// The partition's index among the entries of that request.
+    pub entry: u32,
+    /// The offset of the first record of the write.
+    pub base_offset: i64,
+    /// The log append time in milliseconds, or -1 if the topic uses create time.
+    pub log_append_time: i64,
+}
+
+/// A fetch on some shard that wants to know when the high watermark moves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Watcher {
+    /// The shard on which the fetch waits.
+    pub shard: usize,
+    /// The request's key on that shard.
+    pub request: Key,
+}
+
+/// An entry of a fetch session, to be marked as changed when the partition changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SessionWatcher {
+    /// The shard that has the session.
+    pub shard: usize,
+    /// The session's key on that shard.
+    pub session: Key,
+    /// The partition's slot in the session.
+    pub place: u32,
+}
+
+/// Events that [`Partition::advance`] found.
+#[derive(Debug, Default)]
+pub struct Advanced {
+    /// The writes that are complete, each with its error code.
+    pub acknowledged: Vec<(Waiter, ErrorCode)>,
+    /// The waiting fetches to wake.
+    pub woken: Vec<Watcher>,
+    /// Fetch session entries to mark as changed.
+    pub moved: Vec<SessionWatcher>,
+    /// Markers just appended, with their offsets, in log order. A coordinator that owns this log
+    /// must apply them before anything else is appended.
+    pub ended: Vec<(Marker, i64)>,
+}
+
+/// A replica on this node whose log is open.
+pub struct Partition<M: Memory> {
+    /// The topic's name and id.
+    pub topic: Arc<TopicName>,
+    /// The partition index.
+    pub index: i32,
+    /// The leader epoch in the metadata last applied, -1 before the first.
+    pub leader_epoch: i32,
+    /// The topic's settings for validating and replicating writes.
+    pub rules: TopicRules,
+    /// The replica's log.
+    pub log: Log<M>,
+    /// Present if the topic uses tiered storage, once the replica has a role.
+    pub tier: Option<Box<Tier>>,
+    /// Whether the log was recovered after a crash, and was not compared with a leader's since.
+    pub is_recovered: bool,
+    /// Compaction may have removed tombstones and transaction markers below this offset.
+    pub purged_below: i64,
+    /// The log start offset that a crash cannot undo. A follower reports only this one.
+    pub saved_log_start: i64,
+    /// How often tiering was switched on while this log was open.
+    tiers_made: u32,
+    /// How often readers were woken because something has arrived from the bucket.
+    bucket_wakes: u32,
+    state: State,
+    high_watermark: i64,
+    /// The durable offset at the last `advance`. Waiting followers are woken when it grows.
+    announced: i64,
+    /// Writes with acks = 1 and with acks = all, sorted by their exclusive end offsets.
+    leader_waiters: VecDeque<(i64, Waiter)>,
+    all_waiters: VecDeque<(i64, Waiter)>,
+    watchers: Vec<Watcher>,
+    session_watchers: Vec<SessionWatcher>,
+    verifications: Verifications,
+}
+
+type SliceOf<M> = <<M as Memory>::Chunk as Chunk>::Slice;
+
+impl<M: Memory> Partition<M> {
+    /// A replica that follows nobody until [`Partition::apply_metadata`] gives it a role.
+    /// `high_watermark` is the last one known, from the checkpoint file, or 0.
+    pub fn new(
+        topic: Arc<TopicName>,
+        index: i32,
+        rules: TopicRules,
+        log: Log<M>,
+        high_watermark: i64,
+    ) -> Partition<M> {
+        let high_watermark = high_watermark.min(log.durable_offset()).max(log.local_start_offset());
+        Partition {
+            topic,
+            index,
+            leader_epoch: -1,
+            rules,
+            purged_below: log.cleaner_offset(),
+            saved_log_start: log.log_start_offset(),
+            log,
+            tier: None,
+            is_recovered: false,
+            tiers_made: 0,
+            bucket_wakes: 0,
+            state: State::Follower(Follower::new(NO_LEADER)),
+            high_watermark,
+            announced: 0,
+            leader_waiters: VecDeque::new(),
+            all_waiters: VecDeque::new(),
+            watchers: Vec::new(),
+            session_watchers: Vec::new(),
+            verifications: Verifications::default(),
+        }
+    }
+
+    /// Takes role, leader epoch, replicas and ISR from the metadata. Returns whether the role or
+    /// the leader epoch has changed. A deposed leader fails its waiting writes with
+    /// NOT_LEADER_OR_FOLLOWER: the next leader may or may not have them. A leader that waits at its
+    /// [gate](crate::tier::replica::Gate) behaves like a follower without a leader.
+    pub fn apply_metadata(
+        &mut self,
+        node_id: i32,
+        metadata: &PartitionImage,
+        out: &mut Advanced,
+    ) -> bool {
+        let role = Role::of(node_id, metadata);
+        let leads = self.stand_in_tier(node_id, metadata) && role == Role::Leader;
+        let has_changed = leads != self.is_leader() || metadata.leader_epoch != self.leader_epoch;
+        self.leader_epoch = metadata.leader_epoch;
+        let leader_id = if role == Role::Follower { metadata.leader } else { NO_LEADER };
+        let follows_it = matches!(&self.state, State::Follower(it) if it.leader_id == leader_id);
+        if has_changed && leads {
+            let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
+            self.state = State::Leader(Leader::new(self.leader_epoch, start, end));
+        } else if !leads && (has_changed || !follows_it) {
+            self.state = State::Follower(Follower::new(leader_id));
+            self.verifications.clear();
+            self.fail(ErrorCode::NotLeaderOrFollower, out);
+        }
+        if let State::Leader(leader) = &mut self.state {
+            leader.set_replicas(metadata);
+        }
+        // Waiting fetches must be checked against the new epoch and ISR, on a follower too.
+        self.wake_all(out);
+        self.advance(out);
+        has_changed
+    }
+
+    /// Whether this node leads the partition.
+    pub fn is_leader(&self) -> bool {
+        matches!(self.state, State::Leader(_))
+    }
+
+    fn check_leader(&self) -> Result<(), ErrorCode> {
+        if self.is_leader() { Ok(()) } else { Err(ErrorCode::NotLeaderOrFollower) }
+    }
+
+    /// Whether this leader has let consumers read records that are not written, which only a single
+    /// node does. If the log then fails, their offsets may be reused only in a new leader epoch.
+    pub fn has_exposed_unwritten(&self) -> bool {
+        self.is_leader() && self.log.written_offset() < self.high_watermark
+    }
+
+    /// Applies changed topic settings.
+    pub fn reconfigure(&mut self, rules: TopicRules, config: LogConfig) {
+        self.rules = rules;
+        self.log.reconfigure(config);
+    }
+
+    /// The offset below which every in-sync replica holds everything.
+    pub fn high_watermark(&self) -> i64 {
+        self.high_watermark
+    }
+
+    /// The last stable offset: below it every transaction has a replicated marker.
+    pub fn last_stable_offset(&self) -> i64 {
+        self.log.last_stable_offset(self.high_watermark)
+    }
+
+    /// The offset below which a reader may see everything.
+    pub fn readable_offset(&self, isolation: Isolation) -> i64 {
+        match isolation {
+            Isolation::Uncommitted => self.high_watermark,
+            Isolation::Committed => self.last_stable_offset(),
+            Isolation::Replica => self.log.durable_offset(),
+        }
+    }
+
+    /// Whether a batch belongs to a transaction that its coordinator has to confirm (rule 33 of
+    /// `wire/PROTOCOL.md`). Transaction version 2 cannot disable that, because the same request
+    /// adds the partition to the transaction (rule 34).
+    fn is_subject_to_verification(&self, header: &BatchHeader, origin: Origin) -> bool {
+        let is_asked = self.rules.verifies_transactions || origin == Origin::ClientOfVersion2;
+        header.is_transactional() && header.has_producer_id() && is_asked
+    }
+
+    /// Whether a batch would open a transaction here that its coordinator has to confirm.
+    fn opens_transaction(&self, header: &BatchHeader, origin: Origin) -> bool {
+        self.is_subject_to_verification(header, origin)
+            && !self.log.has_open_transaction(header.producer_id, header.producer_epoch)
+    }
+
+    /// Whether the producer's transaction is open here, and was verified under this claim.
+    fn continues_transaction(&self, (id, epoch): (i64, i16), claim: Claim<'_>) -> bool {
+        self.log.has_open_transaction(id, epoch) && self.verifications.is_confirmed(id, claim)
+    }
+
+    /// Whether a batch must wait for the transaction coordinator. That holds for a transaction's
+    /// first batch, and for one whose claim this leader has not seen confirmed.
+    pub fn needs_verification(
+        &self,
+        header: &BatchHeader,
+        origin: Origin,
+        claim: Claim<'_>,
+    ) -> bool {
+        self.is_subject_to_verification(header, origin)
+            && !self.continues_transaction((header.producer_id, header.producer_epoch), claim)
+    }
+
+    /// Starts verifying a batch's transaction; returns the guard that the append must present.
+    ///
+    /// # Errors
+    /// NOT_ENOUGH_REPLICAS, which clients retry, when too many verifications are pending.
+    pub fn begin_verification(
+        &mut self,
+        header: &BatchHeader,
+        claim: Claim<'_>,
+    ) -> Result<Guard, ErrorCode> {
+        self.verifications.begin(header, claim).ok_or(ErrorCode::NotEnoughReplicas)
+    }
+
+    /// The verification request in flight for this producer and the claim of `guard`, if any.
+    pub fn verifying(&self, producer: (i64, i16), guard: Guard) -> Option<Key> {
+        self.verifications.in_flight(producer, guard)
+    }
+
+    /// Records the verification request in flight under `guard`; `None` once it is answered.
+    pub fn set_verifying(&mut self, producer: (i64, i16), guard: Guard, request: Option<Key>) {
+        self.verifications.set_in_flight(producer, guard, request);
+    }
+
+    /// Appends a client's checked batch under the present leader epoch. The caller has asked
+    /// [`Partition::needs_verification`].
+    ///
+    /// # Errors
+    /// Returns Kafka's error code, and nothing was appended. A batch that would open a
+    /// transaction without verification gets INVALID_TXN_STATE.
+    pub fn append(
+        &mut self,
+        now_ms: i64,
+        memory: &mut impl Memory<Chunk = M::Chunk>,
+        batch: &Batch<'_>,
+    ) -> Result<Appended, ErrorCode> {
+        if self.opens_transaction(batch.header(), Origin::Client) {
+            return Err(ErrorCode::InvalidTxnState);
+        }
+        self.append_from(Origin::Client, now_ms, memory, batch)
+    }
+
+    /// Appends a client's batch without a copy: it was received into a chunk, at the position given
+    /// by [`Log::lands_at`].
+    ///
+    /// # Errors
+    /// As [`Partition::append`].
+    pub fn append_landed(
+        &mut self,
+        now_ms: i64,
+        header: &BatchHeader,
+        make: impl FnOnce(&[u8], &[u8; HEADER_BYTES]) -> M::Chunk,
+    ) -> Result<Appended, ErrorCode> {
+        if self.opens_transaction(header, Origin::Client) {
+            return Err(ErrorCode::InvalidTxnState);
+        }
+        self.check_leader()?;
+        let appended = self.log.append_landed(now_ms, header, self.leader_epoch, make);
+        self.appended(header, appended)
+    }
+
+    /// Appends a client's batch after the coordinator has verified its transaction under `guard`.
+    /// `origin` gives the transaction version.
+    ///
+    /// # Errors
+    /// Returns Kafka's error code. Nothing was appended.
+    pub fn append_verified(
+        &mut self,
+        (guard, origin): (Guard, Origin),
+        now_ms: i64,
+        memory: &mut impl Memory<Chunk = M::Chunk>,
+        batch: &Batch<'_>,
+    ) -> Result<Appended, ErrorCode> {
+        self.check_leader()?;
+        let header = batch.header();
+        if self.opens_transaction(header, origin) {
+            // A producer fenced meanwhile gets the epoch error, which is not fatal (KAFKA-19690).
+            self.check_producer_epoch(header.producer_id, header.producer_epoch)?;
+            self.verifications.check(header, guard)?;
+        }
+        self.verifications.confirm(header.producer_id, guard);
+        self.append_from(origin, now_ms, memory, batch)
+    }
+
+    /// Appends a checked batch of any origin. The caller has verified its transaction, if any.
+    ///
+    /// # Errors
+    /// Returns Kafka's error code. Nothing was appended.
+    pub fn append_from(
+        &mut self,
+        origin: Origin,
+        now_ms: i64,
+        memory: &mut impl Memory<Chunk = M::Chunk>,
+        batch: &Batch<'_>,
+    ) -> Result<Appended, ErrorCode> {
+        self.check_leader()?;
+        let appended = self.log.append_from(origin, now_ms, memory, batch, self.leader_epoch);
+        self.appended(batch.header(), appended)
+    }
+
+    fn appended(
+        &mut self,
+        header: &BatchHeader,
+        appended: Result<Appended, AppendError>,
+    ) -> Result<Appended, ErrorCode> {
+        let appended = appended.map_err(append_error)?;
+        if header.is_transactional() && !appended.duplicate {
+            self.verifications.end(header.producer_id);
+        }
+        Ok(appended)
+    }
+
+    /// Appends a local coordinator's records. Transactional ones have passed
+    /// [`Partition::begin_offsets_verification`].
+    ///
+    /// # Errors
+    /// Returns Kafka's error code. Nothing was appended.
+    pub fn append_as_coordinator(
+        &mut self,
+        now_ms: i64,
+        memory: &mut impl Memory<Chunk = M::Chunk>,
+        batch: &Batch<'_>,
+    ) -> Result<Appended, ErrorCode> {
+        self.append_from(Origin::Coordinator, now_ms, memory, batch)
+    }
+
+    /// Starts verifying a transactional offset commit. Returns `None` if the transaction is open
+    /// here under this claim, else the guard for [`Partition::check_offsets_verification`].
+    ///
+    /// # Errors
+    /// INVALID_PRODUCER_EPOCH if this partition has fenced the producer.
+    /// COORDINATOR_LOAD_IN_PROGRESS if the table of producers or of verifications is full.
+    pub fn begin_offsets_verification(
+        &mut self,
+        producer_id: i64,
+        producer_epoch: i16,
+        claim: Claim<'_>,
+    ) -> Result<Option<Guard>, ErrorCode> {
+        self.check_producer_epoch(producer_id, producer_epoch)?;
+        if self.continues_transaction((producer_id, producer_epoch), claim) {
+            return Ok(None);
+        }
+        if !self.log.producers().may_take(producer_id) {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
+        let guard =
+            self.verifications.begin_offsets_verification((producer_id, producer_epoch), claim);
+        guard.map(Some).ok_or(ErrorCode::CoordinatorLoadInProgress)
+    }
+
+    /// Checks that a transactional offset commit, verified under `guard`, may still be appended,
+    /// and notes that its claim is confirmed.
+    ///
+    /// # Errors
+    /// INVALID_TXN_STATE if the transaction has ended since, because no marker would follow the
+    /// commit. INVALID_PRODUCER_EPOCH if this partition has fenced the producer.
+    pub fn check_offsets_verification(
+        &mut self,
+        producer_id: i64,
+        producer_epoch: i16,
+        guard: Guard,
+    ) -> Result<(), ErrorCode> {
+        self.check_producer_epoch(producer_id, producer_epoch)?;
+        if !self.log.has_open_transaction(producer_id, producer_epoch) {
+            self.verifications.check_offsets_verification(producer_id, guard)?;
+        }
+        self.verifications.confirm(producer_id, guard);
+        Ok(())
+    }
+
+    fn check_producer_epoch(&self, producer_id: i64, producer_epoch: i16) -> Result<(), ErrorCode> {
+        let known = self.log.producers().get(producer_id);
+        match known.is_some_and(|known| known.epoch > producer_epoch) {
+            true => Err(ErrorCode::InvalidProducerEpoch),
+            false => Ok(()),
+        }
+    }
+
+    /// Appends the marker that ends a producer's transaction. `version` is the coordinator's
+    /// transaction version (rule 35 of `wire/PROTOCOL.md`).
+    ///
+    /// # Errors
+    /// Returns Kafka's error code. Nothing was appended.
+    pub fn append_marker(
+        &mut self,
+        now_ms: i64,
+        memory: &mut impl Memory<Chunk = M::Chunk>,
+        marker: &Marker,
+        version: i8,
+        out: &mut Advanced,
+    ) -> Result<Appended, ErrorCode> {
+        self.check_leader()?;
+        if self.is_under_min_isr() {
+            return Err(ErrorCode::NotEnoughReplicas);
+        }
+        let appended = self.log.append_marker(now_ms, memory, marker, version, self.leader_epoch);
+        let appended = appended.map_err(append_error)?;
+        self.verifications.end_by_marker(marker, version);
+        out.ended.push((*marker, appended.base_offset));
+        Ok(appended)
+    }
+
+    /// Registers a write. [`Partition::advance`] returns `waiter` once everything below `end` is
+    /// acknowledged.
+    pub fn wait(&mut self, acks: Acks, end: i64, waiter: Waiter) {
+        let queue = match acks {
+            Acks::None => return,
+            Acks::Leader => &mut self.leader_waiters,
+            Acks::All => &mut self.all_waiters,
+        };
+        // A new waiter nearly always goes last. Only a duplicate batch waits for an earlier offset.
+        let before = queue.iter().rposition(|(other, _)| *other <= end);
+        queue.insert(before.map_or(0, |at| at + 1), (end, waiter));
+    }
+
+    /// Registers a fetch. [`Partition::advance`] returns `watcher` when the high watermark next
+    /// moves.
+    pub fn watch(&mut self, watcher: Watcher) {
+        // A fetch that reuses the slot of an earlier one replaces its watcher.
+        let same = |other: &&mut Watcher| {
+            other.shard == watcher.shard && other.request.place() == watcher.request.place()
+        };
+        match self.watchers.iter_mut().find(same) {
+            // A delayed message from the earlier fetch.
+            Some(other) if other.request > watcher.request => {}
+            Some(other) => *other = watcher,
+            None => self.watchers.push(watcher),
+        }
+    }
+
+    /// Registers a fetch session's entry for the next change. It is never unregistered: a closed
+    /// session ignores the notification, and one that reuses its slot replaces the watcher.
+    pub fn watch_session(&mut self, watcher: SessionWatcher) {
+        let same = |other: &&mut SessionWatcher| {
+            other.shard == watcher.shard && other.session.place() == watcher.session.place()
+        };
+        match self.session_watchers.iter_mut().find(same) {
+            Some(other) if other.session > watcher.session => {}
+            Some(other) => *other = watcher,
+            None => self.session_watchers.push(watcher),
+        }
+    }
+
+    fn wake_all(&mut self, out: &mut Advanced) {
+        out.woken.append(&mut self.watchers);
+        out.moved.append(&mut self.session_watchers);
+    }
+
+    /// Unregisters `watcher`.
+    pub fn unwatch(&mut self, watcher: Watcher) {
+        self.watchers.retain(|other| *other != watcher);
+    }
+
+    /// Recomputes the high watermark, and collects the writes and fetches that this completes.
+    pub fn advance(&mut self, out: &mut Advanced) {
+        if self.log.is_failed() {
+            return self.fail(ErrorCode::KafkaStorageError, out);
+        }
+        let durable = self.log.durable_offset();
+        let replicated = match &self.state {
+            State::Leader(leader) => leader.replicated_offset(durable, self.rules.min_isr),
+            State::Follower(follower) => follower.replicated_offset(durable),
+        };
+        // The durable offset goes back when a topic gets a stronger durability, and a follower's
+        // offset is unknown in a new epoch. The high watermark must not go back in either case.
+        let high_watermark = replicated.max(self.high_watermark);
+        release(&mut self.leader_waiters, durable, out);
+        release(&mut self.all_waiters, high_watermark, out);
+        if self.is_under_min_isr() {
+            // Fail waiting markers: they have no timeout, and their coordinator may have other
+            // markers to retry.
+            self.all_waiters.retain(|&(_, waiter)| {
+                let is_marker = waiter.what == WaitsFor::Marker;
+                out.acknowledged
+                    .extend(is_marker.then_some((waiter, ErrorCode::NotEnoughReplicasAfterAppend)));
+                !is_marker
+            });
+        }
+        if high_watermark > self.high_watermark {
+            self.high_watermark = high_watermark;
+            self.log.replicated(high_watermark);
+            self.wake_all(out);
+        }
+        if std::mem::replace(&mut self.announced, durable) < durable && !self.followers().is_empty()
+        {
+            self.wake_all(out);
+        }
+        if let State::Follower(follower) = &self.state {
+            self.log.advance_log_start(follower.leader_log_start.min(high_watermark));
+        }
+    }
+
+    /// Fails every waiting write with `code`, and wakes every waiting fetch.
+    pub fn fail(&mut self, code: ErrorCode, out: &mut Advanced) {
+        for (_, waiter) in self.leader_waiters.drain(..).chain(self.all_waiters.drain(..)) {
+            out.acknowledged.push((waiter, code));
+        }
+        self.wake_all(out);
+    }
+
+    /// The error for an offset outside the log. A follower serves consumers too (KIP-392), but
+    /// leaves it to the leader to say what is out of range.
+    pub fn out_of_range(&self) -> ErrorCode {
+        self.check_leader().err().unwrap_or(ErrorCode::OffsetOutOfRange)
+    }
+
+    /// Plans a read of the local segments from offset `from`: whole batches that the isolation
+    /// level allows.
+    ///
+    /// # Errors
+    /// Kafka's code (rule 48 of `wire/PROTOCOL.md`).
+    pub fn read(
+        &self,
+        from: i64,
+        isolation: Isolation,
+        bytes_max: usize,
+        min_one: bool,
+    ) -> Result<ReadPlan<SliceOf<M>>, ErrorCode> {
+        if self.log.is_failed() {
+            return Err(ErrorCode::KafkaStorageError);
+        }
+        if from > self.log.end_offset() || from < self.log.log_start_offset() {
+            return Err(self.out_of_range());
+        }
+        let upto = self.readable_offset(isolation);
+        if from >= upto {
+            return Ok(ReadPlan::Empty);
+        }
+        self.log.read(from, upto, bytes_max, min_one).map_err(read_error)
+    }
+
+    /// Deletes the segments that have expired at wall clock time `now_ms`, on a leader or a
+    /// follower. Waiting fetches are woken, because their offset may be gone.
+    pub fn apply_retention(&mut self, now_ms: i64, out: &mut Advanced) -> Option<Expired> {
+        self.log.apply_retention(now_ms, self.high_watermark).inspect(|_| self.wake_all(out))
+    }
+
+    /// Deletes every record below `before`, where -1 means the high watermark. Returns the new log
+    /// start offset. Waiting fetches are woken, because their offset may be gone (rule 64 of
+    /// `wire/PROTOCOL.md`).
+    ///
+    /// # Errors
+    /// POLICY_VIOLATION for a log that is compacted only, OFFSET_OUT_OF_RANGE above the high
+    /// watermark, KAFKA_STORAGE_ERROR for a log that failed.
+    pub fn delete_records(&mut self, before: i64, out: &mut Advanced) -> Result<i64, ErrorCode> {
+        self.check_leader()?;
+        if self.log.is_failed() {
+            return Err(ErrorCode::KafkaStorageError);
+        }
+        let cleanup = self.log.config().cleanup;
+        if cleanup.compact && !cleanup.delete {
+            return Err(ErrorCode::PolicyViolation);
+        }
+        let before = match before {
+            HIGH_WATERMARK => self.high_watermark,
+            before => before,
+        };
+        if before < 0 || before > self.high_watermark {
+            return Err(ErrorCode::OffsetOutOfRange);
+        }
+        if before > self.log.log_start_offset() {
+            self.log.advance_log_start(before);
+            self.wake_all(out);
+        }
+        Ok(self.log.log_start_offset())
+    }
+
+    /// Checks that this node leads, in the epoch that a client names (KIP-320). An epoch of -1
+    /// matches any (rule 51 of `wire/PROTOCOL.md`).
+    pub fn check_epoch(&self, epoch: i32) -> Result<(), ErrorCode> {
+        match epoch {
+            -1 => self.check_leader(),
+            e if e < self.leader_epoch => Err(ErrorCode::FencedLeaderEpoch),
+            e if e > self.leader_epoch => Err(ErrorCode::UnknownLeaderEpoch),
+            _ => self.check_leader(),
+        }
+    }
+}
+
+fn release(queue: &mut VecDeque<(i64, Waiter)>, reached: i64, out: &mut Advanced) {
+    while queue.front().is_some_and(|(end, _)| *end <= reached) {
+        let (_, waiter) = queue.pop_front().expect("just seen");
+        out.acknowledged.push((waiter, ErrorCode::None));
+    }
+}
+
+/// Maps the log's append errors to Kafka's error codes.
+fn append_error(error: AppendError) -> ErrorCode {
+    match error {
+        AppendError::Producer(ProducerError::OutOfOrderSequence { .. }) => {
+            ErrorCode::OutOfOrderSequenceNumber
+        }
+        AppendError::Producer(ProducerError::InvalidEpoch { .. }) => {
+            ErrorCode::InvalidProducerEpoch
+        }
+        AppendError::Producer(ProducerError::InvalidTxnState) => ErrorCode::InvalidTxnState,
+        AppendError::Producer(ProducerError::CoordinatorFenced { .. }) => {
+            ErrorCode::TransactionCoordinatorFenced
+        }
+        AppendError::TooLarge { .. } => ErrorCode::RecordListTooLarge,
+        AppendError::Malformed => ErrorCode::InvalidRecord,
+        // Nothing was appended: retriable, and no metadata refresh would help.
+        AppendError::NoMemory => ErrorCode::RequestTimedOut,
+        _ => ErrorCode::KafkaStorageError,
+    }
+}
+
+/// Maps the log's read errors to Kafka's error codes.
+pub fn read_error(error: ReadError) -> ErrorCode {
+    match error {
+        ReadError::OutOfRange { .. } => ErrorCode::OffsetOutOfRange,
+        ReadError::Corrupt { .. } | ReadError::BadBatch { .. } => ErrorCode::CorruptMessage,
+        _ => ErrorCode::KafkaStorageError,
+    }
+}

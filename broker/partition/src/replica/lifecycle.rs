@@ -1,0 +1,303 @@
+//! The life cycle of a replica's log while it is not in service: opening, truncating, waiting for a
+//! retry, and removal. The caller runs the blocking steps, and keeps the logs that are in service.
+//!
+//! ```text
+//! a new replica ─────────────────────────────────────► opening ──► in service
+//! a failed write ──► one second later ───────────────► opening ──► in service
+//! a divergence ────► the checkpoints are lowered ────► truncating ──► in service
+//! a failed attempt ► one second later, or a restart ─► opening
+//! ```
+//!
+//! Invariants: only one attempt works on a log at a time, and a directory is removed only when no
+//! attempt works on it. A reopened log must have every record that other replicas rely on.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_storage::{Log, Memory, OpenError, RecoveryHint, Truncation};
+use rustc_hash::FxHashMap;
+
+use super::{Leader, Partition, TopicName};
+use crate::datadir::PartitionEnd;
+
+/// How many logs a shard opens or truncates at a time. Other jobs of the helper threads, such as
+/// segment rolls, queue behind them.
+const ATTEMPTS_MAX: usize = 8;
+
+/// The delay before a failed log is opened again, in milliseconds.
+pub const REOPEN_AFTER_MS: i64 = 1000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// An attempt is running or queued, or a truncation waits for its checkpoints.
+    Opening,
+    /// The next attempt begins at this time, or only after a restart.
+    Failed { retry_ms: Option<i64> },
+    /// The log stays closed, because its topic is tiered.
+    Withheld,
+}
+
+struct ClosedLog<M: Memory> {
+    state: State,
+    hint: RecoveryHint,
+    /// The offset up to which other replicas may rely on this one's records.
+    promised_offset: i64,
+    /// Whether this is a new replica, whose first attempt a change of metadata waits for.
+    is_new: bool,
+    /// Whether [`ClosedLogs::take_unreported`] has returned the hint since the last attempt.
+    is_reported: bool,
+    /// The state of a leader whose log has failed.
+    leader: Option<Leader>,
+    truncating: Option<Box<(Log<M>, Truncation)>>,
+}
+
+impl<M: Memory> ClosedLog<M> {
+    /// A log of which only the checkpoints are known.
+    fn new(state: State, hint: RecoveryHint) -> ClosedLog<M> {
+        ClosedLog {
+            state,
+            hint,
+            promised_offset: hint.high_watermark.max(hint.recovery_point),
+            is_new: false,
+            is_reported: false,
+            leader: None,
+            truncating: None,
+        }
+    }
+}
+
+/// One attempt to open a log, which the caller runs on a helper thread.
+pub enum Attempt<M: Memory> {
+    /// Open the log from its files. It must reach `promised_offset` if it has other replicas.
+    Open {
+        /// What the checkpoints say about the files.
+        hint: RecoveryHint,
+        /// The offset up to which other replicas may rely on this one's records.
+        promised_offset: i64,
+    },
+    /// Truncate this follower's log, which also reopens it.
+    Truncate(Box<(Log<M>, Truncation)>),
+}
+
+/// The logs of one shard that are not in service.
+pub struct ClosedLogs<M: Memory> {
+    logs: FxHashMap<TopicPartition, ClosedLog<M>>,
+    /// The logs that wait for their attempt.
+    queue: VecDeque<TopicPartition>,
+    /// The logs with a running attempt. If such a log is deleted meanwhile, its entry has the
+    /// topic.
+    attempts: FxHashMap<TopicPartition, Option<Arc<TopicName>>>,
+    /// How many logs a change of metadata has added or dropped that are not yet open or removed.
+    changing: usize,
+}
+
+impl<M: Memory> Default for ClosedLogs<M> {
+    fn default() -> ClosedLogs<M> {
+        let (logs, queue, attempts) = Default::default();
+        ClosedLogs { logs, queue, attempts, changing: 0 }
+    }
+}
+
+/// When to try again after `error`. Only disk errors may go away by themselves.
+pub fn retry_time(now_ms: i64, error: &OpenError) -> Option<i64> {
+    matches!(error, OpenError::Disk { .. }).then_some(now_ms + REOPEN_AFTER_MS)
+}
+
+impl<M: Memory> Partition<M> {
+    /// Whether the log may be taken out of service, because no disk operation and no job uses it.
+    pub fn is_quiet(&self) -> bool {
+        self.log.ops_in_flight() == 0 && !self.log.is_cleaning()
+    }
+
+    /// Whether the log has failed, and may be reopened now. A failed flush is never retried,
+    /// because the kernel may have dropped the dirty pages. Only a restart reopens such a log.
+    pub fn may_reopen(&self) -> bool {
+        self.is_quiet() && self.log.failure().is_some_and(|failure| !failure.is_flush())
+    }
+}
+
+impl<M: Memory> ClosedLogs<M> {
+    /// Whether every new log is open or known to be unusable, and every deleted log's name is free.
+    pub fn is_settled(&self) -> bool {
+        self.changing == 0
+    }
+
+    /// What the checkpoints say about a closed log's files.
+    pub fn hint(&self, of: TopicPartition) -> Option<RecoveryHint> {
+        self.logs.get(&of).map(|log| log.hint)
+    }
+
+    /// Whether this is a new replica, which has no files yet.
+    pub fn is_new(&self, of: TopicPartition) -> bool {
+        self.logs.get(&of).is_some_and(|log| log.is_new)
+    }
+
+    /// Whether a log stays closed because its topic is tiered.
+    pub fn is_withheld(&self, of: TopicPartition) -> bool {
+        self.logs.get(&of).is_some_and(|log| log.state == State::Withheld)
+    }
+
+    /// The state of the leader whose failed log this is.
+    pub fn leader(&self, of: TopicPartition) -> Option<&Leader> {
+        self.logs.get(&of)?.leader.as_ref()
+    }
+
+    fn queue_attempt(&mut self, of: TopicPartition, log: ClosedLog<M>) {
+        self.logs.insert(of, ClosedLog { state: State::Opening, is_reported: false, ..log });
+        self.queue.push_back(of);
+    }
+
+    /// Queues the log of a new replica.
+    pub fn create(&mut self, of: TopicPartition) {
+        self.changing += 1;
+        let log = ClosedLog::new(State::Opening, RecoveryHint::default());
+        self.queue_attempt(of, ClosedLog { is_new: true, ..log });
+    }
+
+    /// Queues a failed log, which [may be reopened](Partition::may_reopen).
+    pub fn reopen(&mut self, of: TopicPartition, partition: Partition<M>) {
+        let hint = RecoveryHint {
+            clean: false,
+            cleaner_offset: partition.log.cleaner_offset(),
+            recovery_point: partition.log.recovery_point(),
+            log_start: partition.log.log_start_offset(),
+            high_watermark: partition.high_watermark(),
+        };
+        let (promised_offset, leader) = (partition.promised_offset(), partition.into_leader());
+        let log = ClosedLog::new(State::Opening, hint);
+        self.queue_attempt(of, ClosedLog { promised_offset, leader, ..log });
+    }
+
+    /// Takes a follower's log for a truncation, and lowers its `checkpoints`. The caller must save
+    /// them, and then call [`ClosedLogs::checkpoints_saved`]. Otherwise, after a crash, they would
+    /// mark records as flushed that were written later and never flushed.
+    pub fn truncate(
+        &mut self,
+        of: TopicPartition,
+        log: Log<M>,
+        truncation: Truncation,
+        checkpoints: &mut PartitionEnd,
+    ) {
+        // The promise is checked if the truncation fails and the log is reopened. The leader relies
+        // on everything that was durable here, which is more than this replica's high watermark.
+        let offset = truncation.offset();
+        let keeps_committed =
+            matches!(truncation, Truncation::To(_)) && offset >= checkpoints.high_watermark;
+        let promised_offset = if keeps_committed { offset.min(log.durable_offset()) } else { 0 };
+        let closed = ClosedLog::new(State::Opening, checkpoints.lower_to(offset));
+        let truncating = Some(Box::new((log, truncation)));
+        self.logs.insert(of, ClosedLog { promised_offset, truncating, ..closed });
+    }
+
+    /// Queues a truncation whose checkpoints are saved. If they could not be saved, the log is only
+    /// reopened, and its leader asks for the truncation again.
+    pub fn checkpoints_saved(&mut self, now_ms: i64, of: TopicPartition, is_saved: bool) {
+        let Some(log) = self.logs.get_mut(&of).filter(|it| it.truncating.is_some()) else { return };
+        if is_saved {
+            self.queue.push_back(of);
+        } else {
+            log.truncating = None;
+            log.state = State::Failed { retry_ms: Some(now_ms + REOPEN_AFTER_MS) };
+        }
+    }
+
+    /// Takes the next queued log, if another attempt may run. The caller must then call
+    /// [`ClosedLogs::begin_attempt`], [`ClosedLogs::withhold`] or [`ClosedLogs::forget`].
+    pub fn next_queued(&mut self) -> Option<TopicPartition> {
+        (self.attempts.len() < ATTEMPTS_MAX).then(|| self.queue.pop_front())?
+    }
+
+    /// Begins the attempt of a log from [`ClosedLogs::next_queued`].
+    pub fn begin_attempt(&mut self, of: TopicPartition) -> Option<Attempt<M>> {
+        let log = self.logs.get_mut(&of)?;
+        let is_alone = self.attempts.insert(of, None).is_none();
+        assert!(is_alone, "only one attempt works on a log at a time");
+        let open = Attempt::Open { hint: log.hint, promised_offset: log.promised_offset };
+        Some(log.truncating.take().map_or(open, Attempt::Truncate))
+    }
+
+    /// Ends an attempt. If the log was deleted meanwhile, returns its topic: the caller must remove
+    /// its directory now.
+    pub fn end_attempt(&mut self, of: TopicPartition) -> Option<Arc<TopicName>> {
+        self.attempts.remove(&of).flatten()
+    }
+
+    /// Notes that a log could not be opened. `hint` describes its files if it is not known yet.
+    pub fn fail(&mut self, of: TopicPartition, hint: RecoveryHint, retry_ms: Option<i64>) {
+        let log = self.logs.entry(of).or_insert(ClosedLog::new(State::Opening, hint));
+        log.state = State::Failed { retry_ms };
+        self.changing -= usize::from(std::mem::take(&mut log.is_new));
+    }
+
+    /// Forgets a log, because it is in service or no longer belongs here. Returns the state of the
+    /// leader whose log it was.
+    pub fn forget(&mut self, of: TopicPartition) -> Option<Leader> {
+        let log = self.logs.remove(&of)?;
+        self.changing -= usize::from(log.is_new);
+        log.leader
+    }
+
+    /// Forgets the log of a replica that a reassignment has taken from this node.
+    pub fn forget_replica(&mut self, of: TopicPartition) {
+        self.forget(of);
+        self.queue.retain(|other| *other != of);
+    }
+
+    /// Queues the failed logs whose time has come, and forgets those whose partition is gone.
+    pub fn retry(&mut self, now_ms: i64, exists: impl Fn(TopicPartition) -> bool) {
+        self.logs.retain(|of, log| log.state == State::Opening || exists(*of));
+        for (of, log) in &mut self.logs {
+            if matches!(log.state, State::Failed { retry_ms: Some(at_ms) } if at_ms <= now_ms) {
+                (log.state, log.is_reported) = (State::Opening, false);
+                self.queue.push_back(*of);
+            }
+        }
+    }
+
+    /// Keeps a log closed until [`ClosedLogs::release`]. `hint` describes its files.
+    pub fn withhold(&mut self, of: TopicPartition, hint: RecoveryHint) {
+        self.forget(of);
+        self.logs.insert(of, ClosedLog::new(State::Withheld, hint));
+    }
+
+    /// Queues a withheld log. Returns false if it is not withheld.
+    pub fn release(&mut self, of: TopicPartition) -> bool {
+        let is_withheld = self.is_withheld(of);
+        if let Some(log) = is_withheld.then(|| self.logs.remove(&of)).flatten() {
+            self.queue_attempt(of, log);
+        }
+        is_withheld
+    }
+
+    /// Notes that a log is to be removed or closed, which [`ClosedLogs::end_removal`] ends. Returns
+    /// false if an attempt works on it; [`ClosedLogs::end_attempt`] then returns `topic`.
+    pub fn begin_removal(&mut self, of: TopicPartition, topic: &Arc<TopicName>) -> bool {
+        self.changing += 1;
+        self.attempts.get_mut(&of).map(|deleted| *deleted = Some(Arc::clone(topic))).is_none()
+    }
+
+    /// A deleted log's name is free.
+    pub fn end_removal(&mut self) {
+        self.changing -= 1;
+    }
+
+    /// Like [`ClosedLogs::end_removal`], for a withheld log that was closed. If that was not clean,
+    /// the log is recovered when it is opened again.
+    pub fn end_closing(&mut self, of: TopicPartition, is_clean: bool) {
+        self.end_removal();
+        if let Some(log) = self.logs.get_mut(&of) {
+            log.hint.clean = is_clean;
+        }
+    }
+
+    /// Takes the hints of the logs that stay closed, so that the checkpoint files keep their lines.
+    /// Each is returned once.
+    pub fn take_unreported(&mut self) -> Vec<(TopicPartition, RecoveryHint)> {
+        let closed = self.logs.iter_mut().filter(|(_, log)| log.state != State::Opening);
+        let take = |(of, log): (&TopicPartition, &mut ClosedLog<M>)| {
+            (!std::mem::replace(&mut log.is_reported, true)).then_some((*of, log.hint))
+        };
+        closed.filter_map(take).collect()
+    }
+}

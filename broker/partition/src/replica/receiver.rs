@@ -1,0 +1,160 @@
+//! The follower's side of a peer link ([`ringlog_wire::link`]): which streams are open, and what to
+//! tell the leader about them.
+//!
+//! Invariants: a stream starts only at a durable offset, and only durable offsets are confirmed. A
+//! push is applied only if the log still ends where the stream's previous push has left it. The
+//! follower never stops reading the connection. It stops a stream that it cannot keep up with, so
+//! one partition holds up no other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_wire::link::{Action, Entry, StreamId};
+
+use super::schedule::Schedule;
+use super::{FetchPosition, WRITE_WAIT_MAX};
+
+#[derive(Debug)]
+struct Stream {
+    id: StreamId,
+    /// Where the log ends after the last push.
+    position: FetchPosition,
+    /// The durable offset and the log start offset that the leader knows.
+    confirmed: (i64, i64),
+    wants_confirmation: bool,
+    is_single: bool,
+    /// Whether the stream takes no more records. The partition starts again when it is durable.
+    is_over: bool,
+}
+
+/// The streams of one link, on the follower.
+#[derive(Debug, Default)]
+pub struct Receiver {
+    streams: BTreeMap<TopicPartition, Stream>,
+    last_serial: u32,
+    /// The partitions that may have something to confirm.
+    changed: BTreeSet<TopicPartition>,
+    /// The partitions with unconfirmed records, each with the time of its last progress.
+    writing: BTreeMap<TopicPartition, Instant>,
+    /// The entries of the next report.
+    entries: Vec<Entry>,
+}
+
+impl Receiver {
+    /// Whether any stream is open.
+    pub fn has_streams(&self) -> bool {
+        !self.streams.is_empty()
+    }
+
+    /// The partitions that have a stream.
+    pub fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        self.streams.keys().copied()
+    }
+
+    /// Starts a stream at a durable `position`, in place of the partition's earlier stream. If it
+    /// `is_single`, it ends after its first records.
+    pub fn start(&mut self, of: TopicPartition, position: FetchPosition, is_single: bool) {
+        self.last_serial = self.last_serial.wrapping_add(1);
+        let id = of.stream(self.last_serial);
+        let FetchPosition { leader_epoch, offset, last_epoch, log_start } = position;
+        let action = Action::Start { leader_epoch, offset, last_epoch, log_start, is_single };
+        self.entries.push(Entry { stream: id, action });
+        let (confirmed, wants_confirmation, is_over) = ((offset, log_start), false, false);
+        let stream = Stream { id, position, confirmed, wants_confirmation, is_single, is_over };
+        self.streams.insert(of, stream);
+        self.writing.remove(&of);
+    }
+
+    /// Ends a partition's stream, if it has one.
+    pub fn stop(&mut self, of: TopicPartition) {
+        self.writing.remove(&of);
+        if let Some(stream) = self.streams.remove(&of) {
+            self.entries.push(Entry { stream: stream.id, action: Action::Stop });
+        }
+    }
+
+    /// Where the log must end for the next push of stream `id`. Returns `None` if that stream takes
+    /// no more pushes.
+    pub fn position(&self, id: StreamId) -> Option<FetchPosition> {
+        let stream = self.streams.get(&id.into())?;
+        (stream.id == id && !stream.is_over).then_some(stream.position)
+    }
+
+    /// Notes that the pushed records were appended, and that the log now ends at `position`. If the
+    /// replica `is_throttled`, the stream takes no more records.
+    pub fn appended(
+        &mut self,
+        now: Instant,
+        of: TopicPartition,
+        position: FetchPosition,
+        is_throttled: bool,
+    ) {
+        let Some(stream) = self.streams.get_mut(&of) else { return };
+        (stream.position, stream.is_over) = (position, stream.is_single || is_throttled);
+        self.writing.entry(of).or_insert(now);
+    }
+
+    /// Notes that the leader asks for a confirmation, even if nothing has changed.
+    pub fn confirm_again(&mut self, of: TopicPartition) {
+        if let Some(stream) = self.streams.get_mut(&of) {
+            stream.wants_confirmation = true;
+            self.changed.insert(of);
+        }
+    }
+
+    /// Notes that a partition's durable offset or log start offset may have moved.
+    pub fn log_changed(&mut self, of: TopicPartition) {
+        self.changed.insert(of);
+    }
+
+    /// Stops the streams whose writes have made no progress for [`WRITE_WAIT_MAX`], so that the
+    /// other streams get their part of the window. Call it with each keepalive.
+    pub fn stop_stalled(&mut self, now: Instant) {
+        for (of, _) in self.writing.extract_if(.., |_, since| *since + WRITE_WAIT_MAX <= now) {
+            let stream = self.streams.get_mut(&of).expect("only open streams are writing");
+            stream.is_over = true;
+            self.entries.push(Entry { stream: stream.id, action: Action::Stop });
+            self.changed.insert(of);
+        }
+    }
+
+    /// Takes the entries for the next reports.
+    pub fn take_entries(&mut self) -> Vec<Entry> {
+        std::mem::take(&mut self.entries)
+    }
+
+    /// Confirms what has become durable. Partitions whose streams have ended become due in
+    /// the `schedule`.
+    ///
+    /// `offsets` returns a replica's durable offset and log start offset. It returns `None` if the
+    /// replica no longer follows this leader with a log that ends at the given position.
+    pub fn confirm(
+        &mut self,
+        now: Instant,
+        schedule: &mut Schedule,
+        offsets: impl Fn(TopicPartition, FetchPosition) -> Option<(i64, i64)>,
+    ) {
+        for of in std::mem::take(&mut self.changed) {
+            let Some(stream) = self.streams.get_mut(&of) else { continue };
+            let found = offsets(of, stream.position);
+            // The durable offset goes back when a topic gets a stronger durability.
+            if let Some((offset, log_start)) = found.filter(|it| it.0 >= stream.confirmed.0)
+                && (stream.wants_confirmation || stream.confirmed != (offset, log_start))
+            {
+                if offset >= stream.position.offset {
+                    self.writing.remove(&of);
+                } else if offset > stream.confirmed.0 {
+                    self.writing.entry(of).and_modify(|since| *since = now);
+                }
+                (stream.confirmed, stream.wants_confirmation) = ((offset, log_start), false);
+                let action = Action::Confirm { offset, log_start };
+                self.entries.push(Entry { stream: stream.id, action });
+            }
+            if found.is_none() || (stream.is_over && stream.confirmed.0 >= stream.position.offset) {
+                self.stop(of);
+                schedule.revisit(of);
+            }
+        }
+    }
+}

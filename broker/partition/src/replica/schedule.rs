@@ -1,0 +1,97 @@
+//! Which partitions a follower has to ask one leader about, and when. Fetch requests and peer links
+//! both take their work from here.
+//!
+//! A partition that has an error is left out for a while, and the other partitions continue.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
+
+use ringlog_metadata::TopicPartition;
+
+use super::FetchPosition;
+
+/// The partitions that a follower has to ask one leader about.
+#[derive(Debug, Default)]
+pub struct Schedule {
+    /// Partitions whose position the leader may not know.
+    due: BTreeSet<TopicPartition>,
+    /// Partitions that are left out until `resume_at`.
+    delayed: BTreeSet<TopicPartition>,
+    resume_at: Option<Instant>,
+    /// Failures in a row, by partition.
+    failures: BTreeMap<TopicPartition, u32>,
+    /// Empty logs whose first batch begins below the leader's log start offset, each with (that
+    /// batch's base offset, offset to ask for).
+    starts_in_batch: BTreeMap<TopicPartition, (i64, i64)>,
+}
+
+impl Schedule {
+    /// Adds a partition that follows this leader in a new epoch, or with a reopened log.
+    pub fn add(&mut self, of: TopicPartition) {
+        self.delayed.remove(&of);
+        self.failures.remove(&of);
+        self.due.insert(of);
+    }
+
+    /// Makes a partition due, because its position may have changed.
+    pub fn revisit(&mut self, of: TopicPartition) {
+        self.due.insert(of);
+    }
+
+    /// Makes the delayed partitions due if their time has come. Returns whether any is due.
+    pub fn has_due(&mut self, now: Instant) -> bool {
+        if self.resume_at.take_if(|at| *at <= now).is_some() {
+            self.due.append(&mut self.delayed);
+        }
+        !self.due.is_empty()
+    }
+
+    /// Takes the partitions that are due.
+    pub fn take_due(&mut self) -> BTreeSet<TopicPartition> {
+        std::mem::take(&mut self.due)
+    }
+
+    /// When the delayed partitions become due, if there are any.
+    pub fn resume_at(&self) -> Option<Instant> {
+        self.resume_at
+    }
+
+    /// Whether a partition is left out at present.
+    pub fn is_delayed(&self, of: TopicPartition) -> bool {
+        self.delayed.contains(&of)
+    }
+
+    /// Leaves a partition out, until `until` at the latest.
+    pub fn delay(&mut self, of: TopicPartition, until: Instant) {
+        self.resume_at = Some(self.resume_at.map_or(until, |at| at.min(until)));
+        self.delayed.insert(of);
+    }
+
+    /// Counts a failure. Returns how many the partition has had in a row.
+    pub fn count_failure(&mut self, of: TopicPartition) -> u32 {
+        let failures = self.failures.entry(of).or_default();
+        *failures = failures.saturating_add(1);
+        *failures
+    }
+
+    /// Forgets a partition's failures.
+    pub fn clear_failures(&mut self, of: TopicPartition) {
+        self.failures.remove(&of);
+    }
+
+    /// Notes that an empty log restarts at `base_offset`, where the leader's batch with `offset`
+    /// begins. The leader refuses offsets below its log start, so the follower asks for `offset`.
+    pub fn restarts_in_batch(&mut self, of: TopicPartition, base_offset: i64, offset: i64) {
+        self.starts_in_batch.insert(of, (base_offset, offset.max(base_offset)));
+    }
+
+    /// The position to ask for, if the partition's log ends at `end`.
+    pub fn position(&mut self, of: TopicPartition, end: FetchPosition) -> FetchPosition {
+        match self.starts_in_batch.remove(&of) {
+            Some((base_offset, offset)) if base_offset == end.offset => {
+                FetchPosition { offset, ..end }
+            }
+            _ => end,
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! The two ends of a peer link: the leader's windows, and the follower's confirmations.
+
+use std::time::Instant;
+
+use ringlog_wire::batch::Run;
+use ringlog_wire::link::{Action, Entry, Push, Terms};
+
+use super::*;
+use crate::replica::pusher::{LinkId, Pusher, Step};
+use crate::replica::receiver::Receiver;
+use crate::replica::schedule::Schedule;
+
+const LINK: LinkId = LinkId { shard: 0, conn: 1 };
+const WINDOW_BYTES: u32 = 1000;
+const PUSH_BYTES: usize = 100;
+
+fn of(index: i32) -> TopicPartition {
+    TopicPartition { topic: Uuid([1; 16]), index }
+}
+
+/// Partitions that node 1 leads and node 2 follows. Each has 100 unwritten records.
+struct Leading {
+    benches: Vec<Bench>,
+    pusher: Pusher,
+}
+
+impl Leading {
+    /// Starts a stream for each entry of `is_in_sync`.
+    fn new(is_in_sync: &[bool]) -> Leading {
+        let mut leading = Leading { benches: Vec::new(), pusher: Pusher::default() };
+        let (window_bytes, push_bytes_max) = (WINDOW_BYTES, PUSH_BYTES as u32);
+        let terms = Terms { node_id: 2, broker_epoch: -1, window_bytes, push_bytes_max };
+        leading.pusher.open(LINK, terms);
+        for (index, &is_in_sync) in (0..).zip(is_in_sync) {
+            let mut bench = Bench::open(SimDisk::new(1), Durability::Written, 0);
+            let isr = if is_in_sync { vec![1, 2] } else { vec![1] };
+            let metadata =
+                PartitionImage { replicas: vec![1, 2], isr, ..PartitionImage::single(1, 3) };
+            bench.partition.apply_metadata(1, &metadata, &mut Advanced::default());
+            (0..100).for_each(|sequence| _ = bench.append(sequence, 1).expect("appended"));
+            leading.benches.push(bench);
+            let (leader_epoch, offset, last_epoch, log_start, is_single) = (3, 0, -1, 0, false);
+            let start = Action::Start { leader_epoch, offset, last_epoch, log_start, is_single };
+            assert_eq!(leading.report(index, start), None);
+        }
+        leading
+    }
+
+    fn report(&mut self, index: i32, action: Action) -> Option<Push> {
+        let replica = Ok((Key::from_u64(1), &mut self.benches[index as usize].partition));
+        self.pusher.apply(0, (LINK, Entry { stream: of(index).stream(1), action }), replica, None)
+    }
+
+    fn confirm(&mut self, index: i32, offset: i64) -> Option<Push> {
+        self.report(index, Action::Confirm { offset, log_start: 0 })
+    }
+
+    /// Pushes as much as the windows allow, one record and [`PUSH_BYTES`] at a time. Returns the
+    /// number of pushes for each partition.
+    fn push(&mut self) -> Vec<usize> {
+        let mut counts = vec![0; self.benches.len()];
+        while let Some((link, id, ..)) = self.pusher.next_turn() {
+            let partition = &mut self.benches[id.index as usize].partition;
+            if let Step::Read { from, .. } = self.pusher.step((link, id), Some(partition), false) {
+                let read =
+                    Ok(Some(Run { end_offset: from + 1, bytes: PUSH_BYTES, headers_crc: 0 }));
+                self.pusher.read_done((link, id), Some(partition), read).expect("a header");
+                counts[id.index as usize] += 1;
+            }
+        }
+        counts
+    }
+}
+
+#[test]
+fn a_slow_partition_leaves_half_of_the_window_to_the_others() {
+    let mut leading = Leading::new(&[true, true]);
+    assert_eq!(leading.push(), [5, 5]);
+    for offset in [5, 10] {
+        leading.confirm(1, offset);
+        assert_eq!(leading.push(), [0, 5]);
+    }
+}
+
+#[test]
+fn streams_take_turns_and_a_stopped_one_returns_its_bytes() {
+    let mut leading = Leading::new(&[true; 5]);
+    assert_eq!(leading.push(), [2; 5]);
+    leading.report(0, Action::Stop);
+    assert_eq!(leading.push(), [0, 1, 1, 0, 0]);
+    leading.confirm(1, 3);
+    assert_eq!(leading.push(), [0, 1, 0, 1, 1]);
+}
+
+#[test]
+fn replicas_that_catch_up_have_a_window_of_their_own() {
+    assert_eq!(Leading::new(&[false, false, false, true]).push(), [4, 3, 3, 5]);
+}
+
+#[test]
+fn the_high_watermark_waits_for_the_leaders_own_write() {
+    let mut leading = Leading::new(&[true]);
+    leading.push();
+    leading.confirm(0, 5);
+    let bench = &mut leading.benches[0];
+    bench.advance();
+    assert_eq!(bench.partition.high_watermark(), 0);
+    bench.settle();
+    bench.advance();
+    assert_eq!(bench.partition.high_watermark(), 5);
+}
+
+#[test]
+fn a_follower_cannot_confirm_what_it_was_not_sent() {
+    let mut leading = Leading::new(&[true]);
+    leading.push();
+    assert!(matches!(leading.confirm(0, 6), Some(Push::Refused { .. })));
+    assert_eq!(leading.benches[0].partition.followers()[0].durable_offset, 0);
+}
+
+#[test]
+fn a_reopened_leader_appends_what_it_had_pushed_and_nothing_else() {
+    let mut leading = Leading::new(&[true]);
+    leading.push();
+    let before = leading.benches.remove(0).partition.into_leader().expect("it led");
+    let Bench { mut memory, mut partition, .. } =
+        Bench::open(SimDisk::new(1), Durability::Written, 0);
+    assert!(partition.restore_pushed(0, &mut SimMemory::new(0), &before, 3).is_err());
+    for _ in 0..2 {
+        partition.restore_pushed(0, &mut memory, &before, 3).expect("appended");
+        assert_eq!(partition.log.end_offset(), 5);
+    }
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "any time will do")]
+fn a_stream_whose_write_stalls_is_stopped_and_starts_again_when_it_is_durable() {
+    let (mut receiver, mut schedule) = (Receiver::default(), Schedule::default());
+    let (began, at) = (Instant::now(), |offset| FetchPosition {
+        leader_epoch: 3,
+        offset,
+        last_epoch: 3,
+        log_start: 0,
+    });
+    receiver.start(of(0), at(0), false);
+    let stream = receiver.take_entries()[0].stream;
+    receiver.appended(began, of(0), at(10), false);
+    let mut poll = |receiver: &mut Receiver, waits: u32, durable| {
+        let now = began + WRITE_WAIT_MAX * waits / 2;
+        receiver.log_changed(of(0));
+        receiver.stop_stalled(now);
+        receiver.confirm(now, &mut schedule, |_, _| Some((durable, 0)));
+        let actions: Vec<_> = receiver.take_entries().iter().map(|it| it.action).collect();
+        (actions, schedule.has_due(now))
+    };
+    let confirm = |offset| Action::Confirm { offset, log_start: 0 };
+    assert_eq!(poll(&mut receiver, 1, 4), (vec![confirm(4)], false));
+    assert_eq!(poll(&mut receiver, 2, 4), (vec![], false), "it has made progress lately");
+    assert_eq!(poll(&mut receiver, 3, 4), (vec![Action::Stop], false));
+    assert_eq!(receiver.position(stream), None);
+    assert_eq!(poll(&mut receiver, 4, 10), (vec![confirm(10), Action::Stop], true));
+}

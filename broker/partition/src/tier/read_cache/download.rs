@@ -1,0 +1,158 @@
+//! One download: its request, and the checks of its answer. The checks take time, so they need no
+//! access to the cache and can run on any thread.
+
+use std::ops::Range;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_storage::remote_index::{RemoteChunk, RemoteIndex};
+use ringlog_storage::transaction::AbortedTxn;
+
+use super::batches::Batches;
+use crate::tier::bucket::{Answer, BucketError, Request, Response};
+use crate::tier::layout::Keys;
+use crate::tier::manifest::{self, Manifest, RemoteSegment};
+
+/// Identifies an index or a chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ItemId {
+    /// Its partition.
+    pub of: TopicPartition,
+    /// A hash of its segment's name.
+    segment: u64,
+    /// The base offset of a chunk, or `None` for the index.
+    pub(super) chunk: Option<i64>,
+}
+
+impl ItemId {
+    pub(super) fn index(of: TopicPartition, segment: &RemoteSegment) -> ItemId {
+        let segment = twox_hash::XxHash3_64::oneshot(segment.name.as_bytes());
+        ItemId { of, segment, chunk: None }
+    }
+
+    /// The id of the chunk that begins at `offset` in the same segment.
+    pub(super) fn chunk_at(self, offset: i64) -> ItemId {
+        ItemId { chunk: Some(offset), ..self }
+    }
+}
+
+/// Why a download has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// The request has failed, and may succeed later.
+    Unavailable(BucketError),
+    /// The records have expired since the replica has read its manifest.
+    Expired,
+    /// The object is damaged, or it is missing although the latest manifest names it.
+    Damaged,
+}
+
+/// What a download has brought.
+#[derive(Debug)]
+pub enum Content<S> {
+    /// A segment's index.
+    Index(RemoteIndex),
+    /// A chunk.
+    Chunk(Batches<S>),
+}
+
+/// The download of an index or a chunk.
+#[derive(Debug)]
+pub struct Download {
+    /// What is downloaded.
+    pub id: ItemId,
+    /// The key of the object.
+    pub key: String,
+    /// The offsets that are looked up in the index or the chunk.
+    pub offsets: Range<i64>,
+    keys: Keys,
+    chunk: Option<(RemoteChunk, Vec<AbortedTxn>)>,
+}
+
+impl Download {
+    pub(super) fn of_index(id: ItemId, keys: &Keys, segment: &RemoteSegment) -> Download {
+        let (key, offsets) = (keys.index(&segment.name), segment.base_offset..segment.end_offset);
+        Download { id, key, offsets, keys: keys.clone(), chunk: None }
+    }
+
+    /// The download of chunk `number` in the `index` of the segment with this name.
+    pub(super) fn of_chunk(
+        id: ItemId,
+        (keys, name): (&Keys, &str),
+        index: &RemoteIndex,
+        number: usize,
+    ) -> Download {
+        let chunk = index.chunks[number];
+        let end = index.chunks.get(number + 1).map_or(index.offsets.end, |next| next.base_offset);
+        let aborted = index.aborted.iter().filter(|it| it.overlaps(chunk.base_offset, end));
+        Download {
+            id,
+            key: keys.part(name, chunk.part),
+            offsets: chunk.base_offset..end,
+            keys: keys.clone(),
+            chunk: Some((chunk, aborted.copied().collect())),
+        }
+    }
+
+    /// The size of the chunk in bytes, or 0 for an index.
+    pub fn bytes(&self) -> usize {
+        self.chunk.as_ref().map_or(0, |(chunk, _)| chunk.bytes as usize)
+    }
+
+    /// The request for the bucket.
+    pub fn request(&self) -> Request {
+        let range = self.chunk.as_ref().map(|(chunk, _)| chunk.range());
+        Request::Get { key: self.key.clone(), range }
+    }
+
+    /// Checks the answer to [`Download::request`]. `keep` copies a chunk's bytes into the memory
+    /// that they stay in.
+    ///
+    /// # Errors
+    /// See [`Fault`]. After [`BucketError::NotFound`], send [`Download::manifest_request`].
+    pub fn verify<S: AsRef<[u8]>>(
+        &mut self,
+        answer: Answer,
+        keep: impl FnOnce(&[u8]) -> Vec<S>,
+    ) -> Result<Content<S>, Fault> {
+        let Response::Object(bytes, _) = answer.map_err(Fault::Unavailable)? else {
+            return Err(Fault::Damaged);
+        };
+        let Some((chunk, aborted)) = &mut self.chunk else {
+            let index = RemoteIndex::decode(self.offsets.clone(), &bytes);
+            return index
+                .filter(RemoteIndex::is_consistent)
+                .map(Content::Index)
+                .ok_or(Fault::Damaged);
+        };
+        if !chunk.matches(&bytes) {
+            return Err(Fault::Damaged);
+        }
+        let batches = Batches { pieces: keep(&bytes), aborted: std::mem::take(aborted) };
+        // A reader would take bytes that are no batches for a gap, and skip them.
+        let end = batches.headers().try_fold(0, |_, (bytes, header)| {
+            let last = header.base_offset.checked_add(header.last_offset_delta.into())?;
+            self.offsets.contains(&last).then_some(bytes.end)
+        });
+        if end == Some(bytes.len()) { Ok(Content::Chunk(batches)) } else { Err(Fault::Damaged) }
+    }
+
+    /// The request that shows why the object is missing. The replica's own manifest cannot show
+    /// that, because it may be outdated even on a leader that has not heard of its successor yet.
+    pub fn manifest_request(&self) -> Request {
+        Request::get(self.keys.manifest())
+    }
+
+    /// Why the object is missing, according to the answer to [`Download::manifest_request`].
+    pub fn explain(&self, answer: Answer) -> Fault {
+        let manifest = match answer {
+            Ok(Response::Object(bytes, _)) => manifest::decode::<Manifest>(&bytes),
+            Ok(_) => None,
+            Err(error) => return Fault::Unavailable(error),
+        };
+        match manifest {
+            Some(manifest) if manifest.log_start >= self.offsets.end => Fault::Expired,
+            Some(_) => Fault::Damaged,
+            None => Fault::Unavailable(BucketError::NotFound),
+        }
+    }
+}

@@ -1,0 +1,311 @@
+//! The entries of the cache: which downloads begin next, and what is evicted to make room.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_storage::remote_index::RemoteIndex;
+
+use super::batches::Batches;
+use super::download::{Content, Download, Fault, ItemId};
+
+/// How long an entry stays that nobody uses, in milliseconds.
+const UNUSED_MS_MAX: i64 = 30_000;
+/// How long an entry stays whose reader has missed it and has not come back yet, in milliseconds.
+/// This is twice the default of a consumer's `max.poll.interval.ms`.
+const AWAITED_MS_MAX: i64 = 600_000;
+/// How long a chunk is safe from eviction when a reader is expected to come for it, or for its
+/// rest, in milliseconds.
+pub const EXPECTED_MS: i64 = 2000;
+/// The least pause before a failed request is repeated, in milliseconds.
+const UNAVAILABLE_MS: i64 = 250;
+/// The least pause before an object that is damaged or has expired is requested again.
+const DAMAGED_MS: i64 = 2000;
+/// The most downloads in flight.
+const REQUESTS_MAX: usize = 64;
+/// The most entries. Beyond that, old chunks go, and a read that misses queues nothing.
+const ENTRIES_MAX: usize = 16_384;
+
+/// The memory of a cache, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// For chunks, from the moment at which their download begins.
+    pub chunk_bytes: usize,
+    /// For indexes.
+    pub index_bytes: usize,
+    /// For the answers that are in flight.
+    pub flying_bytes: usize,
+    /// The memory that a chunk of a given size takes.
+    pub weight: fn(usize) -> usize,
+}
+
+/// Why a read has found nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Miss {
+    /// A download is queued or in flight.
+    Loading,
+    /// The manifest ends before the local segments begin.
+    Outdated,
+    /// The download has failed a moment ago.
+    Failed(Fault),
+}
+
+#[derive(Debug)]
+pub(super) enum State<S> {
+    Queued(Box<Download>),
+    Loading,
+    Index(Arc<RemoteIndex>),
+    Chunk(Batches<S>),
+    Failed(Fault),
+}
+
+#[derive(Debug)]
+pub(super) struct Entry<S> {
+    pub state: State<S>,
+    /// The offset after those that are looked up in it.
+    pub end_offset: i64,
+    /// The memory that is charged to its shelf.
+    weight: usize,
+    /// Whether its last reader has missed it.
+    is_awaited: bool,
+    used_ms: i64,
+    /// No chunk is evicted before this time, and no failed download is repeated.
+    kept_until_ms: i64,
+}
+
+/// The indexes or the chunks.
+#[derive(Debug, Default)]
+struct Shelf {
+    /// Those that have arrived, by the time until which they are kept.
+    order: BTreeSet<(i64, ItemId)>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Entries<S> {
+    pub limits: Limits,
+    all: BTreeMap<ItemId, Entry<S>>,
+    indexes: Shelf,
+    chunks: Shelf,
+    /// The downloads that readers have missed, and those for reading ahead. Both queues may also
+    /// hold ids that are no longer queued.
+    queues: [VecDeque<ItemId>; 2],
+    /// The one download that each partition may have in the first queue. So the partitions take
+    /// turns, and a client that asks for many offsets and goes away delays no other partition.
+    urgent: BTreeMap<TopicPartition, ItemId>,
+    requests: usize,
+    flying_bytes: usize,
+}
+
+impl<S> Entries<S> {
+    pub fn new(limits: Limits) -> Entries<S> {
+        Entries {
+            limits,
+            all: BTreeMap::new(),
+            indexes: Shelf::default(),
+            chunks: Shelf::default(),
+            queues: Default::default(),
+            urgent: BTreeMap::new(),
+            requests: 0,
+            flying_bytes: 0,
+        }
+    }
+
+    fn shelf(&mut self, id: ItemId) -> &mut Shelf {
+        if id.chunk.is_some() { &mut self.chunks } else { &mut self.indexes }
+    }
+
+    pub fn get(&self, id: ItemId) -> Option<&Entry<S>> {
+        self.all.get(&id)
+    }
+
+    /// The chunk in which `offset` is looked up, if it has an entry. `index` names the segment.
+    pub fn chunk_for(&self, index: ItemId, offset: i64) -> Option<ItemId> {
+        let (id, entry) = self.all.range(index..=index.chunk_at(offset)).next_back()?;
+        (id.chunk.is_some() && offset < entry.end_offset).then_some(*id)
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.indexes.bytes + self.chunks.bytes
+    }
+
+    pub fn has_queue(&self) -> bool {
+        self.queues.iter().any(|queue| !queue.is_empty())
+    }
+
+    /// Notes that a reader will probably come for `id`. If there is no such entry, queues the
+    /// download that `plan` returns.
+    pub fn expect(&mut self, now_ms: i64, id: ItemId, plan: impl FnOnce() -> Download) {
+        if let Some(entry) = self.all.get(&id) {
+            return self.keep(now_ms, id, entry.kept_until_ms.max(now_ms + EXPECTED_MS));
+        }
+        if self.all.len() < ENTRIES_MAX || self.evict_chunk(now_ms) {
+            let download = Box::new(plan());
+            let entry = Entry {
+                end_offset: download.offsets.end,
+                state: State::Queued(download),
+                weight: 0,
+                is_awaited: false,
+                used_ms: now_ms,
+                kept_until_ms: now_ms + EXPECTED_MS,
+            };
+            self.all.insert(id, entry);
+            self.queues[1].push_back(id);
+        }
+    }
+
+    /// Returns an entry that has arrived. Otherwise notes that a reader waits for it.
+    pub fn demand(&mut self, now_ms: i64, id: ItemId) -> Result<&Entry<S>, Miss> {
+        let entry = self.all.get_mut(&id).ok_or(Miss::Loading)?;
+        entry.used_ms = now_ms;
+        entry.is_awaited = !matches!(entry.state, State::Index(_) | State::Chunk(_));
+        match &entry.state {
+            State::Index(_) | State::Chunk(_) => Ok(entry),
+            State::Failed(fault) => Err(Miss::Failed(fault.clone())),
+            State::Queued(_) if !self.urgent.contains_key(&id.of) => {
+                self.urgent.insert(id.of, id);
+                self.queues[0].push_back(id);
+                Err(Miss::Loading)
+            }
+            State::Queued(_) | State::Loading => Err(Miss::Loading),
+        }
+    }
+
+    /// Notes a use of an entry, and sets the time until which it is kept.
+    pub fn keep(&mut self, now_ms: i64, id: ItemId, until_ms: i64) {
+        let Some(entry) = self.all.get_mut(&id).filter(|it| !matches!(it.state, State::Failed(_)))
+        else {
+            return;
+        };
+        entry.used_ms = now_ms;
+        let before_ms = std::mem::replace(&mut entry.kept_until_ms, until_ms);
+        let order = &mut self.shelf(id).order;
+        if order.remove(&(before_ms, id)) {
+            order.insert((until_ms, id));
+        }
+    }
+
+    fn is_urgent(&self, id: ItemId) -> bool {
+        self.urgent.get(&id.of) == Some(&id)
+    }
+
+    fn end_urgency(&mut self, id: ItemId) {
+        if self.is_urgent(id) {
+            self.urgent.remove(&id.of);
+        }
+    }
+
+    fn remove(&mut self, id: ItemId) {
+        let Some(entry) = self.all.remove(&id) else { return };
+        self.end_urgency(id);
+        let shelf = self.shelf(id);
+        shelf.order.remove(&(entry.kept_until_ms, id));
+        shelf.bytes -= entry.weight;
+    }
+
+    /// Evicts the chunk that has been dispensable for the longest time, if there is one.
+    pub fn evict_chunk(&mut self, now_ms: i64) -> bool {
+        let oldest = self.chunks.order.first().filter(|(until_ms, _)| *until_ms <= now_ms);
+        oldest.copied().map(|(_, id)| self.remove(id)).is_some()
+    }
+
+    /// The first download in the queues, with its size in bytes.
+    fn first_queued(&mut self) -> Option<(ItemId, usize)> {
+        for queue in &mut self.queues {
+            while let Some(id) = queue.front() {
+                match self.all.get(id).map(|entry| &entry.state) {
+                    Some(State::Queued(download)) => return Some((*id, download.bytes())),
+                    _ => queue.pop_front(),
+                };
+            }
+        }
+        None
+    }
+
+    pub fn make_room(&mut self, now_ms: i64) -> Option<usize> {
+        let (_, bytes) = self.first_queued()?;
+        let fits = |used: usize, more: usize, most| used == 0 || more == 0 || used + more <= most;
+        if self.requests == REQUESTS_MAX
+            || !fits(self.flying_bytes, bytes, self.limits.flying_bytes)
+        {
+            return None;
+        }
+        while !fits(self.chunks.bytes, (self.limits.weight)(bytes), self.limits.chunk_bytes) {
+            self.evict_chunk(now_ms).then_some(())?;
+        }
+        Some(bytes)
+    }
+
+    pub fn begin_download(&mut self) -> Box<Download> {
+        let (id, bytes) = self.first_queued().expect("room was made for a download");
+        self.end_urgency(id);
+        let entry = self.all.get_mut(&id).expect("it is queued");
+        let State::Queued(download) = std::mem::replace(&mut entry.state, State::Loading) else {
+            unreachable!("it is queued")
+        };
+        entry.weight = (self.limits.weight)(bytes);
+        self.chunks.bytes += entry.weight;
+        (self.requests, self.flying_bytes) = (self.requests + 1, self.flying_bytes + bytes);
+        download
+    }
+
+    pub fn ended(&mut self, now_ms: i64, of: &Download, result: Result<Content<S>, Fault>) -> bool {
+        (self.requests, self.flying_bytes) = (self.requests - 1, self.flying_bytes - of.bytes());
+        let mut entry = self.all.remove(&of.id).expect("an entry stays during its download");
+        let is_awaited = entry.is_awaited;
+        self.chunks.bytes -= entry.weight;
+        let kept_ms = match &result {
+            Ok(_) => EXPECTED_MS,
+            Err(Fault::Unavailable(_)) => UNAVAILABLE_MS,
+            Err(Fault::Expired | Fault::Damaged) => DAMAGED_MS,
+        };
+        (entry.used_ms, entry.kept_until_ms) = (now_ms, now_ms + kept_ms);
+        (entry.weight, entry.state) = match result {
+            Ok(Content::Chunk(batches)) => (entry.weight, State::Chunk(batches)),
+            Ok(Content::Index(index)) => {
+                let weight = size_of_val(&index.chunks[..]) + size_of_val(&index.aborted[..]);
+                while self.indexes.bytes + weight > self.limits.index_bytes
+                    && let Some(&(_, oldest)) = self.indexes.order.first()
+                {
+                    self.remove(oldest);
+                }
+                (weight, State::Index(Arc::new(index)))
+            }
+            Err(fault) => (0, State::Failed(fault)),
+        };
+        if !matches!(entry.state, State::Failed(_)) {
+            let shelf = self.shelf(of.id);
+            shelf.order.insert((entry.kept_until_ms, of.id));
+            shelf.bytes += entry.weight;
+        }
+        self.all.insert(of.id, entry);
+        is_awaited
+    }
+
+    pub fn expire(&mut self, now_ms: i64) -> Vec<TopicPartition> {
+        let has_room = self.all.len() < ENTRIES_MAX / 2;
+        let is_over = |(id, entry): &(&ItemId, &Entry<S>)| match entry.state {
+            State::Loading => false,
+            State::Failed(_) => entry.kept_until_ms <= now_ms,
+            State::Queued(_) if !self.is_urgent(**id) => entry.kept_until_ms <= now_ms,
+            State::Index(_) | State::Chunk(_) if entry.is_awaited && has_room => {
+                entry.used_ms + AWAITED_MS_MAX <= now_ms
+            }
+            _ => entry.used_ms + UNUSED_MS_MAX <= now_ms,
+        };
+        let over: Vec<_> = self.all.iter().filter(is_over).map(|it| *it.0).collect();
+        let mut retries = Vec::new();
+        for id in over {
+            let entry = &self.all[&id];
+            if entry.is_awaited && matches!(entry.state, State::Failed(_) | State::Queued(_)) {
+                retries.push(id.of);
+            }
+            self.remove(id);
+        }
+        let is_queued =
+            |id: &ItemId| self.all.get(id).is_some_and(|it| matches!(it.state, State::Queued(_)));
+        self.queues.iter_mut().for_each(|queue| queue.retain(is_queued));
+        retries.dedup();
+        retries
+    }
+}

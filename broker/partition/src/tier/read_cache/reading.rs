@@ -1,0 +1,368 @@
+//! Finds records in the cache, by offset and by time.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_storage::OpenBatch;
+use ringlog_storage::remote_index::RemoteIndex;
+use ringlog_storage::transaction::AbortedTxn;
+
+use super::batches::Batches;
+use super::download::{Content, Download, Fault, ItemId};
+use super::entries::{EXPECTED_MS, Entries, Limits, Miss, State};
+use super::readers::Readers;
+use crate::tier::layout::Keys;
+use crate::tier::manifest::{Manifest, RemoteSegment};
+
+/// The most segments that are read ahead of one reader. It matters only if they are tiny.
+const AHEAD_SEGMENTS_MAX: usize = 32;
+/// The most damaged indexes and chunks that are remembered.
+const DAMAGED_MAX: usize = 256;
+/// The least time between two log lines about failed requests, in milliseconds.
+const REPORT_INTERVAL_MS: i64 = 30_000;
+
+/// The replica that reads.
+#[derive(Clone, Copy, Debug)]
+pub struct Source<'a> {
+    /// Its partition.
+    pub of: TopicPartition,
+    /// The keys of its objects.
+    pub keys: &'a Keys,
+    /// Its manifest. No read may begin below the manifest's log start offset.
+    pub manifest: &'a Manifest,
+    /// The offset from which the replica has the records on its disk.
+    pub local_start: i64,
+    /// The steady clock, in milliseconds.
+    pub now_ms: i64,
+}
+
+impl<'a> Source<'a> {
+    /// The segments that hold the offsets from `from` to the local start offset.
+    fn segments(&self, from: i64) -> impl Iterator<Item = &'a RemoteSegment> + use<'a> {
+        let end = if from < self.local_start { self.local_start } else { i64::MIN };
+        self.manifest.segments_from(from).take_while(move |it| it.base_offset < end)
+    }
+
+    fn check_complete(&self) -> Result<(), Miss> {
+        if self.manifest.end_offset < self.local_start { Err(Miss::Outdated) } else { Ok(()) }
+    }
+}
+
+/// Whole batches from the cache.
+#[derive(Debug)]
+pub struct Records<S> {
+    /// The batches' bytes in order, each as a range of a piece of memory.
+    pub parts: Vec<(S, Range<usize>)>,
+    /// The total length of the parts.
+    pub bytes: usize,
+    /// The aborted transactions that overlap the batches, in the order of their markers.
+    pub aborted: Vec<AbortedTxn>,
+    /// Where the next read may begin. It can lie behind a gap that compaction has left, also if
+    /// there are no batches.
+    pub next_offset: i64,
+}
+
+/// See the [module](super). `S` is a piece of memory that is cheap to clone.
+#[derive(Debug)]
+pub struct Cache<S> {
+    entries: Entries<S>,
+    readers: Readers,
+    /// The key and the end offset of what was found damaged.
+    damaged: BTreeMap<ItemId, (String, i64)>,
+    next_report_ms: i64,
+}
+
+impl<S: AsRef<[u8]> + Clone> Cache<S> {
+    /// An empty cache.
+    pub fn new(limits: Limits) -> Cache<S> {
+        let (entries, readers) = (Entries::new(limits), Readers::default());
+        Cache { entries, readers, damaged: BTreeMap::new(), next_report_ms: i64::MIN }
+    }
+
+    /// The bytes that indexes and chunks take now, and their limit.
+    pub fn memory(&self) -> (usize, usize) {
+        let Limits { chunk_bytes, index_bytes, .. } = self.entries.limits;
+        (self.entries.memory_bytes(), chunk_bytes + index_bytes)
+    }
+
+    /// Whether downloads may be queued.
+    pub fn has_queue(&self) -> bool {
+        self.entries.has_queue()
+    }
+
+    /// Makes room for the most urgent download, and returns the bytes of its chunk. Returns `None`
+    /// if no download may begin now.
+    pub fn make_room(&mut self, now_ms: i64) -> Option<usize> {
+        self.entries.make_room(now_ms)
+    }
+
+    /// Begins the download for which [`Cache::make_room`] has just made room. The caller must pass
+    /// its result to [`Cache::ended`].
+    pub fn begin_download(&mut self) -> Box<Download> {
+        self.entries.begin_download()
+    }
+
+    /// Evicts one chunk that no reader is expected to come for. Returns false if there is none.
+    pub fn evict(&mut self, now_ms: i64) -> bool {
+        self.entries.evict_chunk(now_ms)
+    }
+
+    /// Takes the result of a download. Returns whether a reader of its partition has waited for it.
+    pub fn ended(&mut self, now_ms: i64, of: &Download, result: Result<Content<S>, Fault>) -> bool {
+        match result {
+            Ok(_) => drop(self.damaged.remove(&of.id)),
+            Err(Fault::Damaged) if self.damaged.len() < DAMAGED_MAX => {
+                self.damaged.insert(of.id, (of.key.clone(), of.offsets.end));
+            }
+            Err(_) => {}
+        }
+        self.entries.ended(now_ms, of, result)
+    }
+
+    /// The keys of the objects whose last download has found damage. A key may be repeated.
+    pub fn damaged(&self) -> impl Iterator<Item = &str> {
+        self.damaged.values().map(|(key, _)| &**key)
+    }
+
+    /// Forgets the damage that lies below the log start offset of its partition.
+    pub fn forget_damage_below(&mut self, log_start: impl Fn(TopicPartition) -> i64) {
+        self.damaged.retain(|id, (_, end_offset)| *end_offset > log_start(id.of));
+    }
+
+    /// Whether a request that has failed now deserves a log line.
+    pub fn should_report_failure(&mut self, now_ms: i64) -> bool {
+        let is_due = self.next_report_ms <= now_ms;
+        if is_due {
+            self.next_report_ms = now_ms + REPORT_INTERVAL_MS;
+        }
+        is_due
+    }
+
+    /// Forgets what is no longer used. Returns the partitions whose waiting readers should try
+    /// again. Call it about once a second.
+    pub fn expire(&mut self, now_ms: i64) -> Vec<TopicPartition> {
+        self.readers.expire(now_ms);
+        self.entries.expire(now_ms)
+    }
+
+    fn index(
+        &mut self,
+        source: &Source<'_>,
+        segment: &RemoteSegment,
+    ) -> Result<Arc<RemoteIndex>, Miss> {
+        let (id, now_ms) = (ItemId::index(source.of, segment), source.now_ms);
+        self.entries.expect(now_ms, id, || Download::of_index(id, source.keys, segment));
+        let State::Index(index) = &self.entries.demand(now_ms, id)?.state else {
+            unreachable!("the id is that of an index")
+        };
+        let index = Arc::clone(index);
+        self.entries.keep(now_ms, id, now_ms + EXPECTED_MS);
+        Ok(index)
+    }
+
+    fn expect_chunk(
+        &mut self,
+        source: &Source<'_>,
+        segment: &RemoteSegment,
+        index: &RemoteIndex,
+        number: usize,
+    ) -> ItemId {
+        let id = ItemId::index(source.of, segment).chunk_at(index.chunks[number].base_offset);
+        let plan = || Download::of_chunk(id, (source.keys, &segment.name), index, number);
+        self.entries.expect(source.now_ms, id, plan);
+        id
+    }
+
+    /// The batches of a chunk that a reader needs, and the offset after the chunk.
+    fn chunk(&mut self, source: &Source<'_>, id: ItemId) -> Result<(&Batches<S>, i64), Miss> {
+        let entry = self.entries.demand(source.now_ms, id)?;
+        let State::Chunk(batches) = &entry.state else { unreachable!("the id is that of a chunk") };
+        Ok((batches, entry.end_offset))
+    }
+
+    /// Reads whole batches, starting with the batch that holds the first of `offsets`. They lie
+    /// below the end of `offsets` and total at most `bytes_max`. With `min_one`, the first batch is
+    /// returned however large it is.
+    ///
+    /// # Errors
+    /// The first batch is not in the cache.
+    pub fn read(
+        &mut self,
+        source: &Source<'_>,
+        offsets: Range<i64>,
+        bytes_max: usize,
+        min_one: bool,
+    ) -> Result<Records<S>, Miss> {
+        let (parts, aborted, from) = (Vec::new(), Vec::new(), offsets.start);
+        let mut records = Records { parts, bytes: 0, aborted, next_offset: from };
+        let filled = self.fill(source, &mut records, offsets.end, bytes_max, min_one);
+        if matches!(filled, Ok(()) | Err(Miss::Loading)) {
+            let read = (source.of, from..records.next_offset);
+            // The other half of the memory is for the chunks that readers wait for.
+            let shared_bytes = self.entries.limits.chunk_bytes / 2;
+            let ahead_bytes = self.readers.note(source.now_ms, read, records.bytes, shared_bytes);
+            self.read_ahead(source, records.next_offset, ahead_bytes);
+        }
+        records.aborted.sort_by_key(|txn| txn.last_offset);
+        records.aborted.dedup();
+        filled.map(|()| records)
+    }
+
+    /// Adds the batches of one chunk after the other. Only the first batch is worth waiting for.
+    fn fill(
+        &mut self,
+        source: &Source<'_>,
+        records: &mut Records<S>,
+        upto: i64,
+        bytes_max: usize,
+        min_one: bool,
+    ) -> Result<(), Miss> {
+        while records.next_offset < upto.min(source.local_start) {
+            let (from, segment) =
+                (records.next_offset, source.segments(records.next_offset).next());
+            let known =
+                segment.and_then(|it| self.entries.chunk_for(ItemId::index(source.of, it), from));
+            let entry = known.and_then(|id| self.entries.get(id));
+            if records.bytes > 0 && !entry.is_some_and(|it| matches!(it.state, State::Chunk(_))) {
+                break;
+            }
+            let segment = segment.ok_or(Miss::Outdated)?;
+            let Some(id) = known else {
+                let index = self.index(source, segment)?;
+                match index.chunk_for(from) {
+                    Some(number) => {
+                        let id = self.expect_chunk(source, segment, &index, number);
+                        self.chunk(source, id)?;
+                    }
+                    None => records.next_offset = segment.end_offset,
+                }
+                continue;
+            };
+            let (batches, end_offset) = self.chunk(source, id)?;
+            let before = records.bytes;
+            if !records.take(batches, upto, bytes_max, min_one) {
+                if records.bytes > before {
+                    self.entries.keep(source.now_ms, id, source.now_ms + EXPECTED_MS);
+                }
+                break;
+            }
+            records.next_offset = end_offset;
+            self.entries.keep(source.now_ms, id, source.now_ms);
+        }
+        Ok(())
+    }
+
+    /// Queues the downloads of the chunks from offset `from` on, as far as they fit into `bytes`.
+    fn read_ahead(&mut self, source: &Source<'_>, from: i64, mut bytes: usize) {
+        let weight = self.entries.limits.weight;
+        for segment in source.segments(from).take(AHEAD_SEGMENTS_MAX) {
+            if bytes == 0 {
+                return;
+            }
+            let id = ItemId::index(source.of, segment);
+            self.entries.expect(source.now_ms, id, || Download::of_index(id, source.keys, segment));
+            let Some(State::Index(index)) = self.entries.get(id).map(|entry| &entry.state) else {
+                bytes = bytes.saturating_sub(segment.bytes as usize);
+                continue;
+            };
+            let index = Arc::clone(index);
+            for number in index.chunk_for(from).unwrap_or(0)..index.chunks.len() {
+                let chunk = index.chunks[number];
+                let left = bytes.checked_sub(weight(chunk.bytes as usize));
+                let Some(left) = left.filter(|_| chunk.base_offset < source.local_start) else {
+                    return;
+                };
+                bytes = left;
+                self.expect_chunk(source, segment, &index, number);
+            }
+        }
+    }
+
+    /// The first batch in the bucket that may have a record with a timestamp of at least `target`
+    /// at or after offset `from`. Returns `None` if the search must go on in the local segments.
+    ///
+    /// # Errors
+    /// Something is not in the cache.
+    pub fn batch_for_timestamp(
+        &mut self,
+        source: &Source<'_>,
+        target: i64,
+        from: i64,
+    ) -> Result<Option<OpenBatch>, Miss> {
+        for segment in source.segments(from).filter(|it| it.max_timestamp >= target) {
+            let index = self.index(source, segment)?;
+            let numbers = index.chunk_for(from).unwrap_or(0)..index.chunks.len();
+            for number in numbers.filter(|it| index.chunks[*it].max_timestamp >= target) {
+                let id = self.expect_chunk(source, segment, &index, number);
+                let (batches, _) = self.chunk(source, id)?;
+                let found = batches
+                    .headers()
+                    .find(|(_, it)| it.max_timestamp >= target && it.last_offset() >= from)
+                    .map(|(bytes, _)| OpenBatch::new(batches.copy(bytes), target, from));
+                self.entries.keep(source.now_ms, id, source.now_ms + EXPECTED_MS);
+                if found.is_some() {
+                    return Ok(found);
+                }
+            }
+        }
+        source.check_complete().map(|()| None)
+    }
+
+    /// The largest timestamp of the batches in the bucket that begin at or after offset `from`, or
+    /// `known` if that is larger. The manifest has the answer, unless a batch before `from` has it.
+    ///
+    /// # Errors
+    /// Something is not in the cache.
+    pub fn max_timestamp(
+        &mut self,
+        source: &Source<'_>,
+        from: i64,
+        known: i64,
+    ) -> Result<i64, Miss> {
+        source.check_complete()?;
+        let whole = source.segments(from).filter(|it| it.base_offset >= from);
+        let max = whole.map(|it| it.max_timestamp).fold(known, i64::max);
+        let Some(cut) = source.segments(from).next().filter(|it| it.max_timestamp > max) else {
+            return Ok(max);
+        };
+        let index = self.index(source, cut)?;
+        let whole = index.chunks.iter().filter(|it| it.base_offset >= from);
+        let max = whole.map(|it| it.max_timestamp).fold(max, i64::max);
+        let Some(number) = index.chunk_for(from).filter(|it| index.chunks[*it].max_timestamp > max)
+        else {
+            return Ok(max);
+        };
+        let id = self.expect_chunk(source, cut, &index, number);
+        let whole = self.chunk(source, id)?.0.headers().filter(|(_, it)| it.base_offset >= from);
+        let max = whole.map(|(_, it)| it.max_timestamp).fold(max, i64::max);
+        self.entries.keep(source.now_ms, id, source.now_ms + EXPECTED_MS);
+        Ok(max)
+    }
+}
+
+impl<S: AsRef<[u8]> + Clone> Records<S> {
+    /// Adds the next batches of a chunk within the limits of [`Cache::read`]. Returns whether the
+    /// chunk has no more.
+    fn take(&mut self, batches: &Batches<S>, upto: i64, bytes_max: usize, min_one: bool) -> bool {
+        let from = self.next_offset;
+        let mut rest = batches.headers().skip_while(|(_, it)| it.last_offset() < from).peekable();
+        let (start, before) = (rest.peek().map_or(0, |(bytes, _)| bytes.start), self.bytes);
+        let is_exhausted = rest.all(|(bytes, header)| {
+            let fits = self.bytes + bytes.len() <= bytes_max || (min_one && self.bytes == 0);
+            let is_taken = fits && header.last_offset() < upto;
+            if is_taken {
+                (self.bytes, self.next_offset) = (self.bytes + bytes.len(), header.next_offset());
+            }
+            is_taken
+        });
+        if self.bytes > before {
+            let parts = batches.parts(start..start + self.bytes - before);
+            self.parts.extend(parts.map(|(piece, part)| (piece.clone(), part)));
+            let upto = self.next_offset;
+            self.aborted.extend(batches.aborted.iter().filter(|txn| txn.overlaps(from, upto)));
+        }
+        is_exhausted
+    }
+}

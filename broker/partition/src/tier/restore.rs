@@ -1,0 +1,314 @@
+//! The rules by which `ringlog restore` makes a new cluster out of the backups and the manifests.
+//!
+//! The new cluster needs no code of its own for that. It starts from a snapshot of the metadata in
+//! which every partition has a high leader epoch and an empty log. So each leader of a tiered
+//! partition waits at its gate, and continues at the end of its manifest (rule T4).
+
+use std::collections::BTreeMap;
+
+use ringlog_metadata::features::{ACL_RANGES_FROM, METADATA_VERSION, METADATA_VERSION_LEVEL};
+use ringlog_metadata::image::{QuorumImage, Voter};
+use ringlog_metadata::internal_topics::{CommittedOffsets, OFFSETS_TOPIC};
+use ringlog_metadata::{
+    BrokerImage, Fold, Image, Position, TopicImage, TopicPartition, bootstrap, tiering,
+};
+use ringlog_wire::Uuid;
+use ringlog_wire::batch::{BatchBuilder, BatchOptions};
+use ringlog_wire::records::group::{GroupRecord, OffsetCommitKey, OffsetCommitValue};
+use ringlog_wire::records::{MetadataRecord, PartitionRecord};
+
+use super::backup::{Backup, Head, Stamp};
+use super::manifest::Manifest;
+
+/// The old cluster may have held elections that the bucket does not know of. The new leader epochs
+/// lie this far above all known ones, so that the old cluster's sweeps leave the new objects alone.
+const EPOCHS_SKIPPED: i32 = 1000;
+/// The producer ids jump by this for each generation. That is far more than a cluster hands out
+/// between two backups, and two restores from the same backup do not get the same ids.
+const PRODUCER_IDS_SKIPPED: i64 = 1 << 32;
+/// A batch of committed offsets ends when it has this many bytes.
+const BATCH_BYTES: usize = 64 << 10;
+
+/// What the bucket holds of one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Holding {
+    /// Its manifest, without the entries of the pages.
+    Manifest(Manifest),
+    /// It has objects, but its manifest is missing or damaged.
+    Unreadable,
+}
+
+/// By partition. A partition without any object has no entry.
+pub type Holdings = BTreeMap<TopicPartition, Holding>;
+
+/// The cluster that a restore makes.
+#[derive(Clone, Debug)]
+pub struct NewCluster {
+    /// Its id.
+    pub cluster_id: String,
+    /// The generation with which it owns the bucket.
+    pub generation: u32,
+    /// The node on which the restore runs. It is the only voter until the others join it.
+    pub founder: Voter,
+    /// The ids of the brokers that get replicas. The founder is one of them.
+    pub brokers: Vec<i32>,
+}
+
+/// Whether the records that the bucket has of this topic become part of the new cluster.
+pub fn is_restored(old: &Image, topic: Uuid) -> bool {
+    old.topic(topic).is_some_and(|topic| tiering::is_enabled(old, &topic.name))
+}
+
+/// The partitions of the topics for which [`is_restored`] holds.
+pub fn restored_partitions(old: &Image) -> impl Iterator<Item = TopicPartition> {
+    old.topics.values().filter(|topic| is_restored(old, topic.id)).flat_map(|topic| {
+        topic.partitions.keys().map(|index| TopicPartition { topic: topic.id, index: *index })
+    })
+}
+
+/// The successor of a manifest, which only clusters of `generation` or later may change. No janitor
+/// ever removes the records of a topic that is not restored, because the backup may be too old.
+pub fn fence_manifest(manifest: Manifest, generation: u32, is_restored: bool) -> Manifest {
+    let is_kept = !is_restored && manifest.log_start < manifest.end_offset;
+    let metadata_offset = if is_kept { super::manifest::NOT_RESTORED } else { 0 };
+    Manifest { generation, metadata_offset, counter: manifest.counter.wrapping_add(1), ..manifest }
+}
+
+/// The successor of the backup with this `head`. Every backup of the new cluster is newer, and
+/// every backup of an earlier cluster is older.
+pub fn fence_backup(head: Head, body: Vec<u8>, generation: u32) -> Backup {
+    let stamp = Stamp { generation, epoch: -1, offset: -1 };
+    Backup::new(Head { stamp, origin: Vec::new(), ..head }, body)
+}
+
+/// The metadata with which the new cluster begins.
+///
+/// # Errors
+/// Ringlog's controller cannot take over the `old` metadata.
+pub fn seed(old: &Image, holdings: &Holdings, new: &NewCluster) -> Result<Image, String> {
+    let level = old.metadata_version().ok_or("it has no metadata.version")?;
+    if level >= ACL_RANGES_FROM && old.acls.all().any(|acl| acl.host.contains('/')) {
+        return Err("it has ACLs for ranges of addresses, which Ringlog's controller lacks".into());
+    }
+    let mut fold = Fold::new(old.clone());
+    let partitions = old.topics_by_name().flat_map(|topic| {
+        (0..partition_count(old, holdings, topic)).map(move |index| (topic, index))
+    });
+    for (number, (topic, index)) in partitions.enumerate() {
+        let record = MetadataRecord::Partition(partition(topic, index, holdings, new, number));
+        let applied = fold.staged().applied;
+        let at = Position { offset: applied.offset + 1, ..applied };
+        fold.apply(&record, at).map_err(|error| error.to_string())?;
+    }
+    let skipped = PRODUCER_IDS_SKIPPED.saturating_mul(new.generation.into());
+    let mut image = fold.published().clone();
+    image.cluster_id = new.cluster_id.as_str().into();
+    image.applied = Position { offset: 0, epoch: 1 };
+    image.brokers = new.brokers.iter().map(|id| (*id, awaited_broker(*id))).collect();
+    image.controllers = BTreeMap::new();
+    image.next_producer_id = old.next_producer_id.saturating_add(skipped);
+    image.quorum = QuorumImage {
+        kraft_version: Some(bootstrap::KRAFT_VERSION_MAX),
+        voters: vec![new.founder.clone()],
+        leader: None,
+    };
+    image.features.insert(METADATA_VERSION.into(), level.min(METADATA_VERSION_LEVEL));
+    Ok(image)
+}
+
+/// The partitions of a topic include those that were added after the backup and have a manifest.
+fn partition_count(old: &Image, holdings: &Holdings, topic: &TopicImage) -> i32 {
+    let at = |index| TopicPartition { topic: topic.id, index };
+    let held = holdings.range(at(0)..at(i32::MAX)).filter(|(_, it)| **it != Holding::Unreadable);
+    let last = held.map(|(of, _)| of.index).next_back().filter(|_| is_restored(old, topic.id));
+    (topic.partitions.len() as i32).max(last.map_or(0, |index| index.saturating_add(1)))
+}
+
+/// Places the partition that is the `number`th of the cluster. Only its leader is in sync, so the
+/// controller elects no other replica until that has copied the leader's log.
+fn partition(
+    topic: &TopicImage,
+    index: i32,
+    holdings: &Holdings,
+    new: &NewCluster,
+    number: usize,
+) -> PartitionRecord {
+    let old = topic.partitions.get(&index).or(topic.partitions.get(&0));
+    let factor = old.map_or(1, |it| it.replicas.len().saturating_sub(it.removing.len()));
+    let ring = new.brokers.iter().copied().cycle().skip(number % new.brokers.len());
+    let mut replicas: Vec<i32> = ring.take(factor.clamp(1, new.brokers.len())).collect();
+    // Only the founder has the committed offsets.
+    let leader = if &*topic.name == OFFSETS_TOPIC { new.founder.id } else { replicas[0] };
+    if !replicas.contains(&leader) {
+        replicas.pop();
+        replicas.push(leader);
+    }
+    let held_epoch = match holdings.get(&TopicPartition { topic: topic.id, index }) {
+        Some(Holding::Manifest(it)) => it.leader_epoch.max(it.last_epoch().unwrap_or(0)),
+        Some(Holding::Unreadable) | None => 0,
+    };
+    let known_epoch = held_epoch.max(old.map_or(0, |it| it.leader_epoch));
+    PartitionRecord {
+        topic_id: topic.id,
+        partition_id: index,
+        replicas,
+        isr: vec![leader],
+        leader,
+        leader_epoch: known_epoch.saturating_add(EPOCHS_SKIPPED),
+        partition_epoch: 0,
+        ..PartitionRecord::default()
+    }
+}
+
+/// The registration of a broker that has not started yet. A new broker names -1 as its previous
+/// epoch. So its first registration counts as a clean restart, and it stays eligible to lead.
+fn awaited_broker(id: i32) -> BrokerImage {
+    BrokerImage {
+        id,
+        epoch: -1,
+        incarnation: Uuid::ZERO,
+        endpoints: Vec::new(),
+        features: Vec::new(),
+        rack: None,
+        fenced: true,
+        in_controlled_shutdown: false,
+        directories: Vec::new(),
+        cordoned_directories: None,
+        is_migrating_zk_broker: false,
+    }
+}
+
+/// Drops the offsets of partitions that `seed` lacks, and lowers the others to the ends of their
+/// logs. Returns how many offsets were lowered.
+pub fn cut_offsets(
+    seed: &Image,
+    holdings: &Holdings,
+    entries: &mut Vec<CommittedOffsets>,
+) -> usize {
+    let mut lowered = 0;
+    entries.retain_mut(|entry| {
+        let Ok(topic) = entry.topic_id.parse() else { return false };
+        entry.partitions.retain_mut(|(index, offset, _)| {
+            let held = holdings.get(&TopicPartition { topic, index: *index });
+            let end = match held.filter(|_| is_restored(seed, topic)) {
+                Some(Holding::Manifest(manifest)) => manifest.end_offset,
+                Some(Holding::Unreadable) => i64::MAX,
+                None => 0,
+            };
+            let exists = seed.partition(topic, *index).is_some();
+            lowered += usize::from(exists && *offset > end);
+            *offset = end.min(*offset);
+            exists
+        });
+        !entry.partitions.is_empty()
+    });
+    lowered
+}
+
+/// The first segment of a partition of `__consumer_offsets` that holds `entries`.
+///
+/// The offsets count as committed at `wall_ms`, so that none expires before its group is back. They
+/// have no leader epoch: a consumer would take an epoch that the bucket lacks for a truncation.
+pub fn offsets_segment(entries: &[CommittedOffsets], leader_epoch: i32, wall_ms: i64) -> Vec<u8> {
+    let records = entries.iter().flat_map(|entry| {
+        entry.partitions.iter().map(move |(partition, offset, metadata)| {
+            let (group, topic) = (entry.group.clone(), entry.topic.clone());
+            let value = OffsetCommitValue {
+                offset: *offset,
+                leader_epoch: -1,
+                metadata: metadata.clone(),
+                commit_timestamp: wall_ms,
+                topic_id: entry.topic_id.parse().unwrap_or_default(),
+                ..OffsetCommitValue::default()
+            };
+            let key = OffsetCommitKey { group, topic, partition: *partition };
+            GroupRecord::OffsetCommit { key, value: Some(value) }
+        })
+    });
+    let (mut records, mut segment) = ((0..).zip(records).peekable(), Vec::new());
+    while let Some(&(base_offset, _)) = records.peek() {
+        let options = BatchOptions {
+            base_offset,
+            partition_leader_epoch: leader_epoch,
+            ..Default::default()
+        };
+        let mut batch = BatchBuilder::new(options);
+        while let Some((_, record)) = records.next_if(|_| batch.size() < BATCH_BYTES) {
+            let (mut key, mut value) = (Vec::new(), Vec::new());
+            record.encode(&mut key, &mut value);
+            batch.push(wall_ms, Some(&key), Some(&value), &[]);
+        }
+        segment.extend(batch.finish());
+    }
+    segment
+}
+
+#[cfg(test)]
+mod tests {
+    use ringlog_metadata::image::RESOURCE_TOPIC;
+    use ringlog_wire::records::{ConfigRecord, TopicRecord};
+
+    use super::*;
+
+    const ORDERS: Uuid = Uuid([1; 16]);
+    const OFFSETS: Uuid = Uuid([2; 16]);
+
+    /// Both topics have 3 partitions in leader epoch 5, which are moving from broker 7 to broker 9.
+    fn old() -> Image {
+        let mut records: Vec<MetadataRecord> = bootstrap::feature_levels().collect();
+        for (name, topic_id) in [("orders", ORDERS), (OFFSETS_TOPIC, OFFSETS)] {
+            records.push(TopicRecord { name: name.into(), topic_id }.into());
+            records.extend((0..3).map(|partition_id| {
+                MetadataRecord::Partition(PartitionRecord {
+                    topic_id,
+                    partition_id,
+                    replicas: vec![7, 8, 9],
+                    removing_replicas: vec![7],
+                    leader_epoch: 5,
+                    ..PartitionRecord::default()
+                })
+            }));
+        }
+        records.push(MetadataRecord::Config(ConfigRecord {
+            resource_type: RESOURCE_TOPIC,
+            resource_name: "orders".into(),
+            name: "remote.storage.enable".into(),
+            value: Some("true".into()),
+        }));
+        let mut fold = Fold::new(Image::new("old"));
+        for (offset, record) in (0..).zip(&records) {
+            fold.apply(record, Position { offset, epoch: 1 }).unwrap();
+        }
+        fold.published().clone()
+    }
+
+    fn seed_of(holdings: &Holdings, generation: u32) -> Image {
+        let founder = bootstrap::voter(1, Uuid([3; 16]), "CONTROLLER", ("a".into(), 9093));
+        let brokers = vec![1, 2, 3, 4];
+        let new = NewCluster { cluster_id: "new".into(), generation, founder, brokers };
+        seed(&old(), holdings, &new).unwrap()
+    }
+
+    #[test]
+    fn the_new_cluster_begins_above_what_the_old_one_did_after_its_backup() {
+        let manifest = Manifest { leader_epoch: 5000, ..Manifest::default() };
+        let added = TopicPartition { topic: ORDERS, index: 4 };
+        let seed = seed_of(&Holdings::from([(added, Holding::Manifest(manifest))]), 2);
+        let partitions = seed.topic(ORDERS).unwrap().partitions.values();
+        assert!(partitions.map(|it| it.leader_epoch).eq([1005, 1005, 1005, 1005, 6000]));
+        let again = seed_of(&Holdings::new(), 3);
+        assert_eq!(again.next_producer_id - seed.next_producer_id, PRODUCER_IDS_SKIPPED);
+    }
+
+    #[test]
+    fn replicas_are_spread_and_the_founder_leads_the_committed_offsets() {
+        let seed = seed_of(&Holdings::new(), 2);
+        let placed = |topic| -> Vec<_> {
+            let partitions = seed.topic(topic).unwrap().partitions.values();
+            partitions.map(|it| (it.replicas.clone(), it.isr.clone())).collect()
+        };
+        let expected = |all: [([i32; 2], i32); 3]| all.map(|(it, isr)| (it.to_vec(), vec![isr]));
+        assert_eq!(placed(OFFSETS), expected([([1, 2], 1), ([2, 1], 1), ([3, 1], 1)]));
+        assert_eq!(placed(ORDERS), expected([([4, 1], 4), ([1, 2], 1), ([2, 3], 2)]));
+    }
+}

@@ -1,0 +1,118 @@
+//! `cargo acceptance cluster`: runs Ringlog and Apache brokers as processes in one KRaft cluster.
+//! `--quorum` chooses whose controllers it has.
+//!
+//! Every experiment ends by waiting for full ISRs and comparing the `.log` bytes of all replicas.
+//! Use `--brokers kafka,kafka,kafka` to validate an experiment itself against Apache Kafka.
+
+mod admin;
+mod bad_input;
+mod bench;
+pub(super) mod chaos;
+mod clients;
+mod failover;
+pub(super) mod harness;
+mod history;
+mod image;
+mod migrate;
+mod monitoring;
+pub(super) mod relay;
+mod repair;
+mod replace;
+pub(super) mod replicas;
+pub(super) mod sandbox;
+mod saturation;
+mod secured;
+mod stalls;
+mod takeover;
+pub(super) mod tools;
+mod upgrade;
+mod versions;
+pub(super) mod word_count;
+mod workload;
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use harness::{Cluster, Options, Topology};
+use ringlog_loadgen::interrupt;
+use ringlog_testkit::Failure;
+use ringlog_testkit::machine::Machine;
+use ringlog_testkit::place::Place;
+
+use crate::promises::Promises;
+
+/// The subcommands.
+#[derive(clap::Subcommand)]
+pub enum Experiment {
+    /// Start a cluster and leave it running until Ctrl-C
+    Up(Topology),
+    /// Client libraries, Kafka's tools, Kafka Streams, and coordinators that move
+    Clients(clients::Arguments),
+    /// Replace three Apache brokers by Ringlogs under load, and back
+    Migrate,
+    /// Replace three combined Apache nodes by Ringlogs under load, on their directories, and back
+    Replace(replace::Arguments),
+    /// Upgrade three nodes from an older Ringlog under load, one at a time, and roll them back
+    Upgrade(upgrade::Arguments),
+    /// How soon writes go on after a leader is killed or paused
+    Failover(failover::Arguments),
+    /// Time, memory and CPU for creating many partitions, failing over and restarting
+    Scale(failover::ScaleArguments),
+    /// Compare the metadata that Apache Kafka's controller and Ringlog's make of the same requests
+    Image,
+    /// Check that busy cores and a busy disk fence no broker and cause no election
+    Saturation(saturation::Arguments),
+    /// Kills, pauses, network faults and slow disks under load (needs root, iproute2 and nftables)
+    Chaos(chaos::Arguments),
+    /// Rate, latency and CPU of three Ringlogs, against three Apache brokers or against Fetch
+    Bench(bench::Arguments),
+    /// Check the lag, the alerts and the dashboard with a real Prometheus (needs root)
+    Monitoring(monitoring::Arguments),
+    /// Flip a bit in each of three replicas; a consumer must read everything
+    Repair(Topology),
+    /// How long writes stall with thousands of partitions, and when a follower's disk fails
+    Stalls(stalls::Arguments),
+    /// Raise metadata.version and transaction.version under load
+    Versions,
+    /// Wrong ids, foreign directories, absent controllers, takeovers
+    BadInput,
+}
+
+/// Runs an experiment. Returns an error if a check failed.
+pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
+    let mut promises = Promises::default();
+    let (name, outcome) = match experiment {
+        Experiment::Up(topology) => return up(place, topology),
+        Experiment::Clients(it) => ("clients", clients::run(place, it, &mut promises)),
+        Experiment::Migrate => ("migrate", migrate::run(place, &mut promises)),
+        Experiment::Replace(it) => ("replace", replace::run(place, it, &mut promises)),
+        Experiment::Upgrade(it) => ("upgrade", upgrade::run(place, it, &mut promises)),
+        Experiment::Failover(it) => ("failover", failover::run(place, it, &mut promises)),
+        Experiment::Scale(it) => ("scale", failover::scale(place, it, &mut promises)),
+        Experiment::Image => ("image", image::run(place, &mut promises)),
+        Experiment::Saturation(it) => ("saturation", saturation::run(place, it, &mut promises)),
+        Experiment::Chaos(it) => ("chaos", chaos::run(place, it, &mut promises)),
+        Experiment::Bench(it) => (it.name(), bench::run(place, it, &mut promises)),
+        Experiment::Monitoring(it) => ("monitoring", monitoring::run(place, it, &mut promises)),
+        Experiment::Repair(it) => ("repair", repair::run(place, it, &mut promises)),
+        Experiment::Stalls(it) => ("stalls", stalls::run(place, it, &mut promises)),
+        Experiment::Versions => ("versions", versions::run(place, &mut promises)),
+        Experiment::BadInput => ("bad-input", bad_input::run(place, &mut promises)),
+    };
+    outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;
+    // Only the benchmark's figures go to perf/results.
+    let is_quick = !matches!(experiment, Experiment::Bench(_));
+    promises.report(place, &Machine::read(place)?, is_quick, &format!("cluster-{name}"))
+}
+
+fn up(place: &Place, topology: &Topology) -> Result<(), Failure> {
+    let cluster = Cluster::start(place, topology, Options::default())?;
+    println!("--bootstrap-server {}", cluster.bootstrap());
+    println!("--join {}", cluster.controller_addresses());
+    println!("logs and data, until Ctrl-C: {}", cluster.folder().display());
+    interrupt::watch()?;
+    while !interrupt::was_asked() {
+        sleep(Duration::from_millis(100));
+    }
+    Ok(())
+}

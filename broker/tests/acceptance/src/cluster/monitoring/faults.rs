@@ -1,0 +1,190 @@
+//! The real fault behind each alert. The alert must be silent before its fault, and fire after it.
+
+use std::collections::BTreeSet;
+use std::fs::{self, OpenOptions};
+use std::os::unix::fs::FileExt;
+use std::process::Command;
+
+use ringlog_testkit::load::Running;
+use ringlog_testkit::process::{Plan, Server};
+use ringlog_testkit::{Failure, process};
+
+use super::prometheus::Prometheus;
+use super::{ORDERS, start_consumer, write};
+use crate::cluster::harness::{Cluster, Kind, require, words};
+use crate::cluster::secured;
+use crate::cluster::secured::Secrets;
+use crate::promises::Promises;
+use crate::s3::S3;
+
+/// The topics that the faults need, with their arguments for `kafka-topics`.
+pub const TOPICS: [(&str, &str); 3] = [
+    ("rot", "--replica-assignment 1:2:3"),
+    ("pair", "--replica-assignment 1:3"),
+    ("single", "--replica-assignment 3 --config min.insync.replicas=1"),
+];
+/// The arguments of a topic whose records leave the disk at once.
+const TIERED: &str = "--partitions 1 --config remote.storage.enable=true --config segment.ms=1000 \
+    --config local.retention.bytes=1";
+const FIRST_SEGMENT: &str = "00000000000000000000.log";
+/// More records than the rule about lag allows.
+const BACKLOG: u64 = 120_000;
+
+/// A cluster, its Prometheus, and the alerts that have fired for their faults.
+pub struct Trial<'a, 'p> {
+    pub cluster: &'a mut Cluster<'p>,
+    pub prometheus: &'a Prometheus,
+    pub promises: &'a mut Promises,
+    pub fired: BTreeSet<String>,
+}
+
+impl Trial<'_, '_> {
+    /// Causes and repairs every fault. `consumer` reads [`ORDERS`] in a group.
+    pub fn run(&mut self, consumer: Server, secrets: &Secrets, s3: &mut S3) -> Result<(), Failure> {
+        self.broken_files()?;
+        let _consumer = self.stopped_consumer(consumer)?;
+        self.full_disk()?;
+        self.dead_nodes()?;
+        self.dead_bucket(s3)?;
+        self.bad_certificates(secrets)?;
+        let names: Vec<_> = self.prometheus.rules()?.into_keys().collect();
+        self.await_silence(&names.iter().map(String::as_str).collect::<Vec<_>>())?;
+        let untried: Vec<_> = names.iter().filter(|it| !self.fired.contains(*it)).collect();
+        let what = "alerts that no fault has tried";
+        self.promises.row(what, format!("{untried:?}"), "none".into(), untried.is_empty());
+        Ok(())
+    }
+
+    fn await_silence(&mut self, alerts: &[&str]) -> Result<(), Failure> {
+        self.cluster.wait_until("the alerts are silent", |_| {
+            let rules = self.prometheus.rules()?;
+            alerts.iter().try_for_each(|name| {
+                let rule = rules.get(*name).ok_or_else(|| format!("there is no rule {name}"))?;
+                require(rule.firing.is_none(), format!("{name} fires"))
+            })
+        })?;
+        Ok(())
+    }
+
+    /// Checks that `fault` makes these alerts fire, and that their texts have no gaps.
+    fn expect(
+        &mut self,
+        alerts: &[&str],
+        fault: impl FnOnce(&mut Cluster<'_>) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        self.await_silence(alerts)?;
+        fault(self.cluster)?;
+        for name in alerts {
+            self.cluster.wait_until(&format!("{name} fires"), |_| {
+                let rule = self.prometheus.rules()?.remove(*name);
+                let told = rule.and_then(|rule| rule.firing).ok_or("it is silent")?;
+                // A label that the alert lacks leaves only the space or the full stop around it.
+                let text = format!(" {} {}", told.summary, told.description);
+                let is_whole = !["  ", " .", "<"].iter().any(|gap| text.contains(gap));
+                self.promises.row(name, told.summary, "fires".into(), is_whole);
+                Ok(())
+            })?;
+            self.fired.insert(name.to_string());
+        }
+        Ok(())
+    }
+
+    /// One segment has a flipped bit, and another cannot be written.
+    fn broken_files(&mut self) -> Result<(), Failure> {
+        write(self.cluster, "rot", "--messages 1000")?;
+        let data = self.cluster.data(1);
+        let locked = data.join(format!("{ORDERS}-0")).join(FIRST_SEGMENT);
+        let chattr = |flag| process::output_of(Command::new("chattr").arg(flag).arg(&locked));
+        self.expect(&["RinglogDamagedRecords", "RinglogReplicasOffline"], |cluster| {
+            // The restart empties the broker's cache.
+            cluster.stop_broker(1)?;
+            let damaged = data.join("rot-0").join(FIRST_SEGMENT);
+            let (file, mut byte) = (OpenOptions::new().read(true).write(true).open(damaged)?, [0]);
+            file.read_exact_at(&mut byte, 1000)?;
+            file.write_all_at(&[byte[0] ^ 1], 1000)?;
+            cluster.start_broker(1, Kind::Ringlog)?;
+            cluster.elect_preferred()?;
+            let read = format!("-C -b {} -t rot -e -q -f %o", cluster.bootstrap());
+            process::run("kcat", words(&read))?;
+            cluster.stop_broker(1)?;
+            chattr("+i")?;
+            cluster.start_broker(1, Kind::Ringlog)?;
+            // The broker notices the fault only when it has something to write.
+            write(cluster, ORDERS, "--messages 3000 --timeout 120")
+        })?;
+        chattr("-i")?;
+        self.cluster.elect_preferred()
+    }
+
+    /// The group's only consumer stops. Returns the one that replaces it.
+    fn stopped_consumer(&mut self, consumer: Server) -> Result<Server, Failure> {
+        self.expect(&["RinglogConsumerLag"], |cluster| {
+            consumer.stop()?;
+            write(cluster, ORDERS, &format!("--messages {BACKLOG}"))
+        })?;
+        start_consumer(self.cluster)
+    }
+
+    /// Another program fills the volume of broker 2.
+    fn full_disk(&mut self) -> Result<(), Failure> {
+        let host = self.cluster.address(2).ip();
+        let series = format!("ringlog_disk_available_bytes{{instance=~\"{host}:.*\"}}");
+        let available = self.prometheus.query(&series)?.first().ok_or("no disk space")?.1 as u64;
+        let filler = self.cluster.data(2).with_file_name("filler");
+        let fill = |bytes: u64| {
+            let mut command = Command::new("fallocate");
+            process::output_of(command.args(["-l", &bytes.to_string()]).arg(&filler)).map(drop)
+        };
+        self.expect(&["RinglogDiskFillingUp"], |_| fill(available / 10 * 9))?;
+        self.expect(&["RinglogDiskFull"], |_| fill(available + (100 << 20)))?;
+        Ok(fs::remove_file(filler)?)
+    }
+
+    /// Node 3 dies, and then node 2, which leaves no majority.
+    fn dead_nodes(&mut self) -> Result<(), Failure> {
+        let alerts = [
+            "RinglogNodeDown",
+            "RinglogPartitionsOffline",
+            "RinglogBelowMinInSyncReplicas",
+            "RinglogUnderReplicated",
+            "RinglogConsumerLagUnknown",
+        ];
+        self.expect(&alerts, |cluster| cluster.kill_broker(3))?;
+        self.expect(&["RinglogNoActiveController"], |cluster| cluster.kill_broker(2))?;
+        for id in [2, 3] {
+            self.cluster.start_broker(id, Kind::Ringlog)?;
+        }
+        self.cluster.elect_preferred()
+    }
+
+    /// The S3 server dies while one client writes a tiered topic and another wants its old records.
+    fn dead_bucket(&mut self, s3: &mut S3) -> Result<(), Failure> {
+        self.cluster.create_topic("tiered", TIERED)?;
+        let (address, log) = (self.cluster.any_address(), self.cluster.folder().join("old.log"));
+        // Without --verify, all batches have the same timestamp, and segment.ms never passes.
+        let load = words("--topic tiered --verify --batch-messages 50 --rate 500 --duration 600");
+        let _producer =
+            Running::start(&mut self.cluster.loadgen.command("produce", address, &load))?;
+        self.cluster.wait_until("records have left the disk", |cluster| {
+            require(cluster.offsets("tiered", "earliest-local")?.values().all(|it| *it > 0), "none")
+        })?;
+        let mut consumer = None;
+        let alerts = ["RinglogTieringStalled", "RinglogUploadsBehind", "RinglogBucketReadsFailing"];
+        self.expect(&alerts, |_| {
+            s3.kill()?;
+            let line = format!("kcat -C -b {address} -t tiered -o beginning -q -E -f %p");
+            let command = words(&line).into_iter().map(String::from).collect();
+            consumer = Some(Server::spawn(Plan { name: "kcat", command, cpus: "", address, log })?);
+            Ok(())
+        })?;
+        drop(consumer);
+        s3.restart()
+    }
+
+    fn bad_certificates(&mut self, secrets: &Secrets) -> Result<(), Failure> {
+        self.expect(&["RinglogCertificateExpiring"], |_| secrets.issue(7).map(drop))?;
+        let damage = |_: &mut Cluster<'_>| Ok(fs::write(secrets.file("node.pem"), "no key")?);
+        self.expect(&["RinglogNodeUnhealthy"], damage)?;
+        secrets.issue(secured::VALID_DAYS).map(drop)
+    }
+}

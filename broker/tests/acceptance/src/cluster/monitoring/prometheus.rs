@@ -1,0 +1,147 @@
+//! A real Prometheus that scrapes a cluster and evaluates the rules of `broker/deploy/monitoring`.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use ringlog_testkit::process::{Plan, Server};
+use ringlog_testkit::{Failure, process};
+use serde_json::{Value, json};
+
+use crate::connection::now_ms;
+
+/// The name of the scrape job.
+pub const JOB: &str = "ringlog";
+/// All durations of the rules are divided by this. Nothing else in them is changed.
+const SPEEDUP: u64 = 30;
+
+/// The labels of one series.
+pub type Labels = BTreeMap<String, String>;
+
+/// The running server.
+pub struct Prometheus {
+    server: Server,
+    started_ms: i64,
+}
+
+impl Prometheus {
+    /// Starts the server with its files in `folder`. `targets` are `HOST:PORT`.
+    pub fn start(folder: &Path, rules: &Path, targets: &[String]) -> Result<Self, Failure> {
+        fs::write(folder.join("alerts.yml"), sped_up(&fs::read_to_string(rules)?)?)?;
+        // JSON is YAML.
+        let config = json!({
+            "global": {"scrape_interval": "2s", "evaluation_interval": "1s"},
+            "rule_files": ["alerts.yml"],
+            "scrape_configs": [{"job_name": JOB, "static_configs": [{"targets": targets}]}],
+        });
+        fs::write(folder.join("prometheus.yml"), config.to_string())?;
+        let address = SocketAddr::from(([127, 0, 0, 1], process::free_ports(1)?));
+        let command = vec![
+            "prometheus".into(),
+            format!("--config.file={}/prometheus.yml", folder.display()),
+            format!("--storage.tsdb.path={}/prometheus", folder.display()),
+            format!("--web.listen-address={address}"),
+        ];
+        let log = folder.join("prometheus.log");
+        let server = Server::start(Plan { name: "Prometheus", command, cpus: "", address, log })?;
+        let prometheus = Prometheus { server, started_ms: now_ms() };
+        process::eventually(|| prometheus.query("up"))?;
+        Ok(prometheus)
+    }
+
+    /// Calls the HTTP API and returns the `data` of its answer.
+    fn call(&self, path: &str, parameters: &[String]) -> Result<Value, Failure> {
+        let url = format!("http://{}/api/v1/{path}", self.server.address);
+        let options = ["--silent", "--show-error", "--noproxy", "*", "--get", &url];
+        let parameters = parameters.iter().flat_map(|it| ["--data-urlencode", it]);
+        let text = process::run("curl", options.into_iter().chain(parameters))?;
+        let mut answer: Value = serde_json::from_str(&text).unwrap_or_default();
+        if answer["status"] != "success" {
+            return Err(format!("Prometheus answers {text}").into());
+        }
+        Ok(answer["data"].take())
+    }
+
+    /// The present values of an expression.
+    pub fn query(&self, expression: &str) -> Result<Vec<(Labels, f64)>, Failure> {
+        let data = self.call("query", &[format!("query={expression}")])?;
+        let sample = |series: &Value| -> Result<_, Failure> {
+            let value = series["value"][1].as_str().ok_or("a sample has no value")?.parse()?;
+            Ok((serde_json::from_value(series["metric"].clone())?, value))
+        };
+        items(&data["result"]).map(sample).collect()
+    }
+
+    /// The labels of the series in which an expression has had a number since the start.
+    pub fn series_with_data(&self, expression: &str) -> Result<Vec<Labels>, Failure> {
+        let (start, end) = (self.started_ms / 1000, now_ms() / 1000);
+        let range = [format!("start={start}"), format!("end={end}"), "step=2".into()];
+        let data =
+            self.call("query_range", &[&range[..], &[format!("query={expression}")]].concat())?;
+        let has_number = |series: &&Value| items(&series["values"]).any(|it| it[1] != "NaN");
+        let labels = |series: &Value| Ok(serde_json::from_value(series["metric"].clone())?);
+        items(&data["result"]).filter(has_number).map(labels).collect()
+    }
+
+    /// All alert rules, by name. Fails if one of them cannot be evaluated.
+    pub fn rules(&self) -> Result<BTreeMap<String, Rule>, Failure> {
+        let (data, mut rules) = (self.call("rules", &[])?, BTreeMap::new());
+        for rule in items(&data["groups"]).flat_map(|group| items(&group["rules"])) {
+            if rule["health"] == "err" {
+                return Err(format!("{} fails: {}", rule["name"], rule["lastError"]).into());
+            }
+            let firing = items(&rule["alerts"]).find(|alert| alert["state"] == "firing");
+            let annotations = firing.map(|alert| alert["annotations"].clone());
+            let found = Rule {
+                delay: Duration::from_secs_f64(rule["duration"].as_f64().unwrap_or_default()),
+                firing: annotations.map(serde_json::from_value).transpose()?,
+            };
+            rules.insert(rule["name"].as_str().ok_or("a rule has no name")?.into(), found);
+        }
+        Ok(rules)
+    }
+}
+
+/// The state of one alert rule.
+pub struct Rule {
+    /// Its `for`, after the speedup.
+    pub delay: Duration,
+    /// The annotations of one of its alerts that fire.
+    pub firing: Option<Annotations>,
+}
+
+/// What an alert tells the operator.
+#[derive(serde::Deserialize)]
+pub struct Annotations {
+    /// What is wrong.
+    pub summary: String,
+    /// What to do.
+    pub description: String,
+}
+
+/// The elements of a JSON array. Anything else has none.
+pub fn items(array: &Value) -> impl Iterator<Item = &Value> {
+    array.as_array().into_iter().flatten()
+}
+
+/// Divides each `for` and each range in the rules by [`SPEEDUP`].
+fn sped_up(rules: &str) -> Result<String, Failure> {
+    let mut text = rules.to_string();
+    for (open, close) in [(" for: ", '\n'), ("[", ']')] {
+        let mut pieces = text.split(open);
+        let mut changed = pieces.next().unwrap_or_default().to_string();
+        for piece in pieces {
+            let (duration, rest) = piece.split_once(close).ok_or("a duration has no end")?;
+            let seconds = match (duration.strip_suffix('m'), duration.strip_suffix('h')) {
+                (Some(minutes), _) => minutes.parse::<u64>()? * 60,
+                (_, Some(hours)) => hours.parse::<u64>()? * 3600,
+                _ => return Err(format!("expected minutes or hours, found {duration}").into()),
+            };
+            changed += &format!("{open}{}s{close}{rest}", seconds / SPEEDUP);
+        }
+        text = changed;
+    }
+    Ok(text)
+}

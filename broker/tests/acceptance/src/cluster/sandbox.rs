@@ -1,0 +1,248 @@
+//! A network and disks into which faults can be injected.
+//!
+//! Invariant: the machine's own interfaces, packet filter and mounts are never touched. `perf`
+//! first moves into its own network and mount namespaces, which the kernel removes even if `perf`
+//! crashes. Inside them, clients and controllers use a bridge. Each broker has its own network
+//! namespace attached to that bridge, and an ext4 file system on a loop device. A limit on CPU
+//! time needs a control group of the machine, which exists only during that fault.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Read;
+use std::net::Ipv4Addr;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use ringlog_testkit::{Failure, process};
+
+/// The environment variable that names `perf`'s original network namespace, set when it leaves.
+const OUTER_NAMESPACE: &str = "PERF_OUTER_NAMESPACE";
+/// The size of a broker's disk, which is a sparse file.
+const DISK_BYTES: u64 = 16 << 30;
+/// The file that stands in for `/etc/hosts`. It is on the sandbox's own tmpfs.
+const HOSTS: &str = "/run/netns/hosts";
+/// The last byte of the clients' address.
+pub const CLIENTS: u8 = 254;
+
+/// The address of a node.
+pub fn host(id: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 92, 0, id)
+}
+
+/// The name of a broker's second address, which [`Sandbox::set_named_address`] can change.
+pub fn name(id: u8) -> String {
+    format!("node-{id}.ringlog.test")
+}
+
+fn is_entered() -> Result<bool, Failure> {
+    let current = fs::read_link("/proc/self/ns/net")?;
+    Ok(std::env::var_os(OUTER_NAMESPACE).is_some_and(|outer| outer != current))
+}
+
+/// Re-executes this program in new namespaces, unless it is already in them. There is no outside
+/// network afterwards, so download everything first. The program gets the further variables of
+/// `environment`.
+pub fn enter(environment: Vec<(&str, PathBuf)>) -> Result<(), Failure> {
+    if is_entered()? {
+        return ip("link set lo up");
+    }
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--mount"]).arg(std::env::current_exe()?);
+    command.args(std::env::args_os().skip(1));
+    command.envs(environment).env(OUTER_NAMESPACE, fs::read_link("/proc/self/ns/net")?);
+    Err(format!("cannot run unshare: {}", command.exec()).into())
+}
+
+fn ip(arguments: &str) -> Result<(), Failure> {
+    process::run("ip", arguments.split(' ')).map(drop)
+}
+
+/// The mount point of an ext4 file system on a loop device.
+pub struct Disk(PathBuf);
+
+impl Disk {
+    /// Makes a file system of this size, and mounts it at `path`. To be called after [`enter`].
+    pub fn mount(path: &Path, bytes: u64) -> Result<Self, Failure> {
+        assert!(is_entered()?, "refusing to change the host's mounts: call `enter` first");
+        let image = path.with_extension("ext4");
+        File::create(&image)?.set_len(bytes)?;
+        fs::create_dir_all(path)?;
+        // Without `-b`, a small file system gets blocks of 1 KiB, as no broker's disk has.
+        let options = ["-q", "-b", "4096", "-E", "lazy_journal_init"];
+        process::output_of(Command::new("mkfs.ext4").args(options).arg(&image))?;
+        process::output_of(
+            Command::new("mount").args(["-o", "loop,noinit_itable"]).arg(&image).arg(path),
+        )?;
+        Ok(Self(path.into()))
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        let _ = process::output_of(Command::new("umount").arg("--lazy").arg(&self.0));
+    }
+}
+
+/// A fault that lasts until this value is dropped. A shell in a process group of its own ends the
+/// fault when its input closes, so that also happens if `perf` is interrupted.
+pub struct Held(Child);
+
+impl Held {
+    /// Runs the script `begin`, and later the script `end`. Both get `argument` as `$0`.
+    fn begin(begin: &str, end: &str, argument: &Path) -> Result<Self, Failure> {
+        let mut shell = Command::new("sh");
+        shell.arg("-c").arg(format!("{begin} && echo && read _; {end}")).arg(argument);
+        shell.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
+        let mut held = Self(shell.spawn()?);
+        let output = held.0.stdout.as_mut().expect("the output is piped");
+        output.read_exact(&mut [0]).map_err(|_| format!("this has failed: {begin}"))?;
+        Ok(held)
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        // Waiting closes the shell's input first.
+        let _ = self.0.wait();
+    }
+}
+
+/// Limits a process to 5 ms of CPU time in every 200 ms, as a container's quota does.
+pub fn starve(pid: u32) -> Result<Held, Failure> {
+    let groups = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
+    let group_of = |controller: &str| {
+        groups.lines().find_map(|line| {
+            let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+            controllers.split(',').any(|it| it == controller).then_some(path)
+        })
+    };
+    // Version 1 of control groups has a hierarchy for the CPU, and version 2 has one for all.
+    let (root, former, limit) = match group_of("cpu") {
+        Some(former) => (
+            "/sys/fs/cgroup/cpu",
+            former,
+            "echo 200000 >$0/cpu.cfs_period_us && echo 5000 >$0/cpu.cfs_quota_us",
+        ),
+        None => ("/sys/fs/cgroup", group_of("").unwrap_or("/"), "echo 5000 200000 >$0/cpu.max"),
+    };
+    Held::begin(
+        &format!("mkdir $0 && {limit} && echo {pid} >$0/cgroup.procs"),
+        &format!("echo {pid} >'{root}{former}/cgroup.procs'; rmdir $0"),
+        &Path::new(root).join(format!("ringlog-perf-{pid}")),
+    )
+}
+
+/// The bridge, and the brokers' namespaces and disks.
+pub struct Sandbox {
+    /// The disks by broker id.
+    disks: BTreeMap<u8, Disk>,
+    /// The address that each broker's [`name`] stands for.
+    named: BTreeMap<u8, Ipv4Addr>,
+    /// The machine's own `/etc/hosts`.
+    machine_hosts: String,
+}
+
+impl Sandbox {
+    /// Makes the bridge. To be called after [`enter`].
+    pub fn new() -> Result<Self, Failure> {
+        assert!(is_entered()?, "refusing to change the host's network: call `enter` first");
+        fs::create_dir_all("/run/netns")?;
+        process::run("mount", ["-t", "tmpfs", "tmpfs", "/run/netns"])?;
+        ip("link add switch0 address 02:00:00:00:00:01 type bridge")?;
+        ip(&format!("address add {}/24 dev switch0", host(CLIENTS)))?;
+        ip("link set switch0 up")?;
+        let machine_hosts = fs::read_to_string("/etc/hosts")?;
+        process::write_file(Path::new(HOSTS), machine_hosts.as_bytes())?;
+        process::run("mount", ["--bind", HOSTS, "/etc/hosts"])?;
+        Ok(Self { disks: BTreeMap::new(), named: BTreeMap::new(), machine_hosts })
+    }
+
+    /// Adds a controller's address to the bridge.
+    pub fn add_controller(&self, id: u8) -> Result<(), Failure> {
+        ip(&format!("address add {}/24 dev switch0", host(id)))
+    }
+
+    /// Makes a broker's namespace, and mounts its disk at `disk`.
+    pub fn add_broker(&mut self, id: u8, disk: &Path) -> Result<(), Failure> {
+        ip(&format!("netns add broker{id}"))?;
+        ip(&format!("link add port{id} type veth peer name eth0 netns broker{id}"))?;
+        ip(&format!("link set port{id} master switch0 up"))?;
+        ip(&format!("-n broker{id} address add {}/24 dev eth0", host(id)))?;
+        ip(&format!("-n broker{id} link set eth0 up"))?;
+        ip(&format!("-n broker{id} link set lo up"))?;
+        self.disks.insert(id, Disk::mount(disk, DISK_BYTES)?);
+        self.set_named_address(id, Ipv4Addr::new(10, 92, 1, id))
+    }
+
+    /// The address that a broker's [`name`] stands for.
+    pub fn named_address(&self, id: u8) -> Ipv4Addr {
+        self.named[&id]
+    }
+
+    /// The next address after a broker's named one that no broker has.
+    pub fn unused_address(&self, id: u8) -> Ipv4Addr {
+        let [.., last] = self.named[&id].octets();
+        let mut all = (last..CLIENTS).chain(1..last).map(|it| Ipv4Addr::new(10, 92, 1, it));
+        all.find(|it| !self.named.values().any(|used| used == it)).expect("brokers are few")
+    }
+
+    /// Moves a broker's [`name`] to another address, as Kubernetes does when it replaces a pod.
+    pub fn set_named_address(&mut self, id: u8, address: Ipv4Addr) -> Result<(), Failure> {
+        if let Some(former) = self.named.insert(id, address) {
+            ip(&format!("-n broker{id} address delete {former}/24 dev eth0"))?;
+        }
+        ip(&format!("-n broker{id} address add {address}/24 dev eth0"))?;
+        let mut hosts = String::new();
+        for (id, its_address) in &self.named {
+            ip(&format!("-n broker{id} neighbour flush to {address}"))?;
+            hosts += &format!("{its_address} {}\n", name(*id));
+        }
+        process::write_file(Path::new(HOSTS), (hosts + &self.machine_hosts).as_bytes())
+    }
+
+    /// Both addresses of a broker, as a set of nftables.
+    pub fn addresses(&self, id: u8) -> String {
+        format!("{{ {}, {} }}", host(id), self.named[&id])
+    }
+
+    /// The prefix that runs a command in a broker's network namespace, without forking.
+    pub fn command_prefix(&self, id: u8) -> Vec<String> {
+        vec!["nsenter".into(), format!("--net=/run/netns/broker{id}")]
+    }
+
+    /// For `duration`, makes the bridge drop packets that match any of the nftables expressions.
+    pub fn drop_packets(&self, matches: &[String], duration: Duration) -> Result<(), Failure> {
+        let rules: String = matches.iter().map(|it| format!("{it} drop; ")).collect();
+        let chains = ["input", "forward", "output"].map(|hook| {
+            format!("chain {hook} {{ type filter hook {hook} priority 0; {rules} }}; ")
+        });
+        process::run("nft", [format!("table bridge faults {{ {} }}", chains.concat())])?;
+        std::thread::sleep(duration);
+        process::run("nft", ["delete table bridge faults"]).map(drop)
+    }
+
+    /// Blocks all writes to a broker's disk, buffered and direct ones alike.
+    pub fn freeze_disk(&self, id: u8) -> Result<Held, Failure> {
+        Held::begin(r#"fsfreeze --freeze "$0""#, r#"fsfreeze --unfreeze "$0""#, &self.disks[&id].0)
+    }
+
+    /// Takes all free space of a broker's disk.
+    pub fn fill_disk(&self, id: u8) -> Result<Held, Failure> {
+        // The call fails for lack of space, but ext4 keeps what it has allocated until then.
+        let fill = format!(r#"! fallocate --length {DISK_BYTES} "$0" 2>/dev/null && test -s "$0""#);
+        Held::begin(&fill, r#"rm "$0""#, &self.disks[&id].0.join("ballast"))
+    }
+}
+
+impl Drop for Sandbox {
+    fn drop(&mut self) {
+        for id in self.disks.keys() {
+            let _ = ip(&format!("link delete port{id}"));
+            let _ = ip(&format!("netns delete broker{id}"));
+        }
+        let _ = ip("link delete switch0");
+        let _ = process::run("umount", ["/etc/hosts"]);
+    }
+}

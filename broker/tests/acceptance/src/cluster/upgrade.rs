@@ -1,0 +1,94 @@
+//! A rolling upgrade under load, and the rollback. An older Ringlog founds a cluster of three
+//! nodes, which then change to this version one at a time, and change back. The steps are those of
+//! `broker/docs/upgrading.md`.
+//!
+//! No acknowledged record may be lost or duplicated, no client may see an error, and the replicas
+//! must have the same bytes.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use ringlog_testkit::place::Place;
+use ringlog_testkit::{Failure, process};
+
+use super::harness::{Cluster, Kind, Options, Quorum, Topology, require};
+use super::replicas::{self, Until};
+use super::workload::{ClientErrors, PROTOCOLS, Workload};
+use crate::promises::Promises;
+
+/// The options of `cargo acceptance cluster upgrade`.
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// The `ringlog` program of the old version
+    #[arg(long, value_name = "FILE", conflicts_with = "from")]
+    old: Option<PathBuf>,
+    /// Build the old version from this commit or tag
+    #[arg(long, value_name = "COMMIT", default_value = "HEAD~1")]
+    from: String,
+}
+
+/// Runs the experiment.
+pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
+    promises.part = "start";
+    let old = match &arguments.old {
+        Some(path) => path.clone(),
+        None => place.build_commit(&arguments.from)?,
+    };
+    let old = old.canonicalize().map_err(|error| format!("{}: {error}", old.display()))?;
+    let new = place.build(&["ringlog", "ringlog-loadgen"])?.join("ringlog").canonicalize()?;
+    require(old != new, "the old program is the new one")?;
+    for (name, program) in [("old version", &old), ("new version", &new)] {
+        promises.note(name, ringlog(program, &["--version"])?.trim().into());
+    }
+    let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
+    let options = Options { program: Some(old.clone()), ..Options::default() };
+    let mut cluster = Cluster::start(place, &topology, options)?;
+    require_runs(&cluster, 1, &old)?;
+    let mut workload = Workload::start(&mut cluster, PROTOCOLS)?;
+    for (part, program) in [("upgrade", &new), ("rollback", &old)] {
+        promises.part = part;
+        cluster.use_program(program);
+        for id in cluster.ids() {
+            change_node(&mut cluster, id, program, promises)?;
+            // Both versions must understand the metadata that the active controller writes now.
+            cluster.create_topic(&format!("{part}-{id}"), "--partitions 2")?;
+            workload.await_progress(&mut cluster)?;
+        }
+        replicas::compare(&mut cluster, Until::HighWatermark, promises)?;
+    }
+    promises.part = "end";
+    let stall_ms = workload.history.longest_stall_ms(0..u64::MAX);
+    promises.note("longest stall of writes", format!("{stall_ms} ms"));
+    workload.finish(&mut cluster, ClientErrors::Forbidden, promises)?;
+    replicas::finish(cluster, promises)
+}
+
+/// Restarts a node with `program`, and lets it lead its partitions again.
+fn change_node(
+    cluster: &mut Cluster<'_>,
+    id: u8,
+    program: &Path,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
+    cluster.stop_broker(id)?;
+    let start = cluster.start_broker(id, Kind::Ringlog)?;
+    require_runs(cluster, id, program)?;
+    cluster.wait_until("ringlog cluster status reports a healthy cluster", |it| {
+        ringlog(program, &["cluster", "status", "--bootstrap-server", &it.bootstrap()]).map(drop)
+    })?;
+    cluster.elect_preferred()?;
+    let (active, epoch) = cluster.await_quorum()?;
+    let found = format!("serves after {start:.1?}; controller {active} leads epoch {epoch}");
+    promises.note(&format!("node {id}"), found);
+    Ok(())
+}
+
+/// Fails unless the kernel says that the node's process runs `program`.
+fn require_runs(cluster: &Cluster<'_>, id: u8, program: &Path) -> Result<(), Failure> {
+    let running = fs::read_link(format!("/proc/{}/exe", cluster.server(id).id()))?;
+    require(running == program, format!("node {id} runs {}", running.display()))
+}
+
+fn ringlog(program: &Path, arguments: &[&str]) -> Result<String, Failure> {
+    process::output_of(std::process::Command::new(program).args(arguments))
+}

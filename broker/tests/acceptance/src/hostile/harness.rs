@@ -1,0 +1,137 @@
+//! What the parts of `cargo acceptance hostile` share: a broker's setup, and the well-behaved client.
+
+use std::fmt;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use ringlog_testkit::load::Loadgen;
+use ringlog_testkit::place::Place;
+use ringlog_testkit::process::{SERVER_CPU, Server, TemporaryFolder};
+use ringlog_testkit::{Failure, process};
+
+use super::probe::{self, Overdue};
+use crate::broker::{Brokers, Kind, Setup};
+use crate::promises::Promises;
+
+pub const MIB: f64 = 1024.0 * 1024.0;
+/// Latencies below this many microseconds say nothing about the broker: the good client shares its
+/// core with the load, and one tick of the kernel's scheduler is 4,000 microseconds.
+pub const NOISE_US: f64 = 5_000.0;
+/// The interval between two requests of the well-behaved client.
+const GOOD_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The durations and counts of one kind of run.
+#[derive(Clone, Copy, Debug)]
+pub struct Pace {
+    pub is_quick: bool,
+    pub frames: u64,
+    pub failed_logins: u64,
+    pub seconds: f64,
+    pub good_runs: usize,
+    pub idle_connections: usize,
+    pub active_connections: usize,
+    pub slow_connections: usize,
+    pub overload_seconds: f64,
+}
+
+/// What the parts share.
+pub struct Harness<'a> {
+    pub place: &'a Place,
+    pub brokers: Brokers<'a>,
+    pub loadgen: Loadgen,
+    pub pace: Pace,
+    pub seed: u64,
+    pub promises: Promises,
+}
+
+/// The p99 latencies of several runs, in microseconds, sorted.
+pub struct P99s(Vec<f64>);
+
+impl P99s {
+    /// Sorts the values. Fails if `runs` is empty.
+    pub fn new(mut runs: Vec<f64>) -> Result<Self, Failure> {
+        runs.sort_by(f64::total_cmp);
+        if runs.is_empty() { Err("no run".into()) } else { Ok(Self(runs)) }
+    }
+
+    pub fn least(&self) -> f64 {
+        self.0[0]
+    }
+
+    pub fn median(&self) -> f64 {
+        self.0[self.0.len() / 2]
+    }
+}
+
+impl fmt::Display for P99s {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (least, most) = (self.least(), self.0[self.0.len() - 1]);
+        write!(out, "{:.0} µs ({least:.0} to {most:.0})", self.median())
+    }
+}
+
+impl<'a> Harness<'a> {
+    pub fn folder(&self) -> Result<TemporaryFolder, Failure> {
+        TemporaryFolder::new(self.place.work(), &format!("hostile-{}", self.promises.part))
+    }
+
+    pub fn setup<'s>(
+        &self,
+        folder: &'s TemporaryFolder,
+        arguments: &'s [&'s str],
+        settings: &'s [&'s str],
+    ) -> Result<Setup<'s>, Failure> {
+        Ok(Setup {
+            kind: Kind::Ringlog { shards: 1 },
+            folder: folder.path(),
+            port: process::free_ports(2)?,
+            cpus: SERVER_CPU,
+            settings,
+            arguments,
+        })
+    }
+
+    pub fn create_probe_topic(&self, setup: &Setup<'_>) -> Result<(), Failure> {
+        let arguments = ["--topic", probe::TOPIC, "--partitions", "1", "--messages", "1"];
+        self.loadgen.run("produce", setup.address(), &arguments).map(drop)
+    }
+
+    /// Measures a well-behaved producer's latency in several runs, each on a new connection.
+    pub fn good_client(&self, setup: &Setup<'_>) -> Result<P99s, Failure> {
+        self.create_probe_topic(setup)?;
+        let runs = (0..self.pace.good_runs).map(|_| self.good_run(setup));
+        P99s::new(runs.collect::<Result<_, Failure>>()?)
+    }
+
+    /// How long one run of the well-behaved producer takes.
+    pub fn good_span(&self) -> Duration {
+        Duration::from_secs_f64(self.pace.seconds / self.pace.good_runs as f64)
+    }
+
+    /// The p99 of one such run, in microseconds. The probe's topic must exist.
+    pub fn good_run(&self, setup: &Setup<'_>) -> Result<f64, Failure> {
+        let span = self.good_span();
+        let end = Instant::now() + span;
+        let is_over = |due| due >= end || Instant::now() >= end + span;
+        let samples = probe::run(setup.address(), GOOD_INTERVAL, Overdue::Send, is_over);
+        match samples.iter().all(|sample| sample.latency.is_some()) {
+            true => Ok(probe::p99_us(&samples)),
+            false => Err("a request of the good client failed".into()),
+        }
+    }
+
+    /// Checks that the well-behaved client's median p99 under attack is at most twice its p99
+    /// without the attack, or at most [`NOISE_US`].
+    pub fn compare_p99(&mut self, what: &str, alone: &P99s, beside: &P99s) {
+        let limit = (2.0 * alone.median()).max(NOISE_US);
+        let (promise, is_kept) = (format!("≤ {limit:.0} µs"), beside.median() <= limit);
+        self.promises.of_speed(|it| it.row(what, beside.to_string(), promise, is_kept));
+        self.promises.note(&format!("{what}, alone"), alone.to_string());
+    }
+}
+
+/// The broker's resident memory in bytes, after a pause in which it can free closed connections.
+pub fn settled_resident(server: &Server) -> Result<f64, Failure> {
+    sleep(Duration::from_millis(500));
+    Ok(server.resident_bytes()? as f64)
+}

@@ -1,0 +1,124 @@
+//! `cargo acceptance`: suites that check with real processes and real clients that Ringlog keeps
+//! its promises, and fail if it does not. The benchmarks, which measure speed, are in `perf`.
+//!
+//! | command | what it does |
+//! |--|--|
+//! | `crash` | kills the broker at random moments; no acknowledged record may be lost |
+//! | `hostile` | runs malicious and overloading clients alongside well-behaved ones |
+//! | `exactly-once` | runs transactions, Kafka Streams and Kafka Connect while killing the broker |
+//! | `equality` | checks that compaction and retention give the same logs as in Apache Kafka |
+//! | `commands` | checks that Ringlog's commands give the same facts as Kafka's tools |
+//! | `compaction` | compacts 10 million updates and measures a producer's latency |
+//! | `documents` | runs the commands of the README and of the getting-started page |
+//! | `soak` | runs for an hour at half load; memory, descriptors and latency must not drift |
+//! | `record` | runs a proxy that saves clients' frames as seeds for the fuzz targets |
+//! | `clients` | runs third-party clients and `kafka-dump-log` against each Ringlog configuration |
+//! | `cluster` | runs Ringlog and Apache brokers in one KRaft cluster: clients, migration, faults |
+//! | `tier` | runs tiered storage against a real S3 server, and compares it with Apache Kafka's |
+//! | `queues` | runs share groups and streams groups with real clients, beside Apache Kafka |
+
+#![forbid(unsafe_code)]
+// This lint keeps clocks and I/O out of the broker's state machines. The suites need real ones.
+#![allow(clippy::disallowed_methods)]
+
+mod authority;
+mod broker;
+mod clients;
+mod cluster;
+mod commands;
+mod compaction;
+mod connection;
+mod crash;
+mod data_dir;
+mod documents;
+mod dump;
+mod equality;
+mod exactly_once;
+mod hostile;
+mod kcat;
+mod promises;
+mod queues;
+mod record;
+mod s3;
+mod soak;
+mod tier;
+mod updates;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
+use ringlog_testkit::place::Place;
+
+/// Acceptance suites for Ringlog.
+#[derive(Parser)]
+#[command(name = "acceptance", version)]
+struct Arguments {
+    /// Folder for data directories [default: target/perf]
+    #[arg(long, global = true)]
+    work: Option<PathBuf>,
+    /// Folder with prebuilt `ringlog` and helper programs [default: build them]
+    #[arg(long, global = true)]
+    binaries: Option<PathBuf>,
+    #[command(subcommand)]
+    suite: Suite,
+}
+
+#[derive(Subcommand)]
+enum Suite {
+    /// Kill the broker at random moments under load; no acknowledged record may be lost
+    Crash(crash::Arguments),
+    /// Run third-party clients and kafka-dump-log against each Ringlog configuration
+    Clients(clients::Arguments),
+    /// Ringlog and Apache brokers in one cluster, under Apache Kafka's controllers
+    #[command(subcommand)]
+    Cluster(cluster::Experiment),
+    /// Tiered storage with a real S3 server: a small disk, faults, a restore, Kafka's answers
+    Tier(tier::Arguments),
+    /// Share groups and streams groups: Kafka's answers, a mixed cluster, kills and speed
+    Queues(queues::Arguments),
+    /// Run malicious and overloading clients alongside well-behaved ones
+    Hostile(hostile::Arguments),
+    /// Kill the broker under transactions, Kafka Streams and Kafka Connect; measure rebalances
+    ExactlyOnce(exactly_once::Arguments),
+    /// Check that compaction and retention give the same logs in Ringlog and Apache Kafka
+    Equality(equality::Arguments),
+    /// Run the commands of the README and of the getting-started page, and check their output
+    Documents,
+    /// Check that Ringlog's commands give the same facts as Kafka's tools, on both brokers
+    Commands,
+    /// Compact ten million updates, and measure a producer's latency meanwhile
+    Compaction(compaction::Arguments),
+    /// Half load with retention and compaction: memory, descriptors and latency must not drift
+    Soak(soak::Arguments),
+    /// Record the frames between clients and a broker, as seeds for the fuzz targets
+    Record(record::Arguments),
+}
+
+fn main() -> ExitCode {
+    ringlog_loadgen::abort_on_panic();
+    let arguments = Arguments::parse();
+    let place = Place::find(arguments.work, arguments.binaries, false);
+    let outcome = place.and_then(|place| match arguments.suite {
+        Suite::Crash(arguments) => crash::run(&place, &arguments),
+        Suite::Clients(arguments) => clients::run(&place, &arguments),
+        Suite::Cluster(experiment) => cluster::run(&place, &experiment),
+        Suite::Tier(arguments) => tier::run(&place, &arguments),
+        Suite::Queues(arguments) => queues::run(&place, &arguments),
+        Suite::Hostile(arguments) => hostile::run(&place, &arguments),
+        Suite::ExactlyOnce(arguments) => exactly_once::run(&place, &arguments),
+        Suite::Equality(arguments) => equality::run(&place, &arguments),
+        Suite::Compaction(arguments) => compaction::run(&place, &arguments),
+        Suite::Commands => commands::run(&place),
+        Suite::Documents => documents::run(&place),
+        Suite::Soak(arguments) => soak::run(&place, &arguments),
+        Suite::Record(arguments) => record::run(&arguments),
+    });
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            eprintln!("acceptance: {failure}");
+            ExitCode::FAILURE
+        }
+    }
+}

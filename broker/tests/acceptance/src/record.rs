@@ -1,0 +1,129 @@
+//! `cargo acceptance record`: a proxy between clients and a broker that saves their frames as seeds for
+//! the fuzz targets (`wire/fuzz/corpus`).
+//!
+//! Make the broker listen on one loopback address and advertise the proxy's address:
+//!
+//! ```text
+//! ringlog --listen 127.0.0.2:9092 --advertised-host 127.0.0.1 --shards 1
+//! cargo acceptance record --listen 127.0.0.1:9092 --broker 127.0.0.2:9092 --into wire/fuzz/corpus
+//! ```
+//!
+//! A request is saved as its frame's content. A response is saved as the API key and version of its
+//! request (2 bytes each), followed by its frame's content. Correlation ids are set to 0, so that
+//! equal frames are saved only once.
+
+use std::collections::{HashMap, HashSet};
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::{fs, thread};
+
+use ringlog_testkit::Failure;
+
+/// Larger frames are forwarded but not saved.
+const KEPT_BYTES_MAX: usize = 2048;
+/// The largest frame that the proxy accepts.
+const FRAME_BYTES_MAX: usize = 100 << 20;
+/// The length of a request's API key, version and correlation id.
+const PREFIX_BYTES: usize = 8;
+
+/// The options of `cargo acceptance record`.
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// Where clients connect
+    #[arg(long)]
+    listen: SocketAddr,
+    /// Where the broker listens
+    #[arg(long)]
+    broker: SocketAddr,
+    /// The corpus: frames go to its folders `request` and `response`
+    #[arg(long)]
+    into: PathBuf,
+}
+
+/// A connection's unanswered requests: a map from correlation id to API key and version.
+type InFlight = Arc<Mutex<HashMap<[u8; 4], [u8; 4]>>>;
+
+struct Recorder {
+    into: PathBuf,
+    seen: Mutex<HashSet<u64>>,
+}
+
+/// Runs until it is killed.
+pub fn run(arguments: &Arguments) -> Result<(), Failure> {
+    for name in ["request", "response"] {
+        fs::create_dir_all(arguments.into.join(name))?;
+    }
+    let into = arguments.into.clone();
+    let recorder = Arc::new(Recorder { into, seen: Mutex::default() });
+    for client in TcpListener::bind(arguments.listen)?.incoming() {
+        let client = client?;
+        let broker = TcpStream::connect(arguments.broker)?;
+        client.set_nodelay(true)?;
+        broker.set_nodelay(true)?;
+        let asked = InFlight::default();
+        let pairs = [(client.try_clone()?, broker.try_clone()?), (broker, client)];
+        for (is_answer, (from, to)) in pairs.into_iter().enumerate() {
+            let (recorder, asked) = (recorder.clone(), asked.clone());
+            thread::spawn(move || {
+                // An error is normal here: either side may close the connection at any time.
+                let _ = recorder.pass_on(from, &to, &asked, is_answer == 1);
+                let _ = to.shutdown(std::net::Shutdown::Both);
+            });
+        }
+    }
+    Ok(())
+}
+
+impl Recorder {
+    fn pass_on(
+        &self,
+        mut from: TcpStream,
+        mut to: &TcpStream,
+        asked: &InFlight,
+        is_answer: bool,
+    ) -> io::Result<()> {
+        loop {
+            let mut size = [0; 4];
+            from.read_exact(&mut size)?;
+            let bytes = u32::from_be_bytes(size) as usize;
+            if bytes > FRAME_BYTES_MAX {
+                return Err(io::ErrorKind::InvalidData.into());
+            }
+            let mut content = vec![0; bytes];
+            from.read_exact(&mut content)?;
+            self.keep(&content, asked, is_answer)?;
+            to.write_all(&[&size[..], &content].concat())?;
+        }
+    }
+
+    fn keep(&self, content: &[u8], asked: &InFlight, is_answer: bool) -> io::Result<()> {
+        let mut asked = asked.lock().expect("no thread panics while it holds this");
+        if is_answer {
+            let Some((id, rest)) = content.split_first_chunk::<4>() else { return Ok(()) };
+            let Some(head) = asked.remove(id) else { return Ok(()) };
+            self.write("response", &[&head[..], &[0; 4], rest].concat())
+        } else {
+            let Some((prefix, rest)) = content.split_first_chunk::<PREFIX_BYTES>() else {
+                return Ok(());
+            };
+            let [head @ .., a, b, c, d] = *prefix;
+            asked.insert([a, b, c, d], head);
+            self.write("request", &[&head[..], &[0; 4], rest].concat())
+        }
+    }
+
+    fn write(&self, folder: &str, input: &[u8]) -> io::Result<()> {
+        // FNV-1a.
+        let hash = input.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+        });
+        let is_new = self.seen.lock().expect("no thread panics while it holds this").insert(hash);
+        if !is_new || input.len() > KEPT_BYTES_MAX {
+            return Ok(());
+        }
+        let path = self.into.join(folder).join(format!("{hash:016x}"));
+        fs::write(path, input)
+    }
+}

@@ -1,0 +1,158 @@
+//! A consumer reads the large partition from a distant bucket, while a producer writes to another
+//! topic of the same shard.
+//!
+//! A relay adds the delay. The plain client is `curl`, which gets whole objects through the same
+//! relay. The S3 server, the relay and the consumer stand for other machines, so they run at idle
+//! priority when speed is judged.
+//!
+//! They still share the cores and the disk with the broker. To show how much that costs, the same
+//! producer is also measured on a second broker, which has nothing to do with the consumer.
+
+use std::net::SocketAddr;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ringlog_testkit::load::Running;
+use ringlog_testkit::table::Spread;
+use ringlog_testkit::{Failure, process};
+
+use super::large::{Large, TOPIC, create_on};
+use crate::cluster::harness::{Kind, words};
+use crate::cluster::relay;
+use crate::promises::Promises;
+use crate::s3::{S3, record_objects};
+
+/// The consumer must reach either this many MB/s, or this share of the plain client's rate.
+const RATE_MIN: f64 = 200.0;
+const SHARE_MIN: f64 = 0.8;
+/// The limit of the producer's p99 beside the consumer, as a multiple of its p99 alone.
+const P99_RATIO_MAX: f64 = 1.2;
+/// The plain client's requests in flight, and the most objects that it gets in one run.
+const PLAIN_REQUESTS: usize = 8;
+const PLAIN_OBJECTS: usize = 200;
+/// The producer sends 1,000 requests a second. It sleeps between them, because it would otherwise
+/// take a whole core from the broker, the S3 server and the consumer.
+const PRODUCER: &str = "--connections 1 --batch-messages 10 --rate 10k --warmup 1 --spin-micros 0";
+
+/// What to measure.
+#[derive(Clone, Copy)]
+pub struct Plan {
+    /// The time that the relay adds to each request.
+    pub delay_ms: u64,
+    pub pairs: u32,
+    /// The length of each measurement.
+    pub seconds: u32,
+}
+
+/// The results of one round: rates in MB/s, and the producer's p99 in µs.
+struct Pair {
+    plain: f64,
+    consumer: f64,
+    alone: f64,
+    beside: f64,
+    /// The ratio of `beside` to `alone` on the second broker.
+    control: f64,
+}
+
+/// Measures the pairs. The first broker reaches the bucket through the relay from now on.
+pub fn run(large: &mut Large<'_>, plan: Plan, promises: &mut Promises) -> Result<(), Failure> {
+    let is_judged = !promises.ignores_speed;
+    let distant = start_relay(large.s3.as_ref().expect("it is tiered"), plan, is_judged)?;
+    large.cluster.stop_broker(1)?;
+    large.cluster.use_s3(distant);
+    large.cluster.start_broker(1, Kind::Ringlog)?;
+    large.connect_to_leader(1)?;
+    let kept = large.sizes.disk_bytes / 32;
+    let settings = format!("segment.bytes={kept} retention.bytes={kept} file.delete.delay.ms=0");
+    for id in [1, 2] {
+        create_on(&mut large.cluster, id, &format!("steady-{id}"), &settings)?;
+    }
+
+    let mut pairs = Vec::new();
+    for number in 1..=plan.pairs {
+        let plain = plain_rate(large.s3.as_ref().expect("it is tiered"), distant)?;
+        let measure = |id| -> Result<_, Failure> {
+            let alone = || producer_p99(large, id, plan);
+            // The order alternates, so that a drift of the machine favours neither side.
+            let first = number.is_multiple_of(2).then(alone).transpose()?;
+            let (consumer, beside) = read_beside_producer(large, id, plan, is_judged)?;
+            Ok((consumer, beside, first.map_or_else(alone, Ok)?))
+        };
+        let (consumer, beside, alone) = measure(1)?;
+        let (_, other_beside, other_alone) = measure(2)?;
+        println!(
+            "    pair {number}: {consumer:.0} MB/s, the plain client {plain:.0} MB/s; \
+             p99 {beside:.0} µs, alone {alone:.0} µs; \
+             on the other broker {other_beside:.0} µs, alone {other_alone:.0} µs"
+        );
+        pairs.push(Pair { plain, consumer, alone, beside, control: other_beside / other_alone });
+    }
+    let spread = |figure: fn(&Pair) -> f64| Spread::of(pairs.iter().map(figure)).ok_or("no pair");
+    let (plain, consumer) = (spread(|it| it.plain)?, spread(|it| it.consumer)?);
+    let ratio = spread(|it| it.beside / it.alone)?;
+    promises.note("added to each request", format!("{} ms", plan.delay_ms));
+    promises.note(&format!("a plain client with {PLAIN_REQUESTS} requests, MB/s"), plain.text());
+    promises.note("the producer's p99 alone, µs", spread(|it| it.alone)?.text());
+    promises.note("its p99 beside the consumer, µs", spread(|it| it.beside)?.text());
+    promises.note("p99 ratio on a broker that has no consumer", spread(|it| it.control)?.text());
+    promises.of_speed(|promises| {
+        let least = RATE_MIN.min(SHARE_MIN * plain.median);
+        let is_fast = consumer.median >= least;
+        promises.row("one consumer, MB/s", consumer.text(), format!("≥ {least:.0}"), is_fast);
+        let is_kept = ratio.median <= P99_RATIO_MAX;
+        promises.row("p99 ratio of a pair", ratio.text(), format!("≤ {P99_RATIO_MAX}"), is_kept);
+    });
+    Ok(())
+}
+
+/// Returns the address at which the S3 server answers late.
+fn start_relay(s3: &S3, plan: Plan, is_judged: bool) -> Result<SocketAddr, Failure> {
+    let (from, to) = (SocketAddr::new(s3.endpoint.ip(), process::free_ports(1)?), s3.endpoint);
+    if is_judged {
+        process::run("chrt", ["--idle", "--all-tasks", "--pid", "0", &s3.id()])?;
+    }
+    // The relay's threads inherit the priority of the thread that starts them.
+    let starter = thread::spawn(move || {
+        if is_judged {
+            process::yield_to_others().map_err(|failure| failure.to_string())?;
+        }
+        relay::start(from, to, Duration::from_millis(plan.delay_ms) / 2)
+            .map_err(|it| it.to_string())
+    });
+    starter.join().expect("the thread does not panic")?;
+    Ok(from)
+}
+
+fn plain_rate(s3: &S3, distant: SocketAddr) -> Result<f64, Failure> {
+    let mut objects = record_objects(&s3.files());
+    objects.truncate(PLAIN_OBJECTS);
+    let began = Instant::now();
+    let bytes = s3.download(distant, &objects, PLAIN_REQUESTS)?;
+    Ok(bytes as f64 / 1e6 / began.elapsed().as_secs_f64())
+}
+
+fn producer_p99(large: &Large<'_>, id: u8, plan: Plan) -> Result<f64, Failure> {
+    let arguments = format!("{PRODUCER} --topic steady-{id} --duration {}", plan.seconds);
+    let report =
+        large.cluster.loadgen.run("produce", large.cluster.address(id), &words(&arguments))?;
+    Ok(report.latency.ok_or("the producer has measured nothing")?.p99_us)
+}
+
+/// Returns the consumer's rate, and the p99 of a producer on broker `id` meanwhile. The consumer
+/// has a Kafka client's default sizes. It begins at the start of the log, and again at its end.
+fn read_beside_producer(
+    large: &Large<'_>,
+    id: u8,
+    plan: Plan,
+    is_judged: bool,
+) -> Result<(f64, f64), Failure> {
+    let arguments = format!("--topic {TOPIC} --connections 1 --inflight 1 --repeat --duration 600");
+    let Large { cluster, .. } = large;
+    let mut command = cluster.loadgen.command("consume", cluster.address(1), &words(&arguments));
+    if is_judged {
+        command = process::at_idle_priority(&command);
+    }
+    let consumer = Running::start(&mut command)?;
+    let p99 = producer_p99(large, id, plan)?;
+    Ok((consumer.stop()?.ok_or("the consumer has failed")?.megabytes_per_second, p99))
+}

@@ -1,0 +1,335 @@
+//! The commands of `ringlog acl`. Their flags follow those of `kafka-acls`.
+
+use std::collections::BTreeSet;
+
+use clap::{Args, Subcommand, ValueEnum};
+use ringlog_client::{Client, Error};
+use ringlog_metadata::access::acls::{ALLOW, ANY, DENY, LITERAL, MATCH, PREFIXED, WILDCARD};
+use ringlog_metadata::access::{Operation, Resource, ResourceKind};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::create_acls::{self, AclCreation, CreateAclsRequest, CreateAclsResponse};
+use ringlog_wire::api::delete_acls::{
+    self, DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse,
+};
+use ringlog_wire::api::describe_acls::{self, DescribeAclsRequest, DescribeAclsResponse};
+
+use crate::connect::ConnectArgs;
+use crate::table;
+
+const HEAD: [&str; 7] =
+    ["RESOURCE", "NAME", "PATTERN", "PRINCIPAL", "HOST", "OPERATION", "PERMISSION"];
+
+/// Which broker, and what to do.
+#[derive(Args, Clone, Debug)]
+pub struct AclArgs {
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub connect: ConnectArgs,
+    /// What to do
+    #[command(subcommand)]
+    pub command: AclCommand,
+}
+
+/// The subcommands of `ringlog acl`.
+#[derive(Subcommand, Clone, Debug)]
+pub enum AclCommand {
+    /// Allow or deny operations to principals
+    Add(Selection),
+    /// List all ACLs, or those that apply to the named resources
+    List {
+        /// List only the ACLs that name this principal, such as User:alice
+        #[arg(long, value_parser = principal)]
+        principal: Option<String>,
+        /// The resources whose ACLs are listed.
+        #[command(flatten)]
+        resources: Resources,
+    },
+    /// Delete the ACLs that `add` creates with the same flags. A flag that is left out matches
+    /// everything
+    Delete(Selection),
+}
+
+/// The resources of a command.
+#[derive(Args, Clone, Debug)]
+pub struct Resources {
+    /// The name of a topic, or * for all. You can repeat this flag
+    #[arg(long)]
+    topic: Vec<String>,
+    /// The id of a group, or * for all. You can repeat this flag
+    #[arg(long)]
+    group: Vec<String>,
+    /// A transactional id, or * for all. You can repeat this flag
+    #[arg(long)]
+    transactional_id: Vec<String>,
+    /// The cluster itself
+    #[arg(long)]
+    cluster: bool,
+    /// The id of a delegation token, or * for all. You can repeat this flag
+    #[arg(long)]
+    delegation_token: Vec<String>,
+    /// The owner of delegation tokens, such as User:alice. You can repeat this flag
+    #[arg(long)]
+    user_principal: Vec<String>,
+}
+
+/// How a name is compared with the names of resources.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PatternType {
+    /// The name is the whole name
+    Literal,
+    /// The name is the beginning of names
+    Prefixed,
+}
+
+/// The ACLs that `add` creates or `delete` removes.
+#[derive(Args, Clone, Debug)]
+pub struct Selection {
+    /// Allow the operations to this principal, such as User:alice, or User:* for everyone. You can
+    /// repeat this flag
+    #[arg(long, value_name = "PRINCIPAL", value_parser = principal)]
+    allow_principal: Vec<String>,
+    /// Deny the operations to this principal. You can repeat this flag
+    #[arg(long, value_name = "PRINCIPAL", value_parser = principal)]
+    deny_principal: Vec<String>,
+    /// Apply only to clients with this IP address. You can repeat this flag
+    #[arg(long, value_parser = host)]
+    host: Vec<String>,
+    /// An operation, such as Read, Write, Describe or All. You can repeat this flag
+    #[arg(long, value_parser = operation)]
+    operation: Vec<Operation>,
+    /// What a producer needs: Write, Describe and Create on each --topic, and Write and Describe on
+    /// each --transactional-id
+    #[arg(long, requires = "topic", conflicts_with = "operation")]
+    producer: bool,
+    /// What a consumer needs: Read and Describe on each --topic, and Read on each --group
+    #[arg(long, requires_all = ["topic", "group"], conflicts_with = "operation")]
+    consumer: bool,
+    #[command(flatten)]
+    resources: Resources,
+    /// How the names of the resources are meant
+    #[arg(long, value_name = "TYPE", default_value = "literal")]
+    resource_pattern_type: PatternType,
+}
+
+fn principal(text: &str) -> Result<String, String> {
+    match text.contains(':') {
+        true => Ok(text.into()),
+        false => Err(format!("a principal has a type. Write User:{text}")),
+    }
+}
+
+/// Brokers compare hosts as text, so an address is stored in the one form that can match.
+fn host(text: &str) -> Result<String, String> {
+    match text.parse() {
+        Ok(address) => Ok(ringlog_metadata::access::acls::host_text(address)),
+        Err(_) if text == WILDCARD => Ok(text.into()),
+        Err(_) => Err("expected an IP address or *. A host name would never match".into()),
+    }
+}
+
+fn operation(text: &str) -> Result<Operation, String> {
+    let wanted = text.replace(['-', '_'], "");
+    let names = Operation::EACH.map(|it| format!("{it:?}"));
+    let at = names.iter().position(|name| name.eq_ignore_ascii_case(&wanted));
+    at.map(|at| Operation::EACH[at]).ok_or_else(|| format!("expected one of {}", names.join(", ")))
+}
+
+impl Resources {
+    fn each(&self) -> Vec<Resource<'_>> {
+        let lists = [
+            (ResourceKind::Topic, &self.topic),
+            (ResourceKind::Group, &self.group),
+            (ResourceKind::TransactionalId, &self.transactional_id),
+            (ResourceKind::DelegationToken, &self.delegation_token),
+            (ResourceKind::User, &self.user_principal),
+        ];
+        let named = lists
+            .into_iter()
+            .flat_map(|(kind, names)| names.iter().map(move |name| Resource { kind, name }));
+        named.chain(self.cluster.then_some(Resource::CLUSTER)).collect()
+    }
+}
+
+/// The values, or one `None` if there are no values.
+fn or_any<T>(values: Vec<T>) -> Vec<Option<T>> {
+    if values.is_empty() { vec![None] } else { values.into_iter().map(Some).collect() }
+}
+
+impl Selection {
+    /// The numbers of the operations that the flags select on a resource.
+    fn operations(&self, kind: Option<ResourceKind>) -> Result<Vec<i8>, String> {
+        use Operation::{All, Create, Describe, Read, Write};
+        let (of_producer, of_consumer): (&[_], &[_]) = match kind {
+            Some(ResourceKind::Topic) => (&[Write, Describe, Create], &[Read, Describe]),
+            Some(ResourceKind::Group) => (&[], &[Read]),
+            Some(ResourceKind::TransactionalId) => (&[Write, Describe], &[]),
+            _ => (&[], &[]),
+        };
+        let mut all = self.operation.clone();
+        all.extend(of_producer.iter().filter(|_| self.producer));
+        all.extend(of_consumer.iter().filter(|_| self.consumer));
+        if let Some(kind) = kind {
+            if let Some(odd) = all.iter().find(|it| **it != All && !kind.operations().contains(it))
+            {
+                return Err(format!(
+                    "the operation {odd:?} does not apply to a resource of type {kind:?}"
+                ));
+            }
+            if all.is_empty() && (self.producer || self.consumer) {
+                return Err(format!("use --operation for a resource of type {kind:?}"));
+            }
+        }
+        Ok(BTreeSet::from_iter(all.into_iter().map(|it| it as i8)).into_iter().collect())
+    }
+
+    /// One filter for each combination of the flags' values.
+    fn filters(&self) -> Result<Vec<DeleteAclsFilter>, String> {
+        let allowed = self.allow_principal.iter().map(|it| (it, ALLOW));
+        let principals = allowed.chain(self.deny_principal.iter().map(|it| (it, DENY)));
+        let (principals, hosts) = (or_any(principals.collect()), or_any(self.host.clone()));
+        let mut filters = Vec::new();
+        for resource in or_any(self.resources.each()) {
+            let kind = resource.map(|it| it.kind);
+            let pattern_type_filter = match (kind, self.resource_pattern_type) {
+                (None, _) => ANY,
+                (Some(ResourceKind::Cluster), _) | (_, PatternType::Literal) => LITERAL,
+                (_, PatternType::Prefixed) => PREFIXED,
+            };
+            for operation in or_any(self.operations(kind)?) {
+                for principal in &principals {
+                    filters.extend(hosts.iter().map(|host| DeleteAclsFilter {
+                        resource_type_filter: kind.map_or(ANY, |it| it as i8),
+                        resource_name_filter: resource.map(|it| it.name.into()),
+                        pattern_type_filter,
+                        principal_filter: principal.map(|it| it.0.clone()),
+                        host_filter: host.clone(),
+                        operation: operation.unwrap_or(ANY),
+                        permission_type: principal.map_or(ANY, |it| it.1),
+                    }));
+                }
+            }
+        }
+        Ok(filters)
+    }
+}
+
+/// Runs a command, and writes the ACLs that it has added, found or deleted to `out`.
+///
+/// # Errors
+/// One sentence that says what is wrong, and what to do where that is known.
+pub fn run(args: &AclArgs, out: &mut String) -> Result<(), Error> {
+    let client = &mut Client::connect(&args.connect.bootstrap()?)?;
+    let mut rows = BTreeSet::new();
+    let done = match &args.command {
+        AclCommand::Add(selection) => add(client, selection, &mut rows),
+        AclCommand::List { principal, resources } => list(client, principal, resources, &mut rows),
+        AclCommand::Delete(selection) => delete(client, selection, &mut rows),
+    };
+    if done.is_ok() || !rows.is_empty() {
+        out.push_str(&table::render(&HEAD, &Vec::from_iter(rows)));
+    }
+    done
+}
+
+type Rows = BTreeSet<Vec<String>>;
+
+/// One line of the table. `numbers` are the resource type, the pattern type, the operation and the
+/// permission, and `texts` are the name, the principal and the host.
+fn row(numbers: [i8; 4], texts: [&str; 3]) -> Vec<String> {
+    let [kind, pattern_type, operation, permission] = numbers;
+    let [name, principal, host] = texts.map(String::from);
+    vec![
+        ResourceKind::from_code(kind).map_or(kind.to_string(), |it| format!("{it:?}")),
+        name,
+        if pattern_type == PREFIXED { "prefixed" } else { "literal" }.into(),
+        principal,
+        host,
+        Operation::from_code(operation).map_or(operation.to_string(), |it| format!("{it:?}")),
+        if permission == ALLOW { "allow" } else { "deny" }.into(),
+    ]
+}
+
+fn check(code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
+    let advice = match code {
+        ErrorCode::None => return Ok(()),
+        ErrorCode::ClusterAuthorizationFailed => {
+            ". Listing ACLs needs Describe on the cluster, and changing them needs Alter"
+        }
+        _ => "",
+    };
+    let mut error = Error::of_code(code, message);
+    error.message += advice;
+    Err(error)
+}
+
+fn add(client: &mut Client, selection: &Selection, rows: &mut Rows) -> Result<(), Error> {
+    let creation = |it: DeleteAclsFilter| {
+        Ok(AclCreation {
+            resource_type: it.resource_type_filter,
+            resource_name: it.resource_name_filter.ok_or("name a resource, such as --topic")?,
+            resource_pattern_type: it.pattern_type_filter,
+            principal: it.principal_filter.ok_or("give --allow-principal or --deny-principal")?,
+            host: it.host_filter.unwrap_or(WILDCARD.into()),
+            operation: Some(it.operation)
+                .filter(|operation| *operation != ANY)
+                .ok_or("give --operation, --producer or --consumer")?,
+            permission_type: it.permission_type,
+        })
+    };
+    let creations: Result<_, &str> =
+        selection.filters().map_err(Error::invalid)?.into_iter().map(creation).collect();
+    let request = CreateAclsRequest { creations: creations.map_err(Error::invalid)? };
+    let response: CreateAclsResponse = client.call(&create_acls::API, &request)?;
+    let results = request.creations.iter().zip(&response.results);
+    for (it, _) in results.filter(|(_, result)| result.error_code.is_none()) {
+        let numbers =
+            [it.resource_type, it.resource_pattern_type, it.operation, it.permission_type];
+        rows.insert(row(numbers, [&it.resource_name, &it.principal, &it.host]));
+    }
+    response.results.iter().try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
+}
+
+fn list(
+    client: &mut Client,
+    principal: &Option<String>,
+    resources: &Resources,
+    rows: &mut Rows,
+) -> Result<(), Error> {
+    for resource in or_any(resources.each()) {
+        let request = DescribeAclsRequest {
+            resource_type_filter: resource.map_or(ANY, |it| it.kind as i8),
+            resource_name_filter: resource.map(|it| it.name.into()),
+            pattern_type_filter: resource.map_or(ANY, |_| MATCH),
+            principal_filter: principal.clone(),
+            host_filter: None,
+            operation: ANY,
+            permission_type: ANY,
+        };
+        let response: DescribeAclsResponse = client.call(&describe_acls::API, &request)?;
+        check(response.error_code, response.error_message.as_deref())?;
+        for of in &response.resources {
+            rows.extend(of.acls.iter().map(|it| {
+                let numbers = [of.resource_type, of.pattern_type, it.operation, it.permission_type];
+                row(numbers, [&of.resource_name, &it.principal, &it.host])
+            }));
+        }
+    }
+    Ok(())
+}
+
+fn delete(client: &mut Client, selection: &Selection, rows: &mut Rows) -> Result<(), Error> {
+    let filters = selection.filters().map_err(Error::invalid)?;
+    if filters.iter().any(|it| it.resource_name_filter.is_none() && it.principal_filter.is_none()) {
+        return Err(Error::invalid("name a resource or a principal whose ACLs are to be deleted"));
+    }
+    let response: DeleteAclsResponse =
+        client.call(&delete_acls::API, &DeleteAclsRequest { filters })?;
+    let matching = response.filter_results.iter().flat_map(|it| &it.matching_acls);
+    for it in matching.clone().filter(|it| it.error_code.is_none()) {
+        let numbers = [it.resource_type, it.pattern_type, it.operation, it.permission_type];
+        rows.insert(row(numbers, [&it.resource_name, &it.principal, &it.host]));
+    }
+    let of_filters = response.filter_results.iter().map(|it| (it.error_code, &it.error_message));
+    let mut errors = of_filters.chain(matching.map(|it| (it.error_code, &it.error_message)));
+    errors.try_for_each(|(code, message)| check(code, message.as_deref()))
+}

@@ -1,0 +1,86 @@
+//! `ringlog cluster …` shows the health of a cluster, and moves partitions between its brokers. It
+//! uses only Kafka's protocol, so it also works with Apache Kafka.
+
+mod forced;
+mod moves;
+mod plan;
+mod status;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use ringlog_client::Result;
+
+pub use self::status::wait_until_healthy;
+use crate::connect::ConnectArgs;
+
+/// Which cluster, and what to do.
+#[derive(Args, Clone, Debug)]
+pub struct ClusterArgs {
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub connect: ConnectArgs,
+    /// What to do
+    #[command(subcommand)]
+    pub command: ClusterCommand,
+}
+
+/// The subcommands of `ringlog cluster`.
+#[derive(Subcommand, Clone, Debug)]
+pub enum ClusterCommand {
+    /// Show the controllers, the brokers and everything that is wrong. The exit code is 0 only if
+    /// the cluster is healthy
+    Status(status::StatusArgs),
+    /// Spread the replicas and the leaders evenly over the running brokers. This also gives the
+    /// internal topics up to 3 replicas
+    Balance {
+        /// Also add replicas to every topic that has fewer than this many
+        #[arg(long, value_name = "COUNT")]
+        replication_factor: Option<usize>,
+        /// Afterwards, set min.insync.replicas to this count as the default of the cluster, and for
+        /// the logs of transactions and share groups
+        #[arg(long, value_name = "COUNT")]
+        min_insync_replicas: Option<u16>,
+        /// How the moves are carried out.
+        #[command(flatten)]
+        moves: moves::MoveArgs,
+    },
+    /// Move all replicas off a broker. If the broker has been stopped, also remove it from the
+    /// cluster and from the voters
+    Decommission {
+        /// The broker's node id
+        node_id: i32,
+        /// How the moves are carried out.
+        #[command(flatten)]
+        moves: moves::MoveArgs,
+    },
+    /// Cancel all moves of partitions that are in progress, and remove their throttle
+    Cancel,
+    /// Give each partition without a leader the running replica with the newest records as its
+    /// leader. Records that this replica lacks are then lost
+    ForceLeaders {
+        /// Do not ask
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+/// Runs the command, and prints its result.
+///
+/// # Errors
+/// What went wrong, and what to do about it.
+pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
+    let bootstrap = &args.connect.bootstrap()?;
+    let done = match &args.command {
+        ClusterCommand::Status(args) => return status::run(bootstrap, args),
+        ClusterCommand::Balance { replication_factor, min_insync_replicas, moves } => {
+            moves::balance(bootstrap, *replication_factor, *min_insync_replicas, moves)
+        }
+        ClusterCommand::Decommission { node_id, moves } => {
+            moves::decommission(bootstrap, *node_id, moves)
+        }
+        ClusterCommand::ForceLeaders { yes } => forced::force_leaders(bootstrap, *yes),
+        ClusterCommand::Cancel => moves::cancel(bootstrap),
+    };
+    done.map(|()| ExitCode::SUCCESS)
+}

@@ -1,0 +1,123 @@
+//! `ringlog cluster status`: what a cluster consists of, what is wrong, and what to do about it.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use ringlog_client::{Admin, Bootstrap, ClusterStatus, Health, Result, Voter, counted, now};
+use serde_json::json;
+
+use crate::output::say;
+use crate::table;
+
+/// The pause between two looks at the cluster while the command waits.
+const POLL: Duration = Duration::from_millis(250);
+
+/// The options of `ringlog cluster status`.
+#[derive(Args, Clone, Debug)]
+pub struct StatusArgs {
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+    /// Wait until the cluster is healthy, for at most this many seconds
+    #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "120")]
+    wait: Option<u32>,
+    /// Count the cluster as healthy only if at least this many brokers are running
+    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    brokers: usize,
+}
+
+fn read(bootstrap: &Bootstrap, brokers_min: usize) -> Result<ClusterStatus> {
+    let mut status = Admin::connect(bootstrap)?.confirmed_cluster_status()?;
+    if status.is_quorum_hidden {
+        let hidden = "The state of the controllers is not known. It needs Describe on the cluster.";
+        status.problems.push(hidden.into());
+    }
+    let running = status.brokers.iter().filter(|it| !it.is_fenced).count();
+    if running < brokers_min {
+        status.problems.push(format!("Only {running} of {brokers_min} brokers are running."));
+    }
+    status.is_healthy = status.problems.is_empty();
+    Ok(status)
+}
+
+fn text(status: &ClusterStatus) -> String {
+    let mut text = format!("cluster {}\n", status.cluster_id);
+    if let Some(quorum) = &status.quorum {
+        let row = |it: &Voter| {
+            let role = match (it.id == quorum.leader, it.is_reachable) {
+                (true, _) => format!("active in epoch {}", quorum.epoch),
+                (false, true) => "standby".into(),
+                (false, false) => "unreachable".into(),
+            };
+            let lag = (quorum.high_watermark - it.log_end_offset.max(0)).max(0);
+            vec![it.id.to_string(), it.address.clone().unwrap_or_default(), role, lag.to_string()]
+        };
+        let rows: Vec<_> = quorum.voters.iter().map(row).collect();
+        let head = ["CONTROLLER", "ADDRESS", "STATE", "RECORDS BEHIND"];
+        text += &format!("\n{}", table::render(&head, &rows));
+    }
+    let rows = status.brokers.iter().map(|it| {
+        vec![
+            it.id.to_string(),
+            it.address.clone(),
+            if it.is_fenced { "fenced" } else { "running" }.to_string(),
+            it.rack.clone().unwrap_or("-".into()),
+            it.leaders.to_string(),
+            it.replicas.to_string(),
+        ]
+    });
+    let head = ["BROKER", "ADDRESS", "STATE", "RACK", "LEADERS", "REPLICAS"];
+    text += &format!("\n{}\n", table::render(&head, &rows.collect::<Vec<_>>()));
+    match status.is_healthy {
+        true => format!(
+            "{text}The cluster is healthy. It has {}.",
+            counted(status.partitions, "partition", "partitions")
+        ),
+        false => text + &status.problems.join("\n"),
+    }
+}
+
+fn json(status: &ClusterStatus) -> String {
+    let names = |is_offline: bool| -> Vec<String> {
+        let all = status.unhealthy_partitions.iter();
+        let chosen = all.filter(|it| (it.health == Health::Offline) == is_offline);
+        chosen.map(|it| format!("{}-{}", it.topic, it.partition)).collect()
+    };
+    let mut object = json!(status);
+    object["offline_partitions"] = json!(names(true));
+    object["under_replicated_partitions"] = json!(names(false));
+    object.to_string()
+}
+
+/// Looks at the cluster until it is healthy, `seconds` have passed, or `goes_on` returns false.
+fn wait(
+    bootstrap: &Bootstrap,
+    brokers_min: usize,
+    seconds: u32,
+    mut goes_on: impl FnMut() -> bool,
+) -> Result<ClusterStatus> {
+    let deadline = now() + Duration::from_secs(seconds.into());
+    let mut status = read(bootstrap, brokers_min);
+    while !status.as_ref().is_ok_and(|it| it.is_healthy) && now() < deadline && goes_on() {
+        std::thread::sleep(POLL);
+        status = read(bootstrap, brokers_min);
+    }
+    status
+}
+
+/// Waits until a cluster with this many brokers is healthy. Returns false if `goes_on` has returned
+/// false before that.
+pub fn wait_until_healthy(
+    bootstrap: &Bootstrap,
+    brokers: usize,
+    goes_on: impl FnMut() -> bool,
+) -> bool {
+    wait(bootstrap, brokers, u32::MAX, goes_on).is_ok_and(|status| status.is_healthy)
+}
+
+pub fn run(bootstrap: &Bootstrap, args: &StatusArgs) -> Result<ExitCode> {
+    let status = wait(bootstrap, args.brokers, args.wait.unwrap_or(0), || true)?;
+    say(&if args.json { json(&status) } else { text(&status) });
+    Ok(if status.is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}

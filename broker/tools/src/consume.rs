@@ -1,0 +1,208 @@
+//! `ringlog consume` prints the messages of a topic.
+
+use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use ringlog_client::{Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Result, Start};
+use ringlog_config::parse_bytes;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+use crate::connect::ConnectArgs;
+use crate::line::Line;
+use crate::output::{json_line, printable_bytes, warn};
+use crate::time;
+
+/// How long the brokers may hold the fetches of one poll that finds nothing.
+const WAIT: Duration = Duration::from_millis(500);
+/// What stands for a key or a value that is null, as in Kafka's console consumer.
+const NULL: &[u8] = b"null";
+
+/// The arguments of `ringlog consume`.
+#[derive(Args, Clone, Debug)]
+pub struct ConsumeArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    /// The name of the topic
+    #[arg(long)]
+    topic: String,
+    /// Read only this partition. You can repeat this flag
+    #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Vec<i32>,
+    /// Begin at this offset in each partition [default: the oldest message]
+    #[arg(long, group = "start", value_parser = clap::value_parser!(i64).range(0..))]
+    offset: Option<i64>,
+    /// Begin at this time: 2026-12-24T18:00:00Z, or 15m for 15 minutes ago
+    #[arg(long, group = "start", value_name = "TIME", value_parser = time::parse)]
+    since: Option<i64>,
+    /// Begin with the newest COUNT messages of all partitions together
+    #[arg(long, group = "start", value_name = "COUNT")]
+    last: Option<usize>,
+    /// Wait for new messages until you press Ctrl-C
+    #[arg(long, short)]
+    follow: bool,
+    /// Stop after this many messages
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    max_messages: Option<u64>,
+    /// Leave out the messages of aborted and open transactions
+    #[arg(long)]
+    read_committed: bool,
+    /// Cut each key and value to this size, such as 1K
+    #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
+    max_bytes: Option<u64>,
+    /// What to print of each message, separated by tabs
+    #[arg(long, value_name = "FIELDS", value_delimiter = ',', default_value = "value")]
+    print: Vec<Field>,
+    /// Print each message as one line of JSON
+    #[arg(long, conflicts_with = "print")]
+    json: bool,
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug)]
+enum Field {
+    Partition,
+    Offset,
+    Time,
+    Key,
+    Headers,
+    Value,
+}
+
+/// Writes messages to standard output, and knows when to stop.
+struct Printer<'a> {
+    args: &'a ConsumeArgs,
+    out: BufWriter<StdoutLock<'static>>,
+    is_terminal: bool,
+    /// How many more messages may be printed.
+    left: u64,
+    /// The number of reports about messages that cannot be read.
+    gaps: u64,
+    failure: Option<io::Error>,
+}
+
+impl Printer<'_> {
+    fn take(&mut self, message: Message) -> ControlFlow<()> {
+        match &message.problem {
+            Some(why) => {
+                warn(&format!("partition {}: {why}", message.partition));
+                self.gaps += 1;
+            }
+            None => {
+                self.failure = self.write(&message).err();
+                self.left -= 1;
+            }
+        }
+        if self.is_done() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    }
+
+    fn is_done(&self) -> bool {
+        self.left == 0 || self.failure.is_some()
+    }
+
+    fn write(&mut self, message: &Message) -> io::Result<()> {
+        if self.args.json {
+            return self.out.write_all(json_line(&Line::of(message)).as_bytes());
+        }
+        for (place, field) in self.args.print.iter().enumerate() {
+            if place > 0 {
+                self.out.write_all(b"\t")?;
+            }
+            match field {
+                Field::Partition => write!(self.out, "{}", message.partition)?,
+                Field::Offset => write!(self.out, "{}", message.offset)?,
+                Field::Time => write!(self.out, "{}", time::format(message.timestamp))?,
+                Field::Key => self.write_bytes(bytes(&message.key))?,
+                Field::Value => self.write_bytes(bytes(&message.value))?,
+                Field::Headers => {
+                    let headers = message.headers.iter();
+                    let pairs =
+                        headers.map(|it| [it.name.as_bytes(), bytes(&it.value)].join(&b'='));
+                    self.write_bytes(&pairs.collect::<Vec<_>>().join(&b','))?;
+                }
+            }
+        }
+        self.out.write_all(b"\n")
+    }
+
+    /// A file or a pipe gets the exact bytes, and a terminal gets escapes for what it would obey.
+    fn write_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        match self.is_terminal {
+            true => self.out.write_all(printable_bytes(bytes).as_bytes()),
+            false => self.out.write_all(bytes),
+        }
+    }
+
+    /// Flushes the output. It also notices a closed pipe while there is nothing to write.
+    fn flush(&mut self) {
+        self.failure = self.failure.take().or_else(|| self.out.flush().err());
+        let stdout = io::stdout();
+        let mut watched = [PollFd::new(&stdout, PollFlags::empty())];
+        let polled = poll(&mut watched, Some(&Timespec { tv_sec: 0, tv_nsec: 0 }));
+        if polled.is_ok() && watched[0].revents().contains(PollFlags::ERR) {
+            self.failure.get_or_insert(io::ErrorKind::BrokenPipe.into());
+        }
+    }
+}
+
+fn bytes(payload: &Option<Payload>) -> &[u8] {
+    payload.as_ref().map_or(NULL, |payload| &payload.bytes)
+}
+
+/// Prints the messages. A reader that has seen enough (`| head`) is no failure.
+///
+/// # Errors
+/// The topic cannot be read, some of its messages cannot, or the output cannot be written.
+pub fn run(args: &ConsumeArgs) -> Result<()> {
+    let mut printer = Printer {
+        args,
+        out: BufWriter::with_capacity(64 << 10, io::stdout().lock()),
+        is_terminal: io::stdout().is_terminal(),
+        left: args.max_messages.unwrap_or(u64::MAX),
+        gaps: 0,
+        failure: None,
+    };
+    let done = read(args, &mut printer);
+    printer.flush();
+    match printer.failure {
+        Some(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        Some(error) => Err(format!("standard output: {error}").into()),
+        None if done.is_ok() && printer.gaps > 0 => {
+            Err("some messages could not be read. `ringlog log verify` checks a broker's files"
+                .into())
+        }
+        None => done,
+    }
+}
+
+fn read(args: &ConsumeArgs, printer: &mut Printer<'_>) -> Result<()> {
+    let admin = &mut args.connect.admin()?;
+    let start = args.offset.map(Start::Offset).or(args.since.map(Start::Time));
+    let mut options = ReadOptions {
+        topic: args.topic.clone(),
+        partitions: args.partition.clone(),
+        start: start.unwrap_or(Start::Beginning),
+        follow: args.follow,
+        read_committed: args.read_committed,
+        bytes_max: args.max_bytes.and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX),
+    };
+    if let Some(count) = args.last {
+        let (messages, behind) = admin.tail(&options, count)?;
+        if let Some(why) =
+            messages.iter().find(|it| it.offset < 0).and_then(|it| it.problem.clone())
+        {
+            return Err(Error::new(ErrorKind::Unavailable, why));
+        }
+        if messages.into_iter().try_for_each(|it| printer.take(it)).is_break() || !args.follow {
+            return Ok(());
+        }
+        printer.flush();
+        options.start = behind;
+    }
+    let mut consumer = Consumer::open(admin, &options)?;
+    while !consumer.is_done() && !printer.is_done() {
+        consumer.poll(admin, WAIT, &mut |message| printer.take(message))?;
+        printer.flush();
+    }
+    Ok(())
+}

@@ -1,0 +1,26 @@
+//! The commands of `ringlog`. [`topic`], [`group`], [`produce`] and [`consume`] do the daily work
+//! for users who do not have Kafka's tools. They only read flags and print, and leave the protocol
+//! to [`ringlog_client`]. [`cluster`] reports on a cluster and moves its partitions, and [`local`]
+//! runs one. [`log`] reads a data directory.
+//!
+//! Invariant: a command prints only its result on standard output. A failure gives the exit code of
+//! its kind ([`output::report`]) and one sentence that says what to do.
+#![forbid(unsafe_code)]
+
+pub mod acl;
+pub mod cluster;
+pub mod connect;
+pub mod consume;
+pub mod group;
+mod line;
+pub mod local;
+pub mod log;
+pub mod output;
+pub mod probe;
+pub mod produce;
+pub mod quota;
+pub mod restore;
+pub mod table;
+pub mod time;
+pub mod topic;
+pub mod user;

@@ -1,0 +1,103 @@
+//! A message as one line of JSON. `ringlog consume --json` writes this form, and `ringlog produce
+//! --input json` reads it.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ringlog_client::{Error, Message, NewMessage, Payload, Result};
+use serde::{Deserialize, Serialize};
+
+/// A message. Bytes that are not UTF-8 are in the field whose name ends with `_base64`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Line {
+    partition: Option<i32>,
+    offset: Option<i64>,
+    timestamp: Option<i64>,
+    key: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_base64: Option<String>,
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+    headers: Vec<LineHeader>,
+    /// Whether a part of the message is missing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_cut: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct LineHeader {
+    name: String,
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+}
+
+/// The bytes as text, or else as Base64.
+fn encode(payload: &Option<Payload>) -> (Option<String>, Option<String>) {
+    let text = payload.as_ref().and_then(Payload::text).map(String::from);
+    let base64 = payload.as_ref().filter(|_| text.is_none()).map(|it| STANDARD.encode(&it.bytes));
+    (text, base64)
+}
+
+fn decode(text: Option<String>, base64: Option<String>) -> Result<Option<Vec<u8>>> {
+    match (text, base64) {
+        (Some(_), Some(_)) => Err(Error::invalid("a field is given both as text and as Base64")),
+        (None, Some(base64)) => {
+            let bytes = STANDARD.decode(base64);
+            bytes.map(Some).map_err(|why| Error::invalid(format!("expected Base64: {why}")))
+        }
+        (text, None) => Ok(text.map(String::into_bytes)),
+    }
+}
+
+impl Line {
+    /// The line of a message that was read.
+    pub fn of(message: &Message) -> Line {
+        let ((key, key_base64), (value, value_base64)) =
+            (encode(&message.key), encode(&message.value));
+        let headers = message.headers.iter().map(|header| {
+            let (value, value_base64) = encode(&header.value);
+            LineHeader { name: header.name.clone(), value, value_base64 }
+        });
+        let all = message.headers.iter().map(|it| &it.value).chain([&message.key, &message.value]);
+        Line {
+            partition: Some(message.partition),
+            offset: Some(message.offset),
+            timestamp: Some(message.timestamp),
+            key,
+            key_base64,
+            value,
+            value_base64,
+            headers: headers.collect(),
+            is_cut: message.headers_omitted > 0 || all.flatten().any(Payload::is_cut),
+        }
+    }
+
+    /// Reads a line as a message to write. The offset has no effect.
+    ///
+    /// # Errors
+    /// The line is not such an object, or it holds only a part of a message.
+    pub fn parse(text: &[u8]) -> Result<NewMessage> {
+        // serde would also take an array for the fields in their order, and `[]` for a tombstone.
+        if text.trim_ascii_start().starts_with(b"[") {
+            return Err(Error::invalid("expected a message as a JSON object, but found an array"));
+        }
+        let line: Line = serde_json::from_slice(text)
+            .map_err(|why| Error::invalid(format!("expected a message as a JSON object: {why}")))?;
+        if line.is_cut {
+            return Err(Error::invalid(
+                "the message was cut when it was read, so it is not written",
+            ));
+        }
+        let header = |it: LineHeader| Ok((it.name, decode(it.value, it.value_base64)?));
+        Ok(NewMessage {
+            partition: line.partition,
+            key: decode(line.key, line.key_base64)?,
+            value: decode(line.value, line.value_base64)?,
+            headers: line.headers.into_iter().map(header).collect::<Result<_>>()?,
+            timestamp: line.timestamp,
+        })
+    }
+}

@@ -1,0 +1,100 @@
+//! Decompresses batches, and decodes the records that a broker writes itself.
+
+use ringlog_metadata::names::METADATA_TOPIC;
+use ringlog_wire::DecodeError;
+use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, INFLATED_BYTES_MAX, Record};
+use ringlog_wire::records::share::ShareRecord;
+use ringlog_wire::records::{ControlRecord, GroupRecord, MetadataRecord, TransactionRecord};
+use ringlog_wire::value::Fields;
+
+use super::files::{Kind, LogFile, partition_of};
+use super::output::fields;
+
+/// How keys and values are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Decoder {
+    /// Do not decode them
+    Raw,
+    /// Decode them as records of __cluster_metadata
+    Metadata,
+    /// Decode them as records of __consumer_offsets
+    Groups,
+    /// Decode them as records of __transaction_state
+    Transactions,
+    /// Decode them as records of __share_group_state
+    Shares,
+}
+
+impl Decoder {
+    /// The decoder that a file's name and directory call for.
+    pub fn of(file: &LogFile) -> Decoder {
+        let (topic, _) = file.path.parent().and_then(partition_of).unwrap_or_default();
+        if topic == METADATA_TOPIC || file.kind == Kind::MetadataSnapshot {
+            Decoder::Metadata
+        } else if topic == ringlog_metadata::internal_topics::Kind::Groups.topic() {
+            Decoder::Groups
+        } else if topic == ringlog_metadata::internal_topics::Kind::Transactions.topic() {
+            Decoder::Transactions
+        } else if topic == ringlog_metadata::internal_topics::Kind::Shares.topic() {
+            Decoder::Shares
+        } else {
+            Decoder::Raw
+        }
+    }
+
+    /// Decodes a record. A type or version that is newer than this build stays raw.
+    pub fn decode(self, of: &BatchHeader, record: &Record<'_>) -> Result<Content, DecodeError> {
+        let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
+        let decoded = match self {
+            _ if of.is_control() => ControlRecord::decode(key, value).map(Content::Control),
+            Decoder::Raw => Ok(Content::Raw),
+            Decoder::Metadata => {
+                MetadataRecord::decode_value(value).map(|(record, _)| Content::Metadata(record))
+            }
+            Decoder::Groups => GroupRecord::decode(key, record.value).map(Content::Group),
+            Decoder::Transactions => {
+                TransactionRecord::decode(key, record.value).map(Content::Transaction)
+            }
+            Decoder::Shares => ShareRecord::decode(key, record.value).map(Content::Share),
+        };
+        match decoded {
+            Err(DecodeError::Unknown { .. }) => Ok(Content::Raw),
+            decoded => decoded,
+        }
+    }
+}
+
+/// What a record means.
+pub enum Content {
+    Raw,
+    Control(ControlRecord),
+    Metadata(MetadataRecord),
+    Group(GroupRecord),
+    Transaction(TransactionRecord),
+    Share(ShareRecord),
+}
+
+impl Content {
+    /// The type, key and value of `record`, which this was decoded from.
+    pub fn describe<'a>(&'a self, record: &Record<'a>) -> Fields<'a> {
+        match self {
+            Content::Raw => fields![key: record.key, value: record.value],
+            Content::Control(record) => record.describe(),
+            Content::Metadata(record) => record.describe(),
+            Content::Group(record) => record.describe(),
+            Content::Transaction(record) => record.describe(),
+            Content::Share(record) => record.describe(),
+        }
+    }
+}
+
+/// The batch without compression. The framing of its records is checked on the way.
+pub fn decompress<'a>(batch: &Batch<'_>, codecs: &'a mut Codecs) -> Result<Batch<'a>, BatchError> {
+    let header = batch.header();
+    // A batch that compaction has emptied may still name a compression codec.
+    if header.records_count == 0 && batch.body().is_empty() {
+        return Ok(Batch::from_parts(BatchHeader { attributes: 0, ..*header }, &[]));
+    }
+    let header = batch.open(codecs, INFLATED_BYTES_MAX as usize)?;
+    Ok(Batch::from_parts(header, codecs.body()))
+}

@@ -1,0 +1,114 @@
+//! What the commands print, and the exit codes with which they end.
+//!
+//! Invariant: a name or a message that a stranger has chosen never reaches a terminal with its
+//! control characters.
+
+use std::io::{IsTerminal, Write};
+use std::process::ExitCode;
+
+use ringlog_client::{Error, ErrorKind, Result};
+use serde::Serialize;
+
+/// Prints an error, and returns the exit code of its kind. `docs/commands.md` lists the codes.
+pub fn report(error: &Error) -> ExitCode {
+    error.message.lines().for_each(warn);
+    ExitCode::from(match error.kind {
+        ErrorKind::Other => 1,
+        // This is also clap's code for a wrong command line.
+        ErrorKind::InvalidInput => 2,
+        ErrorKind::CannotConnect => 3,
+        ErrorKind::LoginFailed => 4,
+        ErrorKind::NotAuthorized => 5,
+        ErrorKind::NotFound => 6,
+        ErrorKind::Refused => 7,
+        ErrorKind::Unavailable => 8,
+    })
+}
+
+/// Prints one line on standard error.
+pub fn warn(text: &str) {
+    let _ = writeln!(std::io::stderr(), "ringlog: {}", printable(text));
+}
+
+/// Prints a part of a command's result. A reader that has gone away must not end a move halfway.
+pub fn say(text: &str) {
+    let _ = writeln!(std::io::stdout(), "{text}");
+}
+
+/// Asks the user, unless `--yes` was given. Without a terminal, the answer is no.
+pub fn is_confirmed(question: &str, is_yes: bool) -> bool {
+    let (input, mut answer) = (std::io::stdin(), String::new());
+    if !is_yes && input.is_terminal() {
+        eprint!("{question} [y/N] ");
+        let _ = input.read_line(&mut answer);
+    }
+    let is_confirmed = is_yes || answer.trim().eq_ignore_ascii_case("y");
+    if !is_confirmed {
+        say("Nothing was changed. With --yes, the command does not ask.");
+    }
+    is_confirmed
+}
+
+/// Whether a terminal would obey the character, or would reverse the text that follows it.
+fn is_command(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+fn replace_commands(text: &str, escape: impl Fn(char) -> String) -> String {
+    let mut safe = String::with_capacity(text.len());
+    for character in text.chars() {
+        match is_command(character) {
+            true => safe += &escape(character),
+            false => safe.push(character),
+        }
+    }
+    safe
+}
+
+/// The text on one line, with control characters written as escapes such as `\n` and `\u{1b}`.
+pub fn printable(text: &str) -> String {
+    replace_commands(text, |character| character.escape_default().collect())
+}
+
+/// Like [`printable`], and writes the bytes that are not UTF-8 as escapes such as `\xff`.
+pub fn printable_bytes(bytes: &[u8]) -> String {
+    let chunks = bytes.utf8_chunks();
+    chunks.map(|it| format!("{}{}", printable(it.valid()), it.invalid().escape_ascii())).collect()
+}
+
+/// One line of JSON, with its line end. It escapes more control characters than JSON demands.
+pub fn json_line(value: &impl Serialize) -> String {
+    let text = serde_json::to_string(value).expect("the commands' maps have strings as keys");
+    replace_commands(&text, |character| format!("\\u{:04x}", u32::from(character))) + "\n"
+}
+
+/// A value, or `-` if it is not known.
+pub fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or("-".into(), |value| value.to_string())
+}
+
+/// Numbers separated by commas, or `-` if there are none.
+pub fn numbers(numbers: &[i32]) -> String {
+    let words: Vec<String> = numbers.iter().map(i32::to_string).collect();
+    or_dash((!words.is_empty()).then(|| words.join(",")))
+}
+
+/// A size in bytes for people, such as `1.5 MiB`.
+pub fn size(bytes: i64) -> String {
+    let units = (1..).zip(["KiB", "MiB", "GiB", "TiB"]).map(|(at, name)| (1i64 << (10 * at), name));
+    match units.take_while(|(unit, _)| *unit <= bytes).last() {
+        Some((unit, name)) => format!("{:.1} {name}", bytes as f64 / unit as f64),
+        None => format!("{bytes} B"),
+    }
+}
+
+/// Runs `action` for each name, also after it has failed for one. The error has the kind of the
+/// first failure, and a line for each.
+///
+/// # Errors
+/// The action has failed for a name.
+pub fn each(names: &[String], mut action: impl FnMut(&str) -> Result<()>) -> Result<()> {
+    let errors = names.iter().filter_map(|name| action(name).err());
+    let joined = errors.reduce(|all, next| Error { message: format!("{all}\n{next}"), ..all });
+    joined.map_or(Ok(()), Err)
+}

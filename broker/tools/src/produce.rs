@@ -1,0 +1,172 @@
+//! `ringlog produce` writes the messages on standard input to a topic.
+
+use std::io::{self, BufRead, BufReader, IsTerminal, Read};
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, ValueEnum};
+use ringlog_client::{Admin, Error, NewMessage, Producer, Result};
+use ringlog_wire::batch::Compression;
+use ringlog_wire::frame::FRAME_BYTES_MAX;
+
+use crate::connect::ConnectArgs;
+use crate::line::Line;
+use crate::output::{json_line, say, warn};
+
+/// The most bytes of input, and of messages, that are collected before they are sent.
+const CHUNK_BYTES: usize = 1 << 20;
+/// The longest line in bytes. It has room for the largest message as Base64.
+const LINE_BYTES_MAX: u64 = 2 * FRAME_BYTES_MAX as u64;
+
+/// The arguments of `ringlog produce`.
+#[derive(Args, Clone, Debug)]
+pub struct ProduceArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    /// The name of the topic. The broker creates a missing topic if its settings allow that
+    #[arg(long)]
+    topic: String,
+    /// The key of every message
+    #[arg(long)]
+    key: Option<String>,
+    /// Take the text before the first SEPARATOR of each line as the key
+    #[arg(
+        long,
+        value_name = "SEPARATOR",
+        conflicts_with_all = ["key", "input"],
+        value_parser = NonEmptyStringValueParser::new()
+    )]
+    key_separator: Option<String>,
+    /// Add a header to every message. You can repeat this flag
+    #[arg(long, value_name = "NAME=VALUE", value_parser = header)]
+    header: Vec<(String, String)>,
+    /// Write to this partition [default: the key decides, as in Kafka's Java client]
+    #[arg(long, value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+    /// How standard input is divided into messages
+    #[arg(long, value_name = "FORMAT", default_value = "lines")]
+    input: Input,
+    /// How the batches are compressed
+    #[arg(long, value_name = "CODEC", default_value = "none")]
+    compression: Codec,
+    /// Print the partition and the offset of each message as one line of JSON
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+enum Input {
+    /// Each line is the value of a message
+    Lines,
+    /// All input is the value of one message
+    Whole,
+    /// Each line is a message in the form that `ringlog consume --json` prints
+    Json,
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug)]
+enum Codec {
+    None,
+    Gzip,
+    Snappy,
+    Lz4,
+    Zstd,
+}
+
+fn header(text: &str) -> std::result::Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.into(), value.into()))
+}
+
+impl ProduceArgs {
+    /// Reads the next message, or `None` at the end of the input.
+    fn read(&self, input: &mut impl BufRead, is_first: bool) -> Result<Option<NewMessage>> {
+        let (mut input, mut bytes) = (input.take(LINE_BYTES_MAX), Vec::new());
+        let count = match self.input {
+            Input::Whole => input.read_to_end(&mut bytes),
+            Input::Lines | Input::Json => input.read_until(b'\n', &mut bytes),
+        };
+        count.map_err(|error| format!("standard input: {error}"))?;
+        if input.limit() == 0 {
+            return Err(Error::invalid("a message must be smaller than 100 MiB"));
+        }
+        if bytes.is_empty() && !(is_first && self.input == Input::Whole) {
+            return Ok(None);
+        }
+        bytes.pop_if(|last| *last == b'\n' && self.input != Input::Whole);
+        let mut message = match (self.input, &self.key_separator) {
+            (Input::Json, _) => Line::parse(&bytes)?,
+            (_, None) => NewMessage { value: Some(bytes), ..NewMessage::default() },
+            (_, Some(separator)) => {
+                let at = bytes.windows(separator.len()).position(|it| it == separator.as_bytes());
+                let at = at.ok_or_else(|| Error::invalid(format!("it has no {separator:?}")))?;
+                let value = Some(bytes[at + separator.len()..].to_vec());
+                NewMessage { key: Some(bytes[..at].to_vec()), value, ..NewMessage::default() }
+            }
+        };
+        message.partition = self.partition.or(message.partition);
+        message.key = self.key.clone().map(String::into_bytes).or(message.key);
+        let headers = self.header.iter().cloned();
+        message.headers.extend(headers.map(|(name, value)| (name, Some(value.into_bytes()))));
+        Ok(Some(message))
+    }
+}
+
+/// Writes the messages, and says how many were written, also after a failure.
+///
+/// # Errors
+/// A line is malformed, or a message cannot be written.
+pub fn run(args: &ProduceArgs) -> Result<()> {
+    let admin = &mut args.connect.admin()?;
+    let compression = match args.compression {
+        Codec::None => Compression::None,
+        Codec::Gzip => Compression::Gzip,
+        Codec::Snappy => Compression::Snappy,
+        Codec::Lz4 => Compression::Lz4,
+        Codec::Zstd => Compression::Zstd,
+    };
+    let mut producer = Producer::open(admin, &args.topic, compression, true)?;
+    if io::stdin().is_terminal() {
+        warn("type the messages, and press Ctrl-D at the end");
+    }
+    let mut count = 0;
+    let done = write(args, admin, &mut producer, &mut count);
+    if !args.json && (done.is_ok() || count > 0) {
+        let plural = if count == 1 { "" } else { "s" };
+        say(&format!("wrote {count} message{plural} to topic {}", args.topic));
+    }
+    done
+}
+
+fn write(
+    args: &ProduceArgs,
+    admin: &mut Admin,
+    producer: &mut Producer,
+    count: &mut usize,
+) -> Result<()> {
+    let mut input = BufReader::with_capacity(CHUNK_BYTES, io::stdin());
+    let (mut chunk, mut chunk_bytes) = (Vec::new(), 0);
+    loop {
+        let number = *count + chunk.len() + 1;
+        let next = args.read(&mut input, number == 1).map(|message| {
+            chunk_bytes += message.as_ref().map_or(0, NewMessage::size);
+            message.map(|message| chunk.push(message)).is_some()
+        });
+        let goes_on = next == Ok(true) && args.input != Input::Whole;
+        // Messages wait for each other only while the next line has arrived already.
+        if goes_on && chunk_bytes < CHUNK_BYTES && input.buffer().contains(&b'\n') {
+            continue;
+        }
+        let mut written = vec![None; chunk.len()];
+        let sent = producer.send(admin, &chunk, &mut |place, at| written[place] = Some(at));
+        *count += written.iter().flatten().count();
+        if args.json && !written.is_empty() {
+            say(written.iter().map(json_line).collect::<String>().trim_end());
+        }
+        sent?;
+        next.map_err(|error| error.about(format_args!("line {number}")))?;
+        if !goes_on {
+            return Ok(());
+        }
+        (chunk, chunk_bytes) = (Vec::new(), 0);
+    }
+}

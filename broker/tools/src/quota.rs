@@ -1,0 +1,222 @@
+//! The commands of `ringlog quota`.
+
+use clap::{Args, Subcommand};
+use ringlog_client::{Client, Error, check};
+use ringlog_metadata::quota::{CLIENT_ID, Entity, IP, Quota, USER};
+use ringlog_wire::api::alter_client_quotas::{
+    self, AlterClientQuotasRequest, AlterClientQuotasResponse, EntityData, EntryData, OpData,
+};
+use ringlog_wire::api::describe_client_quotas::{
+    self, ComponentData, DescribeClientQuotasRequest, DescribeClientQuotasResponse, MATCH_DEFAULT,
+    MATCH_EXACT,
+};
+
+use crate::connect::ConnectArgs;
+use crate::table;
+
+/// How the output names the default of an entity type.
+const DEFAULT: &str = "(default)";
+
+/// Which broker, and what to do.
+#[derive(Args, Clone, Debug)]
+pub struct QuotaArgs {
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub connect: ConnectArgs,
+    /// What to do
+    #[command(subcommand)]
+    pub command: QuotaCommand,
+}
+
+/// The subcommands of `ringlog quota`.
+#[derive(Subcommand, Clone, Debug)]
+pub enum QuotaCommand {
+    /// Set quotas for a user, a client id, both of these, or an address
+    Set {
+        /// The clients that get the quotas.
+        #[command(flatten)]
+        entity: EntityArgs,
+        /// A quota and its value: producer_byte_rate, consumer_byte_rate, request_percentage or
+        /// controller_mutation_rate, or connection_creation_rate for an address
+        #[arg(required = true, value_name = "QUOTA=VALUE", value_parser = name_and_value)]
+        quotas: Vec<(String, f64)>,
+    },
+    /// List all quotas, or those that are set for the given user, client id or address
+    List {
+        /// The clients whose quotas are listed.
+        #[command(flatten)]
+        entity: EntityArgs,
+    },
+    /// Remove quotas from a user, a client id, both of these, or an address
+    Delete {
+        /// The clients that lose the quotas.
+        #[command(flatten)]
+        entity: EntityArgs,
+        /// The name of a quota to remove [default: all that are set]
+        #[arg(value_name = "QUOTA")]
+        quotas: Vec<String>,
+    },
+}
+
+/// The flags that name an entity. They are those of `kafka-configs`.
+#[derive(Args, Clone, Debug)]
+pub struct EntityArgs {
+    /// The name of a user, without the prefix User:
+    #[arg(long, value_name = "NAME", conflicts_with = "user_defaults")]
+    pub user: Option<String>,
+    /// Each user that has no quota of its own
+    #[arg(long)]
+    pub user_defaults: bool,
+    /// A client id
+    #[arg(
+        long,
+        visible_alias = "client-id",
+        value_name = "ID",
+        conflicts_with = "client_defaults"
+    )]
+    pub client: Option<String>,
+    /// Each client id that has no quota of its own
+    #[arg(long)]
+    pub client_defaults: bool,
+    /// An IP address
+    #[arg(long, value_name = "ADDRESS", conflicts_with = "ip_defaults")]
+    pub ip: Option<String>,
+    /// Each address that has no quota of its own
+    #[arg(long)]
+    pub ip_defaults: bool,
+}
+
+impl EntityArgs {
+    fn entity(&self) -> Entity {
+        let flags = [
+            (USER, &self.user, self.user_defaults),
+            (CLIENT_ID, &self.client, self.client_defaults),
+            (IP, &self.ip, self.ip_defaults),
+        ];
+        let given = flags.into_iter().filter(|(_, name, is_default)| name.is_some() || *is_default);
+        Entity::new(given.map(|(kind, name, _)| (kind, name.as_deref())))
+    }
+
+    fn required(&self) -> Result<Entity, String> {
+        Some(self.entity()).filter(|entity| entity.parts().len() > 0).ok_or_else(|| {
+            "say whose quotas to change, with --user, --client, --ip, --user-defaults, \
+             --client-defaults or --ip-defaults"
+                .into()
+        })
+    }
+}
+
+fn name_and_value(text: &str) -> Result<(String, f64), String> {
+    let pair = text.split_once('=').and_then(|(name, value)| Some((name, value.parse().ok()?)));
+    let example =
+        || format!("expected a quota and a number, such as {}=1000000", Quota::Produce.name());
+    pair.map(|(name, value)| (name.to_string(), value)).ok_or_else(example)
+}
+
+/// Runs a command, and writes its result to `out`.
+///
+/// # Errors
+/// One sentence that says what is wrong.
+pub fn run(args: &QuotaArgs, out: &mut String) -> Result<(), Error> {
+    let client = &mut Client::connect(&args.connect.bootstrap()?)?;
+    match &args.command {
+        QuotaCommand::Set { entity, quotas } => {
+            let set = |(key, value): &(String, f64)| OpData {
+                key: key.clone(),
+                value: *value,
+                remove: false,
+            };
+            alter(
+                client,
+                &entity.required().map_err(Error::invalid)?,
+                quotas.iter().map(set).collect(),
+                out,
+            )
+        }
+        QuotaCommand::List { entity } => list(client, &entity.entity(), out),
+        QuotaCommand::Delete { entity, quotas } => {
+            delete(client, &entity.required().map_err(Error::invalid)?, quotas, out)
+        }
+    }
+}
+
+fn list(client: &mut Client, filter: &Entity, out: &mut String) -> Result<(), Error> {
+    let row = |(entity, name, value): (Entity, String, f64)| {
+        let cell = |kind| entity.name_of(kind).map_or("-", |name| name.unwrap_or(DEFAULT)).into();
+        vec![cell(USER), cell(CLIENT_ID), cell(IP), name, value.to_string()]
+    };
+    let mut rows: Vec<Vec<String>> = describe(client, filter)?.into_iter().map(row).collect();
+    rows.sort();
+    out.push_str(&table::render(&["USER", "CLIENT-ID", "IP", "QUOTA", "VALUE"], &rows));
+    Ok(())
+}
+
+fn delete(
+    client: &mut Client,
+    entity: &Entity,
+    names: &[String],
+    out: &mut String,
+) -> Result<(), Error> {
+    let own = describe(client, entity)?.into_iter().filter(|(found, ..)| found == entity);
+    let mut present: Vec<String> = own.map(|(_, name, _)| name).collect();
+    if let Some(name) = names.iter().find(|name| !present.contains(name)) {
+        return Err(Error::not_found(format!("{} has no quota {name}", in_words(entity))));
+    }
+    if present.is_empty() {
+        return Err(Error::not_found(format!("{} has no quotas", in_words(entity))));
+    }
+    present.retain(|name| names.is_empty() || names.contains(name));
+    let ops = present.into_iter().map(|key| OpData { key, value: 0.0, remove: true });
+    alter(client, entity, ops.collect(), out)
+}
+
+/// The quotas of the entities that have all parts of `filter`, as (entity, name, value).
+fn describe(client: &mut Client, filter: &Entity) -> Result<Vec<(Entity, String, f64)>, Error> {
+    let components = filter.parts().map(|(kind, name)| ComponentData {
+        entity_type: kind.into(),
+        match_type: if name.is_some() { MATCH_EXACT } else { MATCH_DEFAULT },
+        r#match: name.map(String::from),
+    });
+    let request = DescribeClientQuotasRequest { components: components.collect(), strict: false };
+    let response: DescribeClientQuotasResponse =
+        client.call(&describe_client_quotas::API, &request)?;
+    check(response.error_code, &response.error_message)?;
+    let mut found = Vec::new();
+    for entry in response.entries.unwrap_or_default() {
+        let parts = entry.entity.iter().map(|it| (&*it.entity_type, it.entity_name.as_deref()));
+        let entity = Entity::new(parts);
+        found.extend(entry.values.into_iter().map(|it| (entity.clone(), it.key, it.value)));
+    }
+    Ok(found)
+}
+
+fn alter(
+    client: &mut Client,
+    entity: &Entity,
+    ops: Vec<OpData>,
+    out: &mut String,
+) -> Result<(), Error> {
+    let whose = in_words(entity);
+    let line = |op: &OpData| match op.remove {
+        true => format!("removed {} from {whose}\n", op.key),
+        false => format!("set {}={} for {whose}\n", op.key, op.value),
+    };
+    let done: String = ops.iter().map(line).collect();
+    let parts = entity.parts().map(|(kind, name)| EntityData {
+        entity_type: kind.into(),
+        entity_name: name.map(String::from),
+    });
+    let entries = vec![EntryData { entity: parts.collect(), ops }];
+    let request = AlterClientQuotasRequest { entries, validate_only: false };
+    let response: AlterClientQuotasResponse = client.call(&alter_client_quotas::API, &request)?;
+    let result = response.entries.first().ok_or("the broker's response has no result")?;
+    check(result.error_code, &result.error_message)?;
+    out.push_str(&done);
+    Ok(())
+}
+
+/// Names an entity, for example as `user alice with client-id (default)`.
+fn in_words(entity: &Entity) -> String {
+    let part = |kind| Some(format!("{kind} {}", entity.name_of(kind)?.unwrap_or(DEFAULT)));
+    [USER, CLIENT_ID, IP].into_iter().filter_map(part).collect::<Vec<_>>().join(" with ")
+}

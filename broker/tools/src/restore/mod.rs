@@ -1,0 +1,206 @@
+//! `ringlog restore`: rebuilds a cluster from its bucket. `broker/docs/restore.md` explains it to
+//! operators, and [`ringlog_partition::tier::restore`] has the rules. It has these steps:
+//!
+//! 1. Read the bucket, and refuse whatever would fail later. Without `--yes`, that is all.
+//! 2. Mark the data directory, so that no node starts on it.
+//! 3. Write the object `cluster`, and then fence each backup and each manifest (`survey`).
+//! 4. Write the metadata and the committed offsets into the data directory, and remove the mark.
+//!
+//! Invariant: a restore deletes nothing in the bucket, and each attempt takes a new generation. So
+//! it may be interrupted at any point and repeated.
+
+mod report;
+mod survey;
+
+use std::fmt::Display;
+
+use ringlog_bucket::Store;
+use ringlog_config::Config;
+use ringlog_config::cluster::ControllerConfig;
+use ringlog_metadata::bootstrap;
+use ringlog_metadata::cluster::admission;
+use ringlog_metadata::internal_topics::OFFSETS_TOPIC;
+use ringlog_node::{carry_out, random_uuid};
+use ringlog_partition::datadir;
+use ringlog_partition::datadir::{DataDirError, Entry, Identity, Kind, Step, User};
+use ringlog_partition::tier::bucket::{BucketError, Condition, Request, Version};
+use ringlog_partition::tier::manifest;
+use ringlog_partition::tier::owner::{OWNER_KEY, Owner};
+use ringlog_partition::tier::restore::{NewCluster, offsets_segment};
+use ringlog_shard::fs::DataDir;
+
+use self::survey::{Found, Mode, Survey};
+
+/// Restores the cluster of the bucket in `config` into this node's data directory, if
+/// `is_confirmed`. `brokers` are the ids that get replicas, by default those of the voters. Returns
+/// what to tell the operator.
+///
+/// # Errors
+/// What is in the way, and what to do about it.
+pub fn run(
+    config: &Config,
+    brokers: &[i32],
+    is_confirmed: bool,
+    wall_ms: i64,
+) -> Result<String, String> {
+    let store = config.tier.store.as_deref().ok_or("give the bucket with --remote-storage")?;
+    let controller = check_role(config)?;
+    let data = DataDir::create(&config.data_dir).map_err(in_dir(config))?;
+    let was_interrupted = check_directory(&data).map_err(in_dir(config))?;
+    let (owner, version) = read_owner(store)?;
+    let Identity { cluster_id, directory } = Identity::draw(&mut random_uuid);
+    let address = controller.advertised.host_port();
+    let new = NewCluster {
+        cluster_id: config.cluster_id.clone().unwrap_or(cluster_id),
+        generation: owner.generation.checked_add(1).ok_or("the bucket's generation is too high")?,
+        founder: bootstrap::voter(config.node_id, directory, &controller.listener, address),
+        brokers: choose_brokers(config, controller, brokers)?,
+    };
+    let survey = |mode| Survey { store, new: &new, statics: &config.statics, mode }.run();
+    let found = survey(Mode::Read)?;
+    // An interrupted restore may have written the given id already.
+    if new.cluster_id == found.metadata.cluster_id
+        || (new.cluster_id == owner.cluster_id && !was_interrupted)
+    {
+        let why = "is the old cluster's id, and a restored cluster needs a new one. Give all nodes \
+                   another id, or none";
+        return Err(format!("--cluster-id {} {why}. Nothing was changed", new.cluster_id));
+    }
+    if !is_confirmed {
+        return Ok(format!(
+            "{}\nNothing was changed. With --yes, a new cluster takes the bucket over, and cluster \
+             {} can never use it again.\n",
+            report::render(&found, &new, wall_ms),
+            owner.cluster_id
+        ));
+    }
+    for doubt in report::doubts(&found) {
+        tracing::warn!("this restore loses data. {doubt}");
+    }
+    let lock = data.lock(datadir::LOCK).map_err(in_dir(config))?;
+    let _lock = lock.ok_or("a node or another restore has it locked").map_err(in_dir(config))?;
+    check_directory(&data).and_then(|_| begin(&data)).map_err(in_dir(config))?;
+    let again = |why: String| format!("{why}. The restore is not complete: run it again");
+    take_over(store, &new, version).map_err(again)?;
+    let found = survey(Mode::Fence).map_err(again)?;
+    fill(&data, &found, &new, wall_ms).map_err(in_dir(config)).map_err(again)?;
+    if let Some(why) = admission::unenforced_acls(&found.seed, config.is_authorizer_decided()) {
+        tracing::warn!("this node will not start as it is configured, because {why}");
+    }
+    let others = if new.brokers.len() > 1 { ", and the others with empty directories" } else { "" };
+    Ok(format!(
+        "{}\nThe bucket now belongs to the new cluster {}. Start this node{others}.\n",
+        report::render(&found, &new, wall_ms),
+        new.cluster_id
+    ))
+}
+
+/// Attributes an error to the data directory.
+fn in_dir<E: Display>(config: &Config) -> impl Fn(E) -> String {
+    |error| format!("--data-dir {}: {error}", config.data_dir.display())
+}
+
+/// Only one node of a cluster may restore it. Otherwise each node would fence the one before.
+fn check_role(config: &Config) -> Result<&ControllerConfig, String> {
+    let controller = config.controller.as_ref().filter(|_| config.is_broker);
+    let controller = controller.ok_or(
+        "restore needs a node that is both a controller and a broker. Give the options with which \
+         that node is started, such as --voters",
+    )?;
+    let others = || controller.voters.keys().filter(|id| **id != config.node_id);
+    if let Some(lowest) = others().find(|id| **id < config.node_id) {
+        return Err(format!(
+            "run restore only on node {lowest}, the voter with the lowest id. This node joins it \
+             with an empty data directory"
+        ));
+    }
+    if others().next().is_some() && !controller.joins_voters {
+        return Err("the other voters would never join the restored node. Give all of them and \
+                    this node controller.quorum.auto.join.enable=true"
+            .into());
+    }
+    Ok(controller)
+}
+
+fn choose_brokers(
+    config: &Config,
+    controller: &ControllerConfig,
+    given: &[i32],
+) -> Result<Vec<i32>, String> {
+    let mut brokers = match given {
+        [] => controller.voters.keys().copied().chain([config.node_id]).collect(),
+        _ => given.to_vec(),
+    };
+    brokers.sort_unstable();
+    brokers.dedup();
+    if !brokers.contains(&config.node_id) {
+        Err(format!("--brokers must include this node, {}", config.node_id))
+    } else if brokers.len() > 1 && config.is_single_node() {
+        Err("--brokers names other nodes, which cannot reach a single node. Give --voters".into())
+    } else {
+        Ok(brokers)
+    }
+}
+
+fn list(data: &DataDir) -> Result<Vec<Entry>, String> {
+    let entries = data.list("").map_err(|error| error.to_string())?;
+    Ok(entries.into_iter().map(|it| Entry { name: it.name, is_dir: it.is_dir }).collect())
+}
+
+/// Refuses a directory that has data. Returns whether an interrupted restore has used it.
+fn check_directory(data: &DataDir) -> Result<bool, String> {
+    let entries = list(data)?;
+    let ours = entries.iter().find(|it| it.name == datadir::RINGLOG_PROPERTIES);
+    let ours = ours.map(|it| data.read_file(&it.name)).transpose().map_err(|it| it.to_string())?;
+    match datadir::classify(&entries, ours.as_deref(), User::Controller) {
+        Ok(Kind::Blank) => Ok(false),
+        Err(DataDirError::Restoring) => Ok(true),
+        Ok(Kind::Ours) | Err(_) => Err("it is not empty. If a restore has filled it, start the \
+            node. Otherwise move it aside, or choose another one. Nothing was changed"
+            .into()),
+    }
+}
+
+fn run_step(data: &DataDir, step: &Step) -> Result<(), String> {
+    carry_out(data, step).map_err(|error| format!("{}: {error}", step.path()))
+}
+
+/// Marks the directory, and removes what an earlier attempt has written.
+fn begin(data: &DataDir) -> Result<(), String> {
+    run_step(data, &datadir::restoring_step())?;
+    for Entry { name, .. } in list(data)?.into_iter().filter(datadir::is_left_by_restore) {
+        data.remove_dir_all(&name).map_err(|error| format!("{name}: {error}"))?;
+    }
+    Ok(())
+}
+
+fn fill(data: &DataDir, found: &Found, new: &NewCluster, wall_ms: i64) -> Result<(), String> {
+    let topic = found.seed.topic_named(OFFSETS_TOPIC);
+    let filled = found.offsets.iter().filter(|it| !it.entries.is_empty());
+    let segments = filled.filter_map(|it| {
+        let leader_epoch = topic?.partitions.get(&it.index)?.leader_epoch;
+        Some((it.index, offsets_segment(&it.entries, leader_epoch, wall_ms)))
+    });
+    let steps = datadir::restore_steps(wall_ms, &new.founder, &found.seed, segments.collect());
+    steps.iter().try_for_each(|step| run_step(data, step))
+}
+
+fn read_owner(store: &dyn Store) -> Result<(Owner, Version), String> {
+    let (bytes, version) = survey::get(store, OWNER_KEY)?.ok_or(format!(
+        "the bucket has no object `{OWNER_KEY}`, so no cluster has used it. Check --remote-storage"
+    ))?;
+    Ok((manifest::decode(&bytes).ok_or_else(|| survey::unreadable(OWNER_KEY))?, version))
+}
+
+/// Makes the new cluster the owner of the bucket, in place of the owner with this `version`.
+fn take_over(store: &dyn Store, new: &NewCluster, version: Version) -> Result<(), String> {
+    let owner = Owner { cluster_id: new.cluster_id.clone(), generation: new.generation };
+    let (key, bytes) = (OWNER_KEY.to_string(), manifest::encode(&owner));
+    let condition = Condition::Unchanged(version);
+    match ringlog_bucket::ask(store, Request::Put { key, bytes, condition }) {
+        Ok(_) => Ok(()),
+        // An earlier attempt of the same put may have succeeded.
+        Err(BucketError::ConditionFailed) if read_owner(store)?.0 == owner => Ok(()),
+        Err(error) => Err(format!("`{OWNER_KEY}` cannot be written: {error}")),
+    }
+}

@@ -1,0 +1,329 @@
+//! The commands of `ringlog topic`.
+
+use std::collections::BTreeMap;
+
+use clap::{Args, Subcommand};
+use ringlog_client::{
+    Admin, Error, ErrorKind, Health, NewTopic, Partition, Result, Topic, TopicSummary, counted,
+};
+use ringlog_wire::ErrorCode;
+use serde_json::{Value, json};
+
+use crate::connect::ConnectArgs;
+use crate::output::{each, json_line, numbers, or_dash, printable, size};
+use crate::table;
+
+/// Which broker, and what to do.
+#[derive(Args, Clone, Debug)]
+pub struct TopicArgs {
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub connect: ConnectArgs,
+    /// Print JSON
+    #[arg(long, global = true)]
+    pub json: bool,
+    /// What to do
+    #[command(subcommand)]
+    pub command: TopicCommand,
+}
+
+/// The subcommands of `ringlog topic`.
+#[derive(Subcommand, Clone, Debug)]
+pub enum TopicCommand {
+    /// Create a topic
+    Create(CreateArgs),
+    /// List the names of all topics
+    List {
+        /// Leave out internal topics, such as __consumer_offsets
+        #[arg(long)]
+        exclude_internal: bool,
+        /// Also show the partitions, messages, size and health of each topic
+        #[arg(long, short)]
+        long: bool,
+    },
+    /// Show the replicas, offsets, size and health of each partition of the named topics, or of all
+    /// topics
+    Describe {
+        /// The name of a topic. You can repeat this flag
+        #[arg(long)]
+        topic: Vec<String>,
+        /// Show only the partitions that are not healthy. The exit code is 1 if there are any
+        #[arg(long)]
+        unhealthy: bool,
+    },
+    /// Add partitions to a topic, or change its settings
+    Alter(AlterArgs),
+    /// Delete a topic and all its records
+    Delete {
+        /// The name of a topic. You can repeat this flag
+        #[arg(long, required = true)]
+        topic: Vec<String>,
+        /// Do not fail if the topic does not exist
+        #[arg(long)]
+        if_exists: bool,
+    },
+}
+
+/// The arguments of `ringlog topic create`.
+#[derive(Args, Clone, Debug)]
+pub struct CreateArgs {
+    /// The name of the topic
+    #[arg(long)]
+    pub topic: String,
+    /// The number of partitions [default: the broker's num.partitions]
+    #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
+    pub partitions: Option<i32>,
+    /// The number of replicas of each partition [default: the broker's default.replication.factor]
+    #[arg(long, value_parser = clap::value_parser!(i16).range(1..))]
+    pub replication_factor: Option<i16>,
+    /// A setting of the topic, such as retention.ms=60000. You can repeat this flag
+    #[arg(id = "setting", long = "config", value_name = "KEY=VALUE")]
+    pub settings: Vec<String>,
+    /// Do not fail if the topic already exists
+    #[arg(long)]
+    pub if_not_exists: bool,
+}
+
+/// The arguments of `ringlog topic alter`.
+#[derive(Args, Clone, Debug)]
+pub struct AlterArgs {
+    /// The name of the topic
+    #[arg(long)]
+    pub topic: String,
+    /// The new number of partitions, which must be larger than the present one
+    #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
+    pub partitions: Option<i32>,
+    /// Change a setting of the topic, such as retention.ms=60000. You can repeat this flag
+    #[arg(id = "setting", long = "config", value_name = "KEY=VALUE")]
+    pub settings: Vec<String>,
+    /// Remove a setting from the topic, so that the broker's default applies. You can repeat this
+    /// flag
+    #[arg(long, value_name = "KEY")]
+    pub delete_config: Vec<String>,
+}
+
+/// Runs a command; what it did and found goes to `out`, also when not all could be done.
+///
+/// # Errors
+/// What is wrong, and what to do where that is known.
+pub fn run(args: &TopicArgs, out: &mut String) -> Result<()> {
+    let admin = &mut args.connect.admin()?;
+    let mut tell = |text: String, object: Value| match args.json {
+        true => out.push_str(&json_line(&object)),
+        false => out.push_str(&text),
+    };
+    match &args.command {
+        TopicCommand::Create(args) => create(admin, args, &mut tell),
+        TopicCommand::List { exclude_internal, long } if *long || args.json => {
+            let mut topics = admin.list_topics()?;
+            topics.retain(|topic| !(*exclude_internal && topic.is_internal));
+            tell(list(&topics), json!(topics));
+            Ok(())
+        }
+        TopicCommand::List { exclude_internal, .. } => {
+            let names = admin.topic_names(!exclude_internal)?;
+            out.extend(names.iter().map(|name| printable(name) + "\n"));
+            Ok(())
+        }
+        TopicCommand::Describe { topic, unhealthy } => {
+            describe(admin, topic, *unhealthy, &mut tell)
+        }
+        TopicCommand::Alter(args) => alter(admin, args, &mut tell),
+        TopicCommand::Delete { topic, if_exists } => {
+            each(topic, |name| delete(admin, name, *if_exists, &mut tell))
+        }
+    }
+}
+
+/// Takes a result as text and as JSON, and prints the form that the user has chosen.
+type Tell<'a> = &'a mut dyn FnMut(String, Value);
+
+/// Reads the `KEY=VALUE` of each `--config`.
+fn settings(texts: &[String]) -> Result<BTreeMap<String, String>> {
+    let setting = |text: &String| match text.split_once('=') {
+        Some((key, value)) if !key.trim().is_empty() => {
+            Ok((key.trim().into(), value.trim().into()))
+        }
+        _ => Err(Error::invalid(format!("--config: expected KEY=VALUE, found {text:?}"))),
+    };
+    texts.iter().map(setting).collect()
+}
+
+fn create(admin: &mut Admin, args: &CreateArgs, tell: Tell<'_>) -> Result<()> {
+    let (name, settings) = (&args.topic, settings(&args.settings)?);
+    let CreateArgs { partitions, replication_factor, .. } = *args;
+    let new = NewTopic { name: name.clone(), partitions, replication_factor, settings };
+    match admin.create_topic(&new) {
+        Ok(created) => {
+            let counts = created.partitions.zip(created.replication_factor);
+            let counts = counts.map(|(partitions, replicas)| {
+                let partitions = counted(partitions, "partition", "partitions");
+                format!(" with {partitions} of {}", counted(replicas, "replica", "replicas"))
+            });
+            let mut object = json!(created);
+            object["is_created"] = true.into();
+            tell(format!("created topic {name}{}\n", counts.unwrap_or_default()), object);
+        }
+        Err(error) if args.if_not_exists && error.code == Some(ErrorCode::TopicAlreadyExists) => {
+            tell(
+                format!("topic {name} exists already\n"),
+                json!({"name": name, "is_created": false}),
+            );
+        }
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+fn in_words(health: Health) -> &'static str {
+    match health {
+        Health::Healthy => "healthy",
+        Health::UnderReplicated => "under-replicated",
+        Health::PartlyUnreadable => "partly unreadable",
+        Health::BelowMinIsr => "below min.insync.replicas",
+        Health::Offline => "offline",
+    }
+}
+
+fn list(topics: &[TopicSummary]) -> String {
+    let row = |it: &TopicSummary| {
+        vec![
+            it.name.clone(),
+            it.partitions.to_string(),
+            it.replication_factor.to_string(),
+            or_dash(it.messages),
+            or_dash(it.size_bytes.map(size)),
+            in_words(it.health).into(),
+        ]
+    };
+    let head = ["TOPIC", "PARTITIONS", "REPLICAS", "MESSAGES", "SIZE", "HEALTH"];
+    table::render(&head, &topics.iter().map(row).collect::<Vec<_>>())
+}
+
+fn describe(
+    admin: &mut Admin,
+    names: &[String],
+    only_unhealthy: bool,
+    tell: Tell<'_>,
+) -> Result<()> {
+    let mut topics = admin.describe_topics(names)?;
+    let (mut text, mut unhealthy) = (String::new(), BTreeMap::<Health, usize>::new());
+    topics.retain_mut(|topic| {
+        let whole = topic.summary();
+        for partition in topic.partitions.iter().filter(|it| it.health != Health::Healthy) {
+            *unhealthy.entry(partition.health).or_default() += 1;
+        }
+        topic.partitions.retain(|it| !only_unhealthy || it.health != Health::Healthy);
+        text.extend((!topic.partitions.is_empty()).then(|| description(topic, &whole)));
+        !topic.partitions.is_empty()
+    });
+    let counts = unhealthy.iter().rev().map(|(it, count)| format!("{count} {}", in_words(*it)));
+    let counts = counts.collect::<Vec<_>>().join(", ");
+    match (unhealthy.is_empty(), only_unhealthy) {
+        (true, true) => text += "All partitions are healthy.\n",
+        (false, false) => text += &format!("Some partitions are not healthy: {counts}.\n"),
+        _ => {}
+    }
+    tell(text, json!(topics));
+    match only_unhealthy && !unhealthy.is_empty() {
+        true => Err(format!("some partitions are not healthy: {counts}").into()),
+        false => Ok(()),
+    }
+}
+
+/// The offsets from `start` up to but without `end`, as the first and the last one.
+fn span(start: Option<i64>, end: Option<i64>) -> String {
+    let text = |(start, end): (i64, i64)| {
+        if start < end { format!("{start}-{}", end - 1) } else { "none".into() }
+    };
+    or_dash(start.zip(end).map(text))
+}
+
+/// The lines about one topic. `whole` also counts the partitions that are not shown.
+fn description(topic: &Topic, whole: &TopicSummary) -> String {
+    let row = |it: &Partition| {
+        let mut row = vec![
+            it.partition.to_string(),
+            or_dash(it.leader),
+            numbers(&it.replicas),
+            numbers(&it.isr),
+            or_dash(it.start_offset),
+            or_dash(it.end_offset),
+        ];
+        if topic.is_tiered {
+            row.push(span(it.start_offset, it.remote_end_offset));
+            row.push(span(it.local_start_offset, it.end_offset));
+        }
+        row.extend([or_dash(it.size_bytes.map(size)), in_words(it.health).into()]);
+        row
+    };
+    let mut head = vec!["PARTITION", "LEADER", "REPLICAS", "IN SYNC", "START", "END"];
+    match topic.is_tiered {
+        true => head.extend(["IN BUCKET", "ON DISK", "DISK SIZE", "HEALTH"]),
+        false => head.extend(["SIZE", "HEALTH"]),
+    }
+    let table = table::render(&head, &topic.partitions.iter().map(row).collect::<Vec<_>>());
+    let mut problems = BTreeMap::<&String, Vec<i32>>::new();
+    for (problem, it) in topic.partitions.iter().filter_map(|it| Some((it.problem.as_ref()?, it))) {
+        problems.entry(problem).or_default().push(it.partition);
+    }
+    let TopicSummary { name, id, partitions, replication_factor: replicas, .. } = whole;
+    let tiered = if topic.is_tiered { "  tiered" } else { "" };
+    let mut lines = vec![format!(
+        "topic {name}  id {id}  partitions {partitions}  replicas {replicas}{tiered}"
+    )];
+    lines.extend(topic.settings.iter().map(|(key, value)| format!("  {key}={value}")));
+    lines.extend(table.lines().map(|line| format!("  {line}")));
+    lines.extend(problems.iter().map(|(why, of)| format!("  partition {}: {why}", numbers(of))));
+    lines.iter().map(|line| printable(line) + "\n").collect()
+}
+
+fn alter(admin: &mut Admin, args: &AlterArgs, tell: Tell<'_>) -> Result<()> {
+    let (name, set, delete) = (&args.topic, settings(&args.settings)?, &args.delete_config);
+    if args.partitions.is_none() && set.is_empty() && delete.is_empty() {
+        return Err(Error::invalid(
+            "nothing to alter: give --partitions, --config or --delete-config",
+        ));
+    }
+    if let Some(count) = args.partitions {
+        admin.add_partitions(name, count)?;
+        let object = json!({"name": name, "partitions": count});
+        tell(format!("topic {name} has {}\n", counted(count, "partition", "partitions")), object);
+    }
+    if !set.is_empty() || !delete.is_empty() {
+        admin.change_settings(name, &set, delete)?;
+        let object = json!({"name": name, "set": set, "deleted": delete});
+        tell(format!("updated the settings of topic {name}\n"), object);
+    }
+    Ok(())
+}
+
+fn delete(admin: &mut Admin, name: &str, if_exists: bool, tell: Tell<'_>) -> Result<()> {
+    let (text, is_deleted) = match admin.delete_topic(name) {
+        Ok(()) => (format!("deleted topic {name}"), true),
+        Err(error) if if_exists && error.kind == ErrorKind::NotFound => {
+            (format!("topic {name} does not exist"), false)
+        }
+        Err(error) => return Err(error),
+    };
+    tell(printable(&text) + "\n", json!({"name": name, "is_deleted": is_deleted}));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::settings;
+
+    #[test]
+    fn settings_are_read_or_refused() {
+        let read = |text: &str| settings(&[text.into()]).map(Vec::from_iter);
+        let pair = |key: &str, value: &str| Ok(vec![(key.to_string(), value.to_string())]);
+        assert_eq!(read("retention.ms=5"), pair("retention.ms", "5"));
+        assert_eq!(read("cleanup.policy = compact"), pair("cleanup.policy", "compact"));
+        assert_eq!(read("x=a=b"), pair("x", "a=b"));
+        assert_eq!(read("x="), pair("x", ""));
+        for bad in ["retention.ms", "=5", ""] {
+            assert!(read(bad).unwrap_err().message.contains("KEY=VALUE"), "{bad}");
+        }
+    }
+}

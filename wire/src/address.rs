@@ -1,0 +1,35 @@
+//! The network address of a node, as Kafka's settings and messages give it.
+
+use std::fmt;
+
+/// Where a broker or controller listens. The host is looked up at each connection.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    /// A name or an IP address.
+    pub host: String,
+    /// The port.
+    pub port: u16,
+}
+
+impl Address {
+    /// The host and the port as a pair.
+    pub fn host_port(&self) -> (String, u16) {
+        (self.host.clone(), self.port)
+    }
+
+    /// Reads `HOST:PORT`.
+    pub fn parse(text: &str) -> Option<Address> {
+        let (host, port) = text.trim().rsplit_once(':')?;
+        let (host, port) = (host.trim_matches(['[', ']']).to_string(), port.parse().ok()?);
+        (!host.is_empty() && !host.contains('/')).then_some(Address { host, port })
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.host.contains(':') {
+            true => write!(out, "[{}]:{}", self.host, self.port),
+            false => write!(out, "{}:{}", self.host, self.port),
+        }
+    }
+}
