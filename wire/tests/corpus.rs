@@ -1,6 +1,6 @@
 //! Runs the fuzz targets over their corpus (`wire/fuzz/corpus`) without a fuzzer, as a regression
 //! test. `cargo acceptance hostile` mutates the same frames, so the corpus must cover every API and
-//! version.
+//! version. Each target has one file, with one input in base64 on each line.
 //!
 //! `UPDATE_CORPUS=1` adds missing inputs: messages converted to the other versions, the batches
 //! inside Produce and Fetch, and the records of the metadata log named by `CORPUS_LOG`.
@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::PathBuf;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use checks::Side;
 use ringlog_wire::api::{API_LIST, Api, fetch, produce};
 use ringlog_wire::batch::Batch;
@@ -37,27 +38,24 @@ const TARGETS: [(&str, Check); 6] = [
     ("link", checks::link),
 ];
 
-fn folder(target: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(target)
+fn path(target: &str) -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("fuzz/corpus/{target}.txt"))
 }
 
 fn inputs(target: &str) -> Vec<Vec<u8>> {
-    let Ok(entries) = fs::read_dir(folder(target)) else { return Vec::new() };
-    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();
-    paths.sort();
-    paths.iter().map(|path| fs::read(path).unwrap()).collect()
+    let text = fs::read_to_string(path(target)).unwrap();
+    text.lines().map(|line| BASE64_STANDARD.decode(line).unwrap()).collect()
 }
 
 fn add(target: &str, input: &[u8]) {
     if input.is_empty() || input.len() > INPUT_BYTES_MAX {
         return;
     }
-    fs::create_dir_all(folder(target)).unwrap();
-    // The file name is the input's FNV-1a hash, so it is the same on every machine.
-    let name = input.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    fs::write(folder(target).join(format!("{name:016x}")), input).unwrap();
+    let text = fs::read_to_string(path(target)).unwrap_or_default();
+    let line = BASE64_STANDARD.encode(input);
+    if !text.lines().any(|known| known == line) {
+        fs::write(path(target), format!("{text}{line}\n")).unwrap();
+    }
 }
 
 type Parts<'a> = (&'static Api, i16, &'a [u8]);
@@ -252,7 +250,7 @@ fn the_corpus_passes_and_is_complete() {
             bytes += input.len() as u64;
         }
     }
-    assert!(bytes < CORPUS_BYTES_MAX, "{bytes} bytes: minimise it (cargo fuzz cmin)");
+    assert!(bytes < CORPUS_BYTES_MAX, "{bytes} bytes: remove inputs that add no coverage");
     for side in [Side::Request, Side::Response] {
         let missing = missing(side);
         let remedy = "UPDATE_CORPUS=1 cargo test -p ringlog-wire --test corpus";

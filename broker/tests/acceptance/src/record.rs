@@ -12,13 +12,14 @@
 //! request (2 bytes each), followed by its frame's content. Correlation ids are set to 0, so that
 //! equal frames are saved only once.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::{fs, thread};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use ringlog_testkit::Failure;
 
 /// Larger frames are forwarded but not saved.
@@ -37,7 +38,7 @@ pub struct Arguments {
     /// Where the broker listens
     #[arg(long)]
     broker: SocketAddr,
-    /// The corpus: frames go to its folders `request` and `response`
+    /// The corpus: frames go to its files `request.txt` and `response.txt`
     #[arg(long)]
     into: PathBuf,
 }
@@ -46,17 +47,14 @@ pub struct Arguments {
 type InFlight = Arc<Mutex<HashMap<[u8; 4], [u8; 4]>>>;
 
 struct Recorder {
-    into: PathBuf,
-    seen: Mutex<HashSet<u64>>,
+    /// The folder of the corpus. The lock lets one connection at a time change its files.
+    into: Mutex<PathBuf>,
 }
 
 /// Runs until it is killed.
 pub fn run(arguments: &Arguments) -> Result<(), Failure> {
-    for name in ["request", "response"] {
-        fs::create_dir_all(arguments.into.join(name))?;
-    }
-    let into = arguments.into.clone();
-    let recorder = Arc::new(Recorder { into, seen: Mutex::default() });
+    fs::create_dir_all(&arguments.into)?;
+    let recorder = Arc::new(Recorder { into: Mutex::new(arguments.into.clone()) });
     for client in TcpListener::bind(arguments.listen)?.incoming() {
         let client = client?;
         let broker = TcpStream::connect(arguments.broker)?;
@@ -114,16 +112,18 @@ impl Recorder {
         }
     }
 
-    fn write(&self, folder: &str, input: &[u8]) -> io::Result<()> {
-        // FNV-1a.
-        let hash = input.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-        });
-        let is_new = self.seen.lock().expect("no thread panics while it holds this").insert(hash);
-        if !is_new || input.len() > KEPT_BYTES_MAX {
+    /// Appends an input to a target's file as a line of base64, unless the file has that line.
+    fn write(&self, target: &str, input: &[u8]) -> io::Result<()> {
+        if input.len() > KEPT_BYTES_MAX {
             return Ok(());
         }
-        let path = self.into.join(folder).join(format!("{hash:016x}"));
-        fs::write(path, input)
+        let folder = self.into.lock().expect("no thread panics while it holds this");
+        let path = folder.join(format!("{target}.txt"));
+        let mut file = fs::File::options().read(true).append(true).create(true).open(path)?;
+        let line = BASE64_STANDARD.encode(input);
+        if io::read_to_string(&file)?.lines().any(|known| known == line) {
+            return Ok(());
+        }
+        file.write_all(format!("{line}\n").as_bytes())
     }
 }

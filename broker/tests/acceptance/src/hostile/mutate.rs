@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use fastrand::Rng;
 use ringlog_testkit::Failure;
 
@@ -24,14 +25,12 @@ pub type Seeds = BTreeMap<i16, Vec<Vec<u8>>>;
 
 /// Real requests of every API and version, from the fuzz targets' corpus.
 pub fn seeds(root: &Path) -> Result<Seeds, Failure> {
-    let folder = root.join("wire/fuzz/corpus/request");
+    let path = root.join("wire/fuzz/corpus/request.txt");
+    let text = fs::read_to_string(&path).map_err(|error| format!("{path:?}: {error}"))?;
     let mut seeds = Seeds::new();
-    let entries = fs::read_dir(&folder).map_err(|error| format!("{folder:?}: {error}"))?;
-    let mut paths: Vec<_> =
-        entries.map(|entry| entry.map(|it| it.path())).collect::<Result<_, _>>()?;
-    paths.sort();
-    for path in paths {
-        let mut content = fs::read(path)?;
+    for line in text.lines() {
+        let mut content =
+            BASE64_STANDARD.decode(line).map_err(|error| format!("{path:?}: {error}"))?;
         let Some((key, rest)) = content.split_first_chunk_mut::<2>() else { continue };
         let key = i16::from_be_bytes(*key);
         if rest.len() < HEADER_BYTES || key < 0 {
@@ -126,7 +125,7 @@ mod tests {
 
     #[test]
     fn the_corpus_has_seeds_that_change_nothing() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(3).unwrap();
         let seeds = seeds(root).unwrap();
         assert!(seeds.len() >= 8);
         let changing = &seeds[&19];
