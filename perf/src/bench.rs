@@ -101,7 +101,7 @@ pub struct Options {
     /// Use another build of a broker, such as ringlog=/tmp/other/ringlog; may be repeated
     #[arg(long, value_name = "BROKER=PROGRAM")]
     pub program: Vec<String>,
-    /// Where the results go [default: perf/results/DATE-NAME]
+    /// Where the results go [default: target/perf/results/NAME]
     #[arg(long, value_name = "FOLDER")]
     pub into: Option<PathBuf>,
     /// Print the experiment without running it
@@ -333,7 +333,7 @@ fn measure(
     let kafka = if has(Kind::Kafka) { Kafka::fetch(place)? } else { Kafka::absent() };
     let folder = match &options.into {
         Some(folder) => folder.clone(),
-        None => results_folder(place, &machine, options.quick, &experiment.name)?,
+        None => results_folder(place, &experiment.name)?,
     };
     let head = Head {
         machine,

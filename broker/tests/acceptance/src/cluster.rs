@@ -100,9 +100,7 @@ pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
         Experiment::BadInput => ("bad-input", bad_input::run(place, &mut promises)),
     };
     outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;
-    // Only the benchmark's figures go to perf/results.
-    let is_quick = !matches!(experiment, Experiment::Bench(_));
-    promises.report(place, &Machine::read(place)?, is_quick, &format!("cluster-{name}"))
+    promises.report(place, &Machine::read(place)?, &format!("cluster-{name}"))
 }
 
 fn up(place: &Place, topology: &Topology) -> Result<(), Failure> {

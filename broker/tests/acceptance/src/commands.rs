@@ -48,7 +48,7 @@ pub fn run(place: &Place) -> Result<(), Failure> {
         suite.resets(time)?;
         setup.stop(server)?;
     }
-    promises.report(place, &machine, true, "commands")
+    promises.report(place, &machine, "commands")
 }
 
 struct Suite<'a> {

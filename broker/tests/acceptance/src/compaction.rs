@@ -51,9 +51,6 @@ pub struct Arguments {
     /// The producer's messages a second, in requests of 100 × 100 bytes
     #[arg(long, default_value_t = 200_000)]
     rate: u64,
-    /// Keep the results out of the repository
-    #[arg(long)]
-    trial: bool,
     /// Further arguments of `ringlog`
     #[arg(last = true)]
     broker: Vec<String>,
@@ -104,7 +101,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let ratio = spread(|pair| pair.compacting.p99_us / pair.alone.p99_us)?;
     let is_kept = ratio.median <= P99_RATIO_MAX;
     promises.row("p99 ratio of a pair", ratio.text(), format!("≤ {P99_RATIO_MAX}"), is_kept);
-    promises.report(place, &machine, arguments.trial, "compaction")
+    promises.report(place, &machine, "compaction")
 }
 
 /// With `alone_first`, the producer runs alone for that long before the compaction. Otherwise it

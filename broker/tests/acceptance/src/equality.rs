@@ -66,9 +66,6 @@ pub struct Arguments {
     /// Rounds of writing and cleaning before the brokers swap data; removing a marker takes up to 3
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
-    /// Keep the results in perf/results
-    #[arg(long)]
-    keep: bool,
     /// Compare Apache Kafka with itself (to check the experiment)
     #[arg(long)]
     kafka: bool,
@@ -176,7 +173,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         promises.row(what, count.to_string(), "> 0".into(), *count > 0);
     }
     promises.exactly("differences", equality.differences, 0);
-    promises.report(place, &machine, !arguments.keep, "equality")
+    promises.report(place, &machine, "equality")
 }
 
 impl Equality {

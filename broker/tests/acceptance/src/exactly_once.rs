@@ -107,7 +107,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     }
     let Harness { promises, kind, .. } = harness;
     let experiment = if kind == Kind::Kafka { "exactly-once-kafka" } else { "exactly-once" };
-    promises.report(place, &Machine::read(place)?, pace.is_quick, experiment)
+    promises.report(place, &Machine::read(place)?, experiment)
 }
 
 fn pace(arguments: &Arguments) -> Pace {
@@ -119,7 +119,6 @@ fn pace(arguments: &Arguments) -> Pace {
         (ServerName::Ringlog, false) => 100,
     };
     Pace {
-        is_quick: arguments.quick,
         transfer_kills: arguments.kills.unwrap_or(transfer_kills),
         streams_kills: if is_short { 6 } else { 30 },
         connect_kills: if is_short { 3 } else { 9 },

@@ -87,7 +87,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         harness.promises.part = name;
         part(&mut harness).map_err(|failure| format!("{name}: {failure}"))?;
     }
-    harness.promises.report(place, &machine, pace.is_quick, "hostile")
+    harness.promises.report(place, &machine, "hostile")
 }
 
 fn pace(arguments: &Arguments) -> Pace {

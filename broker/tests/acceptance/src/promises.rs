@@ -77,13 +77,7 @@ impl Promises {
     ///
     /// # Errors
     /// Fails if a limit was not met. The results are saved first.
-    pub fn report(
-        self,
-        place: &Place,
-        machine: &Machine,
-        is_quick: bool,
-        experiment: &str,
-    ) -> Result<(), Failure> {
+    pub fn report(self, place: &Place, machine: &Machine, experiment: &str) -> Result<(), Failure> {
         let mut table = Table::new(&["part", "what", "found", "promise", "kept"]);
         for row in &self.rows {
             let kept = match (row.promise.is_empty(), row.is_kept) {
@@ -101,7 +95,7 @@ impl Promises {
         }
         let text = format!("{}\n\n{}", machine.line(), table.text());
         println!("\n{text}");
-        let folder = results_folder(place, machine, is_quick, experiment)?;
+        let folder = results_folder(place, experiment)?;
         fs::create_dir_all(&folder)?;
         let mut lines = String::new();
         for row in &self.rows {

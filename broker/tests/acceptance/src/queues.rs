@@ -88,5 +88,5 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         promises.part = name;
         run(place, arguments, &mut promises).map_err(|failure| format!("{name}: {failure}"))?;
     }
-    promises.report(place, &machine, arguments.quick, "queues")
+    promises.report(place, &machine, "queues")
 }

@@ -159,7 +159,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
             promises.row("final checks", failure.to_string(), "no failure".into(), false);
         }
     }
-    promises.report(place, &machine, arguments.quick, "soak")
+    promises.report(place, &machine, "soak")
 }
 
 impl Soak {

@@ -92,7 +92,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     promises.ignores_speed = arguments.quick;
     let outcome = run_parts(place, arguments, is_large, &mut promises);
     outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;
-    promises.report(place, &machine, arguments.quick, "tier")
+    promises.report(place, &machine, "tier")
 }
 
 fn run_parts(

@@ -1,27 +1,14 @@
 //! Chooses the folder for the results of a benchmark or an acceptance suite.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::Failure;
-use crate::machine::Machine;
 use crate::place::Place;
 
-/// Returns `perf/results/DATE-NAME`, numbered if it exists. Quick runs go to the work folder.
-pub fn results_folder(
-    place: &Place,
-    machine: &Machine,
-    is_quick: bool,
-    name: &str,
-) -> Result<PathBuf, Failure> {
-    if is_quick {
-        let folder = place.work().join(format!("quick-{name}"));
-        if folder.exists() {
-            fs::remove_dir_all(&folder)?;
-        }
-        return Ok(folder);
-    }
-    unused_folder(&place.root().join("perf/results"), &format!("{}-{name}", machine.date))
+/// Returns `results/NAME` in the work folder, numbered if it exists. A result that a document cites
+/// is copied to `perf/results` by hand.
+pub fn results_folder(place: &Place, name: &str) -> Result<PathBuf, Failure> {
+    unused_folder(&place.work().join("results"), name)
 }
 
 /// Returns `name` in `parent`, numbered if it exists.

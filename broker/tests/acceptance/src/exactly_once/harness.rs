@@ -12,7 +12,6 @@ use crate::promises::Promises;
 /// The sizes of a run, which differ between quick and full runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    pub is_quick: bool,
     /// Broker kills in the part `transfer`. Every tenth also kills a processor.
     pub transfer_kills: u32,
     /// Kills in the part `streams`. Every third hits the broker, the others a Streams instance.
