@@ -12,9 +12,9 @@ jobs:
       names: ${{ steps.list.outputs.names }}
     steps:
       - uses: actions/checkout@v4
-      # The soak test judges latency, and a shared runner is too noisy for that.
+      # These parts judge latency, and a shared runner is too noisy for that.
       - id: list
-        run: echo "names=$(.ci/nightly --list | grep -vx soak | jq -Rcn '[inputs]')" >> "$GITHUB_OUTPUT"
+        run: echo "names=$(.ci/nightly --list | grep -Evx 'neighbours|soak' | jq -Rcn '[inputs]')" >> "$GITHUB_OUTPUT"
   run:
     needs: parts
     runs-on: ubuntu-24.04
