@@ -1,5 +1,5 @@
-//! `cargo acceptance record`: a proxy between clients and a broker that saves their frames as seeds for
-//! the fuzz targets (`wire/fuzz/corpus`).
+//! `cargo acceptance record`: a proxy between clients and a broker that saves their frames
+//! as seeds for the fuzz targets (`wire/fuzz/corpus`).
 //!
 //! Make the broker listen on one loopback address and advertise the proxy's address:
 //!
