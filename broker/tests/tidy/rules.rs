@@ -60,6 +60,8 @@ fn every_rule_has_its_test() {
     for folder in ["wire", "storage", "shard", "broker", "loadgen"] {
         rust_files(&root.join(folder), &mut files);
     }
+    // This file has such names as test cases.
+    files.retain(|file| !file.ends_with(file!()));
     let read = |file: &PathBuf| std::fs::read_to_string(file).expect("a source file");
     let tested: BTreeSet<u32> = files.iter().flat_map(|file| named(&read(file))).collect();
     let waived = |rule: &u32| NOT_YET.iter().find(|(rules, _)| rules.contains(rule));
