@@ -150,11 +150,12 @@ fn replay_records(
 #[cfg(test)]
 mod tests {
     use ringlog_metadata::defaults::BrokerDefaults;
+    use ringlog_metadata::internal_topics::Kind;
     use ringlog_wire::batch::{BatchBuilder, BatchHeader, BatchOptions};
     use ringlog_wire::records::group::{GroupRecord, OffsetCommitKey, OffsetCommitValue};
     use ringlog_wire::records::txn::{TransactionLogKey, TransactionLogValue, TransactionRecord};
 
-    use super::super::{Clock, Kind, Machine};
+    use super::super::{Clock, Machine};
     use super::*;
 
     /// The offsets of the records that a coordinator takes.

@@ -1,6 +1,7 @@
 //! A leader's rules for its in-sync replicas, and the ISR changes that it proposes.
 
 use ringlog_metadata::BrokerImage;
+use ringlog_metadata::TopicPartition;
 use ringlog_wire::api::alter_partition::{AlterPartitionResponse, PartitionResult, TopicResult};
 
 use super::*;

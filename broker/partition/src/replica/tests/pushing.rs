@@ -1,5 +1,6 @@
 //! The two ends of a peer link: the leader's windows, and the follower's confirmations.
 
+use ringlog_metadata::TopicPartition;
 use std::time::Instant;
 
 use ringlog_wire::batch::Run;
