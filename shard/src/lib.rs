@@ -59,7 +59,6 @@ use host_absent as host_glommio;
 
 pub use config::{Backend, Host, ShardConfig, ZeroCopy};
 pub use core::{Core, Pipe};
-pub use seam::is_planted;
 pub use service::{CloseReason, ConnId, Service, ShardId};
 pub use start::{Handle, Remote, StartError, run};
 pub use stats::{CoreStats, SentBytes};

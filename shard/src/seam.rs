@@ -32,14 +32,6 @@ macro_rules! simulated {
 }
 pub(crate) use simulated;
 
-/// Whether the simulation on this thread has switched on the deliberate bug with this number.
-/// Constantly `false` without the `sim` feature, so the compiler removes the bug.
-#[inline(always)]
-pub fn is_planted(_bug: u32) -> bool {
-    simulated!(sim::planted() == Some(_bug));
-    false
-}
-
 /// The monotonic clock.
 #[inline]
 pub(crate) fn now() -> Instant {

@@ -124,9 +124,6 @@ pub struct LogConfig {
     pub compaction: Compaction,
     /// `flush.messages` and `flush.ms`.
     pub flush: FlushPolicy,
-    /// A bug planted on purpose; the simulator must find it.
-    #[cfg(test)]
-    pub planted: Option<Planted>,
 }
 
 /// `segment.bytes`, Kafka's default.
@@ -158,8 +155,6 @@ impl Default for LogConfig {
             tiering: None,
             compaction: Compaction::default(),
             flush: FlushPolicy::default(),
-            #[cfg(test)]
-            planted: None,
         }
     }
 }
@@ -199,73 +194,4 @@ impl LogConfig {
         assert!(self.inflight_writes_max >= 2, "a tail rewrite needs a place of its own");
         assert!(self.segment_index_bytes >= 64, "an index holds a few entries at least");
     }
-
-    /// Whether a bug is planted. Always false outside this crate's own tests.
-    #[cfg(test)]
-    pub(crate) fn planted(&self, bug: Planted) -> bool {
-        self.planted == Some(bug)
-    }
-}
-
-/// Bugs that the simulator must find.
-#[cfg(test)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Planted {
-    /// The written offset advances when a write is issued instead of when it completes.
-    AckBeforeWrite,
-    /// The tail block is written again while a write of it is in flight.
-    OverlapTailBlock,
-    /// Recovery accepts a batch without checking its CRC.
-    SkipCrcOnRecovery,
-    /// The recovery point moves without a flush.
-    ForgetSyncBeforeRecoveryPoint,
-    /// The flushed offset moves without a flush.
-    AckBeforeSync,
-    /// Recovery starts with an empty producer table where it should load a snapshot.
-    DropProducerSnapshot,
-    /// A failed write counts as done.
-    IgnoreWriteError,
-    /// Recovery continues past a gap in the offsets.
-    RecoverPastGap,
-    /// The last block is rewritten without the bytes that it held when the log was opened.
-    ForgetTailOnOpen,
-    /// A write runs past the allocated size.
-    WritePastAllocation,
-    /// The writes issued when the log rolls omit the old segment's last bytes.
-    ForgetTailOnRoll,
-    /// A failed flush is retried.
-    RetryFailedSync,
-    /// A segment is removed although the log start offset lies inside it.
-    RetireAtStart,
-    /// Retention judges a segment by its first timestamp, not by its largest.
-    ExpireByFirstTimestamp,
-    /// Retention deletes records above the high watermark.
-    ExpireAboveHighWatermark,
-    /// The last segment with records is deleted before its empty successor has a file.
-    RetireWithoutSuccessor,
-    /// The index of aborted transactions is not written with the other indexes.
-    ForgetAborted,
-    /// Recovery treats every transaction marker as a commit.
-    ForgetAborts,
-    /// The last stable offset passes a transaction before its marker is replicated.
-    StableBeforeReplicated,
-    /// A follower stores a marker without ending its transaction.
-    FollowerSkipsMarkers,
-    /// A follower truncates to the leader's end offset of an epoch, even if that epoch ends earlier
-    /// in the follower's log.
-    TruncateToLeadersEnd,
-    /// A producer snapshot includes batches that were appended after the snapshot began.
-    SnapshotOfLater,
-    /// An aborted record supersedes the committed value of its key.
-    MapAbortedRecords,
-    /// The cleaner goes past the last stable offset.
-    CleanOpenTransactions,
-    /// The cleaner drops an expired tombstone whose key did not fit the map.
-    DropUnmappedTombstones,
-    /// The cleaner drops the empty batch that carries a producer's last sequence number.
-    DropProducersLastBatch,
-    /// Old segments are deleted before the `.swap` names are flushed.
-    DeleteBeforeSwapIsDurable,
-    /// Records are dropped because of a transaction marker that is not flushed.
-    SwapBeforeMarkersAreFlushed,
 }

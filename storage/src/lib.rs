@@ -39,8 +39,6 @@ pub mod sim;
 mod tail;
 pub mod transaction;
 
-#[cfg(test)]
-pub use config::Planted;
 pub use config::{
     CleanupPolicy, Compaction, Durability, FlushPolicy, LogConfig, Retention,
     SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, Tiering,

@@ -100,6 +100,11 @@ impl<C: Chunk> Segment<C> {
         }
     }
 
+    /// The age by which retention judges the segment.
+    pub fn age_ms(&self, now_ms: i64) -> i64 {
+        now_ms.saturating_sub(self.largest_timestamp())
+    }
+
     pub fn log_name(&self) -> PathBuf {
         file_name(self.base_offset, "log")
     }

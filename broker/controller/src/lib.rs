@@ -5,7 +5,8 @@
 #![forbid(unsafe_code)]
 
 pub mod decisions;
-mod planted;
 pub mod quorum;
+#[cfg(test)]
+mod seeds;
 #[cfg(test)]
 mod tests;

@@ -11,8 +11,9 @@
 mod clock;
 pub mod group;
 mod machine;
-mod planted;
 mod replay;
+#[cfg(test)]
+mod seeds;
 mod settings;
 pub mod share;
 pub mod txn;

@@ -46,7 +46,6 @@ mod outbox;
 mod own_controller;
 mod parts;
 mod peers;
-pub mod planted;
 mod publish;
 mod replication;
 mod share_message;

@@ -48,7 +48,6 @@ use crate::message::{Answered, Completion, CoordinatorCaller, LinkMessage, Messa
 use crate::offline::Cause;
 use crate::outbox::Unfinished;
 use crate::peers::Peers;
-use crate::planted::Bug;
 use crate::publish::Publisher;
 use crate::replication::{Replication, repair, upkeep};
 use crate::shares::Shares;
@@ -292,7 +291,6 @@ impl Parts {
             Message::Fetched { request, pass, results } => {
                 fetches.fetched(cx, request, pass, results);
             }
-            Message::Wake { .. } if Bug::DropRemoteWake.is_planted() => {}
             Message::Wake { request } => fetches.wake_fetch(cx, request),
             Message::Moved { session, places } => fetches.session_moved(cx, session, &places),
             Message::Handover(message) => fetches.hand_over(cx, from, *message),

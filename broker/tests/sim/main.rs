@@ -14,11 +14,9 @@
 //! RINGLOG_SEEDS=10000 cargo test --test sim seeds        10,000 seeds from RINGLOG_FIRST_SEED or 0
 //! RINGLOG_SEED=17 cargo test --test sim seeds            replays one seed
 //! RINGLOG_LOG=debug RINGLOG_SEED=17 cargo test …         with log lines; `trace` adds the disk
-//! cargo test --test sim planted -- --ignored --nocapture finds each planted bug
 //! ```
 //!
-//! The planted bugs (`broker/node/src/planted.rs`) are deliberate defects in the production code, which
-//! are enabled one at a time. Within 500 seeds, each bug must fail a seed that passes without it.
+//! The patches in `broker/tests/planted` are deliberate bugs, which show that the checks work.
 //!
 //! In each kind of simulation, every fifth seed also runs a share group (`clients::worker`). If
 //! `RINGLOG_ONLY_QUEUES` is set, the other seeds are skipped.
@@ -55,20 +53,15 @@ mod quorum;
 mod stories;
 mod tier;
 
-use std::fmt::Debug;
 use std::ops::Range;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use node::Node;
-use ringlog_node::planted::Bug;
-use ringlog_partition::tier::planted::TierBug;
 use ringlog_shard::sim::{self, Trace};
 use tracing_subscriber::fmt::format::Writer;
 
-/// A planted bug must be found within this many seeds.
-const SEEDS_PLANTED_MAX: u64 = 500;
 /// How long clients run and faults are injected.
 const FAULTY_SPAN: Duration = Duration::from_secs(60);
 /// A run stops after this many failed seeds.
@@ -113,16 +106,9 @@ fn has_queue(seed: u64) -> bool {
     seed % 5 == 1
 }
 
-/// Runs one seed, with the planted bug that has the number `bug`. The error is the message of a
-/// violated invariant or of any other panic.
-fn simulate(scenario: &Scenario, seed: u64, bug: Option<u32>) -> Result<Trace, String> {
-    let exercise = (scenario.main)(has_queue(seed));
-    let main = async move {
-        if let Some(bug) = bug {
-            sim::plant(bug);
-        }
-        exercise.await;
-    };
+/// Runs one seed. The error is the message of a violated invariant or of any other panic.
+fn simulate(scenario: &Scenario, seed: u64) -> Result<Trace, String> {
+    let main = (scenario.main)(has_queue(seed));
     let run = std::panic::AssertUnwindSafe(|| sim::run(seed, main));
     std::panic::catch_unwind(run).map_err(|panic| {
         let literal = panic.downcast_ref::<&str>().map(|text| text.to_string());
@@ -177,7 +163,7 @@ fn replay_line(seed: u64, test: &str) -> String {
 
 fn check_invariants(scenario: &Scenario) {
     let failure = |seed| {
-        let why = simulate(scenario, seed, None).err()?;
+        let why = simulate(scenario, seed).err()?;
         // Print now, so that a long run with `--nocapture` shows the failure immediately.
         eprintln!("{}", replay_line(seed, scenario.test));
         Some(format!("FAILED {why}   {}", replay_line(seed, scenario.test)))
@@ -191,29 +177,10 @@ fn check_invariants(scenario: &Scenario) {
 fn check_determinism(scenario: &Scenario) {
     let mut previous = None;
     for seed in chosen_seeds(scenario, 5) {
-        let trace = simulate(scenario, seed, None);
-        assert_eq!(trace, simulate(scenario, seed, None), "{}", replay_line(seed, "same_trace"));
+        let trace = simulate(scenario, seed);
+        assert_eq!(trace, simulate(scenario, seed), "{}", replay_line(seed, "same_trace"));
         assert_ne!(previous.replace(trace.clone()), Some(trace), "another seed, another trace");
     }
-}
-
-fn find_planted_bugs<B: Copy + Debug>(scenario: &Scenario, bugs: &[B], number: fn(B) -> u32) {
-    let (first, mut missed) = (chosen_seeds(scenario, 1).start, Vec::new());
-    let only = std::env::var("RINGLOG_BUG").unwrap_or_default();
-    for &bug in bugs.iter().filter(|bug| format!("{bug:?}").contains(&only)) {
-        let failure = |seed| Some((seed, simulate(scenario, seed, Some(number(bug))).err()?));
-        let Some((seed, why)) = (first..first + SEEDS_PLANTED_MAX).find_map(failure) else {
-            missed.push(bug);
-            continue;
-        };
-        assert!(
-            simulate(scenario, seed, None).is_ok(),
-            "it fails anyway: {}",
-            replay_line(seed, scenario.test)
-        );
-        println!("{bug:?} is found by seed {seed}: {why}");
-    }
-    assert!(missed.is_empty(), "not found within {SEEDS_PLANTED_MAX} seeds: {missed:?}");
 }
 
 #[test]
@@ -227,12 +194,6 @@ fn a_seed_gives_the_same_trace_twice() {
 }
 
 #[test]
-#[ignore = "takes hundreds of seeds; CI runs it"]
-fn planted_bugs_are_found() {
-    find_planted_bugs(&NODES, Bug::OF_NODES, |bug| bug as u32);
-}
-
-#[test]
 fn clusters_violate_no_invariant() {
     check_invariants(&CLUSTER);
 }
@@ -240,12 +201,6 @@ fn clusters_violate_no_invariant() {
 #[test]
 fn cluster_gives_the_same_trace_twice() {
     check_determinism(&CLUSTER);
-}
-
-#[test]
-#[ignore = "takes hundreds of seeds; CI runs it"]
-fn cluster_reveals_planted_bugs() {
-    find_planted_bugs(&CLUSTER, Bug::OF_CLUSTERS, |bug| bug as u32);
 }
 
 #[test]
@@ -267,10 +222,4 @@ fn tiered_seeds_violate_no_invariant() {
 #[test]
 fn tiering_gives_the_same_trace_twice() {
     check_determinism(&TIER);
-}
-
-#[test]
-#[ignore = "takes hundreds of seeds; CI runs it"]
-fn tiering_reveals_planted_bugs() {
-    find_planted_bugs(&TIER, TierBug::ALL, |bug| bug as u32);
 }

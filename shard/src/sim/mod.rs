@@ -82,7 +82,6 @@ struct World {
     events: BTreeMap<(Micros, u64), Box<dyn FnOnce()>>,
     scheduled: u64,
     trace: Trace,
-    planted: Option<u32>,
     machines: Vec<machine::State>,
     /// All shards that were ever started; `None` for those that have ended.
     shards: Vec<Option<process::ShardState>>,
@@ -140,7 +139,6 @@ pub fn run(seed: u64, main: impl Future<Output = ()> + 'static) -> Trace {
         events: BTreeMap::new(),
         scheduled: 0,
         trace: Trace::default(),
-        planted: None,
         machines: Vec::new(),
         shards: Vec::new(),
         tasks: task::Tasks::default(),
@@ -169,15 +167,6 @@ pub fn now() -> Instant {
 pub fn wall_ms() -> i64 {
     let skew_ms = CURRENT.get().map_or(0, |it| with(|world| world.machine(it).clock_skew_ms));
     EPOCH_MS + (NOW.get() / 1000) as i64 + skew_ms
-}
-
-/// Switches on a deliberate bug for the rest of this simulation; see [`crate::is_planted`].
-pub fn plant(bug: u32) {
-    with(|world| world.planted = Some(bug));
-}
-
-pub(crate) fn planted() -> Option<u32> {
-    with(|world| world.planted)
 }
 
 /// Whether this thread is executing a simulated process.

@@ -83,8 +83,6 @@ impl Filter {
     pub fn map_batch(&mut self, plan: &Plan, batch: &Batch<'_>) -> Result<usize, BatchError> {
         let header = batch.header();
         let is_aborted = self.aborted_txn(header).is_some();
-        #[cfg(test)]
-        let is_aborted = is_aborted && !plan.config.planted(crate::Planted::MapAbortedRecords);
         if is_aborted || header.is_control() || header.last_offset() < plan.dirty.start {
             self.mapped_to = self.mapped_to.max(header.next_offset());
             return Ok(0);
@@ -143,9 +141,6 @@ impl Filter {
             let (offset, Record { key, value, .. }) = record?;
             let is_latest = |key| self.map.get(key).is_none_or(|latest| latest <= offset);
             let is_unmapped = offset >= self.mapped_to;
-            #[cfg(test)]
-            let is_unmapped =
-                is_unmapped && !plan.config.planted(crate::Planted::DropUnmappedTombstones);
             let stays = header.is_control()
                 || is_unmapped
                 || (key.is_some_and(is_latest) && (value.is_some() || !drops_tombstones));

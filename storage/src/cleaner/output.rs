@@ -102,8 +102,6 @@ impl Output {
             modified_ms,
             has_aborted: !self.aborted.is_empty(),
             needs_flushed: plan.segments.last().map_or(0, |active| active.offsets.end),
-            #[cfg(test)]
-            planted: plan.config.planted,
         })
     }
 }

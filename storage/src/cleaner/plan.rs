@@ -102,8 +102,6 @@ impl Plan {
     /// the last of the round, by which consumers advance to the end of the cleaned range.
     pub(super) fn keeps_header(&self, header: &BatchHeader) -> bool {
         let is_producers_last = match self.producers.get(&header.producer_id) {
-            #[cfg(test)]
-            _ if self.config.planted(crate::Planted::DropProducersLastBatch) => false,
             Some(&LastBatch::Data { last_offset }) => header.last_offset() == last_offset,
             Some(&LastBatch::Marker { epoch }) => {
                 header.is_control() && header.producer_epoch == epoch

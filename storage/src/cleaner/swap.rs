@@ -43,8 +43,6 @@ pub struct Swap {
     /// The log end offset when the round began. The log must be flushed to this offset before the
     /// swap, because markers and later batches in the active segment decided what was dropped.
     pub(crate) needs_flushed: i64,
-    #[cfg(test)]
-    pub(crate) planted: Option<crate::Planted>,
 }
 
 impl Swap {
@@ -61,21 +59,14 @@ impl Swap {
         for kind in indexes.clone().chain(["log"]) {
             disk.rename(&path(kind, CLEANED), &path(kind, SWAP))?;
         }
-        self.commit(disk)?;
+        // This flush commits the swap.
+        disk.sync_dir(&self.dir)?;
         let deleted = replace_logs(disk, &self.dir, &self.offsets, &self.replaced)?;
         for kind in indexes {
             disk.rename(&path(kind, SWAP), &path(kind, ""))?;
         }
         disk.sync_dir(&self.dir)?;
         Ok(deleted)
-    }
-
-    fn commit(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
-        #[cfg(test)]
-        if self.planted == Some(crate::Planted::DeleteBeforeSwapIsDurable) {
-            return Ok(());
-        }
-        disk.sync_dir(&self.dir)
     }
 }
 

@@ -44,12 +44,6 @@ impl<M: Memory> Log<M> {
     fn cleanable(&self, now_ms: i64, high_watermark: i64) -> Range<i64> {
         let start = self.cleaning.offset.max(self.local_start);
         let stable = self.last_stable_offset(high_watermark);
-        #[cfg(test)]
-        let stable = if self.config.planted(crate::Planted::CleanOpenTransactions) {
-            self.end
-        } else {
-            stable
-        };
         let lag_ms = self.config.compaction.lag_ms_min;
         let is_uncleanable = |&index: &usize| {
             let segment = &self.segments[index];
@@ -122,10 +116,6 @@ impl<M: Memory> Log<M> {
     /// log before [`Log::finish_swap`].
     pub fn begin_swap(&mut self, swap: &Swap) -> bool {
         assert!(self.cleaning.is_running, "a swap belongs to a round");
-        #[cfg(test)]
-        if self.config.planted(crate::Planted::SwapBeforeMarkersAreFlushed) {
-            return true;
-        }
         if self.end - self.unflushed_messages() < swap.needs_flushed {
             self.flush();
         }

@@ -40,8 +40,6 @@ impl<M: Memory> Log<M> {
         }
         // Compaction may leave a control batch empty: it then ends no transaction.
         let marker = header.is_control().then(|| Marker::decode(batch)).flatten();
-        #[cfg(test)]
-        let marker = marker.filter(|_| !self.config.planted(crate::Planted::FollowerSkipsMarkers));
         if is_far {
             // The log rolls, and a new segment begins at its end.
             self.end = header.base_offset;
@@ -110,10 +108,6 @@ impl<M: Memory> Log<M> {
     /// leader's end offset of its newest epoch at or below this log's last epoch (KIP-101,
     /// KIP-279). If this log lacks that epoch, the next fetch may find a divergence further back.
     pub fn truncation_offset(&self, diverging: EpochEnd) -> i64 {
-        #[cfg(test)]
-        if self.config.planted(crate::Planted::TruncateToLeadersEnd) {
-            return diverging.end_offset.min(self.end);
-        }
         match self.end_offset_for_epoch(diverging.epoch) {
             Some(own) if own.epoch != diverging.epoch => own.end_offset,
             Some(own) => own.end_offset.min(diverging.end_offset),

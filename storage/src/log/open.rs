@@ -480,10 +480,6 @@ impl<M: Memory> Log<M> {
                 return Err(OpenError::Disk { path, error });
             }
         }
-        #[cfg(test)]
-        if self.config.planted(crate::Planted::ForgetTailOnOpen) {
-            head.fill(0);
-        }
         self.active_mut().tail = Tail::new(size, head);
         Ok(())
     }

@@ -240,10 +240,6 @@ impl<'a> Attempt<'a> {
                 break;
             }
         }
-        #[cfg(test)]
-        if self.config.planted(crate::Planted::DropProducerSnapshot) {
-            self.producers.clear();
-        }
         Ok(())
     }
 
@@ -334,7 +330,7 @@ impl<'a> Attempt<'a> {
                 Some(&newest) => base_offset <= newest,
                 None => self.config.cleanup.compact,
             };
-        if base_offset < end || (base_offset > end && !gap_is_allowed && !self.gaps_planted()) {
+        if base_offset < end || (base_offset > end && !gap_is_allowed) {
             return Ok(Step::Gone(CutReason::Gap { expected: end, found: base_offset }));
         }
         if base_offset > end {
@@ -490,7 +486,7 @@ impl<'a> Attempt<'a> {
         position: u64,
     ) -> Result<ScanEnd, OpenError> {
         let base_offset = files.base_offset;
-        let gaps_below = if self.config.cleanup.compact || self.gaps_planted() || self.clean {
+        let gaps_below = if self.config.cleanup.compact || self.clean {
             i64::MAX
         } else {
             self.trusted.max(self.listing.snapshots.last().copied().unwrap_or(0))
@@ -508,7 +504,6 @@ impl<'a> Attempt<'a> {
         };
         let path = self.dir.join(file_name(base_offset, "log"));
         let interval = self.config.index_interval_bytes;
-        let aborts_are_forgotten = self.aborts_are_forgotten();
         let Attempt { scanner, producers, producers_from, epochs, compacted_at, .. } = self;
         let mut expected = from.expected;
         let found = |header: &BatchHeader, found_at: u64, marker: Option<&Marker>| {
@@ -525,7 +520,6 @@ impl<'a> Attempt<'a> {
             if header.base_offset >= *producers_from
                 && let Some(ended) = note_producer(producers, header, marker)
                 && !ended.committed
-                && !aborts_are_forgotten
             {
                 segment.aborted_mut().push(ended.txn);
             }
@@ -541,10 +535,6 @@ impl<'a> Attempt<'a> {
     /// snapshot, so a wrong CRC there is bit rot, and is reported when the batch is read.
     /// Truncating the log would lose the good batches after it.
     fn crc_from(&self) -> i64 {
-        #[cfg(test)]
-        if self.config.planted(crate::Planted::SkipCrcOnRecovery) {
-            return i64::MAX;
-        }
         if self.clean { self.producers_from } else { i64::MIN }
     }
 
@@ -599,26 +589,6 @@ impl<'a> Attempt<'a> {
     fn first_timestamp(&mut self, files: &SegmentFiles) -> Result<i64, OpenError> {
         let path = self.dir.join(file_name(files.base_offset, "log"));
         Ok(self.header_at(&path, 0)?.map_or(-1, |header| header.max_timestamp))
-    }
-
-    #[cfg(test)]
-    fn aborts_are_forgotten(&self) -> bool {
-        self.config.planted(crate::Planted::ForgetAborts)
-    }
-
-    #[cfg(not(test))]
-    fn aborts_are_forgotten(&self) -> bool {
-        false
-    }
-
-    #[cfg(test)]
-    fn gaps_planted(&self) -> bool {
-        self.config.planted(crate::Planted::RecoverPastGap)
-    }
-
-    #[cfg(not(test))]
-    fn gaps_planted(&self) -> bool {
-        false
     }
 }
 

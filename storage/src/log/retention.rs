@@ -34,7 +34,7 @@ impl<M: Memory> Log<M> {
             return None;
         }
         let limits = (self.config.retention.bytes, self.config.retention.ms);
-        let age_ms = |segment: &Segment<M::Chunk>| self.age_ms(segment, now_ms);
+        let age_ms = |segment: &Segment<M::Chunk>| segment.age_ms(now_ms);
         let (start, expired) = self.find_expired(limits, high_watermark, age_ms)?;
         self.roll_if_at_end(start);
         self.advance_log_start(start);
@@ -46,7 +46,7 @@ impl<M: Memory> Log<M> {
     pub fn local_excess(&self, now_ms: i64, bound: i64) -> Option<i64> {
         let tiering = self.config.tiering.filter(|_| self.failure.is_none())?;
         // A timestamp in the future must not keep a segment on the disk (KAFKA-20609).
-        let age_ms = |segment: &Segment<M::Chunk>| match self.age_ms(segment, now_ms) {
+        let age_ms = |segment: &Segment<M::Chunk>| match segment.age_ms(now_ms) {
             ..0 => now_ms.saturating_sub(segment.modified_ms),
             age_ms => age_ms,
         };
@@ -116,18 +116,6 @@ impl<M: Memory> Log<M> {
     /// active segment never expires.
     fn may_expire(&self, index: usize, high_watermark: i64) -> bool {
         let candidates = self.segments.len() - usize::from(self.active().size == 0);
-        #[cfg(test)]
-        if self.config.planted(crate::Planted::ExpireAboveHighWatermark) {
-            return index < candidates;
-        }
         index < candidates && self.segment_end(index) <= high_watermark
-    }
-
-    fn age_ms(&self, segment: &Segment<M::Chunk>, now_ms: i64) -> i64 {
-        #[cfg(test)]
-        if self.config.planted(crate::Planted::ExpireByFirstTimestamp) {
-            return now_ms - segment.first_timestamp;
-        }
-        now_ms.saturating_sub(segment.largest_timestamp())
     }
 }

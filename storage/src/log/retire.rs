@@ -76,8 +76,6 @@ impl<M: Memory> Log<M> {
             Some(writer) => writer.state == FileState::Open || writer.written > 0,
             None => true,
         };
-        #[cfg(test)]
-        let is_there = is_there || self.config.planted(crate::Planted::RetireWithoutSuccessor);
         let Checkpoints { epochs_trimmed, epochs_in_flight, .. } = self.checkpoints;
         let busy = self.cleaning.is_running
             || (self.config.tiering.is_some() && (epochs_trimmed || epochs_in_flight))
@@ -87,10 +85,6 @@ impl<M: Memory> Log<M> {
         let later = self.segments.iter().skip(1);
         let is_known =
             later.take_while(|it| it.base_offset <= self.local_start).any(|it| it.has_snapshot);
-        #[cfg(test)]
-        if self.config.planted(crate::Planted::RetireAtStart) {
-            return first.base_offset < self.local_start && first.writer.is_none() && !busy;
-        }
         let is_below = second.base_offset <= self.local_start && first.writer.is_none();
         is_below && is_there && is_known && !busy
     }

@@ -25,12 +25,8 @@ impl<M: Memory> Log<M> {
         // Only `truncate`, `close` and `retire` remove segments, and only with no op in flight.
         let index = self.segment_index(file).expect("an op's segment is still there");
         match done.result {
-            #[cfg(test)]
-            Err(_) if self.retry_is_planted(index, purpose) => {}
             Err(_) if self.gives_up(index, purpose) => {}
-            Err(error) if !is_harmless(purpose, error) && !self.error_is_ignored(purpose) => {
-                self.fail(index, purpose, error);
-            }
+            Err(error) if !is_harmless(purpose, error) => self.fail(index, purpose, error),
             _ => self.succeeded(index, id, purpose),
         }
     }
@@ -189,27 +185,6 @@ impl<M: Memory> Log<M> {
         };
         let base_offset = self.segments[index].base_offset;
         self.failure = Some(Failure { operation, base_offset, error });
-    }
-
-    #[cfg(test)]
-    fn error_is_ignored(&self, purpose: Purpose) -> bool {
-        self.config.planted(crate::Planted::IgnoreWriteError) && purpose == Purpose::Write
-    }
-
-    #[cfg(test)]
-    fn retry_is_planted(&mut self, index: usize, purpose: Purpose) -> bool {
-        let planted = self.config.planted(crate::Planted::RetryFailedSync);
-        match purpose {
-            Purpose::Sync { .. } if planted => self.writer_mut(index).syncing = false,
-            Purpose::SealSync if planted => self.set_seal_step(index, SealStep::Truncated),
-            _ => return false,
-        }
-        true
-    }
-
-    #[cfg(not(test))]
-    fn error_is_ignored(&self, _purpose: Purpose) -> bool {
-        false
     }
 }
 

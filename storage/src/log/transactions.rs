@@ -112,15 +112,7 @@ impl<M: Memory> Log<M> {
     /// transaction holds it back at most to the log start offset, and it never exceeds
     /// `high_watermark`.
     pub fn last_stable_offset(&self, high_watermark: i64) -> i64 {
-        #[cfg(test)]
-        let high_watermark_seen = match self.config.planted(crate::Planted::StableBeforeReplicated)
-        {
-            true => i64::MAX,
-            false => high_watermark,
-        };
-        #[cfg(not(test))]
-        let high_watermark_seen = high_watermark;
-        let ending = self.decided.iter().filter(|txn| txn.marker_offset >= high_watermark_seen);
+        let ending = self.decided.iter().filter(|txn| txn.marker_offset >= high_watermark);
         let ending = ending.map(|txn| txn.first_offset).min();
         let unstable = ending.into_iter().chain(self.producers.first_unstable_offset()).min();
         unstable.map_or(high_watermark, |first| first.max(self.log_start).min(high_watermark))

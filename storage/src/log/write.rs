@@ -47,10 +47,6 @@ impl<M: Memory> Log<M> {
         if self.failure.is_some() {
             return;
         }
-        #[cfg(test)]
-        if self.config.planted(crate::Planted::SnapshotOfLater) {
-            self.producers.forget_kept();
-        }
         self.producers.continue_snapshots();
         let first_open = self.first_open();
         for index in first_open..self.segments.len() {
@@ -151,13 +147,6 @@ impl<M: Memory> Log<M> {
         let mut submitter = Submitter { next_id, pending, out };
         take_waiting(&mut segments[index], &mut submitter);
         take_fresh(config, &mut segments[index], &mut submitter);
-        #[cfg(test)]
-        if self.config.planted(crate::Planted::AckBeforeWrite) {
-            let writer = self.writer_mut(index);
-            let submitted = writer.submitted;
-            writer.settle_marks(submitted);
-            self.settle_offsets();
-        }
     }
 
     fn take_sync(&mut self, index: usize, out: &mut Vec<DiskOp<WriteOf<M>>>) {
@@ -179,10 +168,6 @@ impl<M: Memory> Log<M> {
             return;
         }
         let (mark, entry) = (writer.written_mark, !writer.has_entry);
-        #[cfg(test)]
-        if self.plant_sync(index, mark, checkpoint_waits) {
-            return;
-        }
         self.writer_mut(index).syncing = true;
         self.hand_out(index, Purpose::Sync { mark }, DiskKind::Sync { entry }, out);
     }
@@ -212,8 +197,6 @@ impl<M: Memory> Log<M> {
             },
             _ => return,
         };
-        #[cfg(test)]
-        let files = forget_aborted(&self.config, files);
         let checkpoint = self.writer_mut(index).checkpoint.as_mut();
         checkpoint.expect("it was there").files = Some(files.len());
         for (path, bytes) in files {
@@ -251,8 +234,6 @@ impl<M: Memory> Log<M> {
                     && !self.checkpoints.epochs_in_flight =>
             {
                 let files = segment.index_files();
-                #[cfg(test)]
-                let files = forget_aborted(&self.config, files);
                 self.hand_out_seal_files(index, files, out);
             }
             // The snapshot follows the indexes: recovery from it needs the earlier aborts on disk.
@@ -445,24 +426,14 @@ fn take_fresh<C: Chunk>(
     if busy && upto < fresh_from + config.gather_bytes {
         return;
     }
-    upto = upto.min(allocation_limit(config, writer));
-    #[cfg(test)]
-    if config.planted(crate::Planted::ForgetTailOnRoll) && writer.seal.is_some() {
-        upto = upto.min(block_floor(segment.size));
-        if upto <= writer.submitted {
-            let size = segment.size;
-            (writer.submitted, writer.written) = (size, size);
-            writer.settle_marks(size);
-            return;
-        }
-    }
+    upto = upto.min(writer.allocated);
     let has_tail = writer.submitted < fresh_from;
     if writer.submitted >= upto || writer.flights.len() + usize::from(has_tail) > places(config) {
         return;
     }
     if has_tail {
         let start = block_floor(writer.submitted);
-        let state = if writer.block_is_in_flight(start) && !overlap_is_planted(config) {
+        let state = if writer.block_is_in_flight(start) {
             FlightState::Waiting
         } else {
             let data = segment.tail.write(start..start + BLOCK_BYTES);
@@ -494,51 +465,4 @@ fn owes_flush(config: &LogConfig, writer: &Writer) -> bool {
 /// How many writes, including a rewrite of the partial block, may be pending when another starts.
 fn places(config: &LogConfig) -> usize {
     config.inflight_writes_max - 1
-}
-
-#[cfg(test)]
-fn forget_aborted(
-    config: &LogConfig,
-    mut files: Vec<(PathBuf, Vec<u8>)>,
-) -> Vec<(PathBuf, Vec<u8>)> {
-    if config.planted(crate::Planted::ForgetAborted) {
-        files.retain(|(name, _)| name.extension().is_none_or(|suffix| suffix != "txnindex"));
-    }
-    files
-}
-
-#[cfg(test)]
-fn overlap_is_planted(config: &LogConfig) -> bool {
-    config.planted(crate::Planted::OverlapTailBlock)
-}
-
-#[cfg(not(test))]
-fn overlap_is_planted(_config: &LogConfig) -> bool {
-    false
-}
-
-#[cfg(test)]
-fn allocation_limit(config: &LogConfig, writer: &Writer) -> u64 {
-    let planted = config.planted(crate::Planted::WritePastAllocation);
-    if planted { u64::MAX } else { writer.allocated }
-}
-
-#[cfg(not(test))]
-fn allocation_limit(_config: &LogConfig, writer: &Writer) -> u64 {
-    writer.allocated
-}
-
-#[cfg(test)]
-impl<M: Memory> Log<M> {
-    /// Applies the planted bugs that skip a flush. Returns whether the flush was skipped.
-    fn plant_sync(&mut self, index: usize, mark: BatchAt, checkpoint_waits: bool) -> bool {
-        use crate::Planted::{AckBeforeSync, ForgetSyncBeforeRecoveryPoint};
-        let forgotten = self.config.planted(ForgetSyncBeforeRecoveryPoint) && checkpoint_waits
-            || self.config.planted(AckBeforeSync);
-        if forgotten {
-            self.writer_mut(index).synced_mark = mark;
-            self.settle_offsets();
-        }
-        forgotten
-    }
 }

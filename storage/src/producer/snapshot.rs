@@ -187,14 +187,6 @@ impl ProducerTable {
         }
     }
 
-    /// A planted bug: producers that have changed are encoded as they are.
-    #[cfg(test)]
-    pub(crate) fn forget_kept(&mut self) {
-        for encoding in &mut self.encodings {
-            encoding.before.retain(|_, entry| entry.is_none());
-        }
-    }
-
     /// The bytes of a snapshot: entries by producer id, so that equal tables give equal bytes.
     pub fn encode_snapshot(&self) -> Vec<u8> {
         let mut out = head(self.producers.len());

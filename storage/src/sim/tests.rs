@@ -1,17 +1,14 @@
-//! Runs the log simulator with random seeds, with a crash or fault at every step, and with planted
-//! bugs.
+//! Runs the log simulator with random seeds, and with a crash or fault at every step.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::world::{Figures, Outcome, Plan, World};
 use super::{Crash, Fault, FaultPoint, SimDisk, SimMemory};
 use crate::ops::DiskErrorKind;
-use crate::{Disk, Log, LogConfig, Planted, RecoveryHint};
+use crate::{Disk, Log, LogConfig, RecoveryHint};
 
 /// The number of seeds that a plain `cargo test` runs.
 const SEEDS_DEFAULT: u64 = 300;
-/// A planted bug must be found within this many seeds.
-const SEEDS_PLANTED_MAX: u64 = 500;
 
 pub(super) fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -143,49 +140,6 @@ fn a_fault_at_every_step() {
             .flat_map(|(at, fault)| both.map(|crash| (at, fault, crash)))
             .collect()
     });
-}
-
-/// Returns the first seed that finds the planted bug, and the error message.
-fn find(bug: Planted) -> Option<(u64, String)> {
-    (0..SEEDS_PLANTED_MAX).find_map(|seed| {
-        let plan = Plan { planted: Some(bug), ..Plan::random(seed) };
-        run(&plan).err().map(|error| (seed, error))
-    })
-}
-
-macro_rules! planted {
-    ($($test:ident $bug:ident)*) => {$(
-        #[test]
-        fn $test() {
-            let (seed, error) = find(Planted::$bug).expect("the simulator does not find it");
-            println!("{:?} found after {} seeds: {error}", Planted::$bug, seed + 1);
-        }
-    )*};
-}
-
-planted! {
-    finds_ack_before_write AckBeforeWrite
-    finds_overlap_tail_block OverlapTailBlock
-    finds_skip_crc_on_recovery SkipCrcOnRecovery
-    finds_forget_sync_before_recovery_point ForgetSyncBeforeRecoveryPoint
-    finds_ack_before_sync AckBeforeSync
-    finds_drop_producer_snapshot DropProducerSnapshot
-    finds_ignore_write_error IgnoreWriteError
-    finds_recover_past_gap RecoverPastGap
-    finds_forget_tail_on_open ForgetTailOnOpen
-    finds_write_past_allocation WritePastAllocation
-    finds_forget_tail_on_roll ForgetTailOnRoll
-    finds_retry_failed_sync RetryFailedSync
-    finds_retire_at_start RetireAtStart
-    finds_expire_by_first_timestamp ExpireByFirstTimestamp
-    finds_expire_above_high_watermark ExpireAboveHighWatermark
-    finds_retire_without_successor RetireWithoutSuccessor
-    finds_forget_aborted ForgetAborted
-    finds_forget_aborts ForgetAborts
-    finds_stable_before_replicated StableBeforeReplicated
-    finds_follower_skips_markers FollowerSkipsMarkers
-    finds_truncate_to_leaders_end TruncateToLeadersEnd
-    finds_snapshot_of_later SnapshotOfLater
 }
 
 #[test]

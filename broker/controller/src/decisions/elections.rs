@@ -17,8 +17,6 @@ use ringlog_metadata::{Image, PartitionImage, TopicImage, ids, topic_config};
 use ringlog_wire::Uuid;
 use ringlog_wire::records::{MetadataRecord, PartitionChangeRecord};
 
-use crate::planted::Bug;
-
 /// The directory of a replica whose broker has several, and has not said which one it uses.
 const DIRECTORY_UNASSIGNED: Uuid = Uuid(1u128.to_be_bytes());
 /// Below this metadata version, a smaller ISR begins a new leader epoch (KAFKA-15021).
@@ -175,17 +173,11 @@ impl<'a> PartitionChange<'a> {
 
     fn update_elr(&mut self) {
         let mut elr = Vec::new();
-        if Bug::KeepEligibleReplicas.is_planted() {
-            elr.extend(self.old.elr.iter().filter(|id| !self.new.isr.contains(id)));
-        }
         // If the feature is disabled while the ISR is empty, only the ELR knows who is complete.
         let is_kept = self.has_elr() || self.old.isr.is_empty() && self.new.isr.is_empty();
         if is_kept && self.new.isr.len() < self.min_isr(self.new.replicas.len()) {
             elr.extend(self.old.elr.iter().chain(&self.old.isr));
-            let has_lost = |id: i32| {
-                self.leaving.is_some_and(|it| it.is_unclean && it.id == id)
-                    && !Bug::UncleanStaysEligible.is_planted()
-            };
+            let has_lost = |id: i32| self.leaving.is_some_and(|it| it.is_unclean && it.id == id);
             let (replicas, isr) = (&self.new.replicas, &self.new.isr);
             elr.retain(|id| replicas.contains(id) && !isr.contains(id) && !has_lost(*id));
         }
@@ -194,8 +186,7 @@ impl<'a> PartitionChange<'a> {
 
     fn elect(&mut self) {
         let PartitionImage { replicas, isr, elr, last_known_elr, leader, .. } = &self.new;
-        let complete =
-            if isr.is_empty() { Bug::ElectOutsideIsr.corrupt(elr, replicas) } else { isr };
+        let complete = if isr.is_empty() { elr } else { isr };
         let preferred = replicas.first().filter(|_| self.election == Election::Preferred);
         let clean = preferred
             .into_iter()

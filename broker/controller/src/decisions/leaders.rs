@@ -23,7 +23,6 @@ use ringlog_wire::{ErrorCode, Uuid};
 use super::elections::{Election, PartitionChange};
 use super::machine::{Batches, Controller};
 use super::sessions::Notice;
-use crate::planted::Bug;
 
 /// The records for the partitions of one request. A partition is decided on the image from before
 /// the request, so it may appear only once.
@@ -126,10 +125,8 @@ impl Controller {
         };
         // A replica that has restarted since the leader saw its fetch may have lost records.
         let is_eligible = |(id, epoch): &(i32, i64)| {
-            self.image().brokers.get(id).is_some_and(|it| {
-                it.is_active()
-                    && [-1, Bug::AdmitRestartedReplica.corrupt(it.epoch, *epoch)].contains(epoch)
-            })
+            let broker = self.image().brokers.get(id);
+            broker.is_some_and(|it| it.is_active() && [-1, it.epoch].contains(epoch))
         };
         let is_ahead = proposal.leader_epoch > old.leader_epoch
             || proposal.partition_epoch > old.partition_epoch;
@@ -138,7 +135,7 @@ impl Controller {
             (is_ahead, ErrorCode::NotController),
             (proposal.leader_epoch < old.leader_epoch, ErrorCode::FencedLeaderEpoch),
             (old.leader != sender, ErrorCode::InvalidRequest),
-            (Bug::AcceptStaleIsr.corrupt(is_stale, false), ErrorCode::InvalidUpdateVersion),
+            (is_stale, ErrorCode::InvalidUpdateVersion),
             (!is_isr_valid || !is_recovery_valid, ErrorCode::InvalidRequest),
             (!batch.is_first(topic, index), ErrorCode::InvalidRequest),
         ];

@@ -12,7 +12,6 @@ use ringlog_wire::api::vote::{
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::{DiskOp, Election, HostPort, Quorum, ReplicaKey, Role, only, rank};
-use crate::planted::Bug;
 
 /// How soon a request of an election is repeated if it has not succeeded.
 const RETRY_MS: i64 = 50;
@@ -88,7 +87,6 @@ impl Quorum {
         // A leader that has removed itself may have the only copy of that record. If it did not
         // campaign, it could keep the remaining voters from electing anyone.
         let replaced = self.voters.being_replaced(self.high_watermark).unwrap_or_default();
-        let replaced = Bug::RemovedNeverCampaigns.corrupt(replaced, &[]);
         (self.is_voter() || replaced.iter().any(|voter| voter.is(self.config.me)))
             && self.lost_until.is_none()
             && !self.is_stopping
@@ -121,7 +119,6 @@ impl Quorum {
     fn count_votes(&mut self, now_ms: i64) {
         let Role::Candidate { is_pre_vote, granted } = &self.role else { return };
         let votes = self.voters().iter().filter(|voter| granted.contains(&voter.id)).count();
-        let votes = Bug::HalfIsMajority.corrupt(votes, votes + 1 - self.voters().len() % 2);
         match (votes > self.voters().len() / 2, is_pre_vote) {
             (false, _) => {}
             (true, true) => self.ask_for_votes(now_ms, false),
@@ -313,7 +310,7 @@ impl Quorum {
             self.set_role(now_ms, Role::Follower);
             self.deadline_ms = now_ms + self.long_wait_ms();
         }
-        Ok(self.election.voted == Some(candidate) || Bug::VoteTwice.is_planted())
+        Ok(self.election.voted == Some(candidate))
     }
 
     /// Answers a BeginQuorumEpoch request.

@@ -13,7 +13,6 @@ use ringlog_wire::api::fetch_snapshot::{FetchSnapshotRequest, FetchSnapshotRespo
 
 use super::election::STAGGER_MS;
 use super::{DiskOp, Entry, HostPort, MemoryLog, Quorum, Role, Standing, only, rank};
-use crate::planted::Bug;
 
 /// The pause after a fetch that did not reach the leader.
 const RETRY_MS: i64 = 25;
@@ -121,10 +120,7 @@ impl Quorum {
     /// The next request to [`Quorum::fetch_target`]. `version` is the version of Fetch to use.
     pub fn log_request(&mut self, now_ms: i64, version: i16) -> LogRequest {
         let (cluster_id, me) = (self.config.cluster_id.clone(), self.config.me);
-        let (epoch, durable) = (
-            self.election.epoch,
-            Bug::AcknowledgeUnflushed.corrupt(self.disk.durable, self.log.last()),
-        );
+        let (epoch, durable) = (self.election.epoch, self.disk.durable);
         (self.following.in_flight, self.following.sent_ms) = (Some((epoch, durable)), now_ms);
         if let Some(download) = &self.following.download {
             return LogRequest::Snapshot(download.request(cluster_id, me.id, epoch));

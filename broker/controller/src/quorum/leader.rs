@@ -20,7 +20,6 @@ use ringlog_wire::api::leader::{LeaderIdAndEpoch, NodeEndpoint};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::{Election, Entry, Quorum, ReplicaKey, Role, only};
-use crate::planted::Bug;
 
 /// An observer is forgotten after this long without a fetch, as in Kafka.
 const OBSERVER_KEPT_MS: i64 = 300_000;
@@ -111,10 +110,9 @@ impl Quorum {
     pub(super) fn advance_high_watermark(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let flushed = |voter: &Voter| leader.progress(voter).map_or(-1, |it| it.end_offset);
-        let own = Bug::CountOwnUnflushed.corrupt(self.disk.durable, self.log.last());
-        let replicated = self.of_majority(own.offset + 1, flushed);
+        let replicated = self.of_majority(self.disk.durable.offset + 1, flushed);
         // A later leader could still replace records of earlier epochs that a majority has.
-        if replicated > leader.epoch_start || Bug::CommitOldEpoch.is_planted() {
+        if replicated > leader.epoch_start {
             self.high_watermark = self.high_watermark.max(replicated);
         }
     }
@@ -182,7 +180,7 @@ impl Quorum {
         let id = fetcher_of(request);
         self.voters.note_log_end(id, asked.fetch_offset);
         if id >= 0 && self.check_epoch(asked.current_leader_epoch).is_ok() {
-            let matches = self.log.has(last_fetched(&asked)) || Bug::CountDiverged.is_planted();
+            let matches = self.log.has(last_fetched(&asked));
             let key = ReplicaKey { id, directory: asked.replica_directory_id };
             if !self.is_duplicate(now_ms, request, &asked) {
                 self.note_progress(now_ms, key, if matches { asked.fetch_offset } else { -1 });

@@ -53,7 +53,6 @@ pub use self::leader::VoterChange;
 pub use self::log::{Entry, MemoryLog};
 pub use self::standing::SUPERSEDED;
 use self::voters::VoterHistory;
-use crate::planted::Bug;
 
 /// What the configuration and the data directory say about a node.
 #[derive(Clone, Debug)]
@@ -150,7 +149,7 @@ pub struct Quorum {
 
 /// Orders logs by their last records, as elections do: first by epoch and then by offset.
 fn rank(last: Position) -> (i32, i64) {
-    (Bug::IgnoreLastEpoch.corrupt(last.epoch, 0), last.offset)
+    (last.epoch, last.offset)
 }
 
 impl Quorum {
@@ -176,8 +175,7 @@ impl Quorum {
             },
             standing: commits.standing,
             has_refused_leader: false,
-            lost_until: flushed
-                .filter(|it| rank(*it) > rank(last) && !Bug::ForgetLostRecords.is_planted()),
+            lost_until: flushed.filter(|it| rank(*it) > rank(last)),
             was_caught_up: false,
             is_stopping: false,
             uses_configured_addresses: false,
@@ -275,8 +273,7 @@ impl Quorum {
     /// Whether requests and responses may be sent now. They may not while a new epoch or a vote is
     /// on its way to the disk, and a superseded node never sends again.
     pub fn may_send(&self) -> bool {
-        (!self.disk.is_storing_election() || Bug::SendBeforeStore.is_planted())
-            && self.standing != Standing::Superseded
+        !self.disk.is_storing_election() && self.standing != Standing::Superseded
     }
 
     /// Does what is due.

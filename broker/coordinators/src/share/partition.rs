@@ -32,7 +32,6 @@ use ringlog_metadata::group_config::ShareSettings;
 use ringlog_wire::ErrorCode;
 
 use super::state::{ACKNOWLEDGED, ARCHIVED, AVAILABLE, StateBatch, StoredState};
-use crate::planted::Bug;
 
 /// By how many offsets the rest of a batch may exceed the limit on records in flight.
 pub const OVERSHOOT_MAX: i64 = 16_384;
@@ -246,7 +245,7 @@ impl SharePartition {
                 _ => Status::Available,
             };
             partition.extend_to(offsets.start);
-            let delivery_count = Bug::ForgetDeliveryCount.corrupt(batch.delivery_count.max(0), 0);
+            let delivery_count = batch.delivery_count.max(0);
             partition
                 .runs
                 .insert(offsets.start, Run { delivery_count, ..Run::fresh(&offsets, status) });
@@ -261,7 +260,7 @@ impl SharePartition {
     pub fn starting_at(state_epoch: i32, start_offset: i64) -> SharePartition {
         let stored = StoredState { state_epoch, start_offset, ..StoredState::default() };
         let mut partition = SharePartition::load(&stored);
-        partition.writes.first = Bug::DeliverBeforeStart.corrupt(partition.writes.change(), 0);
+        partition.writes.first = partition.writes.change();
         partition
     }
 
@@ -388,11 +387,7 @@ impl SharePartition {
         let mut checked_to = i64::MIN;
         for (offsets, verdict) in acknowledgements.iter().filter(|it| it.0.end > self.start) {
             let invalid = |why| Err((ErrorCode::InvalidRecordState, why));
-            let is_held = |run: &Run| {
-                run.holder().is_some_and(|it| {
-                    *it.member == *member || Bug::AnyMemberAcknowledges.is_planted()
-                })
-            };
+            let is_held = |run: &Run| run.holder().is_some_and(|it| *it.member == *member);
             if offsets.end > self.end && !self.runs.is_empty() {
                 return Err((ErrorCode::InvalidRequest, "The offsets were never delivered."));
             } else if offsets.end > self.end
@@ -484,7 +479,7 @@ impl SharePartition {
     /// write's number.
     pub fn end_write(&mut self, has_succeeded: bool) -> u64 {
         assert!(std::mem::take(&mut self.writes.is_open), "a write ends once");
-        if has_succeeded || Bug::BelieveFailedWrite.is_planted() {
+        if has_succeeded {
             self.writes.stored = self.writes.begun;
         }
         self.writes.begun
@@ -512,10 +507,9 @@ impl SharePartition {
         if offsets.start >= self.end {
             return None;
         }
-        let (first, run) = self.overlapping(offsets.clone()).find(|(_, run)| {
-            run.status == Status::Available
-                && (self.is_stored(run.write) || Bug::RedeliverBeforeWrite.is_planted())
-        })?;
+        let (first, run) = self
+            .overlapping(offsets.clone())
+            .find(|(_, run)| run.status == Status::Available && self.is_stored(run.write))?;
         Some((offsets.start.max(*first)..offsets.end.min(run.end), run))
     }
 
@@ -665,8 +659,7 @@ impl SharePartition {
     /// Moves the start offset past the records that are done (S2).
     fn advance_start(&mut self) {
         while let Some(first) = self.runs.first_entry()
-            && (first.get().is_done()
-                || (Bug::StartPassesReleased.is_planted() && first.get().holder().is_none()))
+            && first.get().is_done()
         {
             self.start = first.remove().end;
         }

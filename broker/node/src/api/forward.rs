@@ -23,7 +23,6 @@ use self::refusals::Forwardable;
 pub use super::outcome::Failure;
 use super::outcome::Wrapped;
 use super::{ELEMENTS_MAX, Outcome, Reply, Request, World};
-use crate::planted::Bug;
 
 /// The shortest wait for the controller, whatever the request's timeout is. It covers an election.
 const WAIT_MIN: Duration = Duration::from_secs(5);
@@ -173,8 +172,7 @@ fn wrap_parts(
         IpAddr::V4(ip) => ip.octets().to_vec(),
         IpAddr::V6(ip) => ip.octets().to_vec(),
     };
-    let request_principal =
-        (!Bug::ForwardWithoutPrincipal.is_planted()).then(|| principal.encode());
+    let request_principal = Some(principal.encode());
     let bytes = request_data.len();
     let envelope = EnvelopeRequest { request_data, request_principal, client_host_address };
     // A token does not give its owner a second share of the queue.

@@ -44,7 +44,6 @@ use crate::message::Message;
 use crate::offline::{Cause, Offline};
 use crate::own_controller::BrokerMessage;
 use crate::peers::link::Link;
-use crate::planted::Bug;
 use crate::status::{ControllerStatus, SharedStatus};
 
 /// How long a shutdown waits for the controller. If heartbeats do not get through, the broker is
@@ -194,9 +193,6 @@ impl ControlThread {
         if self.deltas.is_some() {
             log_brokers(&delta, self.start.node_id, self.stop_at.is_some());
         }
-        if Bug::SkipNewMetadata.is_planted() && self.image.metadata_version() > Some(30) {
-            return Ok(());
-        }
         for (topic, indexes) in delta.changed_topics() {
             for &index in indexes {
                 self.directories.watch(TopicPartition { topic: topic.id, index });
@@ -259,9 +255,7 @@ impl ControlThread {
 
     /// Sends the registration or heartbeat that is due. Returns when the next one is.
     fn poll_membership(&mut self, core: &mut ControlCore) -> Instant {
-        let lags = Bug::ReportOldMetadata.is_planted()
-            && self.image.brokers.get(&self.start.node_id).is_some_and(|it| !it.fenced);
-        let (now_ms, applied) = (core.steady_ms(), self.applied_offset() - i64::from(lags));
+        let (now_ms, applied) = (core.steady_ms(), self.applied_offset());
         let wait_ms = (self.membership.due_ms(&self.image, applied) - now_ms).max(0);
         // Registering needs current metadata, so wait until the metadata log is caught up.
         let is_informed = self.membership.epoch().is_some() || self.quorum.is_caught_up();

@@ -24,7 +24,6 @@ use ringlog_wire::Uuid;
 use ringlog_wire::batch::Batch;
 
 use crate::DiskSpace;
-use crate::planted::Bug;
 
 /// The delay in milliseconds before a failed snapshot is tried again.
 const RETRY_MS: i64 = 10_000;
@@ -190,9 +189,7 @@ impl Store {
         }
         let file = open(&self.data, &mut self.open_segment, segment_path(base_offset))?;
         self.space.with_reserve(|| file.write_at(size, &bytes))?;
-        if !Bug::PublishEarly.is_planted() {
-            file.sync_data().map_err(io::Error::other)?;
-        }
+        file.sync_data().map_err(io::Error::other)?;
         (self.last().1, self.end_offset) = (size + bytes.len() as u64, end_offset);
         self.snapshots.appended(bytes.len() as u64);
         Ok(count)

@@ -18,7 +18,6 @@ use super::{Coordinator, Coordinators, Reader};
 use crate::context::Context;
 use crate::disk::read::{ColdRead, ReadFor, within_a_read};
 use crate::event::Event;
-use crate::planted::Bug;
 
 /// The most bytes that one read of a coordinator's log returns during a load.
 const LOAD_BYTES: usize = 1 << 20;
@@ -80,9 +79,7 @@ impl Coordinators {
             }
             let log = &hosted.partition.log;
             let (from, end) = (reader.next.max(log.log_start_offset()), log.end_offset());
-            let stops_early =
-                Bug::LoadToHighWatermark.is_planted() && from >= hosted.partition.high_watermark();
-            if from >= end || stops_early {
+            if from >= end {
                 return self.read_to_the_end(cx, slot);
             }
             let upto = hosted.partition.high_watermark();

@@ -48,7 +48,6 @@ use crate::memory::PoolMemory;
 use crate::message::{CoordinatorCaller, Message};
 use crate::metrics::groups::ProgressCall;
 use crate::metrics::snapshot::MemoryUse;
-use crate::planted::Bug;
 
 /// Bytes of the pool that must be free before a coordinator handles a request: enough for a full
 /// batch (`max.message.bytes`) plus a margin.
@@ -366,7 +365,6 @@ impl Coordinators {
             return self.schedule_load(slot);
         };
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
-        let end = if Bug::DecideEarly.is_planted() { 0 } else { end };
         coordinator.held.push_back((end, commands));
         self.progress(cx, slot);
     }
@@ -468,7 +466,6 @@ impl Coordinators {
         let Some(kind) = self.kind_of(slot) else { return };
         if kind == Kind::Groups {
             let Marker { producer_id, producer_epoch, committed, .. } = *marker;
-            let committed = committed || Bug::CommitAbortedOffsets.is_planted();
             let event = group::Event::EndTransaction { producer_id, producer_epoch, committed };
             let event = Event::Group(event);
             self.decide(cx, slot, |machine, context| machine.step(event, context));
@@ -489,7 +486,7 @@ impl Coordinators {
             return;
         }
         for ((topic, partition), answer) in markers.partitions.into_iter().zip(answers) {
-            let error = answer.err().filter(|_| !Bug::IgnoreMarkerError.is_planted());
+            let error = answer.err();
             let event = txn::Event::MarkerWritten {
                 transactional_id: markers.transactional_id.clone(),
                 producer_id,

@@ -27,7 +27,6 @@ use crate::data::PARTS_WAIT_MAX;
 use crate::event::{Event, RemoteMarker};
 use crate::memory::PoolMemory;
 use crate::message::{AfterCheckpoint, Answered, Completion, Message, RequestEntry};
-use crate::planted::Bug;
 
 /// The most producers that one shard lists in a response: about 10 MiB.
 const PRODUCERS_LISTED_MAX: usize = 1 << 18;
@@ -268,7 +267,7 @@ impl PartitionCalls {
         for (shard, entries) in remote.into_groups() {
             cx.post(shard, Message::Subrequests { request: key, entries });
         }
-        if !deletions.is_empty() && !Bug::AnswerDeletionEarly.is_planted() {
+        if !deletions.is_empty() {
             self.await_checkpoint(cx, key, deletions);
         }
         key

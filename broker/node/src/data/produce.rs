@@ -47,7 +47,6 @@ use crate::memory::{LogChunk, LogMemory, PoolMemory};
 use crate::message::{Forwarded, Message, OnBus, ProduceFor, ProducePart, Produced};
 use crate::metrics::snapshot::MemoryUse;
 use crate::outbox::ToClient;
-use crate::planted::Bug;
 
 /// A produce request that waits for its partitions; each waiting entry is one part. Most requests
 /// have one partition and need no extra allocation.
@@ -167,8 +166,7 @@ fn wait_for_acks(
     waiter: Waiter,
 ) {
     let Appended { base_offset, last_offset, log_append_time, .. } = *appended;
-    let end = if Bug::AcknowledgeEarly.is_planted() { base_offset } else { last_offset + 1 };
-    partition.wait(acks, end, Waiter { base_offset, log_append_time, ..waiter });
+    partition.wait(acks, last_offset + 1, Waiter { base_offset, log_append_time, ..waiter });
 }
 
 /// Whether a batch was received into a separate chunk at exactly the position that its log needs,

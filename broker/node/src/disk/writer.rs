@@ -29,7 +29,6 @@ use crate::event::Event;
 use crate::memory::LogWrite;
 use crate::message::Completion;
 use crate::metrics::DiskKindOf;
-use crate::planted::Bug;
 use crate::shared::Growth;
 
 /// The most attempts per turn to take a write handle from a log. It bounds the turn's length when
@@ -270,7 +269,6 @@ impl DiskWriter {
     }
 
     fn log_done(&mut self, cx: &mut Context<'_>, slot: Key, id: u64, result: io::Result<u32>) {
-        let result = if Bug::IgnoreDiskError.is_planted() { Ok(0) } else { result };
         let result = result.map(|_| ()).map_err(|error| disk_error(&error));
         self.log_settled(cx, slot, DiskDone { id, result });
     }

@@ -24,7 +24,6 @@ use crate::cluster::handle::Control;
 use crate::context::Context;
 use crate::disk::blocking::carry_out;
 use crate::message::{AfterCheckpoint, Answered, Completion, Message};
-use crate::planted::Bug;
 
 /// A broker in a cluster stops if failing checkpoint writes keep it from applying metadata for this
 /// many milliseconds. The value is Kafka's `log.dir.failure.timeout.ms`.
@@ -134,9 +133,6 @@ impl Checkpoints {
     /// Rewrites the files without the deleted topics. This must finish before their names are
     /// reused.
     pub fn forget_deleted(&mut self, cx: &mut Context<'_>) {
-        if Bug::KeepDeletedCheckpoints.is_planted() {
-            return;
-        }
         (self.dirty, self.has_deletions) = (true, true);
         self.write(cx);
     }

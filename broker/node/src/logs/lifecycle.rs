@@ -33,7 +33,6 @@ use crate::memory::{LogMemory, PoolMemory};
 use crate::message::{AfterCheckpoint, Completion, Message, Opened};
 use crate::offline::Cause;
 use crate::own_controller::BrokerMessage;
-use crate::planted::Bug;
 use crate::shared::ClosedLog;
 
 /// A log that was opened before its shard started.
@@ -100,7 +99,7 @@ impl Lifecycle {
         let mut partition = Partition::new(name, of.index, rules, log, high_watermark);
         partition.log.reconfigure(config);
         partition.is_recovered = !report.clean && partition.log.end_offset() > 0;
-        if let Some(leader) = self.closed.leader(of).filter(|_| !Bug::ReuseOffsets.is_planted()) {
+        if let Some(leader) = self.closed.leader(of) {
             cx.make_room_for_records(leader.unwritten_bytes());
             let (now_ms, epoch) = (cx.core.wall_ms(), cx.world.leader_epoch(of.topic, of.index));
             partition.restore_pushed(now_ms, &mut PoolMemory(cx.core.pool()), leader, epoch)?;
@@ -267,7 +266,7 @@ impl Lifecycle {
     fn must_lead_again(&mut self, cx: &mut Context<'_>, slot: Key) -> bool {
         let Some(hosted) = cx.logs.get(slot) else { return false };
         let (partition, of) = (&hosted.partition, hosted.of);
-        let has_lost = partition.has_exposed_unwritten() && !Bug::ReopenInSameEpoch.is_planted();
+        let has_lost = partition.has_exposed_unwritten();
         if !has_lost || cx.world.leader_epoch(of.topic, of.index) > hosted.failed_epoch {
             return false;
         }

@@ -26,7 +26,6 @@ use crate::api::partitions::Answer;
 use crate::context::Context;
 use crate::event::{RemoteMarker, Verification};
 use crate::message::{Answered, Message};
-use crate::planted::Bug;
 
 /// How long a response may take. A partition that cannot replicate delays the calls behind it by
 /// this much on each attempt, so the timeout is only 1/3 of Kafka's `request.timeout.ms`.
@@ -168,7 +167,6 @@ impl Call for RemoteMarker {
         let answers = (0..).zip(&self.markers.partitions).map(|(entry, partition)| {
             let result = match code(partition) {
                 Some(ErrorCode::None) => Ok(Answer::Written),
-                None if Bug::LoseRemoteMarker.is_planted() => Ok(Answer::Written),
                 // The leader's metadata may lag, so only this broker's metadata decides that a
                 // topic is gone.
                 Some(ErrorCode::UnknownTopicOrPartition) | None => {

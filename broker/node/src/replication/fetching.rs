@@ -23,7 +23,7 @@ use ringlog_wire::api::list_offsets::{
     ListOffsetsTopic,
 };
 
-use super::followed::{Followed, Records, next_fetch, partition_bytes_max, window_bytes};
+use super::followed::{Followed, Records, partition_bytes_max, window_bytes};
 use crate::context::Context;
 use crate::peers::link::{Link, backoff};
 
@@ -66,7 +66,7 @@ impl Fetching {
             return self.send_lookups(cx, link);
         }
         let is_written = |of: &mut TopicPartition| {
-            followed.replica(cx, *of).is_none_or(|(_, it)| next_fetch(it).is_some())
+            followed.replica(cx, *of).is_none_or(|(_, it)| it.next_fetch().is_some())
         };
         while self.writing.pop_if(is_written).is_some() {}
         if self.writing.is_empty() || self.writes_until.is_none_or(|until| until <= cx.core.now()) {

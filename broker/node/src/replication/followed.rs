@@ -20,7 +20,6 @@ use crate::context::Context;
 use crate::event::Event;
 use crate::memory::{LogChunk, LogMemory, PoolMemory};
 use crate::peers::link::backoff;
-use crate::planted::Bug;
 
 /// After this many consecutive failures (about 3 seconds), a partition's error is logged. Fewer
 /// failures are normal while metadata propagates.
@@ -65,13 +64,6 @@ pub fn window_bytes(cx: &Context<'_>) -> i32 {
 pub fn partition_bytes_max(cx: &Context<'_>) -> i32 {
     let wanted = cx.shared.cluster.settings.partition_bytes_max;
     wanted - wanted / BLOCKS_PER_CHUNK
-}
-
-/// The position at which the replica can fetch next, or `None` if it cannot fetch now.
-pub fn next_fetch(partition: &Partition<LogMemory>) -> Option<FetchPosition> {
-    partition
-        .next_fetch()
-        .or_else(|| Bug::FetchAheadOfDisk.is_planted().then(|| partition.position()))
 }
 
 /// The bytes per second at which this replica may catch up, if it is throttled.
@@ -123,7 +115,7 @@ impl Followed {
         let throttle = &cx.shared.cluster.follower_throttle;
         let is_throttled = throttled_rate(cx, of)
             .is_some_and(|rate| throttle.is_exceeded(cx.core.steady_ms(), rate));
-        let Some(end) = next_fetch(partition).filter(|_| !is_throttled) else {
+        let Some(end) = partition.next_fetch().filter(|_| !is_throttled) else {
             self.delay(cx, of, backoff(2));
             return None;
         };
@@ -170,7 +162,6 @@ impl Followed {
     /// Has a log truncated that diverges from the leader's. The partition is added again
     /// afterwards.
     pub fn diverged(&self, cx: &mut Context<'_>, of: TopicPartition, epoch: i32, end_offset: i64) {
-        let end_offset = Bug::TruncateOneLate.corrupt(end_offset, end_offset.saturating_add(1));
         self.update(cx, of, |it| it.truncate_diverged(EpochEnd { epoch, end_offset }));
     }
 

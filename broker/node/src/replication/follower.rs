@@ -15,7 +15,6 @@ use super::followed::Followed;
 use super::receiving::Receiving;
 use crate::context::Context;
 use crate::peers::link::Link;
-use crate::planted::Bug;
 
 /// Follows one leader.
 pub struct Follower {
@@ -121,9 +120,7 @@ impl Follower {
         }
         self.fetching.reset(&mut self.followed);
         if let Some(receiving) = self.receiving.take() {
-            let partitions = receiving.receiver.partitions();
-            let partitions = partitions.filter(|_| !Bug::ForgetStreams.is_planted());
-            partitions.for_each(|of| self.followed.schedule.revisit(of));
+            receiving.receiver.partitions().for_each(|of| self.followed.schedule.revisit(of));
             cx.counters.replication.links -= 1;
         }
     }

@@ -24,7 +24,6 @@ use crate::disk::read::{ColdRead, ReadFor, within_a_read};
 use crate::event::Event;
 use crate::memory::LogMemory;
 use crate::message::{LinkMessage, Message};
-use crate::planted::Bug;
 use crate::tier::reads;
 use crate::tier::reads::{Blocked, Read};
 
@@ -102,15 +101,11 @@ impl Pushing {
     /// Applies the part of a follower's report that concerns this shard.
     pub fn report(&mut self, cx: &mut Context<'_>, link: LinkId, report: Report) {
         self.pusher.open(link, report.terms);
-        for Entry { stream, mut action } in report.entries {
+        for Entry { stream, action } in report.entries {
             let slot = slot_of(cx, stream.into());
             slot.into_iter().for_each(|slot| cx.logs.touch(slot));
-            match (&mut action, slot) {
-                (Action::Verify, Ok(slot)) => cx.emit(Event::Verify(slot)),
-                (Action::Start { last_epoch, .. }, _) => {
-                    *last_epoch = Bug::StreamForgetsEpoch.corrupt(*last_epoch, -1)
-                }
-                _ => {}
+            if let (Action::Verify, Ok(slot)) = (action, slot) {
+                cx.emit(Event::Verify(slot));
             }
             let replica = slot.and_then(|slot| {
                 let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);

@@ -17,7 +17,6 @@ use super::followed::{
 };
 use crate::context::Context;
 use crate::peers::link::Link;
-use crate::planted::Bug;
 
 /// Keepalives are sent every `replica.fetch.wait.max.ms`, but within these bounds.
 const KEEPALIVE_MIN: Duration = Duration::from_millis(10);
@@ -62,8 +61,7 @@ impl Receiving {
         }
         let offsets = |of, position| {
             let (_, replica) = following(cx, of, leader).filter(|(_, it)| it.is_at(position))?;
-            let (durable, end) = (replica.log.durable_offset(), replica.log.end_offset());
-            Some((Bug::ConfirmUnwritten.corrupt(durable, end), replica.saved_log_start))
+            Some((replica.log.durable_offset(), replica.saved_log_start))
         };
         self.receiver.confirm(now, &mut followed.schedule, offsets);
         for of in followed.schedule.take_due() {
@@ -214,7 +212,7 @@ impl Receiving {
                 if bytes == 0 {
                     followed.schedule.clear_failures(of);
                 }
-                if wants_confirmation && !Bug::NeverConfirmAgain.is_planted() {
+                if wants_confirmation {
                     self.receiver.confirm_again(of);
                 }
                 return Ok(());

@@ -27,7 +27,6 @@ use crate::context::Context;
 use crate::data::fetch::Fetches;
 use crate::data::offsets::OffsetLookups;
 use crate::metrics::shares::ShareFigures;
-use crate::planted::Bug;
 use crate::share_message::{Change, ShareMessage, Visit};
 
 /// The most share partitions on one shard. Each takes about 1 KiB, unless its records in flight
@@ -317,8 +316,7 @@ impl SharePartitions {
             }
             // Java's consumer would throw COORDINATOR_NOT_AVAILABLE from `poll`.
             (_, Err(_)) => hosted.stage = Stage::Failed(error.filter(|_| !hosted.is_stalled)),
-            (_, Ok(mut state)) if state.start_offset >= 0 => {
-                state.batches = Bug::ForgetShareBatches.corrupt(state.batches, Vec::new());
+            (_, Ok(state)) if state.start_offset >= 0 => {
                 hosted.start(cx, || SharePartition::load(&state));
             }
             (_, Ok(state)) => seek(cx, offsets, hosted, state.state_epoch),

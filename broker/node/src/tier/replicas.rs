@@ -21,7 +21,6 @@ use crate::disk::blocking::BlockingDisk;
 use crate::event::Event;
 use crate::memory::PoolMemory;
 use crate::message::{Completion, TierJob};
-use crate::planted;
 use crate::replication::repair::must_fill;
 
 /// No replica begins a task while the shard's replicas have this many requests in flight.
@@ -104,7 +103,6 @@ fn surroundings(cx: &Context<'_>) -> Option<Surroundings> {
         interval_ms: TierSettings::of(cx.world.config_sources()).interval_ms,
         page_segments: cx.shared.config.tier.page_segments,
         random: u128::from_be_bytes(random_uuid().0) as u64,
-        planted: planted::in_tier(),
     })
 }
 

@@ -37,7 +37,6 @@ pub mod manifest;
 #[cfg(test)]
 pub(crate) mod memory;
 pub mod owner;
-pub mod planted;
 pub mod read_cache;
 pub mod reader;
 pub mod replica;

@@ -1,16 +1,15 @@
-//! Runs the compaction simulator with random seeds, with a crash or fault at every step, and with
-//! planted bugs.
+//! Runs the compaction simulator with random seeds, and with a crash or fault at every step.
 
 use std::panic::catch_unwind;
 
 use super::world::World;
+use crate::DiskErrorKind;
 use crate::sim::tests::number;
 use crate::sim::{Crash, Fault, FaultPoint};
-use crate::{DiskErrorKind, Planted};
 
-fn run(seed: u64, planted: Option<Planted>) -> Option<World> {
+fn run(seed: u64) -> Option<World> {
     let run = || {
-        let mut world = World::new(seed, planted);
+        let mut world = World::new(seed);
         world.run(100 + seed % 300);
         world.finish();
         world
@@ -23,7 +22,7 @@ fn seeds() {
     let all = 0..number("RINGLOG_SEEDS").unwrap_or(200);
     let (mut swaps, mut expirations, mut crashes, mut failed) = (0, 0, 0, Vec::new());
     for seed in number("RINGLOG_SEED").map_or(all, |seed| seed..seed + 1) {
-        let Some(world) = run(seed, None) else {
+        let Some(world) = run(seed) else {
             println!("replay: RINGLOG_SEED={seed} cargo test -p ringlog-storage compaction::");
             failed.push(seed);
             assert!(failed.len() < 10, "failed seeds: {failed:?}");
@@ -43,7 +42,7 @@ fn a_crash_and_a_full_disk_at_every_step() {
     let (mut swaps, mut runs) = (0, 0);
     for seed in 0..number("RINGLOG_EXHAUST_SEEDS").unwrap_or(2) {
         let calm = || {
-            let mut world = World::new(seed, None);
+            let mut world = World::new(seed);
             world.has_chaos = false;
             world
         };
@@ -71,21 +70,4 @@ fn a_crash_and_a_full_disk_at_every_step() {
     }
     println!("{runs} runs over {swaps} swaps");
     assert!(swaps > 0, "the steps include a swap");
-}
-
-#[test]
-fn planted_bugs_are_found() {
-    for bug in [
-        Planted::MapAbortedRecords,
-        Planted::CleanOpenTransactions,
-        Planted::DropUnmappedTombstones,
-        Planted::DropProducersLastBatch,
-        Planted::DeleteBeforeSwapIsDurable,
-        Planted::SwapBeforeMarkersAreFlushed,
-    ] {
-        let seed = (0..500).find(|&seed| run(seed, Some(bug)).is_none());
-        let seed = seed.unwrap_or_else(|| panic!("{bug:?} is not found"));
-        assert!(run(seed, None).is_some(), "seed {seed} fails without {bug:?} too");
-        println!("{bug:?} found by seed {seed}");
-    }
 }

@@ -10,7 +10,7 @@ use super::model::{Entry, Model};
 use crate::cleaner::{CleanError, Cleaner, Limits, Progress, Swap};
 use crate::sim::{Crash, Fault, FaultPoint, Random, SimDisk, SimMemory};
 use crate::transaction::Marker;
-use crate::{CleanupPolicy, Compaction, Disk, DiskErrorKind, Log, LogConfig, Planted};
+use crate::{CleanupPolicy, Compaction, Disk, DiskErrorKind, Log, LogConfig};
 use crate::{RecoveryHint, Retention};
 
 const DIR: &str = "topic-0";
@@ -40,7 +40,7 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64, planted: Option<Planted>) -> World {
+    pub fn new(seed: u64) -> World {
         let (mut random, mut disk) = (Random::new(seed), SimDisk::new(seed ^ 0xD15C));
         let config = LogConfig {
             segment_bytes: 4096,
@@ -59,7 +59,6 @@ impl World {
                 lag_ms_max: random.pick(&[300, i64::MAX]),
                 delete_retention_ms: random.pick(&[0, 0, 200]),
             },
-            planted,
             ..LogConfig::default()
         };
         let hint = RecoveryHint::default();

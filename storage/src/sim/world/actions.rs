@@ -100,7 +100,7 @@ impl World {
 
     /// Changes the settings of the open log. Later recoveries also use the new settings.
     fn reconfigure(&mut self) {
-        let drawn = super::draw_config(&mut self.random, self.plan.planted);
+        let drawn = super::draw_config(&mut self.random);
         // The checks rebuild indexes with one interval and size limit, so these must not change.
         let LogConfig { index_interval_bytes, segment_index_bytes, .. } = self.config;
         let drawn = LogConfig { index_interval_bytes, segment_index_bytes, ..drawn };

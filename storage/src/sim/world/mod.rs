@@ -27,7 +27,7 @@ use ringlog_wire::Uuid;
 use super::{Crash, Fault, FaultPoint, Random, SimDisk, SimMemory};
 use crate::ops::DiskErrorKind;
 use crate::producer::ProducerHistory;
-use crate::{Durability, Log, LogConfig, LookBack, Planted, RecoveryHint, Retention};
+use crate::{Durability, Log, LogConfig, LookBack, RecoveryHint, Retention};
 use model::Model;
 
 /// The partition's directory.
@@ -47,7 +47,6 @@ pub struct Plan {
     pub chaos: bool,
     /// A fault to inject at a fixed point.
     pub fault: Option<(FaultPoint, Fault)>,
-    pub planted: Option<Planted>,
     /// The kind of crash, when the fault stops the machine.
     pub crash: Crash,
     /// The seed for the disk's random choices only.
@@ -62,8 +61,7 @@ impl Plan {
         let actions = 80 + seed % 240;
         let crash = Crash::Process;
         let trace = std::env::var_os("RINGLOG_TRACE").is_some();
-        let (chaos, fault, planted) = (true, None, None);
-        Self { seed, actions, chaos, fault, planted, crash, disk_seed: seed, trace }
+        Self { seed, actions, chaos: true, fault: None, crash, disk_seed: seed, trace }
     }
 }
 
@@ -151,7 +149,7 @@ impl World {
 
     fn new(plan: Plan) -> World {
         let mut random = Random::new(plan.seed);
-        let config = draw_config(&mut random, plan.planted);
+        let config = draw_config(&mut random);
         let mut disk = SimDisk::new(plan.disk_seed ^ 0xD15C);
         disk.fill_with_stale(random.chance(1, 3));
         if let Some((point, fault)) = plan.fault {
@@ -386,7 +384,7 @@ impl World {
     }
 }
 
-fn draw_config(random: &mut Random, planted: Option<Planted>) -> LogConfig {
+fn draw_config(random: &mut Random) -> LogConfig {
     LogConfig {
         segment_bytes: random.pick(&[16 << 10, 20_000, 32 << 10, 64 << 10]),
         segment_ms: random.pick(&[500, 1 << 40, 1 << 40]),
@@ -404,7 +402,6 @@ fn draw_config(random: &mut Random, planted: Option<Planted>) -> LogConfig {
             bytes: random.pick(&[None, None, Some(0), Some(40_000)]),
             file_delete_delay_ms: 0,
         },
-        planted,
         ..LogConfig::default()
     }
 }

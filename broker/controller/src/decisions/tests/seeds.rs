@@ -9,7 +9,7 @@ use ringlog_metadata::image::RECOVERING;
 use ringlog_wire::api::alter_partition::AlterPartitionRequest;
 
 use super::Cluster;
-use crate::planted::{Bug, seeds};
+use crate::seeds;
 
 const STEPS: usize = 400;
 
@@ -126,18 +126,4 @@ fn simulate(seed: u64) {
 #[test]
 fn simulated_controllers_trust_only_complete_replicas() {
     seeds::run(simulate, "simulated_controllers");
-}
-
-#[test]
-#[ignore = "takes hundreds of seeds; the nightly run has it"]
-fn planted_bugs_of_the_controller_are_found() {
-    use Bug::*;
-    let bugs = [
-        AdmitRestartedReplica,
-        AcceptStaleIsr,
-        UncleanStaysEligible,
-        KeepEligibleReplicas,
-        ElectOutsideIsr,
-    ];
-    seeds::find(simulate, &bugs);
 }

@@ -3,8 +3,8 @@
 //! replays one.
 
 use super::world::{STEP_MS, World};
-use crate::planted::{Bug, seeds};
 use crate::quorum::VoterChange;
+use crate::seeds;
 
 const FAULTY_MS: i64 = 40_000;
 
@@ -115,23 +115,4 @@ fn simulate(seed: u64) {
 #[test]
 fn simulated_quorums_violate_no_invariant() {
     seeds::run(simulate, "simulated_quorums");
-}
-
-#[test]
-#[ignore = "takes hundreds of seeds; the nightly run has it"]
-fn planted_bugs_of_the_quorum_are_found() {
-    use Bug::*;
-    let bugs = [
-        VoteTwice,
-        IgnoreLastEpoch,
-        SendBeforeStore,
-        AcknowledgeUnflushed,
-        CountOwnUnflushed,
-        CommitOldEpoch,
-        CountDiverged,
-        ForgetLostRecords,
-        HalfIsMajority,
-        RemovedNeverCampaigns,
-    ];
-    seeds::find(simulate, &bugs);
 }

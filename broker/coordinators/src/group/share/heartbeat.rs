@@ -16,7 +16,6 @@ use crate::TopicsView;
 use crate::group::assignor::Partitions;
 use crate::group::consumer::{GroupError, hash};
 use crate::group::{Client, GroupRecord, Now, rules};
-use crate::planted::Bug;
 use crate::share::state::{NO_START_OFFSET, StateRequest};
 
 /// A change to a group that is decided, but not yet applied.
@@ -199,10 +198,7 @@ impl ShareGroup {
     }
 
     fn assignable<'a>(&self, names: &BTreeSet<&'a str>, view: &dyn TopicsView) -> Assignable<'a> {
-        let has_state = |it: &PartitionId| {
-            self.states.is_initialized(*it)
-                || (Bug::AssignInitializing.is_planted() && self.states.is_initializing(*it))
-        };
+        let has_state = |it: &PartitionId| self.states.is_initialized(*it);
         let topics = names.iter().map(|name| (*name, partitions_of(name, view).filter(has_state)));
         let topics = topics.map(|(name, partitions)| (name, Vec::from_iter(partitions)));
         topics.filter(|(_, partitions)| !partitions.is_empty()).collect()

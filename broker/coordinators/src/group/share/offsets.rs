@@ -10,7 +10,6 @@ use super::{PartitionId, Purpose, ShareGroup, StateResults, records};
 use crate::TopicsView;
 use crate::group::consumer::GroupError;
 use crate::group::{GroupRecord, Now, rules};
-use crate::planted::Bug;
 use crate::share::state::StateRequest;
 
 /// Milliseconds before a failed initialization is repeated. Each attempt writes records, so the
@@ -46,7 +45,6 @@ impl ShareGroup {
     /// share coordinator. The next request then needs a new group epoch.
     pub(super) fn is_unfinished(&self, partitions: &[PartitionId]) -> bool {
         partitions.iter().any(|it| self.states.is_initializing(*it))
-            && !Bug::RepeatStateEpoch.is_planted()
     }
 
     /// Begins to give existing partitions a new state with these start offsets.

@@ -18,7 +18,6 @@ use super::{Context, Effects, Heartbeat, StreamsGroup, check, records};
 use crate::group::consumer::GroupError;
 use crate::group::deadlines::TimerKind;
 use crate::group::rules;
-use crate::planted::Bug;
 
 /// Milliseconds until an assignment that has exceeded a limit is computed again.
 const RETRY_MS: i64 = 1_000;
@@ -226,7 +225,6 @@ impl StreamsGroup {
             owned.iter().count() != current.assigned.iter().count()
                 || owned.iter().any(|task| !current.assigned.contains(task))
         });
-        let is_behind = Bug::AssignmentSentOnce.corrupt(is_behind, false);
         let tells = request.member_epoch == EPOCH_JOIN || assignment_changed || is_behind;
         let [active_tasks, standby_tasks, warmup_tasks] =
             if tells { current.assigned.lists().map(Some) } else { [None, None, None] };

@@ -18,7 +18,6 @@ use super::StreamsGroup;
 use super::member::Current;
 use super::tasks::{Held, Owned, Role, Target, Task};
 use crate::group::consumer::GroupError;
-use crate::planted::Bug;
 
 /// The inputs for reconciling one member.
 pub(super) struct Goal<'a> {
@@ -62,8 +61,7 @@ impl Goal<'_> {
 
     /// Whether the member may still own any of these tasks.
     fn owns_any(&self, tasks: &Held) -> bool {
-        let owns = self.owned.is_none_or(|owned| owned.iter().any(|task| tasks.contains(task)));
-        Bug::ReleaseUnrevokedTask.corrupt(owns, self.owned.is_none())
+        self.owned.is_none_or(|owned| owned.iter().any(|task| tasks.contains(task)))
     }
 
     fn next(&self, member: &Current, epoch_while_revoking: i32) -> Current {
@@ -93,8 +91,7 @@ impl Goal<'_> {
         let mut others = self.group.holders.of(task).filter(|(_, id)| *id != self.member_id);
         !others.any(|(role, id)| {
             let shares_process = self.group.members[id].metadata.process_id == self.process_id;
-            (role == Role::Active && task.role == Role::Active)
-                || Bug::TaskTwiceInProcess.corrupt(shares_process, false)
+            (role == Role::Active && task.role == Role::Active) || shares_process
         })
     }
 }

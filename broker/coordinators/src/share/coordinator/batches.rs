@@ -1,6 +1,5 @@
 //! The states of a share partition's offsets, as ranges.
 
-use crate::planted::Bug;
 use crate::share::state::StateBatch;
 
 /// Ranges of offsets in ascending order. They are not empty and do not overlap, and two ranges that
@@ -78,9 +77,7 @@ fn merged(old: &[StateBatch], new: &[StateBatch]) -> Vec<StateBatch> {
             (Some(only), None) | (None, Some(only)) => only,
             (Some(a), Some(b)) if a.first_offset < b.first_offset => until(a, b.first_offset - 1),
             (Some(a), Some(b)) if b.first_offset < a.first_offset => until(b, a.first_offset - 1),
-            (Some(a), Some(b)) if rank(&a) > rank(&b) && !Bug::LaterStateWins.is_planted() => {
-                until(a, b.last_offset)
-            }
+            (Some(a), Some(b)) if rank(&a) > rank(&b) => until(a, b.last_offset),
             (Some(a), Some(b)) => until(b, a.last_offset),
         };
         match out.last_mut() {

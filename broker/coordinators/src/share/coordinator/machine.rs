@@ -8,7 +8,6 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::batches::Batches;
 use super::stored::{Stored, Update, key_of, tombstone};
-use crate::planted::Bug;
 use crate::share::state::{
     NO_START_OFFSET, ShareKey, StateBatch, StateError, StateRequest, StateResult, StoredState,
 };
@@ -266,8 +265,7 @@ impl ShareStates {
             delivery_complete_count: stored.delivery_complete_count,
             batches: Batches::default(),
         };
-        let record = self.update(env, key, update);
-        Ok((Bug::ForgetLeaderEpoch.corrupt(Some(record), None), state))
+        Ok((Some(self.update(env, key, update)), state))
     }
 
     /// As in Kafka, a write raises neither epoch. Unlike in Kafka, a write that arrives late cannot
@@ -368,10 +366,7 @@ impl ShareStates {
 
     /// The offset of the first record that a load needs.
     fn first_needed(&self, env: Environment<'_>) -> i64 {
-        let offsets = self.states.values().map(|it| it.snapshot_offset);
-        Bug::PruneToNewestSnapshot
-            .corrupt(offsets.clone().min(), offsets.max())
-            .unwrap_or(env.end_offset)
+        self.states.values().map(|it| it.snapshot_offset).min().unwrap_or(env.end_offset)
     }
 
     /// Repeats old snapshots, which would keep the log from being pruned. It also deletes the share

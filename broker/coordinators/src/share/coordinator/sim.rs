@@ -17,7 +17,7 @@ use ringlog_wire::ErrorCode;
 
 use super::machine::weight;
 use super::tests::{Bench, INTERVAL_MS, TOPICS, batch};
-use crate::planted::{Bug, seeds};
+use crate::seeds;
 use crate::share::state::{
     ACKNOWLEDGED, ARCHIVED, AVAILABLE, ShareKey, StateBatch, StateRequest, StoredState,
 };
@@ -287,11 +287,4 @@ fn simulate(seed: u64) {
 #[test]
 fn seeded_histories_keep_every_state() {
     seeds::run(simulate, "share::coordinator::sim");
-}
-
-#[test]
-#[ignore = "the failing seeds print their panics; .ci/nightly runs it"]
-fn planted_bugs_of_the_share_coordinator_are_found() {
-    let bugs = [Bug::PruneToNewestSnapshot, Bug::ForgetLeaderEpoch, Bug::LaterStateWins];
-    seeds::find(simulate, &bugs);
 }

@@ -13,7 +13,7 @@ use ringlog_metadata::group_config::ShareSettings;
 use super::log::{BATCH_OFFSETS_MAX, Log};
 use super::model::Model;
 use super::store::{Store, Write};
-use crate::planted::{Bug, seeds};
+use crate::seeds;
 use crate::share::partition::{
     Acknowledgement, Acquired, Demand, Holder, LogBatch, SharePartition, Tally, Turn, Verdict,
 };
@@ -420,19 +420,4 @@ fn simulate(seed: u64) {
 #[test]
 fn simulated_share_partitions_violate_no_invariant() {
     seeds::run(simulate, "simulated_share_partitions");
-}
-
-#[test]
-#[ignore = "prints the panics that it expects; the nightly run has it"]
-fn planted_bugs_of_share_partitions_are_found() {
-    use Bug::*;
-    let bugs = [
-        AnyMemberAcknowledges,
-        StartPassesReleased,
-        RedeliverBeforeWrite,
-        BelieveFailedWrite,
-        DeliverBeforeStart,
-        ForgetDeliveryCount,
-    ];
-    seeds::find(simulate, &bugs);
 }

@@ -18,7 +18,6 @@ use super::enough::end_of;
 use crate::api::fetch::{Fetched, PartitionFetch, Tiered};
 use crate::context::Context;
 use crate::message::Completion;
-use crate::planted::Bug;
 
 /// The next step of a search.
 pub type Next = (AbortedSearch, AbortedPlan);
@@ -144,7 +143,6 @@ impl Fetches {
             return;
         };
         match found {
-            Ok(_) if Bug::IgnoreAbortedIndex.is_planted() => {}
             Ok(aborted) => pending.results[at].aborted = aborted,
             Err(code) => pending.results[at] = Fetched::error(&pending.fetches[at].0, code),
         }

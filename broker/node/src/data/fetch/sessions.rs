@@ -20,7 +20,6 @@ use ringlog_wire::error::ErrorCode;
 use super::{Fetches, PendingFetch, Reader, group};
 use crate::api::fetch::{Fetched, Groups, PartitionFetch, Planned, topic_name};
 use crate::context::Context;
-use crate::planted::Bug;
 
 /// Converts a partition's fetch result into the summary that the session tracks.
 fn seen(fetched: &Fetched) -> Seen {
@@ -134,8 +133,7 @@ impl Fetches {
                 from: TopicPartition { topic: id, index: entry.index },
                 leader_epoch: entry.wanted.leader_epoch,
                 offset: entry.wanted.offset,
-                last_fetched_epoch: Bug::SessionForgetsEpoch
-                    .corrupt(entry.wanted.last_fetched_epoch, -1),
+                last_fetched_epoch: entry.wanted.last_fetched_epoch,
                 log_start: entry.wanted.log_start,
                 bytes_max: entry.wanted.bytes_max,
                 place,

@@ -186,7 +186,6 @@ impl Tiered {
                     interval_ms: 1000,
                     page_segments: 2,
                     random: bucket.requests,
-                    planted: None,
                 };
                 let Bench { partition, disk, .. } = &mut self.bench;
                 let mut requests = partition.run_tier(&around, answer, &mut Advanced::default());

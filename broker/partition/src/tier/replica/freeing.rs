@@ -13,14 +13,13 @@ use super::problem::Problem;
 use super::state::{Check, Command, PAUSE_MS_MIN, Purpose, Replica, Ticket};
 use crate::tier::bucket::{Answer, Request, Response};
 use crate::tier::manifest::Manifest;
-use crate::tier::planted::TierBug;
 
 impl<M: Memory> Replica<'_, M> {
     /// Deletes the local segments that have passed their local retention and are checked, and
     /// begins the next check. `manifest` must agree with the log. Returns whether any were deleted.
     pub(super) fn free_local(&mut self, manifest: &Manifest) -> bool {
         let (around, committed) = (self.around, self.high_watermark);
-        let uploaded = around.corrupt(TierBug::FreeUnlisted, manifest.end_offset, i64::MAX);
+        let uploaded = manifest.end_offset;
         let Some(excess) = self.log.local_excess(around.wall_ms, uploaded.min(committed)) else {
             self.tier.checks.forget();
             return false;

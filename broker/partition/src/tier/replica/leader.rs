@@ -13,7 +13,6 @@ use super::state::{
 use crate::tier::bucket::{Answer, Condition, Request, Response, Version};
 use crate::tier::layout;
 use crate::tier::manifest::{self, Manifest, Page};
-use crate::tier::planted::TierBug;
 use crate::tier::reader::Read;
 use crate::tier::settings::{SECOND_SWEEP_INTERVALS, SWEEP_INTERVALS};
 
@@ -22,9 +21,6 @@ const MISSING_KEYS_MAX: usize = 8;
 
 impl<M: Memory> Replica<'_, M> {
     pub(super) fn poll_leader(&mut self) {
-        if self.around.has(TierBug::IgnoreGate) && self.is_at_gate() {
-            self.tier.gate = Gate::Opening(Vec::new());
-        }
         let claimed = self.tier.manifest.clone().zip(self.tier.claim.clone());
         let claimed = claimed.filter(|_| self.tier.gate == Gate::Open);
         if let Some((manifest, _)) = &claimed {
@@ -52,7 +48,6 @@ impl<M: Memory> Replica<'_, M> {
         let (around, epoch) = (self.around, self.tier.standing.leader_epoch);
         let log_start = self.log.log_start_offset().max(self.expired_below(manifest));
         let stable = self.log.last_stable_offset(self.high_watermark);
-        let stable = around.corrupt(TierBug::UploadUnstable, stable, self.high_watermark);
         let is_paused = self.log.config().tiering.is_none_or(|tiering| tiering.is_paused);
         if self.tier.uploaded.is_some() || log_start > manifest.log_start {
             self.write_changes(manifest.clone(), log_start, Condition::Unchanged(version));
@@ -84,8 +79,7 @@ impl<M: Memory> Replica<'_, M> {
         self.tier.next_expiry_ms = self.around.now_ms + self.around.interval_ms;
         // A local segment that is partly uploaded does not count, so that no byte counts twice
         // (KAFKA-20732).
-        let local_from = self.around.corrupt(TierBug::CountBytesTwice, manifest.end_offset, 0);
-        let mut bytes = manifest.bytes() + self.log.bytes_from(local_from);
+        let mut bytes = manifest.bytes() + self.log.bytes_from(manifest.end_offset);
         let expired = manifest.segments().take_while(|segment| {
             bytes -= segment.bytes;
             let age_ms = self.around.wall_ms.saturating_sub(segment.age_timestamp);
@@ -143,9 +137,7 @@ impl<M: Memory> Replica<'_, M> {
                 self.sweep(&names, asked_ms)
             }
             (Task::ListOrphans(_), Err(error)) => self.tier.postpone_deletions(self.around, error),
-            (Task::Upload(mut uploading), answer)
-                if answer.is_ok() || self.around.has(TierBug::IgnoreFailedPart) =>
-            {
+            (Task::Upload(mut uploading), Ok(_)) => {
                 uploading.puts_in_flight -= 1;
                 match uploading.puts_in_flight == 0 && uploading.segment.is_some() {
                     true => self.tier.uploaded = uploading.segment,
@@ -176,9 +168,7 @@ impl<M: Memory> Replica<'_, M> {
     fn claim(&mut self, manifest: Manifest, version: Version) -> Result<(), Problem> {
         // Readers may use the manifest even if this leader may not change it.
         self.tier.manifest = Some(Arc::new(manifest.clone()));
-        if manifest.leader_epoch > self.tier.standing.leader_epoch
-            && !self.around.has(TierBug::IgnoreLaterEpoch)
-        {
+        if manifest.leader_epoch > self.tier.standing.leader_epoch {
             return Err(Problem::Superseded(manifest.leader_epoch));
         }
         if manifest.was_given_up && manifest.end_offset == manifest.log_start {
@@ -208,17 +198,16 @@ impl<M: Memory> Replica<'_, M> {
             }
             log_start = local_start;
         }
-        let log_start = self.around.corrupt(TierBug::StartFromDisk, log_start, local_start);
         self.write_changes(manifest, log_start, condition);
         Ok(())
     }
 
     fn written(&mut self, manifest: Arc<Manifest>, version: Version, gone: Vec<String>) {
         if self.tier.claim.replace(version).is_none() {
-            let intervals = self.around.corrupt(TierBug::SweepOnce, SECOND_SWEEP_INTERVALS, 0);
             let deletions = &mut self.tier.deletions;
             deletions.next_sweep_ms = i64::MIN;
-            deletions.settled_ms = self.around.now_ms + intervals * self.around.interval_ms;
+            deletions.settled_ms =
+                self.around.now_ms + SECOND_SWEEP_INTERVALS * self.around.interval_ms;
         }
         if self.tier.uploaded.take().is_some() {
             self.tier.note_progress();
@@ -265,8 +254,7 @@ impl<M: Memory> Replica<'_, M> {
             Some(Marker {
                 producer_id,
                 producer_epoch: entry.epoch,
-                committed: index.aborted.iter().any(is_this)
-                    == self.around.has(TierBug::InvertLostMarker),
+                committed: !index.aborted.iter().any(is_this),
                 coordinator_epoch: entry.coordinator_epoch.max(0),
             })
         });
@@ -280,7 +268,6 @@ impl<M: Memory> Replica<'_, M> {
         let Some(manifest) = &self.tier.manifest else { return };
         let (named, epoch) =
             (BTreeSet::from_iter(manifest.names()), self.tier.standing.leader_epoch);
-        let epoch = self.around.corrupt(TierBug::SweepLaterEpochs, epoch, i32::MAX);
         let folders = entries.iter().filter_map(|entry| layout::parse_folder(entry));
         let orphans = folders.filter(|(name, of)| *of <= epoch && !named.contains(name));
         // Without this report, a loss would show only when somebody needs the records. By then the

@@ -12,7 +12,6 @@ use super::problem::Problem;
 use crate::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
 use crate::tier::layout::Keys;
 use crate::tier::manifest::{self, Manifest, Page, RemoteSegment};
-use crate::tier::planted::TierBug;
 use crate::tier::reader::{ManifestReader, Read};
 
 /// The pause after the first failure, in milliseconds. It doubles up to the task interval.
@@ -37,19 +36,6 @@ pub struct Surroundings {
     pub page_segments: usize,
     /// A new random number, for the name of a segment or a page.
     pub random: u64,
-    /// The bug that a simulation has planted, if any.
-    pub planted: Option<TierBug>,
-}
-
-impl Surroundings {
-    pub(super) fn has(&self, bug: TierBug) -> bool {
-        self.planted == Some(bug)
-    }
-
-    /// Returns `right`, or `wrong` if `bug` is planted.
-    pub(super) fn corrupt<T>(&self, bug: TierBug, right: T, wrong: T) -> T {
-        if self.has(bug) { wrong } else { right }
-    }
 }
 
 /// What the metadata says about a replica.
@@ -321,9 +307,6 @@ impl Tier {
     pub(super) fn fail(&mut self, around: &Surroundings, problem: Problem) {
         self.abandon();
         self.pause(around);
-        if around.has(TierBug::BelieveFailedPut) {
-            self.deletions.names.extend(self.uploaded.take().map(|segment| segment.name));
-        }
         let is_waiting_in_vain = match problem {
             Problem::Bucket(BucketError::ConditionFailed) => false,
             // The log does not continue this manifest, and must not be replaced either.
@@ -475,9 +458,7 @@ impl<M: Memory> Replica<'_, M> {
         let own = self.log.epochs().epoch_for_offset(manifest.end_offset - 1);
         match own.zip(manifest.last_epoch()) {
             _ if self.log.end_offset() < manifest.end_offset => Relation::Behind,
-            Some((own, last)) if own != last && !self.around.has(TierBug::IgnoreEpochs) => {
-                Relation::Diverged
-            }
+            Some((own, last)) if own != last => Relation::Diverged,
             _ => Relation::Agrees,
         }
     }
@@ -519,11 +500,6 @@ impl<M: Memory> Replica<'_, M> {
         manifest.leader_epoch = self.tier.standing.leader_epoch;
         manifest.counter = manifest.counter.wrapping_add(1);
         manifest.metadata_offset = self.around.metadata_offset;
-        let condition =
-            self.around.corrupt(TierBug::PutWithoutCondition, condition, Condition::Always);
-        if self.around.has(TierBug::DeleteBeforeManifest) {
-            self.tier.deletions.names.extend(gone.iter().cloned());
-        }
         let (key, bytes) = (self.tier.keys.manifest(), manifest::encode(&manifest));
         self.ask(
             Task::WriteManifest(manifest.into(), gone),

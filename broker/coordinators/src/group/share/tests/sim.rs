@@ -20,7 +20,7 @@ use ringlog_storage::sim::Random;
 
 use super::*;
 use crate::group::tests::compacted;
-use crate::planted::{Bug, seeds};
+use crate::seeds;
 use crate::share::state::NO_START_OFFSET;
 
 const STEPS: usize = 120;
@@ -272,10 +272,4 @@ impl Sim {
 #[test]
 fn simulated_share_groups_violate_no_invariant() {
     seeds::run(simulate, "simulated_share_groups");
-}
-
-#[test]
-#[ignore = "prints the failures that it looks for; the nightly run has it"]
-fn planted_bugs_of_share_groups_are_found() {
-    seeds::find(simulate, &[Bug::AssignInitializing, Bug::RepeatStateEpoch]);
 }

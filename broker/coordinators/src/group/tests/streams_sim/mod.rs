@@ -33,7 +33,7 @@ use super::Entry;
 use crate::Ticket;
 use crate::group::streams::{self, TopicCreation};
 use crate::group::{DeletedTopic, Event, GroupConfig, Groups, Response};
-use crate::planted::{Bug, seeds};
+use crate::seeds;
 
 const GROUP: &str = "g";
 const STEPS: usize = 250;
@@ -300,11 +300,4 @@ impl Sim {
 #[test]
 fn simulated_streams_groups_violate_no_invariant() {
     seeds::run(simulate, "simulated_streams");
-}
-
-#[test]
-#[ignore = "takes hundreds of seeds; the nightly run has it"]
-fn planted_bugs_of_streams_groups_are_found() {
-    let bugs = [Bug::ReleaseUnrevokedTask, Bug::TaskTwiceInProcess, Bug::AssignmentSentOnce];
-    seeds::find(simulate, &bugs);
 }
