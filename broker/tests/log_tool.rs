@@ -9,7 +9,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use ringlog_storage::sim::Random;
+use ringlog_simulation::Random;
 use ringlog_wire::batch::{Batch, BatchHeader};
 use ringlog_wire::records::GroupRecord;
 use serde_json::{Value, json};

@@ -35,6 +35,7 @@ mod ops;
 pub mod producer;
 pub mod remote_index;
 mod segment;
+#[cfg(any(test, feature = "sim"))]
 pub mod sim;
 mod tail;
 pub mod transaction;

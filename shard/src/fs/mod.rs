@@ -16,7 +16,10 @@ use std::sync::OnceLock;
 
 /// Fills `bytes` from the system's random source. Only the first call needs a free file descriptor.
 pub fn random(bytes: &mut [u8]) -> io::Result<()> {
-    crate::seam::simulated!(sim::random().fill(bytes));
+    crate::seam::simulated!({
+        sim::random().fill(bytes);
+        Ok(())
+    });
     static SOURCE: OnceLock<std::fs::File> = OnceLock::new();
     let mut source = match SOURCE.get() {
         Some(source) => source,

@@ -4,9 +4,10 @@
 //! process runs to the end of its current event, sees only errors, and is then removed.
 
 use std::io;
-use std::path::{Component, Path};
+use std::path::Path;
 
-use super::inode::{DirNode, FileNode, Inode, SECTOR_BYTES};
+use ringlog_simulation::{DirNode, FileNode, Inode, NameOrder, SECTOR_BYTES, Volume};
+
 use super::{Crash, Micros, NOW, Random, Trace, current, error};
 use crate::buf::BLOCK_BYTES;
 use crate::fs::{Entry, OpenMode, Space};
@@ -46,9 +47,7 @@ pub(crate) struct OpenFile {
 }
 
 pub(crate) struct Disk {
-    files: Vec<FileNode>,
-    /// The directories. The first is the root.
-    dirs: Vec<DirNode>,
+    volume: Volume,
     random: Random,
     pub(super) latency: Micros,
     /// A flush has failed while this process ran: flushing the volume reports that too.
@@ -71,13 +70,6 @@ pub(crate) fn with<R>(act: impl FnOnce(&mut Disk) -> R) -> R {
     super::with(|world| act(&mut world.machine(current()).disk))
 }
 
-fn names(path: &Path) -> impl Iterator<Item = &str> {
-    path.components().filter_map(|part| match part {
-        Component::Normal(name) => name.to_str(),
-        _ => None,
-    })
-}
-
 impl OpenFile {
     fn check_alignment(self, at: u64, bytes: usize) {
         let is_aligned = (at as usize | bytes).is_multiple_of(BLOCK_BYTES);
@@ -88,8 +80,7 @@ impl OpenFile {
 impl Disk {
     pub(super) fn new(mut random: Random) -> Disk {
         Disk {
-            files: Vec::new(),
-            dirs: vec![DirNode::default()],
+            volume: Volume::default(),
             latency: random.pick(&[50, 1000, 10_000]),
             random,
             has_lost_writes: false,
@@ -115,8 +106,7 @@ impl Disk {
     pub(super) fn crash(&mut self, how: Crash) {
         (self.planned_crash, self.has_lost_writes) = (None, false);
         if how == Crash::PowerLoss {
-            self.files.iter_mut().for_each(|file| file.lose_power(&mut self.random));
-            self.dirs.iter_mut().for_each(|dir| dir.lose_power(&mut self.random));
+            self.volume.lose_power(NameOrder::PerName, &mut self.random);
         }
     }
 
@@ -147,35 +137,9 @@ impl Disk {
         self.inject(faults)
     }
 
-    fn find(&self, path: &Path) -> io::Result<Inode> {
-        names(path).try_fold(Inode::Dir(0), |inode, name| match inode {
-            Inode::Dir(dir) => self.entry(dir, name).map_or_else(|| error(libc::ENOENT), Ok),
-            Inode::File(_) => error(libc::ENOTDIR),
-        })
-    }
-
-    fn entry(&self, dir: usize, name: &str) -> Option<Inode> {
-        self.dirs[dir].visible.get(name).copied()
-    }
-
-    fn find_dir(&self, path: &Path) -> io::Result<usize> {
-        match self.find(path)? {
-            Inode::Dir(dir) => Ok(dir),
-            Inode::File(_) => error(libc::ENOTDIR),
-        }
-    }
-
-    /// Returns the parent directory and the file name of `path`.
-    fn locate<'a>(&self, path: &'a Path) -> io::Result<(usize, &'a str)> {
-        match (path.parent(), path.file_name().and_then(|name| name.to_str())) {
-            (Some(parent), Some(name)) => Ok((self.find_dir(parent)?, name)),
-            _ => error(libc::EINVAL),
-        }
-    }
-
     fn bytes_of(&self, inode: Inode) -> u64 {
         match inode {
-            Inode::File(index) => self.files[index].size() as u64,
+            Inode::File(index) => self.volume.files[index].size() as u64,
             Inode::Dir(_) => BLOCK_BYTES as u64,
         }
     }
@@ -193,7 +157,9 @@ impl Disk {
     fn used_bytes(&self, inode: Inode) -> u64 {
         match inode {
             Inode::File(_) => self.bytes_of(inode),
-            Inode::Dir(dir) => self.dirs[dir].visible.values().map(|it| self.used_bytes(*it)).sum(),
+            Inode::Dir(dir) => {
+                self.volume.dirs[dir].visible.values().map(|it| self.used_bytes(*it)).sum()
+            }
         }
     }
 
@@ -214,7 +180,7 @@ impl Disk {
     }
 
     pub(crate) fn size_at(&self, path: &Path) -> io::Result<u64> {
-        self.find(path).map(|inode| self.bytes_of(inode))
+        self.volume.find(path).map(|inode| self.bytes_of(inode))
     }
 
     pub(crate) fn list(&mut self, path: &Path) -> io::Result<Vec<Entry>> {
@@ -226,22 +192,19 @@ impl Disk {
             // This disk keeps no times: every file looks just written.
             modified_ms: super::EPOCH_MS + (NOW.get() / 1000) as i64,
         };
-        Ok(self.dirs[self.find_dir(path)?].visible.iter().map(entry).collect())
+        Ok(self.volume.dirs[self.volume.find_dir(path)?].visible.iter().map(entry).collect())
     }
 
     pub(crate) fn create_dir_all(&mut self, path: &Path) -> io::Result<()> {
         tracing::trace!(?path, "create directory");
         let mut dir = 0;
-        for name in names(path) {
-            dir = match self.entry(dir, name) {
+        for name in Volume::names(path) {
+            dir = match self.volume.entry(dir, name) {
                 Some(Inode::Dir(inner)) => inner,
                 Some(Inode::File(_)) => return error(libc::EEXIST),
                 None => {
                     self.begin_change(CREATION_FAULTS)?;
-                    let inner = self.dirs.len();
-                    self.dirs.push(DirNode::default());
-                    self.dirs[dir].change(&[(name, Some(Inode::Dir(inner)))]);
-                    inner
+                    self.volume.add_dir(dir, name)
                 }
             };
         }
@@ -250,36 +213,32 @@ impl Disk {
 
     pub(crate) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         tracing::trace!(?from, ?to, "rename");
-        let inode = self.find(from)?;
-        let ((source, old), (target, new)) = (self.locate(from)?, self.locate(to)?);
-        match (inode, self.entry(target, new)) {
+        let inode = self.volume.find(from)?;
+        let ((source, old), (target, new)) = (self.volume.locate(from)?, self.volume.locate(to)?);
+        match (inode, self.volume.entry(target, new)) {
             (Inode::File(_), Some(Inode::Dir(_))) => return error(libc::EISDIR),
             (Inode::Dir(_), Some(Inode::File(_))) => return error(libc::ENOTDIR),
-            (_, Some(Inode::Dir(dir))) if !self.dirs[dir].visible.is_empty() => {
+            (_, Some(Inode::Dir(dir))) if !self.volume.dirs[dir].visible.is_empty() => {
                 return error(libc::ENOTEMPTY);
             }
             _ => self.begin_change(&[DiskFault::Directory])?,
         }
-        if source == target {
-            self.dirs[source].change(&[(old, None), (new, Some(inode))]);
-        } else {
-            self.dirs[source].change(&[(old, None)]);
-            self.dirs[target].change(&[(new, Some(inode))]);
-        }
+        self.volume.rename((source, old), (target, new));
         Ok(())
     }
 
     /// Swaps the names of two files in the same directory.
     pub(crate) fn exchange(&mut self, one: &Path, other: &Path) -> io::Result<()> {
-        let ((dir, first), (_, second)) = (self.locate(one)?, self.locate(other)?);
-        let swapped = [(first, Some(self.find(other)?)), (second, Some(self.find(one)?))];
+        let ((dir, first), (_, second)) = (self.volume.locate(one)?, self.volume.locate(other)?);
+        let swapped =
+            [(first, Some(self.volume.find(other)?)), (second, Some(self.volume.find(one)?))];
         self.begin_change(&[DiskFault::Directory])?;
-        self.dirs[dir].change(&swapped);
+        self.volume.dirs[dir].change(&swapped);
         Ok(())
     }
 
     pub(crate) fn remove_file(&mut self, path: &Path) -> io::Result<()> {
-        match self.find(path)? {
+        match self.volume.find(path)? {
             Inode::File(_) => self.unlink(path),
             Inode::Dir(_) => error(libc::EISDIR),
         }
@@ -295,18 +254,18 @@ impl Disk {
 
     fn unlink(&mut self, path: &Path) -> io::Result<()> {
         tracing::trace!(?path, "remove");
-        let (dir, name) = self.locate(path)?;
+        let (dir, name) = self.volume.locate(path)?;
         self.begin_change(&[DiskFault::Directory])?;
-        self.dirs[dir].change(&[(name, None)]);
+        self.volume.dirs[dir].change(&[(name, None)]);
         Ok(())
     }
 
     pub(crate) fn sync_dir(&mut self, path: &Path) -> io::Result<()> {
         tracing::trace!(?path, "flush directory");
         self.flushes += 1;
-        let dir = self.find_dir(path)?;
+        let dir = self.volume.find_dir(path)?;
         self.begin_change(&[DiskFault::NoDescriptors, DiskFault::Flush])?;
-        self.dirs[dir].flush();
+        self.volume.dirs[dir].flush();
         Ok(())
     }
 
@@ -315,11 +274,11 @@ impl Disk {
         self.flushes += 1;
         self.count_change()?;
         if self.inject(&[DiskFault::Flush]).is_err() {
-            self.files.iter_mut().for_each(|file| file.fail_flush(&mut self.random));
+            self.volume.files.iter_mut().for_each(|file| file.fail_flush(&mut self.random));
             self.has_lost_writes = true;
         }
-        self.files.iter_mut().for_each(FileNode::flush);
-        self.dirs.iter_mut().for_each(DirNode::flush);
+        self.volume.files.iter_mut().for_each(FileNode::flush);
+        self.volume.dirs.iter_mut().for_each(DirNode::flush);
         if self.has_lost_writes { error(libc::EIO) } else { Ok(()) }
     }
 
@@ -330,17 +289,15 @@ impl Disk {
         direct: bool,
     ) -> io::Result<OpenFile> {
         self.inject(&[DiskFault::NoDescriptors])?;
-        let (dir, name) = self.locate(path)?;
-        let index = match (self.entry(dir, name), mode) {
+        let (dir, name) = self.volume.locate(path)?;
+        let index = match (self.volume.entry(dir, name), mode) {
             (Some(_), OpenMode::CreateNew) => return error(libc::EEXIST),
             (Some(Inode::Dir(_)), _) => return error(libc::EISDIR),
             (Some(Inode::File(index)), _) => index,
             (None, OpenMode::Read | OpenMode::Write) => return error(libc::ENOENT),
             (None, OpenMode::Create | OpenMode::CreateNew) => {
                 self.begin_change(CREATION_FAULTS)?;
-                self.dirs[dir].change(&[(name, Some(Inode::File(self.files.len())))]);
-                self.files.push(FileNode::default());
-                self.files.len() - 1
+                self.volume.add_file(dir, name)
             }
         };
         tracing::trace!(?path, ?mode, file = index, "open");
@@ -348,13 +305,13 @@ impl Disk {
     }
 
     pub(crate) fn size(&self, file: OpenFile) -> u64 {
-        self.files[file.index].size() as u64
+        self.volume.files[file.index].size() as u64
     }
 
     pub(crate) fn read(&mut self, file: OpenFile, at: u64, into: &mut [u8]) -> io::Result<usize> {
         file.check_alignment(at, into.len());
         self.inject(&[DiskFault::Read])?;
-        Ok(self.files[file.index].read(at as usize, into))
+        Ok(self.volume.files[file.index].read(at as usize, into))
     }
 
     pub(crate) fn read_file(&mut self, path: &Path) -> io::Result<Vec<u8>> {
@@ -372,7 +329,7 @@ impl Disk {
         let result = self.begin_change(&[DiskFault::Write, DiskFault::NoSpace]);
         self.trace.add_bytes(bytes);
         if result.is_ok() {
-            self.files[file.index].write(at as usize, bytes);
+            self.volume.files[file.index].write(at as usize, bytes);
         } else if was_alive {
             self.write_part(file, at, bytes);
         }
@@ -383,13 +340,13 @@ impl Disk {
     pub(super) fn write_part(&mut self, file: OpenFile, at: u64, bytes: &[u8]) {
         let sectors = self.random.index(bytes.len().div_ceil(SECTOR_BYTES) + 1);
         let part = &bytes[..bytes.len().min(sectors * SECTOR_BYTES)];
-        self.files[file.index].write(at as usize, part);
+        self.volume.files[file.index].write(at as usize, part);
     }
 
     pub(crate) fn set_size(&mut self, file: OpenFile, bytes: u64) -> io::Result<()> {
         tracing::trace!(file = file.index, bytes, "set size");
         self.begin_change(&[DiskFault::Write])?;
-        self.files[file.index].resize(bytes as usize);
+        self.volume.files[file.index].resize(bytes as usize);
         Ok(())
     }
 
@@ -403,7 +360,7 @@ impl Disk {
     pub(super) fn write_back(&mut self, file: OpenFile) -> io::Result<()> {
         self.count_change()?;
         self.inject(&[DiskFault::Flush]).inspect_err(|_| {
-            self.files[file.index].fail_flush(&mut self.random);
+            self.volume.files[file.index].fail_flush(&mut self.random);
             self.has_lost_writes = true;
         })
     }
@@ -411,11 +368,11 @@ impl Disk {
     pub(crate) fn sync(&mut self, file: OpenFile) -> io::Result<()> {
         tracing::trace!(file = file.index, "flush");
         self.flushes += 1;
-        self.write_back(file).map(|()| self.files[file.index].flush())
+        self.write_back(file).map(|()| self.volume.files[file.index].flush())
     }
 
     pub(crate) fn drop_clean_pages(&mut self, file: OpenFile) -> io::Result<()> {
-        self.files[file.index].drop_clean_pages();
+        self.volume.files[file.index].drop_clean_pages();
         Ok(())
     }
 }

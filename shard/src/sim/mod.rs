@@ -16,11 +16,9 @@
 //! any file operation.
 
 pub(crate) mod disk;
-mod inode;
 mod machine;
 mod net;
 mod process;
-mod random;
 mod ring;
 mod task;
 #[cfg(test)]
@@ -35,8 +33,8 @@ pub use machine::{Crash, Machine};
 pub use net::{CLIENT_IP, cut, partition, set_distance, set_name, set_network};
 pub(crate) use net::{Socket, look_up};
 pub(crate) use process::{Helper, background, start_shards};
-pub use random::{Random, random, shuffled};
 pub(crate) use ring::Ring;
+pub use ringlog_simulation::Random;
 pub use task::{Listener, Signal, Stream, sleep, spawn};
 
 /// The true wall clock when a simulation begins: 2026-01-01, in milliseconds since 1970.
@@ -167,6 +165,17 @@ pub fn now() -> Instant {
 pub fn wall_ms() -> i64 {
     let skew_ms = CURRENT.get().map_or(0, |it| with(|world| world.machine(it).clock_skew_ms));
     EPOCH_MS + (NOW.get() / 1000) as i64 + skew_ms
+}
+
+/// A new stream of random numbers, seeded from the running simulation.
+pub fn random() -> Random {
+    Random::new(with(|world| world.random.bits()))
+}
+
+/// The items in a random order.
+pub fn shuffled<T>(mut items: Vec<T>) -> Vec<T> {
+    random().shuffle(&mut items);
+    items
 }
 
 /// Whether this thread is executing a simulated process.

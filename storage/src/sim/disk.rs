@@ -1,18 +1,11 @@
-//! The simulated disk's files and directory entries, their durable state, and the blocking `Disk`
-//! trait.
-//!
-//! Invariants: applying a file's `unsynced` changes in order to `durable` gives `data`. A failed
-//! flush drops some of those changes from both. Applying `changes` in order to the durable names
-//! gives the current names.
+//! A simulated [`Volume`] behind the blocking `Disk` trait, with faults at chosen operations.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::random::Random;
-use crate::ops::{DirEntry, Disk, DiskError, DiskErrorKind};
+use ringlog_simulation::{Inode, NameOrder, Volume};
 
-/// The size in bytes of a sector, which a device writes atomically.
-pub const SECTOR_BYTES: usize = 512;
+use super::Random;
+use crate::ops::{DirEntry, Disk, DiskError, DiskErrorKind};
 
 /// Where a fault strikes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,93 +25,28 @@ pub enum Fault {
     Stop,
 }
 
-/// A change of a file.
-#[derive(Clone, Debug)]
-pub(super) enum Change {
-    Write {
-        at: usize,
-        bytes: Vec<u8>,
-    },
-    /// Truncates the file to `size`, or extends it with `fill`.
-    Size {
-        size: usize,
-        fill: Vec<u8>,
-    },
+/// How the machine, or the process, ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Crash {
+    /// The process dies. Completed operations survive, and so may any part of those in flight.
+    Process,
+    /// The power fails. Synced data survives, and so may any part of the unsynced data.
+    Power,
 }
-
-impl Change {
-    pub(super) fn apply(&self, data: &mut Vec<u8>) {
-        match self {
-            Self::Write { at, bytes } => {
-                if data.len() < at + bytes.len() {
-                    data.resize(at + bytes.len(), 0);
-                }
-                data[*at..at + bytes.len()].copy_from_slice(bytes);
-            }
-            Self::Size { size, fill } => {
-                let missing = size.saturating_sub(data.len());
-                let from = fill.len().saturating_sub(missing);
-                data.extend_from_slice(&fill[from..]);
-                data.resize(*size, 0);
-            }
-        }
-    }
-}
-
-/// A file.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Node {
-    pub data: Vec<u8>,
-    pub durable: Vec<u8>,
-    pub unsynced: Vec<Change>,
-}
-
-impl Node {
-    pub(super) fn change(&mut self, change: Change) {
-        change.apply(&mut self.data);
-        self.unsynced.push(change);
-    }
-
-    /// Makes the first `count` unsynced changes durable.
-    pub(super) fn sync(&mut self, count: usize) {
-        for change in self.unsynced.drain(..count) {
-            change.apply(&mut self.durable);
-        }
-    }
-
-    /// Simulates a failed flush. Some changes reach the disk, and the others are lost without any
-    /// later flush reporting it.
-    pub(super) fn lose(&mut self, random: &mut Random) {
-        for change in std::mem::take(&mut self.unsynced) {
-            if random.chance(1, 2) {
-                change.apply(&mut self.durable);
-            }
-        }
-        self.data.clone_from(&self.durable);
-    }
-}
-
-/// An atomic change of directory entries: each path is pointed at a file or removed.
-pub(super) type NameChange = Vec<(PathBuf, Option<usize>)>;
 
 /// A simulated disk that tracks which data is durable. See [`super`].
 #[derive(Debug)]
 pub struct SimDisk {
-    pub(super) nodes: Vec<Node>,
-    pub(super) names: BTreeMap<PathBuf, usize>,
-    pub(super) dirs: BTreeSet<PathBuf>,
-    pub(super) durable_names: BTreeMap<PathBuf, usize>,
-    pub(super) durable_dirs: BTreeSet<PathBuf>,
-    pub(super) changes: Vec<NameChange>,
+    pub(super) volume: Volume,
     pub(super) random: Random,
     pub(super) queue: super::queue::Queue,
-    pub(super) stale: bool,
+    stale: bool,
     pub(super) stopped: bool,
     faults: Vec<(FaultPoint, Fault)>,
     calls: u64,
     ops: u64,
     faults_struck: u64,
-    pub(super) lost_flush: bool,
+    lost_flush: bool,
     /// The modification time that is reported for every file, in milliseconds.
     pub modified_ms: i64,
 }
@@ -127,12 +55,7 @@ impl SimDisk {
     /// Creates an empty disk. `seed` determines all of its random choices.
     pub fn new(seed: u64) -> Self {
         Self {
-            nodes: Vec::new(),
-            names: BTreeMap::new(),
-            dirs: BTreeSet::new(),
-            durable_names: BTreeMap::new(),
-            durable_dirs: BTreeSet::new(),
-            changes: Vec::new(),
+            volume: Volume::default(),
             random: Random::new(seed),
             queue: super::queue::Queue::default(),
             stale: false,
@@ -150,6 +73,16 @@ impl SimDisk {
     /// blocks would.
     pub fn fill_with_stale(&mut self, stale: bool) {
         self.stale = stale;
+    }
+
+    /// Simulates a crash. Afterwards no op is in flight, no file is open, and the disk works again.
+    pub fn crash(&mut self, crash: Crash) {
+        self.stopped = false;
+        self.heal();
+        self.abandon();
+        if crash == Crash::Power {
+            self.volume.lose_power(NameOrder::Any, &mut self.random);
+        }
     }
 
     /// Adds a fault.
@@ -189,13 +122,21 @@ impl SimDisk {
 
     /// The names and sizes of all files, for inspection by tests.
     pub fn files(&self) -> Vec<(PathBuf, u64)> {
-        let size = |node: usize| self.nodes[node].data.len() as u64;
-        self.names.iter().map(|(path, &node)| (path.clone(), size(node))).collect()
+        let files = self.files_below(Path::new(""), 0).into_iter();
+        files.map(|(path, node)| (path, self.volume.files[node].size() as u64)).collect()
+    }
+
+    fn files_below(&self, path: &Path, dir: usize) -> Vec<(PathBuf, usize)> {
+        let below = |(name, inode): (&String, &Inode)| match *inode {
+            Inode::File(node) => vec![(path.join(name), node)],
+            Inode::Dir(inner) => self.files_below(&path.join(name), inner),
+        };
+        self.volume.dirs[dir].visible.iter().flat_map(below).collect()
     }
 
     /// A file's content, for inspection by tests.
     pub fn content(&self, path: &Path) -> Option<&[u8]> {
-        self.names.get(path).map(|&node| self.nodes[node].data.as_slice())
+        self.node(path).ok().map(|node| self.volume.files[node].bytes())
     }
 
     pub(super) fn op_fault(&mut self) -> Option<Fault> {
@@ -225,142 +166,121 @@ impl SimDisk {
     }
 
     pub(super) fn node(&self, path: &Path) -> Result<usize, DiskError> {
-        self.names.get(path).copied().ok_or(DiskError::new(DiskErrorKind::NotFound))
+        match self.volume.find(path) {
+            Ok(Inode::File(node)) => Ok(node),
+            other => Err(not_found(other)),
+        }
     }
 
-    pub(super) fn rename_all(&mut self, change: NameChange) {
-        for (path, node) in &change {
-            match node {
-                Some(node) => drop(self.names.insert(path.clone(), *node)),
-                None => drop(self.names.remove(path)),
-            }
-        }
-        self.changes.push(change);
+    fn locate<'a>(&self, path: &'a Path) -> Result<(usize, &'a str), DiskError> {
+        self.volume.locate(path).map_err(not_found)
     }
 
     /// Returns the file at `path`, and creates it if it does not exist.
     pub(super) fn create(&mut self, path: &Path) -> Result<usize, DiskError> {
-        if let Some(&node) = self.names.get(path) {
-            return Ok(node);
-        }
-        if !path.parent().is_some_and(|dir| self.has_dir(dir)) {
-            return Err(DiskError::new(DiskErrorKind::NotFound));
-        }
-        self.nodes.push(Node::default());
-        let node = self.nodes.len() - 1;
-        self.rename_all(vec![(path.to_owned(), Some(node))]);
-        Ok(node)
+        let (dir, name) = self.locate(path)?;
+        Ok(self.node(path).unwrap_or_else(|_| self.volume.add_file(dir, name)))
     }
 
-    fn has_dir(&self, dir: &Path) -> bool {
-        dir.as_os_str().is_empty() || self.dirs.contains(dir)
+    pub(super) fn move_file(&mut self, from: &Path, to: &Path) -> Result<(), DiskError> {
+        self.node(from)?;
+        self.volume.rename(self.locate(from)?, self.locate(to)?);
+        Ok(())
+    }
+
+    pub(super) fn unlink(&mut self, path: &Path) -> Result<(), DiskError> {
+        self.node(path)?;
+        let (dir, name) = self.locate(path)?;
+        self.volume.dirs[dir].change(&[(name, None)]);
+        Ok(())
     }
 
     pub(super) fn resize(&mut self, node: usize, size: usize) {
-        let from = self.nodes[node].data.len();
-        let fill = if size > from { self.fresh(node, from, size) } else { Vec::new() };
-        self.nodes[node].change(Change::Size { size, fill });
+        let from = self.volume.files[node].size();
+        self.volume.files[node].resize(size);
+        if self.stale
+            && size > from
+            && let Some(donor) = self.other_log(node)
+        {
+            let mut stale = vec![0; size - from];
+            let count = self.volume.files[donor].read(from, &mut stale);
+            self.volume.files[node].write(from, &stale[..count]);
+        }
     }
 
-    /// The initial content of newly allocated space.
-    fn fresh(&mut self, node: usize, from: usize, to: usize) -> Vec<u8> {
-        let mut fill = vec![0; to - from];
-        let is_log = |path: &Path| path.extension().is_some_and(|suffix| suffix == "log");
-        if !self.stale || !self.names.iter().any(|(path, &n)| n == node && is_log(path)) {
-            return fill;
-        }
-        let other = |(path, &n): (&PathBuf, &usize)| (n != node && is_log(path)).then_some(n);
-        let others: Vec<usize> = self.names.iter().filter_map(other).collect();
-        if !others.is_empty() {
-            let donor = &self.nodes[self.random.pick(&others)].data;
-            let upto = to.min(donor.len()).max(from);
-            if from < upto {
-                fill[..upto - from].copy_from_slice(&donor[from..upto]);
-            }
-        }
-        fill
+    /// If `node` is a log file, picks another one.
+    fn other_log(&mut self, node: usize) -> Option<usize> {
+        let mut logs = self.files_below(Path::new(""), 0);
+        logs.retain(|(path, _)| path.extension().is_some_and(|suffix| suffix == "log"));
+        logs.remove(logs.iter().position(|(_, it)| *it == node)?);
+        (!logs.is_empty()).then(|| self.random.pick(&logs).1)
+    }
+
+    /// Some changes reach the disk. The others are lost without any later flush reporting it, and
+    /// the next read shows that, as with direct I/O.
+    pub(super) fn fail_flush(&mut self, node: usize) {
+        self.volume.files[node].lose_unflushed(50, &mut self.random);
+        self.lost_flush = true;
     }
 
     pub(super) fn put(&mut self, path: &Path, bytes: &[u8]) -> Result<(), DiskError> {
-        if !path.parent().is_some_and(|dir| self.has_dir(dir)) {
-            return Err(DiskError::new(DiskErrorKind::NotFound));
-        }
-        self.nodes.push(Node { data: bytes.to_vec(), durable: bytes.to_vec(), unsynced: vec![] });
-        self.rename_all(vec![(path.to_owned(), Some(self.nodes.len() - 1))]);
-        self.sync_names(path.parent().expect("a file lies in a directory"));
+        let (dir, name) = self.locate(path)?;
+        let node = self.volume.add_file(dir, name);
+        self.volume.files[node].write(0, bytes);
+        self.volume.files[node].flush();
+        self.volume.dirs[dir].flush();
         Ok(())
     }
 
     /// Simulates a file replacement that is interrupted while writing the temporary file.
     pub(super) fn put_partly(&mut self, path: &Path, bytes: &[u8]) {
-        let temporary = temporary(path);
-        if let Ok(node) = self.create(&temporary) {
+        if let Ok(node) = self.create(&path.with_added_extension("tmp")) {
             let part = self.random.index(bytes.len() + 1);
-            let bytes = bytes[..part].to_vec();
-            self.nodes[node].change(Change::Write { at: 0, bytes });
+            self.volume.files[node].write(0, &bytes[..part]);
         }
     }
 
     pub(super) fn sync_names(&mut self, dir: &Path) {
-        let (durable, changes): (Vec<_>, Vec<_>) = std::mem::take(&mut self.changes)
-            .into_iter()
-            .partition(|change| change.iter().any(|(path, _)| path.parent() == Some(dir)));
-        self.changes = changes;
-        for (path, node) in durable.into_iter().flatten() {
-            match node {
-                Some(node) => drop(self.durable_names.insert(path, node)),
-                None => drop(self.durable_names.remove(&path)),
-            }
+        if let Ok(dir) = self.volume.find_dir(dir) {
+            self.volume.dirs[dir].flush();
         }
     }
 }
 
-/// Returns the path of the temporary file that is used to replace `path`.
-fn temporary(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".tmp");
-    PathBuf::from(name)
+fn not_found<E>(_: E) -> DiskError {
+    DiskError::new(DiskErrorKind::NotFound)
 }
 
 impl Disk for SimDisk {
     fn list(&mut self, dir: &Path) -> Result<Vec<DirEntry>, DiskError> {
         self.call()?;
-        if !self.has_dir(dir) {
-            return Err(DiskError::new(DiskErrorKind::NotFound));
-        }
-        let modified_ms = self.modified_ms;
-        let entry = |path: &Path, is_dir, size| {
-            let name = path.file_name()?.to_str()?.to_owned();
-            (path.parent() == Some(dir)).then_some(DirEntry { name, is_dir, size, modified_ms })
+        let dir = self.volume.find_dir(dir).map_err(not_found)?;
+        let entry = |(name, inode): (&String, &Inode)| {
+            let (is_dir, size) = match *inode {
+                Inode::File(node) => (false, self.volume.files[node].size() as u64),
+                Inode::Dir(_) => (true, 0),
+            };
+            DirEntry { name: name.clone(), is_dir, size, modified_ms: self.modified_ms }
         };
-        let files = self.files();
-        let files = files.iter().filter_map(|(path, size)| entry(path, false, *size));
-        let mut out: Vec<_> =
-            files.chain(self.dirs.iter().filter_map(|path| entry(path, true, 0))).collect();
-        for at in 1..out.len() {
-            out.swap(at, self.random.index(at + 1));
-        }
+        let mut out: Vec<_> = self.volume.dirs[dir].visible.iter().map(entry).collect();
+        self.random.shuffle(&mut out);
         Ok(out)
     }
 
     fn size(&mut self, path: &Path) -> Result<u64, DiskError> {
         self.call()?;
-        Ok(self.nodes[self.node(path)?].data.len() as u64)
+        Ok(self.volume.files[self.node(path)?].size() as u64)
     }
 
     fn read_at(&mut self, path: &Path, at: u64, into: &mut [u8]) -> Result<usize, DiskError> {
         self.call()?;
-        let data = &self.nodes[self.node(path)?].data;
-        let rest = data.get(at as usize..).unwrap_or_default();
-        let count = rest.len().min(into.len());
-        into[..count].copy_from_slice(&rest[..count]);
-        Ok(count)
+        Ok(self.volume.files[self.node(path)?].read(at as usize, into))
     }
 
     fn write_at(&mut self, path: &Path, at: u64, bytes: &[u8]) -> Result<(), DiskError> {
         self.call()?;
         let node = self.create(path)?;
-        self.nodes[node].change(Change::Write { at: at as usize, bytes: bytes.to_vec() });
+        self.volume.files[node].write(at as usize, bytes);
         Ok(())
     }
 
@@ -368,13 +288,11 @@ impl Disk for SimDisk {
         let node = self.node(path)?;
         if let Err(error) = self.call() {
             if !self.stopped {
-                self.nodes[node].lose(&mut self.random);
-                self.lost_flush = true;
+                self.fail_flush(node);
             }
             return Err(error);
         }
-        let count = self.nodes[node].unsynced.len();
-        self.nodes[node].sync(count);
+        self.volume.files[node].flush();
         Ok(())
     }
 
@@ -395,32 +313,26 @@ impl Disk for SimDisk {
 
     fn rename(&mut self, from: &Path, to: &Path) -> Result<(), DiskError> {
         self.call()?;
-        let node = self.node(from)?;
-        self.rename_all(vec![(from.to_owned(), None), (to.to_owned(), Some(node))]);
-        Ok(())
+        self.move_file(from, to)
     }
 
     fn remove(&mut self, path: &Path) -> Result<(), DiskError> {
         self.call()?;
-        self.node(path)?;
-        self.rename_all(vec![(path.to_owned(), None)]);
-        Ok(())
+        self.unlink(path)
     }
 
     fn create_dir(&mut self, dir: &Path) -> Result<(), DiskError> {
         self.call()?;
-        if !dir.parent().is_some_and(|parent| self.has_dir(parent)) {
-            return Err(DiskError::new(DiskErrorKind::NotFound));
+        let (parent, name) = self.locate(dir)?;
+        if self.volume.entry(parent, name).is_none() {
+            self.volume.add_dir(parent, name);
         }
-        self.dirs.insert(dir.to_owned());
         Ok(())
     }
 
     fn sync_dir(&mut self, dir: &Path) -> Result<(), DiskError> {
         self.call()?;
         self.sync_names(dir);
-        let inside = self.dirs.iter().filter(|inner| inner.parent() == Some(dir)).cloned();
-        self.durable_dirs.extend(inside);
         Ok(())
     }
 }

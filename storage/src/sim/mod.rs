@@ -12,22 +12,17 @@
 //!
 //! The simulator itself (`world`) exists in tests only: one seed decides settings, workload, faults
 //! and crashes.
-//! `RINGLOG_SEED=n cargo test -p ringlog-storage sim::` replays one, `RINGLOG_SEEDS=n` sets how
-//! many are run.
 //!
 //! Two things are deliberately not simulated. One is bit rot of synced data and misdirected writes,
 //! which no single copy of a log survives. The other is time: ops have an order, but no duration.
 
-mod crash;
 mod disk;
 mod memory;
 mod queue;
-mod random;
 
-pub use crash::Crash;
-pub use disk::{Fault, FaultPoint, SECTOR_BYTES, SimDisk};
+pub use disk::{Crash, Fault, FaultPoint, SimDisk};
 pub use memory::{SimChunk, SimMemory, SimWrite};
-pub use random::Random;
+use ringlog_simulation::Random;
 
 #[cfg(test)]
 pub(crate) mod compaction;

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::crash::torn;
-use super::disk::{Change, Fault, SECTOR_BYTES, SimDisk};
+use ringlog_simulation::SECTOR_BYTES;
+
+use super::disk::{Fault, SimDisk};
 use super::memory::SimWrite;
 use crate::ops::{
     BLOCK_BYTES, DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp, FileId, deleted_name,
@@ -76,7 +77,11 @@ impl SimDisk {
         {
             self.queue.broken = Some(format!("op {} {:?}: {rule}", op.id, describe(&op.kind)));
         }
-        let covers = self.queue.open.get(&op.file).map_or(0, |f| self.nodes[f.node].unsynced.len());
+        let covers = self
+            .queue
+            .open
+            .get(&op.file)
+            .map_or(0, |f| self.volume.files[f.node].unflushed_count());
         self.queue.waiting.push(Queued { op, covers });
     }
 
@@ -128,23 +133,23 @@ impl SimDisk {
             }
             DiskKind::Allocate { to, .. } => {
                 let node = node?;
-                let size = self.nodes[node].data.len().max(to as usize);
+                let size = self.volume.files[node].size().max(to as usize);
                 self.resize(node, size);
                 self.queue.set_size(op.file, to);
             }
             DiskKind::Write { at, data } => {
                 let bytes = self.read_memory(&data);
-                self.nodes[node?].change(Change::Write { at: at as usize, bytes });
+                self.volume.files[node?].write(at as usize, &bytes);
             }
             DiskKind::Sync { entry } => {
                 let node = node?;
                 if entry {
                     self.sync_names(&self.queue.dir.clone());
                 }
-                let unsynced = self.nodes[node].unsynced.len();
+                let unsynced = self.volume.files[node].unflushed_count();
                 // The flush may or may not cover writes that completed while it was in flight.
                 let extra = self.random.index(unsynced.saturating_sub(covers) + 1);
-                self.nodes[node].sync((covers + extra).min(unsynced));
+                self.volume.files[node].flush_first((covers + extra).min(unsynced));
                 self.shrink_covers(op.file, covers + extra);
             }
             DiskKind::Truncate { size } => {
@@ -156,12 +161,7 @@ impl SimDisk {
                 self.queue.closed.insert(op.file);
             }
             DiskKind::Replace { path, bytes } => self.put(&self.queue.dir.join(path), &bytes)?,
-            DiskKind::Remove { path } => {
-                let path = self.queue.dir.join(path);
-                if self.names.contains_key(&path) {
-                    self.rename_all(vec![(path, None)]);
-                }
-            }
+            DiskKind::Remove { path } => _ = self.unlink(&self.queue.dir.join(path)),
             DiskKind::Retire { paths } => {
                 self.mark_deleted(paths);
                 let dir = self.queue.dir.clone();
@@ -175,18 +175,17 @@ impl SimDisk {
         self.sync_names(&self.queue.dir.clone());
         for path in paths {
             let path = self.queue.dir.join(path);
-            if let Ok(node) = self.node(&path) {
-                self.rename_all(vec![(deleted_name(&path), Some(node)), (path, None)]);
-            }
+            // A segment need not have every kind of file.
+            _ = self.move_file(&path, &deleted_name(&path));
         }
     }
 
     fn perform_create(&mut self, file: FileId, path: &Path, size: u64) -> Result<(), DiskError> {
         let path = self.queue.dir.join(path);
         let node = self.create(&path)?;
-        let written = (self.nodes[node].data.len() as u64).next_multiple_of(BLOCK_BYTES);
+        let written = (self.volume.files[node].size() as u64).next_multiple_of(BLOCK_BYTES);
         let written = self.queue.released.remove(&file).map_or(written, |file| file.written);
-        let size = size.max(self.nodes[node].data.len() as u64);
+        let size = size.max(self.volume.files[node].size() as u64);
         self.resize(node, size as usize);
         self.queue.open.insert(file, OpenFile { node, size, written });
         Ok(())
@@ -213,8 +212,7 @@ impl SimDisk {
     fn fail(&mut self, op: DiskOp<SimWrite>) {
         match (&op.kind, self.queue.open.get(&op.file)) {
             (DiskKind::Sync { .. }, Some(file)) => {
-                self.nodes[file.node].lose(&mut self.random);
-                self.lost_flush = true;
+                self.fail_flush(file.node);
                 self.shrink_covers(op.file, usize::MAX);
             }
             _ => self.partly(op),
@@ -228,24 +226,28 @@ impl SimDisk {
             DiskKind::Create { path, size, .. } => {
                 let path = self.queue.dir.join(path);
                 if let Ok(node) = self.create(&path) {
-                    let before = self.nodes[node].data.len();
+                    let before = self.volume.files[node].size();
                     let size = before.max(self.random.index(size as usize + 1));
                     self.resize(node, size);
                 }
             }
             DiskKind::Allocate { from, to } => {
                 if let Some(node) = node {
-                    let size = self.nodes[node].data.len();
+                    let size = self.volume.files[node].size();
                     let part = self.random.range(from..to + 1) as usize;
                     self.resize(node, size.max(part));
                 }
             }
             DiskKind::Write { at, data } => {
                 let bytes = self.read_memory(&data);
-                if let Some(change) = torn(at as usize, bytes, &mut self.random)
-                    && let Some(node) = node
-                {
-                    self.nodes[node].change(change);
+                // A random run of the write's sectors is stored.
+                let sectors: Vec<_> = bytes.chunks(SECTOR_BYTES).collect();
+                let first =
+                    if self.random.chance(1, 2) { 0 } else { self.random.index(sectors.len()) };
+                let end = sectors.len().min(first + 1 + self.random.index(sectors.len()));
+                if let Some(node) = node {
+                    let at = at as usize + first * SECTOR_BYTES;
+                    self.volume.files[node].write(at, &sectors[first..end].concat());
                 }
             }
             DiskKind::Replace { path, bytes } => {
@@ -253,9 +255,9 @@ impl SimDisk {
             }
             DiskKind::Sync { .. } => {
                 if let Some(node) = node {
-                    let unsynced = self.nodes[node].unsynced.len();
+                    let unsynced = self.volume.files[node].unflushed_count();
                     let part = self.random.index(unsynced + 1);
-                    self.nodes[node].sync(part);
+                    self.volume.files[node].flush_first(part);
                 }
             }
             DiskKind::Retire { mut paths } => {

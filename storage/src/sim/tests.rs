@@ -144,9 +144,12 @@ fn a_fault_at_every_step() {
 
 #[test]
 fn a_directory_that_an_interrupted_opening_left_is_made_durable() {
-    let (mut disk, dir) = (SimDisk::new(0), std::path::Path::new("t-0"));
-    disk.create_dir(dir).unwrap();
-    let (config, id) = (LogConfig::default(), ringlog_wire::Uuid([7; 16]));
-    Log::<SimMemory>::open(&mut disk, "t-0", config, RecoveryHint::default(), id).unwrap();
-    assert!(disk.durable_dirs.contains(dir));
+    for seed in 0..20 {
+        let (mut disk, dir) = (SimDisk::new(seed), std::path::Path::new("t-0"));
+        disk.create_dir(dir).unwrap();
+        let (config, id) = (LogConfig::default(), ringlog_wire::Uuid([7; 16]));
+        Log::<SimMemory>::open(&mut disk, "t-0", config, RecoveryHint::default(), id).unwrap();
+        disk.crash(Crash::Power);
+        assert!(disk.list(dir).is_ok());
+    }
 }

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_storage::sim::Random;
+use ringlog_simulation::Random;
 use ringlog_wire::Uuid;
 
 use super::{Assignor, GroupSpec, MemberSpec, Partitions};

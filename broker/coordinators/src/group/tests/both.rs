@@ -9,7 +9,7 @@
 //!
 //! `RINGLOG_SEED=n cargo test -p ringlog-machines group::tests::both` replays one history.
 
-use ringlog_storage::sim::Random;
+use ringlog_simulation::Random;
 use ringlog_wire::api::consumer_group_heartbeat::TopicPartitions;
 use ringlog_wire::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, TopicPartition,

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use ringlog_storage::sim::Random;
+use ringlog_simulation::Random;
 
 use super::*;
 

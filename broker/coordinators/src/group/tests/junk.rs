@@ -19,7 +19,7 @@ const SEEDS: u64 = 400;
 const RECORDS: usize = 60;
 
 /// Makes random records with values at the edges of their types.
-struct Random(ringlog_storage::sim::Random);
+struct Random(ringlog_simulation::Random);
 
 impl Random {
     fn of<T: Clone>(&mut self, those: &[T]) -> T {
@@ -185,7 +185,7 @@ impl Random {
 #[test]
 fn whatever_a_log_says_nothing_breaks() {
     for seed in 0..SEEDS {
-        let mut random = Random(ringlog_storage::sim::Random::new(seed));
+        let mut random = Random(ringlog_simulation::Random::new(seed));
         let mut bench = Bench::of_consumers();
         bench.log = (0..RECORDS).map(|_| random.entry()).collect();
         bench.restart();

@@ -1,6 +1,6 @@
 //! Simulated producers. Each is an instance of a transactional id and behaves like Kafka's client.
 
-use ringlog_storage::sim::Random;
+use ringlog_simulation::Random;
 use ringlog_wire::api::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use ringlog_wire::api::add_partitions_to_txn::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,

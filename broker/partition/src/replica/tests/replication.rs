@@ -1,6 +1,7 @@
 //! Replication between three replicas of one partition, each on its own simulated disk.
 
-use ringlog_storage::sim::{Crash, Random};
+use ringlog_simulation::Random;
+use ringlog_storage::sim::Crash;
 
 use super::*;
 

@@ -9,7 +9,7 @@
 //! `RINGLOG_SEED=n cargo test -p ringlog-machines consumer::tests::sim` replays one history,
 //! `RINGLOG_SEEDS=n` sets how many are tried.
 
-use ringlog_storage::sim::Random;
+use ringlog_simulation::Random;
 use ringlog_wire::api::heartbeat::HeartbeatRequest;
 use ringlog_wire::api::sync_group::SyncGroupRequest;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ringlog_storage::sim::Random;
+use ringlog_simulation::Random;
 
 use super::*;
 use crate::group::assignor::Partitions;

@@ -1,7 +1,7 @@
 //! An admin client can write arbitrary records to the log. They may give a useless streams group,
 //! but must not cause a panic.
 
-use ringlog_storage::sim::Random;
+use ringlog_simulation::Random;
 use ringlog_wire::records::group::GroupRecord;
 use ringlog_wire::records::streams_group::*;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use ringlog_storage::sim::Random;
+use ringlog_simulation::Random;
 use ringlog_wire::ErrorCode;
 
 use super::member::{Member, PARTITIONS, Phase};

@@ -23,7 +23,7 @@ mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_storage::sim::Random;
+use ringlog_simulation::Random;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::streams_group_heartbeat::STATUS_STALE_TOPOLOGY;
 use thread::{Role, Task, Thread};

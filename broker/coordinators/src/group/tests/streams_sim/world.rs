@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ringlog_metadata::group_config::StreamsSettings;
-use ringlog_storage::sim::Random;
+use ringlog_simulation::Random;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::streams_group_heartbeat::{Subtopology, TopicInfo, Topology};
 

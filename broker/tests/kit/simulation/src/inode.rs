@@ -3,24 +3,29 @@
 //! Invariant: the durable state with all unflushed changes applied in order is the visible state,
 //! except after a failed flush: then the page cache still shows what the disk has lost.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use super::Random;
-use crate::buf::BLOCK_BYTES;
+use crate::Random;
 
 /// The size in bytes of a sector, which a device writes atomically.
-pub(super) const SECTOR_BYTES: usize = 512;
+pub const SECTOR_BYTES: usize = 512;
+/// The size in bytes of a page of the cache, which is written back as a whole.
+const BLOCK_BYTES: usize = 4096;
 
 type Block = Rc<[u8; BLOCK_BYTES]>;
 
 /// The bytes of a sparse file. Bytes beyond the file's size are zero.
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 struct Content {
     blocks: BTreeMap<usize, Block>,
     size: usize,
+    /// All bytes in one piece, if they were asked for since the last change.
+    joined: OnceCell<Vec<u8>>,
 }
 
+#[derive(Debug)]
 enum Change {
     /// A block is replaced, and the file is at least `end` bytes long.
     Write {
@@ -37,6 +42,7 @@ impl Content {
     }
 
     fn apply(&mut self, change: &Change) {
+        self.joined.take();
         match *change {
             Change::Write { index, ref block, end } => {
                 self.blocks.insert(index, block.clone());
@@ -53,19 +59,22 @@ impl Content {
     }
 }
 
-#[derive(Default)]
-pub(super) struct FileNode {
+/// A file.
+#[derive(Debug, Default)]
+pub struct FileNode {
     visible: Content,
     durable: Content,
     unflushed: Vec<Change>,
 }
 
 impl FileNode {
-    pub(super) fn size(&self) -> usize {
+    /// The size in bytes.
+    pub fn size(&self) -> usize {
         self.visible.size
     }
 
-    pub(super) fn read(&self, at: usize, into: &mut [u8]) -> usize {
+    /// Reads from position `at`, and returns the number of bytes read.
+    pub fn read(&self, at: usize, into: &mut [u8]) -> usize {
         let (wanted, mut done) = (into.len().min(self.size().saturating_sub(at)), 0);
         while done < wanted {
             let from = &self.visible.block((at + done) / BLOCK_BYTES)[(at + done) % BLOCK_BYTES..];
@@ -76,7 +85,17 @@ impl FileNode {
         wanted
     }
 
-    pub(super) fn write(&mut self, mut at: usize, mut bytes: &[u8]) {
+    /// The whole content.
+    pub fn bytes(&self) -> &[u8] {
+        self.visible.joined.get_or_init(|| {
+            let mut bytes = vec![0; self.size()];
+            self.read(0, &mut bytes);
+            bytes
+        })
+    }
+
+    /// Writes at position `at`. Each block is a change of its own.
+    pub fn write(&mut self, mut at: usize, mut bytes: &[u8]) {
         while !bytes.is_empty() {
             let (index, within) = (at / BLOCK_BYTES, at % BLOCK_BYTES);
             let count = bytes.len().min(BLOCK_BYTES - within);
@@ -88,7 +107,8 @@ impl FileNode {
         }
     }
 
-    pub(super) fn resize(&mut self, size: usize) {
+    /// Truncates the file, or extends it with zeros.
+    pub fn resize(&mut self, size: usize) {
         self.change(Change::Resize(size));
     }
 
@@ -97,17 +117,29 @@ impl FileNode {
         self.unflushed.push(change);
     }
 
-    pub(super) fn flush(&mut self) {
-        self.unflushed.drain(..).for_each(|change| self.durable.apply(&change));
+    /// Makes all changes durable.
+    pub fn flush(&mut self) {
+        self.flush_first(self.unflushed_count());
+    }
+
+    /// The number of changes that are not durable.
+    pub fn unflushed_count(&self) -> usize {
+        self.unflushed.len()
+    }
+
+    /// Makes the oldest `count` unflushed changes durable.
+    pub fn flush_first(&mut self, count: usize) {
+        self.unflushed.drain(..count).for_each(|change| self.durable.apply(&change));
     }
 
     /// As on Linux, pages that could not be written back count as clean: no later flush writes
     /// them, and they are read from the cache until it is dropped.
-    pub(super) fn fail_flush(&mut self, random: &mut Random) {
+    pub fn fail_flush(&mut self, random: &mut Random) {
         self.unflushed.retain(|change| matches!(change, Change::Resize(_)) || random.percent(50));
     }
 
-    pub(super) fn drop_clean_pages(&mut self) {
+    /// Drops the cache, so that reads show what a failed flush has lost.
+    pub fn drop_clean_pages(&mut self) {
         let size = self.size();
         self.visible = self.durable.clone();
         self.unflushed.iter().for_each(|change| self.visible.apply(change));
@@ -116,14 +148,19 @@ impl FileNode {
         }
     }
 
-    /// Each unflushed change is kept, lost, or torn between sectors.
-    pub(super) fn lose_power(&mut self, random: &mut Random) {
-        let kept_percent = random.pick(&[0, 50, 90, 100]);
+    /// Keeps `kept_percent` of the unflushed changes. The others are lost, or torn between sectors.
+    pub fn lose_unflushed(&mut self, kept_percent: u64, random: &mut Random) {
         for mut change in self.unflushed.drain(..) {
             if !random.percent(kept_percent) {
-                let Change::Write { index, block, .. } = &mut change else { continue };
-                if random.percent(70) {
-                    continue;
+                let Change::Write { index, block, end } = &mut change else { continue };
+                match random.below(100) {
+                    ..70 => continue,
+                    // The file grows only up to one of the block's sectors.
+                    roll @ 92.. => {
+                        let sectors = roll as usize - 91;
+                        *end = (*end).min(*index * BLOCK_BYTES + sectors * SECTOR_BYTES);
+                    }
+                    _ => {}
                 }
                 let old = self.durable.block(*index).chunks(SECTOR_BYTES);
                 for (new, old) in Rc::make_mut(block).chunks_mut(SECTOR_BYTES).zip(old) {
@@ -134,45 +171,66 @@ impl FileNode {
             }
             self.durable.apply(&change);
         }
+        // A torn block may have left bytes beyond the file's size.
+        self.durable.apply(&Change::Resize(self.durable.size));
         self.visible = self.durable.clone();
     }
 }
 
 /// The target of a directory entry: an index into a disk's files or directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Inode {
+pub enum Inode {
+    /// A file.
     File(usize),
+    /// A directory.
     Dir(usize),
 }
 
 /// An atomic change of directory entries. A rename changes two entries, other operations one.
 type NameChange = Vec<(String, Option<Inode>)>;
 
+/// The order in which the changes of a directory reach the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NameOrder {
+    /// Losing a change also loses the later changes of the same names.
+    PerName,
+    /// Each change is kept or lost by itself.
+    Any,
+}
+
 /// A directory. As in POSIX, its entries become durable only when the directory itself is flushed.
-#[derive(Default)]
-pub(super) struct DirNode {
-    pub(super) visible: BTreeMap<String, Inode>,
+#[derive(Debug, Default)]
+pub struct DirNode {
+    /// The entries that a process sees.
+    pub visible: BTreeMap<String, Inode>,
     durable: BTreeMap<String, Inode>,
     unflushed: Vec<NameChange>,
 }
 
 impl DirNode {
-    pub(super) fn change(&mut self, names: &[(&str, Option<Inode>)]) {
+    /// Points each name at an inode or removes it, all in one atomic change.
+    pub fn change(&mut self, names: &[(&str, Option<Inode>)]) {
         let change: NameChange = names.iter().map(|&(name, to)| (name.into(), to)).collect();
         apply(&mut self.visible, change.clone());
         self.unflushed.push(change);
     }
 
-    pub(super) fn flush(&mut self) {
+    /// Makes all changes durable.
+    pub fn flush(&mut self) {
         self.unflushed.drain(..).for_each(|change| apply(&mut self.durable, change));
     }
 
-    /// Each unflushed change is kept or lost. Losing one also loses later changes of the same
-    /// names.
-    pub(super) fn lose_power(&mut self, random: &mut Random) {
-        let (kept_percent, mut lost) = (random.pick(&[0, 50, 90, 100]), BTreeSet::new());
+    /// Keeps `kept_percent` of the unflushed changes, as far as `order` allows.
+    pub(crate) fn lose_unflushed(
+        &mut self,
+        kept_percent: u64,
+        order: NameOrder,
+        random: &mut Random,
+    ) {
+        let mut lost = BTreeSet::new();
         for change in self.unflushed.drain(..) {
-            if random.percent(kept_percent) && change.iter().all(|(name, _)| !lost.contains(name)) {
+            let follows_loss = change.iter().any(|(name, _)| lost.contains(name));
+            if random.percent(kept_percent) && (order == NameOrder::Any || !follows_loss) {
                 apply(&mut self.durable, change);
             } else {
                 lost.extend(change.into_iter().map(|(name, _)| name));

@@ -1,4 +1,4 @@
-//! The source of randomness for the simulated disk and for the simulators in tests.
+//! The source of randomness for simulators.
 
 /// A seeded generator, with shorthands for the choices that simulators make.
 #[derive(Clone, Debug)]
@@ -35,9 +35,25 @@ impl Random {
         self.below(in_all) < of
     }
 
+    /// Returns true with a probability of `percent` %.
+    pub fn percent(&mut self, percent: u64) -> bool {
+        self.chance(percent, 100)
+    }
+
+    /// A latency around `typical`, with a long tail.
+    pub fn latency(&mut self, typical: u64) -> u64 {
+        let factor = if self.percent(2) { 30 } else { 2 };
+        self.range(1..typical * factor + 2)
+    }
+
+    /// Puts `items` in a random order.
+    pub fn shuffle<T>(&mut self, items: &mut [T]) {
+        self.0.shuffle(items);
+    }
+
     /// One of `items`.
-    pub fn pick<T: Copy>(&mut self, items: &[T]) -> T {
-        items[self.index(items.len())]
+    pub fn pick<T: Clone>(&mut self, items: &[T]) -> T {
+        items[self.index(items.len())].clone()
     }
 
     /// Fills `into` with random bytes.
