@@ -7,6 +7,4 @@
 pub mod decisions;
 pub mod quorum;
 #[cfg(test)]
-mod seeds;
-#[cfg(test)]
 mod tests;

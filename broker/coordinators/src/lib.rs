@@ -12,8 +12,6 @@ mod clock;
 pub mod group;
 mod machine;
 mod replay;
-#[cfg(test)]
-mod seeds;
 mod settings;
 pub mod share;
 pub mod txn;

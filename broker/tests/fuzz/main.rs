@@ -26,6 +26,7 @@ use actor::{Actor, Counts, Target};
 use common::process::{Launch, Process};
 use common::{Dir, free_ports, schema};
 use fastrand::Rng;
+use ringlog_simulation::seeds;
 use ringlog_wire::api::API_LIST;
 
 /// How many actors run at the same time.
@@ -108,7 +109,7 @@ fn print(counts: &Counts) {
 #[test]
 fn no_sequence_of_requests_makes_the_node_panic() {
     assert!(API_LIST.iter().all(|api| schema::of(api).api == api));
-    let seed = variable("RINGLOG_SEED").unwrap_or(0);
+    let seed = seeds::single();
     let seconds = variable("RINGLOG_FUZZ_SECONDS").unwrap_or(0);
     let (counts, begun, mut rounds) = (Mutex::default(), Instant::now(), 0);
     while begun.elapsed().as_secs() < seconds

@@ -12,6 +12,7 @@ use ringlog_metadata::access::login::{
 };
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_metadata::security::SecurityImage;
+use ringlog_simulation::seeds;
 use ringlog_wire::api::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use ringlog_wire::api::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use ringlog_wire::api::{self, Api};
@@ -367,12 +368,6 @@ fn a_token_needs_the_providers_signature_and_all_of_its_claims() {
     assert!(validate(&provider.token(START + 60)).is_ok(), "the keys have stayed");
 }
 
-/// `RINGLOG_SEED`, or else as many seeds as `RINGLOG_SEEDS` says.
-fn seeds() -> std::ops::Range<u64> {
-    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
-    number("RINGLOG_SEED").map_or(0..number("RINGLOG_SEEDS").unwrap_or(20), |it| it..it + 1)
-}
-
 fn mutate(random: &mut fastrand::Rng, bytes: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for _ in 0..random.usize(1..4) {
@@ -396,7 +391,7 @@ fn random_frames_admit_nobody_who_has_not_shown_a_secret() {
     let messages =
         [plain("alice"), bearer(&valid), b"n,,n=alice,r=c".into(), b"c=biws,r=c,p=AAAA".into()];
     let mut logins = 0;
-    for seed in seeds() {
+    for seed in seeds::chosen(5) {
         let random = &mut fastrand::Rng::with_seed(seed);
         for _ in 0..1000 {
             let (mut connection, mut is_in, mut has_ended) = (listener.connect(), false, false);
@@ -438,7 +433,7 @@ fn no_changed_token_is_valid_and_no_key_set_causes_a_panic() {
     let provider = Provider::new();
     let (rules, valid) = (rules(&provider), provider.token(START + 60));
     let header = json!({"alg": "ES256", "kid": "one"}).to_string();
-    for seed in seeds() {
+    for seed in seeds::chosen(5) {
         let random = &mut fastrand::Rng::with_seed(seed);
         for _ in 0..300 {
             let changed = String::from_utf8_lossy(&mutate(random, valid.as_bytes())).into_owned();

@@ -45,7 +45,7 @@ pub fn tell_with(
     story: impl AsyncFnOnce(Story) + 'static,
 ) {
     crate::show_log_lines();
-    sim::run(crate::number_from("RINGLOG_SEED").unwrap_or(0), async move {
+    sim::run(ringlog_simulation::seeds::single(), async move {
         sim::set_network(Duration::from_micros(100), 4 << 20);
         let node = |id| {
             let mut node = Broker::new(id);

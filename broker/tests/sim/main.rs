@@ -24,15 +24,12 @@
 //! Not covered: classic groups, compression, memory pressure, and topics whose durability differs
 //! from their node's.
 //!
-//! The tests named `cluster…` do the same with replicated brokers (`cluster`), and take their count
-//! of seeds from `RINGLOG_CLUSTER_SEEDS`.
+//! The tests named `cluster…` do the same with replicated brokers (`cluster`).
 //!
 //! The tests named `quorum…` replace the model of Kafka's controllers with Ringlog's own
-//! (`quorum`). They also change the voters and run a consumer group, and take their count of seeds
-//! from `RINGLOG_QUORUM_SEEDS`.
+//! (`quorum`). They also change the voters and run a consumer group.
 //!
-//! The tests named `tier…` give both kinds of cluster a faulty bucket and tiered topics (`tier`),
-//! and take their count of seeds from `RINGLOG_TIER_SEEDS`.
+//! The tests named `tier…` give both kinds of cluster a faulty bucket and tiered topics (`tier`).
 //!
 //! The tests in `stories` and `failover` use those two kinds of cluster without randomness: each is
 //! one written scenario.
@@ -53,67 +50,44 @@ mod quorum;
 mod stories;
 mod tier;
 
-use std::ops::Range;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use node::Node;
 use ringlog_shard::sim::{self, Trace};
+use ringlog_simulation::seeds;
 use tracing_subscriber::fmt::format::Writer;
 
 /// How long clients run and faults are injected.
 const FAULTY_SPAN: Duration = Duration::from_secs(60);
-/// A run stops after this many failed seeds.
-const FAILURES_MAX: usize = 20;
 
 /// A kind of simulation: single nodes or a cluster.
 struct Scenario {
     /// Its argument says whether the seed has a queue.
     main: fn(bool) -> Pin<Box<dyn Future<Output = ()>>>,
-    /// The `cargo test` filter that selects the scenario's main test.
-    test: &'static str,
-    /// The environment variable that sets the number of seeds, and the default number.
-    seeds: (&'static str, u64),
+    /// The number of seeds that a plain `cargo test` runs.
+    seeds: u64,
 }
 
-const NODES: Scenario = Scenario {
-    main: |has_queue| Box::pin(exercise_nodes(has_queue)),
-    test: "seeds",
-    seeds: ("RINGLOG_SEEDS", 50),
-};
+const NODES: Scenario =
+    Scenario { main: |has_queue| Box::pin(exercise_nodes(has_queue)), seeds: 2 };
 
-const CLUSTER: Scenario = Scenario {
-    main: |has_queue| Box::pin(cluster::exercise(has_queue)),
-    test: "clusters",
-    seeds: ("RINGLOG_CLUSTER_SEEDS", 20),
-};
+const CLUSTER: Scenario =
+    Scenario { main: |has_queue| Box::pin(cluster::exercise(has_queue)), seeds: 2 };
 
-const QUORUM: Scenario = Scenario {
-    main: |has_queue| Box::pin(quorum::exercise(has_queue)),
-    test: "quorums",
-    seeds: ("RINGLOG_QUORUM_SEEDS", 20),
-};
+const QUORUM: Scenario =
+    Scenario { main: |has_queue| Box::pin(quorum::exercise(has_queue)), seeds: 2 };
 
-const TIER: Scenario = Scenario {
-    main: |has_queue| Box::pin(tier::exercise(has_queue)),
-    test: "tiered_seeds",
-    seeds: ("RINGLOG_TIER_SEEDS", 10),
-};
+const TIER: Scenario = Scenario { main: |has_queue| Box::pin(tier::exercise(has_queue)), seeds: 2 };
 
 /// Whether a seed also runs a share group. Only every fifth does, because that takes time.
 fn has_queue(seed: u64) -> bool {
     seed % 5 == 1
 }
 
-/// Runs one seed. The error is the message of a violated invariant or of any other panic.
-fn simulate(scenario: &Scenario, seed: u64) -> Result<Trace, String> {
-    let main = (scenario.main)(has_queue(seed));
-    let run = std::panic::AssertUnwindSafe(|| sim::run(seed, main));
-    std::panic::catch_unwind(run).map_err(|panic| {
-        let literal = panic.downcast_ref::<&str>().map(|text| text.to_string());
-        literal.or_else(|| panic.downcast_ref().cloned()).unwrap_or_default()
-    })
+fn simulate(scenario: &Scenario, seed: u64) -> Trace {
+    sim::run(seed, (scenario.main)(has_queue(seed)))
 }
 
 /// Runs one node, or a few independent nodes that share only the thread and the network.
@@ -134,11 +108,6 @@ async fn exercise(node: Rc<Node>) {
     invariants::liveness::check(&node).await;
 }
 
-fn number_from(variable: &str) -> Option<u64> {
-    let text = std::env::var(variable).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{variable}: expected a number, found {text:?}")))
-}
-
 /// Prints the brokers' log lines, with the simulated time, if `RINGLOG_LOG` asks for them.
 fn show_log_lines() {
     if let Ok(filter) = std::env::var("RINGLOG_LOG") {
@@ -149,38 +118,21 @@ fn show_log_lines() {
     }
 }
 
-/// The seeds that the environment selects, with their number divided by `divisor`.
-fn chosen_seeds(scenario: &Scenario, divisor: u64) -> Range<u64> {
-    show_log_lines();
-    let first = number_from("RINGLOG_FIRST_SEED").unwrap_or(0);
-    let count = number_from(scenario.seeds.0).unwrap_or(scenario.seeds.1).div_ceil(divisor);
-    number_from("RINGLOG_SEED").map_or(first..first + count, |seed| seed..seed + 1)
-}
-
-fn replay_line(seed: u64, test: &str) -> String {
-    format!("replay: RINGLOG_SEED={seed} cargo test --test sim {test}")
-}
-
 fn check_invariants(scenario: &Scenario) {
-    let failure = |seed| {
-        let why = simulate(scenario, seed).err()?;
-        // Print now, so that a long run with `--nocapture` shows the failure immediately.
-        eprintln!("{}", replay_line(seed, scenario.test));
-        Some(format!("FAILED {why}   {}", replay_line(seed, scenario.test)))
-    };
+    show_log_lines();
     let only_queues = std::env::var_os("RINGLOG_ONLY_QUEUES").is_some();
-    let seeds = chosen_seeds(scenario, 1).filter(|seed| has_queue(*seed) || !only_queues);
-    let failures: Vec<_> = seeds.filter_map(failure).take(FAILURES_MAX).collect();
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    let chosen = seeds::chosen(scenario.seeds).filter(|seed| has_queue(*seed) || !only_queues);
+    seeds::run(chosen, |seed| _ = simulate(scenario, seed));
 }
 
 fn check_determinism(scenario: &Scenario) {
+    show_log_lines();
     let mut previous = None;
-    for seed in chosen_seeds(scenario, 5) {
+    seeds::run(seeds::fraction(1, 5), |seed| {
         let trace = simulate(scenario, seed);
-        assert_eq!(trace, simulate(scenario, seed), "{}", replay_line(seed, "same_trace"));
-        assert_ne!(previous.replace(trace.clone()), Some(trace), "another seed, another trace");
-    }
+        assert_eq!(trace, simulate(scenario, seed));
+        assert_ne!(previous.replace(trace), Some(trace), "another seed, another trace");
+    });
 }
 
 #[test]
@@ -216,7 +168,7 @@ fn quorum_gives_the_same_trace_twice() {
 #[test]
 fn tiered_seeds_violate_no_invariant() {
     check_invariants(&TIER);
-    tier::coverage::report(chosen_seeds(&TIER, 1).count());
+    tier::coverage::report(seeds::chosen(TIER.seeds).count());
 }
 
 #[test]

@@ -97,7 +97,7 @@ impl Default for Setup {
 /// Starts a cluster, waits until all of its brokers serve, and then runs `story`.
 pub fn tell(setup: Setup, story: impl AsyncFnOnce(Story) + 'static) {
     crate::show_log_lines();
-    sim::run(crate::number_from("RINGLOG_SEED").unwrap_or(0), async move {
+    sim::run(ringlog_simulation::seeds::single(), async move {
         sim::set_network(Duration::from_micros(100), 4 << 20);
         let brokers = (1..=setup.brokers).map(|id| {
             let mut broker = Broker::new(id);

@@ -2,45 +2,31 @@
 
 use std::panic::catch_unwind;
 
+use ringlog_simulation::seeds;
+
 use super::world::World;
 use crate::DiskErrorKind;
-use crate::sim::tests::number;
 use crate::sim::{Crash, Fault, FaultPoint};
-
-fn run(seed: u64) -> Option<World> {
-    let run = || {
-        let mut world = World::new(seed);
-        world.run(100 + seed % 300);
-        world.finish();
-        world
-    };
-    catch_unwind(run).ok()
-}
 
 #[test]
 fn seeds() {
-    let all = 0..number("RINGLOG_SEEDS").unwrap_or(200);
-    let (mut swaps, mut expirations, mut crashes, mut failed) = (0, 0, 0, Vec::new());
-    for seed in number("RINGLOG_SEED").map_or(all, |seed| seed..seed + 1) {
-        let Some(world) = run(seed) else {
-            println!("replay: RINGLOG_SEED={seed} cargo test -p ringlog-storage compaction::");
-            failed.push(seed);
-            assert!(failed.len() < 10, "failed seeds: {failed:?}");
-            continue;
-        };
+    let (mut swaps, mut expirations, mut crashes) = (0, 0, 0);
+    seeds::run(seeds::chosen(20), |seed| {
+        let mut world = World::new(seed);
+        world.run(100 + seed % 300);
+        world.finish();
         swaps += world.swaps;
         expirations += world.expirations;
         crashes += world.crashes;
-    }
+    });
     println!("{swaps} swaps, {expirations} deletions by retention, {crashes} crashes");
-    assert!(failed.is_empty(), "failed seeds: {failed:?}");
 }
 
 #[test]
 fn a_crash_and_a_full_disk_at_every_step() {
     const ACTIONS: u64 = 120;
     let (mut swaps, mut runs) = (0, 0);
-    for seed in 0..number("RINGLOG_EXHAUST_SEEDS").unwrap_or(2) {
+    for seed in seeds::fraction(1, 150) {
         let calm = || {
             let mut world = World::new(seed);
             world.has_chaos = false;

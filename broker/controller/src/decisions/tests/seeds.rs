@@ -6,10 +6,10 @@
 
 use fastrand::Rng;
 use ringlog_metadata::image::RECOVERING;
+use ringlog_simulation::seeds;
 use ringlog_wire::api::alter_partition::AlterPartitionRequest;
 
 use super::Cluster;
-use crate::seeds;
 
 const STEPS: usize = 400;
 
@@ -125,5 +125,5 @@ fn simulate(seed: u64) {
 
 #[test]
 fn simulated_controllers_trust_only_complete_replicas() {
-    seeds::run(simulate, "simulated_controllers");
+    seeds::run(seeds::chosen(20), simulate);
 }

@@ -2,9 +2,10 @@
 //! snapshots and changes of the voters. `RINGLOG_SEEDS` sets their number, and `RINGLOG_SEED`
 //! replays one.
 
+use ringlog_simulation::seeds;
+
 use super::world::{STEP_MS, World};
 use crate::quorum::VoterChange;
-use crate::seeds;
 
 const FAULTY_MS: i64 = 40_000;
 
@@ -114,5 +115,5 @@ fn simulate(seed: u64) {
 
 #[test]
 fn simulated_quorums_violate_no_invariant() {
-    seeds::run(simulate, "simulated_quorums");
+    seeds::run(seeds::chosen(20), simulate);
 }

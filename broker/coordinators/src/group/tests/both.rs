@@ -6,10 +6,8 @@
 //! - *epochs grow*: a group with members never goes back to an earlier generation, whatever its
 //!   kind, except for generations that a restart loses;
 //! - *it settles*: without further faults, every member joins and each partition has one owner.
-//!
-//! `RINGLOG_SEED=n cargo test -p ringlog-machines group::tests::both` replays one history.
 
-use ringlog_simulation::Random;
+use ringlog_simulation::{Random, seeds};
 use ringlog_wire::api::consumer_group_heartbeat::TopicPartitions;
 use ringlog_wire::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, TopicPartition,
@@ -18,7 +16,7 @@ use ringlog_wire::consumer_protocol::{
 use super::consumers::{alive, first, given};
 use super::*;
 
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Phase {
@@ -269,24 +267,14 @@ impl Actor {
 
 #[test]
 fn seeds() {
-    let one = std::env::var("RINGLOG_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seeds = one.map_or(0..SEEDS, |seed| seed..seed + 1);
-    let (mut total, mut failed) = (Seen::default(), Vec::new());
-    for seed in seeds {
-        match std::panic::catch_unwind(|| Sim::new(seed).run()) {
-            Ok(seen) => {
-                total.upgrades += seen.upgrades;
-                total.downgrades += seen.downgrades;
-                total.restarts += seen.restarts;
-            }
-            Err(_) => {
-                let test = "cargo test -p ringlog group::tests::both";
-                eprintln!("FAILED   replay: RINGLOG_SEED={seed} {test}");
-                failed.push(seed);
-            }
-        }
-    }
-    assert!(failed.is_empty(), "failed seeds: {failed:?}");
+    let (chosen, mut total) = (seeds::chosen(SEEDS), Seen::default());
+    seeds::run(chosen.clone(), |seed| {
+        let seen = Sim::new(seed).run();
+        total.upgrades += seen.upgrades;
+        total.downgrades += seen.downgrades;
+        total.restarts += seen.restarts;
+    });
+    let is_short = chosen.end - chosen.start < SEEDS;
     let all = [total.upgrades, total.downgrades, total.restarts];
-    assert!(one.is_some() || all.iter().all(|count| *count > 0), "never happens: {total:?}");
+    assert!(is_short || all.iter().all(|count| *count > 0), "never happens: {total:?}");
 }

@@ -7,17 +7,15 @@
 //! Invariants: every response is the model's. After a load, the state is the model's as of the last
 //! record that has survived, which includes all that was acknowledged. When the requests end, the
 //! log shrinks to one snapshot for each share partition.
-//!
-//! `RINGLOG_SEED=n cargo test --lib share::coordinator::sim` replays one seed.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use fastrand::Rng;
+use ringlog_simulation::seeds;
 use ringlog_wire::ErrorCode;
 
 use super::machine::weight;
 use super::tests::{Bench, INTERVAL_MS, TOPICS, batch};
-use crate::seeds;
 use crate::share::state::{
     ACKNOWLEDGED, ARCHIVED, AVAILABLE, ShareKey, StateBatch, StateRequest, StoredState,
 };
@@ -286,5 +284,5 @@ fn simulate(seed: u64) {
 
 #[test]
 fn seeded_histories_keep_every_state() {
-    seeds::run(simulate, "share::coordinator::sim");
+    seeds::run(seeds::chosen(20), simulate);
 }

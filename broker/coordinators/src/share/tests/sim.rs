@@ -9,11 +9,11 @@ use std::ops::Range;
 use fastrand::Rng;
 use ringlog_metadata::Isolation;
 use ringlog_metadata::group_config::ShareSettings;
+use ringlog_simulation::seeds;
 
 use super::log::{BATCH_OFFSETS_MAX, Log};
 use super::model::Model;
 use super::store::{Store, Write};
-use crate::seeds;
 use crate::share::partition::{
     Acknowledgement, Acquired, Demand, Holder, LogBatch, SharePartition, Tally, Turn, Verdict,
 };
@@ -419,5 +419,5 @@ fn simulate(seed: u64) {
 
 #[test]
 fn simulated_share_partitions_violate_no_invariant() {
-    seeds::run(simulate, "simulated_share_partitions");
+    seeds::run(seeds::chosen(20), simulate);
 }

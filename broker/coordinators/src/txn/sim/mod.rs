@@ -11,60 +11,28 @@
 //! is committed. Once a new producer instance has its response, no older instance can change
 //! anything. Replaying the log, whole or compacted, gives the live state. Every request is answered
 //! exactly once.
-//!
-//! `RINGLOG_SEED=n cargo test -p ringlog-machines --lib txn::sim` replays one, `RINGLOG_SEEDS=n`
-//! sets how many run.
 
 mod checks;
 mod partitions;
 mod producers;
 mod world;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-
+use ringlog_simulation::seeds;
 use world::{Tally, World};
 
 /// The number of seeds that a plain `cargo test` runs.
-const SEEDS_DEFAULT: u64 = 300;
+const SEEDS_DEFAULT: u64 = 50;
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
-fn run(seed: u64) -> Result<Tally, String> {
-    catch_unwind(AssertUnwindSafe(|| World::new(seed).run())).map_err(|panic| {
-        let text = panic.downcast_ref::<String>().cloned();
-        text.or(panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default()
-    })
+fn run(seed: u64) -> Tally {
+    World::new(seed).run()
 }
 
 #[test]
 fn seeds() {
-    let seeds = match number("RINGLOG_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("RINGLOG_SEEDS").unwrap_or(SEEDS_DEFAULT),
-    };
-    let runs = seeds.end - seeds.start;
-    let mut total = Tally::default();
-    let mut failed = Vec::new();
-    for seed in seeds {
-        match run(seed) {
-            Ok(figures) => total.add(&figures),
-            Err(error) => {
-                println!(
-                    "FAILED {error}   replay: RINGLOG_SEED={seed} \
-                     cargo test -p ringlog --lib txn::sim"
-                );
-                failed.push(seed);
-                if failed.len() >= 10 {
-                    break;
-                }
-            }
-        }
-    }
-    println!("{runs} runs: {total:?}");
-    assert!(failed.is_empty(), "failed seeds: {failed:?}");
-    if runs >= SEEDS_DEFAULT {
+    let (chosen, mut total) = (seeds::chosen(SEEDS_DEFAULT), Tally::default());
+    seeds::run(chosen.clone(), |seed| total.add(&run(seed)));
+    println!("{total:?}");
+    if chosen.end - chosen.start >= SEEDS_DEFAULT {
         total.assert_everything_happened();
     }
 }

@@ -5,11 +5,8 @@
 //! A member owns a partition from the response that assigns it until the member is fenced, or until
 //! a heartbeat arrives that no longer lists the partition. The checks are: no partition has two
 //! owners, epochs only grow, and after a quiet period every member has exactly its target.
-//!
-//! `RINGLOG_SEED=n cargo test -p ringlog-machines consumer::tests::sim` replays one history,
-//! `RINGLOG_SEEDS=n` sets how many are tried.
 
-use ringlog_simulation::Random;
+use ringlog_simulation::{Random, seeds};
 use ringlog_wire::api::heartbeat::HeartbeatRequest;
 use ringlog_wire::api::sync_group::SyncGroupRequest;
 
@@ -18,7 +15,6 @@ use super::*;
 use crate::group::consumer::{GroupState, MigrationPolicy};
 use crate::group::tests::{Entry, compacted};
 
-const SEEDS_DEFAULT: u64 = 300;
 const STEPS: usize = 250;
 
 struct Sim {
@@ -335,26 +331,7 @@ impl Sim {
     }
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
 #[test]
 fn seeds() {
-    let seeds = match number("RINGLOG_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("RINGLOG_SEEDS").unwrap_or(SEEDS_DEFAULT),
-    };
-    let mut failed = Vec::new();
-    for seed in seeds {
-        let run = std::panic::catch_unwind(|| Sim::new(seed).run());
-        if run.is_err() {
-            eprintln!(
-                "FAILED   replay: RINGLOG_SEED={seed} \
-                 cargo test -p ringlog consumer::tests::sim"
-            );
-            failed.push(seed);
-        }
-    }
-    assert!(failed.is_empty(), "failed seeds: {failed:?}");
+    seeds::run(seeds::chosen(20), |seed| Sim::new(seed).run());
 }

@@ -16,11 +16,10 @@
 
 use std::collections::BTreeSet;
 
-use ringlog_simulation::Random;
+use ringlog_simulation::{Random, seeds};
 
 use super::*;
 use crate::group::tests::compacted;
-use crate::seeds;
 use crate::share::state::NO_START_OFFSET;
 
 const STEPS: usize = 120;
@@ -271,5 +270,5 @@ impl Sim {
 
 #[test]
 fn simulated_share_groups_violate_no_invariant() {
-    seeds::run(simulate, "simulated_share_groups");
+    seeds::run(seeds::chosen(20), simulate);
 }

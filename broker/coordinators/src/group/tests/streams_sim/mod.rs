@@ -12,9 +12,6 @@
 //! - *memory*: the coordinator stays within its limit, and a deleted group leaves nothing behind;
 //! - *convergence*: after the faults end, every task has its owner and its standbys, and every
 //!   thread knows the endpoints of all tasks.
-//!
-//! `RINGLOG_SEED=n cargo test --lib simulated_streams` replays one history, and `RINGLOG_SEEDS=n`
-//! sets how many are tried.
 
 mod coordinator;
 mod requests;
@@ -23,7 +20,7 @@ mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_simulation::Random;
+use ringlog_simulation::{Random, seeds};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::streams_group_heartbeat::STATUS_STALE_TOPOLOGY;
 use thread::{Role, Task, Thread};
@@ -33,7 +30,6 @@ use super::Entry;
 use crate::Ticket;
 use crate::group::streams::{self, TopicCreation};
 use crate::group::{DeletedTopic, Event, GroupConfig, Groups, Response};
-use crate::seeds;
 
 const GROUP: &str = "g";
 const STEPS: usize = 250;
@@ -299,5 +295,5 @@ impl Sim {
 
 #[test]
 fn simulated_streams_groups_violate_no_invariant() {
-    seeds::run(simulate, "simulated_streams");
+    seeds::run(seeds::chosen(20), simulate);
 }
