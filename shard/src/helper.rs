@@ -18,7 +18,7 @@ use crate::mailbox::Mailbox;
 
 /// A pool shrinks when it has had idle threads all the time for this long. The time is longer than
 /// the intervals of recurring jobs, such as checkpoints, which would otherwise start threads anew.
-const SHRINK_AFTER: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 10 });
+const SHRINK_AFTER: Duration = Duration::from_secs(10);
 /// The idle threads that a pool keeps. With 2, a single job starts no thread.
 const IDLE_THREADS_KEPT: usize = 2;
 
@@ -278,6 +278,8 @@ mod tests {
         let began = Instant::now();
         while count(&threads) > IDLE_THREADS_KEPT {
             assert!(began.elapsed() < TIMEOUT, "the pool did not shrink");
+            // Lets the pool's idle time pass faster.
+            lock(&threads.0.state).exhausted_at -= SHRINK_AFTER / 50;
             // A trickle of jobs must neither keep the threads alive nor get lost.
             let started = started.clone();
             threads.push(Box::new(move || started.send(()).unwrap()));

@@ -107,6 +107,8 @@ pub struct LogConfig {
     pub write_bytes_max: u64,
     /// While writes are in flight, another write starts only when this many bytes have accumulated.
     pub gather_bytes: u64,
+    /// How many producers of a snapshot are encoded at a time. The default takes about 100 µs.
+    pub snapshot_slice: usize,
     /// With `synced` durability, no further write starts while this many bytes wait for their
     /// flush. A flush is faster without concurrent writes.
     pub flush_alone_bytes: u64,
@@ -147,6 +149,7 @@ impl Default for LogConfig {
             inflight_writes_max: 4,
             write_bytes_max: 1 << 20,
             gather_bytes: 256 << 10,
+            snapshot_slice: 1024,
             flush_alone_bytes: 64 << 10,
             producer_expiration_ms: 24 * 3600 * 1000,
             producers_max: 100_000,

@@ -73,7 +73,7 @@ impl<M: Memory> Log<M> {
 
     pub(super) fn roll(&mut self) {
         let next_base = self.end;
-        let snapshot = Some(self.producers.begin_snapshot());
+        let snapshot = Some(self.producers.begin_snapshot(self.config.snapshot_slice));
         let file = self.new_file();
         let index_bytes = self.config.segment_index_bytes;
         let segment = self.active_mut();

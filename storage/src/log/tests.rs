@@ -53,6 +53,7 @@ fn config() -> LogConfig {
         allocate_bytes: 256 << 10,
         allocate_first_bytes: 256 << 10,
         gather_bytes: 16 << 10,
+        snapshot_slice: 2,
         write_bytes_max: 64 << 10,
         ..LogConfig::default()
     }

@@ -47,7 +47,7 @@ impl<M: Memory> Log<M> {
         if self.failure.is_some() {
             return;
         }
-        self.producers.continue_snapshots();
+        self.producers.continue_snapshots(self.config.snapshot_slice);
         let first_open = self.first_open();
         for index in first_open..self.segments.len() {
             self.begin_checkpoint(index);
@@ -298,7 +298,7 @@ impl<M: Memory> Log<M> {
         if self.writer_mut(index).checkpointed == at.position {
             return;
         }
-        let snapshot = Some(self.producers.begin_snapshot());
+        let snapshot = Some(self.producers.begin_snapshot(self.config.snapshot_slice));
         let writer = self.writer_mut(index);
         writer.checkpointed = at.position;
         writer.checkpoint = Some(Checkpoint { at, snapshot, files: None, is_given_up: false });

@@ -27,10 +27,6 @@ pub(super) const ENTRIES_AT: usize = COUNT_AT + size_of::<i32>();
 pub(super) const ENTRY_BYTES: usize = 8 + 2 + 4 + 8 + 4 + 8 + 4 + 8;
 const _: () = assert!(COUNT_AT == 6 && ENTRIES_AT == 10 && ENTRY_BYTES == 46);
 
-/// How many producers are encoded per slice, which takes about 100 µs. Tests use 2, so that their
-/// small tables still need many slices.
-const SLICE: usize = if cfg!(test) { 2 } else { 1024 };
-
 type EntryBytes = [u8; ENTRY_BYTES];
 
 /// Why a snapshot cannot be used; the state is then rebuilt from the log.
@@ -130,8 +126,8 @@ impl Encoding {
 }
 
 impl ProducerTable {
-    /// Begins a snapshot of the table as it is now; a small table's is done at once.
-    pub(crate) fn begin_snapshot(&mut self) -> SnapshotTicket {
+    /// Begins a snapshot of the table as it is now, and encodes its first `slice` producers.
+    pub(crate) fn begin_snapshot(&mut self, slice: usize) -> SnapshotTicket {
         let ticket = Arc::new(());
         let mut encoding = Encoding {
             ticket: Arc::downgrade(&ticket),
@@ -140,16 +136,16 @@ impl ProducerTable {
             next: Some(0),
             before: BTreeMap::new(),
         };
-        encoding.go_on(&self.producers, SLICE);
+        encoding.go_on(&self.producers, slice);
         self.encodings.push(encoding);
         SnapshotTicket(ticket)
     }
 
-    /// Encodes a slice more of each snapshot that is being taken.
-    pub(crate) fn continue_snapshots(&mut self) {
+    /// Encodes `slice` more producers of each snapshot that is being taken.
+    pub(crate) fn continue_snapshots(&mut self, slice: usize) {
         self.encodings.retain(|encoding| encoding.ticket.strong_count() > 0);
         for encoding in &mut self.encodings {
-            encoding.go_on(&self.producers, SLICE);
+            encoding.go_on(&self.producers, slice);
         }
     }
 
@@ -176,7 +172,7 @@ impl ProducerTable {
             if let Some(bytes) = self.take_snapshot(ticket) {
                 return bytes;
             }
-            self.continue_snapshots();
+            self.continue_snapshots(usize::MAX);
         }
     }
 

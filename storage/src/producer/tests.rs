@@ -342,14 +342,14 @@ fn of_a_snapshot_with_too_many_producers_the_last_heard_of_are_kept() {
 fn a_snapshot_that_is_taken_in_slices_says_what_was_when_it_began() {
     for changed in 0..20 {
         let mut table = sample();
-        let (expected, ticket) = (table.encode_snapshot(), table.begin_snapshot());
+        let (expected, ticket) = (table.encode_snapshot(), table.begin_snapshot(2));
         assert!(table.is_encoding() && table.take_snapshot(&ticket).is_none());
         for step in 0..30i64 {
             // Update, add and evict producers, both before and after the snapshot encodes them.
             table.update(&ProducerBatch { base_offset: 9000 + step, ..batch(changed, 9, 0, 1) });
             table.update(&ProducerBatch { base_offset: 9100 + step, ..batch(30 - step, 9, 0, 1) });
             table.evict(usize::from(step % 10 == 0));
-            table.continue_snapshots();
+            table.continue_snapshots(2);
         }
         assert_eq!(table.take_snapshot(&ticket), Some(expected), "producer {changed}");
     }
@@ -358,8 +358,8 @@ fn a_snapshot_that_is_taken_in_slices_says_what_was_when_it_began() {
 #[test]
 fn a_snapshot_that_nobody_waits_for_is_given_up() {
     let mut table = sample();
-    drop(table.begin_snapshot());
-    table.continue_snapshots();
+    drop(table.begin_snapshot(2));
+    table.continue_snapshots(2);
     assert!(!table.is_encoding());
 }
 

@@ -44,6 +44,7 @@ impl World {
         let (mut random, mut disk) = (Random::new(seed), SimDisk::new(seed ^ 0xD15C));
         let config = LogConfig {
             segment_bytes: 4096,
+            snapshot_slice: 2,
             segment_ms: random.pick(&[60, 200, 1 << 40]),
             index_interval_bytes: random.pick(&[0, 300]),
             segment_index_bytes: random.pick(&[120, 1 << 20, 1 << 20]),
