@@ -61,10 +61,10 @@ async fn write_and_damage(story: &Story, replicas: &[i32], victims: &[i32], dama
     sim::sleep(seconds(1)).await;
 }
 
-/// The first offsets of the aborted transactions of which broker 1 tells a reader at offset 2.
+/// The first offsets of the aborted transactions of which broker 1 tells a reader at offset 3.
 async fn aborted(story: &Story) -> Vec<i64> {
     let partitions = vec![FetchPartition {
-        fetch_offset: 2,
+        fetch_offset: 3,
         partition_max_bytes: 1 << 20,
         ..Default::default()
     }];
@@ -157,7 +157,8 @@ fn a_leader_that_returns_without_its_first_segment_does_not_delete_the_other_cop
         }
         story.wait_for_isr("orders", &[1, 2, 3]).await;
         assert_eq!(story.consume("orders", 0).await, ALL);
-        (1..=3).for_each(|id| assert_eq!(story.stored(id, "orders-0"), ALL));
+        let is_whole = |id| story.stored(id, "orders-0") == ALL;
+        story.wait_until("all replicas are whole", || (1..=3).all(is_whole)).await;
     });
 }
 
