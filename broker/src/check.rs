@@ -12,7 +12,7 @@ use ringlog_partition::tier::bucket::Request;
 use ringlog_partition::tier::owner::{OWNER_KEY, Owner, OwnerProblem, Proof};
 use ringlog_shard::probe::{self, Level};
 
-use crate::serve::{self, Rehearsal};
+use crate::serve::{self, DryRun};
 
 /// Prints every finding; fails if one of them would keep the broker from starting, or from using
 /// its bucket.
@@ -20,7 +20,7 @@ pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
     // The broker raises its soft limit too, so only the hard one matters.
     probe::raise_open_files();
     let mut findings = probe::kernel(config.io_backend.demanded());
-    let Rehearsal { refusals, warnings, cluster_id } = serve::rehearse(config);
+    let DryRun { refusals, warnings, cluster_id } = serve::dry_run(config);
     // The probe writes a file, so it stays out of a directory that is not this broker's to use.
     if refusals.is_empty() {
         findings.extend(probe::directory(&config.data_dir));

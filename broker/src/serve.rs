@@ -5,7 +5,7 @@
 //!
 //! 1. Lock and inspect the data directory (`inspect`).
 //! 2. Start this node's controller, if it has one (`controller`).
-//! 3. Start the control thread, and wait until the broker is registered and fenced (`join`).
+//! 3. Start the membership thread, and wait until the broker is registered and fenced (`join`).
 //! 4. Open the log of every partition, several at a time, and run the shards. They serve clients
 //!    once the controller has unfenced the broker.
 //!
@@ -14,10 +14,10 @@
 
 mod certificates;
 mod controller;
+mod dry_run;
 mod inspect;
 mod join;
 mod progress;
-mod rehearse;
 mod signing_keys;
 
 use std::collections::{BTreeMap, HashMap};
@@ -41,8 +41,8 @@ pub use ringlog_node::clocks::Clocks;
 use ringlog_node::connections::Connections;
 use ringlog_node::status::SharedStatus;
 use ringlog_node::{
-    BrokerMessage, ClosedLog, Cluster, Control, DeletedDirs, DiskSpace, Growth, Message, NodeShard,
-    OpenedLog, Shared, Startup, carry_out, connections, random_uuid,
+    BrokerMessage, ClosedLog, Cluster, DeletedDirs, DiskSpace, Growth, MembershipMessage, Message,
+    NodeShard, OpenedLog, Shared, Startup, carry_out, connections, random_uuid,
 };
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{PRODUCER_HISTORIES, PartitionEnd, Root, Step};
@@ -58,13 +58,13 @@ use ringlog_wire::records::PartitionChangeRecord;
 use self::certificates::Watcher;
 pub use self::certificates::security_warnings;
 pub use self::controller::{ControllerServer, force_quorum};
+pub use self::dry_run::{DryRun, dry_run};
 use self::inspect::{Contents, inspect, list};
 pub use self::join::{Joining, join};
 use self::progress::{CountingDisk, Progress};
-pub use self::rehearse::{Rehearsal, rehearse};
 
 /// File descriptors that are neither connections' nor segments': the HTTP port and its console,
-/// the control and controller threads, and the files that helper threads open for a moment.
+/// the membership and controller threads, and the files that helper threads open for a moment.
 const DESCRIPTORS_FIXED: u64 = 144;
 /// The descriptors reserved for each shard: its rings and wake-up descriptors. Each listener adds
 /// one.
@@ -89,7 +89,7 @@ pub struct Server {
     shared: Arc<Shared>,
     http: Option<Http>,
     status: Arc<SharedStatus>,
-    control: join::ControlHandle,
+    membership: join::MembershipHandle,
     _watcher: Option<Watcher>,
 }
 
@@ -151,7 +151,7 @@ impl Starting {
         mut root: Root,
         image: &Arc<Image>,
         cluster: Arc<Cluster>,
-        control: join::ControlHandle,
+        membership: join::MembershipHandle,
     ) -> Result<Server, String> {
         let Starting { mut config, clocks, begun, http, status, data, volume, space, .. } = self;
         // The listeners begin with the stores that dynamic settings name.
@@ -213,8 +213,14 @@ impl Starting {
         });
         let (shards, offline) = (handle.remote(), Arc::clone(&shared.offline));
         let space = Arc::clone(&shared.space);
-        shared.cluster.post(Control::Serve { shards, offline, space, is_intact, on_ready });
-        Ok(Server { handle, shared, http, status, control, _watcher: self.watcher })
+        shared.cluster.post(MembershipMessage::Serve {
+            shards,
+            offline,
+            space,
+            is_intact,
+            on_ready,
+        });
+        Ok(Server { handle, shared, http, status, membership, _watcher: self.watcher })
     }
 }
 
@@ -493,7 +499,7 @@ impl Server {
     /// Returns what does [`Server::stop`] on any thread.
     pub fn stopper(&self) -> Box<dyn Fn() + Send + Sync> {
         let cluster = Arc::clone(&self.shared.cluster);
-        Box::new(move || cluster.post(Control::Stop))
+        Box::new(move || cluster.post(MembershipMessage::Stop))
     }
 
     /// Whether the broker has been unfenced, and so reads its clients' requests.
@@ -533,8 +539,8 @@ impl Server {
         let closed =
             std::mem::take(&mut *self.shared.closed.lock().expect("the shards have ended"));
         // The lock must outlast the last write.
-        let _lock = self.control.lock();
-        self.control.join().and(finish(&self.shared, closed))
+        let _lock = self.membership.lock();
+        self.membership.join().and(finish(&self.shared, closed))
     }
 }
 

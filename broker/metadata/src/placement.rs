@@ -32,9 +32,9 @@ pub struct Placement {
     topics: Mutex<BTreeMap<Uuid, Owners>>,
 }
 
-/// Partitions of one topic that have the same duty give this node the same kind of work.
+/// Partitions of one topic that have the same role give this node the same kind of work.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Duty {
+struct ReplicaRole {
     /// This node's position among the replicas, or `None` if it has no replica.
     position: Option<usize>,
     preferred_leader: Option<i32>,
@@ -76,19 +76,19 @@ impl Placement {
     }
 
     fn extend(&self, topic: &TopicImage, placed: &[usize]) -> Owners {
-        let mut by_duty = BTreeMap::<Duty, Vec<usize>>::new();
+        let mut by_role = BTreeMap::<ReplicaRole, Vec<usize>>::new();
         let mut replicas = vec![0usize; self.shards];
         for (index, partition) in topic.partitions.values().enumerate() {
             let position = partition.replicas.iter().position(|id| *id == self.node_id);
             let preferred_leader = partition.replicas.first().copied();
-            by_duty.entry(Duty { position, preferred_leader }).or_default().push(index);
+            by_role.entry(ReplicaRole { position, preferred_leader }).or_default().push(index);
             if let (Some(&shard), Some(_)) = (placed.get(index), position) {
                 replicas[shard] += 1;
             }
         }
         let mut owners = placed.to_vec();
         owners.resize(topic.partitions.len(), 0);
-        for (duty, indexes) in by_duty {
+        for (role, indexes) in by_role {
             let mut alike = vec![0usize; self.shards];
             for index in indexes {
                 if index >= placed.len() {
@@ -96,7 +96,7 @@ impl Placement {
                     let shards = (first..self.shards).chain(0..first);
                     let emptiest = shards.min_by_key(|&shard| (alike[shard], replicas[shard]));
                     owners[index] = emptiest.expect("there is a shard");
-                    replicas[owners[index]] += usize::from(duty.position.is_some());
+                    replicas[owners[index]] += usize::from(role.position.is_some());
                 }
                 alike[owners[index]] += 1;
             }

@@ -7,7 +7,7 @@
 //! | `data` | produces, fetches and other requests for partitions, across shards |
 //! | `coordinators` | the group and transaction coordinators of this shard's partitions |
 //! | `shares` | share sessions, share fetches, and the share partitions of this shard's logs |
-//! | `cluster` | the control thread, which talks to the controllers |
+//! | `cluster` | the membership thread, which talks to the controllers |
 //! | `peers` | connections to other brokers: transaction markers, and one follower for each |
 //! | `replication` | both ends of replication, by Fetch or over peer links; repair |
 //! | `publish` | changes of metadata, applied to this shard |
@@ -70,8 +70,8 @@ use ringlog_shard::{CloseReason, ConnId, Service, ShardId};
 pub use self::clients::fair::Rotation;
 pub use self::clients::input::{INPUT_SMALL, Input};
 pub use self::clients::session::{Session, Stall};
-pub use self::cluster::handle::{Cluster, Control};
-pub use self::cluster::{ControlStart, ControlThread};
+pub use self::cluster::handle::{Cluster, MembershipMessage};
+pub use self::cluster::{MembershipStart, MembershipThread};
 use self::context::TICK;
 pub use self::context::random_uuid;
 pub use self::disk::blocking::{BlockingDisk, carry_out};

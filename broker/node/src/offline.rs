@@ -120,7 +120,7 @@ impl Offline {
         Fitness::of_code(self.fitness.load(Ordering::Relaxed))
     }
 
-    /// Records the control thread's judgement of that.
+    /// Records the membership thread's judgement of that.
     pub fn set_fitness(&self, fitness: Fitness) {
         self.fitness.store(fitness as i8, Ordering::Relaxed);
     }

@@ -19,7 +19,7 @@ use crate::api::partitions::Answer;
 use crate::api::right::{self, Screened};
 use crate::api::table::{Handler, Row};
 use crate::api::{Outcome, ReplyTo, Request};
-use crate::cluster::handle::{Control, Forward};
+use crate::cluster::handle::{Forward, MembershipMessage};
 use crate::context::Context;
 use crate::coordinators::Coordinators;
 use crate::coordinators::calls::CoordinatorCalls;
@@ -163,9 +163,11 @@ impl Parts {
                     Some(check) => {
                         cx.spawn_unordered(move || Completion::Checked(key, wrapped, check()))
                     }
-                    None => {
-                        cx.shared.cluster.post(Control::Forward(Forward { shard, key, wrapped }))
-                    }
+                    None => cx.shared.cluster.post(MembershipMessage::Forward(Forward {
+                        shard,
+                        key,
+                        wrapped,
+                    })),
                 }
             }
             Outcome::TakeProducerId(respond) => {
@@ -188,7 +190,7 @@ impl Parts {
     fn create_topics(&mut self, cx: &mut Context<'_>, slot: Key, creation: TopicCreation) {
         let key = self.forwarded.insert(Forwarder::Group(AskedTopics::new(slot, &creation)));
         let (shard, wrapped) = (cx.world.shard, api::forward::for_streams_group(creation));
-        cx.shared.cluster.post(Control::Forward(Forward { shard, key, wrapped }));
+        cx.shared.cluster.post(MembershipMessage::Forward(Forward { shard, key, wrapped }));
     }
 
     /// Group commit, at the end of a turn. Every log that was touched acknowledges its newly
@@ -391,7 +393,7 @@ impl Parts {
             }
             Completion::Checked(key, wrapped, Ok(())) => {
                 let shard = cx.world.shard;
-                cx.shared.cluster.post(Control::Forward(Forward { shard, key, wrapped }));
+                cx.shared.cluster.post(MembershipMessage::Forward(Forward { shard, key, wrapped }));
             }
             Completion::Checked(key, wrapped, Err(why)) => {
                 let failed =

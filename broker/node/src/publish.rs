@@ -15,7 +15,7 @@ use ringlog_partition::topics::Place;
 use ringlog_wire::Uuid;
 
 use crate::change_log::{ChangeLog, record_elections};
-use crate::cluster::handle::Control;
+use crate::cluster::handle::MembershipMessage;
 use crate::context::Context;
 use crate::coordinators::Coordinators;
 use crate::logs::checkpoints::Checkpoints;
@@ -99,7 +99,7 @@ impl Publisher {
         }
     }
 
-    /// Tells the control thread once the latest delta is applied.
+    /// Tells the membership thread once the latest delta is applied.
     pub fn report(
         &mut self,
         cx: &mut Context<'_>,
@@ -108,7 +108,7 @@ impl Publisher {
     ) {
         if self.is_applying && lifecycle.is_settled() && !checkpoints.names_deleted() {
             self.is_applying = false;
-            cx.shared.cluster.post(Control::DeltaApplied);
+            cx.shared.cluster.post(MembershipMessage::DeltaApplied);
         }
     }
 

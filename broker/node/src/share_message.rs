@@ -13,7 +13,7 @@ use ringlog_partition::slab::Key;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
 
-use crate::api::share_fetch::Appetite;
+use crate::api::share_fetch::FetchBudget;
 
 /// What a member does to a share partition, other than fetching.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ pub struct Portion {
 pub struct Visit {
     pub request: Key,
     pub session: Arc<Session>,
-    pub appetite: Appetite,
+    pub budget: FetchBudget,
     pub portions: Vec<Portion>,
 }
 

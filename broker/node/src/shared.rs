@@ -25,7 +25,7 @@ use crate::status::SharedStatus;
 pub struct Shared {
     /// The configuration.
     pub config: Config,
-    /// What the shards share with the control thread.
+    /// What the shards share with the membership thread.
     pub cluster: Arc<Cluster>,
     /// What `/health` and `/metrics` show beside the shards' own figures.
     pub status: Arc<SharedStatus>,

@@ -1,4 +1,4 @@
-//! The start of a broker: the control thread registers it and fetches the metadata,
+//! The start of a broker: the membership thread registers it and fetches the metadata,
 //! and only then is the data directory formatted or opened. One that is refused stays as it was.
 //!
 //! If the node is a controller too, its controller starts first, because the broker may need it.
@@ -15,7 +15,9 @@ use ringlog_metadata::{Image, features};
 use ringlog_node::api::topology;
 use ringlog_node::controller::ControllerMessage;
 use ringlog_node::status::{ControllerOutage, SharedStatus};
-use ringlog_node::{Cluster, Control, ControlStart, ControlThread, OwnController, random_uuid};
+use ringlog_node::{
+    Cluster, MembershipMessage, MembershipStart, MembershipThread, OwnController, random_uuid,
+};
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{Identity, Root};
 use ringlog_shard::fs::{DataDir, Lock};
@@ -26,25 +28,25 @@ use super::controller::{self, Founding, Owned, thread_config};
 use super::inspect::{Contents, applicant, read_root};
 use super::{Clocks, Server, Starting, in_dir, run_steps};
 
-const ENDED: &str = "the control thread has ended";
+const ENDED: &str = "the membership thread has ended";
 
 /// How long `ringlog check` tries to reach a controller. It waits on while metadata arrives.
-const REHEARSAL_WAIT: Duration = Duration::from_secs(5);
+const DRY_RUN_WAIT: Duration = Duration::from_secs(5);
 
 type Reports = Receiver<Result<Arc<Image>, String>>;
 
-/// The control thread and the controller of this process. Both stop when this is dropped.
-pub(super) struct ControlHandle {
-    thread: Owned<Control>,
+/// The membership thread and the controller of this process. Both stop when this is dropped.
+pub(super) struct MembershipHandle {
+    thread: Owned<MembershipMessage>,
     /// Behind a lock only so that threads can share a [`Server`].
     reports: Mutex<Reports>,
-    /// The control thread stops it when the broker has left.
+    /// The membership thread stops it when the broker has left.
     controller: Option<Owned<ControllerMessage>>,
     /// This is the last field, so that it is released after both threads have ended.
     lock: Arc<Lock>,
 }
 
-impl ControlHandle {
+impl MembershipHandle {
     fn reports(&mut self) -> &Reports {
         self.reports.get_mut().expect("it is never locked")
     }
@@ -62,9 +64,9 @@ impl ControlHandle {
     }
 }
 
-/// A control thread that has just been started.
+/// A membership thread that has just been started.
 struct Started {
-    thread: Owned<Control>,
+    thread: Owned<MembershipMessage>,
     reports: Reports,
     cluster: Arc<Cluster>,
     /// The id of the data directory, which is new for a blank one.
@@ -81,9 +83,9 @@ pub struct Joining {
     registering: Option<Registering>,
 }
 
-/// A broker whose control thread runs.
+/// A broker whose membership thread runs.
 struct Registering {
-    control: ControlHandle,
+    membership: MembershipHandle,
     /// `None` for a blank directory.
     root: Option<Root>,
     directory: Uuid,
@@ -115,10 +117,10 @@ impl Registering {
         let controller = own.map(run).transpose()?;
         let handle = controller.as_ref().zip(own).map(|(thread, (own, _))| thread.handle(own));
         let Started { thread, reports, cluster, directory } =
-            start_control(config, data, contents.as_ref(), status, Some((incarnation, handle)))?;
+            start_membership(config, data, contents.as_ref(), status, Some((incarnation, handle)))?;
         let (reports, lock) = (Mutex::new(reports), Arc::clone(lock));
-        let control = ControlHandle { thread, reports, controller, lock };
-        Ok(Registering { control, root: contents.map(|it| it.root), directory, cluster })
+        let membership = MembershipHandle { thread, reports, controller, lock };
+        Ok(Registering { membership, root: contents.map(|it| it.root), directory, cluster })
     }
 
     fn open_directory(&mut self, starting: &Starting, image: &Image) -> Result<Root, String> {
@@ -140,15 +142,15 @@ impl Registering {
 ///
 /// # Errors
 /// Why the broker may not join.
-pub(super) fn rehearse(
+pub(super) fn dry_run(
     config: &Config,
     data: &DataDir,
     contents: Option<&Contents>,
 ) -> Result<Vec<String>, String> {
     let status = Arc::<SharedStatus>::default();
-    let control = start_control(config, data, contents, &status, None)?;
+    let membership = start_membership(config, data, contents, &status, None)?;
     loop {
-        match control.reports.recv_timeout(REHEARSAL_WAIT) {
+        match membership.reports.recv_timeout(DRY_RUN_WAIT) {
             Ok(image) => {
                 return Ok(admission::warnings(&image?, config.node_id, config.has_bucket()));
             }
@@ -164,9 +166,9 @@ pub(super) fn rehearse(
     }
 }
 
-/// Starts the control thread. `process` has the broker's incarnation id and the controller of its
-/// process. Without it, the thread only rehearses a start.
-fn start_control(
+/// Starts the membership thread. `process` has the broker's incarnation id and the controller of
+/// its process. Without it, the thread only makes a dry run of a start.
+fn start_membership(
     config: &Config,
     data: &DataDir,
     contents: Option<&Contents>,
@@ -175,7 +177,7 @@ fn start_control(
 ) -> Result<Started, String> {
     let (settings, root) = (config.cluster.clone(), contents.map(|it| &it.root));
     let cluster_id = root.map(|root| &root.cluster_id).or(config.cluster_id.as_ref()).cloned();
-    let (applicant, is_rehearsal) = (applicant(config, contents), process.is_none());
+    let (applicant, is_dry_run) = (applicant(config, contents), process.is_none());
     let (directory, (incarnation_id, own)) = (applicant.directory, process.unwrap_or_default());
 
     // Only the marker of a clean stop names a broker epoch.
@@ -190,7 +192,7 @@ fn start_control(
     let placement = Placement::new(config.node_id, config.shards);
     let cluster = Arc::new(Cluster::new(settings, own, placement));
     let (report, reports) = channel();
-    let start = ControlStart {
+    let start = MembershipStart {
         cluster: Arc::clone(&cluster),
         node_id: config.node_id,
         shards: config.shards,
@@ -199,7 +201,7 @@ fn start_control(
         status: Arc::clone(status),
         data: data.clone(),
         applicant: Some(Arc::new(applicant)),
-        is_rehearsal,
+        is_dry_run,
         answers: contents.map(|it| it.answers.clone()).unwrap_or_default(),
         // The leader would take a fetch with a voter's ids for that voter's acknowledgement.
         is_controller: config.controller.is_some() || contents.is_some_and(|it| it.was_controller),
@@ -207,7 +209,7 @@ fn start_control(
         reports: report,
     };
     let make = move |_| {
-        ControlThread::new(start.clone(), Membership::new(registration.clone(), interval_ms))
+        MembershipThread::new(start.clone(), Membership::new(registration.clone(), interval_ms))
     };
     let thread =
         ringlog_shard::run(thread_config(config), make).map_err(|error| error.to_string())?;
@@ -265,7 +267,7 @@ impl Joining {
             self.founding = None;
             self.registering = Some(Registering::begin(starting, Some(contents))?);
         }
-        let reports = self.registering.as_mut().ok_or(ENDED)?.control.reports();
+        let reports = self.registering.as_mut().ok_or(ENDED)?.membership.reports();
         let image = match reports.try_recv() {
             Err(TryRecvError::Empty) if may_block => reports.recv().map_err(|_| ENDED)??,
             Err(TryRecvError::Empty) => return Ok(None),
@@ -273,6 +275,6 @@ impl Joining {
         };
         let (starting, mut it) = self.starting.take().zip(self.registering.take()).ok_or(ENDED)?;
         let root = it.open_directory(&starting, &image).map_err(in_dir(&starting.config))?;
-        starting.serve(root, &image, it.cluster, it.control).map(Some)
+        starting.serve(root, &image, it.cluster, it.membership).map(Some)
     }
 }

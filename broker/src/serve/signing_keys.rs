@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest key set, in bytes.
 const KEY_SET_BYTES_MAX: u64 = 1 << 20;
 /// The shortest time after a fetch at which a token with an unknown key causes another one. Any
-/// stranger can send such a token.
+/// client can send such a token.
 const MISSING_KEY_INTERVAL: Duration = Duration::from_secs(10);
 /// How often a thread looks whether a fetch is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -112,7 +112,7 @@ impl<C: Copy + Send + 'static> Handshakes<C> {
         if self.held_bytes > ALL_BYTES_MAX { BYTES_GRANTED } else { BYTES_MAX }
     }
 
-    /// Queues a step. The shard's own connections go first, so that strangers cannot delay them.
+    /// Queues a step. The shard's own connections go first, so that clients cannot delay them.
     pub(crate) fn push(&mut self, step: Step<C>) {
         match *step.session {
             Connection::Client(_) => self.waiting.push_front(step),

@@ -47,7 +47,7 @@ pub struct RecoveryHint {
 
 /// Why a log is built from its files.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Occasion {
+pub(super) enum OpenReason {
     /// The process starts, or the log has failed. What the scan has checked gets a recovery point
     /// at once, so that a crash loop never scans the same bytes twice.
     Recovery,
@@ -296,11 +296,11 @@ impl<M: Memory> Log<M> {
         topic_id: Uuid,
         look_back: LookBack<'_>,
     ) -> Result<(Log<M>, RecoveryReport), OpenError> {
-        Log::open_for(Occasion::Recovery, disk, dir.into(), config, hint, topic_id, look_back)
+        Log::open_for(OpenReason::Recovery, disk, dir.into(), config, hint, topic_id, look_back)
     }
 
     pub(super) fn open_for(
-        occasion: Occasion,
+        why: OpenReason,
         disk: &mut dyn Disk,
         dir: PathBuf,
         config: LogConfig,
@@ -315,7 +315,7 @@ impl<M: Memory> Log<M> {
             let path = dir.join(name);
             at(&path, remove_if_there(disk, &path))?;
         }
-        if !hint.clean && occasion == Occasion::Recovery {
+        if !hint.clean && why == OpenReason::Recovery {
             forget_unflushed(disk, &dir, &listing, hint.recovery_point)?;
         }
         let outcome = settle(disk, &dir, &config, (hint, look_back), &listing)?;
@@ -326,8 +326,7 @@ impl<M: Memory> Log<M> {
             refuse_old_format(disk, dir.join(file_name(base_offset, "log")), position)?;
         }
         outcome.make_cut(disk, &dir, &listing)?;
-        let (log, mut report) =
-            Log::assemble(occasion, disk, dir, config, hint, topic_id, outcome)?;
+        let (log, mut report) = Log::assemble(why, disk, dir, config, hint, topic_id, outcome)?;
         let mut orphans = listing.strays.iter().filter_map(|name| parse_name(name, "index"));
         let is_lost =
             |base| (log.local_start..log.end).contains(&base) && log.is_gap_suspect(base + 1);
@@ -342,7 +341,7 @@ impl<M: Memory> Log<M> {
     }
 
     fn assemble(
-        occasion: Occasion,
+        why: OpenReason,
         disk: &mut dyn Disk,
         dir: PathBuf,
         config: LogConfig,
@@ -392,7 +391,7 @@ impl<M: Memory> Log<M> {
         let report = outcome.report;
         // Recovery accepts a gap in the offsets only below a recovery point. And a compacted log
         // writes to its second segment only when it has a recovery point.
-        let is_checkpointed = occasion == Occasion::Recovery
+        let is_checkpointed = why == OpenReason::Recovery
             || outcome.compacted_at.is_some()
             || (report.snapshot.is_none() && log.segments.len() > 1);
         if outcome.dirty {

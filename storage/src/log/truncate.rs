@@ -11,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::look_back::LookBack;
-use super::open::{Occasion, OpenError, RecoveryHint, RecoveryReport};
+use super::open::{OpenError, OpenReason, RecoveryHint, RecoveryReport};
 use super::open::{at, flushed, remove_if_there};
 use super::scan::{ScanFrom, Scanner};
 use super::{EPOCHS_NAME, Log};
@@ -174,8 +174,15 @@ impl<M: Memory> Log<M> {
             ..RecoveryHint::default()
         };
         let (dir, config, look_back) = (self.dir.clone(), self.config.clone(), LookBack::default());
-        let (mut log, report) =
-            Log::open_for(Occasion::Truncation, disk, dir, config, hint, self.topic_id, look_back)?;
+        let (mut log, report) = Log::open_for(
+            OpenReason::Truncation,
+            disk,
+            dir,
+            config,
+            hint,
+            self.topic_id,
+            look_back,
+        )?;
         let expected = end.min(self.durable_offset());
         if log.end < expected {
             return Err(OpenError::RecordsLost { end: log.end, expected });

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ringlog_metadata::Position;
 use ringlog_metadata::snapshot::SnapshotId;
 
-use super::ids::{Commits, Election, Standing};
+use super::ids::{CommitMode, Commits, Election};
 use super::log::Entry;
 
 /// One change to the files of the metadata log.
@@ -79,9 +79,9 @@ impl DiskQueue {
         self.has_queued_election || self.running.is_some_and(|(_, has_election)| has_election)
     }
 
-    /// The standing on the disk, unless writes are running.
-    pub fn stored_standing(&self) -> Option<Standing> {
-        self.running.is_none().then_some(self.commits.standing)
+    /// The commit mode on the disk, unless writes are running.
+    pub fn stored_commit_mode(&self) -> Option<CommitMode> {
+        self.running.is_none().then_some(self.commits.commit_mode)
     }
 
     pub fn take(

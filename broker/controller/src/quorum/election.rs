@@ -252,7 +252,7 @@ impl Quorum {
 
     /// Answers a Vote request.
     pub fn vote(&mut self, now_ms: i64, request: &VoteRequest) -> VoteResponse {
-        self.check_standing(&request.cluster_id, &request.shared_commit);
+        self.check_shared_commit(&request.cluster_id, &request.shared_commit);
         let ballot = only(&request.topics).and_then(|it| only(&it.partitions));
         let ballot = match self.check_request(&request.cluster_id, ballot) {
             Ok(ballot) => ballot,
@@ -315,7 +315,7 @@ impl Quorum {
 
     /// Answers a BeginQuorumEpoch request.
     pub fn begin_epoch(&mut self, now_ms: i64, request: &BeginQuorumEpochRequest) -> EpochResponse {
-        self.check_standing(&request.cluster_id, &request.shared_commit);
+        self.check_shared_commit(&request.cluster_id, &request.shared_commit);
         let begin = only(&request.topics).and_then(|it| only(&it.partitions));
         let begin = match self.check_request(&request.cluster_id, begin) {
             Ok(begin) => begin,

@@ -12,7 +12,7 @@ use ringlog_wire::api::fetch::{
 use ringlog_wire::api::fetch_snapshot::{FetchSnapshotRequest, FetchSnapshotResponse};
 
 use super::election::STAGGER_MS;
-use super::{DiskOp, Entry, HostPort, MemoryLog, Quorum, Role, Standing, only, rank};
+use super::{CommitMode, DiskOp, Entry, HostPort, MemoryLog, Quorum, Role, only, rank};
 
 /// The pause after a fetch that did not reach the leader.
 const RETRY_MS: i64 = 25;
@@ -92,7 +92,9 @@ impl Quorum {
     /// Where the next fetch goes. A change abandons the fetch in flight.
     pub fn fetch_target(&self) -> Option<HostPort> {
         // The only voter looks for no leader: if there is one, the two logs may only seem to match.
-        if self.is_leader() || self.following.target.is_some() || self.standing != Standing::Shared
+        if self.is_leader()
+            || self.following.target.is_some()
+            || self.commit_mode != CommitMode::Shared
         {
             return self.following.target.clone().filter(|_| !self.is_leader());
         }
@@ -256,7 +258,7 @@ impl Quorum {
         }
         self.log.truncate(end_offset);
         self.voters.truncate(self.log.end_offset());
-        self.update_standing();
+        self.update_commit_mode();
         let last = self.log.last();
         self.disk.push(DiskOp::Truncate { last, flushed: self.lost_until.unwrap_or(last) });
         Ok(())
@@ -304,7 +306,7 @@ impl Quorum {
         self.log = MemoryLog::after(image.applied);
         self.voters.reset(image.applied.offset, image.quorum.voters.clone());
         self.lost_until.take_if(|lost| rank(*lost) <= rank(image.applied));
-        self.update_standing();
+        self.update_commit_mode();
         self.high_watermark = id.end_offset;
         let (id, bytes) = self.snapshot.insert((id, bytes.into())).clone();
         self.disk.push(DiskOp::Install(id, bytes));

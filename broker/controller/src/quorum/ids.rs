@@ -19,7 +19,7 @@ pub struct Election {
 
 /// Whether a node can commit records without any other node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum CommitMode {
     /// It cannot.
     Shared,
     /// It has been the only voter for all records after this one.
@@ -34,11 +34,11 @@ pub struct Commits {
     /// The last record that the node knows to be committed.
     pub last: Position,
     /// Whether the node commits by itself.
-    pub standing: Standing,
+    pub commit_mode: CommitMode,
 }
 
 impl Default for Commits {
     fn default() -> Commits {
-        Commits { last: Position::START, standing: Standing::Shared }
+        Commits { last: Position::START, commit_mode: CommitMode::Shared }
     }
 }

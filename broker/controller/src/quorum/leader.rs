@@ -172,7 +172,7 @@ impl Quorum {
     /// Takes the acknowledgement in a Fetch request that has just arrived. Answer the request with
     /// [`Quorum::answer_fetch`].
     pub fn fetch_arrived(&mut self, now_ms: i64, request: &mut FetchRequest) {
-        self.check_standing(&request.cluster_id, &request.shared_commit);
+        self.check_shared_commit(&request.cluster_id, &request.shared_commit);
         let Ok(asked) = self.asked_partition(request).cloned() else { return };
         // Before v18 a replica does not say which high watermark it knows.
         let known = asked.high_watermark.min(self.reported_high_watermark());

@@ -24,6 +24,7 @@
 //!   instead.
 //! - Timeouts decide only how soon a leader is replaced. Safety never depends on them.
 
+mod commit_mode;
 mod disk;
 mod election;
 mod follower;
@@ -33,7 +34,6 @@ mod ids;
 mod leader;
 mod log;
 pub mod recovery;
-mod standing;
 #[cfg(test)]
 mod tests;
 mod voters;
@@ -45,13 +45,13 @@ use ringlog_metadata::image::Voter;
 use ringlog_metadata::snapshot::SnapshotId;
 use ringlog_metadata::{Image, Position};
 
+pub use self::commit_mode::SUPERSEDED;
 pub use self::disk::{DiskOp, DiskWork};
 pub use self::election::PeerRequest;
 pub use self::follower::LogRequest;
-pub use self::ids::{Commits, Election, HostPort, ReplicaKey, Standing};
+pub use self::ids::{CommitMode, Commits, Election, HostPort, ReplicaKey};
 pub use self::leader::VoterChange;
 pub use self::log::{Entry, MemoryLog};
-pub use self::standing::SUPERSEDED;
 use self::voters::VoterHistory;
 
 /// What the configuration and the data directory say about a node.
@@ -130,7 +130,7 @@ pub struct Quorum {
     high_watermark: i64,
     /// The last record that this node knew to be committed when it started.
     committed_at_start: Position,
-    standing: Standing,
+    commit_mode: CommitMode,
     /// Whether a leader has lacked a committed record.
     has_refused_leader: bool,
     /// Whether this node has reached a leader's high watermark since its start.
@@ -173,7 +173,7 @@ impl Quorum {
                 true => commits.last,
                 false => log.last_below(commits.last.offset),
             },
-            standing: commits.standing,
+            commit_mode: commits.commit_mode,
             has_refused_leader: false,
             lost_until: flushed.filter(|it| rank(*it) > rank(last)),
             was_caught_up: false,
@@ -187,7 +187,7 @@ impl Quorum {
             log,
             snapshot,
         };
-        quorum.update_standing();
+        quorum.update_commit_mode();
         if !quorum.is_only_voter() {
             // An early campaign is harmless, because a healthy quorum refuses the pre-vote.
             quorum.deadline_ms += quorum.short_wait_ms();
@@ -273,7 +273,7 @@ impl Quorum {
     /// Whether requests and responses may be sent now. They may not while a new epoch or a vote is
     /// on its way to the disk, and a superseded node never sends again.
     pub fn may_send(&self) -> bool {
-        !self.disk.is_storing_election() && self.standing != Standing::Superseded
+        !self.disk.is_storing_election() && self.commit_mode != CommitMode::Superseded
     }
 
     /// Does what is due.
@@ -344,7 +344,7 @@ impl Quorum {
         self.disk.push(DiskOp::Append(entry.clone()));
         self.log.push(entry);
         self.lost_until.take_if(|lost| rank(*lost) <= rank(self.log.last()));
-        self.update_standing();
+        self.update_commit_mode();
     }
 
     /// The address of a controller, if this node knows it.

@@ -6,7 +6,7 @@
 
 use ringlog_metadata::Position;
 
-use super::{Commits, Entry, MemoryLog, Standing};
+use super::{CommitMode, Commits, Entry, MemoryLog};
 
 /// The file in the metadata log's directory that holds [`super::Stored::flushed`] and
 /// [`super::Stored::commits`]. Kafka ignores it.
@@ -29,15 +29,17 @@ fn find_line(bytes: &[u8], label: &str) -> Option<Position> {
     })
 }
 
-/// The content of [`FLUSHED_FILE`]. Its length depends only on the standing, so that it can be
+/// The content of [`FLUSHED_FILE`]. Its length depends only on the commit mode, so that it can be
 /// overwritten in place.
 pub fn render_flushed(last: Position, commits: Commits) -> Vec<u8> {
-    let standing = match commits.standing {
-        Standing::Shared => String::new(),
-        Standing::AloneAfter(record) => render_line("alone ", record),
-        Standing::Superseded => render_line("superseded ", last),
+    let commit_mode = match commits.commit_mode {
+        CommitMode::Shared => String::new(),
+        CommitMode::AloneAfter(record) => render_line("alone ", record),
+        CommitMode::Superseded => render_line("superseded ", last),
     };
-    [render_line("", last), render_line("committed ", commits.last), standing].concat().into_bytes()
+    [render_line("", last), render_line("committed ", commits.last), commit_mode]
+        .concat()
+        .into_bytes()
 }
 
 /// Reads the last flushed record from [`FLUSHED_FILE`]. Returns `None` if its line is damaged.
@@ -47,11 +49,11 @@ pub fn parse_flushed(bytes: &[u8]) -> Option<Position> {
 
 /// Reads the other lines of [`FLUSHED_FILE`], which earlier versions did not write.
 pub fn parse_commits(bytes: &[u8]) -> Commits {
-    let standing = match find_line(bytes, "superseded ") {
-        Some(_) => Standing::Superseded,
-        None => find_line(bytes, "alone ").map_or(Standing::Shared, Standing::AloneAfter),
+    let commit_mode = match find_line(bytes, "superseded ") {
+        Some(_) => CommitMode::Superseded,
+        None => find_line(bytes, "alone ").map_or(CommitMode::Shared, CommitMode::AloneAfter),
     };
-    Commits { last: find_line(bytes, "committed ").unwrap_or(Position::START), standing }
+    Commits { last: find_line(bytes, "committed ").unwrap_or(Position::START), commit_mode }
 }
 
 /// Collects the batches that continue a snapshot, from segments in ascending order.

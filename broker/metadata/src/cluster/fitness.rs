@@ -1,8 +1,8 @@
 //! Judges whether this broker can write.
 //!
 //! Each shard sends a *pulse* once a second unless a log waits for the disk, and so does a
-//! probe of the disk. Silence is counted in the ticks of the control thread and not in time, so a
-//! pause of the whole process counts as one tick.
+//! probe of the disk. Silence is counted in the ticks of the membership thread and not in time, so
+//! a pause of the whole process counts as one tick.
 
 /// After this many ticks without a pulse, the broker does not offer to take partitions. That is
 /// well before [`STALLED_TICKS`], so brokers that stall together know of each other.

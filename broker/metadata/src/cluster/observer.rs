@@ -198,7 +198,7 @@ impl Observer {
     /// # Errors
     /// Why the broker cannot be a member of this cluster, for the operator.
     pub fn fetched(&mut self, response: &FetchResponse) -> Result<Observed, String> {
-        // Once the right cluster is known to exist, a stranger among its addresses is only skipped.
+        // Once the right cluster is known to exist, an address of another cluster is only skipped.
         let knows_cluster = self.epoch > 0 || self.id_check == IdCheck::Shared;
         if response.error_code == ErrorCode::InconsistentClusterId && !knows_cluster {
             return Err(format!(

@@ -32,7 +32,7 @@ const MEMBER_ID_CHARACTERS_MAX: usize = 36;
 
 /// What a share fetch still wants. It is counted down as partitions deliver.
 #[derive(Clone, Copy, Debug)]
-pub struct Appetite {
+pub struct FetchBudget {
     /// The records that it still takes.
     pub demand: Demand,
     /// The bytes that it still takes. Its first batch may be larger.
@@ -50,7 +50,7 @@ pub struct Appetite {
     pub is_slow: bool,
 }
 
-impl Appetite {
+impl FetchBudget {
     /// Whether the fetch takes nothing more.
     pub fn is_full(&self) -> bool {
         self.demand.records <= 0 || self.bytes_left == 0
@@ -93,7 +93,7 @@ pub struct ShareRequest {
     /// partitions.
     pub forgotten: Option<Vec<TopicPartition>>,
     /// What to fetch, if anything.
-    pub appetite: Option<Appetite>,
+    pub budget: Option<FetchBudget>,
     /// How long the fetch may wait for records, in milliseconds.
     pub wait_ms: u64,
 }
@@ -135,7 +135,7 @@ pub fn parse(world: &World, request: &Request<'_>) -> Result<ShareRequest, Outco
     // As in Kafka, a fetch with a strict limit ignores the batch size.
     let range_records =
         if is_exact || body.batch_size <= 0 { i64::MAX } else { body.batch_size.into() };
-    let appetite = Appetite {
+    let budget = FetchBudget {
         demand: Demand { records: body.max_records.into(), is_exact, range_records },
         bytes_left,
         bytes_missing: if body.max_wait_ms > 0 { at_least_0(body.min_bytes) } else { 0 },
@@ -150,7 +150,7 @@ pub fn parse(world: &World, request: &Request<'_>) -> Result<ShareRequest, Outco
     Ok(ShareRequest {
         epoch,
         forgotten: is_fetch.then(|| forgotten.collect()),
-        appetite: Some(appetite).filter(|it| !it.is_full() && epoch != SESSION_CLOSE),
+        budget: Some(budget).filter(|it| !it.is_full() && epoch != SESSION_CLOSE),
         wait_ms: at_least_0(body.max_wait_ms) as u64,
         named: by_partition(body.topics, body.is_renew_ack),
         group: body.group_id.unwrap_or_default(),

@@ -68,7 +68,7 @@ impl Clients {
         if now <= before || !self.input.must_wait(session, cx.core.stashed_bytes(), budget) {
             return;
         }
-        self.close_strangers_with_input(cx);
+        self.close_unauthenticated_with_input(cx);
         let Some(session) = self.sessions.get(&conn).filter(|it| !it.closing) else { return };
         match self.input.check_wait(session, budget) {
             Ok(()) => self.stall(cx, conn, Stall::Input),
@@ -78,9 +78,9 @@ impl Clients {
 
     /// Closes the connections that hold much input and have not logged in. Otherwise the clients
     /// that have logged in would queue behind them.
-    fn close_strangers_with_input(&mut self, cx: &mut Context<'_>) {
-        let strangers = self.logins.strangers().filter(|conn| self.input_of(*conn) > INPUT_SMALL);
-        for conn in strangers.collect::<Vec<_>>() {
+    fn close_unauthenticated_with_input(&mut self, cx: &mut Context<'_>) {
+        let large = self.logins.unauthenticated().filter(|conn| self.input_of(*conn) > INPUT_SMALL);
+        for conn in large.collect::<Vec<_>>() {
             self.refuse(cx, conn, "the client has not logged in, and memory for requests is low");
         }
     }

@@ -43,7 +43,7 @@ impl Clients {
     /// Receives the rest of the frame that begins with `bytes` directly into log memory, if that is
     /// worthwhile. Returns true if so; `bytes` is then consumed.
     pub fn land(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) -> bool {
-        // A stranger gets none of the logs' memory.
+        // An unauthenticated client gets none of the logs' memory.
         if self.logins.frame_bytes_max(conn).is_some() {
             return false;
         }

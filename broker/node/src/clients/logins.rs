@@ -64,7 +64,7 @@ impl Logins {
     }
 
     /// The connections that have yet to log in.
-    pub fn strangers(&self) -> impl Iterator<Item = ConnId> {
+    pub fn unauthenticated(&self) -> impl Iterator<Item = ConnId> {
         self.of.keys().copied().filter(|conn| self.frame_bytes_max(*conn).is_some())
     }
 
@@ -106,9 +106,9 @@ impl Clients {
                 None => self.advance_login(cx, conn, frame),
             };
         }
-        let is_stranger = login.is_some_and(|login| !login.is_complete());
+        let is_unauthenticated = login.is_some_and(|login| !login.is_complete());
         let result = self.handle_frame(cx, parts, conn, frame);
-        if is_stranger
+        if is_unauthenticated
             && matches!(result, Frame::Handled)
             && let Some((login, _)) = self.logins.of.get_mut(&conn)
         {

@@ -328,7 +328,7 @@ fn is_exempt(world: &World, request: &Request<'_>) -> bool {
             && is_inter_broker(world, request.listener)
     };
     let claims_to_be_broker = match *request.api {
-        // Strangers must not use up a quota that every client needs before its login.
+        // Unauthenticated clients must not use up a quota that all clients need to log in.
         api::api_versions::API
             if *request.principal == Principal::ANONYMOUS
                 && world.config.logins.of(request.listener).is_some() =>

@@ -20,7 +20,7 @@ use super::requests::RETRY_PAUSE;
 use crate::api::forward::{CREATE_TOPICS_VERSION, Failure};
 use crate::api::frame_reply;
 use crate::api::outcome::Wrapped;
-use crate::cluster::handle::{ControlCore, Forward};
+use crate::cluster::handle::{Forward, MembershipCore};
 use crate::message::Message;
 use crate::peers::link::Link;
 use crate::peers::resolver::Resolver;
@@ -114,7 +114,7 @@ impl Forwarding {
     /// controller, if there is none.
     pub fn expire(
         &mut self,
-        core: &mut ControlCore,
+        core: &mut MembershipCore,
         shards: &Remote<Message>,
         outage: Option<Failure>,
     ) {
@@ -152,7 +152,7 @@ impl Forwarding {
     }
 
     /// Sends the next request, if there is one and the connection is free.
-    pub fn poll(&mut self, core: &mut ControlCore, resolver: &Resolver, has_controller: bool) {
+    pub fn poll(&mut self, core: &mut MembershipCore, resolver: &Resolver, has_controller: bool) {
         // Send nothing without a controller: an unsent request is known to have changed nothing.
         // The link stays connected when idle, because the process may run out of descriptors.
         let has_room = self.held.iter().map(|it| it.response.len()).sum::<usize>() < HELD_BYTES_MAX;
@@ -170,7 +170,7 @@ impl Forwarding {
     }
 
     /// Takes bytes from the controller.
-    pub fn received(&mut self, core: &mut ControlCore, shards: &Remote<Message>, bytes: &[u8]) {
+    pub fn received(&mut self, core: &mut MembershipCore, shards: &Remote<Message>, bytes: &[u8]) {
         let response = self.link.received(core, bytes).and_then(|it| match *it.api {
             create_topics::API => self.link.decode(core, &it).map(as_if_wrapped),
             _ => self.link.decode(core, &it),

@@ -1,4 +1,4 @@
-//! What the shards of a broker share with its control thread.
+//! What the shards of a broker share with its membership thread.
 
 use std::io;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -20,8 +20,8 @@ use crate::offline::Offline;
 use crate::own_controller::{BrokerMessage, OwnController};
 use crate::peers::resolver::Resolver;
 
-/// The control thread's ring and clocks.
-pub type ControlCore = ringlog_shard::Core<Control>;
+/// The membership thread's ring and clocks.
+pub type MembershipCore = ringlog_shard::Core<MembershipMessage>;
 
 /// A client's request on its way to the controller.
 pub struct Forward {
@@ -32,8 +32,8 @@ pub struct Forward {
     pub wrapped: Wrapped,
 }
 
-/// A message for the control thread.
-pub enum Control {
+/// A message for the membership thread.
+pub enum MembershipMessage {
     /// The shards have started. `is_intact` is false if a log lacks records that it was known to
     /// have. `on_ready` is called when the shards begin to serve clients.
     Serve {
@@ -71,7 +71,7 @@ pub struct Cluster {
     pub placement: Arc<Placement>,
     pub leader_throttle: Throttle,
     pub follower_throttle: Throttle,
-    control: OnceLock<Remote<Control>>,
+    membership: OnceLock<Remote<MembershipMessage>>,
     broker_epoch: AtomicI64,
     stalled_image: Mutex<Option<Arc<Image>>>,
 }
@@ -88,20 +88,20 @@ impl Cluster {
             placement: Arc::new(placement),
             leader_throttle: Throttle::default(),
             follower_throttle: Throttle::default(),
-            control: OnceLock::new(),
+            membership: OnceLock::new(),
             broker_epoch: AtomicI64::new(-1),
             stalled_image: Mutex::default(),
         }
     }
 
-    /// The control thread has started.
-    pub fn attach(&self, control: Remote<Control>) {
-        self.control.get_or_init(|| control);
+    /// The membership thread has started.
+    pub fn attach(&self, membership: Remote<MembershipMessage>) {
+        self.membership.get_or_init(|| membership);
     }
 
-    /// Sends the control thread a message.
-    pub fn post(&self, message: Control) {
-        self.control.get().expect("it starts before the shards").post(ShardId(0), message);
+    /// Sends the membership thread a message.
+    pub fn post(&self, message: MembershipMessage) {
+        self.membership.get().expect("it starts before the shards").post(ShardId(0), message);
     }
 
     /// Sends a message to the controller of this process, if it has one.

@@ -1,4 +1,4 @@
-//! The broker's control thread. It handles all communication with the controllers.
+//! The broker's membership thread. It handles all communication with the controllers.
 //!
 //! The thread has its own ring and starts before the shards, so heartbeats continue while logs
 //! are being opened and while every shard is busy. It passes metadata to the shards as deltas.
@@ -37,7 +37,7 @@ use self::surveyor::Surveyor;
 use self::watchdog::Watchdog;
 use crate::api::outcome::Failure;
 use crate::change_log::log_brokers;
-use crate::cluster::handle::{Cluster, Control, ControlCore};
+use crate::cluster::handle::{Cluster, MembershipCore, MembershipMessage};
 use crate::context::TICK;
 use crate::disk::space::DiskSpace;
 use crate::message::Message;
@@ -50,9 +50,9 @@ use crate::status::{ControllerStatus, SharedStatus};
 /// fenced by then.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// What the control thread is started with.
+/// What the membership thread is started with.
 #[derive(Clone)]
-pub struct ControlStart {
+pub struct MembershipStart {
     pub cluster: Arc<Cluster>,
     pub node_id: i32,
     pub shards: usize,
@@ -66,7 +66,7 @@ pub struct ControlStart {
     /// What decides whether the broker may register. `None` once that has been decided.
     pub applicant: Option<Arc<Applicant>>,
     /// Whether the thread only reports that decision, with the image, and never registers.
-    pub is_rehearsal: bool,
+    pub is_dry_run: bool,
     /// What other brokers have told about their settings in earlier runs.
     pub answers: Answers,
     /// Whether a controller may have this broker's node id, because the node has or had both roles.
@@ -116,8 +116,8 @@ impl Shards {
 }
 
 /// The state of the thread that talks to the controllers.
-pub struct ControlThread {
-    start: ControlStart,
+pub struct MembershipThread {
+    start: MembershipStart,
     quorum: Quorum,
     membership: Membership,
     heartbeats: Link,
@@ -135,23 +135,23 @@ pub struct ControlThread {
     /// The next delta for the shards.
     unsent: Option<Arc<Delta>>,
     shards: Option<Shards>,
-    /// Messages from shards that arrived before [`Control::Serve`].
-    early: Vec<Control>,
+    /// Messages from shards that arrived before [`MembershipMessage::Serve`].
+    early: Vec<MembershipMessage>,
     next_tick: Option<Instant>,
     stop_at: Option<Instant>,
     failure: Option<String>,
 }
 
-impl ControlThread {
-    pub fn new(start: ControlStart, membership: Membership) -> ControlThread {
-        let ControlStart { node_id, directory, has_bucket, .. } = start;
+impl MembershipThread {
+    pub fn new(start: MembershipStart, membership: Membership) -> MembershipThread {
+        let MembershipStart { node_id, directory, has_bucket, .. } = start;
         let controllers = start.cluster.settings.controllers.clone();
         let (cluster_id, status) = (start.cluster_id.as_deref(), Arc::clone(&start.status));
         let identity = (node_id, directory);
         let mut quorum =
             Quorum::new(controllers, cluster_id, identity, start.is_controller, status);
         quorum.own = start.cluster.resolver.own_controller().map(|own| own.address.clone());
-        ControlThread {
+        MembershipThread {
             quorum,
             surveyor: Surveyor::new(node_id, start.data.clone(), start.answers.clone()),
             watchdog: Watchdog::new(node_id, start.shards),
@@ -182,7 +182,7 @@ impl ControlThread {
         self.deltas.as_ref().map_or(self.image.applied.offset, DeltaQueue::applied_offset)
     }
 
-    fn metadata_received(&mut self, core: &mut ControlCore, bytes: &[u8]) -> Result<(), String> {
+    fn metadata_received(&mut self, core: &mut MembershipCore, bytes: &[u8]) -> Result<(), String> {
         let delta = self.quorum.received(core, bytes)?;
         let active = self.quorum.reached.clone();
         self.links().into_iter().for_each(|link| link.set_destination(core, active.clone()));
@@ -210,13 +210,17 @@ impl ControlThread {
             return Ok(());
         };
         admission::check(&self.image, &applicant)?;
-        if self.start.is_rehearsal {
+        if self.start.is_dry_run {
             let _ = self.start.reports.send(Ok(Arc::clone(&self.image)));
         }
         Ok(())
     }
 
-    fn heartbeat_received(&mut self, core: &mut ControlCore, bytes: &[u8]) -> Result<(), String> {
+    fn heartbeat_received(
+        &mut self,
+        core: &mut MembershipCore,
+        bytes: &[u8],
+    ) -> Result<(), String> {
         let Some(response) = self.heartbeats.received(core, bytes) else { return Ok(()) };
         if *response.api == broker_heartbeat::API {
             if let Some(response) = self.heartbeats.decode(core, &response) {
@@ -254,12 +258,12 @@ impl ControlThread {
     }
 
     /// Sends the registration or heartbeat that is due. Returns when the next one is.
-    fn poll_membership(&mut self, core: &mut ControlCore) -> Instant {
+    fn poll_membership(&mut self, core: &mut MembershipCore) -> Instant {
         let (now_ms, applied) = (core.steady_ms(), self.applied_offset());
         let wait_ms = (self.membership.due_ms(&self.image, applied) - now_ms).max(0);
         // Registering needs current metadata, so wait until the metadata log is caught up.
         let is_informed = self.membership.epoch().is_some() || self.quorum.is_caught_up();
-        let is_informed = is_informed && !self.start.is_rehearsal;
+        let is_informed = is_informed && !self.start.is_dry_run;
         // The logs must not be opened by metadata that this node's controller is about to refuse.
         let doubts = |it: &ControllerStatus| it.is_comparing || it.has_diverged;
         if is_informed
@@ -281,7 +285,7 @@ impl ControlThread {
     }
 
     /// Finds the replicas that this broker has to give up or may take back.
-    fn poll_replicas(&mut self, core: &mut ControlCore, is_tick: bool) {
+    fn poll_replicas(&mut self, core: &mut MembershipCore, is_tick: bool) {
         let Some(shards) = &self.shards else { return };
         let (image, start, watchdog) = (&self.image, &self.start, &mut self.watchdog);
         if !std::mem::take(&mut watchdog.has_news) && !is_tick {
@@ -310,7 +314,7 @@ impl ControlThread {
     }
 
     /// The part of a turn that needs the shards.
-    fn poll_serving(&mut self, core: &mut ControlCore, is_tick: bool) {
+    fn poll_serving(&mut self, core: &mut MembershipCore, is_tick: bool) {
         let (applied_offset, outage) = (self.applied_offset(), self.outage());
         let (Some(shards), cluster) = (&mut self.shards, &self.start.cluster) else { return };
         cluster.set_broker_epoch(self.membership.epoch());
@@ -375,16 +379,16 @@ impl ControlThread {
     }
 }
 
-impl Service for ControlThread {
-    type Message = Control;
+impl Service for MembershipThread {
+    type Message = MembershipMessage;
 
-    fn start(&mut self, _: &mut ControlCore) {}
+    fn start(&mut self, _: &mut MembershipCore) {}
 
-    fn accepted(&mut self, _: &mut ControlCore, _: ConnId, _: usize, _: SocketAddr) -> bool {
+    fn accepted(&mut self, _: &mut MembershipCore, _: ConnId, _: usize, _: SocketAddr) -> bool {
         false
     }
 
-    fn received(&mut self, core: &mut ControlCore, conn: ConnId, bytes: &[u8]) {
+    fn received(&mut self, core: &mut MembershipCore, conn: ConnId, bytes: &[u8]) {
         match &self.shards {
             _ if self.failure.is_some() => {}
             _ if self.quorum.link.owns(conn) => {
@@ -403,9 +407,9 @@ impl Service for ControlThread {
         }
     }
 
-    fn drained(&mut self, _: &mut ControlCore, _: ConnId) {}
+    fn drained(&mut self, _: &mut MembershipCore, _: ConnId) {}
 
-    fn closed(&mut self, core: &mut ControlCore, conn: ConnId, why: CloseReason) {
+    fn closed(&mut self, core: &mut MembershipCore, conn: ConnId, why: CloseReason) {
         if self.surveyor.link.owns(conn) {
             return drop(self.surveyor.link.closed(core.now(), why));
         }
@@ -420,11 +424,21 @@ impl Service for ControlThread {
         }
     }
 
-    fn disk_done(&mut self, _: &mut ControlCore, _: u64, _: io::Result<u32>, _: Option<ReadBuf>) {}
+    fn disk_done(
+        &mut self,
+        _: &mut MembershipCore,
+        _: u64,
+        _: io::Result<u32>,
+        _: Option<ReadBuf>,
+    ) {
+    }
 
-    fn message(&mut self, core: &mut ControlCore, _: ShardId, message: Control) {
+    fn message(&mut self, core: &mut MembershipCore, _: ShardId, message: MembershipMessage) {
         match (message, &self.shards) {
-            (Control::Serve { shards: remote, offline, space, is_intact, on_ready }, _) => {
+            (
+                MembershipMessage::Serve { shards: remote, offline, space, is_intact, on_ready },
+                _,
+            ) => {
                 // Nobody may hand partitions to this broker before it has been judged.
                 offline.set_fitness(Fitness::Doubtful);
                 let (on_ready, unfenced_offset) = (Some(on_ready), None);
@@ -449,26 +463,30 @@ impl Service for ControlThread {
                     .for_each(|it| self.message(core, core.shard(), it));
             }
             (message, None) => self.early.push(message),
-            (Control::DeltaApplied, _) => {
+            (MembershipMessage::DeltaApplied, _) => {
                 self.unsent = self.deltas.as_mut().and_then(DeltaQueue::shard_applied);
             }
-            (Control::Pulse(source), _) => self.watchdog.pulse(source),
-            (Control::ChangeIsr(of, change), _) => self.requests.isr_changes.propose(of, change),
-            (Control::LogEnd(end), _) => self.membership.note_log_end(end),
-            (Control::WantProducerIds(shard), _) => self.requests.wanting_ids.push_back(shard),
-            (Control::Forward(request), Some(shards)) => {
+            (MembershipMessage::Pulse(source), _) => self.watchdog.pulse(source),
+            (MembershipMessage::ChangeIsr(of, change), _) => {
+                self.requests.isr_changes.propose(of, change)
+            }
+            (MembershipMessage::LogEnd(end), _) => self.membership.note_log_end(end),
+            (MembershipMessage::WantProducerIds(shard), _) => {
+                self.requests.wanting_ids.push_back(shard)
+            }
+            (MembershipMessage::Forward(request), Some(shards)) => {
                 let is_remote = self.quorum.active != self.quorum.own;
                 self.forwarding.push(core.now(), &shards.remote, request, is_remote)
             }
-            (Control::SurveySaved(result), _) => self.surveyor.saved(result),
-            (Control::Fail(why), _) => _ = self.failure.get_or_insert(why),
-            (Control::Stop, _) => self.shut_down(core.now()),
+            (MembershipMessage::SurveySaved(result), _) => self.surveyor.saved(result),
+            (MembershipMessage::Fail(why), _) => _ = self.failure.get_or_insert(why),
+            (MembershipMessage::Stop, _) => self.shut_down(core.now()),
         }
     }
 
-    fn timer(&mut self, _: &mut ControlCore) {}
+    fn timer(&mut self, _: &mut MembershipCore) {}
 
-    fn turn_end(&mut self, core: &mut ControlCore) {
+    fn turn_end(&mut self, core: &mut MembershipCore) {
         let now = core.now();
         if self.failure.is_none() {
             let admitted = self.check_own_controller().and_then(|()| self.check_admission());

@@ -12,7 +12,7 @@ use ringlog_wire::api::describe_cluster::{
 use ringlog_wire::api::{broker_heartbeat, describe_quorum, fetch, fetch_snapshot};
 use ringlog_wire::{Address, ErrorCode, Uuid};
 
-use crate::cluster::handle::ControlCore;
+use crate::cluster::handle::MembershipCore;
 use crate::peers::link::{Destination, Link, Response, backoff};
 use crate::peers::resolver::Resolver;
 use crate::status::{ControllerOutage, SharedStatus};
@@ -100,7 +100,7 @@ impl Quorum {
     }
 
     /// Sends the next request, if it is time for one.
-    pub fn poll(&mut self, core: &mut ControlCore, resolver: &Resolver) {
+    pub fn poll(&mut self, core: &mut MembershipCore, resolver: &Resolver) {
         self.next_try.take_if(|at| *at <= core.now());
         if self.own.is_some() && self.status.lock().controller.is_none() {
             self.next_try = Some(core.now() + OWN_CONTROLLER_POLL);
@@ -159,7 +159,7 @@ impl Quorum {
     }
 
     /// Abandons the current controller and tries `next`, or else the next controller in the list.
-    fn miss(&mut self, core: &mut ControlCore, why: &str, next: Option<Address>) {
+    fn miss(&mut self, core: &mut MembershipCore, why: &str, next: Option<Address>) {
         let (now, rounds) = (core.now(), self.misses / self.controllers.len());
         if *self.next_warning.get_or_insert(now + FIRST_WARNING_AFTER) <= now {
             self.next_warning = Some(now + WARNING_INTERVAL);
@@ -179,7 +179,7 @@ impl Quorum {
     /// Why this broker cannot be a member of the cluster.
     pub fn received(
         &mut self,
-        core: &mut ControlCore,
+        core: &mut MembershipCore,
         bytes: &[u8],
     ) -> Result<Option<Delta>, String> {
         let Some(response) = self.link.received(core, bytes) else { return Ok(None) };
@@ -216,7 +216,7 @@ impl Quorum {
 
     fn observe(
         &mut self,
-        core: &mut ControlCore,
+        core: &mut MembershipCore,
         response: &Response,
     ) -> Option<Result<Observed, String>> {
         Some(match &mut self.observer {
@@ -243,7 +243,7 @@ impl Quorum {
     }
 
     /// The connection has ended.
-    pub fn closed(&mut self, core: &mut ControlCore, why: CloseReason) {
+    pub fn closed(&mut self, core: &mut MembershipCore, why: CloseReason) {
         let has_timed_out = matches!(why, CloseReason::Local);
         if let Some(why) = self.link.closed(core.now(), why) {
             if has_timed_out && self.controllers.len() > 1 {

@@ -13,7 +13,7 @@ use ringlog_wire::api::allocate_producer_ids::{
 use ringlog_wire::api::alter_partition;
 use ringlog_wire::api::assign_replicas_to_dirs::{self, AssignReplicasToDirsRequest, Directory};
 
-use crate::cluster::handle::ControlCore;
+use crate::cluster::handle::MembershipCore;
 use crate::message::Message;
 use crate::peers::link::{Link, Response};
 use crate::peers::resolver::Resolver;
@@ -49,7 +49,7 @@ impl Requests {
     /// Sends the next request, if there is one.
     pub fn poll(
         &mut self,
-        core: &mut ControlCore,
+        core: &mut MembershipCore,
         resolver: &Resolver,
         broker_id: i32,
         broker_epoch: i64,
@@ -86,7 +86,7 @@ impl Requests {
     /// Takes bytes from the controller.
     pub fn received(
         &mut self,
-        core: &mut ControlCore,
+        core: &mut MembershipCore,
         shards: &Remote<Message>,
         placement: &Placement,
         bytes: &[u8],
@@ -102,7 +102,7 @@ impl Requests {
     /// retried.
     fn apply(
         &mut self,
-        core: &mut ControlCore,
+        core: &mut MembershipCore,
         shards: &Remote<Message>,
         placement: &Placement,
         response: &Response,

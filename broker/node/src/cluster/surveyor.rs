@@ -12,7 +12,7 @@ use ringlog_shard::fs::DataDir;
 use ringlog_wire::Address;
 use ringlog_wire::api::describe_configs;
 
-use crate::cluster::handle::{Cluster, Control, ControlCore};
+use crate::cluster::handle::{Cluster, MembershipCore, MembershipMessage};
 use crate::context::TICK;
 use crate::peers::link::{Destination, Link};
 
@@ -63,7 +63,7 @@ impl Surveyor {
     /// Goes on with the survey. Returns the holds for the shards if they have changed.
     pub fn poll(
         &mut self,
-        core: &mut ControlCore,
+        core: &mut MembershipCore,
         cluster: &Cluster,
         image: &Image,
         is_tick: bool,
@@ -88,7 +88,7 @@ impl Surveyor {
         })
     }
 
-    fn begin_turn(&mut self, core: &mut ControlCore, listener: &str, image: &Image) {
+    fn begin_turn(&mut self, core: &mut MembershipCore, listener: &str, image: &Image) {
         let chosen = self.survey.choose(core.steady_ms(), image);
         let endpoint = chosen.and_then(|broker| broker.endpoint(listener));
         let address = endpoint.map(|it| Address { host: it.host.clone(), port: it.port });
@@ -100,7 +100,7 @@ impl Surveyor {
     }
 
     /// Takes bytes from the broker that is being asked.
-    pub fn received(&mut self, core: &mut ControlCore, bytes: &[u8]) {
+    pub fn received(&mut self, core: &mut MembershipCore, bytes: &[u8]) {
         let Some(response) = self.link.received(core, bytes) else { return };
         let answer = self.turn.zip(self.link.decode(core, &response));
         if answer.is_some_and(|(turn, it)| self.survey.answered(turn.broker, turn.epoch, &it)) {
@@ -110,7 +110,7 @@ impl Surveyor {
         }
     }
 
-    fn save(&mut self, core: &mut ControlCore) {
+    fn save(&mut self, core: &mut MembershipCore) {
         let answers = self.survey.answers();
         if self.is_saving || self.saved.as_ref() == Some(answers) {
             return;
@@ -118,7 +118,7 @@ impl Surveyor {
         (self.saved, self.is_saving) = (Some(answers.clone()), true);
         let (data, text) = (self.data.clone(), answers.render());
         core.blocking(Box::new(move || {
-            Control::SurveySaved(data.replace(SURVEY_FILE, text.as_bytes()))
+            MembershipMessage::SurveySaved(data.replace(SURVEY_FILE, text.as_bytes()))
         }));
     }
 

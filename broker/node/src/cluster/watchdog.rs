@@ -14,7 +14,7 @@ use ringlog_shard::{CloseReason, ConnId};
 use ringlog_wire::Address;
 use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
 
-use crate::cluster::handle::{Cluster, Control, ControlCore};
+use crate::cluster::handle::{Cluster, MembershipCore, MembershipMessage};
 use crate::context::TICK;
 use crate::peers::link::{Destination, Link};
 
@@ -60,7 +60,13 @@ impl Watchdog {
     }
 
     /// Judges this broker, and probes its disk. Call it once a second.
-    pub fn tick(&mut self, core: &mut ControlCore, data: &DataDir, image: &Image, is_full: bool) {
+    pub fn tick(
+        &mut self,
+        core: &mut MembershipCore,
+        data: &DataDir,
+        image: &Image,
+        is_full: bool,
+    ) {
         let before = std::mem::replace(&mut self.fitness, self.symptoms.tick(is_full));
         match self.fitness.problem() {
             same if same == before.problem() => {}
@@ -78,13 +84,13 @@ impl Watchdog {
             core.blocking_unordered(Box::new(move || {
                 // Only the time counts. Each log reports its own errors.
                 let _ = data.write_at(RESERVE, 0, &[0]).and_then(|()| data.write_back(RESERVE));
-                Control::Pulse(probe)
+                MembershipMessage::Pulse(probe)
             }));
         }
     }
 
     /// Asks each other broker once a second, for as long as this one cannot write.
-    pub fn poll(&mut self, core: &mut ControlCore, cluster: &Cluster, image: &Image) {
+    pub fn poll(&mut self, core: &mut MembershipCore, cluster: &Cluster, image: &Image) {
         let asks = self.fitness.problem().is_some();
         if asks {
             let new = || Peer { link: Link::to_broker("fitness", self.node_id), is_fit: false };
@@ -126,7 +132,7 @@ impl Watchdog {
     }
 
     /// Takes bytes from another broker.
-    pub fn received(&mut self, core: &mut ControlCore, conn: ConnId, bytes: &[u8]) {
+    pub fn received(&mut self, core: &mut MembershipCore, conn: ConnId, bytes: &[u8]) {
         let Some(peer) = self.peers.values_mut().find(|it| it.link.owns(conn)) else { return };
         let Some(response) = peer.link.received(core, bytes) else { return };
         let answer = peer.link.decode::<_, DescribeLogDirsResponse>(core, &response);
@@ -136,7 +142,7 @@ impl Watchdog {
     }
 
     /// The connection to another broker has ended.
-    pub fn closed(&mut self, core: &mut ControlCore, conn: ConnId, why: CloseReason) {
+    pub fn closed(&mut self, core: &mut MembershipCore, conn: ConnId, why: CloseReason) {
         if let Some(peer) = self.peers.values_mut().find(|it| it.link.owns(conn)) {
             peer.link.closed(core.now(), why);
             peer.is_fit = false;

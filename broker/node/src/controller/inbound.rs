@@ -21,8 +21,8 @@ use ringlog_wire::header::{self, RequestHeader};
 use rustc_hash::FxHashSet;
 
 use super::admission::{Admission, is_for_nodes};
+use super::connections::ConnectionGroup;
 use super::logins::{Guarded, Logins};
-use super::room::Room;
 use crate::api::{self, Request};
 use crate::{INPUT_SMALL, Input, LogLimiter, Rotation, Session};
 
@@ -86,8 +86,8 @@ impl Frame {
 
 /// The controller listener.
 pub struct Inbound {
-    nodes: Room,
-    clients: Room,
+    nodes: ConnectionGroup,
+    clients: ConnectionGroup,
     admission: Admission,
     /// The connections that have a request in progress or in `rotation`.
     busy: FxHashSet<ConnId>,
@@ -109,8 +109,11 @@ impl Inbound {
     pub fn new(config: &Config, logins: Logins) -> Inbound {
         let request_bytes_max = config.defaults.socket_request_max_bytes as usize;
         Inbound {
-            nodes: Room::new(NODE_INPUT_BYTES, FRAME_BYTES_MAX),
-            clients: Room::new(Input::budget(config), request_bytes_max.min(FRAME_BYTES_MAX)),
+            nodes: ConnectionGroup::new(NODE_INPUT_BYTES, FRAME_BYTES_MAX),
+            clients: ConnectionGroup::new(
+                Input::budget(config),
+                request_bytes_max.min(FRAME_BYTES_MAX),
+            ),
             admission: Admission::new(config),
             busy: FxHashSet::default(),
             rotation: Rotation::default(),
@@ -128,7 +131,7 @@ impl Inbound {
         self.nodes.sessions.contains_key(&conn)
     }
 
-    fn room(&self, conn: ConnId) -> &Room {
+    fn group(&self, conn: ConnId) -> &ConnectionGroup {
         if self.is_node(conn) { &self.nodes } else { &self.clients }
     }
 
@@ -204,7 +207,7 @@ impl Inbound {
     }
 
     fn log_close(&mut self, conn: ConnId, why: &dyn Display) {
-        let peer = self.room(conn).sessions.get(&conn).map(|it| it.peer.ip());
+        let peer = self.group(conn).sessions.get(&conn).map(|it| it.peer.ip());
         if let Some(peer) = peer.filter(|_| self.lines.allow()) {
             tracing::warn!(%peer, %why, "closed a connection to the controller");
         }
@@ -217,11 +220,11 @@ impl Inbound {
         conn: ConnId,
         bytes: &[u8],
     ) -> bool {
-        let room = if self.is_node(conn) { &mut self.nodes } else { &mut self.clients };
-        let Some(session) = room.sessions.get_mut(&conn) else { return false };
+        let group = if self.is_node(conn) { &mut self.nodes } else { &mut self.clients };
+        let Some(session) = group.sessions.get_mut(&conn) else { return false };
         session.keep(bytes);
         session.active_ms = core.steady_ms();
-        room.input.bytes += bytes.len();
+        group.input.bytes += bytes.len();
         self.recognize(core, conn);
         let stashed = core.stashed_bytes();
         let limited = match self.is_node(conn) {
@@ -282,13 +285,15 @@ impl Inbound {
     /// frames' sizes. Closes the connections whose frame is not acceptable.
     fn find_frames<M: Send + 'static>(&mut self, core: &mut Core<M>) -> Vec<(ConnId, usize)> {
         let (mut found, mut broken) = (Vec::new(), Vec::new());
-        for room in [&self.nodes, &self.clients] {
-            for (&conn, it) in room.sessions.iter().filter(|(_, it)| it.input_bytes() > 0) {
+        for group in [&self.nodes, &self.clients] {
+            for (&conn, it) in group.sessions.iter().filter(|(_, it)| it.input_bytes() > 0) {
                 let of_login = self.logins.frame_bytes_max(conn);
                 let is_in_the_way =
-                    it.input_bytes() > INPUT_SMALL && !room.input.waiting.is_empty();
-                match frame::frame_size(it.input(), of_login.unwrap_or(room.frame_bytes_max) as u32)
-                {
+                    it.input_bytes() > INPUT_SMALL && !group.input.waiting.is_empty();
+                match frame::frame_size(
+                    it.input(),
+                    of_login.unwrap_or(group.frame_bytes_max) as u32,
+                ) {
                     Err(error) => broken.push((conn, error.to_string())),
                     Ok(_) if of_login.is_some() && is_in_the_way => {
                         broken.push((conn, "it has not logged in, and memory is low".into()));
@@ -311,8 +316,8 @@ impl Inbound {
         conn: ConnId,
         size: usize,
     ) -> Option<Frame> {
-        let room = if self.is_node(conn) { &mut self.nodes } else { &mut self.clients };
-        let (bytes, session) = room.take_frame(core, conn, size)?;
+        let group = if self.is_node(conn) { &mut self.nodes } else { &mut self.clients };
+        let (bytes, session) = group.take_frame(core, conn, size)?;
         match self.logins.guard(core, conn, &bytes, &mut self.lines) {
             Guarded::Admitted => {}
             Guarded::Refused => return None,
@@ -353,12 +358,12 @@ impl Inbound {
 
     /// Whether a response of `bytes` fits beside those that are `held` for the same kind of peer.
     pub fn has_room_for(&self, conn: ConnId, bytes: usize, held: impl FnOnce() -> usize) -> bool {
-        bytes <= OUTPUT_BYTES_GRANTED || held() <= 2 * self.room(conn).budget
+        bytes <= OUTPUT_BYTES_GRANTED || held() <= 2 * self.group(conn).budget
     }
 
     /// Sends the response to the connection's request in progress.
     pub fn respond<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId, frame: &[u8]) {
-        if !self.has_room_for(conn, frame.len(), || self.room(conn).unsent_bytes(core)) {
+        if !self.has_room_for(conn, frame.len(), || self.group(conn).unsent_bytes(core)) {
             self.refuse(core, conn, &"too many responses of the controller are unread");
         } else if self.busy.remove(&conn) {
             core.send(conn, frame);

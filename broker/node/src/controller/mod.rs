@@ -9,7 +9,7 @@
 //! |--|--|
 //! | `founding` | Finds or founds the cluster of a node with an empty data directory. |
 //! | `inbound`, `requests` | Read requests, and hold responses back until they may be sent. |
-//! | `admission`, `room` | Limit connections and their memory, and keep room for the nodes. |
+//! | `admission`, `connections` | Limit connections and their memory, and keep room for nodes. |
 //! | `logins` | Runs the SASL logins of the listener's connections. |
 //! | `peers` | Sends this node's requests to the other controllers. |
 //! | `probes` | Finds out whether the process of a broker has ended. |
@@ -21,6 +21,7 @@
 //! instead, and the quorum treats it like a slow disk.
 
 mod admission;
+mod connections;
 pub mod founding;
 mod inbound;
 pub mod load;
@@ -28,7 +29,6 @@ pub mod logins;
 mod peers;
 mod probes;
 mod requests;
-mod room;
 mod store;
 
 use std::io;

@@ -146,7 +146,7 @@ impl Requests {
         }
     }
 
-    /// Whether there is room for one more response. Nodes and clients each have their own room.
+    /// Whether there is room for one more response. Nodes and clients each have their own limit.
     fn may_hold(&self, conn: ConnId, waiting: &Waiting) -> bool {
         let is_node = self.inbound.is_node(conn);
         let alike = self.waiting.iter().filter(|(it, _)| self.inbound.is_node(**it) == is_node);

@@ -118,11 +118,11 @@ impl Store {
         Ok(1)
     }
 
-    /// Updates the mark of what was flushed. Only a change of its epoch or of the standing has to
-    /// be durable at once, because a mark that lags behind otherwise is still true.
+    /// Updates the mark of what was flushed. Only a change of its epoch or of the commit mode has
+    /// to be durable at once, because a mark that lags behind otherwise is still true.
     fn note_flushed(&mut self, flushed: Position, commits: Commits) -> io::Result<()> {
         let before = std::mem::replace(&mut self.commits, commits);
-        if self.marked_epoch != Some(flushed.epoch) || before.standing != commits.standing {
+        if self.marked_epoch != Some(flushed.epoch) || before.commit_mode != commits.commit_mode {
             self.replace_mark(flushed)?;
         }
         if self.open_mark.is_none() {

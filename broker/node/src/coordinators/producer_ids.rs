@@ -7,7 +7,7 @@ use ringlog_wire::ErrorCode;
 
 use crate::api::ReplyTo;
 use crate::api::outcome::Respond;
-use crate::cluster::handle::Control;
+use crate::cluster::handle::MembershipMessage;
 use crate::context::Context;
 
 type Waiting = (ReplyTo, Respond<Result<i64, ErrorCode>>);
@@ -54,7 +54,7 @@ impl ProducerIdPool {
     /// Asks for the next block if this one is used up.
     pub fn refill(&mut self, cx: &mut Context<'_>) {
         if self.block.is_empty() && !std::mem::replace(&mut self.is_refilling, true) {
-            cx.shared.cluster.post(Control::WantProducerIds(cx.world.shard));
+            cx.shared.cluster.post(MembershipMessage::WantProducerIds(cx.world.shard));
         }
     }
 

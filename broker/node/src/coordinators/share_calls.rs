@@ -23,7 +23,7 @@ use ringlog_wire::{ErrorCode, header};
 use crate::api::find_coordinator::topic_of;
 use crate::api::forward::CREATE_TOPICS_VERSION;
 use crate::api::outcome::{Failure, Wrapped};
-use crate::cluster::handle::{Control, Forward};
+use crate::cluster::handle::{Forward, MembershipMessage};
 use crate::context::Context;
 use crate::event::{Event, RemoteStateCall, StateCaller};
 use crate::message::CoordinatorCaller;
@@ -200,7 +200,7 @@ impl ShareStateCalls {
             bytes: 0,
         };
         let forward = Forward { shard: cx.world.shard, key: CREATION, wrapped };
-        cx.shared.cluster.post(Control::Forward(forward));
+        cx.shared.cluster.post(MembershipMessage::Forward(forward));
     }
 
     /// The attempt to create the topic has ended. The calls find the topic by their retries.

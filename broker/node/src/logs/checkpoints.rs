@@ -20,7 +20,7 @@ use ringlog_partition::replica::Role;
 use ringlog_partition::slab::Key;
 use ringlog_wire::ErrorCode;
 
-use crate::cluster::handle::Control;
+use crate::cluster::handle::MembershipMessage;
 use crate::context::Context;
 use crate::disk::blocking::carry_out;
 use crate::message::{AfterCheckpoint, Answered, Completion, Message};
@@ -166,7 +166,7 @@ impl Checkpoints {
             // Only if there is another broker can a stop make the partitions usable again.
             let has_peers = cx.world.image.brokers.len() > 1;
             if has_peers && had_deletions && now_ms - since_ms > BLOCKED_MS_MAX {
-                cx.shared.cluster.post(Control::Fail(format!(
+                cx.shared.cluster.post(MembershipMessage::Fail(format!(
                     "the checkpoint files cannot be written, so metadata cannot be applied: {error}"
                 )));
             }

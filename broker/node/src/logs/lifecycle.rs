@@ -22,7 +22,7 @@ use ringlog_storage::{
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 
-use crate::cluster::handle::Control;
+use crate::cluster::handle::MembershipMessage;
 use crate::context::{Context, random_uuid};
 use crate::disk::blocking::{BlockingDisk, disk_error, partition_dir};
 use crate::disk::deleted_dirs::DeletedDirs;
@@ -439,7 +439,7 @@ fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
     }
     hosted.is_damaged &= metadata.leader == NO_LEADER;
     if metadata.leader == NO_LEADER && metadata.replicas.len() > 1 {
-        cx.shared.cluster.post(Control::LogEnd(partition.log_end(hosted.is_damaged)));
+        cx.shared.cluster.post(MembershipMessage::LogEnd(partition.log_end(hosted.is_damaged)));
     }
     let is_tiered = partition.tier.is_some();
     // A leader that resumes with a reopened log has lost its coordinator.

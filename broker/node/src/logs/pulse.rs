@@ -8,7 +8,7 @@ use ringlog_partition::slab::Key;
 use ringlog_partition::topics::Place;
 use ringlog_wire::ErrorCode;
 
-use crate::cluster::handle::Control;
+use crate::cluster::handle::MembershipMessage;
 use crate::context::Context;
 use crate::event::Event;
 
@@ -20,7 +20,7 @@ pub struct Pulse {
 }
 
 impl Pulse {
-    /// Sends the control thread a pulse, unless a log has made no progress since the last tick.
+    /// Sends the membership thread a pulse, unless a log has made no progress since the last tick.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let waiting = cx.logs.keys().filter_map(|slot| {
             let log = &cx.logs.get(slot)?.partition.log;
@@ -31,7 +31,7 @@ impl Pulse {
         });
         let before = std::mem::replace(&mut self.waiting, waiting.collect());
         if self.waiting.iter().all(|(slot, durable)| before.get(slot) != Some(durable)) {
-            cx.shared.cluster.post(Control::Pulse(cx.world.shard));
+            cx.shared.cluster.post(MembershipMessage::Pulse(cx.world.shard));
         }
         resign_where_replaced(cx);
     }

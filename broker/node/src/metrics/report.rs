@@ -72,7 +72,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     super::share_state::report(&mut text, &share_state);
     super::internal_errors::report(&mut text, shards.iter().map(|it| it.figures.internal_errors));
     super::tier::report(&mut text, &Vec::from_iter(shards.iter().map(|it| it.figures.tier)));
-    standing(&mut text, snapshots, &info.status);
+    membership(&mut text, snapshots, &info.status);
     if let Some(controller) = &info.status.controller {
         quorum(&mut text, controller);
     }
@@ -183,7 +183,7 @@ fn quorum(text: &mut Text, it: &ControllerStatus) {
 }
 
 /// The broker's place in its cluster, and the progress of its start.
-fn standing(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
+fn membership(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
     let gauges = [
         (
             "ringlog_cluster_controller_missing",

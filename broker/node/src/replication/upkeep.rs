@@ -6,7 +6,7 @@ use ringlog_partition::replica::IsrChange;
 use ringlog_partition::slab::Key;
 use ringlog_partition::topics::Place;
 
-use crate::cluster::handle::Control;
+use crate::cluster::handle::MembershipMessage;
 use crate::context::Context;
 use crate::message::Message;
 
@@ -28,7 +28,7 @@ pub fn propose_isr(cx: &mut Context<'_>, slot: Key) {
             let partition = hosted.partition.log.dir().display();
             tracing::warn!(%partition, ?lagging, "removing lagging followers from the ISR");
         }
-        cx.shared.cluster.post(Control::ChangeIsr(hosted.of, change));
+        cx.shared.cluster.post(MembershipMessage::ChangeIsr(hosted.of, change));
     }
 }
 

@@ -18,7 +18,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::{Outline, end_offset, outlines};
 
 use crate::api::fetch::{Fetched, Tiered};
-use crate::api::share_fetch::Appetite;
+use crate::api::share_fetch::FetchBudget;
 use crate::context::Context;
 use crate::data::fetch::Fetches;
 use crate::disk::read::READ_BYTES_MAX;
@@ -39,22 +39,22 @@ pub const BROKEN: Refusal =
 
 /// An entry of a request on some shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Asker {
+pub struct EntryId {
     pub shard: usize,
     pub request: Key,
     pub entry: u32,
 }
 
-impl Asker {
+impl EntryId {
     /// Tells the request the result of its acknowledgements.
     pub fn acknowledged(self, cx: &mut Context<'_>, refusal: Option<Refusal>) {
-        let Asker { shard, request, entry } = self;
+        let EntryId { shard, request, entry } = self;
         cx.post(shard, ShareMessage::Acknowledged { request, entry, refusal }.into());
     }
 
     /// Tells the fetch that it is its turn.
     pub fn wake(self, cx: &mut Context<'_>) {
-        let Asker { shard, request, entry } = self;
+        let EntryId { shard, request, entry } = self;
         cx.post(shard, ShareMessage::Wake { request, entry }.into());
     }
 }
@@ -110,13 +110,13 @@ pub struct Hosted {
     pub settings: ShareSettings,
     pub stage: Stage,
     /// The fetches that wait for records. Only the first may acquire them.
-    pub queue: VecDeque<Asker>,
+    pub queue: VecDeque<EntryId>,
     /// Whether the first fetch was woken, and has not visited since.
     pub is_woken: bool,
     /// Whether some fetch in the queue waits only while [`Hosted::may_have_backlog`] holds.
     pub is_backlog_awaited: bool,
     /// The acknowledgements that wait for the write with this number, in ascending order.
-    pub unconfirmed: VecDeque<(u64, Asker)>,
+    pub unconfirmed: VecDeque<(u64, EntryId)>,
     pub disk_read: DiskRead,
     /// Whether the last request to the share coordinator has found it unavailable. Then only a tick
     /// begins a write.
@@ -188,7 +188,9 @@ impl Hosted {
         let line = "internal error in a share partition. Please report this";
         tracing::error!(group, topic, partition = self.name.partition, why, "{line}");
         self.stage = Stage::Broken { until_ms: now_ms + BROKEN_MS };
-        self.unconfirmed.drain(..).for_each(|(_, asker)| asker.acknowledged(cx, Some(BROKEN)));
+        self.unconfirmed
+            .drain(..)
+            .for_each(|(_, entry_id)| entry_id.acknowledged(cx, Some(BROKEN)));
         self.wake_first(cx);
     }
 
@@ -212,7 +214,7 @@ impl Hosted {
     pub fn wake_first(&mut self, cx: &mut Context<'_>) {
         if self.is_backlog_awaited && !self.may_have_backlog(cx) {
             self.is_backlog_awaited = false;
-            self.queue.iter().for_each(|asker| asker.wake(cx));
+            self.queue.iter().for_each(|entry_id| entry_id.wake(cx));
         } else if let Some(&first) = self.queue.front()
             && !self.is_woken
             && (self.stage.error().is_some() || self.next_offset(cx).is_some())
@@ -255,7 +257,7 @@ impl Hosted {
         &mut self,
         cx: &mut Context<'_>,
         (fetches, tally): (&mut Fetches, &mut Tally),
-        (holder, appetite): (&Holder, &mut Appetite),
+        (holder, budget): (&Holder, &mut FetchBudget),
         portion: &mut Portion,
     ) -> bool {
         let log_start = cx.logs.get(self.slot).map_or(0, |it| it.partition.earliest_offset());
@@ -267,13 +269,13 @@ impl Hosted {
                 // The read had nothing. An event of the log or the next tick wakes the fetch.
                 return reads > 1;
             } else if from < portion.sent_to {
-                appetite.demand.records = 0;
+                budget.demand.records = 0;
             }
-            if appetite.is_full() {
+            if budget.is_full() {
                 break;
             }
             let bytes_max = (FIRST_READ_BYTES << reads).min(READ_BYTES_MAX);
-            let Some(mut fetched) = self.read(cx, fetches, appetite, (from, bytes_max)) else {
+            let Some(mut fetched) = self.read(cx, fetches, budget, (from, bytes_max)) else {
                 continue;
             };
             if fetched.error == ErrorCode::OffsetOutOfRange {
@@ -287,20 +289,20 @@ impl Hosted {
             fetched.aborted.retain(|_| self.settings.isolation_level == Isolation::Committed);
             fetched.aborted.sort_unstable_by_key(|txn| (txn.producer_id, txn.last_offset));
             let mut is_cut = false;
-            let batches = batches(&fetched, from, *appetite, &mut is_cut);
+            let batches = batches(&fetched, from, *budget, &mut is_cut);
             let ran = self.run(cx, tally, |machine, turn| {
-                let demand = &mut appetite.demand;
+                let demand = &mut budget.demand;
                 machine.acquire(turn, (holder, demand), (from, batches), &mut portion.acquired);
             });
             if ran.is_none() {
                 break;
             }
             let bytes = take_batches(&fetched.slices, from, portion);
-            appetite.has_records |= bytes > 0;
-            appetite.bytes_missing = appetite.bytes_missing.saturating_sub(bytes);
-            appetite.bytes_left = match is_cut && appetite.has_records {
+            budget.has_records |= bytes > 0;
+            budget.bytes_missing = budget.bytes_missing.saturating_sub(bytes);
+            budget.bytes_left = match is_cut && budget.has_records {
                 true => 0,
-                false => appetite.bytes_left.saturating_sub(bytes),
+                false => budget.bytes_left.saturating_sub(bytes),
             };
             self.count(cx, &fetched, bytes as u64);
         }
@@ -312,7 +314,7 @@ impl Hosted {
         &mut self,
         cx: &mut Context<'_>,
         fetches: &mut Fetches,
-        appetite: &mut Appetite,
+        budget: &mut FetchBudget,
         (from, bytes_max): (i64, usize),
     ) -> Option<Fetched> {
         if let DiskRead::Done { offsets, fetched, is_used } = &mut self.disk_read
@@ -326,13 +328,13 @@ impl Hosted {
             return Some(fetched);
         }
         let (place, isolation) = ((self.of(), self.slot), self.settings.isolation_level);
-        let waiter = appetite.may_read_disk().then_some(self.key);
+        let waiter = budget.may_read_disk().then_some(self.key);
         let fetched = fetches.read_for_share(cx, waiter, place, (from, bytes_max), isolation);
         if fetched.is_none() && waiter.is_some() {
-            (self.disk_read, appetite.awaits_disk) = (DiskRead::Open, true);
+            (self.disk_read, budget.awaits_disk) = (DiskRead::Open, true);
         }
         let is_downloading = fetched.as_ref().is_some_and(|it| it.tiered == Tiered::Awaited);
-        appetite.awaits_disk |= is_downloading && appetite.is_slow;
+        budget.awaits_disk |= is_downloading && budget.is_slow;
         fetched
     }
 
@@ -356,14 +358,14 @@ fn outlines_from(slices: &[Slice], from: i64) -> impl Iterator<Item = Outline> {
 fn batches<'a>(
     fetched: &'a Fetched,
     from: i64,
-    appetite: Appetite,
+    budget: FetchBudget,
     is_cut: &'a mut bool,
 ) -> impl Iterator<Item = LogBatch> + 'a {
     let mut start = None;
     let fitting = outlines_from(&fetched.slices, from).take_while(move |batch| {
-        let is_first = start.is_none() && !appetite.has_records;
+        let is_first = start.is_none() && !budget.has_records;
         let bytes = batch.bytes.end - *start.get_or_insert(batch.bytes.start);
-        *is_cut = !is_first && bytes > appetite.bytes_left;
+        *is_cut = !is_first && bytes > budget.bytes_left;
         !*is_cut
     });
     fitting.map(|Outline { offsets, has_data, transaction, .. }| {

@@ -20,7 +20,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 use rustc_hash::FxHashMap;
 
-use super::hosted::{Asker, BROKEN, DiskRead, Hosted, Stage};
+use super::hosted::{BROKEN, DiskRead, EntryId, Hosted, Stage};
 use crate::api::fetch::Fetched;
 use crate::api::partitions::{OffsetFound, OffsetLookup};
 use crate::context::Context;
@@ -138,8 +138,11 @@ impl SharePartitions {
                 self.by_log.remove(&hosted.slot);
             }
         }
-        hosted.unconfirmed.iter().for_each(|(_, asker)| asker.acknowledged(cx, Some(refusal)));
-        hosted.queue.iter().for_each(|asker| asker.wake(cx));
+        hosted
+            .unconfirmed
+            .iter()
+            .for_each(|(_, entry_id)| entry_id.acknowledged(cx, Some(refusal)));
+        hosted.queue.iter().for_each(|entry_id| entry_id.wake(cx));
     }
 
     /// Does what a change of a share partition may have made due.
@@ -169,7 +172,7 @@ impl SharePartitions {
         let (key, hosted) = match (found, &change) {
             (Ok(key), _) => (key, self.all.get_mut(key).expect("the index is current")),
             (Err(code), &Change::Acknowledge { request, entry, .. }) => {
-                return Asker { shard: from, request, entry }.acknowledged(cx, Some((code, "")));
+                return EntryId { shard: from, request, entry }.acknowledged(cx, Some((code, "")));
             }
             (Err(_), _) => return,
         };
@@ -183,7 +186,7 @@ impl SharePartitions {
                     .run(cx, &mut self.tally, |it, turn| it.release_session(turn, &session.holder));
             }
             Change::Acknowledge { request, entry, acknowledgements } => {
-                let asker = Asker { shard: from, request, entry };
+                let entry_id = EntryId { shard: from, request, entry };
                 let write = hosted.run(cx, &mut self.tally, |machine, turn| {
                     let write =
                         machine.acknowledge(turn, &session.holder.member, &acknowledgements)?;
@@ -192,8 +195,8 @@ impl SharePartitions {
                 let not_held = (ErrorCode::InvalidRecordState, "The member holds no records.");
                 let is_broken = matches!(hosted.stage, Stage::Broken { .. });
                 match write.unwrap_or(Err(if is_broken { BROKEN } else { not_held })) {
-                    Ok(Some(write)) => hosted.unconfirmed.push_back((write, asker)),
-                    answer => asker.acknowledged(cx, answer.err()),
+                    Ok(Some(write)) => hosted.unconfirmed.push_back((write, entry_id)),
+                    answer => entry_id.acknowledged(cx, answer.err()),
                 }
             }
         }
@@ -208,63 +211,63 @@ impl SharePartitions {
         (from, settings): (usize, ShareSettings),
         mut visit: Visit,
     ) {
-        let Visit { request, session, appetite, portions } = &mut visit;
+        let Visit { request, session, budget, portions } = &mut visit;
         let (mut visited, mut changed) = (Vec::new(), Vec::new());
         for (at, portion) in portions.iter_mut().enumerate() {
-            if appetite.is_full() {
+            if budget.is_full() {
                 break;
-            } else if appetite.stops_for_disk() && portion.queue.is_none() {
+            } else if budget.stops_for_disk() && portion.queue.is_none() {
                 continue;
             }
-            let asker = Asker { shard: from, request: *request, entry: portion.entry };
+            let entry_id = EntryId { shard: from, request: *request, entry: portion.entry };
             match self.find_or_load(cx, (&session.group, settings), portion.of) {
                 Ok(key) => {
                     let hosted = self.all.get_mut(key).expect("it was just found");
                     (hosted.settings, hosted.visited_ms) = (settings, cx.core.steady_ms());
                     if hosted.stage.error().is_none()
-                        && hosted.queue.front().is_none_or(|first| *first == asker)
+                        && hosted.queue.front().is_none_or(|first| *first == entry_id)
                     {
                         hosted.is_woken = false;
                         let (parts, who) = ((&mut *fetches, &mut self.tally), &session.holder);
                         changed.extend(
-                            hosted.deliver(cx, parts, (who, appetite), portion).then_some(key),
+                            hosted.deliver(cx, parts, (who, budget), portion).then_some(key),
                         );
                     }
                     let is_loading = matches!(hosted.stage, Stage::Loading) && !hosted.is_stalled;
-                    if is_loading && portion.is_first && appetite.is_slow {
-                        (appetite.awaits_disk, hosted.is_backlog_awaited) = (true, true);
+                    if is_loading && portion.is_first && budget.is_slow {
+                        (budget.awaits_disk, hosted.is_backlog_awaited) = (true, true);
                     }
                     if let Some(code) = hosted.stage.error() {
                         // After a panic, nobody holds the records that this visit has acquired.
                         (portion.error, portion.acquired, portion.slices) = (code, vec![], vec![]);
                     }
-                    visited.push((at, key, asker));
+                    visited.push((at, key, entry_id));
                 }
                 Err(code) => portion.error = code,
             }
             if !portion.error.is_none() {
-                appetite.bytes_missing = 0;
+                budget.bytes_missing = 0;
             }
         }
-        for (at, key, asker) in visited {
+        for (at, key, entry_id) in visited {
             let (portion, Some(hosted)) = (&mut portions[at], self.all.get_mut(key)) else {
                 continue;
             };
-            portion.awaits_backlog = appetite.is_satisfied()
-                && !appetite.is_served()
+            portion.awaits_backlog = budget.is_satisfied()
+                && !budget.is_served()
                 && portion.error.is_none()
                 && hosted.may_have_backlog(cx);
             hosted.is_backlog_awaited |= portion.awaits_backlog;
-            let waits = !appetite.is_satisfied() || portion.awaits_backlog;
+            let waits = !budget.is_satisfied() || portion.awaits_backlog;
             let mut is_queued = portion.queue == Some(key);
             // A fetch that has got records lets the others go first.
             if is_queued && (!waits || !portion.acquired.is_empty()) {
-                hosted.leave(from, asker.request);
+                hosted.leave(from, entry_id.request);
                 changed.push(key);
                 is_queued = false;
             }
             if !is_queued && waits {
-                hosted.queue.push_back(asker);
+                hosted.queue.push_back(entry_id);
             }
             portion.queue = waits.then_some(key);
         }
@@ -303,11 +306,11 @@ impl SharePartitions {
                 let ended = hosted.call(cx, |machine, _| machine.end_write(error.is_none()));
                 let Some(ended) = ended else { return };
                 let why = "The share coordinator is not available. The outcome is unknown.";
-                while let Some(&(write, asker)) = hosted.unconfirmed.front()
+                while let Some(&(write, entry_id)) = hosted.unconfirmed.front()
                     && write <= ended
                 {
                     hosted.unconfirmed.pop_front();
-                    asker.acknowledged(cx, error.map(|code| (code, why)));
+                    entry_id.acknowledged(cx, error.map(|code| (code, why)));
                 }
             }
             (Stage::Ready(_), _) => {

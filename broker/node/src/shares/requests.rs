@@ -22,7 +22,7 @@ use ringlog_wire::api::share_acknowledge::{SESSION_CLOSE, SESSION_OPEN};
 use rustc_hash::FxHashMap;
 
 use crate::api::fetch::Grant;
-use crate::api::share_fetch::{self, Appetite, ShareRequest, ShareResult};
+use crate::api::share_fetch::{self, FetchBudget, ShareRequest, ShareResult};
 use crate::api::{ReplyTo, Request};
 use crate::context::Context;
 use crate::data::fetch::{FETCH_WAIT_MAX, PASS_WAIT_MIN};
@@ -51,13 +51,13 @@ struct Entry {
 /// The part of a request that fetches.
 struct Fetch {
     session: Arc<Session>,
-    appetite: Appetite,
+    budget: FetchBudget,
     /// The entries that are to be visited, in this order.
     to_visit: VecDeque<u32>,
     /// The entry with which the fetch has begun.
     first: u32,
     is_visiting: bool,
-    /// When [`Appetite::is_slow`] is cleared.
+    /// When [`FetchBudget::is_slow`] is cleared.
     slow_wait_end: Instant,
 }
 
@@ -127,7 +127,7 @@ impl ShareRequests {
             }
             Err(code) => return cx.reply(pending.to, share_fetch::refuse(pending.to, (code, ""))),
         }
-        if pending.fetch.as_ref().is_some_and(|it| it.appetite.is_satisfied()) {
+        if pending.fetch.as_ref().is_some_and(|it| it.budget.is_satisfied()) {
             // This fetch waits only for the backlog, and needs the time to read it.
             pending.deadline = cx.core.now() + wait.max(PASS_WAIT_MIN);
         }
@@ -185,19 +185,19 @@ impl ShareRequests {
                 return;
             }
             let is_woken = |entry: &u32| pending.entries[*entry as usize].queue.is_some();
-            fetch.appetite.awaits_disk &= !fetch.to_visit.front().is_some_and(is_woken);
-            if fetch.appetite.is_slow && (is_late || fetch.slow_wait_end <= cx.core.now()) {
-                (fetch.appetite.is_slow, fetch.appetite.awaits_disk) = (false, false);
-            } else if fetch.appetite.is_slow && fetch.appetite.awaits_disk {
+            fetch.budget.awaits_disk &= !fetch.to_visit.front().is_some_and(is_woken);
+            if fetch.budget.is_slow && (is_late || fetch.slow_wait_end <= cx.core.now()) {
+                (fetch.budget.is_slow, fetch.budget.awaits_disk) = (false, false);
+            } else if fetch.budget.is_slow && fetch.budget.awaits_disk {
                 // An entry that outlives its request is harmless.
                 self.deadlines.insert((fetch.slow_wait_end, key));
             }
-            let may_visit = !fetch.appetite.is_full() && !fetch.appetite.stops_for_disk();
+            let may_visit = !fetch.budget.is_full() && !fetch.budget.stops_for_disk();
             if may_visit && !fetch.to_visit.is_empty() {
                 return fetch.visit_next_shard(cx, key, &pending.entries);
             }
-            let waits = !fetch.appetite.is_satisfied()
-                || (!fetch.appetite.is_served()
+            let waits = !fetch.budget.is_satisfied()
+                || (!fetch.budget.is_served()
                     && pending.entries.iter().any(|it| it.awaits_backlog));
             if waits && !is_late {
                 return;
@@ -246,16 +246,16 @@ impl ShareRequests {
 
     /// Takes the results of a visit to shard `from`.
     pub fn visited(&mut self, cx: &mut Context<'_>, from: usize, visit: Visit) {
-        let Visit { request: key, appetite, portions, .. } = visit;
+        let Visit { request: key, budget, portions, .. } = visit;
         let Some(Pending { entries, fetch: Some(fetch), .. }) = self.pending.get_mut(key) else {
             return leave_queues(cx, key, portions.iter().map(|it| (from, it.queue)));
         };
-        (fetch.appetite, fetch.is_visiting) = (appetite, false);
+        (fetch.budget, fetch.is_visiting) = (budget, false);
         for mut portion in portions {
             let entry = &mut entries[portion.entry as usize];
             (entry.sent_to, entry.queue) = (portion.sent_to, portion.queue);
             entry.awaits_backlog = portion.awaits_backlog;
-            if appetite.stops_for_disk() && portion.queue.is_none() {
+            if budget.stops_for_disk() && portion.queue.is_none() {
                 fetch.to_visit.push_back(portion.entry);
             }
             entry.result.slices.append(&mut portion.slices);
@@ -333,13 +333,13 @@ impl Plan<'_> {
         parsed: ShareRequest,
         pending: &mut Pending,
     ) {
-        let appetite = parsed.appetite.and_then(|appetite| match self.grant {
+        let budget = parsed.budget.and_then(|budget| match self.grant {
             Grant::Bytes(bytes) => {
-                Some(Appetite { bytes_left: appetite.bytes_left.min(bytes.max(1)), ..appetite })
+                Some(FetchBudget { bytes_left: budget.bytes_left.min(bytes.max(1)), ..budget })
             }
             Grant::Throttled => None,
         });
-        let fetched = if appetite.is_some() { &self.updated.all[..] } else { &[] };
+        let fetched = if budget.is_some() { &self.updated.all[..] } else { &[] };
         let has_acknowledgements = parsed.named.values().any(|it| it.as_ref() != Ok(&Vec::new()));
         let mut all: BTreeMap<_, Option<Result<Vec<Acknowledgement>, Refusal>>> =
             fetched.iter().map(|of| (*of, None)).collect();
@@ -383,8 +383,8 @@ impl Plan<'_> {
             });
         }
         send_changes(cx, self.session, changes);
-        if let Some(appetite) = appetite.filter(|_| !to_visit.is_empty()) {
-            pending.fetch = Some(Fetch::new(cx, self.session, appetite, to_visit));
+        if let Some(budget) = budget.filter(|_| !to_visit.is_empty()) {
+            pending.fetch = Some(Fetch::new(cx, self.session, budget, to_visit));
         }
     }
 }
@@ -393,18 +393,18 @@ impl Fetch {
     fn new(
         cx: &Context<'_>,
         session: &Arc<Session>,
-        mut appetite: Appetite,
+        mut budget: FetchBudget,
         mut to_visit: VecDeque<u32>,
     ) -> Fetch {
         let (now_ms, slow_wait_end) = (cx.core.steady_ms(), cx.core.now() + PASS_WAIT_MIN);
         let earlier = session.note_fetch(now_ms);
-        appetite.is_slow = earlier.last_ms.is_none_or(|at| at + EXPECTED_MS <= now_ms);
+        budget.is_slow = earlier.last_ms.is_none_or(|at| at + EXPECTED_MS <= now_ms);
         // Each session and each fetch begins with another partition, so that a full one starves no
         // others. The epoch would not do, because acknowledgements use epochs too.
         to_visit.rotate_left((session.holder.session + earlier.count) as usize % to_visit.len());
         Fetch {
             session: Arc::clone(session),
-            appetite,
+            budget,
             first: to_visit[0],
             to_visit,
             is_visiting: false,
@@ -438,8 +438,8 @@ impl Fetch {
             *owner != shard
         });
         self.is_visiting = true;
-        let (session, appetite) = (Arc::clone(&self.session), self.appetite);
-        cx.post(shard, ShareMessage::Visit(Visit { request, session, appetite, portions }).into());
+        let (session, budget) = (Arc::clone(&self.session), self.budget);
+        cx.post(shard, ShareMessage::Visit(Visit { request, session, budget, portions }).into());
     }
 }
 

@@ -8,9 +8,9 @@
 use ringlog_metadata::Position;
 use ringlog_wire::api::quorum::SharedCommit;
 
-use super::{Commits, Quorum, Standing, rank};
+use super::{CommitMode, Commits, Quorum, rank};
 
-/// What a node with [`Standing::Superseded`] tells its operator.
+/// What a node with [`CommitMode::Superseded`] tells its operator.
 pub const SUPERSEDED: &str = "the data directory is an old copy, from the time when this node was \
     the only voter. The other voters have gone on without it. Move the directory aside, and start \
     this node with an empty one and --voters. Keep the old directory, because partitions with a \
@@ -21,7 +21,7 @@ impl Quorum {
     /// What this node knows about commits, including what it knew before its start.
     pub fn commits(&self) -> Commits {
         let last = self.log.last_below(self.high_watermark).max(self.committed_at_start);
-        Commits { last, standing: self.standing }
+        Commits { last, commit_mode: self.commit_mode }
     }
 
     /// The last record that this node knows to be committed, if it had several voters.
@@ -36,29 +36,33 @@ impl Quorum {
         self.has_refused_leader || self.is_superseded()
     }
 
-    /// Whether this node has stored [`Standing::Superseded`].
+    /// Whether this node has stored [`CommitMode::Superseded`].
     pub fn is_superseded(&self) -> bool {
-        self.disk.stored_standing() == Some(Standing::Superseded)
+        self.disk.stored_commit_mode() == Some(CommitMode::Superseded)
     }
 
     /// Call this whenever the voters may have changed.
-    pub(super) fn update_standing(&mut self) {
+    pub(super) fn update_commit_mode(&mut self) {
         let is_alone = self.is_only_voter() && !self.has_lost_records();
-        self.standing = match self.standing {
-            Standing::Shared if is_alone => Standing::AloneAfter(self.log.last()),
-            Standing::AloneAfter(_) if !is_alone => Standing::Shared,
+        self.commit_mode = match self.commit_mode {
+            CommitMode::Shared if is_alone => CommitMode::AloneAfter(self.log.last()),
+            CommitMode::AloneAfter(_) if !is_alone => CommitMode::Shared,
             unchanged => unchanged,
         };
     }
 
     /// Takes the record in another node's request.
-    pub(super) fn check_standing(&mut self, cluster_id: &Option<String>, theirs: &SharedCommit) {
+    pub(super) fn check_shared_commit(
+        &mut self,
+        cluster_id: &Option<String>,
+        theirs: &SharedCommit,
+    ) {
         // Epochs count first, so a survivor of `force-quorum` outranks the lost voters.
-        if let Standing::AloneAfter(own) = self.standing
+        if let CommitMode::AloneAfter(own) = self.commit_mode
             && cluster_id.as_ref() == Some(&self.config.cluster_id)
             && rank(Position { offset: theirs.offset, epoch: theirs.epoch }) > rank(own)
         {
-            self.standing = Standing::Superseded;
+            self.commit_mode = CommitMode::Superseded;
         }
     }
 }

@@ -9,7 +9,7 @@ use rustc_hash::FxHashMap;
 use crate::{INPUT_SMALL, Input, Session, Stall};
 
 /// The connections and their budget.
-pub struct Room {
+pub struct ConnectionGroup {
     pub sessions: FxHashMap<ConnId, Session<Slice>>,
     pub input: Input,
     /// The bytes of input above which large requests wait.
@@ -23,9 +23,14 @@ fn is_full(session: &Session<Slice>) -> bool {
     session.missing_bytes() == 0 && session.input_bytes() > INPUT_SMALL
 }
 
-impl Room {
-    pub fn new(budget: usize, frame_bytes_max: usize) -> Room {
-        Room { sessions: FxHashMap::default(), input: Input::default(), budget, frame_bytes_max }
+impl ConnectionGroup {
+    pub fn new(budget: usize, frame_bytes_max: usize) -> ConnectionGroup {
+        ConnectionGroup {
+            sessions: FxHashMap::default(),
+            input: Input::default(),
+            budget,
+            frame_bytes_max,
+        }
     }
 
     /// Takes a connection that is new, or that comes from the other set.

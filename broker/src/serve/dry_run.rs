@@ -13,7 +13,7 @@ use super::{in_dir, join, lock_directory};
 
 /// What a start would say.
 #[derive(Debug, Default)]
-pub struct Rehearsal {
+pub struct DryRun {
     /// Why it would fail. This is empty if it would succeed.
     pub refusals: Vec<String>,
     /// What would not work although it succeeds.
@@ -22,38 +22,38 @@ pub struct Rehearsal {
     pub cluster_id: Option<String>,
 }
 
-/// Rehearses a start with `config`. If another broker has the directory locked, the other checks
+/// Makes a dry run of a start. If another broker has the directory locked, the other checks
 /// still run, so that an operator can prepare a takeover while Apache Kafka runs.
-pub fn rehearse(config: &Config) -> Rehearsal {
-    let mut rehearsal = Rehearsal::default();
-    if let Err(refusal) = run_checks(config, &mut rehearsal) {
-        rehearsal.refusals.push(refusal);
+pub fn dry_run(config: &Config) -> DryRun {
+    let mut result = DryRun::default();
+    if let Err(refusal) = run_checks(config, &mut result) {
+        result.refusals.push(refusal);
     }
-    rehearsal
+    result
 }
 
-fn run_checks(config: &Config, rehearsal: &mut Rehearsal) -> Result<(), String> {
+fn run_checks(config: &Config, result: &mut DryRun) -> Result<(), String> {
     let data = super::create_directory(config)?;
     // Taking the lock would create its file, and without the file nobody holds the lock.
     if data.exists(datadir::LOCK).map_err(in_dir(config))? {
-        rehearsal.refusals.extend(lock_directory(&data, config).err());
+        result.refusals.extend(lock_directory(&data, config).err());
     }
     let contents = inspect(&data, config).map_err(in_dir(config))?;
-    rehearsal.cluster_id = contents.as_ref().map(|it| it.root.cluster_id.clone());
-    rehearsal.warnings.extend(contents.iter().flat_map(|it| it.root.warnings.clone()));
+    result.cluster_id = contents.as_ref().map(|it| it.root.cluster_id.clone());
+    result.warnings.extend(contents.iter().flat_map(|it| it.root.warnings.clone()));
     if let Some((own, contents)) = config.controller.as_ref().zip(contents.as_ref()) {
         // The log of a running node can change while it is read, which would look like damage.
-        if config.is_own_quorum() && !rehearsal.refusals.is_empty() {
+        if config.is_own_quorum() && !result.refusals.is_empty() {
             return Ok(());
         }
         let loaded =
             super::controller::load(config, own, &data, contents).map_err(in_dir(config))?;
         let warning =
             |name| format!("{METADATA_DIR}/{name} is damaged, and a start would replace it");
-        rehearsal.warnings.extend(loaded.repairs.damaged.iter().map(warning));
+        result.warnings.extend(loaded.repairs.damaged.iter().map(warning));
         if config.is_own_quorum() {
             let image = Arc::new(loaded.final_image().map_err(in_dir(config))?);
-            rehearsal.warnings.extend(admission::warnings(
+            result.warnings.extend(admission::warnings(
                 &image,
                 config.node_id,
                 config.has_bucket(),
@@ -61,7 +61,7 @@ fn run_checks(config: &Config, rehearsal: &mut Rehearsal) -> Result<(), String> 
         }
     }
     if config.is_broker && !config.is_own_quorum() {
-        rehearsal.warnings.extend(join::rehearse(config, &data, contents.as_ref())?);
+        result.warnings.extend(join::dry_run(config, &data, contents.as_ref())?);
     }
     Ok(())
 }
