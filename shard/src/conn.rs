@@ -131,50 +131,43 @@ impl Conn {
 #[derive(Debug)]
 struct Slot {
     generation: u32,
-    conn: Option<Box<Conn>>,
+    conn: Box<Conn>,
 }
 
 /// A shard's connections, by id.
 #[derive(Debug, Default)]
 pub(crate) struct Conns {
-    slots: Vec<Slot>,
-    free: Vec<u32>,
+    slots: slab::Slab<Slot>,
+    /// The generation of the newest connection.
+    generation: u32,
 }
 
 impl Conns {
     pub(crate) fn len(&self) -> usize {
-        self.slots.len() - self.free.len()
+        self.slots.len()
     }
 
     pub(crate) fn insert(&mut self, conn: Conn) -> ConnId {
-        let index = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot { generation: 0, conn: None });
-            (self.slots.len() - 1) as u32
-        });
-        let slot = &mut self.slots[index as usize];
-        assert!(slot.conn.is_none(), "a free slot has no connection");
-        slot.generation = slot.generation.wrapping_add(1);
-        slot.conn = Some(Box::new(conn));
-        ConnId { index, generation: slot.generation }
+        self.generation = self.generation.wrapping_add(1);
+        let index = self.slots.insert(Slot { generation: self.generation, conn: Box::new(conn) });
+        ConnId { index: index as u32, generation: self.generation }
     }
 
     pub(crate) fn remove(&mut self, id: ConnId) -> Box<Conn> {
-        let slot = &mut self.slots[id.index as usize];
-        assert!(slot.generation == id.generation, "a connection is removed once");
-        let conn = slot.conn.take().expect("a connection is removed once");
+        let Slot { generation, conn } = self.slots.remove(id.index as usize);
+        assert!(generation == id.generation, "a connection is removed once");
         assert!(!conn.in_ring(), "nothing of a removed connection is in the ring");
-        self.free.push(id.index);
         conn
     }
 
     pub(crate) fn get_mut(&mut self, id: ConnId) -> Option<&mut Conn> {
         let slot = self.slots.get_mut(id.index as usize)?;
-        if slot.generation == id.generation { slot.conn.as_deref_mut() } else { None }
+        if slot.generation == id.generation { Some(&mut slot.conn) } else { None }
     }
 
     pub(crate) fn get(&self, id: ConnId) -> Option<&Conn> {
         let slot = self.slots.get(id.index as usize)?;
-        if slot.generation == id.generation { slot.conn.as_deref() } else { None }
+        if slot.generation == id.generation { Some(&slot.conn) } else { None }
     }
 
     /// The key that identifies a connection in ring operations.
@@ -194,7 +187,7 @@ impl Conns {
 
     /// All connections.
     pub(crate) fn ids(&self) -> Vec<ConnId> {
-        let taken = self.slots.iter().enumerate().filter(|(_, slot)| slot.conn.is_some());
+        let taken = self.slots.iter();
         taken.map(|(at, slot)| ConnId { index: at as u32, generation: slot.generation }).collect()
     }
 }

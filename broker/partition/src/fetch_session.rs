@@ -338,7 +338,7 @@ impl Sessions {
 
     fn insert(&mut self, session: FetchSession) -> Key {
         self.partitions += session.entries.len();
-        self.by_id.insert(session.id, self.table.next_key());
+        self.by_id.insert(session.id, Key::next_of(&mut self.table));
         self.table.insert(session)
     }
 

@@ -68,8 +68,8 @@ impl<T> Default for Gathers<T> {
 
 impl<T> Gathers<T> {
     /// The key that the next [`Gathers::insert`] returns.
-    pub fn next_key(&self) -> Key {
-        self.gathers.next_key()
+    pub fn next_key(&mut self) -> Key {
+        Key::next_of(&mut self.gathers)
     }
 
     /// Stores a request that has no open parts and no deadline yet.

@@ -183,8 +183,7 @@ enum Op {
 /// One io_uring instance.
 pub struct Ring {
     io: IoUring,
-    ops: Vec<Option<Op>>,
-    ops_free: Vec<u32>,
+    ops: slab::Slab<Op>,
     groups: [BufferGroup; 2],
     registered: Registered,
     /// Submissions whose last completion has not come.
@@ -265,9 +264,7 @@ impl Ring {
     /// moves a receive that has waited often enough to a worker thread, which it then occupies.
     pub fn land(&mut self, conn: u64, fd: RawFd, mut landing: Landing) {
         let entry = opcode::Recv::new(Fd(fd), landing.address(), landing.missing() as u32).build();
-        let slot = self.reserve();
-        self.ops[slot as usize] = Some(Op::Land { conn, landing });
-        self.push(entry.user_data(user_data(OPERATION, slot)));
+        self.start(entry, Op::Land { conn, landing });
     }
 
     /// Cancels a connection's receive, which then produces its last completion.
@@ -289,19 +286,15 @@ impl Ring {
 
     /// Sends a batch. With `zero_copy` the kernel sends from its memory in place.
     pub fn send(&mut self, conn: u64, fd: RawFd, batch: Box<SendBatch>, zero_copy: bool) {
-        let slot = self.reserve();
-        let entry = batch.entry(fd, zero_copy).user_data(user_data(OPERATION, slot));
-        self.ops[slot as usize] = Some(Op::Send { conn, batch, zero_copy });
-        self.push(entry);
+        let entry = batch.entry(fd, zero_copy);
+        self.start(entry, Op::Send { conn, batch, zero_copy });
     }
 
     /// Connects a socket.
     pub fn connect(&mut self, conn: u64, fd: RawFd, to: SocketAddr) {
-        let slot = self.reserve();
         let address = Box::new(socket2::SockAddr::from(to));
         let entry = opcode::Connect::new(Fd(fd), address.as_ptr().cast(), address.len()).build();
-        self.ops[slot as usize] = Some(Op::Connect { conn, _address: address });
-        self.push(entry.user_data(user_data(OPERATION, slot)));
+        self.start(entry, Op::Connect { conn, _address: address });
     }
 
     /// Writes a range to a file. A partial write is continued.
@@ -422,32 +415,25 @@ impl Ring {
         }
     }
 
-    fn reserve(&mut self) -> u64 {
-        if let Some(slot) = self.ops_free.pop() {
-            return u64::from(slot);
-        }
-        self.ops.push(None);
-        (self.ops.len() - 1) as u64
+    /// Submits `entry`, and keeps `op` until the entry's last completion.
+    fn start(&mut self, entry: squeue::Entry, op: Op) {
+        let slot = self.ops.insert(op) as u64;
+        self.push(entry.user_data(user_data(OPERATION, slot)));
     }
 
     fn release(&mut self, slot: u64) -> Op {
-        self.ops_free.push(slot as u32);
-        self.ops[slot as usize].take().expect("an operation completes once")
+        self.ops.try_remove(slot as usize).expect("an operation completes once")
     }
 
     fn start_plain(&mut self, entry: squeue::Entry, file: File, token: u64) {
-        let slot = self.reserve();
-        self.ops[slot as usize] = Some(Op::Plain { token, _file: file });
-        self.push(entry.user_data(user_data(OPERATION, slot)));
+        self.start(entry, Op::Plain { token, _file: file });
     }
 
     fn start_write(&mut self, op: Op) {
         let Op::Write { ref file, at, ref range, .. } = op else { unreachable!("a write") };
         let len = range.len() as u32;
         let entry = self.registered.write(&self.io, file.as_raw_fd(), range.address(), len, at);
-        let slot = self.reserve();
-        self.ops[slot as usize] = Some(op);
-        self.push(entry.user_data(user_data(OPERATION, slot)));
+        self.start(entry, op);
     }
 
     fn start_read(&mut self, mut op: Op) {
@@ -456,9 +442,7 @@ impl Ring {
         };
         let (to, len) = (buf.address_at(filled), (wanted - filled) as u32);
         let entry = self.registered.read(file.as_raw_fd(), to, len, at + filled as u64);
-        let slot = self.reserve();
-        self.ops[slot as usize] = Some(op);
-        self.push(entry.user_data(user_data(OPERATION, slot)));
+        self.start(entry, op);
     }
 
     fn buffer(&mut self, id: u16, bytes: usize) -> Option<Received> {
@@ -518,14 +502,14 @@ impl Ring {
     /// Handles the first completion of a zero-copy send, while the kernel still uses its memory. A
     /// complete send is reported now. A partial send is reported when the memory is released.
     fn zero_copy_reported(&mut self, slot: u64, result: io::Result<u32>) -> Option<Completion> {
-        let op = self.ops[slot as usize].take().expect("an operation completes once");
-        let Op::Send { conn, batch, .. } = op else {
+        let Op::Send { conn, batch, .. } = self.release(slot) else {
             unreachable!("only sends complete in two steps")
         };
         let (result, bytes) = (result.map(|bytes| bytes as usize), batch.bytes());
         let is_reported = result.as_ref().is_ok_and(|sent| *sent == bytes);
         let released = Released { batch, result, was_copied: false, is_reported };
-        self.ops[slot as usize] = Some(Op::Lent { conn, released });
+        let again = self.ops.insert(Op::Lent { conn, released }) as u64;
+        assert!(again == slot, "the slab reuses the slot that it has freed last");
         is_reported.then_some(Completion::Sent { conn, result: Ok(bytes), batch: None })
     }
 

@@ -62,8 +62,7 @@ impl Ring {
         ];
         Ok(Ring {
             io,
-            ops: Vec::new(),
-            ops_free: Vec::new(),
+            ops: slab::Slab::new(),
             groups,
             registered: Registered::none(),
             outstanding: 0,

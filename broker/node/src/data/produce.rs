@@ -583,7 +583,7 @@ impl Produces {
         let Forwarded { on_behalf, version, transactional_id, parts } = forwarded;
         let request = match on_behalf {
             ProduceFor::Request(request, _) => request,
-            ProduceFor::Nobody(_) => Key::from_u64(0),
+            ProduceFor::Nobody(_) => Key::default(),
         };
         let mut results = Vec::new();
         let mut terms = Terms::new(on_behalf, version, transactional_id);

@@ -108,7 +108,7 @@ impl SharePartitions {
             }
             return Err(ErrorCode::UnknownServerError);
         }
-        let key = self.all.next_key();
+        let key = Key::next_of(&mut self.all);
         let mut hosted = Hosted {
             key,
             name: ShareKey { group: Arc::clone(group), topic: of.topic, partition: of.index },

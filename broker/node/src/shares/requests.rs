@@ -108,7 +108,12 @@ impl ShareRequests {
         match self.advance_session(cx, request.conn, &parsed, settings) {
             Ok((session, updated)) => {
                 let is_last = parsed.epoch == SESSION_CLOSE;
-                let plan = Plan { key: self.pending.next_key(), session: &session, updated, grant };
+                let plan = Plan {
+                    key: Key::next_of(&mut self.pending),
+                    session: &session,
+                    updated,
+                    grant,
+                };
                 plan.carry_out(cx, request, parsed, &mut pending);
                 if is_last {
                     close(cx, &session);

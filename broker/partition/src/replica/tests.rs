@@ -318,7 +318,7 @@ fn a_watcher_is_woken_once_and_may_leave() {
 fn a_closed_session_does_not_replace_the_watcher_of_its_successor() {
     let mut bench = Bench::new(Durability::Written);
     let watcher = |generation: u64| {
-        let session = Key::from_u64(generation << 32 | 5);
+        let session = Key::from_u64(generation << 33 | 5);
         SessionWatcher { shard: 0, session, place: 0 }
     };
     for generation in [1, 3, 2] {

@@ -107,7 +107,7 @@ impl Produces {
     pub(super) fn verify(&mut self, cx: &mut Context<'_>, terms: &mut Terms) {
         let owner = Owner { on_behalf: terms.on_behalf, version: terms.version };
         let Some(transactional_id) = terms.transactional_id.clone() else { return };
-        let key = self.verifications.next_key();
+        let key = Key::next_of(&mut self.verifications);
         let (mut asked, mut waiting) = (BTreeSet::new(), Vec::new());
         let mut producer = None;
         for batch in terms.unverified.drain(..) {
