@@ -261,7 +261,7 @@ fn begin_logging(format: LogFormat, filter: Option<&str>) -> Result<(), String> 
     let rust_log = std::env::var("RUST_LOG").ok();
     let origin = if filter.is_some() { "--log" } else { "RUST_LOG" };
     let filter = filter.or(rust_log.as_deref()).unwrap_or("info");
-    let parsed = EnvFilter::try_new(filter).map_err(|error| {
+    let parsed = EnvFilter::try_new(loggers::with_targets(filter)).map_err(|error| {
         format!(
             "{origin}: expected a filter such as info,ringlog_broker=debug, found {filter:?}: \
              {error}"
@@ -279,10 +279,14 @@ fn begin_logging(format: LogFormat, filter: Option<&str>) -> Result<(), String> 
         LogFormat::Auto | LogFormat::Text => {
             filtered.with(lines.with_target(false).with_ansi(colours)).init()
         }
-        LogFormat::Json => filtered.with(lines.json()).init(),
+        LogFormat::Json => {
+            let writer = || loggers::WithLoggerNames(std::io::stderr());
+            filtered.with(lines.json().with_writer(writer)).init()
+        }
     }
     loggers::install(filter, move |filter| {
-        handle.reload(EnvFilter::new(filter)).expect("the log lasts as long as the process");
+        let filter = EnvFilter::new(loggers::with_targets(filter));
+        handle.reload(filter).expect("the log lasts as long as the process");
     });
     Ok(())
 }

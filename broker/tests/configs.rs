@@ -204,6 +204,17 @@ fn the_level_of_a_logger_changes_what_is_logged() {
 }
 
 #[test]
+fn loggers_select_the_lines_of_all_crates_and_name_them_in_json() {
+    let flags = "--shards 1 --memory 64M --log-format json \
+                 --log ringlog=info,ringlog_broker::node=off,ringlog_broker::node::cluster=info";
+    let mut broker = Launch { flags, ..Launch::default() }.start();
+    broker.stop("TERM");
+    let count = |name| broker.lines_with(&format!(r#""target":"ringlog_broker::{name}"#)).len();
+    assert!(count("control") > 0 && count("node::cluster") > 0);
+    assert_eq!(count("node"), count("node::cluster"));
+}
+
+#[test]
 fn local_retention_beyond_the_total_is_refused() {
     let broker = Broker::start();
     let mut client = broker.client();

@@ -1,10 +1,11 @@
 //! The levels of the log, which `kafka-configs --entity-type broker-loggers` shows and changes.
 //!
-//! A logger is a module path such as `ringlog_broker::node::cluster`, or `root`. A logger without a
-//! level of its own has the level of the nearest logger above it. Changes last until the process
-//! ends, as in Kafka.
+//! A logger is a path such as `ringlog_broker::node::cluster`, or `root`. Operators rely on these
+//! names, so they stay when code moves to another crate. A logger without a level of its own has
+//! the level of the nearest logger above it. Changes last until the process ends, as in Kafka.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
 use tracing::level_filters::LevelFilter;
@@ -29,6 +30,20 @@ const BUILT_IN: [&str; 13] = [
     "ringlog_broker::serve",
 ];
 
+/// The loggers whose code is in another crate than their name says, each with the `tracing` target
+/// of that code. A target comes after the targets above it.
+const TARGETS: [(&str, &str); 9] = [
+    ("ringlog_broker::bucket", "ringlog_bucket"),
+    ("ringlog_broker::config", "ringlog_config"),
+    ("ringlog_broker::http", "ringlog_console"),
+    ("ringlog_broker::http::console", "ringlog_console::app"),
+    ("ringlog_broker::lag", "ringlog_console::lag"),
+    ("ringlog_broker::node", "ringlog_node"),
+    ("ringlog_broker::api", "ringlog_node::api"),
+    ("ringlog_broker::control", "ringlog_node::controller"),
+    ("ringlog_broker::restore", "ringlog_tools::restore"),
+];
+
 /// Kafka's names of the levels. Ringlog logs nothing as FATAL, so that level turns a logger off.
 pub const LEVELS: [(&str, LevelFilter); 6] = [
     ("FATAL", LevelFilter::OFF),
@@ -39,6 +54,8 @@ pub const LEVELS: [(&str, LevelFilter); 6] = [
     ("TRACE", LevelFilter::TRACE),
 ];
 
+type Levels = BTreeMap<String, LevelFilter>;
+
 /// Replaces the filter of the process's log. The filter has the syntax of `--log`.
 type SetFilter = Box<dyn Fn(&str) + Send>;
 
@@ -48,7 +65,7 @@ static LOGGERS: OnceLock<Mutex<Loggers>> = OnceLock::new();
 pub struct Loggers {
     names: BTreeSet<String>,
     /// The loggers that have a level of their own.
-    levels: BTreeMap<String, LevelFilter>,
+    levels: Levels,
     /// The parts of `--log` that select by span or field. They stay as they are.
     other_directives: Vec<String>,
     set_filter: SetFilter,
@@ -64,20 +81,69 @@ pub fn lock() -> Option<MutexGuard<'static, Loggers>> {
     Some(LOGGERS.get()?.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
+/// Translates a filter that names loggers into one that names the targets of `tracing`.
+pub fn with_targets(filter: &str) -> String {
+    let (levels, _) = parse(filter);
+    let mut directives = Vec::new();
+    if levels.keys().any(|name| name != ROOT) {
+        // Each target gets a level, so that none inherits the level of an unrelated logger.
+        directives.extend(TARGETS.map(|(name, to)| format!("{to}={}", level_of(&levels, name))));
+    }
+    // Of two directives for one target, the later one applies.
+    for directive in filter.split(',') {
+        let translate = |(name, to)| Some(format!("{to}{}", directive.trim().strip_prefix(name)?));
+        directives.push(TARGETS.into_iter().rev().find_map(translate).unwrap_or(directive.into()));
+    }
+    directives.join(",")
+}
+
+/// Writes JSON log lines, each in one call, with the logger's name in their field `target`.
+pub struct WithLoggerNames<W>(pub W);
+
+impl<W: Write> Write for WithLoggerNames<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        const FIELD: &str = r#""target":""#;
+        let mut line = String::from_utf8_lossy(bytes).into_owned();
+        if let Some(at) = line.rfind(FIELD).map(|at| at + FIELD.len())
+            && let Some((name, target)) = TARGETS.iter().rfind(|(_, it)| line[at..].starts_with(it))
+        {
+            line.replace_range(at..at + target.len(), name);
+        }
+        self.0.write_all(line.as_bytes()).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+/// Splits a filter into the levels of loggers and the other directives.
+fn parse(filter: &str) -> (Levels, Vec<String>) {
+    let (mut levels, mut other_directives) = (BTreeMap::new(), Vec::new());
+    for directive in filter.split(',').map(str::trim).filter(|it| !it.is_empty()) {
+        let (name, level) = match directive.split_once('=') {
+            Some(both) => both,
+            None if directive.parse::<LevelFilter>().is_ok() => (ROOT, directive),
+            None => (directive, "trace"),
+        };
+        match level.parse() {
+            Ok(level) if !name.contains('[') => _ = levels.insert(name.to_string(), level),
+            _ => other_directives.push(directive.to_string()),
+        }
+    }
+    (levels, other_directives)
+}
+
+/// The level that applies to a logger.
+fn level_of(levels: &Levels, name: &str) -> LevelFilter {
+    // Of the names that `name` begins with, the longest sorts last.
+    let nearest = levels.iter().rfind(|(above, _)| name.starts_with(*above));
+    *nearest.map(|(_, level)| level).or(levels.get(ROOT)).unwrap_or(&LevelFilter::OFF)
+}
+
 impl Loggers {
     fn new(filter: &str, set_filter: SetFilter) -> Loggers {
-        let (mut levels, mut other_directives) = (BTreeMap::new(), Vec::new());
-        for directive in filter.split(',').map(str::trim).filter(|it| !it.is_empty()) {
-            let (name, level) = match directive.split_once('=') {
-                Some(both) => both,
-                None if directive.parse::<LevelFilter>().is_ok() => (ROOT, directive),
-                None => (directive, "trace"),
-            };
-            match level.parse() {
-                Ok(level) if !name.contains('[') => _ = levels.insert(name.to_string(), level),
-                _ => other_directives.push(directive.to_string()),
-            }
-        }
+        let (levels, other_directives) = parse(filter);
         let names = BUILT_IN.into_iter().map(String::from).chain(levels.keys().cloned()).collect();
         Loggers { names, levels, other_directives, set_filter }
     }
@@ -90,10 +156,8 @@ impl Loggers {
     /// Every logger with the name of the level that applies to it.
     pub fn all(&self) -> impl Iterator<Item = (&str, &'static str)> {
         self.names.iter().map(|name| {
-            // Of the names that `name` begins with, the longest sorts last.
-            let nearest = self.levels.iter().rfind(|(above, _)| name.starts_with(*above));
-            let level = nearest.map(|(_, level)| level).or(self.levels.get(ROOT));
-            let known = LEVELS.iter().find(|(_, known)| Some(known) == level);
+            let level = level_of(&self.levels, name);
+            let known = LEVELS.iter().find(|(_, known)| *known == level);
             (name.as_str(), known.unwrap_or(&LEVELS[0]).0)
         })
     }
