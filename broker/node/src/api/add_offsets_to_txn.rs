@@ -10,11 +10,7 @@ use ringlog_wire::api::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsTo
 use super::{Outcome, Request, View};
 
 /// Answers an AddOffsetsToTxn request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match AddOffsetsToTxnRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: AddOffsetsToTxnRequest) -> Outcome {
     let (id, version) = (body.transactional_id.clone(), request.version);
     let refused = |error_code| AddOffsetsToTxnResponse { error_code, throttle_time_ms: 0 };
     let allowed = view.guard.check(Write, Resource::transactional_id(&id));

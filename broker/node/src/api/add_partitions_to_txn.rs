@@ -24,11 +24,7 @@ use super::outcome::Weight;
 use super::{Outcome, PARTITIONS_MAX, Request, View};
 
 /// Answers an AddPartitionsToTxn request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match AddPartitionsToTxnRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: AddPartitionsToTxnRequest) -> Outcome {
     let version = request.version;
     let view = &match version > VERSION_OF_CLIENTS_MAX {
         false => *view,

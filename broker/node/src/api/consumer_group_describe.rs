@@ -17,11 +17,11 @@ use super::outcome::Weight;
 use super::{Outcome, Request, View};
 
 /// Answers a ConsumerGroupDescribe request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match ConsumerGroupDescribeRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(
+    view: &View<'_>,
+    request: &Request<'_>,
+    body: ConsumerGroupDescribeRequest,
+) -> Outcome {
     if body.group_ids.len() > IDS_MAX {
         return Outcome::Close(format!("ConsumerGroupDescribe names more than {IDS_MAX} groups"));
     }

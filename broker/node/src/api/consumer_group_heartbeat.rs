@@ -14,11 +14,11 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 use super::{Outcome, Request, View};
 
 /// Answers a ConsumerGroupHeartbeat request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match ConsumerGroupHeartbeatRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(
+    view: &View<'_>,
+    request: &Request<'_>,
+    body: ConsumerGroupHeartbeatRequest,
+) -> Outcome {
     if !view.has_consumer_groups() {
         let refusal = ConsumerGroupHeartbeatResponse {
             error_code: ErrorCode::UnsupportedVersion,

@@ -18,11 +18,7 @@ use super::outcome::Weight;
 use super::{Outcome, Request, View};
 
 /// Answers a DeleteGroups request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match DeleteGroupsRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: DeleteGroupsRequest) -> Outcome {
     if body.groups_names.len() > IDS_MAX {
         return Outcome::Close(format!("DeleteGroups names more than {IDS_MAX} groups"));
     }

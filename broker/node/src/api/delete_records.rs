@@ -19,11 +19,7 @@ use super::partitions::{Answer, Answers, PartitionRequest};
 use super::{Outcome, Request, View};
 
 /// Deletes the oldest records of partitions.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match DeleteRecordsRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: DeleteRecordsRequest) -> Outcome {
     let mut subrequests = Vec::new();
     for topic in &body.topics {
         let world = view.open(Delete, Resource::topic(&topic.name));

@@ -14,13 +14,9 @@ use ringlog_wire::error::ErrorCode;
 use super::{Outcome, Request, World};
 
 /// Answers a DescribeCluster request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match DescribeClusterRequest::decode(request.version, request.body) {
-        Ok(view) => view,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
-    let response = match view.endpoint_type {
-        ENDPOINTS_BROKERS => answer(world, &view, request),
+pub fn handle(world: &World, request: &Request<'_>, body: DescribeClusterRequest) -> Outcome {
+    let response = match body.endpoint_type {
+        ENDPOINTS_BROKERS => answer(world, &body, request),
         ENDPOINTS_CONTROLLERS => refused(
             ErrorCode::MismatchedEndpointType,
             "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of \

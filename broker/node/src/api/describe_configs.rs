@@ -35,11 +35,7 @@ type ResourceError = (ErrorCode, String);
 type Statics = Option<BTreeMap<String, String>>;
 
 /// Answers a DescribeConfigs request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match DescribeConfigsRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeConfigsRequest) -> Outcome {
     if body.resources.len() > ELEMENTS_MAX {
         return Outcome::too_many_elements(request.api);
     }

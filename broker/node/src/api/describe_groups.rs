@@ -18,11 +18,7 @@ use super::outcome::Weight;
 use super::{Outcome, Request, View};
 
 /// Answers a DescribeGroups request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match DescribeGroupsRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeGroupsRequest) -> Outcome {
     if body.groups.len() > IDS_MAX {
         return Outcome::Close(format!("DescribeGroups names more than {IDS_MAX} groups"));
     }

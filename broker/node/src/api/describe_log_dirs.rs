@@ -24,12 +24,8 @@ use super::{Outcome, PARTITIONS_MAX, Request, World};
 type NamedPartition = (Arc<TopicName>, i32);
 
 /// Answers a DescribeLogDirs request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match DescribeLogDirsRequest::decode(request.version, request.body) {
-        Ok(view) => view,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
-    let asked: Vec<NamedPartition> = match &view.topics {
+pub fn handle(world: &World, request: &Request<'_>, body: DescribeLogDirsRequest) -> Outcome {
+    let asked: Vec<NamedPartition> = match &body.topics {
         Some(topics)
             if topics.iter().map(|t| t.partitions.len()).sum::<usize>() > PARTITIONS_MAX =>
         {

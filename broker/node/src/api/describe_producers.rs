@@ -16,11 +16,7 @@ use super::partitions::{Answer, Answers, PartitionRequest};
 use super::{Outcome, Request, View};
 
 /// Answers a DescribeProducers request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match DescribeProducersRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeProducersRequest) -> Outcome {
     let mut subrequests = Vec::new();
     for topic in &body.topics {
         let world = match check_topic_name(&topic.name) {

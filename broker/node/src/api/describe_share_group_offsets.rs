@@ -60,11 +60,11 @@ pub struct ShareOffsetsCall {
 }
 
 /// Answers a DescribeShareGroupOffsets request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let mut body = match DescribeShareGroupOffsetsRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(
+    view: &View<'_>,
+    request: &Request<'_>,
+    mut body: DescribeShareGroupOffsetsRequest,
+) -> Outcome {
     if body.groups.len() > IDS_MAX {
         return Outcome::Close(format!("{} names more than {IDS_MAX} groups", request.api.name));
     }

@@ -23,11 +23,11 @@ use super::{Outcome, Request, View, World};
 const PARTITIONS_PER_PAGE_MAX: i32 = 2000;
 
 /// Answers a DescribeTopicPartitions request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match DescribeTopicPartitionsRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(
+    view: &View<'_>,
+    request: &Request<'_>,
+    body: DescribeTopicPartitionsRequest,
+) -> Outcome {
     let response = match is_cursor_sound(&body) {
         true => page(view, &body, request.listener),
         false => refused(&body),

@@ -16,11 +16,11 @@ use super::outcome::Weight;
 use super::{Outcome, Request, View};
 
 /// Answers a DescribeTransactions request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match DescribeTransactionsRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(
+    view: &View<'_>,
+    request: &Request<'_>,
+    body: DescribeTransactionsRequest,
+) -> Outcome {
     if body.transactional_ids.len() > IDS_MAX {
         return Outcome::Close(format!(
             "DescribeTransactions names more than {IDS_MAX} transactional ids"

@@ -10,11 +10,7 @@ use ringlog_wire::api::end_txn::{EndTxnRequest, EndTxnResponse};
 use super::{Outcome, Request, View};
 
 /// Answers an EndTxn request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match EndTxnRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: EndTxnRequest) -> Outcome {
     let (id, version) = (body.transactional_id.clone(), request.version);
     let event = move |to| Event::EndTxn { to, version, request: body };
     request.call_transaction(view, &id, event, |answer| match answer {

@@ -36,11 +36,7 @@ const NOT_AVAILABLE: &str = "The coordinator is not available.";
 const NO_ERROR: &str = "NONE";
 
 /// Answers a FindCoordinator request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match FindCoordinatorRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: FindCoordinatorRequest) -> Outcome {
     if body.coordinator_keys.len() > KEYS_MAX {
         return Outcome::Close(format!("FindCoordinator names more than {KEYS_MAX} keys"));
     }

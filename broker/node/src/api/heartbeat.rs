@@ -10,11 +10,7 @@ use ringlog_wire::error::ErrorCode;
 use super::{Outcome, Request, View};
 
 /// Answers a Heartbeat request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match HeartbeatRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: HeartbeatRequest) -> Outcome {
     let id = body.group_id.clone();
     let event = move |to| Event::Heartbeat { to, request: body };
     request.call_group(view, Read, &id, event, |answer| match answer {

@@ -15,11 +15,7 @@ use ringlog_wire::error::ErrorCode;
 use super::{Outcome, Reply, ReplyTo, Request, View};
 
 /// Answers an InitProducerId request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match InitProducerIdRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: InitProducerIdRequest) -> Outcome {
     let to = request.reply_to();
     let allowed = match &body.transactional_id {
         Some(id) => view.guard.check(Write, Resource::transactional_id(id)),

@@ -14,11 +14,7 @@ use ringlog_wire::api::join_group::{JoinGroupRequest, JoinGroupResponse};
 use super::{Outcome, Request, View};
 
 /// Answers a JoinGroup request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match JoinGroupRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: JoinGroupRequest) -> Outcome {
     let (id, member_id) = (body.group_id.clone(), body.member_id.clone());
     let (client, version) = (request.client(view), request.version);
     let event = move |to| Event::Join { to, client, version, request: body };

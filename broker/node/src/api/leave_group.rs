@@ -10,11 +10,7 @@ use ringlog_wire::api::leave_group::{LeaveGroupRequest, LeaveGroupResponse};
 use super::{Outcome, Request, View};
 
 /// Answers a LeaveGroup request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match LeaveGroupRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: LeaveGroupRequest) -> Outcome {
     let id = body.group_id.clone();
     let version = request.version;
     let event = move |to| Event::Leave { to, version, request: body };

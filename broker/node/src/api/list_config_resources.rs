@@ -23,14 +23,10 @@ const KINDS: [i8; 5] = [
 ];
 
 /// Answers a ListConfigResources request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match ListConfigResourcesRequest::decode(request.version, request.body) {
-        Ok(view) => view,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(world: &World, request: &Request<'_>, body: ListConfigResourcesRequest) -> Outcome {
     let asked = match request.version {
         0 => vec![RESOURCE_CLIENT_METRICS],
-        _ => view.resource_types,
+        _ => body.resource_types,
     };
     let mut response = ListConfigResourcesResponse::default();
     if asked.iter().any(|kind| !KINDS.contains(kind)) {

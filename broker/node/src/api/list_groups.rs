@@ -16,11 +16,7 @@ use super::coordinators::available;
 use super::{Outcome, Request, View};
 
 /// Answers a ListGroups request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match ListGroupsRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListGroupsRequest) -> Outcome {
     // All coordinators share one copy of the filters, because the filters can be as large as a
     // request.
     let filters = Arc::new(Filters::of(&body));

@@ -26,11 +26,7 @@ use super::partitions::{OffsetFound, OffsetLookup};
 use super::{Outcome, PARTITIONS_MAX, Request, View};
 
 /// Answers a ListOffsets request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match ListOffsetsRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListOffsetsRequest) -> Outcome {
     if body.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() > PARTITIONS_MAX {
         return Outcome::Close(format!("ListOffsets names more than {PARTITIONS_MAX} partitions"));
     }

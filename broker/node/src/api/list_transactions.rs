@@ -41,11 +41,7 @@ impl Budget {
 }
 
 /// Answers a ListTransactions request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match ListTransactionsRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListTransactionsRequest) -> Outcome {
     let to = request.reply_to();
     let budget = Arc::new(Budget::default());
     let (filters, unknown) = match filters(body, view.guard.kept(), Arc::clone(&budget)) {

@@ -30,11 +30,7 @@ use super::{Outcome, ReplyTo, Request, View, find_coordinator, forward};
 const CREATED_PER_REQUEST_MAX: usize = 1000;
 
 /// Answers a Metadata request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match MetadataRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: MetadataRequest) -> Outcome {
     let to = request.reply_to();
     if is_contradictory(request.version, &body) {
         let response = refused(request.version, &body);

@@ -18,11 +18,7 @@ use super::coordinators::with_code;
 use super::{Outcome, Request, View};
 
 /// Answers an OffsetCommit request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let mut body = match OffsetCommitRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: OffsetCommitRequest) -> Outcome {
     let (to, version) = (request.reply_to(), request.version);
     if let Err(code) = view.guard.check(Read, Resource::group(&body.group_id)) {
         return Outcome::Reply(to.answer(&refused(with_code(body.topics, code))));

@@ -14,11 +14,7 @@ use ringlog_wire::api::offset_delete::{
 use super::{Outcome, Request, View};
 
 /// Answers an OffsetDelete request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let mut body = match OffsetDeleteRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: OffsetDeleteRequest) -> Outcome {
     let id = body.group_id.clone();
     let forbidden = match view.guard.allows(Delete, Resource::group(&id)) {
         true => view.take_refused(Read, &mut body.topics, |it| Ok(&it.name)),

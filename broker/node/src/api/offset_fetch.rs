@@ -21,11 +21,7 @@ use super::outcome::Weight;
 use super::{Outcome, PARTITIONS_MAX, Request, View};
 
 /// Answers an OffsetFetch request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match OffsetFetchRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: OffsetFetchRequest) -> Outcome {
     if body.groups.len() > IDS_MAX {
         return Outcome::Close(format!("OffsetFetch names more than {IDS_MAX} groups"));
     }

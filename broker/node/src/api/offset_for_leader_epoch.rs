@@ -17,11 +17,11 @@ use super::partitions::{Answer, Answers, PartitionRequest};
 use super::{Outcome, Request, View};
 
 /// Answers an OffsetForLeaderEpoch request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match OffsetForLeaderEpochRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(
+    view: &View<'_>,
+    request: &Request<'_>,
+    body: OffsetForLeaderEpochRequest,
+) -> Outcome {
     let mut subrequests = Vec::new();
     let view = view.lifted_by(ClusterAction).unwrap_or(*view);
     for topic in &body.topics {

@@ -15,11 +15,7 @@ use super::outcome::{CoordinatorAnswers, Weight};
 use super::{Outcome, Request, View};
 
 /// Answers a ShareGroupDescribe request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match ShareGroupDescribeRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: ShareGroupDescribeRequest) -> Outcome {
     if body.group_ids.len() > IDS_MAX {
         return Outcome::Close(format!("ShareGroupDescribe names more than {IDS_MAX} groups"));
     }

@@ -14,11 +14,7 @@ use super::{Outcome, Request, View};
 const MEMBER_ID_LENGTH_MAX: usize = 36;
 
 /// Answers a ShareGroupHeartbeat request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match ShareGroupHeartbeatRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: ShareGroupHeartbeatRequest) -> Outcome {
     let refused = |error_code| ShareGroupHeartbeatResponse { error_code, ..Default::default() };
     if let Err(code) = check(view, &body) {
         return Outcome::Reply(request.reply_to().answer(&refused(code)));

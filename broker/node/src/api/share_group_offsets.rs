@@ -69,11 +69,11 @@ fn results_of(answer: Result<Response, ErrorCode>) -> Result<StateResults, State
 }
 
 /// Answers an AlterShareGroupOffsets request.
-pub fn alter(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match AlterShareGroupOffsetsRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn alter(
+    view: &View<'_>,
+    request: &Request<'_>,
+    body: AlterShareGroupOffsetsRequest,
+) -> Outcome {
     let AlterShareGroupOffsetsRequest { group_id, topics } = body;
     if topics.iter().map(|it| it.partitions.len().max(1)).sum::<usize>() > PARTITIONS_MAX {
         return Outcome::too_many_partitions(request.api);
@@ -142,11 +142,11 @@ fn check_offset(
 }
 
 /// Answers a DeleteShareGroupOffsets request.
-pub fn delete(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match DeleteShareGroupOffsetsRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn delete(
+    view: &View<'_>,
+    request: &Request<'_>,
+    body: DeleteShareGroupOffsetsRequest,
+) -> Outcome {
     let DeleteShareGroupOffsetsRequest { group_id, topics } = body;
     if topics.len() > ELEMENTS_MAX {
         return Outcome::too_many_elements(request.api);

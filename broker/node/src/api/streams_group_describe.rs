@@ -15,11 +15,11 @@ use super::outcome::Weight;
 use super::{Outcome, Request, View};
 
 /// Answers a StreamsGroupDescribe request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match StreamsGroupDescribeRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(
+    view: &View<'_>,
+    request: &Request<'_>,
+    body: StreamsGroupDescribeRequest,
+) -> Outcome {
     if body.group_ids.len() > IDS_MAX {
         return Outcome::Close(format!("StreamsGroupDescribe names more than {IDS_MAX} groups"));
     }

@@ -13,11 +13,7 @@ use ringlog_wire::error::ErrorCode;
 use super::{Outcome, Request, View};
 
 /// Answers a SyncGroup request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let body = match SyncGroupRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, body: SyncGroupRequest) -> Outcome {
     // From v5 on, protocol type and name are mandatory (KIP-559), whatever the group's state.
     if request.version >= 5 && (body.protocol_type.is_none() || body.protocol_name.is_none()) {
         let response = refused(ErrorCode::InconsistentGroupProtocol);

@@ -9,6 +9,7 @@ use ringlog_metadata::access::Operation::{
 };
 use ringlog_wire::api::{self as wire, Api};
 use ringlog_wire::link;
+use ringlog_wire::message::Message;
 
 use self::Forwarding::{AfterChecks, Always, Never};
 use self::Handler::{Fetch, Plain, Produce, Share, Stateless, Viewing};
@@ -115,6 +116,17 @@ pub struct Row {
     /// Makes the reply to a version that is not served, from the request's correlation id. Without
     /// it, such a request closes the connection.
     pub unsupported_version: Option<fn(i32) -> Vec<u8>>,
+}
+
+/// Makes a handler from a function that takes the decoded body as its third argument. A malformed
+/// body closes the connection.
+macro_rules! decoded {
+    ($handle:path) => {
+        |world, request| match Message::read(request.version, request.body) {
+            Ok(body) => $handle(world, request, body),
+            Err(error) => Outcome::malformed(request.api, error),
+        }
+    };
 }
 
 /// The right to do one of `operations` on the cluster.
@@ -252,26 +264,28 @@ pub static TABLE: &[Row] = &[
         Viewed("Read on the topic; for a follower, ClusterAction on the cluster"), Fetch)
         .and_controllers_with(cluster(&[ClusterAction], denied::fetch), controller::fetch)
         .large_reply(),
-    row(&wire::list_offsets::API, Viewed("Describe on the topic"), Viewing(list_offsets::handle)),
+    row(&wire::list_offsets::API, Viewed("Describe on the topic"),
+        Viewing(decoded!(list_offsets::handle))),
     row(&wire::metadata::API,
         Viewed("Describe on the topic; to create it, also Create on it or on the cluster"),
-        Viewing(metadata::handle)).large_request().large_reply(),
+        Viewing(decoded!(metadata::handle))).large_request().large_reply(),
     row(&wire::offset_commit::API, Viewed("Read on the group and on the topic"),
-        Viewing(offset_commit::handle)),
+        Viewing(decoded!(offset_commit::handle))),
     row(&wire::offset_fetch::API, Viewed("Describe on the group and on the topic"),
-        Viewing(offset_fetch::handle)).large_reply(),
+        Viewing(decoded!(offset_fetch::handle))).large_reply(),
     row(&wire::find_coordinator::API, Viewed("Describe on the group or the transactional id"),
-        Viewing(find_coordinator::handle)),
-    row(&wire::join_group::API, Viewed("Read on the group"), Viewing(join_group::handle))
+        Viewing(decoded!(find_coordinator::handle))),
+    row(&wire::join_group::API, Viewed("Read on the group"), Viewing(decoded!(join_group::handle)))
         .large_reply(),
-    row(&wire::heartbeat::API, Viewed("Read on the group"), Viewing(heartbeat::handle)),
-    row(&wire::leave_group::API, Viewed("Read on the group"), Viewing(leave_group::handle)),
-    row(&wire::sync_group::API, Viewed("Read on the group"), Viewing(sync_group::handle))
+    row(&wire::heartbeat::API, Viewed("Read on the group"), Viewing(decoded!(heartbeat::handle))),
+    row(&wire::leave_group::API, Viewed("Read on the group"),
+        Viewing(decoded!(leave_group::handle))),
+    row(&wire::sync_group::API, Viewed("Read on the group"), Viewing(decoded!(sync_group::handle)))
         .large_request(),
     row(&wire::describe_groups::API, Viewed("Describe on the group"),
-        Viewing(describe_groups::handle)).large_reply(),
+        Viewing(decoded!(describe_groups::handle))).large_reply(),
     row(&wire::list_groups::API, Viewed("Describe on the group or on the cluster"),
-        Viewing(list_groups::handle)).large_reply(),
+        Viewing(decoded!(list_groups::handle))).large_reply(),
     row(&wire::sasl_handshake::API, Nothing, Stateless(sasl::handshake))
         .and_controllers(sasl::handshake_on_controller),
     row(&wire::api_versions::API, Nothing, Plain(answer_api_versions))
@@ -280,25 +294,27 @@ pub static TABLE: &[Row] = &[
         screens::create_topics), controller::create_topics).large_reply(),
     forwarded(&wire::delete_topics::API, Screened("Delete on the topic or on the cluster",
         screens::delete_topics), controller::delete_topics),
-    row(&wire::delete_records::API, Viewed("Delete on the topic"), Viewing(delete_records::handle)),
+    row(&wire::delete_records::API, Viewed("Delete on the topic"),
+        Viewing(decoded!(delete_records::handle))),
     row(&wire::init_producer_id::API,
         Viewed("Write on the transactional id; without one, IdempotentWrite or Write on any topic"),
-        Viewing(init_producer_id::handle)),
+        Viewing(decoded!(init_producer_id::handle))),
     row(&wire::offset_for_leader_epoch::API,
         Viewed("Describe on the topic, or ClusterAction on the cluster"),
-        Viewing(offset_for_leader_epoch::handle)),
+        Viewing(decoded!(offset_for_leader_epoch::handle))),
     row(&wire::add_partitions_to_txn::API,
         Viewed("Write on the transactional id and on the topic; from version 4, ClusterAction"),
-        Viewing(add_partitions_to_txn::handle)),
+        Viewing(decoded!(add_partitions_to_txn::handle))),
     row(&wire::add_offsets_to_txn::API,
         Viewed("Write on the transactional id, and Read on the group"),
-        Viewing(add_offsets_to_txn::handle)),
-    row(&wire::end_txn::API, Viewed("Write on the transactional id"), Viewing(end_txn::handle)),
+        Viewing(decoded!(add_offsets_to_txn::handle))),
+    row(&wire::end_txn::API, Viewed("Write on the transactional id"),
+        Viewing(decoded!(end_txn::handle))),
     row(&wire::write_txn_markers::API, cluster(&[ClusterAction, Alter], write_txn_markers::refuse),
-        Plain(write_txn_markers::handle)),
+        Plain(decoded!(write_txn_markers::handle))),
     row(&wire::txn_offset_commit::API,
         Viewed("Write on the transactional id, and Read on the group and on the topic"),
-        Viewing(txn_offset_commit::handle)),
+        Viewing(decoded!(txn_offset_commit::handle))),
     row(&wire::describe_acls::API, cluster(&[Describe], denied::describe_acls),
         Plain(acls::describe)).and_controllers(acls::describe_on_controller).large_reply(),
     row(&wire::create_acls::API, cluster(&[Alter], denied::forwarded), Plain(acls::change))
@@ -307,14 +323,14 @@ pub static TABLE: &[Row] = &[
         .and_controllers(acls::delete).forwarded_after_checks().large_reply(),
     row(&wire::describe_configs::API,
         Viewed("DescribeConfigs on the topic, the group or the cluster"),
-        Viewing(describe_configs::handle)).large_reply(),
+        Viewing(decoded!(describe_configs::handle))).large_reply(),
     row(&wire::alter_configs::API, Screened("AlterConfigs on the topic, the group or the cluster",
         screens::replace_configs), Plain(alter_configs::replace))
         .and_controllers(controller::replace_configs).forwarded_after_checks(),
     row(&wire::alter_replica_log_dirs::API, cluster(&[Alter], alter_replica_log_dirs::refuse),
         Plain(alter_replica_log_dirs::handle)),
     row(&wire::describe_log_dirs::API, cluster(&[Describe], denied::describe_log_dirs),
-        Plain(describe_log_dirs::handle)).large_reply(),
+        Plain(decoded!(describe_log_dirs::handle))).large_reply(),
     row(&wire::sasl_authenticate::API, Nothing, Stateless(sasl::authenticate))
         .and_controllers(sasl::authenticate_on_controller),
     forwarded(&wire::create_partitions::API, Screened("Alter on the topic",
@@ -331,7 +347,8 @@ pub static TABLE: &[Row] = &[
     row(&wire::describe_delegation_token::API,
         Viewed("for tokens of others, Describe on the token or DescribeTokens on its owner"),
         Viewing(delegation_tokens::describe)).large_reply(),
-    row(&wire::delete_groups::API, Viewed("Delete on the group"), Viewing(delete_groups::handle)),
+    row(&wire::delete_groups::API, Viewed("Delete on the group"),
+        Viewing(decoded!(delete_groups::handle))),
     forwarded(&wire::elect_leaders::API, cluster(&[Alter], denied::forwarded),
         controller::elect_leaders),
     row(&wire::incremental_alter_configs::API,
@@ -343,7 +360,7 @@ pub static TABLE: &[Row] = &[
     forwarded(&wire::list_partition_reassignments::API, cluster(&[Describe], denied::forwarded),
         controller::list_moves),
     row(&wire::offset_delete::API, Viewed("Delete on the group, and Read on the topic"),
-        Viewing(offset_delete::handle)),
+        Viewing(decoded!(offset_delete::handle))),
     row(&wire::describe_client_quotas::API, cluster(&[DescribeConfigs], denied::describe_quotas),
         Plain(client_quotas::describe)).large_reply(),
     forwarded(&wire::alter_client_quotas::API, cluster(&[AlterConfigs], denied::forwarded),
@@ -369,11 +386,11 @@ pub static TABLE: &[Row] = &[
         .large_request(),
     only_controllers(&wire::fetch_snapshot::API, cluster(&[ClusterAction], denied::fetch_snapshot),
         controller::fetch_snapshot),
-    row(&wire::describe_cluster::API, Nothing, Plain(describe_cluster::handle))
+    row(&wire::describe_cluster::API, Nothing, Plain(decoded!(describe_cluster::handle)))
         .and_controllers_with(cluster(&[Alter], denied::describe_cluster),
         controller::describe_cluster),
     row(&wire::describe_producers::API, Viewed("Read on the topic"),
-        Viewing(describe_producers::handle)).large_reply(),
+        Viewing(decoded!(describe_producers::handle))).large_reply(),
     only_controllers(&wire::broker_registration::API,
         cluster(&[ClusterAction], denied::register_broker), controller::register_broker),
     only_controllers(&wire::broker_heartbeat::API, cluster(&[ClusterAction], denied::heartbeat),
@@ -382,17 +399,17 @@ pub static TABLE: &[Row] = &[
     forwarded(&wire::unregister_broker::API, cluster(&[Alter], denied::forwarded),
         controller::unregister_broker),
     row(&wire::describe_transactions::API, Viewed("Describe on the transactional id"),
-        Viewing(describe_transactions::handle)).large_reply(),
+        Viewing(decoded!(describe_transactions::handle))).large_reply(),
     row(&wire::list_transactions::API, Viewed("Describe on the transactional id"),
-        Viewing(list_transactions::handle)).large_reply(),
+        Viewing(decoded!(list_transactions::handle))).large_reply(),
     only_controllers(&wire::allocate_producer_ids::API,
         cluster(&[ClusterAction], denied::producer_ids), controller::producer_ids),
     row(&wire::consumer_group_heartbeat::API,
         Viewed("Read on the group, and Describe on the subscribed topics"),
-        Viewing(consumer_group_heartbeat::handle)),
+        Viewing(decoded!(consumer_group_heartbeat::handle))),
     row(&wire::consumer_group_describe::API,
         Viewed("Describe on the group and on its assigned topics"),
-        Viewing(consumer_group_describe::handle)).large_reply(),
+        Viewing(decoded!(consumer_group_describe::handle))).large_reply(),
     only_controllers(&wire::controller_registration::API, cluster(&[ClusterAction], denied::status),
         controller::register_controller),
     only_controllers(&wire::assign_replicas_to_dirs::API,
@@ -400,15 +417,15 @@ pub static TABLE: &[Row] = &[
         .for_all_replicas(),
     row(&wire::list_config_resources::API,
         cluster(&[DescribeConfigs], denied::list_config_resources),
-        Plain(list_config_resources::handle)),
+        Plain(decoded!(list_config_resources::handle))),
     row(&wire::describe_topic_partitions::API, Viewed("Describe on the topic"),
-        Viewing(describe_topic_partitions::handle)),
+        Viewing(decoded!(describe_topic_partitions::handle))),
     row(&wire::share_group_heartbeat::API,
         Viewed("Read on the group, and Describe on the subscribed topics"),
-        Viewing(share_group_heartbeat::handle)),
+        Viewing(decoded!(share_group_heartbeat::handle))),
     row(&wire::share_group_describe::API,
         Viewed("Describe on the group and on its assigned topics"),
-        Viewing(share_group_describe::handle)).large_reply(),
+        Viewing(decoded!(share_group_describe::handle))).large_reply(),
     row(&wire::share_fetch::API, Viewed("Read on the group and on the topic"), Share).large_reply(),
     row(&wire::share_acknowledge::API, Viewed("Read on the group and on the topic"), Share)
         .large_reply(),
@@ -428,14 +445,14 @@ pub static TABLE: &[Row] = &[
         Viewing(super::streams_group_heartbeat::handle)),
     row(&wire::streams_group_describe::API,
         Viewed("Describe on the group and on its topology's topics"),
-        Viewing(super::streams_group_describe::handle)).large_reply(),
+        Viewing(decoded!(super::streams_group_describe::handle))).large_reply(),
     row(&wire::describe_share_group_offsets::API, Viewed("Describe on the group and on the topic"),
-        Viewing(describe_share_group_offsets::handle)).large_reply(),
+        Viewing(decoded!(describe_share_group_offsets::handle))).large_reply(),
     row(&wire::alter_share_group_offsets::API, Viewed("Read on the group and on the topic"),
-        Viewing(share_group_offsets::alter)).large_reply(),
+        Viewing(decoded!(share_group_offsets::alter))).large_reply(),
     row(&wire::delete_share_group_offsets::API,
         Viewed("Delete on the group, and Read on the topic"),
-        Viewing(share_group_offsets::delete)).large_reply(),
+        Viewing(decoded!(share_group_offsets::delete))).large_reply(),
 ];
 
 /// The row of an API of the share coordinator.

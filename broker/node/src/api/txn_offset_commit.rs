@@ -20,11 +20,7 @@ use super::coordinators::with_code;
 use super::{Outcome, Request, View};
 
 /// Answers a TxnOffsetCommit request.
-pub fn handle(view: &View<'_>, request: &Request<'_>) -> Outcome {
-    let mut body = match TxnOffsetCommitRequest::decode(request.version, request.body) {
-        Ok(body) => body,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: TxnOffsetCommitRequest) -> Outcome {
     let (to, version) = (request.reply_to(), request.version);
     let allowed = view.guard.check(Write, Resource::transactional_id(&body.transactional_id));
     if let Err(code) =

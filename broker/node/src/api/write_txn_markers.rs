@@ -17,13 +17,9 @@ use super::partitions::{Answers, PartitionRequest};
 use super::{Outcome, Request, World, denied};
 
 /// Answers a WriteTxnMarkers request.
-pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let view = match WriteTxnMarkersRequest::decode(request.version, request.body) {
-        Ok(view) => view,
-        Err(error) => return Outcome::malformed(request.api, error),
-    };
+pub fn handle(world: &World, request: &Request<'_>, body: WriteTxnMarkersRequest) -> Outcome {
     let mut subrequests = Vec::new();
-    for ending in &view.markers {
+    for ending in &body.markers {
         let marker = Marker {
             producer_id: ending.producer_id,
             producer_epoch: ending.producer_epoch,
@@ -38,7 +34,7 @@ pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
             }));
         }
     }
-    request.call_partitions(subrequests, move |answers| response(&view, answers))
+    request.call_partitions(subrequests, move |answers| response(&body, answers))
 }
 
 /// Answers a client that lacks the right on the cluster.
