@@ -97,7 +97,7 @@ impl GroupMetrics {
         let Some((page, begun)) = &self.latest else { return String::new() };
         let mut text = Text::default();
         let (help, age) = ("How long ago the metrics of groups were collected.", now - *begun);
-        text.single("ringlog_group_metrics_age_seconds", Kind::Gauge, help, age.as_secs_f64());
+        text.gauge("ringlog_group_metrics_age_seconds", help, age.as_secs_f64());
         text.finish() + page
     }
 

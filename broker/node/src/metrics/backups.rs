@@ -18,5 +18,5 @@ pub(super) fn families(text: &mut Text, status: &ProcessStatus) {
     let help =
         "Attempts to update a backup of the metadata or of committed offsets that have failed.";
     let failures: u64 = shards().map(|it| it.failures).sum();
-    text.single("ringlog_backup_failures_total", Kind::Counter, help, failures);
+    text.counter("ringlog_backup_failures_total", help, failures);
 }

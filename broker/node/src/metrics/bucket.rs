@@ -88,7 +88,7 @@ pub(super) fn families(text: &mut Text, status: Option<&BucketStatus>) {
         }
     }
     let help = "Bytes of the objects that were sent to the bucket.";
-    text.single("ringlog_bucket_sent_bytes_total", Kind::Counter, help, traffic.sent_bytes);
+    text.counter("ringlog_bucket_sent_bytes_total", help, traffic.sent_bytes);
     let help = "Bytes of the objects that were read from the bucket.";
-    text.single("ringlog_bucket_received_bytes_total", Kind::Counter, help, traffic.received_bytes);
+    text.counter("ringlog_bucket_received_bytes_total", help, traffic.received_bytes);
 }

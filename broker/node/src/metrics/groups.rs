@@ -155,10 +155,10 @@ pub fn page(
         text.sample(&[("state", state)], groups.iter().filter(|it| it.state == state).count());
     }
     let help = "Series of groups that are left out, because of --group-series or the group's name.";
-    text.single("ringlog_group_series_not_listed", Kind::Gauge, help, left_out);
+    text.gauge("ringlog_group_series_not_listed", help, left_out);
     let help = "Partitions whose leader has not told their end, or whose share coordinator has not \
                 told a group's progress. The lag there may be larger than reported.";
-    text.single("ringlog_group_lag_unknown_partitions", Kind::Gauge, help, unanswered);
+    text.gauge("ringlog_group_lag_unknown_partitions", help, unanswered);
     states(&mut text, &listed);
     lags(&mut text, &listed);
     text.finish()

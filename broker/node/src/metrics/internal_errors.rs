@@ -31,5 +31,5 @@ impl InternalErrors {
 /// Writes the sum of the shards' counts.
 pub(super) fn report(text: &mut Text, counts: impl Iterator<Item = u64>) {
     let help = "Failures of a coordinator or a share partition because of a defect in Ringlog.";
-    text.single("ringlog_internal_errors_total", Kind::Counter, help, counts.sum::<u64>());
+    text.counter("ringlog_internal_errors_total", help, counts.sum::<u64>());
 }

@@ -3,7 +3,7 @@
 use ringlog_partition::replica::Partition;
 use ringlog_storage::Memory;
 
-use super::text::{Kind, Text};
+use super::text::{Kind, Row, Text};
 
 /// One shard's figures. The counters run all the time; the gauges are filled for a snapshot.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,11 +51,9 @@ impl ReplicationFigures {
     }
 }
 
-type Metric = (&'static str, Kind, &'static str, fn(&ReplicationFigures) -> u64);
-
 /// The metrics that are sums over the shards.
 #[rustfmt::skip]
-const SUMS: [Metric; 16] = [
+const SUMS: [Row<ReplicationFigures>; 16] = [
     ("kafka_server_replicamanager_leadercount", Kind::Gauge,
      "Partitions led here.", |it| it.leaders),
     ("kafka_server_replicamanager_underreplicatedpartitions", Kind::Gauge,
@@ -95,10 +93,8 @@ const SUMS: [Metric; 16] = [
 
 /// Writes the figures of all shards.
 pub(super) fn report(text: &mut Text, shards: &[ReplicationFigures]) {
-    for (name, kind, help, value) in SUMS {
-        text.single(name, kind, help, shards.iter().map(value).sum::<u64>());
-    }
+    text.sums(&SUMS, shards);
     let help = "The most records by which a follower here is behind its leader's high watermark.";
     let lag = shards.iter().map(|it| it.lag_max).max().unwrap_or(0);
-    text.single("kafka_server_replicafetchermanager_maxlag", Kind::Gauge, help, lag);
+    text.gauge("kafka_server_replicafetchermanager_maxlag", help, lag);
 }

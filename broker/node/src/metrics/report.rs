@@ -14,7 +14,7 @@ use ringlog_wire::error::ErrorCode;
 
 use super::counters::{ApiCounters, DiskCounters, TopicCounters};
 use super::snapshot::{Figures, PartitionFigures, SpaceFigures};
-use super::text::{Kind, Text};
+use super::text::{Kind, Row, Text};
 use super::{DiskKindOf, Histogram, Refused, Snapshot};
 use crate::status::{ControllerStatus, ProcessStatus};
 
@@ -62,16 +62,16 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     console(&mut text, &info.status);
     refusals(&mut text, snapshots, &info.status);
     let tier_reads: Vec<_> = shards.iter().map(|shard| shard.figures.tier_reads).collect();
-    super::tier_reads::report(&mut text, &tier_reads);
+    text.sums(&super::tier_reads::SUMS, &tier_reads);
     let shares: Vec<_> = shards.iter().map(|shard| shard.figures.shares).collect();
     super::shares::report(&mut text, &shares);
     quotas(&mut text, &shards);
     partitions(&mut text, &shards);
     replicas(&mut text, &shards);
     let share_state = Vec::from_iter(shards.iter().map(|it| it.figures.share_state));
-    super::share_state::report(&mut text, &share_state);
+    text.sums(&super::share_state::SUMS, &share_state);
     super::internal_errors::report(&mut text, shards.iter().map(|it| it.figures.internal_errors));
-    super::tier::report(&mut text, &Vec::from_iter(shards.iter().map(|it| it.figures.tier)));
+    text.sums(&super::tier::SUMS, &Vec::from_iter(shards.iter().map(|it| it.figures.tier)));
     membership(&mut text, snapshots, &info.status);
     if let Some(controller) = &info.status.controller {
         quorum(&mut text, controller);
@@ -88,9 +88,6 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     text.finish()
 }
 
-/// A metric family: its name, type, help text, and the function that reads its value.
-type Row<T> = (&'static str, Kind, &'static str, fn(&T) -> u64);
-
 /// One shard's figures, and its number as a label.
 struct Shard<'a> {
     name: String,
@@ -105,166 +102,133 @@ fn refusals(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
     let of_controller = status.controller.as_ref().map_or(0, |it| it.refusals);
     let help = "Rights that this node's broker and controller have refused to clients.";
     let count = snapshots.iter().map(|shard| shard.refusals).sum::<u64>() + of_controller;
-    text.single("ringlog_authorization_refusals_total", Kind::Counter, help, count);
+    text.counter("ringlog_authorization_refusals_total", help, count);
 }
 
 fn console(text: &mut Text, ProcessStatus { console, .. }: &ProcessStatus) {
     let help = "Users' sessions in the console.";
-    text.single("ringlog_console_sessions", Kind::Gauge, help, console.sessions);
+    text.gauge("ringlog_console_sessions", help, console.sessions);
     let help = "Requests of browsers for which the console has asked the cluster.";
-    text.single("ringlog_console_requests_total", Kind::Counter, help, console.requests);
+    text.counter("ringlog_console_requests_total", help, console.requests);
     let help = "Requests to the console from another site, for an unknown host, or over a limit.";
-    text.single("ringlog_console_refusals_total", Kind::Counter, help, console.refused);
+    text.counter("ringlog_console_refusals_total", help, console.refused);
 }
 
 /// The figures of a node that has a controller.
 fn quorum(text: &mut Text, it: &ControllerStatus) {
-    let gauges = [
-        (
-            "kafka_controller_kafkacontroller_activecontrollercount",
-            "1 if this node is the active controller.",
-            u64::from(it.is_active),
-        ),
-        (
-            "kafka_controller_kafkacontroller_fencedbrokercount",
-            "Registered brokers that are fenced.",
-            it.fenced_brokers as u64,
-        ),
-        (
-            "kafka_controller_kafkacontroller_offlinepartitionscount",
-            "Partitions that have no leader.",
-            it.offline_partitions as u64,
-        ),
-        (
-            "kafka_controller_kafkacontroller_globaltopiccount",
-            "Topics of the cluster.",
-            it.topics as u64,
-        ),
-        (
-            "kafka_controller_kafkacontroller_globalpartitioncount",
-            "Partitions of the cluster.",
-            it.partitions as u64,
-        ),
-        (
-            "kafka_server_snapshotemitter_latestsnapshotgeneratedbytes",
-            "Size of the newest metadata snapshot.",
-            it.snapshot_bytes as u64,
-        ),
-        (
-            "kafka_server_raft_current_epoch",
-            "The quorum's epoch. It rises with each election.",
-            it.epoch as u64,
-        ),
-        (
-            "kafka_server_raft_high_watermark",
-            "The offset below which the metadata log is committed.",
-            it.high_watermark as u64,
-        ),
-        (
-            "kafka_server_raft_log_end_offset",
-            "The offset after the last record of this node's metadata log.",
-            it.end_offset as u64,
-        ),
-        ("kafka_server_raft_number_of_voters", "The voters of the quorum.", it.voters as u64),
-        (
-            "ringlog_quorum_has_leader",
-            "1 while this controller knows the quorum's leader.",
-            u64::from(it.leader.is_some()),
-        ),
-        (
-            "ringlog_quorum_is_voting",
-            "1 while this controller is a voter and has not failed.",
-            u64::from(it.is_voter && !it.has_failed),
-        ),
-    ];
-    for (name, help, value) in gauges {
-        text.single(name, Kind::Gauge, help, value);
-    }
+    let help = "1 if this node is the active controller.";
+    text.gauge(
+        "kafka_controller_kafkacontroller_activecontrollercount",
+        help,
+        u64::from(it.is_active),
+    );
+    let help = "Registered brokers that are fenced.";
+    text.gauge("kafka_controller_kafkacontroller_fencedbrokercount", help, it.fenced_brokers);
+    let help = "Partitions that have no leader.";
+    text.gauge(
+        "kafka_controller_kafkacontroller_offlinepartitionscount",
+        help,
+        it.offline_partitions,
+    );
+    let help = "Topics of the cluster.";
+    text.gauge("kafka_controller_kafkacontroller_globaltopiccount", help, it.topics);
+    let help = "Partitions of the cluster.";
+    text.gauge("kafka_controller_kafkacontroller_globalpartitioncount", help, it.partitions);
+    let help = "Size of the newest metadata snapshot.";
+    text.gauge(
+        "kafka_server_snapshotemitter_latestsnapshotgeneratedbytes",
+        help,
+        it.snapshot_bytes,
+    );
+    let help = "The quorum's epoch. It rises with each election.";
+    text.gauge("kafka_server_raft_current_epoch", help, it.epoch as u64);
+    let help = "The offset below which the metadata log is committed.";
+    text.gauge("kafka_server_raft_high_watermark", help, it.high_watermark as u64);
+    let help = "The offset after the last record of this node's metadata log.";
+    text.gauge("kafka_server_raft_log_end_offset", help, it.end_offset as u64);
+    let help = "The voters of the quorum.";
+    text.gauge("kafka_server_raft_number_of_voters", help, it.voters);
+    let help = "1 while this controller knows the quorum's leader.";
+    text.gauge("ringlog_quorum_has_leader", help, u64::from(it.leader.is_some()));
+    let help = "1 while this controller is a voter and has not failed.";
+    text.gauge("ringlog_quorum_is_voting", help, u64::from(it.is_voter && !it.has_failed));
 }
 
 /// The broker's place in its cluster, and the progress of its start.
 fn membership(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
-    let gauges = [
-        (
-            "ringlog_cluster_controller_missing",
-            "1 while this broker cannot reach an active controller.",
-            u64::from(status.controller_outage.is_some()),
-        ),
-        (
-            "ringlog_cluster_broker_fenced",
-            "1 while this broker is fenced.",
-            u64::from(snapshots.iter().any(|shard| shard.is_fenced)),
-        ),
-        (
-            "ringlog_cluster_broker_cannot_write",
-            "1 while a full or frozen disk or a stuck shard makes this broker give up partitions.",
-            u64::from(status.fitness.problem().is_some()),
-        ),
-        (
-            "ringlog_configuration_problems",
-            "Problems in /health about missing retention settings or unenforced ACLs.",
-            snapshots.first().map_or(0, |shard| shard.configuration_problems.len() as u64),
-        ),
-        (
-            "kafka_log_logmanager_remaininglogstorecover",
-            "Logs that the starting broker has not opened yet.",
-            (status.opening.logs - status.opening.logs_done) as u64,
-        ),
-    ];
-    for (name, help, value) in gauges {
-        text.single(name, Kind::Gauge, help, value);
-    }
+    let help = "1 while this broker cannot reach an active controller.";
+    text.gauge(
+        "ringlog_cluster_controller_missing",
+        help,
+        u64::from(status.controller_outage.is_some()),
+    );
+    let help = "1 while this broker is fenced.";
+    text.gauge(
+        "ringlog_cluster_broker_fenced",
+        help,
+        u64::from(snapshots.iter().any(|shard| shard.is_fenced)),
+    );
+    let help =
+        "1 while a full or frozen disk or a stuck shard makes this broker give up partitions.";
+    text.gauge(
+        "ringlog_cluster_broker_cannot_write",
+        help,
+        u64::from(status.fitness.problem().is_some()),
+    );
+    let help = "Problems in /health about missing retention settings or unenforced ACLs.";
+    text.gauge(
+        "ringlog_configuration_problems",
+        help,
+        snapshots.first().map_or(0, |shard| shard.configuration_problems.len() as u64),
+    );
+    let help = "Logs that the starting broker has not opened yet.";
+    text.gauge(
+        "kafka_log_logmanager_remaininglogstorecover",
+        help,
+        (status.opening.logs - status.opening.logs_done) as u64,
+    );
 }
 
 fn logins(text: &mut Text, status: &ProcessStatus) {
-    let counters = [
-        (
-            "kafka_server_socketservermetrics_successful_authentication_total",
-            "SASL logins that have succeeded.",
-            status.logins.successful,
-        ),
-        (
-            "kafka_server_socketservermetrics_failed_authentication_total",
-            "SASL logins that have failed or have taken too long.",
-            status.logins.failed,
-        ),
-        (
-            "kafka_server_socketservermetrics_successful_reauthentication_total",
-            "Re-authentications that have succeeded.",
-            status.logins.renewed,
-        ),
-        (
-            "kafka_server_socketservermetrics_failed_reauthentication_total",
-            "Re-authentications that have failed.",
-            status.logins.renewals_failed,
-        ),
-        (
-            "ringlog_sessions_lapsed_total",
-            "Connections closed because their session ended without a re-authentication.",
-            status.logins.lapsed,
-        ),
-    ];
-    for (name, help, value) in counters {
-        text.single(name, Kind::Counter, help, value);
-    }
+    let help = "SASL logins that have succeeded.";
+    text.counter(
+        "kafka_server_socketservermetrics_successful_authentication_total",
+        help,
+        status.logins.successful,
+    );
+    let help = "SASL logins that have failed or have taken too long.";
+    text.counter(
+        "kafka_server_socketservermetrics_failed_authentication_total",
+        help,
+        status.logins.failed,
+    );
+    let help = "Re-authentications that have succeeded.";
+    text.counter(
+        "kafka_server_socketservermetrics_successful_reauthentication_total",
+        help,
+        status.logins.renewed,
+    );
+    let help = "Re-authentications that have failed.";
+    text.counter(
+        "kafka_server_socketservermetrics_failed_reauthentication_total",
+        help,
+        status.logins.renewals_failed,
+    );
+    let help = "Connections closed because their session ended without a re-authentication.";
+    text.counter("ringlog_sessions_lapsed_total", help, status.logins.lapsed);
     let help = "Key sets for OAUTHBEARER whose last fetch has failed.";
-    text.single("ringlog_signing_key_sets_failing", Kind::Gauge, help, status.key_problems.len());
+    text.gauge("ringlog_signing_key_sets_failing", help, status.key_problems.len());
 }
 
 fn space(text: &mut Text, space: SpaceFigures) {
-    let gauges = [
-        ("ringlog_disk_full", "1 while producers are refused.", u64::from(space.is_full)),
-        ("ringlog_disk_free_bytes", "Free bytes of the data volume.", space.free_bytes),
-        (
-            "ringlog_disk_available_bytes",
-            "Free bytes that producers may still fill.",
-            space.available_bytes,
-        ),
-        ("ringlog_disk_reserve_bytes", "The size of the reserve file.", space.reserve_bytes),
-    ];
-    for (name, help, value) in gauges {
-        text.single(name, Kind::Gauge, help, value);
-    }
+    let help = "1 while producers are refused.";
+    text.gauge("ringlog_disk_full", help, u64::from(space.is_full));
+    let help = "Free bytes of the data volume.";
+    text.gauge("ringlog_disk_free_bytes", help, space.free_bytes);
+    let help = "Free bytes that producers may still fill.";
+    text.gauge("ringlog_disk_available_bytes", help, space.available_bytes);
+    let help = "The size of the reserve file.";
+    text.gauge("ringlog_disk_reserve_bytes", help, space.reserve_bytes);
 }
 
 fn topics(text: &mut Text, shards: &[Shard<'_>]) {
@@ -320,7 +284,7 @@ fn topics(text: &mut Text, shards: &[Shard<'_>]) {
         ),
     ];
     for (name, help, figure) in families {
-        text.single(name, Kind::Counter, help, figure(&all));
+        text.counter(name, help, figure(&all));
         for (topic, counters) in &named {
             text.sample(&[("topic", topic)], figure(counters));
         }
@@ -358,11 +322,12 @@ fn cleaner(text: &mut Text, shards: &[Shard<'_>]) {
         ),
     ];
     for (name, kind, help, figure) in rows {
-        text.single(name, kind, help, total(shards, figure));
+        text.family(name, kind, help);
+        text.sample(&[], total(shards, figure));
     }
     let percent = shards.iter().map(|it| it.figures.cleanup.dirty_percent).max().unwrap_or(0);
     let help = "Dirty share of the dirtiest log that is due for compaction.";
-    text.single("kafka_log_logcleanermanager_max_dirty_percent", Kind::Gauge, help, percent);
+    text.gauge("kafka_log_logcleanermanager_max_dirty_percent", help, percent);
 }
 
 fn requests(text: &mut Text, shards: &[Shard<'_>]) {
@@ -409,9 +374,8 @@ fn requests(text: &mut Text, shards: &[Shard<'_>]) {
     for (api, counters) in apis.iter().filter(|(_, counters)| counters.latency.count() > 0) {
         text.histogram(&[("request", api.name)], &counters.latency);
     }
-    text.single(
+    text.gauge(
         "ringlog_requests_waiting",
-        Kind::Gauge,
         "Requests whose answer waits for a disk, another shard or more records.",
         total(shards, |figures| figures.requests_waiting as u64),
     );
@@ -473,7 +437,7 @@ fn connections(text: &mut Text, shards: &[Shard<'_>]) {
 fn quotas(text: &mut Text, shards: &[Shard<'_>]) {
     let help = "Connections that are not read now because of a quota.";
     let count = total(shards, |figures| figures.held_back.throttled as u64);
-    text.single("ringlog_connections_throttled", Kind::Gauge, help, count);
+    text.gauge("ringlog_connections_throttled", help, count);
     let help = "Requests and new connections that were throttled, by quota.";
     text.family("ringlog_throttled_total", Kind::Counter, help);
     for quota in Quota::ALL {
@@ -509,9 +473,8 @@ fn partitions(text: &mut Text, shards: &[Shard<'_>]) {
             text.sample(&labels, figure(partition));
         }
     }
-    text.single(
+    text.gauge(
         "ringlog_partitions_not_listed",
-        Kind::Gauge,
         "Partitions left out of the per-partition metrics, because there are too many.",
         online.saturating_sub(all.len() as u64),
     );
@@ -522,37 +485,35 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>]) {
     super::replication::report(text, &replication);
     let online = total(shards, |figures| figures.partitions_online as u64);
     let offline = total(shards, |figures| figures.partitions_offline as u64);
-    let mut gauge = |name, help, value: u64| text.single(name, Kind::Gauge, help, value);
-
-    gauge(
+    text.gauge(
         "kafka_server_replicamanager_partitioncount",
         "Partitions that have a replica here.",
         online + offline,
     );
-    gauge(
+    text.gauge(
         "kafka_server_replicamanager_offlinereplicacount",
         "Replicas here whose log cannot be used.",
         offline,
     );
     let failures = total(shards, |figures| figures.faults.failures);
     let help = "Logs that failed, or could not be opened.";
-    text.single("ringlog_log_failures_total", Kind::Counter, help, failures);
+    text.counter("ringlog_log_failures_total", help, failures);
     let corrupt = total(shards, |figures| figures.faults.corrupt_reads);
     let help = "Reads that found a damaged segment.";
-    text.single("ringlog_corrupt_reads_total", Kind::Counter, help, corrupt);
+    text.counter("ringlog_corrupt_reads_total", help, corrupt);
     let segments =
         total(shards, |figures| figures.cleanup.expired.by_size + figures.cleanup.expired.by_time);
     let help = "Segments deleted by retention.ms or retention.bytes.";
-    text.single("ringlog_retention_deleted_segments_total", Kind::Counter, help, segments);
+    text.counter("ringlog_retention_deleted_segments_total", help, segments);
     let bytes = total(shards, |figures| figures.cleanup.expired.bytes);
     let help = "Bytes of the segments deleted by retention.";
-    text.single("ringlog_retention_deleted_bytes_total", Kind::Counter, help, bytes);
+    text.counter("ringlog_retention_deleted_bytes_total", help, bytes);
     let evicted = total(shards, |figures| figures.producers_evicted);
     let help = "Idempotent producers evicted for lack of memory. Their retries can be duplicated.";
-    text.single("ringlog_producers_evicted_total", Kind::Counter, help, evicted);
+    text.counter("ringlog_producers_evicted_total", help, evicted);
     let rounds = total(shards, |figures| figures.cleanup.rounds_keeping_tombstones);
     let help = "Rounds of compaction that kept all tombstones because a replica was not in sync.";
-    text.single("ringlog_cleaner_rounds_keeping_tombstones_total", Kind::Counter, help, rounds);
+    text.counter("ringlog_cleaner_rounds_keeping_tombstones_total", help, rounds);
 }
 
 fn sends(text: &mut Text, shards: &[Shard<'_>]) {
@@ -692,7 +653,7 @@ fn process(text: &mut Text, info: &ProcessInfo) {
     let process = &info.process;
     let mut gauge = |name, help, value: Option<u64>| {
         if let Some(value) = value {
-            text.single(name, Kind::Gauge, help, value);
+            text.gauge(name, help, value);
         }
     };
     gauge("process_resident_memory_bytes", "Resident memory.", process.resident_bytes);
@@ -702,12 +663,12 @@ fn process(text: &mut Text, info: &ProcessInfo) {
     gauge("process_threads", "Threads.", process.threads);
     if let Some(seconds) = process.cpu_seconds {
         let help = "Processor time of all threads.";
-        text.single("process_cpu_seconds_total", Kind::Counter, help, seconds);
+        text.counter("process_cpu_seconds_total", help, seconds);
     }
     let help = "1 while /health reports no problem.";
-    text.single("ringlog_healthy", Kind::Gauge, help, u8::from(info.is_healthy));
+    text.gauge("ringlog_healthy", help, u8::from(info.is_healthy));
     let help = "When the process started, seconds since 1970.";
-    text.single("process_start_time_seconds", Kind::Gauge, help, info.started_seconds);
+    text.gauge("process_start_time_seconds", help, info.started_seconds);
     if let Some(backend) = info.status.io_backend {
         let help = "Always 1. The label says whether the node uses io_uring or epoll.";
         text.family("ringlog_io_backend_info", Kind::Gauge, help);

@@ -1,6 +1,6 @@
 //! The metrics of share coordinators, and of this broker's calls to them.
 
-use super::text::{Kind, Text};
+use super::text::{Kind, Row};
 
 /// One shard's counters.
 #[derive(Clone, Copy, Debug, Default)]
@@ -15,25 +15,17 @@ pub struct ShareStateCounters {
     pub pruned_records: u64,
 }
 
-type Metric = (&'static str, &'static str, fn(&ShareStateCounters) -> u64);
-
+/// The metrics, which are sums over the shards.
 #[rustfmt::skip]
-const SUMS: [Metric; 4] = [
-    ("ringlog_share_state_calls_total",
+pub(super) const SUMS: [Row<ShareStateCounters>; 4] = [
+    ("ringlog_share_state_calls_total", Kind::Counter,
      "Calls of this broker to share coordinators, here or on other brokers.", |it| it.calls),
-    ("ringlog_share_state_retries_total",
+    ("ringlog_share_state_retries_total", Kind::Counter,
      "Attempts of those calls that failed and were repeated.", |it| it.retries),
-    ("ringlog_share_state_unavailable_total",
+    ("ringlog_share_state_unavailable_total", Kind::Counter,
      "Calls that failed because the share coordinator was unavailable for 10 s.",
      |it| it.unavailable),
-    ("ringlog_share_state_pruned_records_total",
+    ("ringlog_share_state_pruned_records_total", Kind::Counter,
      "Records of __share_group_state that the coordinators on this broker have pruned.",
      |it| it.pruned_records),
 ];
-
-/// Writes the counters of all shards.
-pub(super) fn report(text: &mut Text, shards: &[ShareStateCounters]) {
-    for (name, help, value) in SUMS {
-        text.single(name, Kind::Counter, help, shards.iter().map(value).sum::<u64>());
-    }
-}

@@ -2,7 +2,7 @@
 
 use ringlog_coordinators::share::partition::Tally;
 
-use super::text::{Kind, Text};
+use super::text::{Kind, Row, Text};
 
 /// One shard's figures.
 #[derive(Clone, Copy, Debug, Default)]
@@ -19,10 +19,8 @@ pub struct ShareFigures {
     pub sessions: u64,
 }
 
-type Metric = (&'static str, Kind, &'static str, fn(&ShareFigures) -> u64);
-
 #[rustfmt::skip]
-const SUMS: [Metric; 4] = [
+const SUMS: [Row<ShareFigures>; 4] = [
     ("ringlog_share_sessions", Kind::Gauge,
      "Share sessions, one for each member that fetches from this broker.", |it| it.sessions),
     ("ringlog_share_partitions", Kind::Gauge,
@@ -36,9 +34,7 @@ const SUMS: [Metric; 4] = [
 
 /// Writes the figures of all shards.
 pub(super) fn report(text: &mut Text, shards: &[ShareFigures]) {
-    for (name, kind, help, value) in SUMS {
-        text.single(name, kind, help, shards.iter().map(value).sum::<u64>());
-    }
+    text.sums(&SUMS, shards);
     let help = "Records of share groups by what has happened to them. `expired` means that the \
                 lock ran out, and `exhausted` that the record was archived at the delivery limit.";
     text.family("ringlog_share_records_total", Kind::Counter, help);

@@ -25,6 +25,9 @@ pub struct Text {
     family: &'static str,
 }
 
+/// A metric family: its name, type, help text, and the function that reads its value.
+pub type Row<T> = (&'static str, Kind, &'static str, fn(&T) -> u64);
+
 /// A label's name and value.
 pub type Label<'a> = (&'a str, &'a str);
 
@@ -47,16 +50,24 @@ impl Text {
         self.line(format_args!(" {value}\n"));
     }
 
-    /// A family of one sample.
-    pub fn single(
-        &mut self,
-        name: &'static str,
-        kind: Kind,
-        help: &'static str,
-        value: impl Display,
-    ) {
-        self.family(name, kind, help);
+    /// A counter without labels.
+    pub fn counter(&mut self, name: &'static str, help: &'static str, value: impl Display) {
+        self.family(name, Kind::Counter, help);
         self.sample(&[], value);
+    }
+
+    /// A gauge without labels.
+    pub fn gauge(&mut self, name: &'static str, help: &'static str, value: impl Display) {
+        self.family(name, Kind::Gauge, help);
+        self.sample(&[], value);
+    }
+
+    /// A family for each row, whose one sample is the sum over `shards`.
+    pub fn sums<T>(&mut self, rows: &[Row<T>], shards: &[T]) {
+        for &(name, kind, help, value) in rows {
+            self.family(name, kind, help);
+            self.sample(&[], shards.iter().map(value).sum::<u64>());
+        }
     }
 
     /// One histogram of the family.

@@ -3,7 +3,7 @@
 use ringlog_partition::replica::Partition;
 use ringlog_storage::Memory;
 
-use super::text::{Kind, Text};
+use super::text::{Kind, Row};
 
 /// One shard's figures. The counters run all the time; the gauges are filled for a snapshot.
 #[derive(Clone, Copy, Debug, Default)]
@@ -45,10 +45,9 @@ impl TierFigures {
     }
 }
 
-type Metric = (&'static str, Kind, &'static str, fn(&TierFigures) -> u64);
-
+/// The metrics, which are sums over the shards.
 #[rustfmt::skip]
-const SUMS: [Metric; 9] = [
+pub(super) const SUMS: [Row<TierFigures>; 9] = [
     ("ringlog_tier_replicas", Kind::Gauge,
      "Replicas of tiered topics on this broker.", |it| it.replicas),
     ("ringlog_tier_local_bytes", Kind::Gauge,
@@ -68,10 +67,3 @@ const SUMS: [Metric; 9] = [
     ("ringlog_tier_resumes_total", Kind::Counter,
      "Times that a replica skipped ahead to the end of the bucket's records.", |it| it.resumes),
 ];
-
-/// Writes the figures of all shards.
-pub(super) fn report(text: &mut Text, shards: &[TierFigures]) {
-    for (name, kind, help, value) in SUMS {
-        text.single(name, kind, help, shards.iter().map(value).sum::<u64>());
-    }
-}

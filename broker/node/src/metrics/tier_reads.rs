@@ -1,7 +1,7 @@
 //! The metrics of reads from the bucket. Those that Kafka has too have the names of its JMX
 //! exporter.
 
-use super::text::{Kind, Text};
+use super::text::{Kind, Row};
 
 /// One shard's counters.
 #[derive(Clone, Copy, Debug, Default)]
@@ -16,23 +16,15 @@ pub struct TierReadCounters {
     pub errors: u64,
 }
 
-type Metric = (&'static str, &'static str, fn(&TierReadCounters) -> u64);
-
+/// The metrics, which are sums over the shards.
 #[rustfmt::skip]
-const SUMS: [Metric; 4] = [
-    ("kafka_server_brokertopicmetrics_remotefetchbytes_total",
+pub(super) const SUMS: [Row<TierReadCounters>; 4] = [
+    ("kafka_server_brokertopicmetrics_remotefetchbytes_total", Kind::Counter,
      "Bytes of records from the bucket sent to consumers and followers.", |it| it.served_bytes),
-    ("kafka_server_brokertopicmetrics_remotefetchrequests_total",
+    ("kafka_server_brokertopicmetrics_remotefetchrequests_total", Kind::Counter,
      "Downloads of indexes and chunks from the bucket.", |it| it.requests),
-    ("kafka_server_brokertopicmetrics_remotefetcherrors_total",
+    ("kafka_server_brokertopicmetrics_remotefetcherrors_total", Kind::Counter,
      "Downloads that have failed, or have found a missing or damaged object.", |it| it.errors),
-    ("ringlog_tier_downloaded_bytes_total",
+    ("ringlog_tier_downloaded_bytes_total", Kind::Counter,
      "Bytes of records downloaded from the bucket.", |it| it.downloaded_bytes),
 ];
-
-/// Writes the counters of all shards.
-pub(super) fn report(text: &mut Text, shards: &[TierReadCounters]) {
-    for (name, help, value) in SUMS {
-        text.single(name, Kind::Counter, help, shards.iter().map(value).sum::<u64>());
-    }
-}
