@@ -87,7 +87,8 @@ pub struct Entry {
     /// The client's latest fetch parameters for the partition.
     pub wanted: Wanted,
     /// The high watermark and log start offset of the last response.
-    told: (i64, i64),
+    sent_high_watermark: i64,
+    sent_log_start: i64,
     /// The partition's position in the order of a response. Lower values come first.
     turn: u64,
 }
@@ -95,7 +96,8 @@ pub struct Entry {
 impl Entry {
     /// Whether the response must include this partition.
     pub fn has_changed(&self, seen: &Seen) -> bool {
-        let known = self.told == (seen.high_watermark, seen.log_start);
+        let known = self.sent_high_watermark == seen.high_watermark
+            && self.sent_log_start == seen.log_start;
         seen.has_records || seen.must_be_sent || !known
     }
 
@@ -189,8 +191,8 @@ impl FetchSession {
         }
         let (topic, turn) = (Arc::clone(&member.name), self.turns);
         self.turns += 1;
-        let told = (NEVER_SENT, NEVER_SENT);
-        let entry = Some(Entry { topic, index, wanted, told, turn });
+        let (sent_high_watermark, sent_log_start) = (NEVER_SENT, NEVER_SENT);
+        let entry = Some(Entry { topic, index, wanted, sent_high_watermark, sent_log_start, turn });
         let place = match self.free.pop() {
             Some(place) => place,
             None => {
@@ -234,10 +236,11 @@ impl FetchSession {
     /// the back of the order, so that none is starved.
     pub fn mark_sent(&mut self, place: u32, seen: &Seen) {
         let Some(Some(entry)) = self.entries.get_mut(place as usize) else { return };
-        entry.told = (seen.high_watermark, seen.log_start);
+        entry.sent_high_watermark = seen.high_watermark;
+        entry.sent_log_start = seen.log_start;
         if seen.must_be_sent {
             // Report the partition again when the error clears.
-            entry.told.0 = NEVER_SENT;
+            entry.sent_high_watermark = NEVER_SENT;
         }
         if seen.has_records || seen.must_be_sent {
             let was_active = self.active.remove(&(entry.turn, place));

@@ -84,7 +84,11 @@ pub(super) struct Attempt<'a> {
 }
 
 /// Whether the stop was clean, the offset `trusted`, and the offset of the [`anchor`].
-type Trust = (bool, i64, Option<i64>);
+struct Trust {
+    clean: bool,
+    trusted: i64,
+    anchor: Option<i64>,
+}
 
 /// What became of a segment.
 enum Step<C: Chunk> {
@@ -112,7 +116,7 @@ impl<'a> Attempt<'a> {
         let mut anchor = anchor(listing);
         let mut is_first = true;
         loop {
-            let trust = (clean, trusted, anchor);
+            let trust = Trust { clean, trusted, anchor };
             let outcome = Attempt::run(disk, dir, config, (trust, hint, look_back), listing)?;
             if outcome.report.cut.is_some_and(|cut| cut.reason == CutReason::Misplaced) {
                 return Ok(outcome);
@@ -154,7 +158,7 @@ impl<'a> Attempt<'a> {
         disk: &mut dyn Disk,
         dir: &Path,
         config: &LogConfig,
-        ((clean, trusted, anchor), hint, look_back): (Trust, RecoveryHint, LookBack<'_>),
+        (Trust { clean, trusted, anchor }, hint, look_back): (Trust, RecoveryHint, LookBack<'_>),
         listing: &Listing,
     ) -> Result<Outcome<C>, OpenError> {
         let mut attempt = Attempt {

@@ -39,10 +39,17 @@ pub struct DiskWork {
     pub commits: Commits,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct RunningWrites {
+    /// The last record that they flush.
+    last: Position,
+    /// Whether they store an election.
+    has_election: bool,
+}
+
 pub(super) struct DiskQueue {
     queued: Vec<DiskOp>,
-    /// While writes run: the last record that they flush, and whether they store an election.
-    running: Option<(Position, bool)>,
+    running: Option<RunningWrites>,
     has_queued_election: bool,
     /// What the last writes have noted, or are about to note.
     commits: Commits,
@@ -69,14 +76,14 @@ impl DiskQueue {
         };
         if let Some(kept) = kept {
             self.durable = self.durable.min(kept);
-            self.running.iter_mut().for_each(|(last, _)| *last = kept.min(*last));
+            self.running.iter_mut().for_each(|it| it.last = kept.min(it.last));
         }
         self.has_queued_election |= matches!(op, DiskOp::Store(_));
         self.queued.push(op);
     }
 
     pub fn is_storing_election(&self) -> bool {
-        self.has_queued_election || self.running.is_some_and(|(_, has_election)| has_election)
+        self.has_queued_election || self.running.is_some_and(|it| it.has_election)
     }
 
     /// The commit mode on the disk, unless writes are running.
@@ -94,14 +101,16 @@ impl DiskQueue {
             return None;
         }
         self.commits = commits;
-        self.running = Some((last, std::mem::take(&mut self.has_queued_election)));
+        let has_election = std::mem::take(&mut self.has_queued_election);
+        self.running = Some(RunningWrites { last, has_election });
         let ops = std::mem::take(&mut self.queued);
         Some(DiskWork { ops, flushed: lost_until.unwrap_or(last), commits })
     }
 
     /// Returns whether the writes that have ended stored an election.
     pub fn done(&mut self) -> bool {
-        let (last, has_election) = self.running.take().expect("writes were running");
+        let RunningWrites { last, has_election } =
+            self.running.take().expect("writes were running");
         self.durable = last;
         has_election
     }

@@ -195,13 +195,13 @@ impl Input {
         let mut slow = Vec::new();
         for (conn, session) in sessions {
             let now = session.input_bytes();
-            let (seen, ticks) = session.input_seen;
+            let seen = &mut session.input_seen;
             let is_slow = session.stalled.is_none()
                 && now > INPUT_SMALL
-                && (seen..seen + SLOW_BYTES).contains(&now);
-            let ticks = if is_slow { ticks + 1 } else { 0 };
-            session.input_seen = (now, ticks);
-            if somebody_waits && ticks >= SLOW_TICKS {
+                && (seen.bytes..seen.bytes + SLOW_BYTES).contains(&now);
+            seen.slow_ticks = if is_slow { seen.slow_ticks + 1 } else { 0 };
+            seen.bytes = now;
+            if somebody_waits && seen.slow_ticks >= SLOW_TICKS {
                 slow.push((*conn, "the client sends its request too slowly while others wait"));
             }
         }

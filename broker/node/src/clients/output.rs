@@ -69,7 +69,7 @@ impl Clients {
             return None;
         }
         let worst = counted.iter().max_by_key(|(_, it, _)| {
-            let (_, stuck_ticks) = it.output_seen;
+            let stuck_ticks = it.output_seen.stuck_ticks;
             (by_client[&(&it.principal, it.peer.ip())], stuck_ticks, it.active_ms)
         });
         worst.map(|(conn, ..)| *conn)

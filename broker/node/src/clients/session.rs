@@ -97,6 +97,24 @@ impl Encoded {
     }
 }
 
+/// The bytes of a connection's output that were held, and that had been sent, at a tick.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OutputSeen {
+    held: usize,
+    sent: u64,
+    /// For how many ticks neither number has changed.
+    pub stuck_ticks: u32,
+}
+
+/// A connection's incomplete request at a tick.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct InputSeen {
+    /// The bytes that had arrived.
+    pub bytes: usize,
+    /// The number of consecutive ticks in which the client sent slowly.
+    pub slow_ticks: u32,
+}
+
 /// The state of one connection.
 #[derive(Debug)]
 pub struct Session<S> {
@@ -122,12 +140,10 @@ pub struct Session<S> {
     /// it is answered.
     alone: Option<u64>,
 
-    /// The bytes of output that were held and that had been sent at the last tick, and for how many
-    /// ticks neither has changed.
-    pub output_seen: ((usize, u64), u32),
-    /// The bytes of an incomplete request at the last tick, and the number of consecutive ticks in
-    /// which the client sent slowly.
-    pub input_seen: (usize, u32),
+    /// The state of the output at the last tick.
+    pub output_seen: OutputSeen,
+    /// The state of the input at the last tick.
+    pub input_seen: InputSeen,
     /// Bytes set aside for the rest of a request that had to wait for memory.
     pub reserved: usize,
     /// The client's address, for log lines.
@@ -156,8 +172,8 @@ impl<S: Deref<Target = [u8]>> Session<S> {
             closing: false,
             alone: None,
 
-            output_seen: ((0, 0), 0),
-            input_seen: (0, 0),
+            output_seen: OutputSeen::default(),
+            input_seen: InputSeen::default(),
             reserved: 0,
             peer,
             principal: Rc::new(Principal::ANONYMOUS),
@@ -169,10 +185,11 @@ impl<S: Deref<Target = [u8]>> Session<S> {
     /// Whether the client has stopped reading. Call it once a tick, with the bytes of output that
     /// are `held` and that were ever `sent`.
     pub fn is_stuck(&mut self, held: usize, sent: u64) -> bool {
-        let (seen, ticks) = self.output_seen;
-        let ticks = if held > 0 && (held, sent) == seen { ticks + 1 } else { 0 };
-        self.output_seen = ((held, sent), ticks);
-        ticks >= STUCK_TICKS
+        let seen = self.output_seen;
+        let is_unchanged = held > 0 && held == seen.held && sent == seen.sent;
+        let stuck_ticks = if is_unchanged { seen.stuck_ticks + 1 } else { 0 };
+        self.output_seen = OutputSeen { held, sent, stuck_ticks };
+        stuck_ticks >= STUCK_TICKS
     }
 
     /// The input that is held.
@@ -279,7 +296,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
     pub fn begin(&mut self, started: Started) -> u64 {
         assert!(self.slots.len() < INFLIGHT_PER_CONNECTION_MAX, "the caller stalls before");
         self.slots.push_back(Slot::Waiting(started));
-        self.input_seen = (0, 0);
+        self.input_seen = InputSeen::default();
         self.first + self.slots.len() as u64 - 1
     }
 

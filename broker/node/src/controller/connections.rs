@@ -99,7 +99,7 @@ impl ConnectionGroup {
         let frame = input[from + SIZE_BYTES..from + size].to_vec();
         // A copy of the rest frees the buffer, of which the budget no longer counts the frame.
         session.keep(&input[from + size..]);
-        session.input_seen = (0, 0);
+        session.input_seen = Default::default();
         self.input.bytes -= size;
         self.input.handled(session);
         if !is_full(session) && session.stalled.take_if(|why| *why == Stall::Replies).is_some() {

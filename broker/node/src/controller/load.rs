@@ -22,7 +22,7 @@ use ringlog_storage::checkpoint::QuorumState;
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use ringlog_wire::records::MetadataRecord;
 
-use super::store::{Rolling, Store, path, segment_path};
+use super::store::{Rolling, Segment, Store, path, segment_path};
 use crate::DiskSpace;
 
 /// The ends of the names of files that only describe the segments, or that were left unfinished.
@@ -62,7 +62,7 @@ pub struct Repairs {
     entries: Vec<Entry>,
     snapshots: Vec<SnapshotFile>,
     /// The segments that stay, with the sizes to which they are cut.
-    segments: Vec<(i64, u64)>,
+    segments: Vec<Segment>,
     /// The names of the damaged files, and of the segments behind a damaged one.
     pub damaged: Vec<String>,
     /// The offset at which the log begins anew, if its segments do not reach the snapshot.
@@ -195,24 +195,26 @@ impl Loaded {
     }
 
     fn read_segments(&mut self, data: &DataDir) -> Result<(), String> {
-        let segment = |it: &Entry| Some((it.name.strip_suffix(".log")?.parse().ok()?, it.bytes));
-        let mut segments: Vec<(i64, u64)> =
-            self.repairs.entries.iter().filter_map(segment).collect();
+        let segment = |it: &Entry| {
+            let base_offset = it.name.strip_suffix(".log")?.parse().ok()?;
+            Some(Segment { base_offset, size: it.bytes })
+        };
+        let mut segments: Vec<Segment> = self.repairs.entries.iter().filter_map(segment).collect();
         let start = self.image.applied;
         let first =
-            segments.partition_point(|(base, _)| *base <= start.offset + 1).saturating_sub(1);
+            segments.partition_point(|it| it.base_offset <= start.offset + 1).saturating_sub(1);
         let mut scan =
             Scan::new(start, self.stored.election.map(|it| it.epoch), self.stored.flushed);
         for at in first..segments.len() {
-            let name = |(base, _): &(i64, u64)| format!("{base:020}.log");
+            let name = |it: &Segment| format!("{:020}.log", it.base_offset);
             let bytes = read_file(data, &name(&segments[at]))?;
-            let intact = scan.segment(segments[at].0, &bytes);
-            segments[at].1 = intact as u64;
+            let intact = scan.segment(segments[at].base_offset, &bytes);
+            segments[at].size = intact as u64;
             self.repairs.bytes_since_snapshot += intact as u64;
-            let has_gap = bytes.is_empty() && segments[at].0 != scan.log.end_offset();
+            let has_gap = bytes.is_empty() && segments[at].base_offset != scan.log.end_offset();
             // Older single nodes preallocated their segments, and a crash could leave the zeros.
             let is_padded = bytes[intact..].iter().all(|byte| *byte == 0)
-                && segments.get(at + 1).is_some_and(|(next, _)| scan.continues_at(*next));
+                && segments.get(at + 1).is_some_and(|next| scan.continues_at(next.base_offset));
             if intact < bytes.len() && !is_padded || has_gap {
                 let is_flushed =
                     self.stored.flushed.is_some_and(|it| it.offset > scan.log.last().offset);
@@ -228,10 +230,12 @@ impl Loaded {
         let offset_of = |it: &Entry| it.name.strip_suffix(".snapshot")?.parse::<i64>().ok();
         let flushed_end = self.repairs.entries.iter().filter_map(offset_of).max();
         if self.stored.flushed.is_none() && flushed_end > Some(scan.log.end_offset()) {
-            self.repairs.damaged.push(format!("{:020}.log", segments.last().map_or(0, |it| it.0)));
+            self.repairs
+                .damaged
+                .push(format!("{:020}.log", segments.last().map_or(0, |it| it.base_offset)));
         }
-        let can_continue =
-            scan.reaches_snapshot() || segments.last() == Some(&(start.offset + 1, 0));
+        let can_continue = scan.reaches_snapshot()
+            || segments.last() == Some(&Segment { base_offset: start.offset + 1, size: 0 });
         self.repairs.restart_at = (!can_continue).then_some(start.offset + 1);
         (self.repairs.segments, self.stored.log) = (segments, scan.log);
         Ok(())
@@ -320,7 +324,7 @@ impl Repairs {
         for Entry { name, .. } in self.entries.iter().rev() {
             let base = name.strip_suffix(".log").and_then(|base| base.parse::<i64>().ok());
             let is_obsolete = match base {
-                Some(base) => !self.segments.iter().any(|(kept, _)| *kept == base),
+                Some(base) => !self.segments.iter().any(|kept| kept.base_offset == base),
                 None => {
                     self.damaged.contains(name) || DERIVED.iter().any(|end| name.ends_with(end))
                 }
@@ -337,7 +341,7 @@ impl Repairs {
 
     /// Cuts each segment after its last intact batch, and makes the end of the log durable.
     fn flush_segments(&self, data: &DataDir) -> io::Result<()> {
-        for (at, &(base_offset, size)) in self.segments.iter().enumerate() {
+        for (at, &Segment { base_offset, size }) in self.segments.iter().enumerate() {
             let (file, is_last) = (segment_path(base_offset), at + 1 == self.segments.len());
             if !is_last && data.size(&file)? == size {
                 continue;

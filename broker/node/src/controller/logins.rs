@@ -42,12 +42,18 @@ pub enum Guarded {
     Refused,
 }
 
+struct DelayedReply {
+    due_ms: i64,
+    conn: ConnId,
+    reply: Vec<u8>,
+}
+
 /// The logins of the controller listener.
 pub struct Logins {
     settings: Option<Arc<LoginSettings>>,
     of: FxHashMap<ConnId, (Login, IpAddr)>,
     /// The last replies to failed logins, ascending by the time at which they are due.
-    delayed: VecDeque<(i64, ConnId, Vec<u8>)>,
+    delayed: VecDeque<DelayedReply>,
     security: SecurityImage,
     /// It is random until the log has metadata.
     cluster_id: Arc<str>,
@@ -146,7 +152,7 @@ impl Logins {
             _ if closes => {
                 // The time must lie ahead, or no timer would be set for it.
                 let due_ms = now_ms + login.settings().failure_delay_ms.max(1);
-                self.delayed.push_back((due_ms, conn, reply));
+                self.delayed.push_back(DelayedReply { due_ms, conn, reply });
                 Guarded::Refused
             }
             Some(Event::LoggedIn(principal)) => {
@@ -162,7 +168,7 @@ impl Logins {
     /// Closes the connections whose login has failed or takes too long.
     pub fn poll<M: Send + 'static>(&mut self, core: &mut Core<M>, lines: &mut LogLimiter) {
         while self.deadline_ms().is_some_and(|due_ms| due_ms <= core.steady_ms())
-            && let Some((_, conn, reply)) = self.delayed.pop_front()
+            && let Some(DelayedReply { conn, reply, .. }) = self.delayed.pop_front()
         {
             core.send(conn, &reply);
             core.close(conn);
@@ -177,6 +183,6 @@ impl Logins {
 
     /// When the next delayed reply is due, on the steady clock.
     pub fn deadline_ms(&self) -> Option<i64> {
-        self.delayed.front().map(|(due_ms, ..)| *due_ms)
+        self.delayed.front().map(|it| it.due_ms)
     }
 }

@@ -86,6 +86,13 @@ enum Stop {
     HandingOver { until_ms: i64 },
 }
 
+#[derive(Default, PartialEq)]
+struct LoggedQuorum {
+    epoch: i32,
+    leader: Option<i32>,
+    voters: Vec<i32>,
+}
+
 /// The state of the controller thread.
 pub struct ControllerThread {
     node: ControllerNode,
@@ -102,14 +109,15 @@ pub struct ControllerThread {
     /// Why the last write was interrupted. It is resumed at the next tick.
     interruption: Option<String>,
     is_snapshotting: bool,
-    /// The epoch, the leader and the voters' ids that were last logged.
-    logged: (i32, Option<i32>, Vec<i32>),
+    /// The state of the quorum that was last logged.
+    logged: LoggedQuorum,
     was_active: bool,
     /// When the quorum last had a leader, and when a broker was last seen shutting down.
     led_ms: i64,
     leaving_ms: i64,
     /// The number of partitions without a leader, and the position at which they were counted.
-    offline: (Position, usize),
+    offline_partitions: usize,
+    offline_counted_at: Position,
     /// The position of the metadata that the status shows.
     published: Position,
     tick_ms: i64,
@@ -146,7 +154,8 @@ impl ControllerThread {
             was_active: false,
             led_ms: 0,
             leaving_ms: 0,
-            offline: (Position::START, 0),
+            offline_partitions: 0,
+            offline_counted_at: Position::START,
             published: Position::START,
             tick_ms: 0,
             stop: None,
@@ -280,9 +289,11 @@ impl ControllerThread {
         }
         let (quorum, is_active) = (&self.node.quorum, self.node.active().is_some());
         let (epoch, leader) = (quorum.epoch(), quorum.leader());
-        let now = (epoch, leader, quorum.voters().iter().map(|it| it.id).collect());
+        let voters = quorum.voters().iter().map(|it| it.id).collect();
+        let now = LoggedQuorum { epoch, leader, voters };
         if now != self.logged && leader.is_some() {
-            tracing::info!(epoch, leader, voters = ?now.2, "the controller quorum has a leader");
+            let voters = &now.voters;
+            tracing::info!(epoch, leader, ?voters, "the controller quorum has a leader");
         }
         let has_changed = std::mem::replace(&mut self.was_active, is_active) != is_active;
         if has_changed && is_active {
@@ -338,9 +349,10 @@ impl ControllerThread {
         if let Some(tls) = self.requests.inbound.tls.as_ref().filter(|_| is_current) {
             tls.reconfigure(image, quorum.config().me.id);
         }
-        if is_tick && self.offline.0 != image.applied {
+        if is_tick && self.offline_counted_at != image.applied {
             let partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
-            self.offline = (image.applied, partitions.filter(|it| it.leader == NO_LEADER).count());
+            self.offline_partitions = partitions.filter(|it| it.leader == NO_LEADER).count();
+            self.offline_counted_at = image.applied;
         }
         let status = ControllerStatus {
             is_alone: self.is_alone,
@@ -358,7 +370,7 @@ impl ControllerThread {
             high_watermark: quorum.high_watermark(),
             end_offset: quorum.log().end_offset(),
             fenced_brokers: image.brokers.values().filter(|it| it.fenced).count(),
-            offline_partitions: self.offline.1,
+            offline_partitions: self.offline_partitions,
             topics: image.topics.len(),
             partitions: image.partition_count(),
             snapshot_bytes: quorum.snapshot_bytes(),

@@ -49,13 +49,20 @@ pub(super) struct Rolling {
     pub is_due: bool,
 }
 
+/// A file of the metadata log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Segment {
+    pub base_offset: i64,
+    pub size: u64,
+}
+
 /// The files of the metadata log.
 pub struct Store {
     pub(super) data: DataDir,
     /// The volume, whose reserve lets the log grow when it is full.
     pub(super) space: Arc<DiskSpace>,
-    /// The base offset and the size of each segment, oldest first. There is always one.
-    pub(super) segments: Vec<(i64, u64)>,
+    /// The segments, oldest first. There is always one.
+    pub(super) segments: Vec<Segment>,
     /// The offset after the last record in the segments.
     pub(super) end_offset: i64,
     pub(super) rolling: Rolling,
@@ -155,14 +162,14 @@ impl Store {
         self.space.with_reserve(|| self.data.replace_with_spare(path(name), bytes, SPARE))
     }
 
-    fn last(&mut self) -> &mut (i64, u64) {
+    fn last(&mut self) -> &mut Segment {
         self.segments.last_mut().expect("the log has a segment")
     }
 
     /// Writes and flushes the appends at the front of `ops` that fit into one segment, and returns
     /// their number. That is 0 if a new segment had to be begun first.
     fn append(&mut self, ops: &[DiskOp]) -> io::Result<usize> {
-        let ((base_offset, size), mut end_offset) = (*self.last(), self.end_offset);
+        let (Segment { base_offset, size }, mut end_offset) = (*self.last(), self.end_offset);
         let (mut bytes, mut count) = (Vec::new(), 0);
         while let Some(DiskOp::Append(entry)) = ops.get(count) {
             let used = size + bytes.len() as u64;
@@ -190,7 +197,7 @@ impl Store {
         let file = open(&self.data, &mut self.open_segment, segment_path(base_offset))?;
         self.space.with_reserve(|| file.write_at(size, &bytes))?;
         file.sync_data().map_err(io::Error::other)?;
-        (self.last().1, self.end_offset) = (size + bytes.len() as u64, end_offset);
+        (self.last().size, self.end_offset) = (size + bytes.len() as u64, end_offset);
         self.snapshots.appended(bytes.len() as u64);
         Ok(count)
     }
@@ -206,7 +213,7 @@ impl Store {
             // The next attempt must create the file anew, and may choose another offset.
             return self.data.remove(segment_path(base_offset)).and(Err(error));
         }
-        self.segments.push((base_offset, 0));
+        self.segments.push(Segment { base_offset, size: 0 });
         self.open_segment = Some(file);
         (self.end_offset, self.rolling.since_ms, self.rolling.is_due) = (base_offset, None, false);
         Ok(())
@@ -215,7 +222,8 @@ impl Store {
     /// Removes the segments whose base offset is above `offset`, newest first, so that a crash
     /// leaves no gap.
     pub(super) fn remove_segments_above(&mut self, offset: i64) -> io::Result<()> {
-        while let Some(&(base_offset, _)) = self.segments.last().filter(|(base, _)| *base > offset)
+        while let Some(&Segment { base_offset, .. }) =
+            self.segments.last().filter(|it| it.base_offset > offset)
         {
             self.open_segment = None;
             if self.data.exists(segment_path(base_offset))? {
@@ -229,7 +237,7 @@ impl Store {
 
     fn truncate(&mut self, end_offset: i64) -> io::Result<()> {
         self.remove_segments_above(end_offset)?;
-        let file = segment_path(self.last().0);
+        let file = segment_path(self.last().base_offset);
         let (bytes, mut size) = (self.data.read_file(&file)?, 0);
         while size < bytes.len() {
             let (batch, _) = Batch::parse(&bytes[size..]).map_err(io::Error::other)?;
@@ -239,7 +247,7 @@ impl Store {
             size += batch.header().size();
         }
         self.data.truncate(&file, size as u64)?;
-        (self.last().1, self.end_offset) = (size as u64, end_offset);
+        (self.last().size, self.end_offset) = (size as u64, end_offset);
         let flush_failed = |it| if is_out_of_descriptors(&it) { it } else { io::Error::other(it) };
         self.data.sync_file(&file).map_err(flush_failed)
     }
@@ -293,23 +301,23 @@ impl Store {
         tracing::info!(end_offset = id.end_offset, bytes = file.bytes, "wrote a metadata snapshot");
         // The next start then skips the older segments, and they can be deleted whole. After a
         // failure, the next append tries again.
-        if self.last().1 > 0 {
+        if self.last().size > 0 {
             let _ = self.add_segment(self.end_offset);
         }
         Ok(Some((id, bytes.into())))
     }
 
     fn delete_expired(&mut self, now_ms: i64) -> io::Result<()> {
-        let log_bytes = self.segments.iter().map(|(_, size)| size).sum();
+        let log_bytes = self.segments.iter().map(|it| it.size).sum();
         if let Some(id) = self.snapshots.take_expired(now_ms, log_bytes) {
             self.data.remove(path(&id.file_name()))?;
         }
         while self
             .segments
             .get(1)
-            .is_some_and(|(next, _)| *next <= self.snapshots.log_start_offset())
+            .is_some_and(|next| next.base_offset <= self.snapshots.log_start_offset())
         {
-            self.data.remove(segment_path(self.segments[0].0))?;
+            self.data.remove(segment_path(self.segments[0].base_offset))?;
             self.segments.remove(0);
         }
         Ok(())

@@ -107,7 +107,8 @@ struct PendingCaller {
 /// A share group's call that waits for results.
 struct GroupCall {
     /// The log and the incarnation of the group's coordinator.
-    coordinator: (Key, u64),
+    slot: Key,
+    incarnation: u64,
     group_id: Arc<str>,
     outstanding: usize,
     results: group::share::StateResults,

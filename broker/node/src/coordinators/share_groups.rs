@@ -17,7 +17,8 @@ impl Coordinators {
         let Some(incarnation) = self.incarnation_of(slot) else { return };
         let StateCall { group, requests } = call;
         let call = self.group_calls.insert(GroupCall {
-            coordinator: (slot, incarnation),
+            slot,
+            incarnation,
             group_id: group.clone(),
             outstanding: requests.len(),
             results: StateResults::new(),
@@ -31,7 +32,7 @@ impl Coordinators {
     /// Whether `caller` is a share group whose coordinator has been unloaded since its call.
     pub fn has_abandoned(&self, caller: StateCaller) -> bool {
         let StateCaller::Group(key, _) = caller else { return false };
-        let coordinator = self.group_calls.get(key).map(|call| call.coordinator);
+        let coordinator = self.group_calls.get(key).map(|call| (call.slot, call.incarnation));
         coordinator.is_none_or(|(slot, incarnation)| self.incarnation_of(slot) != Some(incarnation))
     }
 
@@ -49,7 +50,7 @@ impl Coordinators {
             return;
         }
         let Some(call) = self.group_calls.remove(key) else { return };
-        let GroupCall { coordinator: (slot, incarnation), group_id, results, .. } = call;
+        let GroupCall { slot, incarnation, group_id, results, .. } = call;
         if self.incarnation_of(slot) != Some(incarnation) {
             // The coordinator was reloaded meanwhile, and its log says what is unfinished.
             return;

@@ -33,15 +33,23 @@ const ENTRIES_MAX: usize = 2 * PARTITIONS_MAX;
 /// partition's share coordinator.
 const ID_BYTES_PER_ENTRY: usize = 128;
 
+struct Progress {
+    /// The group's position in the call.
+    at: usize,
+    /// The partition's position in the group.
+    entry: usize,
+    /// The start offset plus the number of later records that are done.
+    done: i64,
+}
+
 struct Call {
     client: (ReplyTo, Respond<ShareOffsets>),
     ids: Vec<Arc<str>>,
     offsets: ShareOffsets,
     /// What the partitions in `offsets` count towards [`ENTRIES_MAX`].
     entries: usize,
-    /// The offsets whose lag can be computed: the group's position, the position in the group, and
-    /// the start offset plus the number of later records that are done.
-    done: Vec<(usize, usize, i64)>,
+    /// The offsets whose lag can be computed.
+    done: Vec<Progress>,
     /// The ends of the logs. `None` until the leaders are asked.
     ends: Option<BTreeMap<PartitionId, Result<i64, ErrorCode>>>,
     /// The number of questions that are not answered yet.
@@ -149,7 +157,7 @@ impl ShareOffsetCalls {
             (offset.start_offset, offset.leader_epoch) = (state.start_offset, state.leader_epoch);
             if state.start_offset != NO_START_OFFSET && state.delivery_complete_count >= 0 {
                 let done = state.start_offset.saturating_add(state.delivery_complete_count.into());
-                call.done.push((at, entry, done));
+                call.done.push(Progress { at, entry, done });
                 offset.lag = Err(ErrorCode::LeaderNotAvailable);
             }
         }
@@ -177,7 +185,7 @@ impl ShareOffsetCalls {
         {
             self.entries -= entries;
             let ends = ends.unwrap_or_default();
-            for (at, entry, done) in done {
+            for Progress { at, entry, done } in done {
                 if let Ok(offsets) = &mut offsets[at]
                     && let Some(end) = ends.get(&offsets[entry].partition)
                 {

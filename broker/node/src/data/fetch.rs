@@ -106,12 +106,19 @@ enum Cold {
     Aborted(aborted::Next),
 }
 
+/// The disk read that the entry `at` of a fetch needs.
+struct ColdEntry {
+    at: usize,
+    bytes_max: usize,
+    cold: Cold,
+}
+
 /// What one pass over a fetch's entries has found.
 struct Pass {
     /// Each entry's result, as far as it could be read from memory.
     results: Vec<Fetched>,
-    /// The pending disk reads, as (entry, byte limit, data to read).
-    colds: Vec<(usize, usize, Cold)>,
+    /// The pending disk reads.
+    colds: Vec<ColdEntry>,
     /// Entries that other shards own.
     remote: ByShard<PartitionFetch>,
 }
@@ -450,7 +457,7 @@ impl Fetches {
         if colds.is_empty() && remote.shards() == 0 {
             return self.fetch_pass_done(cx, key);
         }
-        pending.reading.extend(colds.iter().map(|(at, ..)| *at));
+        pending.reading.extend(colds.iter().map(|it| it.at));
         if let Origin::Client(to) = pending.origin {
             let wait = if self.slow.contains(&to.conn) { PARTS_WAIT_MAX } else { PASS_WAIT_MIN };
             let deadline = pending.deadline.max(cx.core.now() + wait);
@@ -467,7 +474,7 @@ impl Fetches {
                 FetchPart { request: key, pass, bytes_max, requester, isolation, session, fetches };
             cx.post(shard, Message::Fetch(part));
         }
-        for (at, bytes_max, cold) in colds {
+        for ColdEntry { at, bytes_max, cold } in colds {
             self.begin_cold(cx, (key, pass, at), bytes_max, cold);
         }
     }
@@ -503,7 +510,7 @@ impl Fetches {
                     if let Some(Cold::Records(plan)) = &cold {
                         left = left.saturating_sub(bytes_at_most(plan, bytes_max));
                     }
-                    colds.extend(cold.map(|cold| (at, bytes_max, cold)));
+                    colds.extend(cold.map(|cold| ColdEntry { at, bytes_max, cold }));
                     result
                 }
             };

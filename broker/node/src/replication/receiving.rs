@@ -25,14 +25,19 @@ const KEEPALIVE_MAX: Duration = Duration::from_millis(500);
 /// The largest capacity in bytes that the buffer for incomplete records keeps between pushes.
 const BUFFER_KEPT_MAX: usize = 1 << 20;
 
+struct Arriving {
+    stream: StreamId,
+    bytes: usize,
+    headers_crc: u32,
+}
+
 /// The follower's end of one link.
 #[derive(Default)]
 pub struct Receiving {
     pub receiver: Receiver,
     decoder: PushDecoder,
-    /// The stream whose records are arriving, their total size in bytes, and the checksum of their
-    /// headers.
-    arriving: Option<(StreamId, usize, u32)>,
+    /// The push whose records are arriving.
+    arriving: Option<Arriving>,
     /// What has arrived of those records, unless they are received into a chunk.
     buffer: Vec<u8>,
     keepalive_at: Option<Instant>,
@@ -119,7 +124,7 @@ impl Receiving {
         conn: ConnId,
         input: &mut &[u8],
     ) -> bool {
-        let Some((stream, bytes, _)) = self.arriving else { return true };
+        let Some(Arriving { stream, bytes, .. }) = self.arriving else { return true };
         let (arrived, rest) = input.split_at(input.len().min(bytes - self.buffer.len()));
         *input = rest;
         if arrived.len() == bytes {
@@ -148,7 +153,7 @@ impl Receiving {
 
     /// Appends the records of the last header, unless their stream has ended.
     pub fn append(&mut self, cx: &mut Context<'_>, followed: &mut Followed, records: Records<'_>) {
-        let Some((stream, _, headers_crc)) = self.arriving.take() else { return };
+        let Some(Arriving { stream, headers_crc, .. }) = self.arriving.take() else { return };
         let Some(position) = self.position(cx, followed, stream) else { return };
         let of = stream.into();
         if Run::of([records.bytes()].into_iter()).is_none_or(|it| it.headers_crc != headers_crc) {
@@ -198,7 +203,7 @@ impl Receiving {
             return Ok(());
         };
         if let Push::Records { bytes: bytes @ 1.., headers_crc, .. } = push {
-            self.arriving = Some((stream, bytes as usize, headers_crc));
+            self.arriving = Some(Arriving { stream, bytes: bytes as usize, headers_crc });
         }
         let of = TopicPartition::from(stream);
         let Some(position) = self.position(cx, followed, stream) else { return Ok(()) };

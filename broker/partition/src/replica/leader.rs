@@ -33,6 +33,12 @@ const JOINING_MS_MAX: i64 = 1000;
 /// bytes. This limits what it has to keep if the write fails.
 const UNWRITTEN_PUSHED_BYTES_MAX: u64 = 8 << 20;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Goal {
+    set_ms: i64,
+    offset: i64,
+}
+
 /// What the leader knows of one follower.
 #[derive(Clone, Copy, Debug)]
 pub struct Replica {
@@ -55,7 +61,7 @@ pub struct Replica {
     caught_up_ms: Option<i64>,
     /// An earlier time, and the leader's durable offset at that time, which the follower has yet to
     /// reach. It is kept until then, because a link has many pushes in flight.
-    goal: Option<(i64, i64)>,
+    goal: Option<Goal>,
 }
 
 impl Replica {
@@ -82,9 +88,9 @@ impl Replica {
         }
         if offset >= leader_end {
             (self.caught_up_ms, self.goal) = (Some(now_ms), None);
-        } else if self.goal.is_none_or(|(_, end)| offset >= end) {
-            let reached = self.goal.replace((now_ms, leader_end));
-            self.caught_up_ms = self.caught_up_ms.max(reached.map(|(then_ms, _)| then_ms));
+        } else if self.goal.is_none_or(|goal| offset >= goal.offset) {
+            let reached = self.goal.replace(Goal { set_ms: now_ms, offset: leader_end });
+            self.caught_up_ms = self.caught_up_ms.max(reached.map(|goal| goal.set_ms));
         }
         self.is_joining = self.may_join(fetch) && self.keeps_up(now_ms);
         (self.durable_offset, self.log_start) = (offset, log_start);

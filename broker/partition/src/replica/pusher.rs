@@ -29,6 +29,16 @@ pub struct LinkId {
     pub conn: u64,
 }
 
+/// A push that the follower has not confirmed.
+#[derive(Clone, Copy, Debug)]
+struct Unconfirmed {
+    /// The offset after its records.
+    end: i64,
+    bytes: usize,
+    /// The index of the window that counts its bytes.
+    window: usize,
+}
+
 #[derive(Debug)]
 struct Stream {
     id: StreamId,
@@ -37,11 +47,12 @@ struct Stream {
     leader_epoch: i32,
     /// The offset of the next push.
     next: i64,
-    /// The unconfirmed pushes, oldest first, each as (end offset, bytes, index of its window).
-    unconfirmed: VecDeque<(i64, usize, usize)>,
+    /// The unconfirmed pushes, oldest first.
+    unconfirmed: VecDeque<Unconfirmed>,
     unconfirmed_bytes: usize,
     /// The high watermark and the log start offset in the last push.
-    told: (i64, i64),
+    sent_high_watermark: i64,
+    sent_log_start: i64,
     is_in_sync: bool,
     is_single: bool,
     state: State,
@@ -126,14 +137,15 @@ fn refusal<M: Memory>(stream: StreamId, code: ErrorCode, partition: Option<&Part
 impl Stream {
     /// The header for the `records` from the stream's next offset, if there are any.
     fn header<M: Memory>(&mut self, partition: &Partition<M>, records: Option<Run>) -> Push {
-        self.told = (partition.high_watermark(), partition.log.log_start_offset());
+        self.sent_high_watermark = partition.high_watermark();
+        self.sent_log_start = partition.log.log_start_offset();
         Push::Records {
             stream: self.id,
             from: self.next,
             bytes: records.map_or(0, |it| it.bytes as u32),
             headers_crc: records.map_or(0, |it| it.headers_crc),
-            high_watermark: self.told.0,
-            log_start: self.told.1,
+            high_watermark: self.sent_high_watermark,
+            log_start: self.sent_log_start,
             wants_confirmation: std::mem::take(&mut self.must_tell) && !self.is_in_sync,
         }
     }
@@ -142,12 +154,12 @@ impl Stream {
 impl Link {
     fn reserve(&mut self, stream: &mut Stream, end: i64, bytes: usize) {
         let window = usize::from(stream.is_in_sync);
-        stream.unconfirmed.push_back((end, bytes, window));
+        stream.unconfirmed.push_back(Unconfirmed { end, bytes, window });
         stream.unconfirmed_bytes += bytes;
         self.windows[window].unconfirmed_bytes += bytes;
     }
 
-    fn release(&mut self, stream: &mut Stream, (_, bytes, window): (i64, usize, usize)) {
+    fn release(&mut self, stream: &mut Stream, Unconfirmed { bytes, window, .. }: Unconfirmed) {
         stream.unconfirmed_bytes -= bytes;
         self.windows[window].unconfirmed_bytes -= bytes;
     }
@@ -238,7 +250,8 @@ impl Pusher {
             next: position.offset,
             unconfirmed: VecDeque::new(),
             unconfirmed_bytes: 0,
-            told: (-1, -1),
+            sent_high_watermark: -1,
+            sent_log_start: -1,
             is_in_sync,
             is_single,
             state: State::Idle,
@@ -253,7 +266,7 @@ impl Pusher {
         else {
             return;
         };
-        while let Some(&oldest) = stream.unconfirmed.front().filter(|(end, ..)| *end <= offset) {
+        while let Some(&oldest) = stream.unconfirmed.front().filter(|it| it.end <= offset) {
             stream.unconfirmed.pop_front();
             link.release(stream, oldest);
         }
@@ -358,7 +371,7 @@ impl Pusher {
             }
         };
         stream.is_in_sync = partition.is_in_sync(follower);
-        let has_new_high_watermark = stream.told.0 != partition.high_watermark();
+        let has_new_high_watermark = stream.sent_high_watermark != partition.high_watermark();
         if has_new_high_watermark || !stream.is_in_sync {
             link.quiet_news.insert(key.0);
         }
@@ -371,7 +384,7 @@ impl Pusher {
         }
         let has_news = (stream.must_tell && !stream.is_in_sync)
             || (has_new_high_watermark && (stream.must_tell || is_urgent))
-            || stream.told.1 != partition.log.log_start_offset();
+            || stream.sent_log_start != partition.log.log_start_offset();
         if has_news {
             return Step::Send(stream.header(partition, None));
         }

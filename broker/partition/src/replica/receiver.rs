@@ -15,13 +15,19 @@ use ringlog_wire::link::{Action, Entry, StreamId};
 use super::schedule::Schedule;
 use super::{FetchPosition, WRITE_WAIT_MAX};
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Confirmed {
+    offset: i64,
+    log_start: i64,
+}
+
 #[derive(Debug)]
 struct Stream {
     id: StreamId,
     /// Where the log ends after the last push.
     position: FetchPosition,
     /// The durable offset and the log start offset that the leader knows.
-    confirmed: (i64, i64),
+    confirmed: Confirmed,
     wants_confirmation: bool,
     is_single: bool,
     /// Whether the stream takes no more records. The partition starts again when it is durable.
@@ -60,7 +66,8 @@ impl Receiver {
         let FetchPosition { leader_epoch, offset, last_epoch, log_start } = position;
         let action = Action::Start { leader_epoch, offset, last_epoch, log_start, is_single };
         self.entries.push(Entry { stream: id, action });
-        let (confirmed, wants_confirmation, is_over) = ((offset, log_start), false, false);
+        let (confirmed, wants_confirmation, is_over) =
+            (Confirmed { offset, log_start }, false, false);
         let stream = Stream { id, position, confirmed, wants_confirmation, is_single, is_over };
         self.streams.insert(of, stream);
         self.writing.remove(&of);
@@ -139,19 +146,23 @@ impl Receiver {
             let Some(stream) = self.streams.get_mut(&of) else { continue };
             let found = offsets(of, stream.position);
             // The durable offset goes back when a topic gets a stronger durability.
-            if let Some((offset, log_start)) = found.filter(|it| it.0 >= stream.confirmed.0)
-                && (stream.wants_confirmation || stream.confirmed != (offset, log_start))
+            if let Some((offset, log_start)) = found.filter(|it| it.0 >= stream.confirmed.offset)
+                && (stream.wants_confirmation
+                    || stream.confirmed != Confirmed { offset, log_start })
             {
                 if offset >= stream.position.offset {
                     self.writing.remove(&of);
-                } else if offset > stream.confirmed.0 {
+                } else if offset > stream.confirmed.offset {
                     self.writing.entry(of).and_modify(|since| *since = now);
                 }
-                (stream.confirmed, stream.wants_confirmation) = ((offset, log_start), false);
+                (stream.confirmed, stream.wants_confirmation) =
+                    (Confirmed { offset, log_start }, false);
                 let action = Action::Confirm { offset, log_start };
                 self.entries.push(Entry { stream: stream.id, action });
             }
-            if found.is_none() || (stream.is_over && stream.confirmed.0 >= stream.position.offset) {
+            if found.is_none()
+                || (stream.is_over && stream.confirmed.offset >= stream.position.offset)
+            {
                 self.stop(of);
                 schedule.revisit(of);
             }
