@@ -26,7 +26,7 @@ use ringlog_node::Message;
 use ringlog_node::clocks::Clocks;
 use ringlog_node::metrics::groups;
 use ringlog_node::metrics::groups::{EndOffsets, GroupQuery};
-use ringlog_node::metrics::text::{Kind, Text};
+use ringlog_node::metrics::text::Text;
 use ringlog_shard::{Remote, ShardId};
 
 use self::leaders::Leaders;

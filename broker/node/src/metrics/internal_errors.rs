@@ -1,6 +1,6 @@
 //! Counts the panics that were contained in a coordinator or a share partition.
 
-use super::text::{Kind, Text};
+use super::text::Text;
 
 /// For how many milliseconds `/health` reports an internal error. This is longer than the pause
 /// before a failed part is loaded again, so an error that keeps coming back is always reported.
