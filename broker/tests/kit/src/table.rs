@@ -19,24 +19,10 @@ impl Table {
 
     /// The table as Markdown.
     pub fn text(&self) -> String {
-        let width_of = |column: usize| {
-            self.rows.iter().map(|row| row[column].chars().count()).max().unwrap_or_default()
-        };
-        let widths: Vec<usize> = (0..self.rows[0].len()).map(width_of).collect();
-        let mut text = String::new();
-        for (index, row) in self.rows.iter().enumerate() {
-            for (cell, width) in row.iter().zip(&widths) {
-                text.push_str(&format!("| {cell:width$} "));
-            }
-            text.push_str("|\n");
-            if index == 0 {
-                for width in &widths {
-                    text.push_str(&format!("|{}", "-".repeat(width + 2)));
-                }
-                text.push_str("|\n");
-            }
-        }
-        text
+        let mut table = comfy_table::Table::new();
+        table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
+        table.set_header(&self.rows[0]).add_rows(&self.rows[1..]);
+        format!("{table}\n")
     }
 
     /// The table as HTML. `escaped` makes a cell's text safe for it.
@@ -159,6 +145,7 @@ mod tests {
     #[test]
     fn tables_align() {
         let mut table = Table::new(&["a", "long"]);
+        assert_eq!(table.text(), "| a | long |\n|---|------|\n");
         table.push(vec!["xyz".into(), "1".into()]);
         assert_eq!(table.text(), "| a   | long |\n|-----|------|\n| xyz | 1    |\n");
     }
