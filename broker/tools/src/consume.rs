@@ -125,7 +125,7 @@ impl Printer<'_> {
         self.out.write_all(b"\n")
     }
 
-    /// A file or a pipe gets the exact bytes, and a terminal gets escapes for what it would obey.
+    /// A file or a pipe gets the exact bytes, and a terminal gets escapes for control characters.
     fn write_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self.is_terminal {
             true => self.out.write_all(printable_bytes(bytes).as_bytes()),

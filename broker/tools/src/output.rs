@@ -1,6 +1,6 @@
 //! What the commands print, and the exit codes with which they end.
 //!
-//! Invariant: a name or a message that a stranger has chosen never reaches a terminal with its
+//! Invariant: a name or a message that a client has chosen never reaches a terminal with its
 //! control characters.
 
 use std::io::{IsTerminal, Write};
@@ -30,7 +30,7 @@ pub fn warn(text: &str) {
     let _ = writeln!(std::io::stderr(), "ringlog: {}", printable(text));
 }
 
-/// Prints a part of a command's result. A reader that has gone away must not end a move halfway.
+/// Prints a part of a command's result. A closed pipe is ignored, so that the command finishes.
 pub fn say(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
@@ -49,15 +49,15 @@ pub fn is_confirmed(question: &str, is_yes: bool) -> bool {
     is_confirmed
 }
 
-/// Whether a terminal would obey the character, or would reverse the text that follows it.
-fn is_command(character: char) -> bool {
+/// Whether this is a control character, or one that changes the direction of the text.
+fn is_control(character: char) -> bool {
     character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
-fn replace_commands(text: &str, escape: impl Fn(char) -> String) -> String {
+fn escape_controls(text: &str, escape: impl Fn(char) -> String) -> String {
     let mut safe = String::with_capacity(text.len());
     for character in text.chars() {
-        match is_command(character) {
+        match is_control(character) {
             true => safe += &escape(character),
             false => safe.push(character),
         }
@@ -67,7 +67,7 @@ fn replace_commands(text: &str, escape: impl Fn(char) -> String) -> String {
 
 /// The text on one line, with control characters written as escapes such as `\n` and `\u{1b}`.
 pub fn printable(text: &str) -> String {
-    replace_commands(text, |character| character.escape_default().collect())
+    escape_controls(text, |character| character.escape_default().collect())
 }
 
 /// Like [`printable`], and writes the bytes that are not UTF-8 as escapes such as `\xff`.
@@ -79,7 +79,7 @@ pub fn printable_bytes(bytes: &[u8]) -> String {
 /// One line of JSON, with its line end. It escapes more control characters than JSON demands.
 pub fn json_line(value: &impl Serialize) -> String {
     let text = serde_json::to_string(value).expect("the commands' maps have strings as keys");
-    replace_commands(&text, |character| format!("\\u{:04x}", u32::from(character))) + "\n"
+    escape_controls(&text, |character| format!("\\u{:04x}", u32::from(character))) + "\n"
 }
 
 /// A value, or `-` if it is not known.

@@ -97,11 +97,12 @@ impl EntityArgs {
         Entity::new(given.map(|(kind, name, _)| (kind, name.as_deref())))
     }
 
-    fn required(&self) -> Result<Entity, String> {
+    fn required(&self) -> Result<Entity, Error> {
         Some(self.entity()).filter(|entity| entity.parts().len() > 0).ok_or_else(|| {
-            "say whose quotas to change, with --user, --client, --ip, --user-defaults, \
-             --client-defaults or --ip-defaults"
-                .into()
+            Error::invalid(
+                "say whose quotas to change, with --user, --client, --ip, --user-defaults, \
+             --client-defaults or --ip-defaults",
+            )
         })
     }
 }
@@ -126,17 +127,10 @@ pub fn run(args: &QuotaArgs, out: &mut String) -> Result<(), Error> {
                 value: *value,
                 remove: false,
             };
-            alter(
-                client,
-                &entity.required().map_err(Error::invalid)?,
-                quotas.iter().map(set).collect(),
-                out,
-            )
+            alter(client, &entity.required()?, quotas.iter().map(set).collect(), out)
         }
         QuotaCommand::List { entity } => list(client, &entity.entity(), out),
-        QuotaCommand::Delete { entity, quotas } => {
-            delete(client, &entity.required().map_err(Error::invalid)?, quotas, out)
-        }
+        QuotaCommand::Delete { entity, quotas } => delete(client, &entity.required()?, quotas, out),
     }
 }
 

@@ -15,34 +15,22 @@ fn is_number(cell: &str) -> bool {
 /// Formats a table. Each column is as wide as its widest cell, up to a limit, and numeric columns
 /// are right-aligned. Control characters in cells are escaped.
 pub fn render(head: &[&str], rows: &[Vec<String>]) -> String {
-    let mut widths: Vec<usize> = head.iter().map(|cell| cell.chars().count()).collect();
-    let rows: Vec<Vec<String>> =
-        rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
-    let mut is_numeric = vec![None; head.len()];
-    for row in &rows {
-        assert!(row.len() == head.len(), "every row has every column");
-        for (at, cell) in row.iter().enumerate() {
-            widths[at] = widths[at].max(cell.chars().take(WIDTH_MAX).count());
-            if cell != "-" {
-                is_numeric[at] = Some(is_numeric[at] != Some(false) && is_number(cell));
-            }
+    assert!(rows.iter().all(|row| row.len() == head.len()), "every row has every column");
+    let mut lines = vec![String::new(); rows.len() + 1];
+    for (column, name) in head.iter().enumerate() {
+        let mut cells = vec![name.to_string()];
+        cells.extend(rows.iter().map(|row| printable(&row[column])));
+        let width = cells.iter().map(|it| it.chars().count()).fold(0, usize::max).min(WIDTH_MAX);
+        let mut values = cells[1..].iter().filter(|cell| *cell != "-").peekable();
+        let is_numeric = values.peek().is_some() && values.all(|cell| is_number(cell));
+        for (line, cell) in lines.iter_mut().zip(&cells) {
+            *line += &match is_numeric {
+                true => format!("{cell:>width$}  "),
+                false => format!("{cell:<width$}  "),
+            };
         }
     }
-    let mut out = String::new();
-    let head: Vec<String> = head.iter().map(|cell| cell.to_string()).collect();
-    for row in std::iter::once(&head).chain(&rows) {
-        let mut line = String::new();
-        for (at, cell) in row.iter().enumerate() {
-            let width = widths[at];
-            match is_numeric[at] == Some(true) {
-                true => line.push_str(&format!("{cell:>width$}  ")),
-                false => line.push_str(&format!("{cell:<width$}  ")),
-            }
-        }
-        out.push_str(line.trim_end());
-        out.push('\n');
-    }
-    out
+    lines.iter().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
 #[cfg(test)]

@@ -92,18 +92,12 @@ pub fn balance(
         )));
     }
     let factor = factor.unwrap_or(0);
-    if factor > view.brokers.len() {
-        return Err(Error::invalid(format!(
-            "--replication-factor: the cluster has only {}",
-            counted(view.brokers.len(), "broker", "brokers")
-        )));
-    }
-    if min_isr.is_some_and(|count| usize::from(count) > view.brokers.len()) {
-        let count = view.brokers.len();
-        return Err(Error::invalid(format!(
-            "--min-insync-replicas: the cluster has only {}",
-            counted(count, "broker", "brokers")
-        )));
+    let in_sync = min_isr.map_or(0, usize::from);
+    for (flag, count) in [("--replication-factor", factor), ("--min-insync-replicas", in_sync)] {
+        if count > view.brokers.len() {
+            let brokers = counted(view.brokers.len(), "broker", "brokers");
+            return Err(Error::invalid(format!("{flag}: the cluster has only {brokers}")));
+        }
     }
     let mut plan = Plan::new(&view.partitions, racks(&view));
     plan.replicate(|it| if it.is_internal { factor.max(INTERNAL_REPLICAS) } else { factor });

@@ -82,16 +82,14 @@ impl<'a> Plan<'a> {
         let moved = |from: i32, to: i32| -> Vec<i32> {
             old.iter().map(|id| if *id == from { to } else { *id }).collect()
         };
-        let (held, free): (Vec<_>, Vec<_>) =
-            self.loads.iter().partition(|(id, _)| old.contains(id));
-        let pairs = held.iter().flat_map(|from| free.iter().map(move |to| (from, to)));
+        let loads = &self.loads;
+        let (held, free): (Vec<i32>, Vec<i32>) = loads.keys().partition(|id| old.contains(id));
+        let pairs = held.iter().flat_map(|&from| free.iter().map(move |&to| (from, to)));
         let best = pairs
-            .filter(|(from, to)| {
-                *from.1 >= to.1 + 2
-                    && self.rack_count(&moved(*from.0, *to.0)) >= self.rack_count(old)
-            })
-            .max_by_key(|(from, to)| from.1 - to.1);
-        let Some((&(&from, _), &(&to, _))) = best else { return false };
+            .filter(|(from, to)| loads[from] >= loads[to] + 2)
+            .filter(|&(from, to)| self.rack_count(&moved(from, to)) >= self.rack_count(old))
+            .max_by_key(|(from, to)| loads[from] - loads[to]);
+        let Some((from, to)) = best else { return false };
         self.targets[at] = moved(from, to);
         *self.loads.entry(from).or_default() -= 1;
         *self.loads.entry(to).or_default() += 1;

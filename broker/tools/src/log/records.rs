@@ -1,5 +1,6 @@
 //! Decompresses batches, and decodes the records that a broker writes itself.
 
+use ringlog_metadata::internal_topics::Kind as InternalTopic;
 use ringlog_metadata::names::METADATA_TOPIC;
 use ringlog_wire::DecodeError;
 use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, INFLATED_BYTES_MAX, Record};
@@ -30,15 +31,13 @@ impl Decoder {
     pub fn of(file: &LogFile) -> Decoder {
         let (topic, _) = file.path.parent().and_then(partition_of).unwrap_or_default();
         if topic == METADATA_TOPIC || file.kind == Kind::MetadataSnapshot {
-            Decoder::Metadata
-        } else if topic == ringlog_metadata::internal_topics::Kind::Groups.topic() {
-            Decoder::Groups
-        } else if topic == ringlog_metadata::internal_topics::Kind::Transactions.topic() {
-            Decoder::Transactions
-        } else if topic == ringlog_metadata::internal_topics::Kind::Shares.topic() {
-            Decoder::Shares
-        } else {
-            Decoder::Raw
+            return Decoder::Metadata;
+        }
+        match InternalTopic::of_topic(&topic) {
+            Some(InternalTopic::Groups) => Decoder::Groups,
+            Some(InternalTopic::Transactions) => Decoder::Transactions,
+            Some(InternalTopic::Shares) => Decoder::Shares,
+            None => Decoder::Raw,
         }
     }
 
