@@ -22,6 +22,7 @@ use ringlog_config::{
     Config, Flags, LogFormat, Machine, Network, Sources, canonical_host_name, cores_of_quota,
 };
 use ringlog_node::loggers;
+use ringlog_node::{carry_out, random_uuid};
 use ringlog_shard::placement::Cpus;
 use ringlog_tools::{
     acl, cluster, consume, group, local, log, output, probe, produce, quota, restore, topic, user,
@@ -69,7 +70,8 @@ fn main() -> ExitCode {
             serve::force_quorum(config, CLOCKS, yes).map(|text| print(&text))
         }),
         Some(Command::Restore { yes, brokers, node }) => with_config(*node, matches, |config| {
-            restore::run(&config, &brokers, yes, wall_ms()).map(|text| print(&text))
+            restore::run(&config, &brokers, yes, wall_ms(), random_uuid, carry_out)
+                .map(|text| print(&text))
         }),
         Some(Command::Probe(args)) => {
             // Docker knows only the exit codes 0 and 1 for a health check.

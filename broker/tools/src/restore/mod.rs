@@ -20,7 +20,6 @@ use ringlog_config::cluster::ControllerConfig;
 use ringlog_metadata::bootstrap;
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::internal_topics::OFFSETS_TOPIC;
-use ringlog_node::{carry_out, random_uuid};
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{DataDirError, Entry, Identity, Kind, Step, User};
 use ringlog_partition::tier::bucket::{BucketError, Condition, Request, Version};
@@ -28,8 +27,12 @@ use ringlog_partition::tier::manifest;
 use ringlog_partition::tier::owner::{OWNER_KEY, Owner};
 use ringlog_partition::tier::restore::{NewCluster, offsets_segment};
 use ringlog_shard::fs::DataDir;
+use ringlog_wire::Uuid;
 
 use self::survey::{Found, Mode, Survey};
+
+/// Performs one step in the data directory, in the same way as a node does.
+pub type CarryOut = fn(&DataDir, &Step) -> std::io::Result<()>;
 
 /// Restores the cluster of the bucket in `config` into this node's data directory, if
 /// `is_confirmed`. `brokers` are the ids that get replicas, by default those of the voters. Returns
@@ -42,6 +45,8 @@ pub fn run(
     brokers: &[i32],
     is_confirmed: bool,
     wall_ms: i64,
+    mut random_uuid: fn() -> Uuid,
+    carry_out: CarryOut,
 ) -> Result<String, String> {
     let store = config.tier.store.as_deref().ok_or("give the bucket with --remote-storage")?;
     let controller = check_role(config)?;
@@ -79,11 +84,13 @@ pub fn run(
     }
     let lock = data.lock(datadir::LOCK).map_err(in_dir(config))?;
     let _lock = lock.ok_or("a node or another restore has it locked").map_err(in_dir(config))?;
-    check_directory(&data).and_then(|_| begin(&data)).map_err(in_dir(config))?;
+    check_directory(&data).and_then(|_| begin(&data, carry_out)).map_err(in_dir(config))?;
     let again = |why: String| format!("{why}. The restore is not complete: run it again");
     take_over(store, &new, version).map_err(again)?;
     let found = survey(Mode::Fence).map_err(again)?;
-    fill(&data, &found, &new, wall_ms).map_err(in_dir(config)).map_err(again)?;
+    run_steps(&data, carry_out, &final_steps(&found, &new, wall_ms))
+        .map_err(in_dir(config))
+        .map_err(again)?;
     if let Some(why) = admission::unenforced_acls(&found.seed, config.is_authorizer_decided()) {
         tracing::warn!("this node will not start as it is configured, because {why}");
     }
@@ -161,28 +168,29 @@ fn check_directory(data: &DataDir) -> Result<bool, String> {
     }
 }
 
-fn run_step(data: &DataDir, step: &Step) -> Result<(), String> {
-    carry_out(data, step).map_err(|error| format!("{}: {error}", step.path()))
+fn run_steps(data: &DataDir, carry_out: CarryOut, steps: &[Step]) -> Result<(), String> {
+    let run = |step| carry_out(data, step).map_err(|error| format!("{}: {error}", step.path()));
+    steps.iter().try_for_each(run)
 }
 
 /// Marks the directory, and removes what an earlier attempt has written.
-fn begin(data: &DataDir) -> Result<(), String> {
-    run_step(data, &datadir::restoring_step())?;
+fn begin(data: &DataDir, carry_out: CarryOut) -> Result<(), String> {
+    run_steps(data, carry_out, &[datadir::restoring_step()])?;
     for Entry { name, .. } in list(data)?.into_iter().filter(datadir::is_left_by_restore) {
         data.remove_dir_all(&name).map_err(|error| format!("{name}: {error}"))?;
     }
     Ok(())
 }
 
-fn fill(data: &DataDir, found: &Found, new: &NewCluster, wall_ms: i64) -> Result<(), String> {
+/// The steps that write the metadata and the committed offsets, and then remove the mark.
+fn final_steps(found: &Found, new: &NewCluster, wall_ms: i64) -> Vec<Step> {
     let topic = found.seed.topic_named(OFFSETS_TOPIC);
     let filled = found.offsets.iter().filter(|it| !it.entries.is_empty());
     let segments = filled.filter_map(|it| {
         let leader_epoch = topic?.partitions.get(&it.index)?.leader_epoch;
         Some((it.index, offsets_segment(&it.entries, leader_epoch, wall_ms)))
     });
-    let steps = datadir::restore_steps(wall_ms, &new.founder, &found.seed, segments.collect());
-    steps.iter().try_for_each(|step| run_step(data, step))
+    datadir::restore_steps(wall_ms, &new.founder, &found.seed, segments.collect())
 }
 
 fn read_owner(store: &dyn Store) -> Result<(Owner, Version), String> {
