@@ -12,7 +12,7 @@ use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme};
 
 use super::certificate::Certificate;
-use super::material::{Material, WallClock, system_certificates};
+use super::material::{Material, SettingError, WallClock, about, system_certificates};
 use super::trust::Trust;
 
 /// How to open TLS connections. All clones follow [`ClientTls::replace`].
@@ -27,15 +27,19 @@ impl ClientTls {
     /// # Errors
     /// As [`Material::load`].
     pub fn from_settings(setting: &dyn Fn(&str) -> Option<String>) -> Result<ClientTls, String> {
-        ClientTls::new(&Material::load(setting)?)
+        Ok(ClientTls::new(&Material::load(setting)?)?)
     }
 
     /// A client that trusts the trust store of `material`, or else the system's authorities.
     ///
     /// # Errors
     /// There is neither a trust store nor a bundle of the system.
-    pub fn new(material: &Material) -> Result<ClientTls, String> {
-        let of_system = || Trust::new(&system_certificates()?).map(Arc::new);
+    pub fn new(material: &Material) -> Result<ClientTls, SettingError> {
+        let of_system = || {
+            Trust::new(&system_certificates()?)
+                .map(Arc::new)
+                .map_err(about("ssl.truststore.location"))
+        };
         let trust = material.trust.clone().map_or_else(of_system, Ok)?;
         ClientTls::build(material, trust, material.key.clone())
     }
@@ -51,14 +55,14 @@ impl ClientTls {
             None => system_certificates().unwrap_or_default(),
         };
         let trust = Trust::new(&[&material.chain[..], &others].concat())?;
-        ClientTls::build(material, Arc::new(trust), None)
+        Ok(ClientTls::build(material, Arc::new(trust), None)?)
     }
 
     fn build(
         material: &Material,
         trust: Arc<Trust>,
         key: Option<Arc<SingleCertAndKey>>,
-    ) -> Result<ClientTls, String> {
+    ) -> Result<ClientTls, SettingError> {
         let verifier = Verifier {
             trust,
             algorithms: material.provider.signature_verification_algorithms,
@@ -67,7 +71,7 @@ impl ClientTls {
         let builder =
             ClientConfig::builder_with_details(material.provider.clone(), Arc::new(WallClock))
                 .with_protocol_versions(&material.versions)
-                .map_err(|error| format!("ssl.enabled.protocols: {error}"))?
+                .map_err(about("ssl.enabled.protocols"))?
                 .dangerous()
                 .with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match key {

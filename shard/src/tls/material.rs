@@ -81,24 +81,41 @@ pub struct Material {
     pub(super) client_auth: ClientAuth,
 }
 
+/// A TLS setting, or a file that it names, cannot be used.
+#[derive(Debug)]
+pub struct SettingError {
+    /// The name of the setting, without a listener's prefix.
+    pub setting: &'static str,
+    /// What is wrong. The text quotes no secret.
+    pub why: String,
+}
+
+impl From<SettingError> for String {
+    fn from(SettingError { setting, why }: SettingError) -> String {
+        format!("{setting}: {why}")
+    }
+}
+
 impl Material {
     /// Reads the settings and their files. This blocks, so a shard must not call it.
     ///
     /// # Errors
-    /// What is wrong. The text begins with the name of a setting and a colon.
-    pub fn load(setting: &dyn Fn(&str) -> Option<String>) -> Result<Material, String> {
+    /// A value is not valid, or a store cannot be read.
+    pub fn load(setting: &dyn Fn(&str) -> Option<String>) -> Result<Material, SettingError> {
         let given = |name: &str| setting(name).filter(|value| !value.is_empty());
         for (name, _) in SETTINGS {
             check_setting(name, &given(name).unwrap_or_default()).map_err(about(name))?;
         }
         let provider = Arc::new(CryptoProvider {
-            cipher_suites: cipher_suites(&given(CIPHER_SUITES).unwrap_or_default())?,
+            cipher_suites: cipher_suites(&given(CIPHER_SUITES).unwrap_or_default())
+                .map_err(about(CIPHER_SUITES))?,
             ..aws_lc_rs::default_provider()
         });
-        let mut versions = versions(&given(PROTOCOLS).unwrap_or_default())?;
+        let mut versions =
+            versions(&given(PROTOCOLS).unwrap_or_default()).map_err(about(PROTOCOLS))?;
         versions.retain(|it| provider.cipher_suites.iter().any(|suite| suite.version() == *it));
         if versions.is_empty() {
-            return Err(format!("{CIPHER_SUITES}: none of these fits {PROTOCOLS}"));
+            return Err(about(CIPHER_SUITES)(format!("none of these fits {PROTOCOLS}")));
         }
         let (chain, key) = key_store(&given, &provider)?.unzip();
         let (trusted, trust) = trust_store(&given)?.unzip();
@@ -166,8 +183,9 @@ pub fn check_setting(name: &str, value: &str) -> Result<(), String> {
     }
 }
 
-fn about(name: &str) -> impl Fn(String) -> String {
-    move |why| format!("{name}: {why}")
+/// Attributes an error to a setting.
+pub(super) fn about<E: ToString>(setting: &'static str) -> impl Fn(E) -> SettingError {
+    move |why| SettingError { setting, why: why.to_string() }
 }
 
 fn items(list: &str) -> impl Iterator<Item = &str> {
@@ -219,7 +237,7 @@ fn parse_all(certificates: &[Vec<u8>]) -> Result<Vec<Certificate>, String> {
 fn key_store(
     given: Lookup<'_>,
     provider: &CryptoProvider,
-) -> Result<Option<(Vec<Certificate>, CertifiedKey)>, String> {
+) -> Result<Option<(Vec<Certificate>, CertifiedKey)>, SettingError> {
     let [store, key] = [KEY_STORE_PASSWORD, KEY_PASSWORD].map(|it| given(it).unwrap_or_default());
     let passwords = Passwords { store: &store, key: Some(&key) };
     let (name, store) = match (given(KEY_STORE), given(INLINE_KEY), given(INLINE_CHAIN)) {
@@ -256,7 +274,7 @@ fn identity(
     Ok((chain, key))
 }
 
-fn trust_store(given: Lookup<'_>) -> Result<Option<(Vec<Certificate>, Trust)>, String> {
+fn trust_store(given: Lookup<'_>) -> Result<Option<(Vec<Certificate>, Trust)>, SettingError> {
     let password = given(TRUST_STORE_PASSWORD).unwrap_or_default();
     let passwords = Passwords { store: &password, key: None };
     let (name, store) = match (given(TRUST_STORE), given(INLINE_TRUSTED)) {
@@ -276,7 +294,7 @@ fn certificates_of(store: &Store) -> Vec<Certificate> {
 }
 
 /// The authorities that the operating system trusts.
-pub(super) fn system_certificates() -> Result<Vec<Certificate>, String> {
+pub(super) fn system_certificates() -> Result<Vec<Certificate>, SettingError> {
     const BUNDLES: [&str; 4] = [
         "/etc/ssl/certs/ca-certificates.crt",
         "/etc/pki/tls/certs/ca-bundle.crt",
@@ -285,7 +303,7 @@ pub(super) fn system_certificates() -> Result<Vec<Certificate>, String> {
     ];
     let read = |path| Some(certificates_of(&Store::of_file(path, Passwords::default()).ok()?));
     BUNDLES.into_iter().filter_map(read).find(|found| !found.is_empty()).ok_or_else(|| {
-        format!("{TRUST_STORE}: this is needed, because the system has no {}", BUNDLES[0])
+        about(TRUST_STORE)(format!("this is needed, because the system has no {}", BUNDLES[0]))
     })
 }
 

@@ -28,5 +28,5 @@ pub use rustls;
 pub use self::certificate::Certificate;
 pub use self::client::ClientTls;
 pub use self::failure::explain;
-pub use self::material::{Material, SETTINGS, check_setting};
+pub use self::material::{Material, SETTINGS, SettingError, check_setting};
 pub use self::server::ServerTls;

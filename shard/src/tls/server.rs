@@ -8,7 +8,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ServerConfig, ServerConnection};
 
-use super::material::{ClientAuth, Material, WallClock};
+use super::material::{ClientAuth, Material, SettingError, WallClock, about};
 use super::trust::ClientVerifier;
 
 /// How one listener accepts TLS connections. All clones follow [`ServerTls::replace`].
@@ -25,15 +25,14 @@ impl ServerTls {
     /// A server that shows the key store of `material`.
     ///
     /// # Errors
-    /// There is no key store, or clients are asked for certificates without a trust store. The
-    /// text begins with the name of a setting and a colon.
-    pub fn new(material: &Material) -> Result<ServerTls, String> {
-        let key = material.key.clone();
-        let key = key.ok_or("ssl.keystore.location: a listener with TLS needs a key store")?;
+    /// There is no key store, or clients are asked for certificates without a trust store.
+    pub fn new(material: &Material) -> Result<ServerTls, SettingError> {
+        let key = material.key.clone().ok_or("a listener with TLS needs a key store");
+        let key = key.map_err(about("ssl.keystore.location"))?;
         let mut config =
             ServerConfig::builder_with_details(material.provider.clone(), Arc::new(WallClock))
                 .with_protocol_versions(&material.versions)
-                .map_err(|error| format!("ssl.enabled.protocols: {error}"))?
+                .map_err(about("ssl.enabled.protocols"))?
                 .with_client_cert_verifier(client_verifier(material)?)
                 .with_cert_resolver(key);
         config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -80,15 +79,14 @@ impl fmt::Debug for ServerTls {
     }
 }
 
-fn client_verifier(material: &Material) -> Result<Arc<dyn ClientCertVerifier>, String> {
+fn client_verifier(material: &Material) -> Result<Arc<dyn ClientCertVerifier>, SettingError> {
     if material.client_auth == ClientAuth::None {
         return Ok(WebPkiClientVerifier::no_client_auth());
     }
     // Kafka falls back to Java's public authorities, so that anyone can buy a way in.
-    let trust = material.trust.clone().ok_or(
-        "ssl.client.auth: this needs ssl.truststore.location, with the authorities that sign the \
-         clients' certificates",
-    )?;
+    let why = "this needs ssl.truststore.location, with the authorities that sign the clients' \
+               certificates";
+    let trust = material.trust.clone().ok_or(why).map_err(about("ssl.client.auth"))?;
     let is_mandatory = material.requires_certificates();
     Ok(Arc::new(ClientVerifier::new(trust, material.provider.clone(), is_mandatory)))
 }

@@ -36,6 +36,7 @@ pub(super) fn stores(common_name: &str, hosts: &[&str]) -> [String; 2] {
 
 fn load(settings: &[(&str, &str)]) -> Result<Material, String> {
     Material::load(&|name| settings.iter().rfind(|it| it.0 == name).map(|it| it.1.to_string()))
+        .map_err(String::from)
 }
 
 /// Both sides, which demand each other's certificates.
@@ -125,7 +126,7 @@ fn a_store_that_cannot_work_is_refused_with_advice() {
         (&mismatched, "no certificate belongs to the private key"),
         (&trustless, "this needs ssl.truststore.location"),
     ] {
-        let error = load(settings).and_then(|it| ServerTls::new(&it)).unwrap_err();
+        let error = load(settings).and_then(|it| Ok(ServerTls::new(&it)?)).unwrap_err();
         assert!(error.contains(advice), "{error}");
     }
 }

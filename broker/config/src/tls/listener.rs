@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ringlog_metadata::Image;
 use ringlog_metadata::access::Principal;
 use ringlog_metadata::image::RESOURCE_BROKER;
-use ringlog_shard::tls::{Certificate, ClientTls, Material, ServerTls};
+use ringlog_shard::tls::{Certificate, ClientTls, Material, ServerTls, SettingError};
 use ringlog_shard::{ConnId, Core};
 use ringlog_wire::security::SecurityProtocol;
 
@@ -92,7 +92,7 @@ struct Loaded {
 }
 
 impl Loaded {
-    fn new(settings: &Settings, dynamic: &Values, used: Use) -> Result<Loaded, String> {
+    fn new(settings: &Settings, dynamic: &Values, used: Use) -> Result<Loaded, SettingError> {
         let material = Material::load(&|name| settings.get(dynamic, name))?;
         let server = used.accepts.then(|| ServerTls::new(&material)).transpose()?;
         let client = used.connects.then(|| ClientTls::new(&material)).transpose()?;
@@ -101,10 +101,10 @@ impl Loaded {
 }
 
 impl ListenerTls {
-    /// The error begins with the name of a setting and a colon.
-    pub(super) fn load(settings: Settings, used: Use) -> Result<ListenerTls, String> {
+    pub(super) fn load(settings: Settings, used: Use) -> Result<ListenerTls, SettingError> {
         let dynamic = Arc::<Values>::default();
-        let rules = Rules::parse(&settings.get(&dynamic, MAPPING_RULES).unwrap_or_default())?;
+        let rules = Rules::parse(&settings.get(&dynamic, MAPPING_RULES).unwrap_or_default())
+            .map_err(|why| SettingError { setting: MAPPING_RULES, why })?;
         let fingerprint = Material::fingerprint(&|name| settings.get(&dynamic, name));
         let Loaded { material, server, client } = Loaded::new(&settings, &dynamic, used)?;
         let state = State { material: Arc::new(material), refusal: None, fingerprint, dynamic };

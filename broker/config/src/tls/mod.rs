@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ringlog_metadata::Image;
-use ringlog_shard::tls::{self, ClientTls};
+use ringlog_shard::tls::{self, ClientTls, SettingError};
 use ringlog_wire::security::SecurityProtocol;
 
 pub use self::listener::{ListenerTls, State};
@@ -119,8 +119,7 @@ pub(super) fn resolve(
         let settings = Settings::new(name, protocol, statics.clone());
         match ListenerTls::load(settings, used) {
             Ok(listener) => tls.0.push(Arc::new(listener)),
-            Err(error) => {
-                let (setting, why) = error.split_once(": ").unwrap_or(("listeners", &error));
+            Err(SettingError { setting, why }) => {
                 let given = sources.setting_of_listener(name, setting);
                 let place = given.map_or(setting.to_string(), |given| given.origin.place);
                 report.problem(place, format!("for the listener {name}, {why}"));
