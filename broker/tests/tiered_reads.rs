@@ -415,7 +415,7 @@ fn a_batch_that_exceeds_the_cache_is_read_and_the_rate_limit_holds_back_the_next
     let sizes = [("max.message.bytes", "8000000"), ("segment.bytes", "6500000")];
     let topic = create(&mut client, 1, &sizes);
     let large = vec![7; 6_000_000];
-    assert!(large.len() > broker.config.download_memory_per_shard().0);
+    assert!(large.len() > broker.config.download_cache_bytes());
     for value in [&large[..], &large[..600_000], &large[..]] {
         client.append(&topic, 0, batch_at(now_ms(), &[value]));
     }

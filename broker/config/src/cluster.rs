@@ -89,6 +89,14 @@ pub struct ControllerConfig {
     pub tls: Option<Arc<ListenerTls>>,
 }
 
+impl ControllerConfig {
+    /// A controller that is its own quorum and has no TLS.
+    pub(crate) fn new(listener: String, address: Option<SocketAddr>, advertised: Address) -> Self {
+        let (voters, bootstrap) = Default::default();
+        Self { listener, address, advertised, voters, bootstrap, joins_voters: false, tls: None }
+    }
+}
+
 /// Gives a cluster of `nodes` combined nodes as many replicas as it can hold, up to 3, unless the
 /// operator has chosen otherwise. So its topics survive the loss of a node by default.
 pub(crate) fn replicate_by_default(defaults: &mut BrokerDefaults, nodes: usize) {

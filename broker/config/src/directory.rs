@@ -18,10 +18,7 @@ const ONE_DIRECTORY_ONLY: &str = "Ringlog has only one log directory. For a new 
 pub(crate) fn resolve(sources: &Sources, report: &mut Report) -> (PathBuf, Option<Origin>) {
     let (list, single) = (sources.setting("log.dirs"), sources.setting("log.dir"));
     if let (Some(list), Some(single)) = (&list, &single) {
-        report.warn(
-            &single.origin,
-            format!("has no effect, because it is overridden by {}", list.origin),
-        );
+        report.overridden(single, list);
     }
     let setting = list.or(single);
     if let Some(path) = &sources.flags.data_dir

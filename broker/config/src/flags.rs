@@ -20,16 +20,12 @@ pub enum DurabilityFlag {
 }
 
 impl DurabilityFlag {
-    /// The one of that name; `written` for what is none.
+    /// The durability with this name. Any other name gives `written`.
     pub fn named(name: &str) -> DurabilityFlag {
-        match name {
-            "memory" => DurabilityFlag::Memory,
-            "synced" => DurabilityFlag::Synced,
-            _ => DurabilityFlag::Written,
-        }
+        DurabilityFlag::from_str(name, false).unwrap_or(DurabilityFlag::Written)
     }
 
-    /// The word for it, on the command line and in `ringlog.durability`.
+    /// The name on the command line and in `ringlog.durability`.
     pub fn name(self) -> &'static str {
         match self {
             DurabilityFlag::Memory => "memory",

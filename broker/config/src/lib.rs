@@ -37,6 +37,7 @@ use ringlog_partition::datadir::User;
 use ringlog_storage::LogConfig;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
+use self::cluster::ControllerConfig;
 pub use self::flags::{
     ConsoleFlag, DurabilityFlag, FetchPath, Flags, Io, IoBackend, LogFormat, Replication,
 };
@@ -96,12 +97,12 @@ pub struct Config {
     /// How the broker reaches the rest of its cluster.
     pub cluster: cluster::ClusterConfig,
     /// Present if this node is one of the cluster's controllers, as a single node is.
-    pub controller: Option<cluster::ControllerConfig>,
+    pub controller: Option<ControllerConfig>,
     /// False for a node that is only a controller. Such a node has no listeners and runs no shards.
     pub is_broker: bool,
     /// Number of shards, 1..=[`SHARDS_MAX`].
     pub shards: usize,
-    /// Cores to pin to; `None` = no pinning.
+    /// The cores to which the shards are pinned, unless pinning is off.
     pub cpus: Option<Vec<usize>>,
     /// When a record is acknowledged, unless its topic says otherwise.
     pub durability: DurabilityFlag,
@@ -117,7 +118,7 @@ pub struct Config {
     pub is_memory_granted: bool,
     /// Time an idle shard spins before it sleeps.
     pub spin: Duration,
-    /// Where the console, /metrics, /health and /ready are; `None`: nowhere.
+    /// The address of the console, /metrics, /health and /ready, unless they are off.
     pub http_listen: Option<HttpListen>,
     /// Who may use the console.
     pub console: ConsoleConfig,
@@ -249,7 +250,7 @@ pub fn cores_of_quota(text: &str) -> Option<usize> {
 struct Membership {
     listeners: Vec<Listener>,
     cluster: cluster::ClusterConfig,
-    controller: Option<cluster::ControllerConfig>,
+    controller: Option<ControllerConfig>,
     is_broker: bool,
     defaults: BrokerDefaults,
 }
@@ -279,33 +280,20 @@ impl Membership {
         }
         // Without its own address among the voters, the problem has been reported already.
         let own = own.filter(|own| !own.is_from_flag || listed.is_some());
-        let mut controller =
-            own.and_then(|ControllerRole { voters, bootstrap, is_from_flag, .. }| {
-                let (listener, address, advertised) =
-                    listeners::of_controller(sources, listed.as_ref(), report)?;
-                if let Some(other) =
-                    listeners.iter().find(|it| listeners::overlap(it.address, address))
-                {
-                    let why = format!(
-                        "the controller and the broker's listener {} have the same port",
-                        other.name
-                    );
-                    report.problem(sources.origins.of("--listen"), why);
-                }
-                let joins = defaults
-                    .text("controller.quorum.auto.join.enable")
-                    .eq_ignore_ascii_case("true");
-                let joins_voters = is_from_flag || joins;
-                Some(cluster::ControllerConfig {
-                    listener,
-                    address: Some(address),
-                    advertised,
-                    voters,
-                    bootstrap,
-                    joins_voters,
-                    tls: None,
-                })
-            });
+        let mut controller = own.and_then(|own| {
+            let ControllerRole { voters, bootstrap, is_from_flag, .. } = own;
+            let controller = listeners::of_controller(sources, listed.as_ref(), report)?;
+            let address = controller.address?;
+            let other = listeners.iter().find(|it| listeners::overlap(it.address, address));
+            if let Some(Listener { name, .. }) = other {
+                let why =
+                    format!("the controller and the broker's listener {name} have the same port");
+                report.problem(sources.origins.of("--listen"), why);
+            }
+            let auto_join = defaults.text("controller.quorum.auto.join.enable");
+            let joins_voters = is_from_flag || auto_join.eq_ignore_ascii_case("true");
+            Some(ControllerConfig { voters, bootstrap, joins_voters, ..controller })
+        });
         if is_single_node {
             controller = listeners.first().map(|first| unlisted_controller(sources, first, report));
         }
@@ -333,7 +321,7 @@ fn unlisted_controller(
     sources: &Sources,
     first: &Listener,
     report: &mut Report,
-) -> cluster::ControllerConfig {
+) -> ControllerConfig {
     if let Some(given) =
         sources.option("--controller-listen", sources.flags.controller_listen.as_ref())
     {
@@ -342,18 +330,9 @@ fn unlisted_controller(
             "has no effect on a single node. Give --voters to let other nodes join",
         );
     }
-    let configured = listeners::of_controller(sources, None, &mut Report::default());
-    let (listener, advertised) = configured
-        .map_or(("CONTROLLER".into(), first.advertised.clone()), |(name, _, at)| (name, at));
-    let (voters, bootstrap) = Default::default();
-    cluster::ControllerConfig {
-        listener,
-        address: None,
-        advertised,
-        voters,
-        bootstrap,
-        joins_voters: false,
-        tls: None,
+    match listeners::of_controller(sources, None, &mut Report::default()) {
+        Some(configured) => ControllerConfig { address: None, ..configured },
+        None => ControllerConfig::new("CONTROLLER".into(), None, first.advertised.clone()),
     }
 }
 
@@ -491,22 +470,23 @@ impl Config {
 
     /// Bytes of a shard's memory that uploads and downloads need outside the pool.
     fn bucket_heap_bytes(&self) -> usize {
-        let ((part_bytes, parts), (index_bytes, flying_bytes)) =
-            (self.upload_parts(), self.download_heap_bytes());
-        part_bytes * parts + index_bytes + flying_bytes
+        let (part_bytes, parts) = self.upload_parts();
+        part_bytes * parts + self.download_index_bytes() + self.download_in_flight_bytes()
     }
 
-    fn download_heap_bytes(&self) -> (usize, usize) {
-        let bytes =
-            (self.memory_per_shard / DOWNLOAD_MEMORY_SHARE).min(DOWNLOAD_BYTES_MAX) as usize;
-        (bytes / 4, bytes)
+    /// Bytes of a shard's memory for the downloads in flight.
+    pub fn download_in_flight_bytes(&self) -> usize {
+        (self.memory_per_shard / DOWNLOAD_MEMORY_SHARE).min(DOWNLOAD_BYTES_MAX) as usize
     }
 
-    /// Bytes of a shard's memory for reads from the bucket: for the cached chunks, which are a part
-    /// of the pool, for the cached indexes, and for the answers in flight.
-    pub fn download_memory_per_shard(&self) -> (usize, usize, usize) {
-        let (index_bytes, flying_bytes) = self.download_heap_bytes();
-        (self.pool_memory_per_shard() / DOWNLOAD_CACHE_SHARE, index_bytes, flying_bytes)
+    /// Bytes of a shard's memory for the cached indexes of segments in the bucket.
+    pub fn download_index_bytes(&self) -> usize {
+        self.download_in_flight_bytes() / 4
+    }
+
+    /// Bytes of a shard's pool for the cached records from the bucket.
+    pub fn download_cache_bytes(&self) -> usize {
+        self.pool_memory_per_shard() / DOWNLOAD_CACHE_SHARE
     }
 
     /// Whether the broker has `--remote-storage`.
@@ -572,6 +552,7 @@ pub fn parse_list(text: &str) -> Result<Vec<usize>, String> {
 
 /// Reads `512M`, `4G`, `1Gi`, `1073741824`. All units are powers of 1024.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
+    let malformed = || format!("expected a size such as 512M or 4G, found {text:?}");
     let upper = text.trim().to_ascii_uppercase();
     let digits_end = upper.find(|c: char| !c.is_ascii_digit()).unwrap_or(upper.len());
     let (digits, unit) = upper.split_at(digits_end);
@@ -581,13 +562,9 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         "M" | "MB" | "MI" | "MIB" => 20,
         "G" | "GB" | "GI" | "GIB" => 30,
         "T" | "TB" | "TI" | "TIB" => 40,
-        _ => return Err(format!("expected a size such as 512M or 4G, found {text:?}")),
+        _ => return Err(malformed()),
     };
-    digits
-        .parse::<u64>()
-        .ok()
-        .and_then(|n| n.checked_mul(1 << shift))
-        .ok_or_else(|| format!("expected a size such as 512M or 4G, found {text:?}"))
+    digits.parse::<u64>().ok().and_then(|n| n.checked_mul(1 << shift)).ok_or_else(malformed)
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use ringlog_wire::Address;
 use ringlog_wire::security::SecurityProtocol;
 
+use crate::cluster::ControllerConfig;
 use crate::origin::{Given, Level, Origin, Report};
 use crate::sources::{Network, Sources, overrides};
 
@@ -197,7 +198,6 @@ impl Entry {
         let (name, address) = named.or(default_name.map(|name| (name, text)))?;
         let (host, port) = address.rsplit_once(':')?;
         let host = host.trim_matches(['[', ']']);
-        let is_name_part = |it: char| it.is_ascii_alphanumeric() || "_-.".contains(it);
         let is_name = (1..=HOST_BYTES_MAX).contains(&name.len()) && name.chars().all(is_name_part);
         let address = Address { host: host.to_string(), port: port.parse().ok()? };
         let entry = Entry { name: name.to_uppercase(), address, is_named: named.is_some() };
@@ -205,9 +205,12 @@ impl Entry {
     }
 }
 
+fn is_name_part(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "_-.".contains(character)
+}
+
 /// Whether `text` has the form of a host name or of an IP address.
 fn is_host(text: &str) -> bool {
-    let is_name_part = |it: char| it.is_ascii_alphanumeric() || "_-.".contains(it);
     let without_zone = text.split('%').next().unwrap_or(text);
     (1..=HOST_BYTES_MAX).contains(&text.len())
         && (text.chars().all(is_name_part) || without_zone.parse::<Ipv6Addr>().is_ok())
@@ -330,13 +333,13 @@ fn inter_broker_name(sources: &Sources, bound: &Entries, report: &mut Report) ->
     name
 }
 
-/// The name, the bound address and the advertised address of the controller listener. `listed` is
-/// this node's address among the voters.
+/// The controller with its listener, but without its quorum and its TLS. `listed` is this node's
+/// address among the voters.
 pub(crate) fn of_controller(
     sources: &Sources,
     listed: Option<&Address>,
     report: &mut Report,
-) -> Option<(String, SocketAddr, Address)> {
+) -> Option<ControllerConfig> {
     let name = controller_name(sources);
     let find = |setting: &str| {
         let given = sources.setting(setting)?;
@@ -360,7 +363,8 @@ pub(crate) fn of_controller(
         advertised.host =
             sources.flags.advertised_host.clone().unwrap_or(sources.network.host_name.clone());
     }
-    Some((name, report.check(origin, bind_address(&bound, &sources.network))?, advertised))
+    let address = report.check(origin, bind_address(&bound, &sources.network))?;
+    Some(ControllerConfig::new(name, Some(address), advertised))
 }
 
 /// Checks the protocol map of a node without a broker.

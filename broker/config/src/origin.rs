@@ -113,6 +113,12 @@ impl Report {
         self.warnings.push(format!("{place}: {why}"));
     }
 
+    /// Warns that `winner` takes the place of `loser`.
+    pub fn overridden(&mut self, loser: &Given, winner: &Given) {
+        let why = format!("has no effect, because it is overridden by {}", winner.origin);
+        self.warn(&loser.origin, why);
+    }
+
     /// Returns the value of `result`, or notes its error as a problem at `place`.
     pub fn check<T>(&mut self, place: impl Display, result: Result<T, String>) -> Option<T> {
         result.map_err(|why| self.problem(place, why)).ok()

@@ -133,12 +133,7 @@ pub(crate) fn resolve(sources: &Sources, node_id: Option<i32>, report: &mut Repo
         if is_broker && !is_from_flag && is_only_controller(sources, node_id, &lists) {
             return only_controller(sources, lists);
         }
-        let role = ControllerRole {
-            is_broker,
-            voters: BTreeMap::new(),
-            bootstrap: Vec::new(),
-            is_from_flag,
-        };
+        let role = ControllerRole { is_broker, is_from_flag, ..Default::default() };
         return controller(role, node_id, lists, report);
     }
     let Some(roles) = &roles else {

@@ -27,12 +27,9 @@ pub(crate) fn resolve(
     is_controller: bool,
     report: &mut Report,
 ) -> BrokerDefaults {
-    let is_last = |(at, setting): &(usize, &Setting)| {
-        !sources.settings[at + 1..].iter().any(|later| later.name == setting.name)
-    };
     let mut set = BTreeMap::new();
     let mut without_effect = BTreeMap::<&str, Vec<&str>>::new();
-    for (_, setting) in sources.settings.iter().enumerate().filter(is_last) {
+    for setting in sources.effective_settings() {
         let Setting { name, given, .. } = setting;
         if tls::is_of_tls(name) || sasl::is_for_logins(name) || providers::is_of_providers(name) {
             continue;
@@ -127,9 +124,6 @@ fn warn_of_stronger_synonym(sources: &Sources, setting: &Setting, report: &mut R
     let synonyms = broker_config::synonyms_of(&setting.name);
     let mut stronger = synonyms.into_iter().take_while(|name| *name != setting.name);
     if let Some(winner) = stronger.find_map(|name| sources.setting(name)) {
-        report.warn(
-            &setting.given.origin,
-            format!("has no effect, because it is overridden by {}", winner.origin),
-        );
+        report.overridden(&setting.given, &winner);
     }
 }

@@ -174,7 +174,14 @@ impl Sources {
         self.has_properties_file || self.settings.iter().any(is_kafkas)
     }
 
-    /// The value of a setting that counts. An empty value is the same as none.
+    /// The settings that no later one overrides, in the order in which they were given.
+    pub(crate) fn effective_settings(&self) -> impl Iterator<Item = &Setting> {
+        self.settings.iter().enumerate().filter_map(|(at, setting)| {
+            self.settings[at + 1..].iter().all(|it| it.name != setting.name).then_some(setting)
+        })
+    }
+
+    /// The effective value of a setting. An empty value is the same as none.
     pub(crate) fn setting(&self, name: &str) -> Option<Given> {
         let last = self.settings.iter().rfind(|setting| setting.name == name)?;
         (!last.given.value.is_empty()).then(|| last.given.clone())

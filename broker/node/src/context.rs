@@ -56,10 +56,14 @@ impl Common {
     /// The state of a shard that knows `image` and has no log yet.
     pub fn new(shared: Arc<Shared>, shard: usize, image: Arc<Image>) -> Common {
         let (config, offline) = (shared.config.clone(), Arc::clone(&shared.offline));
-        let (chunk_bytes, index_bytes, flying_bytes) = config.download_memory_per_shard();
-        let weight: fn(usize) -> usize = |bytes| piece_sizes(bytes).sum();
+        let limits = Limits {
+            chunk_bytes: config.download_cache_bytes(),
+            index_bytes: config.download_index_bytes(),
+            flying_bytes: config.download_in_flight_bytes(),
+            weight: |bytes| piece_sizes(bytes).sum(),
+        };
         Common {
-            downloads: Cache::new(Limits { chunk_bytes, index_bytes, flying_bytes, weight }),
+            downloads: Cache::new(limits),
             outbox: Outbox::new(config.shards),
             world: World {
                 config,

@@ -28,7 +28,7 @@ fn split(name: &str) -> (Option<&str>, Option<&str>, &str) {
 pub(crate) fn is_for_logins(name: &str) -> bool {
     let (listener, mechanism, base) = split(name);
     let starts = ["sasl.", "delegation.token.", "connections.max.reauth", "connection.failed.auth"];
-    // `sasl.mechanism` is a client's setting, which many a broker's file has too.
+    // `sasl.mechanism` is a client's setting, which the files of many brokers have too.
     starts.iter().any(|start| base.starts_with(start)) && name != "sasl.mechanism"
         || mechanism.is_some()
         || listener.is_some() && base.contains("sasl.")
@@ -41,10 +41,8 @@ pub(super) fn is_validator(class: &str) -> bool {
 
 /// Checks every setting for logins. `is_used` says whether this node uses SASL at all.
 pub(super) fn check(sources: &Sources, is_used: bool, report: &mut Report) {
-    for (at, setting) in sources.settings.iter().enumerate() {
-        let Setting { name, given, written_for } = setting;
-        let is_overridden = sources.settings[at + 1..].iter().any(|later| later.name == *name);
-        if !is_for_logins(name) || is_overridden || given.value.is_empty() {
+    for Setting { name, given, written_for } in sources.effective_settings() {
+        if !is_for_logins(name) || given.value.is_empty() {
             continue;
         }
         let (listener, mechanism, base) = split(name);
