@@ -31,7 +31,7 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Whether the broker has not begun to serve. A process that is only a controller has none.
+    /// Whether the broker has not begun to serve. This is false on a pure controller.
     fn is_starting(&self) -> bool {
         self.shards == 0 && !self.status.controller.as_ref().is_some_and(|it| it.is_alone)
     }
@@ -246,18 +246,18 @@ fn stalled_tiers(survey: &Survey) -> Vec<String> {
 }
 
 fn stalled_shares(survey: &Survey) -> Vec<String> {
-    let count: usize = survey.snapshots.iter().map(|shard| shard.stalled_shares).sum();
+    let count = survey.sum(|shard| shard.stalled_shares);
     let problem = format!(
         "Share groups stand still on {count} partitions, because their share coordinator is not \
          available. Look at the leaders and replicas of the topic __share_group_state."
     );
-    (count > 0).then_some(problem).into_iter().collect()
+    problem_if(count > 0, &problem)
 }
 
 fn internal_errors(survey: &Survey) -> Vec<String> {
     let problem = "A coordinator or a share partition has had an internal error in the last \
                    minute. The broker retries by itself. Please report the error in its log.";
-    Vec::from_iter(survey.any_shard(|it| it.has_internal_error).then(|| problem.into()))
+    problem_if(survey.any_shard(|it| it.has_internal_error), problem)
 }
 
 fn configuration_problems(survey: &Survey) -> Vec<String> {
@@ -350,27 +350,7 @@ mod tests {
     use super::*;
 
     fn shard(shard: usize) -> Snapshot {
-        Snapshot {
-            shard,
-            refusals: 0,
-            stopping: false,
-            is_fenced: false,
-            is_leaving: false,
-            logs_opening: 0,
-            logs_failed: 0,
-            logs_lost: 0,
-            logs_open: 3,
-            offline: Vec::new(),
-            unrepaired: Vec::new(),
-            stalled_tiers: Vec::new(),
-            stalled_shares: 0,
-            has_internal_error: false,
-            unavailable: Default::default(),
-            configuration_problems: Vec::new(),
-            space: Default::default(),
-            damaged_objects: Vec::new(),
-            figures: None,
-        }
+        Snapshot { shard, logs_open: 3, ..Snapshot::default() }
     }
 
     fn fenced() -> Snapshot {

@@ -3,7 +3,7 @@
 //! ```text
 //! server: hyper, on one thread with tokio
 //!   ├─ shards:  /metrics, /health and /ready, on one thread that waits for the shards
-//!   └─ console: its files, and its Kafka requests on a few threads of low priority
+//!   └─ app:     the console's files, and its Kafka requests on a few threads of low priority
 //! ```
 //!
 //! Invariant: the thread with tokio never blocks, and the console shares no other thread with the
@@ -13,6 +13,7 @@
 mod app;
 pub mod health;
 mod lag;
+mod lock;
 mod reply;
 mod server;
 mod shards;

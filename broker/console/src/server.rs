@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hyper::body::{Body, Incoming};
@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
 
 use crate::app::{Console, OnBody, check_browser, source};
+use crate::lock::lock;
 use crate::reply;
 use crate::reply::Reply;
 use crate::shards::{Endpoint, Endpoints};
@@ -75,11 +76,11 @@ struct Progress(Mutex<Activity>);
 
 impl Progress {
     fn get(&self) -> Activity {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *lock(&self.0)
     }
 
     fn set(&self, activity: Activity) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = activity;
+        *lock(&self.0) = activity;
     }
 
     fn deadline(&self) -> Instant {
@@ -90,28 +91,34 @@ impl Progress {
     }
 }
 
+struct OpenConnection {
+    progress: Arc<Progress>,
+    task: JoinHandle<()>,
+    source: IpAddr,
+}
+
 /// Serves the port until the runtime ends.
 pub(crate) async fn accept(listener: TcpListener, site: Arc<Site>) {
-    let mut open = Vec::<(Arc<Progress>, JoinHandle<()>, IpAddr)>::new();
+    let mut open = Vec::<OpenConnection>::new();
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
             // The peer has disconnected already, or file descriptors have run out.
             sleep(ACCEPT_REST).await;
             continue;
         };
-        open.retain(|(_, task, _)| !task.is_finished());
+        open.retain(|it| !it.task.is_finished());
         let rank = |at: &usize| {
-            let (progress, _, from) = &open[*at];
-            (Reverse(open.iter().filter(|other| other.2 == *from).count()), progress.get())
+            let OpenConnection { progress, source, .. } = &open[*at];
+            (Reverse(open.iter().filter(|other| other.source == *source).count()), progress.get())
         };
         if open.len() >= CONNECTIONS_MAX
             && let Some(oldest) = (0..open.len()).min_by_key(rank)
         {
-            open.swap_remove(oldest).1.abort();
+            open.swap_remove(oldest).task.abort();
         }
         let progress = Arc::new(Progress(Mutex::new(Activity::idle_for(READ_TIMEOUT))));
         let task = tokio::spawn(connection(stream, peer.ip(), site.clone(), progress.clone()));
-        open.push((progress, task, source(peer.ip())));
+        open.push(OpenConnection { progress, task, source: source(peer.ip()) });
         // The new connection reads its request before a flood of others can replace it.
         tokio::task::yield_now().await;
     }

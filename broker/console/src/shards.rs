@@ -142,14 +142,11 @@ impl Shards {
         }
         // Drop the old page first, so that two pages are not in memory at once.
         self.page = None;
-        let partitions_max = PARTITIONS_MAX;
-        let snapshots = self.ask(Detail::All { partitions_max });
-        if snapshots.len() < self.shards() {
+        let survey = self.take_survey(Detail::All { partitions_max: PARTITIONS_MAX });
+        if survey.snapshots.len() < survey.shards {
             // Sums that lack one shard would look like counters that were reset.
             return Answer::of_silent_shard();
         }
-        let (shards, status) = (self.shards(), self.status.lock().clone());
-        let survey = Survey { shards, snapshots, status, was_ready: self.was_ready };
         let info = ProcessInfo {
             process: process::stats(),
             started_seconds: self.started_seconds,
@@ -185,12 +182,15 @@ impl Shards {
         let shards = self.shards();
         let kept = self.survey.take().filter(|it| self.is_fresh(it) && it.what.shards == shards);
         let kept = kept.unwrap_or_else(|| {
-            let snapshots = self.ask(Detail::Health);
-            let status = self.status.lock().clone();
-            let what = Survey { shards, snapshots, status, was_ready: self.was_ready };
+            let what = self.take_survey(Detail::Health);
             Kept { at: (self.clocks.now)(), what }
         });
         &self.survey.insert(kept).what
+    }
+
+    fn take_survey(&self, detail: Detail) -> Survey {
+        let (shards, snapshots) = (self.shards(), self.ask(detail));
+        Survey { shards, snapshots, status: self.status.lock().clone(), was_ready: self.was_ready }
     }
 
     /// Collects the snapshots of the shards that answer in time, sorted by shard.

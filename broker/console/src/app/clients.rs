@@ -12,9 +12,9 @@ use ringlog_config::{Config, ListenerId};
 use ringlog_node::clocks::Clocks;
 use ringlog_shard::tls::ClientTls;
 
-use super::lock::lock;
 use super::problem::Problem;
 use super::sessions::User;
+use crate::lock::lock;
 
 /// The most clients that are kept between requests. Each has a connection to each broker.
 const IDLE_CLIENTS_MAX: usize = 4;

@@ -31,7 +31,7 @@ const PIECE_GROWTH: i64 = 8;
 const FILTER_BYTES_MAX: usize = 256;
 const SCAN_TIME_MAX: Duration = Duration::from_secs(2);
 const SCAN_BYTES_MAX: usize = 32 << 20;
-/// The live view asks every second, so it gets only one part in so many of these two limits.
+/// The live view asks every second, so these two limits are divided by this number for it.
 const LIVE_SHARE: u32 = 8;
 
 /// An offset for each partition.

@@ -1,5 +1,5 @@
-//! The web console: the files in `broker/console/web`, and the JSON API under `/api/` that they use.
-//! `broker/docs/console.md` describes it for operators.
+//! The web console: the files in `broker/console/web`, and the JSON API under `/api/` that they
+//! use. `broker/docs/console.md` describes it for operators.
 //!
 //! A request to the API passes the [`guard`], finds its user among the [`sessions`], and then runs
 //! one of the [`operations`] as a Kafka client of this cluster ([`clients`]).
@@ -13,7 +13,6 @@ mod assets;
 mod clients;
 mod guard;
 mod history;
-mod lock;
 mod messages;
 mod operations;
 mod problem;
@@ -41,18 +40,18 @@ use tokio::task::spawn_blocking;
 use self::clients::{Clients, Pace};
 pub(super) use self::guard::check_browser;
 use self::history::Sampler;
-use self::lock::lock;
 use self::operations::{Call, Node};
 use self::problem::{Problem, parse};
 pub(super) use self::sessions::source;
 use self::sessions::{LoginForm, Requests, Sessions, User};
+use crate::lock::lock;
 use crate::reply;
 use crate::reply::{JSON, Reply, reply};
 use crate::shards::{Endpoint, Endpoints};
 
 /// The most threads that wait for Kafka responses.
 pub(super) const THREADS_MAX: usize = 4;
-/// The most logins at a time. Strangers can send them, so they must not take all threads.
+/// The most logins at a time. Anyone can send them, so they must not take all threads.
 const LOGINS_MAX: usize = 2;
 /// The largest body of a login, in bytes. Tokens have a few kilobytes.
 const LOGIN_BYTES_MAX: usize = 32 << 10;
@@ -204,8 +203,8 @@ impl Console {
         }
     }
 
-    /// Who may send a request with these headers now. What the operator has not chosen must not
-    /// open a way around a firewall or an ACL.
+    /// Who may send a request with these headers now. `--console auto` closes the console where it
+    /// would let users bypass a firewall or an ACL.
     fn access(&self, headers: &HeaderMap) -> ConsoleAccess {
         match self.config.access {
             access if !self.config.is_automatic => access,

@@ -18,9 +18,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::history::History;
-use super::lock::lock;
 use super::messages;
 use super::problem::{Problem, parse};
+use crate::lock::lock;
 
 /// The most groups whose lag the list of groups has.
 const DESCRIBED_GROUPS_MAX: usize = 500;

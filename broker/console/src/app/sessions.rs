@@ -99,8 +99,8 @@ fn subject_of(token: &str) -> Option<String> {
 pub(super) struct Requests(Vec<Weak<str>>);
 
 impl Requests {
-    /// Gives a request a place, until the result is dropped. A user who has logged in gets one only
-    /// while they hold fewer places than are free.
+    /// Admits a request, which holds a slot until the result is dropped. A logged-in user must hold
+    /// fewer slots than are free, so that one user cannot take all of them.
     pub fn admit(&mut self, user: &User) -> Option<Arc<str>> {
         self.0.retain(|place| place.strong_count() > 0);
         let is_own = |name: &Arc<str>| user.credentials.is_some() && **name == *user.name;
@@ -113,6 +113,12 @@ impl Requests {
     }
 }
 
+/// The recent logins from one address that have not succeeded.
+struct Attempts {
+    since: Instant,
+    count: u32,
+}
+
 struct Session {
     user: Arc<User>,
     begun: Instant,
@@ -122,8 +128,7 @@ struct Session {
 #[derive(Default)]
 pub(super) struct Sessions {
     sessions: Vec<Session>,
-    /// For each address, when its first counted login began, and how many have not succeeded.
-    attempts: HashMap<IpAddr, (Instant, u32)>,
+    attempts: HashMap<IpAddr, Attempts>,
 }
 
 /// The address under which a client is counted. One machine can use a whole IPv6 network.
@@ -144,7 +149,8 @@ impl Sessions {
         if self.attempts.len() >= ADDRESSES_MAX && !self.attempts.contains_key(&source(peer)) {
             return Err(Problem::too_many_logins());
         }
-        let (_, count) = self.attempts.entry(source(peer)).or_insert((now, 0));
+        let Attempts { count, .. } =
+            self.attempts.entry(source(peer)).or_insert(Attempts { since: now, count: 0 });
         if *count >= ATTEMPTS_MAX {
             return Err(Problem::too_many_logins());
         }
@@ -154,7 +160,7 @@ impl Sessions {
 
     /// Begins the session of a user whose login from `peer` has succeeded.
     pub fn begin(&mut self, user: Arc<User>, peer: IpAddr, now: Instant) {
-        if let Some((_, count)) = self.attempts.get_mut(&source(peer)) {
+        if let Some(Attempts { count, .. }) = self.attempts.get_mut(&source(peer)) {
             *count = count.saturating_sub(1);
         }
         self.sessions.push(Session { user, begun: now, used: now });
@@ -182,7 +188,7 @@ impl Sessions {
     /// Ends the sessions that are too old, and forgets old failures.
     pub fn expire(&mut self, now: Instant) {
         self.sessions.retain(|it| now < it.used + IDLE_MAX && now < it.begun + AGE_MAX);
-        self.attempts.retain(|_, (first, _)| now < *first + ATTEMPTS_KEPT);
+        self.attempts.retain(|_, it| now < it.since + ATTEMPTS_KEPT);
     }
 }
 

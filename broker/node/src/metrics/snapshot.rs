@@ -162,7 +162,7 @@ pub struct Totals {
 }
 
 /// The state of one shard at one moment.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Snapshot {
     /// The shard's index.
     pub shard: usize,
