@@ -24,7 +24,7 @@ mod sources;
 mod tier;
 pub mod tls;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -546,7 +546,8 @@ pub fn parse_list(text: &str) -> Result<Vec<usize>, String> {
         }
         cpus.extend(low..=high);
     }
-    cpus.dedup();
+    let mut seen = BTreeSet::new();
+    cpus.retain(|cpu| seen.insert(*cpu));
     Ok(cpus)
 }
 
@@ -638,6 +639,7 @@ mod tests {
         assert_eq!(of(None, None), Some(vec![2, 0]));
         assert_eq!(of(Some(3), None), Some(vec![2, 0, 1]));
         assert_eq!(of(None, Some("0-3")), Some(vec![0, 1, 2, 3]));
+        assert_eq!(of(None, Some("1-2,0-2")), Some(vec![1, 2, 0]));
         assert_eq!([of(Some(5), None), of(None, Some("none"))], [None, None]);
     }
 
