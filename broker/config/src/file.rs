@@ -18,7 +18,7 @@ pub(crate) struct File {
 
 /// The problem of a setting without `=`. It quotes only the name, because a secret may follow.
 pub(crate) fn lacks_equals_sign(line: &str) -> String {
-    let name = line.trim().split([' ', ':']).next().unwrap_or_default();
+    let name = line.trim().split([' ', '\t', ':']).next().unwrap_or_default();
     format!("expected KEY=VALUE, found {name:?} without an equals sign")
 }
 
@@ -93,7 +93,7 @@ impl Source<'_> {
         let offset = error.span().map_or(0, |span| span.start);
         let line = self.text.lines().nth(self.line_index(offset)).unwrap_or_default().trim();
         // Only the first word is quoted, because a secret may follow without an equals sign.
-        let key = line.split(['=', ' ', ':']).next().unwrap_or_default().trim();
+        let key = line.split(['=', ' ', '\t', ':']).next().unwrap_or_default().trim();
         let mut message = format!("{}: {key}: {}", self.place(offset), error.message());
         // Unquoted, `max.connections` and `max.connections.per.ip` conflict in TOML.
         if key.contains('.') && !key.starts_with(['"', '\'', '[']) {
@@ -172,6 +172,15 @@ mod tests {
         let list = settings("[kafka]\nlog.cleanup.policy = ['compact', 'delete']");
         assert_eq!(list, ["log.cleanup.policy=compact,delete"]);
         assert_eq!(settings("kafka.delete.topic.enable = false"), ["delete.topic.enable=false"]);
+    }
+
+    #[test]
+    fn a_secret_behind_a_tab_is_not_quoted() {
+        for text in ["ssl.key.password\thunter2", "set = ['ssl.key.password\thunter2']"] {
+            let mut report = Report::default();
+            parse("my.toml", text, &mut report);
+            assert!(!report.problems[0].contains("hunter2"), "{report:?}");
+        }
     }
 
     #[test]
