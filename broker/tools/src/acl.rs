@@ -191,7 +191,8 @@ impl Selection {
         for resource in or_any(self.resources.each()) {
             let kind = resource.map(|it| it.kind);
             let pattern_type_filter = match (kind, self.resource_pattern_type) {
-                (None, _) => ANY,
+                // The default does not narrow a filter that names no resource.
+                (None, PatternType::Literal) => ANY,
                 (Some(ResourceKind::Cluster), _) | (_, PatternType::Literal) => LITERAL,
                 (_, PatternType::Prefixed) => PREFIXED,
             };
@@ -332,4 +333,19 @@ fn delete(client: &mut Client, selection: &Selection, rows: &mut Rows) -> Result
     let of_filters = response.filter_results.iter().map(|it| (it.error_code, &it.error_message));
     let mut errors = of_filters.chain(matching.map(|it| (it.error_code, &it.error_message)));
     errors.try_for_each(|(code, message)| check(code, message.as_deref()))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Command, FromArgMatches};
+
+    use super::*;
+
+    #[test]
+    fn deleting_the_prefixed_acls_of_a_principal_spares_its_literal_ones() {
+        let words = ["delete", "--deny-principal=User:eve", "--resource-pattern-type=prefixed"];
+        let matches = Selection::augment_args(Command::new("delete")).get_matches_from(words);
+        let filters = Selection::from_arg_matches(&matches).unwrap().filters().unwrap();
+        assert!(filters.iter().map(|it| it.pattern_type_filter).eq([PREFIXED]));
+    }
 }
