@@ -10,9 +10,7 @@ use std::path::Path;
 use ringlog_partition::replica::Advanced;
 use ringlog_partition::slab::Key;
 use ringlog_partition::tier::bucket::{Answer, BucketError, Request};
-use ringlog_partition::tier::replica::{
-    Command, Gate, Problem, Purpose, Surroundings, Ticket, Tier,
-};
+use ringlog_partition::tier::replica::{Gate, Problem, Purpose, Surroundings, Ticket, Tier};
 use ringlog_partition::tier::settings::TierSettings;
 use ringlog_storage::{Piece, UploadError};
 
@@ -341,13 +339,9 @@ impl TieredReplicas {
             cx.emit(Event::Verify(slot));
         }
         let Some(tier) = tier_in(cx, slot) else { return };
-        let mut commands = Vec::new();
-        tier.stepped(&around, (ticket, upload), piece, &mut commands);
-        for command in commands {
-            if let Command::Ask(ticket, request) = command {
-                self.parts += usize::from(part_bytes > 0);
-                self.send(cx, slot, (ticket, request), part_bytes);
-            }
+        for request in tier.stepped(&around, ticket, upload, piece) {
+            self.parts += usize::from(part_bytes > 0);
+            self.send(cx, slot, (ticket, request), part_bytes);
         }
     }
 }

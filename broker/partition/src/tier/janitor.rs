@@ -18,10 +18,10 @@
 use std::fmt;
 
 use ringlog_metadata::image::RESOURCE_TOPIC;
-use ringlog_metadata::{Delta, Image, tiering};
+use ringlog_metadata::{Delta, Image, TopicPartition, tiering};
 use ringlog_wire::Uuid;
 
-use super::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use super::bucket::{Answer, BucketError, Condition, Request, Response, Version, object_in};
 use super::layout::{self, Keys};
 use super::manifest::{self, Manifest};
 use super::owner::BrokerView;
@@ -64,7 +64,7 @@ enum Step {
     ListTopic(Uuid),
     /// The last of [`Round::partitions`].
     ListPartition,
-    ReadManifest(Uuid, i32),
+    ReadManifest(TopicPartition),
     /// The put or the deletion of the manifest, from [`Round::changes`].
     ChangeManifest,
     /// This many deletions of segments, from [`Round::changes`].
@@ -75,7 +75,7 @@ enum Step {
 #[derive(Debug, Default)]
 struct Round {
     topics: Vec<Uuid>,
-    partitions: Vec<(Uuid, i32)>,
+    partitions: Vec<TopicPartition>,
     /// The listing of the present partition.
     entries: Vec<String>,
     /// The puts and deletions for that partition. Each is sent only if those before have succeeded,
@@ -84,7 +84,7 @@ struct Round {
     problem: Option<JanitorProblem>,
 }
 
-/// See the module. It has one request in flight at a time, or several deletions of segments.
+/// Deletes obsolete objects. It has one request in flight, or several deletions of segments.
 #[derive(Debug)]
 pub struct Janitor {
     round: Option<Round>,
@@ -93,8 +93,10 @@ pub struct Janitor {
     due_ms: i64,
     /// How many rounds have begun and succeeded since the start or the last trigger.
     rounds: u32,
-    /// The problem of the last round, and how many rounds in a row have had one.
-    problem: Option<(JanitorProblem, u32)>,
+    /// The problem of the last round.
+    problem: Option<JanitorProblem>,
+    /// Whether the round before the last one has failed.
+    failed_before: bool,
 }
 
 /// Whether the topic's objects are no longer needed, as far as `image` knows.
@@ -105,12 +107,19 @@ fn is_obsolete(image: &Image, id: Uuid) -> bool {
 impl Janitor {
     /// A janitor whose first round is due at `now_ms`.
     pub fn new(now_ms: i64) -> Janitor {
-        Janitor { round: None, in_flight: None, due_ms: now_ms, rounds: 0, problem: None }
+        Janitor {
+            round: None,
+            in_flight: None,
+            due_ms: now_ms,
+            rounds: 0,
+            problem: None,
+            failed_before: false,
+        }
     }
 
     /// What has made the last two rounds fail.
     pub fn problem(&self) -> Option<&JanitorProblem> {
-        self.problem.as_ref().filter(|(_, rounds)| *rounds > 1).map(|(problem, _)| problem)
+        self.problem.as_ref().filter(|_| self.failed_before)
     }
 
     /// Schedules a round if `delta` deletes a topic or switches tiering off.
@@ -159,9 +168,8 @@ impl Janitor {
     }
 
     fn end_round(&mut self, view: &BrokerView<'_>) {
-        let failures = self.problem.take().map_or(0, |(_, rounds)| rounds);
-        let problem = self.round.take().and_then(|round| round.problem);
-        self.problem = problem.map(|problem| (problem, failures.saturating_add(1)));
+        self.failed_before = self.problem.is_some();
+        self.problem = self.round.take().and_then(|round| round.problem);
         let intervals = if self.problem.is_some() {
             self.rounds = self.rounds.saturating_sub(1);
             1
@@ -201,11 +209,11 @@ impl Round {
             return Some((Step::ChangeManifest, request));
         }
         if !self.entries.is_empty() {
-            let (topic, index) = self.partitions.pop()?;
-            let request = Request::get(Keys::new(topic, index).manifest());
-            return Some((Step::ReadManifest(topic, index), request));
+            let of = self.partitions.pop()?;
+            let request = Request::get(Keys::new(of.topic, of.index).manifest());
+            return Some((Step::ReadManifest(of), request));
         }
-        if let Some(&(topic, index)) = self.partitions.last() {
+        if let Some(&TopicPartition { topic, index }) = self.partitions.last() {
             let prefix = Keys::new(topic, index).prefix();
             return Some((Step::ListPartition, Request::List { prefix }));
         }
@@ -229,7 +237,7 @@ impl Round {
             Step::ListTopic(topic) => {
                 let names = names(answer).map_err(JanitorProblem::Bucket)?;
                 let indexes = names.iter().filter_map(|it| layout::parse_partition(it));
-                self.partitions = indexes.map(|index| (topic, index)).collect();
+                self.partitions = indexes.map(|index| TopicPartition { topic, index }).collect();
             }
             Step::ListPartition => {
                 let names = names(answer);
@@ -238,16 +246,10 @@ impl Round {
                 }
                 self.entries = names.map_err(JanitorProblem::Bucket)?;
             }
-            Step::ReadManifest(topic, index) => {
-                let found = match answer {
-                    Ok(Response::Object(bytes, version)) => {
-                        Some((manifest::decode(&bytes), version))
-                    }
-                    Ok(_) | Err(BucketError::NotFound) => None,
-                    Err(error) => return Err(JanitorProblem::Bucket(error)),
-                };
+            Step::ReadManifest(of) => {
+                let found = object_in(answer).map_err(JanitorProblem::Bucket)?;
                 let entries = std::mem::take(&mut self.entries);
-                self.changes = plan(image, generation, (topic, index), &entries, found)?;
+                self.changes = plan(image, generation, of, &entries, found)?;
                 self.changes.reverse();
             }
             // A put can fail by its own earlier attempt, so even that needs another round.
@@ -260,15 +262,16 @@ impl Round {
 }
 
 /// The changes for a partition with the listing `entries`, in their order. `found` is the manifest
-/// object if there is one, with its content if that can be read.
+/// object, if there is one.
 fn plan(
     image: &Image,
     generation: u32,
-    (topic, index): (Uuid, i32),
+    TopicPartition { topic, index }: TopicPartition,
     entries: &[String],
-    found: Option<(Option<Manifest>, Version)>,
+    found: Option<(Vec<u8>, Version)>,
 ) -> Result<Vec<Request>, JanitorProblem> {
-    let (old, version) = found.map_or((None, None), |(old, version)| (old, Some(version)));
+    let (bytes, version) = found.unzip();
+    let old = bytes.and_then(|bytes| manifest::decode::<Manifest>(&bytes));
     let is_beyond_us =
         |old: &Manifest| old.generation != generation || old.metadata_offset > image.applied.offset;
     if !is_obsolete(image, topic) || old.as_ref().is_some_and(is_beyond_us) {

@@ -63,7 +63,7 @@ fn beyond(list: &[RemoteSegment], offset: i64) -> &[RemoteSegment] {
     &list[list.partition_point(|it| it.end_offset <= offset)..]
 }
 
-/// See the module.
+/// The list of a partition's segments in the bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {

@@ -20,7 +20,7 @@ use ringlog_wire::Uuid;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use super::bucket::{Answer, BucketError, Condition, Request, Response, Version, object_in};
 use super::{layout, manifest};
 
 /// The key of the [`Owner`].
@@ -51,25 +51,21 @@ impl Owner {
     /// # Errors
     /// The request has failed, or the object cannot be read.
     pub fn from_answer(answer: Answer) -> Result<Option<Owner>, OwnerProblem> {
-        match object_in::<Owner>(OWNER_KEY, answer)? {
+        match decode_answer::<Owner>(OWNER_KEY, answer)? {
             Some(Owner { generation: 0, .. }) => Err(OwnerProblem::Unreadable(OWNER_KEY)),
             owner => Ok(owner),
         }
     }
 }
 
-fn object_in<T: DeserializeOwned>(
+fn decode_answer<T: DeserializeOwned>(
     key: &'static str,
     answer: Answer,
 ) -> Result<Option<T>, OwnerProblem> {
-    match answer {
-        Ok(Response::Object(bytes, _)) => {
-            manifest::decode(&bytes).map(Some).ok_or(OwnerProblem::Unreadable(key))
-        }
-        Ok(_) => Err(OwnerProblem::Unreadable(key)),
-        Err(BucketError::NotFound) => Ok(None),
-        Err(error) => Err(OwnerProblem::Bucket(error)),
-    }
+    let Some((bytes, _)) = object_in(answer).map_err(OwnerProblem::Bucket)? else {
+        return Ok(None);
+    };
+    manifest::decode(&bytes).map(Some).ok_or(OwnerProblem::Unreadable(key))
 }
 
 /// Random ids from the metadata of a generation's owner.
@@ -276,8 +272,10 @@ pub struct Ownership {
     /// cluster has taken the bucket from this one.
     due_ms: Option<i64>,
     generation: Option<u32>,
-    /// The last failure, and how many there have been since the last complete check.
-    problem: Option<(OwnerProblem, u32)>,
+    /// The last failure.
+    problem: Option<OwnerProblem>,
+    /// The number of failures since the last complete check.
+    failures: u32,
 }
 
 impl Ownership {
@@ -289,6 +287,7 @@ impl Ownership {
             due_ms: Some(i64::MIN),
             generation: None,
             problem: None,
+            failures: 0,
         }
     }
 
@@ -301,8 +300,8 @@ impl Ownership {
     /// What is wrong. A single failure of the kind that a lost answer causes is not reported.
     pub fn problem(&self) -> Option<&OwnerProblem> {
         match self.problem.as_ref()? {
-            (OwnerProblem::Bucket(_) | OwnerProblem::RefusesCondition, 1) => None,
-            (problem, _) => Some(problem),
+            OwnerProblem::Bucket(_) | OwnerProblem::RefusesCondition if self.failures == 1 => None,
+            problem => Some(problem),
         }
     }
 
@@ -333,16 +332,15 @@ impl Ownership {
         let (step, pause_ms) = match self.next_step(view.image, answer) {
             Ok(Some(step)) => (step, Some(0)),
             Ok(None) => {
-                self.problem = None;
+                (self.problem, self.failures) = (None, 0);
                 (Step::ReadOwner, Some(CHECK_INTERVALS * view.interval_ms))
             }
             Err(problem) => {
                 let is_taken =
                     matches!(problem, OwnerProblem::Foreign(_) | OwnerProblem::Refounded)
                         && self.generation.take().is_some();
-                let failures = self.problem.as_ref().map_or(0, |(_, failures)| *failures);
-                self.problem = Some((problem, failures.saturating_add(1)));
-                let pause_ms = (PAUSE_MS_MIN << failures.min(30)).min(PAUSE_MS_MAX);
+                let pause_ms = (PAUSE_MS_MIN << self.failures.min(30)).min(PAUSE_MS_MAX);
+                (self.problem, self.failures) = (Some(problem), self.failures.saturating_add(1));
                 (Step::ReadOwner, (!is_taken).then_some(pause_ms.min(view.interval_ms)))
             }
         };
@@ -382,7 +380,7 @@ impl Ownership {
                 Err(error) => return Err(OwnerProblem::Bucket(error)),
             },
             Step::ReadMembers { generation } => {
-                let members = object_in::<Members>(MEMBERS_KEY, answer)?;
+                let members = decode_answer::<Members>(MEMBERS_KEY, answer)?;
                 let members = members.filter(|it| it.generation == generation);
                 // A broker whose metadata lags may know none of the ids yet. That must not cost it
                 // the bucket for good, and it must not replace the ids with older ones.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::bucket::{Answer, BucketError, Request, Response, Version};
+use super::bucket::{Answer, BucketError, Request, Version, object_in};
 use super::layout::Keys;
 use super::manifest::{self, Manifest, Page, RemoteSegment};
 
@@ -74,11 +74,8 @@ impl ManifestReader {
     /// See [`ManifestError`]. A page can expire during the reading, so a new attempt may succeed.
     pub fn answered(&mut self, answer: Answer) -> Result<Read, ManifestError> {
         let unreadable = ManifestError::Unreadable(self.key());
-        let (bytes, version) = match answer {
-            Ok(Response::Object(bytes, version)) => (bytes, version),
-            Err(BucketError::NotFound) if self.partial.is_none() => return Ok(Read::Missing),
-            Ok(_) | Err(BucketError::NotFound) => return Err(unreadable),
-            Err(error) => return Err(ManifestError::Bucket(error)),
+        let Some((bytes, version)) = object_in(answer).map_err(ManifestError::Bucket)? else {
+            return if self.partial.is_none() { Ok(Read::Missing) } else { Err(unreadable) };
         };
         let (mut manifest, version) = match self.partial.take() {
             None => (manifest::decode::<Manifest>(&bytes).ok_or(unreadable)?, version),

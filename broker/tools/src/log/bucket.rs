@@ -12,7 +12,7 @@ use std::path::Path;
 use ringlog_bucket::{Store, ask, contents};
 use ringlog_metadata::{Image, TopicPartition};
 use ringlog_partition::tier::backup::{Backup, METADATA_KEY};
-use ringlog_partition::tier::bucket::{BucketError, Request, Response};
+use ringlog_partition::tier::bucket::{BucketError, Request, object_in};
 use ringlog_partition::tier::layout::Keys;
 use ringlog_partition::tier::manifest::{Manifest, RemoteSegment};
 use ringlog_partition::tier::owner::{OWNER_KEY, Owner};
@@ -79,12 +79,8 @@ struct Check<'a> {
 
 impl Check<'_> {
     fn get(&self, key: &str) -> io::Result<Vec<u8>> {
-        match ask(self.store, Request::get(key.into())) {
-            Ok(Response::Object(bytes, _)) => Ok(bytes),
-            Ok(other) => unreachable!("a get is not answered with {other:?}"),
-            Err(BucketError::NotFound) => Err(invalid("it is missing")),
-            Err(error) => Err(failed(error)),
-        }
+        let found = object_in(ask(self.store, Request::get(key.into()))).map_err(failed)?;
+        found.map(|(bytes, _)| bytes).ok_or_else(|| invalid("it is missing"))
     }
 
     fn decoded<T>(&self, key: &str, decode: impl FnOnce(&[u8]) -> Option<T>) -> io::Result<T> {

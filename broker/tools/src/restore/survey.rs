@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_bucket::{Store, contents};
+use ringlog_bucket::{Store, ask, contents};
 use ringlog_metadata::internal_topics::{CommittedOffsets, OFFSETS_TOPIC};
 use ringlog_metadata::{Image, TopicPartition};
 use ringlog_partition::tier::backup::{Backup, Head, METADATA_KEY};
-use ringlog_partition::tier::bucket::{BucketError, Condition, Request, Response, Version};
+use ringlog_partition::tier::bucket::{BucketError, Condition, Request, Version, object_in};
 use ringlog_partition::tier::layout::Keys;
 use ringlog_partition::tier::manifest::Manifest;
 use ringlog_partition::tier::restore::{Holding, Holdings, NewCluster};
@@ -124,10 +124,7 @@ impl Survey<'_> {
                 return Ok(learned);
             };
             let condition = version.map_or(Condition::Absent, Condition::Unchanged);
-            match ringlog_bucket::ask(
-                self.store,
-                Request::Put { key: key.into(), bytes, condition },
-            ) {
+            match ask(self.store, Request::Put { key: key.into(), bytes, condition }) {
                 Ok(_) => return Ok(learned),
                 Err(BucketError::ConditionFailed) => {}
                 Err(error) => return Err(format!("`{key}` cannot be written: {error}")),
@@ -236,12 +233,8 @@ impl Survey<'_> {
 
 /// An object with its version, or `None` if there is none.
 pub(super) fn get(store: &dyn Store, key: &str) -> Result<Option<(Vec<u8>, Version)>, String> {
-    match ringlog_bucket::ask(store, Request::get(key.into())) {
-        Ok(Response::Object(bytes, version)) => Ok(Some((bytes, version))),
-        Ok(other) => unreachable!("a get is not answered with {other:?}"),
-        Err(BucketError::NotFound) => Ok(None),
-        Err(error) => Err(format!("`{key}` cannot be read: {error}")),
-    }
+    object_in(ask(store, Request::get(key.into())))
+        .map_err(|error| format!("`{key}` cannot be read: {error}"))
 }
 
 /// The error for an object that cannot be decoded.

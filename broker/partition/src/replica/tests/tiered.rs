@@ -1,77 +1,27 @@
 //! Tests of tiered replicas that share a bucket in memory. The rules are those of [`crate::tier`].
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use ringlog_metadata::image::RECOVERING;
 use ringlog_storage::remote_index::RemoteIndex;
 use ringlog_storage::{Retention, Tiering};
 
 use super::*;
-use crate::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use crate::tier::bucket::Request;
 use crate::tier::layout::Keys;
 use crate::tier::manifest::{self, Manifest};
+use crate::tier::memory::MemoryBucket as Bucket;
 use crate::tier::reader::{ManifestReader, Read};
-use crate::tier::replica::{Command, Gate, Problem, Surroundings};
+use crate::tier::replica::{Gate, Problem, Surroundings};
 use crate::tier::restore;
-
-#[derive(Default)]
-struct Bucket {
-    objects: BTreeMap<String, (Vec<u8>, Version)>,
-    requests: u64,
-    /// The number of a request that fails, and whether it is applied nevertheless.
-    failure: Option<(u64, bool)>,
-    is_down: bool,
-}
 
 fn keys() -> Keys {
     Keys::new(Uuid([1; 16]), 0)
 }
 
 impl Bucket {
-    fn answer(&mut self, request: Request) -> Answer {
-        self.requests += 1;
-        let failure = self.failure.filter(|(number, _)| *number == self.requests);
-        if failure.is_none() && !self.is_down {
-            return self.apply(request);
-        }
-        if failure.is_some_and(|(_, is_applied)| is_applied) {
-            drop(self.apply(request));
-        }
-        Err(BucketError::Failed("timeout".into()))
-    }
-
-    fn apply(&mut self, request: Request) -> Answer {
-        match request {
-            Request::Get { key, .. } => {
-                let (bytes, version) = self.objects.get(&key).ok_or(BucketError::NotFound)?.clone();
-                Ok(Response::Object(bytes, version))
-            }
-            Request::Put { key, bytes, condition } => {
-                let found = self.objects.get(&key).map(|(_, version)| version.clone());
-                if ![Condition::Always, found.map_or(Condition::Absent, Condition::Unchanged)]
-                    .contains(&condition)
-                {
-                    return Err(BucketError::ConditionFailed);
-                }
-                let version = Version(self.requests.to_string());
-                self.objects.insert(key, (bytes, version.clone()));
-                Ok(Response::Stored(version))
-            }
-            Request::List { prefix } => Ok(Response::Names(Vec::from_iter(self.list(&prefix)))),
-            Request::Delete { key: prefix } | Request::DeleteAll { prefix } => {
-                self.objects.retain(|key, _| !key.starts_with(&prefix));
-                Ok(Response::Deleted)
-            }
-        }
-    }
-
     fn entries(&self) -> BTreeSet<String> {
         self.list(&keys().prefix())
-    }
-
-    fn list(&self, prefix: &str) -> BTreeSet<String> {
-        let names = self.objects.keys().filter_map(|key| key.strip_prefix(prefix));
-        names.filter_map(|name| name.split_inclusive('/').next()).map(String::from).collect()
     }
 
     fn manifest(&mut self) -> Manifest {
@@ -94,10 +44,10 @@ impl Bucket {
         for segment in manifest.segments() {
             let later = manifest.segments_from(segment.base_offset).map(|it| it.bytes);
             assert_eq!(manifest.bytes_from(segment.base_offset), later.sum::<u64>());
-            let index = &self.objects[&keys().index(&segment.name)].0;
+            let index = &self.objects[&keys().index(&segment.name)];
             let index = RemoteIndex::decode(segment.base_offset..segment.end_offset, index);
             for chunk in index.unwrap().chunks {
-                let part = &self.objects[&keys().part(&segment.name, chunk.part)].0;
+                let part = &self.objects[&keys().part(&segment.name, chunk.part)];
                 let mut bytes = &part[chunk.position as usize..][..chunk.bytes as usize];
                 assert!(chunk.matches(bytes));
                 while let Ok((batch, rest)) = Batch::parse(bytes) {
@@ -189,14 +139,11 @@ impl Tiered {
                 };
                 let Bench { partition, disk, .. } = &mut self.bench;
                 let mut requests = partition.run_tier(&around, answer, &mut Advanced::default());
-                let (tier, mut commands) = (partition.tier.as_mut().unwrap(), Vec::new());
+                let tier = partition.tier.as_mut().unwrap();
                 while let Some((ticket, mut upload)) = tier.take_upload() {
                     let piece = upload.step(disk, 2500);
-                    tier.stepped(&around, (ticket, upload), piece, &mut commands);
-                }
-                for command in commands {
-                    let Command::Ask(ticket, request) = command else { unreachable!() };
-                    requests.push((ticket, request));
+                    let puts = tier.stepped(&around, ticket, upload, piece);
+                    requests.extend(puts.into_iter().map(|put| (ticket, put)));
                 }
                 answers
                     .extend(requests.into_iter().map(|(it, ask)| Some((it, bucket.answer(ask)))));

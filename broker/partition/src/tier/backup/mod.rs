@@ -2,8 +2,7 @@
 //!
 //! ```text
 //! metadata/snapshot     a snapshot of the metadata log, in Kafka's format
-//! offsets/PARTITION     the committed offsets in one partition of __consumer_offsets, as JSON
-//! lines
+//! offsets/PARTITION     the offsets in one partition of __consumer_offsets, as JSON lines
 //! ```
 //!
 //! Each object begins with two lines that hold its [`Head`]. The head has the checksum of the rest.

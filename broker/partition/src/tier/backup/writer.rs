@@ -87,7 +87,7 @@ enum Phase {
     Writing(Head),
 }
 
-/// See the module. All times are milliseconds of the steady clock.
+/// Keeps one backup up to date. All times are milliseconds of the steady clock.
 #[derive(Debug)]
 pub struct Writer {
     key: String,
@@ -99,8 +99,10 @@ pub struct Writer {
     seen: Option<Head>,
     /// When the last successful round began.
     confirmed_ms: i64,
-    /// The failure of the last round, and the time from which it is reported.
-    problem: Option<(Problem, i64)>,
+    /// The failure of the last round.
+    problem: Option<Problem>,
+    /// The time from which that failure is reported.
+    report_from_ms: i64,
 }
 
 impl Writer {
@@ -114,6 +116,7 @@ impl Writer {
             seen: None,
             confirmed_ms: now_ms,
             problem: None,
+            report_from_ms: now_ms,
         }
     }
 
@@ -130,12 +133,12 @@ impl Writer {
     /// Whether the last round has failed. Losing a race against another writer does not count.
     pub fn has_failed(&self) -> bool {
         let is_race = |it: &Problem| *it == Problem::Bucket(BucketError::ConditionFailed);
-        self.problem.as_ref().is_some_and(|(problem, _)| !is_race(problem))
+        self.problem.as_ref().is_some_and(|problem| !is_race(problem))
     }
 
     /// What is wrong and what to do about it, unless the failure may still be a short one.
     pub fn report(&self, now_ms: i64) -> Option<String> {
-        let (problem, _) = self.problem.as_ref().filter(|(_, from_ms)| *from_ms <= now_ms)?;
+        let problem = self.problem.as_ref().filter(|_| self.report_from_ms <= now_ms)?;
         let why = match problem {
             Problem::Bucket(error) => format!(
                 "A request to the bucket has failed ({error}). Check the bucket and the \
@@ -231,9 +234,13 @@ impl Writer {
         let mut from_ms = now_ms;
         if matches!(problem, Problem::Bucket(_)) {
             (self.begun_ms, self.pause_ms) = (now_ms, self.pause_ms.min(RETRY_MS_MAX));
-            from_ms = self.problem.as_ref().map_or(now_ms + REPORTED_AFTER_MS, |it| it.1);
+            from_ms = if self.problem.is_some() {
+                self.report_from_ms
+            } else {
+                now_ms + REPORTED_AFTER_MS
+            };
         }
-        self.problem = Some((problem, from_ms));
+        (self.problem, self.report_from_ms) = (Some(problem), from_ms);
         Next::Done
     }
 }

@@ -8,7 +8,7 @@ use ringlog_storage::remote_index::{RemoteChunk, RemoteIndex};
 use ringlog_storage::transaction::AbortedTxn;
 
 use super::batches::Batches;
-use crate::tier::bucket::{Answer, BucketError, Request, Response};
+use crate::tier::bucket::{Answer, BucketError, Request, Response, object_in};
 use crate::tier::layout::Keys;
 use crate::tier::manifest::{self, Manifest, RemoteSegment};
 
@@ -144,9 +144,8 @@ impl Download {
 
     /// Why the object is missing, according to the answer to [`Download::manifest_request`].
     pub fn explain(&self, answer: Answer) -> Fault {
-        let manifest = match answer {
-            Ok(Response::Object(bytes, _)) => manifest::decode::<Manifest>(&bytes),
-            Ok(_) => None,
+        let manifest = match object_in(answer) {
+            Ok(found) => found.and_then(|(bytes, _)| manifest::decode::<Manifest>(&bytes)),
             Err(error) => return Fault::Unavailable(error),
         };
         match manifest {

@@ -64,7 +64,7 @@ pub(super) struct Entry<S> {
     pub state: State<S>,
     /// The offset after those that are looked up in it.
     pub end_offset: i64,
-    /// The memory that is charged to its shelf.
+    /// The memory that is charged to its eviction list.
     weight: usize,
     /// Whether its last reader has missed it.
     is_awaited: bool,
@@ -87,10 +87,11 @@ pub(super) struct Entries<S> {
     all: BTreeMap<ItemId, Entry<S>>,
     indexes: Shelf,
     chunks: Shelf,
-    /// The downloads that readers have missed, and those for reading ahead. Both queues may also
-    /// hold ids that are no longer queued.
-    queues: [VecDeque<ItemId>; 2],
-    /// The one download that each partition may have in the first queue. So the partitions take
+    /// The downloads that readers wait for. Both queues may hold ids that are no longer queued.
+    demanded: VecDeque<ItemId>,
+    /// All queued downloads, including those for read-ahead. They run when `demanded` is empty.
+    expected: VecDeque<ItemId>,
+    /// The one download that each partition may have in `demanded`. So the partitions take
     /// turns, and a client that asks for many offsets and goes away delays no other partition.
     urgent: BTreeMap<TopicPartition, ItemId>,
     requests: usize,
@@ -104,7 +105,8 @@ impl<S> Entries<S> {
             all: BTreeMap::new(),
             indexes: Shelf::default(),
             chunks: Shelf::default(),
-            queues: Default::default(),
+            demanded: VecDeque::new(),
+            expected: VecDeque::new(),
             urgent: BTreeMap::new(),
             requests: 0,
             flying_bytes: 0,
@@ -130,7 +132,7 @@ impl<S> Entries<S> {
     }
 
     pub fn has_queue(&self) -> bool {
-        self.queues.iter().any(|queue| !queue.is_empty())
+        !self.demanded.is_empty() || !self.expected.is_empty()
     }
 
     /// Notes that a reader will probably come for `id`. If there is no such entry, queues the
@@ -150,7 +152,7 @@ impl<S> Entries<S> {
                 kept_until_ms: now_ms + EXPECTED_MS,
             };
             self.all.insert(id, entry);
-            self.queues[1].push_back(id);
+            self.expected.push_back(id);
         }
     }
 
@@ -164,7 +166,7 @@ impl<S> Entries<S> {
             State::Failed(fault) => Err(Miss::Failed(fault.clone())),
             State::Queued(_) if !self.urgent.contains_key(&id.of) => {
                 self.urgent.insert(id.of, id);
-                self.queues[0].push_back(id);
+                self.demanded.push_back(id);
                 Err(Miss::Loading)
             }
             State::Queued(_) | State::Loading => Err(Miss::Loading),
@@ -211,7 +213,7 @@ impl<S> Entries<S> {
 
     /// The first download in the queues, with its size in bytes.
     fn first_queued(&mut self) -> Option<(ItemId, usize)> {
-        for queue in &mut self.queues {
+        for queue in [&mut self.demanded, &mut self.expected] {
             while let Some(id) = queue.front() {
                 match self.all.get(id).map(|entry| &entry.state) {
                     Some(State::Queued(download)) => return Some((*id, download.bytes())),
@@ -304,7 +306,8 @@ impl<S> Entries<S> {
         }
         let is_queued =
             |id: &ItemId| self.all.get(id).is_some_and(|it| matches!(it.state, State::Queued(_)));
-        self.queues.iter_mut().for_each(|queue| queue.retain(is_queued));
+        self.demanded.retain(is_queued);
+        self.expected.retain(is_queued);
         retries.dedup();
         retries
     }

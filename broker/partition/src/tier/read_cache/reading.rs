@@ -64,13 +64,19 @@ pub struct Records<S> {
     pub next_offset: i64,
 }
 
-/// See the [module](super). `S` is a piece of memory that is cheap to clone.
+/// An index or a chunk that was found damaged.
+#[derive(Debug)]
+struct Damage {
+    key: String,
+    end_offset: i64,
+}
+
+/// A shard's cache of the bucket. `S` is a piece of memory that is cheap to clone.
 #[derive(Debug)]
 pub struct Cache<S> {
     entries: Entries<S>,
     readers: Readers,
-    /// The key and the end offset of what was found damaged.
-    damaged: BTreeMap<ItemId, (String, i64)>,
+    damaged: BTreeMap<ItemId, Damage>,
     next_report_ms: i64,
 }
 
@@ -114,7 +120,8 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
         match result {
             Ok(_) => drop(self.damaged.remove(&of.id)),
             Err(Fault::Damaged) if self.damaged.len() < DAMAGED_MAX => {
-                self.damaged.insert(of.id, (of.key.clone(), of.offsets.end));
+                self.damaged
+                    .insert(of.id, Damage { key: of.key.clone(), end_offset: of.offsets.end });
             }
             Err(_) => {}
         }
@@ -123,12 +130,12 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
 
     /// The keys of the objects whose last download has found damage. A key may be repeated.
     pub fn damaged(&self) -> impl Iterator<Item = &str> {
-        self.damaged.values().map(|(key, _)| &**key)
+        self.damaged.values().map(|damage| &*damage.key)
     }
 
     /// Forgets the damage that lies below the log start offset of its partition.
     pub fn forget_damage_below(&mut self, log_start: impl Fn(TopicPartition) -> i64) {
-        self.damaged.retain(|id, (_, end_offset)| *end_offset > log_start(id.of));
+        self.damaged.retain(|id, damage| damage.end_offset > log_start(id.of));
     }
 
     /// Whether a request that has failed now deserves a log line.

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use ringlog_storage::Memory;
 
 use super::problem::Problem;
-use super::state::{Check, Command, PAUSE_MS_MIN, Purpose, Replica, Ticket};
+use super::state::{Check, Command, Failure, PAUSE_MS_MIN, Purpose, Replica, Ticket};
 use crate::tier::bucket::{Answer, Request, Response};
 use crate::tier::manifest::Manifest;
 
@@ -52,9 +52,10 @@ impl<M: Memory> Replica<'_, M> {
             && let Err(problem) = self.continue_check(check, answer)
         {
             let (checks, now_ms) = (&mut self.tier.checks, self.around.now_ms);
-            let since_ms = checks.problem.take().map_or(now_ms, |(_, since_ms)| since_ms);
+            let since_ms = checks.problem.take().map_or(now_ms, |it| it.since_ms);
             let pause_ms = (now_ms - since_ms).max(PAUSE_MS_MIN).min(self.around.interval_ms);
-            (checks.problem, checks.resumes_ms) = (Some((problem, since_ms)), now_ms + pause_ms);
+            (checks.problem, checks.resumes_ms) =
+                (Some(Failure { problem, since_ms }), now_ms + pause_ms);
             // The failure may last for days, and the earlier results would be outdated by then.
             checks.passed_below = 0;
         }

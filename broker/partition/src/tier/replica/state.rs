@@ -9,7 +9,7 @@ use ringlog_storage::transaction::Marker;
 use ringlog_storage::{Log, Memory, Piece, Resume, Upload, UploadError};
 
 use super::problem::Problem;
-use crate::tier::bucket::{Answer, BucketError, Condition, Request, Response, Version};
+use crate::tier::bucket::{Answer, BucketError, Condition, Request, Version, object_in};
 use crate::tier::layout::Keys;
 use crate::tier::manifest::{self, Manifest, Page, RemoteSegment};
 use crate::tier::reader::{ManifestReader, Read};
@@ -94,6 +94,13 @@ pub enum Command {
     Resume(Arc<Resume>),
 }
 
+/// The latest problem in a series of failures, and the steady time at which the series began.
+#[derive(Debug)]
+pub(super) struct Failure {
+    pub problem: Problem,
+    pub since_ms: i64,
+}
+
 /// The upload of one segment.
 #[derive(Debug)]
 pub(super) struct Uploading {
@@ -153,8 +160,8 @@ pub(super) struct Checks {
     pub passed_below: i64,
     /// No check begins before this time.
     pub resumes_ms: i64,
-    /// The last failure, and the time of the first since a segment has left the disk.
-    pub problem: Option<(Problem, i64)>,
+    /// The failures since a segment has left the disk.
+    pub problem: Option<Failure>,
 }
 
 impl Checks {
@@ -176,12 +183,14 @@ pub struct Tier {
     pub(super) task: Task,
     /// Answers with another serial number belong to a task that was abandoned.
     pub(super) serial: u64,
+    /// Whether the replica has not been polled in its present role yet.
+    is_new: bool,
     /// No task begins before this time.
     pub(super) resumes_ms: i64,
     /// How many pauses there have been since the last progress.
     pub(super) pauses: u32,
-    /// The last failure, and the time of the first since the last progress.
-    pub(super) problem: Option<(Problem, i64)>,
+    /// The failures since the last progress.
+    pub(super) problem: Option<Failure>,
     /// A segment whose objects are complete, and that the manifest may not name yet.
     pub(super) uploaded: Option<RemoteSegment>,
     pub(super) deletions: Deletions,
@@ -204,6 +213,7 @@ impl Tier {
             claim: None,
             task: Task::None,
             serial: u64::from(number) << 32,
+            is_new: true,
             resumes_ms: i64::MIN,
             pauses: 0,
             problem: None,
@@ -230,7 +240,7 @@ impl Tier {
     pub fn refresh_manifest(&mut self) {
         self.wants_manifest = true;
         if self.problem.is_none() {
-            self.resumes_ms = self.resumes_ms.min(i64::MIN + 1);
+            self.resumes_ms = i64::MIN;
         }
     }
 
@@ -244,7 +254,7 @@ impl Tier {
     pub fn problem(&self) -> Option<(&Problem, i64)> {
         let deletion = self.deletions.problem.as_ref().map(|problem| (problem, i64::MIN));
         let failure = self.problem.as_ref().or(self.checks.problem.as_ref());
-        failure.map(|(problem, since_ms)| (problem, *since_ms)).or(deletion)
+        failure.map(|it| (&it.problem, it.since_ms)).or(deletion)
     }
 
     /// The first few prefixes that this leader's last listing has lacked. Something other
@@ -276,12 +286,13 @@ impl Tier {
             (self.uploaded, self.deletions.problem) = (None, None);
             self.deletions.names.clear();
             self.missing.clear();
+            self.is_new = true;
         }
     }
 
     /// Whether the replica has a new role, and should be polled without delay.
     pub fn is_new(&self) -> bool {
-        self.resumes_ms == i64::MIN
+        self.is_new
     }
 
     fn abandon(&mut self) {
@@ -316,8 +327,8 @@ impl Tier {
         if is_waiting_in_vain {
             self.gate = Gate::Opening(Vec::new());
         }
-        let since_ms = self.problem.take().map_or(around.now_ms, |(_, since_ms)| since_ms);
-        self.problem = Some((problem, since_ms));
+        let since_ms = self.problem.take().map_or(around.now_ms, |it| it.since_ms);
+        self.problem = Some(Failure { problem, since_ms });
     }
 
     /// A listing or a deletion has failed. That stops no upload, and the next sweep catches up.
@@ -353,21 +364,23 @@ impl Tier {
         Some((ticket, uploading.upload.take()?))
     }
 
-    /// Takes the result of a step of the upload from [`Tier::take_upload`].
+    /// Takes the result of a step of the upload from [`Tier::take_upload`]. Returns the puts that
+    /// the caller sends with the same `ticket`.
     pub fn stepped(
         &mut self,
         around: &Surroundings,
-        (ticket, upload): (Ticket, Box<Upload>),
+        ticket: Ticket,
+        upload: Box<Upload>,
         piece: Result<Piece, UploadError>,
-        out: &mut Vec<Command>,
-    ) {
+    ) -> Vec<Request> {
         let (Task::Upload(uploading), true) = (&mut self.task, ticket.serial == self.serial) else {
-            return;
+            return Vec::new();
         };
+        let mut puts = Vec::new();
         let (keys, name) = (&self.keys, &uploading.name);
         let mut put = |key, bytes| {
             uploading.puts_in_flight += 1;
-            out.push(Command::Ask(ticket, Request::put(key, bytes)));
+            puts.push(Request::put(key, bytes));
         };
         match piece {
             Ok(Piece::Skipped) => uploading.upload = Some(upload),
@@ -391,6 +404,7 @@ impl Tier {
             }
             Err(error) => self.fail(around, Problem::Local(error)),
         }
+        puts
     }
 }
 
@@ -417,7 +431,7 @@ pub(super) struct Replica<'a, M: Memory> {
 impl<M: Memory> Replica<'_, M> {
     /// Whether a new task may begin.
     pub fn is_free(&mut self) -> bool {
-        self.tier.resumes_ms = self.tier.resumes_ms.max(i64::MIN + 1);
+        self.tier.is_new = false;
         matches!(self.tier.task, Task::None)
             && self.tier.resumes_ms <= self.around.now_ms
             && !self.log.is_failed()
@@ -469,13 +483,8 @@ impl<M: Memory> Replica<'_, M> {
         segment: &RemoteSegment,
         answer: Answer,
     ) -> Result<RemoteIndex, Problem> {
-        let index = match answer {
-            Ok(Response::Object(bytes, _)) => {
-                RemoteIndex::decode(segment.base_offset..segment.end_offset, &bytes)
-            }
-            Ok(_) | Err(BucketError::NotFound) => None,
-            Err(error) => return Err(error.into()),
-        };
+        let offsets = segment.base_offset..segment.end_offset;
+        let index = object_in(answer)?.and_then(|(bytes, _)| RemoteIndex::decode(offsets, &bytes));
         index.ok_or_else(|| Problem::Unreadable(self.tier.keys.index(&segment.name)))
     }
 
@@ -510,11 +519,6 @@ impl<M: Memory> Replica<'_, M> {
 
 /// The producer snapshot in `answer`, or `None` if the object is missing or damaged.
 pub(super) fn producers_in(answer: Answer) -> Result<Option<Vec<u8>>, Problem> {
-    match answer {
-        Ok(Response::Object(bytes, _)) if ProducerTable::decode_snapshot(&bytes, 1).is_ok() => {
-            Ok(Some(bytes))
-        }
-        Ok(_) | Err(BucketError::NotFound) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+    let bytes = object_in(answer)?.map(|(bytes, _)| bytes);
+    Ok(bytes.filter(|bytes| ProducerTable::decode_snapshot(bytes, 1).is_ok()))
 }
