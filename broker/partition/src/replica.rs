@@ -230,8 +230,8 @@ impl<M: Memory> Partition<M> {
 
     /// Takes role, leader epoch, replicas and ISR from the metadata. Returns whether the role or
     /// the leader epoch has changed. A deposed leader fails its waiting writes with
-    /// NOT_LEADER_OR_FOLLOWER: the next leader may or may not have them. A leader that waits at its
-    /// [gate](crate::tier::replica::Gate) behaves like a follower without a leader.
+    /// NOT_LEADER_OR_FOLLOWER: the next leader may or may not have them. A leader that still
+    /// [reconciles](crate::tier::replica::Reconciliation) behaves like a follower without a leader.
     pub fn apply_metadata(
         &mut self,
         node_id: i32,

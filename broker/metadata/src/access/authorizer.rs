@@ -59,7 +59,7 @@ impl Authorizer {
     }
 }
 
-/// All that decides about a client's rights, apart from the ACLs.
+/// The identity and the address against which ACLs are matched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Subject {
     /// Who the client is.

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 /// The longest token, in bytes. Tokens that list many groups reach about 16 KiB.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
-/// The longest header of a token, in bytes of base64. It is parsed for strangers.
+/// The longest header of a token, in bytes of base64. It is parsed before the login.
 const HEADER_BYTES_MAX: usize = 8 << 10;
 /// The most keys that are tried for one token. Several fit only if the token has no key id.
 const KEYS_TRIED_MAX: usize = 4;

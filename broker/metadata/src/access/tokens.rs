@@ -82,7 +82,7 @@ impl TokenIds {
     }
 }
 
-/// Caches the SCRAM keys of tokens. Deriving them takes 1 to 3 ms, and a stranger who has seen a
+/// Caches the SCRAM keys of tokens. Deriving them takes 1 to 3 ms, and an attacker who has seen a
 /// token's id must not be able to cause that work with each attempt.
 #[derive(Default)]
 pub struct TokenKeys(BTreeMap<(String, Hash), Keys>);

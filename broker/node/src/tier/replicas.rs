@@ -28,8 +28,7 @@ const REQUESTS_MAX: usize = 32;
 const BACKGROUND_REQUESTS_MAX: usize = 16;
 /// The most replicas that are polled in one turn. A poll that finds nothing takes about 100 ns.
 const POLLS_PER_TURN: usize = 256;
-/// How long the leaders behind gates that are ajar wait for a bucket that answers none of them, in
-/// milliseconds.
+/// How long a best-effort reconciliation waits for a silent bucket, in milliseconds.
 const AJAR_MS_MAX: i64 = 3000;
 /// Failures are reported when they have lasted for this many milliseconds. Shorter ones are normal
 /// during a change of leaders.
@@ -51,7 +50,7 @@ pub struct TieredReplicas {
     due: VecDeque<Key>,
     /// The leaders that upload a segment, in the order in which they began.
     uploading: VecDeque<Key>,
-    /// Since when each leader has waited behind a gate that is ajar, in steady milliseconds.
+    /// When each best-effort reconciliation began, in steady milliseconds.
     ajar: BTreeMap<Key, i64>,
     /// When the bucket last answered one of those leaders. The others may only be queued behind it.
     ajar_answered_ms: i64,

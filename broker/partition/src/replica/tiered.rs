@@ -112,7 +112,7 @@ impl<M: Memory> Partition<M> {
         commands.into_iter().filter_map(carry_out).collect()
     }
 
-    /// Opens the gate of a leader that has compared its log with the bucket, or that may do
+    /// Ends the reconciliation of a leader that has compared its log with the bucket, or may do
     /// without. The caller must then apply the metadata again, which makes this replica serve.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use crate::access::jwt::JwtRules;
 use crate::access::tokens::TokenKeys;
 use crate::security::SecurityImage;
 
-/// The most characters of a stranger's text that a log line repeats.
+/// The most characters of a client's text that a log line repeats.
 const QUOTED_CHARS_MAX: usize = 100;
 
 /// The part of a listener's configuration that says who may log in.
@@ -102,7 +102,7 @@ pub(super) fn unescape(name: &str) -> Option<String> {
     Some(plain)
 }
 
-/// A stranger's text in a form that is safe in a log line.
+/// A client's text in a form that is safe in a log line.
 pub(super) fn quoted(text: &str) -> String {
     format!("'{}'", text.chars().take(QUOTED_CHARS_MAX).collect::<String>().escape_debug())
 }

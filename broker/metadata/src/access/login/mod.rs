@@ -386,7 +386,7 @@ fn authentication_failed(to: RequestPrefix, message: String) -> Vec<u8> {
 }
 
 /// The response to a request that interrupts a login. Only the requests that belong to a login get
-/// one, because the body of any other request would have to be decoded for a stranger.
+/// one, because the body of any other request would have to be decoded before the login.
 fn illegal_state(to: RequestPrefix) -> Vec<u8> {
     let error_code = ErrorCode::IllegalSaslState;
     match api::find(to.key).filter(|api| api.serves(to.version)) {

@@ -125,7 +125,7 @@ pub(super) fn begin(
 /// real user, and are the same on every node and after a restart.
 ///
 /// The key is the cluster's id, which no client learns before its login. A key that depends on a
-/// password would let strangers test guesses of that password offline.
+/// password would let attackers test guesses of that password offline.
 fn made_up_salt(around: &Surroundings<'_>, hash: Hash, name: &str) -> (Vec<u8>, i32) {
     let message = format!("{} {name}", hash.id());
     let mut salt = Hash::Sha512.hmac(around.cluster_id.as_bytes(), message.as_bytes());

@@ -152,7 +152,7 @@ impl Tiered {
         }
     }
 
-    /// Opens the gate, runs the disk operations, and replaces the log if the tier asks for that.
+    /// Ends a reconciliation, runs the disk operations, and replaces the log if the tier says so.
     fn settle(&mut self) {
         let Bench { partition, memory, .. } = &mut self.bench;
         if matches!(partition.tier.as_ref().unwrap().gate(), Gate::Opening(_)) {

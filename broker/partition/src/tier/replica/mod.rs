@@ -1,4 +1,4 @@
-//! One replica's dealings with the bucket, as a state machine. [`Tier::poll`] begins the next task,
+//! The tiered storage of one replica, as a state machine. [`Tier::poll`] begins the next task,
 //! and [`Tier::answered`] continues it. `leader.rs` and `follower.rs` have the rules of each role.
 //!
 //! Invariants: a replica works on one task at a time. Only two things run beside it: the deletion

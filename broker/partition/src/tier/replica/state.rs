@@ -49,19 +49,19 @@ pub struct Standing {
     pub is_in_sync: bool,
 }
 
-/// Whether an elected leader may serve (rule T4).
+/// How far a new leader has come in reconciling its log with the manifest (rule T4).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Gate {
-    /// It may.
+    /// Nothing is left to reconcile. Only in this state does a leader serve.
     #[default]
     Open,
-    /// It may lack records that the bucket has, so it must compare its log with the manifest first.
+    /// The log may lack records that the bucket has, so the leader waits for the manifest.
     Closed,
-    /// Its log was recovered after a crash, which has probably cost no records. It compares first,
-    /// but serves anyway if the bucket does not answer.
+    /// The log was recovered after a crash, which has probably cost no records. The leader asks for
+    /// the manifest, but serves anyway if the bucket does not answer.
     Ajar,
-    /// It may serve once it has appended these markers. They end transactions whose outcome only
-    /// the bucket knows.
+    /// The leader has yet to append these markers. They end transactions whose outcome only the
+    /// bucket knows.
     Opening(Vec<Marker>),
 }
 
@@ -171,7 +171,7 @@ impl Checks {
     }
 }
 
-/// One replica's dealings with the bucket.
+/// The tiered storage of one replica.
 #[derive(Debug)]
 pub struct Tier {
     pub(super) keys: Keys,
@@ -268,20 +268,20 @@ impl Tier {
         &self.gate
     }
 
-    /// Lets the leader serve. An [ajar](Gate::Ajar) gate may be opened at any time, and an
-    /// [opening](Gate::Opening) one when its markers are appended.
+    /// Lets the leader serve. The caller has appended the markers, or has given up waiting for a
+    /// [best-effort](Gate::Ajar) reconciliation.
     pub fn open_gate(&mut self) {
-        assert!(self.gate != Gate::Closed, "only the manifest opens a closed gate");
+        assert!(self.gate != Gate::Closed, "the manifest must be read");
         self.gate = Gate::Open;
     }
 
     /// Takes the replica's role from the metadata. A new role or epoch abandons the present task,
-    /// and gives a leader the gate that `gate` returns.
-    pub fn stand(&mut self, standing: Standing, gate: impl FnOnce() -> Gate) {
+    /// and a leader then begins the reconciliation that `needed` returns.
+    pub fn stand(&mut self, standing: Standing, needed: impl FnOnce() -> Gate) {
         let before = std::mem::replace(&mut self.standing, standing);
         if (before.leader_epoch, before.leads) != (standing.leader_epoch, standing.leads) {
             self.abandon();
-            self.gate = if standing.leads { gate() } else { Gate::Open };
+            self.gate = if standing.leads { needed() } else { Gate::Open };
             (self.resumes_ms, self.pauses, self.problem) = (i64::MIN, 0, None);
             (self.uploaded, self.deletions.problem) = (None, None);
             self.deletions.names.clear();
