@@ -44,7 +44,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// input could make the client lose that response.
 const DRAIN_BYTES_MAX: usize = 64 << 10;
 /// How long the server pauses after `accept` has failed.
-const ACCEPT_REST: Duration = Duration::from_millis(100);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// What the port serves.
 pub(crate) struct Site {
@@ -103,7 +103,7 @@ pub(crate) async fn accept(listener: TcpListener, site: Arc<Site>) {
     loop {
         let Ok((stream, peer)) = listener.accept().await else {
             // The peer has disconnected already, or file descriptors have run out.
-            sleep(ACCEPT_REST).await;
+            sleep(ACCEPT_PAUSE).await;
             continue;
         };
         open.retain(|it| !it.task.is_finished());
@@ -127,17 +127,17 @@ pub(crate) async fn accept(listener: TcpListener, site: Arc<Site>) {
 async fn connection(stream: TcpStream, peer: IpAddr, site: Arc<Site>, progress: Arc<Progress>) {
     // Without this option, a response only arrives later.
     let _ = stream.set_nodelay(true);
-    let Some(tls) = &site.tls else { return converse(stream, peer, &site, &progress).await };
+    let Some(tls) = &site.tls else { return serve(stream, peer, &site, &progress).await };
     let secured = timeout(READ_TIMEOUT, TlsAcceptor::from(tls.config()).accept(stream)).await;
     tls.count_handshake(matches!(secured, Ok(Ok(_))));
     if let Ok(Ok(stream)) = secured {
         progress.set(Activity::idle_for(READ_TIMEOUT));
-        converse(stream, peer, &site, &progress).await;
+        serve(stream, peer, &site, &progress).await;
     }
 }
 
 /// Answers the requests of one connection until it ends or misses its deadline.
-async fn converse<S>(mut stream: S, peer: IpAddr, site: &Arc<Site>, progress: &Arc<Progress>)
+async fn serve<S>(mut stream: S, peer: IpAddr, site: &Arc<Site>, progress: &Arc<Progress>)
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {

@@ -1,6 +1,6 @@
 //! The thread that answers `/metrics`, `/health` and `/ready` from a snapshot of each shard.
 //!
-//! Invariant: results are cached for [`SNAPSHOT_KEPT`], so HTTP requests cannot flood the shards
+//! Invariant: results are cached for [`CACHE_TIME`], so HTTP requests cannot flood the shards
 //! with snapshot requests, and concurrent scrapes share one copy of the page.
 
 use std::io;
@@ -27,7 +27,7 @@ use crate::reply::{JSON, Reply, reply};
 /// How long to wait for the shards' snapshots. A healthy shard reads its messages in every turn.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long collected metrics and health data are reused for further requests.
-const SNAPSHOT_KEPT: Duration = Duration::from_millis(100);
+const CACHE_TIME: Duration = Duration::from_millis(100);
 /// The most requests that may wait for the thread. Only a flood at a silent shard reaches it.
 const WAITING_MAX: usize = 256;
 
@@ -101,9 +101,9 @@ impl Endpoints {
 }
 
 /// A cached result and the time when it was collected.
-struct Kept<T> {
+struct Cached<T> {
     at: Instant,
-    what: T,
+    value: T,
 }
 
 /// Queries the shards, and caches their answers.
@@ -113,8 +113,8 @@ pub(crate) struct Shards {
     clocks: Clocks,
     node_id: i32,
     started_seconds: f64,
-    page: Option<Kept<Bytes>>,
-    survey: Option<Kept<Survey>>,
+    page: Option<Cached<Bytes>>,
+    survey: Option<Cached<Survey>>,
     was_ready: bool,
     groups: Option<GroupMetrics>,
 }
@@ -132,13 +132,13 @@ impl Shards {
         Shards { remote, status, clocks, node_id, started_seconds, page, survey, was_ready, groups }
     }
 
-    fn is_fresh<T>(&self, kept: &Kept<T>) -> bool {
-        (self.clocks.now)().saturating_duration_since(kept.at) < SNAPSHOT_KEPT
+    fn is_fresh<T>(&self, cached: &Cached<T>) -> bool {
+        (self.clocks.now)().saturating_duration_since(cached.at) < CACHE_TIME
     }
 
     fn metrics(&mut self) -> Answer {
-        if let Some(kept) = self.page.as_ref().filter(|kept| self.is_fresh(kept)) {
-            return Answer { is_good: true, kind: TEXT, body: kept.what.clone() };
+        if let Some(cached) = self.page.as_ref().filter(|cached| self.is_fresh(cached)) {
+            return Answer { is_good: true, kind: TEXT, body: cached.value.clone() };
         }
         // Drop the old page first, so that two pages are not in memory at once.
         self.page = None;
@@ -159,18 +159,18 @@ impl Shards {
             page += &groups.page(remote);
         }
         let page: Bytes = page.into();
-        self.page = Some(Kept { at: (self.clocks.now)(), what: page.clone() });
+        self.page = Some(Cached { at: (self.clocks.now)(), value: page.clone() });
         Answer { is_good: true, kind: TEXT, body: page }
     }
 
     fn health(&mut self) -> Answer {
-        say(&health::health(self.fresh_survey()))
+        answer_of(&health::health(self.fresh_survey()))
     }
 
     fn ready(&mut self) -> Answer {
         let verdict = health::ready(self.fresh_survey());
         self.was_ready |= verdict.is_good;
-        say(&verdict)
+        answer_of(&verdict)
     }
 
     /// How many shards run.
@@ -180,12 +180,12 @@ impl Shards {
 
     fn fresh_survey(&mut self) -> &Survey {
         let shards = self.shards();
-        let kept = self.survey.take().filter(|it| self.is_fresh(it) && it.what.shards == shards);
-        let kept = kept.unwrap_or_else(|| {
-            let what = self.take_survey(Detail::Health);
-            Kept { at: (self.clocks.now)(), what }
+        let cached = self.survey.take().filter(|it| self.is_fresh(it) && it.value.shards == shards);
+        let cached = cached.unwrap_or_else(|| {
+            let value = self.take_survey(Detail::Health);
+            Cached { at: (self.clocks.now)(), value }
         });
-        &self.survey.insert(kept).what
+        &self.survey.insert(cached).value
     }
 
     fn take_survey(&self, detail: Detail) -> Survey {
@@ -220,6 +220,6 @@ pub(crate) fn request_snapshots(remote: &Remote<Message>, detail: Detail) -> Rec
     answers
 }
 
-fn say(verdict: &Verdict) -> Answer {
+fn answer_of(verdict: &Verdict) -> Answer {
     Answer { is_good: verdict.is_good, kind: JSON, body: verdict.line().into() }
 }

@@ -59,7 +59,7 @@ impl Common {
         let limits = Limits {
             chunk_bytes: config.download_cache_bytes(),
             index_bytes: config.download_index_bytes(),
-            flying_bytes: config.download_in_flight_bytes(),
+            in_flight_bytes: config.download_in_flight_bytes(),
             weight: |bytes| piece_sizes(bytes).sum(),
         };
         Common {

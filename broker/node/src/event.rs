@@ -84,7 +84,7 @@ pub enum Event {
     /// The tiered replica in this slot has been given its role.
     TierRole(Key),
     /// The leader of a tiered partition has compared its log with the bucket, and may serve now.
-    GateOpened(TopicPartition),
+    Reconciled(TopicPartition),
     /// A follower cannot append its leader's records, because the disk is nearly full.
     NoSpaceToFollow(TopicPartition),
     /// Markers must be sent to the broker with this id.

@@ -21,7 +21,7 @@ pub fn record_login(
             Event::Renewed => &mut counts.renewed,
             Event::Failed(_) => &mut counts.failed,
             Event::RenewalFailed(_) => &mut counts.renewals_failed,
-            Event::Lapsed(_) => &mut counts.lapsed,
+            Event::SessionExpired(_) => &mut counts.lapsed,
         } += 1;
     }
     match event {
@@ -32,7 +32,7 @@ pub fn record_login(
         Event::RenewalFailed(why) => {
             tracing::warn!(%peer, listener, why, "re-authentication failed");
         }
-        Event::Lapsed(who) => tracing::info!(
+        Event::SessionExpired(who) => tracing::info!(
             %peer,
             listener,
             user = &*who.name,

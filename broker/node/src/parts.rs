@@ -475,7 +475,7 @@ impl Parts {
                 }
                 Event::Follow(of, leader) => self.peers.follow(cx, of, leader),
                 Event::TierRole(slot) => self.tier.replicas.role_applied(cx, slot),
-                Event::GateOpened(of) => self.lifecycle.apply_role(cx, of),
+                Event::Reconciled(of) => self.lifecycle.apply_role(cx, of),
                 Event::NoSpaceToFollow(of) => {
                     let why = "there is no disk space to replicate the leader's records";
                     self.lifecycle.outages.went_offline(cx, of, Cause::DiskFull, &why);

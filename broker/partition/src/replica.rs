@@ -239,7 +239,7 @@ impl<M: Memory> Partition<M> {
         out: &mut Advanced,
     ) -> bool {
         let role = Role::of(node_id, metadata);
-        let leads = self.stand_in_tier(node_id, metadata) && role == Role::Leader;
+        let leads = self.apply_tier_role(node_id, metadata) && role == Role::Leader;
         let has_changed = leads != self.is_leader() || metadata.leader_epoch != self.leader_epoch;
         self.leader_epoch = metadata.leader_epoch;
         let leader_id = if role == Role::Follower { metadata.leader } else { NO_LEADER };

@@ -8,7 +8,7 @@ use ringlog_controller::decisions::users::first_user;
 use ringlog_metadata::access::Principal;
 use ringlog_metadata::access::jwt::{JwtRules, SigningKeys};
 use ringlog_metadata::access::login::{
-    Credentials, Event, Login, LoginSettings, Step, Surroundings,
+    Credentials, Event, Login, LoginContext, LoginSettings, Step,
 };
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_metadata::security::SecurityImage;
@@ -95,7 +95,7 @@ impl Connection<'_> {
             self.login.served(frame);
             return None;
         }
-        let mut around = Surroundings {
+        let mut context = LoginContext {
             now_ms: self.now_ms,
             wall_ms: START * 1000 + self.now_ms,
             security: &self.listener.security,
@@ -103,7 +103,7 @@ impl Connection<'_> {
             token_keys: &mut TokenKeys::default(),
             random: counter,
         };
-        Some(self.login.advance(&mut around, frame))
+        Some(self.login.advance(&mut context, frame))
     }
 
     fn step(&mut self, frame: &[u8]) -> Step {
@@ -274,7 +274,10 @@ fn a_session_ends_unless_the_same_principal_renews_it_with_the_same_mechanism() 
         connection.now_ms = 5000;
         connection
     };
-    assert_eq!(begin().step(&metadata()).event, Some(Event::Lapsed(Principal::user("alice"))));
+    assert_eq!(
+        begin().step(&metadata()).event,
+        Some(Event::SessionExpired(Principal::user("alice")))
+    );
     let renew = |mechanism, message: &[u8]| {
         let mut connection = begin();
         assert!(!connection.step(&handshake(1, mechanism)).closes);

@@ -109,36 +109,37 @@ impl Clients {
 /// Lets one page refresh itself at a time, with a rest in between. So all open tabs together keep
 /// the cluster busy for a small share of the time, however many they are.
 #[derive(Clone)]
-pub(super) struct Pace {
+pub(super) struct RefreshLimiter {
     /// When the next refresh may begin.
     next: Arc<Mutex<Instant>>,
     clocks: Clocks,
 }
 
 /// A refresh that runs. The rest begins when this is dropped.
-pub(super) struct Turn {
-    pace: Pace,
+pub(super) struct RefreshPermit {
+    limiter: RefreshLimiter,
     begun: Instant,
 }
 
-impl Pace {
-    pub fn new(clocks: Clocks) -> Pace {
-        Pace { next: Arc::new(Mutex::new((clocks.now)())), clocks }
+impl RefreshLimiter {
+    pub fn new(clocks: Clocks) -> RefreshLimiter {
+        RefreshLimiter { next: Arc::new(Mutex::new((clocks.now)())), clocks }
     }
 
-    pub fn try_begin(&self) -> Option<Turn> {
+    pub fn try_begin(&self) -> Option<RefreshPermit> {
         let (begun, mut next) = ((self.clocks.now)(), lock(&self.next));
         (*next <= begun).then(|| {
             // A refresh that waits for a silent broker holds the others up for no longer than this.
             *next = begun + REST_MAX;
-            Turn { pace: self.clone(), begun }
+            RefreshPermit { limiter: self.clone(), begun }
         })
     }
 }
 
-impl Drop for Turn {
+impl Drop for RefreshPermit {
     fn drop(&mut self) {
-        let now = (self.pace.clocks.now)();
-        *lock(&self.pace.next) = now + ((now - self.begun) * REST_FACTOR).clamp(REST_MIN, REST_MAX);
+        let now = (self.limiter.clocks.now)();
+        *lock(&self.limiter.next) =
+            now + ((now - self.begun) * REST_FACTOR).clamp(REST_MIN, REST_MAX);
     }
 }

@@ -37,7 +37,7 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-use self::clients::{Clients, Pace};
+use self::clients::{Clients, RefreshLimiter};
 pub(super) use self::guard::check_browser;
 use self::history::Sampler;
 use self::operations::{Call, Node};
@@ -86,7 +86,7 @@ pub(super) struct Console {
     /// Absent if the console is closed.
     clients: Option<Clients>,
     sessions: Mutex<Sessions>,
-    pace: Pace,
+    limiter: RefreshLimiter,
     requests: Mutex<Requests>,
     /// Limits the lines about refusals in one [`TICK`].
     refusal_lines: Mutex<LogLimiter>,
@@ -121,7 +121,7 @@ impl Console {
             health: Mutex::default(),
             clients: listener.map(|listener| Clients::new(config, listener, clocks)),
             sessions: Mutex::default(),
-            pace: Pace::new(clocks),
+            limiter: RefreshLimiter::new(clocks),
             requests: Mutex::default(),
             refusal_lines: Mutex::default(),
             login_lines: Mutex::default(),
@@ -171,7 +171,7 @@ impl Console {
             }
             Some(_) => reply::text(StatusCode::METHOD_NOT_ALLOWED, "Only GET is served here."),
             None => self.api(request, peer).await.unwrap_or_else(|problem| {
-                self.node.status.lock().console.refused += u64::from(problem.is_defence());
+                self.node.status.lock().console.refused += u64::from(problem.is_rejected());
                 problem.into()
             }),
         }
@@ -318,10 +318,10 @@ impl Console {
         request: Request<Incoming>,
         peer: IpAddr,
     ) -> Result<Reply, Problem> {
-        let turn = match guard::is_refresh(request.headers()).then(|| self.pace.try_begin()) {
+        let refresh = match guard::is_refresh(request.headers()).then(|| self.limiter.try_begin()) {
             // The page keeps what it shows, and asks again soon.
             Some(None) => return Ok(reply(StatusCode::NO_CONTENT, JSON, "")),
-            turn => turn,
+            refresh => refresh,
         };
         let permit = lock(&self.requests).admit(&user).ok_or_else(Problem::busy)?;
         let query = request.uri().query().unwrap_or_default().to_string();
@@ -331,7 +331,7 @@ impl Console {
         let console = self.clone();
         let answer = spawn_blocking(move || {
             // These last as long as the work, also if the browser has gone.
-            let _held = (turn, permit);
+            let _held = (refresh, permit);
             let (node, name) = (&console.node, user.name.as_str());
             let call = Call { query: &query, body: &body, health, node, user: name, peer };
             let answer = console.clients()?.with(&user, |admin| (operation.run)(admin, &call));

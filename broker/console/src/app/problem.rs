@@ -16,26 +16,26 @@ pub(super) struct Problem {
 }
 
 impl Problem {
-    fn defence(status: StatusCode, message: impl Into<String>) -> Problem {
+    fn rejected(status: StatusCode, message: impl Into<String>) -> Problem {
         Problem { status, kind: None, message: message.into() }
     }
 
     pub fn other_site() -> Problem {
-        Problem::defence(StatusCode::FORBIDDEN, "Only the console's own pages may call this API.")
+        Problem::rejected(StatusCode::FORBIDDEN, "Only the console's own pages may call this API.")
     }
 
     pub fn busy() -> Problem {
-        Problem::defence(StatusCode::TOO_MANY_REQUESTS, "The console is busy. Try again soon.")
+        Problem::rejected(StatusCode::TOO_MANY_REQUESTS, "The console is busy. Try again soon.")
     }
 
     pub fn too_many_logins() -> Problem {
         let message = "Too many logins have failed. Try again in a minute.";
-        Problem::defence(StatusCode::TOO_MANY_REQUESTS, message)
+        Problem::rejected(StatusCode::TOO_MANY_REQUESTS, message)
     }
 
     pub fn too_large(bytes_max: usize) -> Problem {
         let message = format!("The request is incomplete or larger than {} KiB.", bytes_max >> 10);
-        Problem::defence(StatusCode::PAYLOAD_TOO_LARGE, message)
+        Problem::rejected(StatusCode::PAYLOAD_TOO_LARGE, message)
     }
 
     pub fn needs_login() -> Problem {
@@ -51,7 +51,7 @@ impl Problem {
     }
 
     /// Whether the console itself has refused the request, to protect the broker.
-    pub fn is_defence(&self) -> bool {
+    pub fn is_rejected(&self) -> bool {
         self.kind.is_none()
     }
 }

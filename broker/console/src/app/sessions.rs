@@ -102,13 +102,13 @@ impl Requests {
     /// Admits a request, which holds a slot until the result is dropped. A logged-in user must hold
     /// fewer slots than are free, so that one user cannot take all of them.
     pub fn admit(&mut self, user: &User) -> Option<Arc<str>> {
-        self.0.retain(|place| place.strong_count() > 0);
+        self.0.retain(|slot| slot.strong_count() > 0);
         let is_own = |name: &Arc<str>| user.credentials.is_some() && **name == *user.name;
         let own = self.0.iter().filter_map(Weak::upgrade).filter(is_own).count();
         (own + self.0.len() < REQUESTS_MAX).then(|| {
-            let place = Arc::from(user.name.as_str());
-            self.0.push(Arc::downgrade(&place));
-            place
+            let slot = Arc::from(user.name.as_str());
+            self.0.push(Arc::downgrade(&slot));
+            slot
         })
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_config::ListenerId;
-use ringlog_metadata::access::login::{Event, Login, Step, Surroundings};
+use ringlog_metadata::access::login::{Event, Login, LoginContext, Step};
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_shard::ConnId;
 use ringlog_wire::api::{sasl_authenticate, sasl_handshake};
@@ -122,7 +122,7 @@ impl Clients {
         let Some((session, (login, peer))) = session.zip(self.logins.of.get_mut(&conn)) else {
             return Frame::Closed;
         };
-        let mut around = Surroundings {
+        let mut context = LoginContext {
             now_ms: cx.core.steady_ms(),
             wall_ms: cx.core.wall_ms(),
             security: &cx.world.image.security,
@@ -130,7 +130,7 @@ impl Clients {
             token_keys: &mut self.logins.token_keys,
             random: random_uuid,
         };
-        let Step { reply, closes, event } = login.advance(&mut around, frame);
+        let Step { reply, closes, event } = login.advance(&mut context, frame);
         // The metrics count a bare message, and any unexpected frame, as SaslAuthenticate v0.
         let is_of_login =
             |key| [sasl_handshake::API.key, sasl_authenticate::API.key].contains(&key);

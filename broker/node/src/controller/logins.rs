@@ -14,7 +14,7 @@ use std::sync::Arc;
 use ringlog_config::Config;
 use ringlog_controller::decisions::users;
 use ringlog_metadata::access::Principal;
-use ringlog_metadata::access::login::{Event, Login, LoginSettings, Step, Surroundings};
+use ringlog_metadata::access::login::{Event, Login, LoginContext, LoginSettings, Step};
 use ringlog_metadata::access::tokens::TokenKeys;
 use ringlog_metadata::security::SecurityImage;
 use ringlog_metadata::{Image, Position};
@@ -136,7 +136,7 @@ impl Logins {
             login.served(frame);
             return Guarded::Admitted;
         }
-        let mut around = Surroundings {
+        let mut context = LoginContext {
             now_ms,
             wall_ms: core.wall_ms(),
             security: &self.security,
@@ -144,7 +144,7 @@ impl Logins {
             token_keys: &mut self.token_keys,
             random: random_uuid,
         };
-        let Step { reply, closes, event } = login.advance(&mut around, frame);
+        let Step { reply, closes, event } = login.advance(&mut context, frame);
         if let Some(event) = &event {
             record_login(event, (&login.settings().listener, *peer), &self.status, lines);
         }

@@ -10,7 +10,9 @@ use std::path::Path;
 use ringlog_partition::replica::Advanced;
 use ringlog_partition::slab::Key;
 use ringlog_partition::tier::bucket::{Answer, BucketError, Request};
-use ringlog_partition::tier::replica::{Gate, Problem, Purpose, Surroundings, Ticket, Tier};
+use ringlog_partition::tier::replica::{
+    Problem, Purpose, Reconciliation, Ticket, Tier, TierContext,
+};
 use ringlog_partition::tier::settings::TierSettings;
 use ringlog_storage::{Piece, UploadError};
 
@@ -29,7 +31,7 @@ const BACKGROUND_REQUESTS_MAX: usize = 16;
 /// The most replicas that are polled in one turn. A poll that finds nothing takes about 100 ns.
 const POLLS_PER_TURN: usize = 256;
 /// How long a best-effort reconciliation waits for a silent bucket, in milliseconds.
-const AJAR_MS_MAX: i64 = 3000;
+const BEST_EFFORT_MS_MAX: i64 = 3000;
 /// Failures are reported when they have lasted for this many milliseconds. Shorter ones are normal
 /// during a change of leaders.
 const STALLED_AFTER_MS: i64 = 5000;
@@ -51,9 +53,9 @@ pub struct TieredReplicas {
     /// The leaders that upload a segment, in the order in which they began.
     uploading: VecDeque<Key>,
     /// When each best-effort reconciliation began, in steady milliseconds.
-    ajar: BTreeMap<Key, i64>,
+    best_effort: BTreeMap<Key, i64>,
     /// When the bucket last answered one of those leaders. The others may only be queued behind it.
-    ajar_answered_ms: i64,
+    last_answer_ms: i64,
     /// How many requests the bucket had answered at the last tick, until its owner is known.
     early_answers: u64,
     knows_owner: bool,
@@ -91,8 +93,8 @@ fn tier_in<'a>(cx: &'a mut Context<'_>, slot: Key) -> Option<&'a mut Tier> {
 }
 
 /// Returns `None` until the broker knows that the bucket belongs to its cluster.
-fn surroundings(cx: &Context<'_>) -> Option<Surroundings> {
-    Some(Surroundings {
+fn tier_context(cx: &Context<'_>) -> Option<TierContext> {
+    Some(TierContext {
         generation: cx.shared.tier.generation()?,
         now_ms: cx.core.steady_ms(),
         wall_ms: cx.core.wall_ms(),
@@ -116,12 +118,13 @@ impl TieredReplicas {
         }
         let now_ms = cx.core.steady_ms();
         self.follow_check_of_owner(cx);
-        self.ajar.retain(|&slot, since_ms| {
-            let is_ajar = tier_in(cx, slot).is_some_and(|tier| *tier.gate() == Gate::Ajar);
-            if is_ajar && now_ms - self.ajar_answered_ms.max(*since_ms) >= AJAR_MS_MAX {
-                open_gate(cx, slot);
+        self.best_effort.retain(|&slot, since_ms| {
+            let is_waiting = tier_in(cx, slot)
+                .is_some_and(|tier| *tier.reconciliation() == Reconciliation::BestEffort);
+            if is_waiting && now_ms - self.last_answer_ms.max(*since_ms) >= BEST_EFFORT_MS_MAX {
+                finish_reconciliation(cx, slot);
             }
-            is_ajar
+            is_waiting
         });
         self.log_stalls(cx);
     }
@@ -136,7 +139,7 @@ impl TieredReplicas {
         let answers = cx.shared.tier.traffic.figures().requests.iter().sum();
         let goes_well = cx.shared.status.lock().bucket.iter().all(|it| it.problem.is_none());
         if std::mem::replace(&mut self.early_answers, answers) < answers && goes_well {
-            self.ajar_answered_ms = cx.core.steady_ms();
+            self.last_answer_ms = cx.core.steady_ms();
         }
     }
 
@@ -158,10 +161,10 @@ impl TieredReplicas {
     pub fn role_applied(&mut self, cx: &mut Context<'_>, slot: Key) {
         let now_ms = cx.core.steady_ms();
         let Some(tier) = tier_in(cx, slot).filter(|tier| tier.is_new()) else { return };
-        match tier.gate() {
-            Gate::Open => return self.due.push_back(slot),
-            Gate::Ajar => _ = self.ajar.entry(slot).or_insert(now_ms),
-            Gate::Closed | Gate::Opening(_) => {}
+        match tier.reconciliation() {
+            Reconciliation::Done => return self.due.push_back(slot),
+            Reconciliation::BestEffort => _ = self.best_effort.entry(slot).or_insert(now_ms),
+            Reconciliation::Required | Reconciliation::Finishing(_) => {}
         }
         self.due.push_front(slot);
     }
@@ -174,11 +177,11 @@ impl TieredReplicas {
     /// Once a turn, polls some of the queued replicas, and reads the next parts of the uploads.
     pub fn step(&mut self, cx: &mut Context<'_>) {
         if self.has_work() {
-            let Some(mut around) = surroundings(cx) else { return self.due.clear() };
+            let Some(mut context) = tier_context(cx) else { return self.due.clear() };
             for _ in 0..POLLS_PER_TURN {
                 let Some(slot) = self.due.pop_front() else { break };
-                around.random = around.random.wrapping_add(1);
-                self.run(cx, &around, slot, None);
+                context.random = context.random.wrapping_add(1);
+                self.run(cx, &context, slot, None);
                 if self.requests >= REQUESTS_MAX {
                     break;
                 }
@@ -192,7 +195,7 @@ impl TieredReplicas {
     fn run(
         &mut self,
         cx: &mut Context<'_>,
-        around: &Surroundings,
+        context: &TierContext,
         slot: Key,
         answer: Option<(Ticket, Answer)>,
     ) {
@@ -204,7 +207,7 @@ impl TieredReplicas {
         };
         let (before, has_answer) = (marks(&partition.log), answer.is_some());
         let mut advanced = Advanced::default();
-        let requests = partition.run_tier(around, answer, &mut advanced);
+        let requests = partition.run_tier(context, answer, &mut advanced);
         if has_answer || marks(&partition.log) != before {
             cx.emit(Event::Advanced(slot, advanced));
             cx.logs.touch(slot);
@@ -215,8 +218,8 @@ impl TieredReplicas {
             self.uploading.push_back(slot);
         }
         let newly_missing = tier.missing().first().filter(|_| was_whole).cloned();
-        if matches!(tier.gate(), Gate::Opening(_)) {
-            open_gate(cx, slot);
+        if matches!(tier.reconciliation(), Reconciliation::Finishing(_)) {
+            finish_reconciliation(cx, slot);
         }
         if let Some(object) = newly_missing
             && cx.lines.allow()
@@ -304,8 +307,10 @@ impl TieredReplicas {
         match &job {
             TierJob::Answered { ticket, part_bytes, answer } => {
                 self.end_request(cx, *ticket);
-                if self.ajar.contains_key(&slot) && !matches!(answer, Err(BucketError::Failed(_))) {
-                    self.ajar_answered_ms = cx.core.steady_ms();
+                if self.best_effort.contains_key(&slot)
+                    && !matches!(answer, Err(BucketError::Failed(_)))
+                {
+                    self.last_answer_ms = cx.core.steady_ms();
                 }
                 self.parts -= usize::from(*part_bytes > 0);
                 match answer {
@@ -319,16 +324,16 @@ impl TieredReplicas {
                 cx.counters.tier.errors += u64::from(piece.is_err());
             }
         }
-        let Some(around) = surroundings(cx).filter(|_| !cx.world.stopping) else { return };
+        let Some(context) = tier_context(cx).filter(|_| !cx.world.stopping) else { return };
         let (ticket, upload, piece) = match job {
             TierJob::Answered { ticket, answer, .. } => {
-                return self.run(cx, &around, slot, Some((ticket, answer)));
+                return self.run(cx, &context, slot, Some((ticket, answer)));
             }
             TierJob::Read { ticket, upload, piece } => (ticket, upload, piece),
         };
         let part_bytes = if let Ok(Piece::Part(_, bytes)) = &piece { bytes.len() } else { 0 };
         if let Some(rate) = TierSettings::of(cx.world.config_sources()).upload_rate {
-            cx.shared.tier.upload_throttle.record(around.now_ms, part_bytes, rate);
+            cx.shared.tier.upload_throttle.record(context.now_ms, part_bytes, rate);
         }
         let needs_repair = match &piece {
             Err(UploadError::Gap(gap)) => must_fill(cx, slot, gap.clone()),
@@ -338,7 +343,7 @@ impl TieredReplicas {
             cx.emit(Event::Verify(slot));
         }
         let Some(tier) = tier_in(cx, slot) else { return };
-        for request in tier.stepped(&around, ticket, upload, piece) {
+        for request in tier.stepped(&context, ticket, upload, piece) {
             self.parts += usize::from(part_bytes > 0);
             self.send(cx, slot, (ticket, request), part_bytes);
         }
@@ -347,13 +352,13 @@ impl TieredReplicas {
 
 /// Lets the leader in `slot` serve. If it lacks the memory for its markers, the next poll tries
 /// again.
-fn open_gate(cx: &mut Context<'_>, slot: Key) {
+fn finish_reconciliation(cx: &mut Context<'_>, slot: Key) {
     cx.make_room_for_records(0);
     let now_ms = cx.core.wall_ms();
     let Some(hosted) = cx.logs.get_mut(slot) else { return };
-    if hosted.partition.open_gate(now_ms, &mut PoolMemory(cx.core.pool())).is_ok() {
+    if hosted.partition.finish_reconciliation(now_ms, &mut PoolMemory(cx.core.pool())).is_ok() {
         let of = hosted.of;
-        cx.emit(Event::GateOpened(of));
+        cx.emit(Event::Reconciled(of));
     }
     cx.logs.touch(slot);
 }

@@ -7,7 +7,7 @@ use ringlog_storage::{AppendError, Memory, Truncation};
 use super::{Advanced, Partition};
 use crate::tier::bucket::{Answer, Request};
 use crate::tier::layout::Keys;
-use crate::tier::replica::{Command, Gate, Standing, Surroundings, Ticket, Tier};
+use crate::tier::replica::{Command, Reconciliation, ReplicaRole, Ticket, Tier, TierContext};
 
 /// The transaction version under which a marker may have the epoch of its transaction's records.
 const MARKER_VERSION: i8 = 1;
@@ -15,8 +15,8 @@ const MARKER_VERSION: i8 = 1;
 impl<M: Memory> Partition<M> {
     /// Gives the [`Tier`] its role, and creates or drops it as the log's settings say. Returns
     /// whether this replica may serve if it is the leader.
-    pub(super) fn stand_in_tier(&mut self, node_id: i32, metadata: &PartitionImage) -> bool {
-        let standing = Standing {
+    pub(super) fn apply_tier_role(&mut self, node_id: i32, metadata: &PartitionImage) -> bool {
+        let role = ReplicaRole {
             leader_epoch: metadata.leader_epoch,
             leads: metadata.leader == node_id,
             is_in_sync: metadata.isr.contains(&node_id),
@@ -27,12 +27,12 @@ impl<M: Memory> Partition<M> {
         };
         self.tier = self.log.config().tiering.map(|_| self.tier.take().unwrap_or_else(new));
         let Some(mut tier) = self.tier.take() else { return true };
-        tier.stand(standing, || self.gate(metadata));
-        *self.tier.insert(tier).gate() == Gate::Open
+        tier.set_role(role, || self.reconciliation(metadata));
+        *self.tier.insert(tier).reconciliation() == Reconciliation::Done
     }
 
     /// Decides whether a leader must compare its log with the bucket before it serves.
-    fn gate(&self, metadata: &PartitionImage) -> Gate {
+    fn reconciliation(&self, metadata: &PartitionImage) -> Reconciliation {
         let log = &self.log;
         let is_replicated = metadata.replicas.len() > 1;
         let is_unclean = metadata.leader_recovery_state == RECOVERING;
@@ -44,17 +44,17 @@ impl<M: Memory> Partition<M> {
                 .first_unstable_offset()
                 .is_some_and(|it| it < log.local_start_offset());
         if self.is_leader() && self.leader_epoch == metadata.leader_epoch {
-            Gate::Open
+            Reconciliation::Done
         } else if (is_replicated && is_unclean)
             // No leader came before that of epoch 0, so a new topic does not wait for the bucket.
             || (is_empty && metadata.leader_epoch > 0)
             || lacks_marker
         {
-            Gate::Closed
+            Reconciliation::Required
         } else if self.is_recovered || is_unclean {
-            Gate::Ajar
+            Reconciliation::BestEffort
         } else {
-            Gate::Open
+            Reconciliation::Done
         }
     }
 
@@ -87,7 +87,7 @@ impl<M: Memory> Partition<M> {
     /// the requests for the bucket.
     pub fn run_tier(
         &mut self,
-        around: &Surroundings,
+        context: &TierContext,
         answer: Option<(Ticket, Answer)>,
         out: &mut Advanced,
     ) -> Vec<(Ticket, Request)> {
@@ -95,9 +95,9 @@ impl<M: Memory> Partition<M> {
         let seen = |tier: &Tier| tier.manifest().map(|manifest| manifest.counter);
         let (before, mut commands) = ((seen(tier), self.log.log_start_offset()), Vec::new());
         if let Some(answer) = answer {
-            tier.answered(around, (&mut self.log, self.high_watermark), answer, &mut commands);
+            tier.answered(context, (&mut self.log, self.high_watermark), answer, &mut commands);
         }
-        tier.poll(around, (&mut self.log, self.high_watermark), &mut commands);
+        tier.poll(context, (&mut self.log, self.high_watermark), &mut commands);
         if before != (seen(tier), self.log.log_start_offset()) {
             // Fetches may wait for the manifest, or for offsets that have expired.
             self.wake_bucket_readers(out);
@@ -117,13 +117,13 @@ impl<M: Memory> Partition<M> {
     ///
     /// # Errors
     /// A marker was not appended. The call may be repeated.
-    pub fn open_gate(
+    pub fn finish_reconciliation(
         &mut self,
         now_ms: i64,
         memory: &mut impl Memory<Chunk = M::Chunk>,
     ) -> Result<(), AppendError> {
         let Some(tier) = &mut self.tier else { return Ok(()) };
-        if let Gate::Opening(markers) = tier.gate() {
+        if let Reconciliation::Finishing(markers) = tier.reconciliation() {
             for marker in markers {
                 if self.log.open_transaction(marker.producer_id).is_some() {
                     let epoch = self.leader_epoch;
@@ -131,7 +131,7 @@ impl<M: Memory> Partition<M> {
                 }
             }
         }
-        tier.open_gate();
+        tier.finish_reconciliation();
         self.is_recovered = false;
         Ok(())
     }

@@ -31,7 +31,7 @@ const BATCH_BYTES: usize = 64 << 10;
 
 /// What the bucket holds of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Holding {
+pub enum RemoteLog {
     /// Its manifest, without the entries of the pages.
     Manifest(Manifest),
     /// It has objects, but its manifest is missing or damaged.
@@ -39,7 +39,7 @@ pub enum Holding {
 }
 
 /// By partition. A partition without any object has no entry.
-pub type Holdings = BTreeMap<TopicPartition, Holding>;
+pub type RemoteLogs = BTreeMap<TopicPartition, RemoteLog>;
 
 /// The cluster that a restore makes.
 #[derive(Clone, Debug)]
@@ -85,17 +85,17 @@ pub fn fence_backup(head: Head, body: Vec<u8>, generation: u32) -> Backup {
 ///
 /// # Errors
 /// Ringlog's controller cannot take over the `old` metadata.
-pub fn seed(old: &Image, holdings: &Holdings, new: &NewCluster) -> Result<Image, String> {
+pub fn seed(old: &Image, remote_logs: &RemoteLogs, new: &NewCluster) -> Result<Image, String> {
     let level = old.metadata_version().ok_or("it has no metadata.version")?;
     if level >= ACL_RANGES_FROM && old.acls.all().any(|acl| acl.host.contains('/')) {
         return Err("it has ACLs for ranges of addresses, which Ringlog's controller lacks".into());
     }
     let mut fold = Fold::new(old.clone());
     let partitions = old.topics_by_name().flat_map(|topic| {
-        (0..partition_count(old, holdings, topic)).map(move |index| (topic, index))
+        (0..partition_count(old, remote_logs, topic)).map(move |index| (topic, index))
     });
     for (number, (topic, index)) in partitions.enumerate() {
-        let record = MetadataRecord::Partition(partition(topic, index, holdings, new, number));
+        let record = MetadataRecord::Partition(partition(topic, index, remote_logs, new, number));
         let applied = fold.staged().applied;
         let at = Position { offset: applied.offset + 1, ..applied };
         fold.apply(&record, at).map_err(|error| error.to_string())?;
@@ -117,9 +117,10 @@ pub fn seed(old: &Image, holdings: &Holdings, new: &NewCluster) -> Result<Image,
 }
 
 /// The partitions of a topic include those that were added after the backup and have a manifest.
-fn partition_count(old: &Image, holdings: &Holdings, topic: &TopicImage) -> i32 {
+fn partition_count(old: &Image, remote_logs: &RemoteLogs, topic: &TopicImage) -> i32 {
     let at = |index| TopicPartition { topic: topic.id, index };
-    let held = holdings.range(at(0)..at(i32::MAX)).filter(|(_, it)| **it != Holding::Unreadable);
+    let held =
+        remote_logs.range(at(0)..at(i32::MAX)).filter(|(_, it)| **it != RemoteLog::Unreadable);
     let last = held.map(|(of, _)| of.index).next_back().filter(|_| is_restored(old, topic.id));
     (topic.partitions.len() as i32).max(last.map_or(0, |index| index.saturating_add(1)))
 }
@@ -129,7 +130,7 @@ fn partition_count(old: &Image, holdings: &Holdings, topic: &TopicImage) -> i32 
 fn partition(
     topic: &TopicImage,
     index: i32,
-    holdings: &Holdings,
+    remote_logs: &RemoteLogs,
     new: &NewCluster,
     number: usize,
 ) -> PartitionRecord {
@@ -143,9 +144,9 @@ fn partition(
         replicas.pop();
         replicas.push(leader);
     }
-    let held_epoch = match holdings.get(&TopicPartition { topic: topic.id, index }) {
-        Some(Holding::Manifest(it)) => it.leader_epoch.max(it.last_epoch().unwrap_or(0)),
-        Some(Holding::Unreadable) | None => 0,
+    let held_epoch = match remote_logs.get(&TopicPartition { topic: topic.id, index }) {
+        Some(RemoteLog::Manifest(it)) => it.leader_epoch.max(it.last_epoch().unwrap_or(0)),
+        Some(RemoteLog::Unreadable) | None => 0,
     };
     let known_epoch = held_epoch.max(old.map_or(0, |it| it.leader_epoch));
     PartitionRecord {
@@ -182,17 +183,17 @@ fn awaited_broker(id: i32) -> BrokerImage {
 /// logs. Returns how many offsets were lowered.
 pub fn cut_offsets(
     seed: &Image,
-    holdings: &Holdings,
+    remote_logs: &RemoteLogs,
     entries: &mut Vec<CommittedOffsets>,
 ) -> usize {
     let mut lowered = 0;
     entries.retain_mut(|entry| {
         let Ok(topic) = entry.topic_id.parse() else { return false };
         entry.partitions.retain_mut(|(index, offset, _)| {
-            let held = holdings.get(&TopicPartition { topic, index: *index });
+            let held = remote_logs.get(&TopicPartition { topic, index: *index });
             let end = match held.filter(|_| is_restored(seed, topic)) {
-                Some(Holding::Manifest(manifest)) => manifest.end_offset,
-                Some(Holding::Unreadable) => i64::MAX,
+                Some(RemoteLog::Manifest(manifest)) => manifest.end_offset,
+                Some(RemoteLog::Unreadable) => i64::MAX,
                 None => 0,
             };
             let exists = seed.partition(topic, *index).is_some();
@@ -282,27 +283,27 @@ mod tests {
         fold.published().clone()
     }
 
-    fn seed_of(holdings: &Holdings, generation: u32) -> Image {
+    fn seed_of(remote_logs: &RemoteLogs, generation: u32) -> Image {
         let founder = bootstrap::voter(1, Uuid([3; 16]), "CONTROLLER", ("a".into(), 9093));
         let brokers = vec![1, 2, 3, 4];
         let new = NewCluster { cluster_id: "new".into(), generation, founder, brokers };
-        seed(&old(), holdings, &new).unwrap()
+        seed(&old(), remote_logs, &new).unwrap()
     }
 
     #[test]
     fn the_new_cluster_begins_above_what_the_old_one_did_after_its_backup() {
         let manifest = Manifest { leader_epoch: 5000, ..Manifest::default() };
         let added = TopicPartition { topic: ORDERS, index: 4 };
-        let seed = seed_of(&Holdings::from([(added, Holding::Manifest(manifest))]), 2);
+        let seed = seed_of(&RemoteLogs::from([(added, RemoteLog::Manifest(manifest))]), 2);
         let partitions = seed.topic(ORDERS).unwrap().partitions.values();
         assert!(partitions.map(|it| it.leader_epoch).eq([1005, 1005, 1005, 1005, 6000]));
-        let again = seed_of(&Holdings::new(), 3);
+        let again = seed_of(&RemoteLogs::new(), 3);
         assert_eq!(again.next_producer_id - seed.next_producer_id, PRODUCER_IDS_SKIPPED);
     }
 
     #[test]
     fn replicas_are_spread_and_the_founder_leads_the_committed_offsets() {
-        let seed = seed_of(&Holdings::new(), 2);
+        let seed = seed_of(&RemoteLogs::new(), 2);
         let placed = |topic| -> Vec<_> {
             let partitions = seed.topic(topic).unwrap().partitions.values();
             partitions.map(|it| (it.replicas.clone(), it.isr.clone())).collect()

@@ -79,8 +79,8 @@ pub fn run(
             owner.cluster_id
         ));
     }
-    for doubt in report::doubts(&found) {
-        tracing::warn!("this restore loses data. {doubt}");
+    for loss in report::avoidable_losses(&found) {
+        tracing::warn!("this restore loses data. {loss}");
     }
     let lock = data.lock(datadir::LOCK).map_err(in_dir(config))?;
     let _lock = lock.ok_or("a node or another restore has it locked").map_err(in_dir(config))?;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ringlog_metadata::internal_topics::{Kind, OFFSETS_TOPIC};
 use ringlog_metadata::{TopicImage, TopicPartition};
 use ringlog_partition::tier::backup::settings;
-use ringlog_partition::tier::restore::{Holding, NewCluster, is_restored};
+use ringlog_partition::tier::restore::{NewCluster, RemoteLog, is_restored};
 
 use super::survey::{Found, FoundOffsets};
 use crate::output::{numbers, or_dash};
@@ -45,7 +45,7 @@ pub(super) fn render(found: &Found, new: &NewCluster, wall_ms: i64) -> String {
         "The last deletions of records, if they had not reached the bucket. Those records return.",
     ];
     let lines = always.map(String::from).into_iter().chain(losses(found, new));
-    let lines = lines.chain(doubts(found));
+    let lines = lines.chain(avoidable_losses(found));
     out.extend(lines.map(|line| format!("- {line}\n")));
     out
 }
@@ -74,9 +74,9 @@ fn rows(found: &Found) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
     for topic in topics(found).filter(|it| is_restored(&found.seed, it.id)) {
         for &index in topic.partitions.keys() {
-            let manifest = match found.holdings.get(&TopicPartition { topic: topic.id, index }) {
-                Some(Holding::Manifest(manifest)) => Some(manifest),
-                Some(Holding::Unreadable) | None => None,
+            let manifest = match found.remote_logs.get(&TopicPartition { topic: topic.id, index }) {
+                Some(RemoteLog::Manifest(manifest)) => Some(manifest),
+                Some(RemoteLog::Unreadable) | None => None,
             };
             let last_ms = manifest.and_then(|it| it.recent.last()).map(|it| it.max_timestamp);
             rows.push(vec![
@@ -92,7 +92,7 @@ fn rows(found: &Found) -> Vec<Vec<String>> {
 }
 
 /// The losses that may come from a damaged bucket, and that the operator can then still prevent.
-pub(super) fn doubts(found: &Found) -> Vec<String> {
+pub(super) fn avoidable_losses(found: &Found) -> Vec<String> {
     let mut lines = Vec::new();
     if !found.absent.is_empty() {
         let named = found.absent.iter().filter_map(|TopicPartition { topic, index }| {
@@ -126,7 +126,7 @@ pub(super) fn doubts(found: &Found) -> Vec<String> {
 
 /// The losses that not every restore has.
 fn losses(found: &Found, new: &NewCluster) -> Vec<String> {
-    let Found { old, seed, holdings, offsets, .. } = found;
+    let Found { old, seed, remote_logs, offsets, .. } = found;
     let mut lines = Vec::new();
     let mut list = |text: &str, names: BTreeSet<String>| {
         let names = Vec::from_iter(names).join(", ");
@@ -135,14 +135,15 @@ fn losses(found: &Found, new: &NewCluster) -> Vec<String> {
     let untiered = topics(found).filter(|it| !is_restored(seed, it.id));
     let text = "All records of the topics that are compacted or not tiered, which come back empty";
     list(text, untiered.map(|it| it.name.to_string()).collect());
-    let unreadable = holdings.iter().filter(|(_, it)| **it == Holding::Unreadable);
+    let unreadable = remote_logs.iter().filter(|(_, it)| **it == RemoteLog::Unreadable);
     let unreadable = unreadable.filter(|(of, _)| is_restored(seed, of.topic));
     let text = "The partitions in these folders stay offline until their missing or damaged \
                 manifests are put back";
     list(text, unreadable.map(|(of, _)| format!("{}/{}/", of.topic, of.index)).collect());
     let has_records =
-        |held: &Holding| matches!(held, Holding::Manifest(it) if it.log_start < it.end_offset);
-    let left = holdings.iter().filter(|(of, it)| has_records(it) && !is_restored(seed, of.topic));
+        |held: &RemoteLog| matches!(held, RemoteLog::Manifest(it) if it.log_start < it.end_offset);
+    let left =
+        remote_logs.iter().filter(|(of, it)| has_records(it) && !is_restored(seed, of.topic));
     let text = "The backup has no tiered topic for these folders, which stay in the bucket until \
                 you delete them";
     list(text, left.map(|(of, _)| format!("{}/", of.topic)).collect());

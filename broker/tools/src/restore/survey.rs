@@ -12,7 +12,7 @@ use ringlog_partition::tier::backup::{Backup, Head, METADATA_KEY};
 use ringlog_partition::tier::bucket::{BucketError, Condition, Request, Version, object_in};
 use ringlog_partition::tier::layout::Keys;
 use ringlog_partition::tier::manifest::Manifest;
-use ringlog_partition::tier::restore::{Holding, Holdings, NewCluster};
+use ringlog_partition::tier::restore::{NewCluster, RemoteLog, RemoteLogs};
 use ringlog_partition::tier::{backup, layout, manifest, restore};
 
 /// How many objects are read and written at a time.
@@ -47,7 +47,7 @@ pub(super) struct Found {
     pub seed: Image,
     /// The dynamic defaults with which the new cluster keeps as much as the old one.
     pub defaults: BTreeMap<String, String>,
-    pub holdings: Holdings,
+    pub remote_logs: RemoteLogs,
     pub offsets: Vec<FoundOffsets>,
     /// The tiered partitions of the backup that had neither a manifest nor a segment.
     pub absent: Vec<TopicPartition>,
@@ -60,7 +60,7 @@ pub(super) struct Found {
 /// What the bucket holds of one partition. See [`Found`].
 struct FoundPartition {
     of: TopicPartition,
-    holding: Option<Holding>,
+    remote_log: Option<RemoteLog>,
     is_absent: bool,
     beyond: Vec<String>,
     vanished: Vec<String>,
@@ -96,9 +96,9 @@ impl Survey<'_> {
         let absent = held.iter().filter(|it| it.is_absent).map(|it| it.of).collect();
         let beyond = held.iter().flat_map(|it| it.beyond.clone()).collect();
         let vanished = held.iter().flat_map(|it| it.vanished.clone()).collect();
-        let holdings: Holdings =
-            held.into_iter().filter_map(|it| Some((it.of, it.holding?))).collect();
-        let mut seed = restore::seed(&old, &holdings, self.new).map_err(refused)?;
+        let remote_logs: RemoteLogs =
+            held.into_iter().filter_map(|it| Some((it.of, it.remote_log?))).collect();
+        let mut seed = restore::seed(&old, &remote_logs, self.new).map_err(refused)?;
         backup::settings::restore(&mut seed, &defaults);
         let mut indexes = contents::offset_backups(self.store).map_err(cannot_list)?;
         if let Some(topic) = seed.topic_named(OFFSETS_TOPIC) {
@@ -106,9 +106,9 @@ impl Survey<'_> {
         }
         let offsets = in_parallel(&Vec::from_iter(indexes), |index| {
             let key = backup::offsets_key(*index);
-            self.update(&key, |bytes| self.offsets(*index, bytes, &metadata, (&seed, &holdings)))
+            self.update(&key, |bytes| self.offsets(*index, bytes, &metadata, (&seed, &remote_logs)))
         })?;
-        Ok(Found { metadata, old, seed, defaults, holdings, offsets, absent, beyond, vanished })
+        Ok(Found { metadata, old, seed, defaults, remote_logs, offsets, absent, beyond, vanished })
     }
 
     /// Reads an object, and replaces it as `change` says unless it has changed in between.
@@ -157,9 +157,9 @@ impl Survey<'_> {
             keys.prefix() + entry == keys.manifest() || layout::parse_folder(entry).is_some()
         };
         let is_absent = is_restored && !entries.iter().any(is_ours);
-        let holding = self.holding(&keys, is_restored)?;
-        let (beyond, vanished) = match &holding {
-            Some(Holding::Manifest(manifest)) if is_restored => (
+        let remote_log = self.remote_log(&keys, is_restored)?;
+        let (beyond, vanished) = match &remote_log {
+            Some(RemoteLog::Manifest(manifest)) if is_restored => (
                 contents::segments_beyond(self.store, &keys, &entries, manifest.end_offset)
                     .map_err(cannot_list)?,
                 contents::vanished(self.store, &keys).map_err(cannot_list)?,
@@ -167,15 +167,15 @@ impl Survey<'_> {
             _ => Default::default(),
         };
         let beyond = beyond.into_iter().map(|name| keys.folder(name)).collect();
-        Ok(FoundPartition { of, holding, is_absent, beyond, vanished })
+        Ok(FoundPartition { of, remote_log, is_absent, beyond, vanished })
     }
 
-    fn holding(&self, keys: &Keys, is_restored: bool) -> Result<Option<Holding>, String> {
+    fn remote_log(&self, keys: &Keys, is_restored: bool) -> Result<Option<RemoteLog>, String> {
         let attempt = || self.update(&keys.manifest(), |it| self.manifest(keys, it, is_restored));
         match attempt()? {
             // The old cluster may have written its first objects between the read and the listing.
-            Some(Holding::Unreadable) => attempt(),
-            holding => Ok(holding),
+            Some(RemoteLog::Unreadable) => attempt(),
+            remote_log => Ok(remote_log),
         }
     }
 
@@ -184,7 +184,7 @@ impl Survey<'_> {
         keys: &Keys,
         bytes: Option<&[u8]>,
         is_restored: bool,
-    ) -> Update<Option<Holding>> {
+    ) -> Update<Option<RemoteLog>> {
         let has_objects = || -> Result<bool, String> {
             let names = contents::names(self.store, keys.prefix()).map_err(cannot_list)?;
             Ok(names.iter().any(|entry| layout::parse_folder(entry).is_some()))
@@ -195,11 +195,11 @@ impl Survey<'_> {
             None if is_restored => Some(Manifest::default()),
             None => return Ok((None, None)),
         };
-        let Some(manifest) = manifest else { return Ok((Some(Holding::Unreadable), None)) };
+        let Some(manifest) = manifest else { return Ok((Some(RemoteLog::Unreadable), None)) };
         self.check_generation(manifest.generation)?;
         let fenced = restore::fence_manifest(manifest, self.new.generation, is_restored);
         let bytes = manifest::encode(&fenced);
-        Ok((Some(Holding::Manifest(fenced)), Some(bytes)))
+        Ok((Some(RemoteLog::Manifest(fenced)), Some(bytes)))
     }
 
     /// The fenced backup has the offsets as they were cut. If the new cluster is lost before its
@@ -209,7 +209,7 @@ impl Survey<'_> {
         index: i32,
         bytes: Option<&[u8]>,
         metadata: &Head,
-        (seed, holdings): (&Image, &Holdings),
+        (seed, remote_logs): (&Image, &RemoteLogs),
     ) -> Update<FoundOffsets> {
         let read = |bytes| {
             let backup = Backup::decode(bytes)?;
@@ -224,7 +224,7 @@ impl Survey<'_> {
         let taken_ms = head.as_ref().map(|head| head.taken_ms);
         let head = head.unwrap_or_else(|| metadata.clone());
         self.check_generation(head.stamp.generation)?;
-        let lowered = restore::cut_offsets(seed, holdings, &mut entries);
+        let lowered = restore::cut_offsets(seed, remote_logs, &mut entries);
         CommittedOffsets::append(&entries, &mut body);
         let fenced = restore::fence_backup(head, body, self.new.generation);
         Ok((FoundOffsets { index, taken_ms, entries, lowered }, Some(fenced.encode())))

@@ -15,13 +15,13 @@ pub(super) fn check(
     wall_ms: i64,
     message: &[u8],
 ) -> Result<Progress, Refusal> {
-    let (asked, token) =
-        parse(message).ok_or_else(|| Refusal::openly("The OAUTHBEARER message is malformed"))?;
+    let (requested, token) =
+        parse(message).ok_or_else(|| Refusal::public("The OAUTHBEARER message is malformed"))?;
     let rules = credentials.jwt.as_ref().ok_or("the listener has no keys");
     match rules.and_then(|rules| rules.validate(wall_ms, token)) {
         Err(why) => Ok(Progress::TokenRefused(why.into())),
         Ok((subject, expires_ms)) => {
-            check_authorization_id(&asked, &subject)?;
+            check_authorization_id(&requested, &subject)?;
             let (principal, expires_ms) = (Principal::user(subject), Some(expires_ms));
             Ok(Progress::Done(Identity { principal, expires_ms }, Vec::new()))
         }
@@ -30,8 +30,8 @@ pub(super) fn check(
 
 /// Returns the authorization id and the token. Extensions (KIP-342) are ignored.
 fn parse(message: &[u8]) -> Option<(String, &str)> {
-    let (asked, rest) = split_header(str::from_utf8(message).ok()?)?;
+    let (requested, rest) = split_header(str::from_utf8(message).ok()?)?;
     let mut pairs = rest.strip_prefix('\x01')?.strip_suffix("\x01\x01")?.split('\x01');
     let (scheme, token) = pairs.find_map(|pair| pair.strip_prefix("auth="))?.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| (asked, token.trim_start_matches(' ')))
+    scheme.eq_ignore_ascii_case("bearer").then(|| (requested, token.trim_start_matches(' ')))
 }

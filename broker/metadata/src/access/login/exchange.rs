@@ -25,7 +25,7 @@ pub struct Credentials {
 }
 
 /// What a login needs from its caller.
-pub struct Surroundings<'a> {
+pub struct LoginContext<'a> {
     /// The steady clock, in milliseconds.
     pub now_ms: i64,
     /// The wall clock, in milliseconds since 1970.
@@ -67,16 +67,16 @@ pub(super) struct Refusal {
 
 impl Refusal {
     /// A refusal whose reason the client may know.
-    pub fn openly(why: &str) -> Refusal {
+    pub fn public(why: &str) -> Refusal {
         Refusal { for_client: format!("Authentication failed: {why}"), for_log: why.into() }
     }
 }
 
 /// Refuses a client that asks to act as somebody else. An empty authorization id asks for nothing.
-pub(super) fn check_authorization_id(asked: &str, name: &str) -> Result<(), Refusal> {
-    match asked.is_empty() || asked == name {
+pub(super) fn check_authorization_id(requested: &str, name: &str) -> Result<(), Refusal> {
+    match requested.is_empty() || requested == name {
         true => Ok(()),
-        false => Err(Refusal::openly("The authorization id differs from the user's name")),
+        false => Err(Refusal::public("The authorization id differs from the user's name")),
     }
 }
 
@@ -86,7 +86,7 @@ pub(super) fn split_header(message: &str) -> Option<(String, &str)> {
     let rest = message.strip_prefix("n,").or_else(|| message.strip_prefix("y,"))?;
     match rest.split_once(',')? {
         ("", rest) => Some((String::new(), rest)),
-        (asked, rest) => Some((unescape(asked.strip_prefix("a=")?)?, rest)),
+        (requested, rest) => Some((unescape(requested.strip_prefix("a=")?)?, rest)),
     }
 }
 

@@ -34,7 +34,7 @@ use ringlog_wire::message::Message;
 use ringlog_wire::sasl::Mechanism;
 use ringlog_wire::{ErrorCode, frame};
 
-pub use self::exchange::{Credentials, Surroundings};
+pub use self::exchange::{Credentials, LoginContext};
 use self::exchange::{Identity, Progress, Refusal};
 use super::Principal;
 
@@ -72,7 +72,7 @@ pub enum Event {
     /// A re-authentication has failed for this reason.
     RenewalFailed(String),
     /// The client with this principal has sent a request after the end of its session.
-    Lapsed(Principal),
+    SessionExpired(Principal),
 }
 
 /// What the caller does about a frame that was not admitted.
@@ -177,18 +177,18 @@ impl Login {
     }
 
     /// Handles a frame, without its size, that [`Login::admits`] has not admitted.
-    pub fn advance(&mut self, around: &mut Surroundings<'_>, frame: &[u8]) -> Step {
+    pub fn advance(&mut self, context: &mut LoginContext<'_>, frame: &[u8]) -> Step {
         let prefix = header::parse_prefix(frame).ok();
         let is_handshake = prefix.is_some_and(|it| it.key == sasl_handshake::API.key);
         match (std::mem::replace(&mut self.state, State::Ended), &self.session) {
             (State::Ended, _) => Step { closes: true, ..Step::default() },
             (State::Exchanging { mechanism, are_bare: true, expected }, _) => {
-                self.exchange(around, (mechanism, expected), None, frame)
+                self.exchange(context, (mechanism, expected), None, frame)
             }
             (State::Exchanging { mechanism, expected, .. }, _) => {
                 match read::<SaslAuthenticateRequest>(&sasl_authenticate::API, frame) {
                     Some(request) => {
-                        self.exchange(around, (mechanism, expected), prefix, &request.auth_bytes)
+                        self.exchange(context, (mechanism, expected), prefix, &request.auth_bytes)
                     }
                     None => self.fail(
                         prefix.map(illegal_state).unwrap_or_default(),
@@ -197,13 +197,13 @@ impl Login {
                 }
             }
             (State::LoggedIn, Some(session))
-                if !is_handshake || around.now_ms < session.renewable_from_ms =>
+                if !is_handshake || context.now_ms < session.renewable_from_ms =>
             {
-                let event = Some(Event::Lapsed(session.principal.clone()));
+                let event = Some(Event::SessionExpired(session.principal.clone()));
                 Step { reply: Vec::new(), closes: true, event }
             }
             _ => match prefix.zip(read(&sasl_handshake::API, frame)) {
-                Some((prefix, request)) => self.shake_hands(prefix, &request),
+                Some((prefix, request)) => self.handshake(prefix, &request),
                 None => {
                     let why = format!(
                         "expected SaslHandshake, found {}. Check the client's security.protocol",
@@ -229,7 +229,7 @@ impl Login {
         Some(self.failure(format!("the client has not logged in within {limit_ms} ms")))
     }
 
-    fn shake_hands(&mut self, prefix: RequestPrefix, request: &SaslHandshakeRequest) -> Step {
+    fn handshake(&mut self, prefix: RequestPrefix, request: &SaslHandshakeRequest) -> Step {
         let offered = &self.settings.mechanisms;
         let reply = |error_code| {
             let mechanisms = offered.iter().map(Mechanism::to_string).collect();
@@ -238,8 +238,8 @@ impl Login {
         let Some(mechanism) =
             Mechanism::named(&request.mechanism).filter(|it| offered.contains(it))
         else {
-            let asked = exchange::quoted(&request.mechanism);
-            let why = format!("the mechanism {asked} is not in sasl.enabled.mechanisms");
+            let requested = exchange::quoted(&request.mechanism);
+            let why = format!("the mechanism {requested} is not in sasl.enabled.mechanisms");
             return self.fail(reply(ErrorCode::UnsupportedSaslMechanism), why);
         };
         let (are_bare, expected) = (prefix.version == 0, Expected::First);
@@ -250,7 +250,7 @@ impl Login {
     /// Handles one message of the mechanism. `request` is `None` if the message is bare.
     fn exchange(
         &mut self,
-        around: &mut Surroundings<'_>,
+        context: &mut LoginContext<'_>,
         (mechanism, expected): (Mechanism, Expected),
         request: Option<RequestPrefix>,
         message: &[u8],
@@ -268,22 +268,22 @@ impl Login {
         let credentials = &self.settings.credentials;
         let progress = match (mechanism, expected) {
             _ if self.session.as_ref().is_some_and(|it| it.mechanism != mechanism) => {
-                Err(Refusal::openly("A re-authentication cannot change the SASL mechanism"))
+                Err(Refusal::public("A re-authentication cannot change the SASL mechanism"))
             }
             (_, Expected::Confirmation) => {
                 return Step { reply: refuse(bearer::REFUSAL.into()), closes: true, event: None };
             }
-            (_, Expected::ScramProof(challenge)) => challenge.check(around, message),
+            (_, Expected::ScramProof(challenge)) => challenge.check(context, message),
             (Mechanism::Plain, Expected::First) => plain::check(credentials, message),
             (Mechanism::Scram(hash), Expected::First) => {
-                scram::begin(credentials, around, hash, message).map(|(challenge, bytes)| {
+                scram::begin(credentials, context, hash, message).map(|(challenge, bytes)| {
                     let (are_bare, expected) = (request.is_none(), Expected::ScramProof(challenge));
                     self.state = State::Exchanging { mechanism, are_bare, expected };
                     Progress::Challenge(bytes)
                 })
             }
             (Mechanism::OAuthBearer, Expected::First) => {
-                bearer::check(credentials, around.wall_ms, message)
+                bearer::check(credentials, context.wall_ms, message)
             }
         };
         let refusal = match progress {
@@ -296,7 +296,7 @@ impl Login {
                 let event = Some(self.failure(format!("{mechanism}: {why}")));
                 return Step { reply: reply(bearer::REFUSAL.into(), 0), closes: false, event };
             }
-            Ok(Progress::Done(identity, bytes)) => match self.begin(around, mechanism, identity) {
+            Ok(Progress::Done(identity, bytes)) => match self.begin(context, mechanism, identity) {
                 Ok((event, lifetime_ms)) => {
                     let reply = reply(bytes, lifetime_ms);
                     return Step { reply, closes: false, event: Some(event) };
@@ -311,25 +311,25 @@ impl Login {
     /// Begins a session. Also returns its lifetime in milliseconds, which is 0 if it has no end.
     fn begin(
         &mut self,
-        around: &Surroundings<'_>,
+        context: &LoginContext<'_>,
         mechanism: Mechanism,
         Identity { principal, expires_ms }: Identity,
     ) -> Result<(Event, i64), Refusal> {
         let (event, renewable_from_ms) = match &self.session {
-            None => (Event::LoggedIn(principal.clone()), around.now_ms),
+            None => (Event::LoggedIn(principal.clone()), context.now_ms),
             Some(session) if session.principal == principal => {
-                (Event::Renewed, around.now_ms + REAUTHENTICATION_INTERVAL_MS_MIN)
+                (Event::Renewed, context.now_ms + REAUTHENTICATION_INTERVAL_MS_MIN)
             }
             Some(_) => {
-                return Err(Refusal::openly("A re-authentication cannot change the principal"));
+                return Err(Refusal::public("A re-authentication cannot change the principal"));
             }
         };
-        let of_token = expires_ms.map(|at_ms| at_ms.saturating_sub(around.wall_ms).max(1));
+        let of_token = expires_ms.map(|at_ms| at_ms.saturating_sub(context.wall_ms).max(1));
         let configured = self.settings.lifetimes_ms.get(&mechanism).copied();
         let lifetime_ms = of_token.into_iter().chain(configured).min();
-        let ends_ms = lifetime_ms.map(|it| around.now_ms.saturating_add(it));
+        let ends_ms = lifetime_ms.map(|it| context.now_ms.saturating_add(it));
         // A session that is shorter than the interval must still be renewable before it ends.
-        let halfway_ms = lifetime_ms.map_or(i64::MAX, |it| around.now_ms.saturating_add(it / 2));
+        let halfway_ms = lifetime_ms.map_or(i64::MAX, |it| context.now_ms.saturating_add(it / 2));
         let renewable_from_ms = renewable_from_ms.min(halfway_ms);
         self.session = Some(Session { mechanism, principal, ends_ms, renewable_from_ms });
         (self.state, self.waiting_since_ms) = (State::LoggedIn, None);

@@ -8,8 +8,8 @@ use crate::access::Principal;
 /// Checks the client's only message.
 pub(super) fn check(credentials: &Credentials, message: &[u8]) -> Result<Progress, Refusal> {
     let parts: Vec<&str> = str::from_utf8(message).unwrap_or_default().splitn(4, '\0').collect();
-    let [asked, name, password] = parts[..] else {
-        return Err(Refusal::openly("The PLAIN message is malformed"));
+    let [requested, name, password] = parts[..] else {
+        return Err(Refusal::public("The PLAIN message is malformed"));
     };
     let known = credentials.passwords.get(name);
     // The comparison also runs for an unknown user, so that the time does not tell the difference.
@@ -21,10 +21,10 @@ pub(super) fn check(credentials: &Credentials, message: &[u8]) -> Result<Progres
             format!("the password of {} is wrong", quoted(name))
         }
         Some(_) => {
-            check_authorization_id(asked, name)?;
+            check_authorization_id(requested, name)?;
             let identity = Identity { principal: Principal::user(name), expires_ms: None };
             return Ok(Progress::Done(identity, Vec::new()));
         }
     };
-    Err(Refusal { for_log, ..Refusal::openly("Invalid username or password") })
+    Err(Refusal { for_log, ..Refusal::public("Invalid username or password") })
 }

@@ -12,7 +12,7 @@ use ringlog_wire::sasl::Mechanism;
 use ringlog_wire::sasl::scram::{Hash, ITERATIONS, Keys};
 
 use super::exchange::{
-    Credentials, Identity, Progress, Refusal, Surroundings, check_authorization_id, quoted,
+    Credentials, Identity, LoginContext, Progress, Refusal, check_authorization_id, quoted,
     split_header, unescape,
 };
 use crate::access::{Principal, tokens};
@@ -74,13 +74,13 @@ fn text_of(message: &[u8]) -> Option<&str> {
 /// Every refusal gives the client the same text.
 fn refusal(hash: Hash, why: impl Into<String>) -> Refusal {
     let text = format!("Invalid credentials with SASL mechanism {}", Mechanism::Scram(hash));
-    Refusal { for_log: why.into(), ..Refusal::openly(&text) }
+    Refusal { for_log: why.into(), ..Refusal::public(&text) }
 }
 
 /// Answers the client's first message.
 pub(super) fn begin(
     credentials: &Credentials,
-    around: &mut Surroundings<'_>,
+    context: &mut LoginContext<'_>,
     hash: Hash,
     message: &[u8],
 ) -> Result<(Box<Challenge>, Vec<u8>), Refusal> {
@@ -88,18 +88,18 @@ pub(super) fn begin(
     let first = first.ok_or_else(|| refusal(hash, "the first message is malformed"))?;
     check_authorization_id(&first.authorization_id, &first.name)?;
     // This is computed for every name, so that the time of the answer tells nothing either.
-    let made_up = made_up_salt(around, hash, &first.name);
+    let made_up = made_up_salt(context, hash, &first.name);
     let (user, salt, iterations) = if first.is_token {
-        let token = around.security.token(&first.name);
-        let token = token.filter(|it| !tokens::has_expired(it, around.wall_ms));
+        let token = context.security.token(&first.name);
+        let token = token.filter(|it| !tokens::has_expired(it, context.wall_ms));
         let (token, key) = token.zip(credentials.token_key.as_ref()).ok_or_else(|| {
             refusal(hash, "the delegation token is unknown or has expired, or tokens are off")
         })?;
         let principal = Principal { is_token: true, ..tokens::principal(&token.owner) };
         let identity = Identity { principal, expires_ms: Some(token.expiration_timestamp) };
-        let keys = around.token_keys.get(key, &token.token_id, hash);
+        let keys = context.token_keys.get(key, &token.token_id, hash);
         (Some((identity, keys)), token.token_id.as_bytes(), tokens::ITERATIONS as i32)
-    } else if let Some(user) = around.security.scram_credential(&first.name, hash.id()) {
+    } else if let Some(user) = context.security.scram_credential(&first.name, hash.id()) {
         let keys =
             Keys { stored_key: user.stored_key.clone(), server_key: user.server_key.clone() };
         let identity = Identity { principal: Principal::user(&user.name), expires_ms: None };
@@ -107,7 +107,7 @@ pub(super) fn begin(
     } else {
         (None, &made_up.0[..], made_up.1)
     };
-    let nonce = format!("{}{:032x}", first.nonce, u128::from_be_bytes((around.random)().0));
+    let nonce = format!("{}{:032x}", first.nonce, u128::from_be_bytes((context.random)().0));
     let reply = format!("r={nonce},s={},i={iterations}", STANDARD.encode(salt));
     let challenge = Challenge {
         hash,
@@ -126,10 +126,10 @@ pub(super) fn begin(
 ///
 /// The key is the cluster's id, which no client learns before its login. A key that depends on a
 /// password would let attackers test guesses of that password offline.
-fn made_up_salt(around: &Surroundings<'_>, hash: Hash, name: &str) -> (Vec<u8>, i32) {
+fn made_up_salt(context: &LoginContext<'_>, hash: Hash, name: &str) -> (Vec<u8>, i32) {
     let message = format!("{} {name}", hash.id());
-    let mut salt = Hash::Sha512.hmac(around.cluster_id.as_bytes(), message.as_bytes());
-    let model = around.security.scram_credentials("").next();
+    let mut salt = Hash::Sha512.hmac(context.cluster_id.as_bytes(), message.as_bytes());
+    let model = context.security.scram_credentials("").next();
     salt.truncate(model.map_or(16, |it| it.salt.len()));
     // Kafka's tools write a salt as a number in base 36.
     if model.is_some_and(|it| it.salt.iter().all(u8::is_ascii_alphanumeric)) {
@@ -143,7 +143,7 @@ impl Challenge {
     /// Checks the client's second message.
     pub(super) fn check(
         self,
-        around: &Surroundings<'_>,
+        context: &LoginContext<'_>,
         message: &[u8],
     ) -> Result<Progress, Refusal> {
         let hash = self.hash;
@@ -167,8 +167,8 @@ impl Challenge {
         let (identity, keys) =
             self.user.ok_or_else(|| refusal(hash, "the user has no such credential"))?;
         let is_current = match identity.principal.is_token {
-            true => around.security.token(&self.name).is_some(),
-            false => (around.security.scram_credential(&self.name, hash.id()))
+            true => context.security.token(&self.name).is_some(),
+            false => (context.security.scram_credential(&self.name, hash.id()))
                 .is_some_and(|it| it.stored_key == keys.stored_key),
         };
         if !is_current {

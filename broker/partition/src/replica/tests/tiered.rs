@@ -12,7 +12,7 @@ use crate::tier::layout::Keys;
 use crate::tier::manifest::{self, Manifest};
 use crate::tier::memory::MemoryBucket as Bucket;
 use crate::tier::reader::{ManifestReader, Read};
-use crate::tier::replica::{Gate, Problem, Surroundings};
+use crate::tier::replica::{Problem, Reconciliation, TierContext};
 use crate::tier::restore;
 
 fn keys() -> Keys {
@@ -128,7 +128,7 @@ impl Tiered {
             self.now_ms += 1000;
             let mut answers = VecDeque::from([None]);
             while let Some(answer) = answers.pop_front() {
-                let around = Surroundings {
+                let context = TierContext {
                     now_ms: self.now_ms,
                     wall_ms: 1000,
                     generation: 1,
@@ -138,11 +138,11 @@ impl Tiered {
                     random: bucket.requests,
                 };
                 let Bench { partition, disk, .. } = &mut self.bench;
-                let mut requests = partition.run_tier(&around, answer, &mut Advanced::default());
+                let mut requests = partition.run_tier(&context, answer, &mut Advanced::default());
                 let tier = partition.tier.as_mut().unwrap();
                 while let Some((ticket, mut upload)) = tier.take_upload() {
                     let piece = upload.step(disk, 2500);
-                    let puts = tier.stepped(&around, ticket, upload, piece);
+                    let puts = tier.stepped(&context, ticket, upload, piece);
                     requests.extend(puts.into_iter().map(|put| (ticket, put)));
                 }
                 answers
@@ -155,8 +155,9 @@ impl Tiered {
     /// Ends a reconciliation, runs the disk operations, and replaces the log if the tier says so.
     fn settle(&mut self) {
         let Bench { partition, memory, .. } = &mut self.bench;
-        if matches!(partition.tier.as_ref().unwrap().gate(), Gate::Opening(_)) {
-            partition.open_gate(1000, memory).unwrap();
+        if matches!(partition.tier.as_ref().unwrap().reconciliation(), Reconciliation::Finishing(_))
+        {
+            partition.finish_reconciliation(1000, memory).unwrap();
         }
         self.bench.settle();
         if let Some(truncation) = self.bench.partition.requested_truncation() {

@@ -34,7 +34,7 @@ pub struct Limits {
     /// For indexes.
     pub index_bytes: usize,
     /// For the answers that are in flight.
-    pub flying_bytes: usize,
+    pub in_flight_bytes: usize,
     /// The memory that a chunk of a given size takes.
     pub weight: fn(usize) -> usize,
 }
@@ -75,7 +75,7 @@ pub(super) struct Entry<S> {
 
 /// The indexes or the chunks.
 #[derive(Debug, Default)]
-struct Shelf {
+struct EvictionList {
     /// Those that have arrived, by the time until which they are kept.
     order: BTreeSet<(i64, ItemId)>,
     bytes: usize,
@@ -85,8 +85,8 @@ struct Shelf {
 pub(super) struct Entries<S> {
     pub limits: Limits,
     all: BTreeMap<ItemId, Entry<S>>,
-    indexes: Shelf,
-    chunks: Shelf,
+    indexes: EvictionList,
+    chunks: EvictionList,
     /// The downloads that readers wait for. Both queues may hold ids that are no longer queued.
     demanded: VecDeque<ItemId>,
     /// All queued downloads, including those for read-ahead. They run when `demanded` is empty.
@@ -95,7 +95,7 @@ pub(super) struct Entries<S> {
     /// turns, and a client that asks for many offsets and goes away delays no other partition.
     urgent: BTreeMap<TopicPartition, ItemId>,
     requests: usize,
-    flying_bytes: usize,
+    in_flight_bytes: usize,
 }
 
 impl<S> Entries<S> {
@@ -103,17 +103,17 @@ impl<S> Entries<S> {
         Entries {
             limits,
             all: BTreeMap::new(),
-            indexes: Shelf::default(),
-            chunks: Shelf::default(),
+            indexes: EvictionList::default(),
+            chunks: EvictionList::default(),
             demanded: VecDeque::new(),
             expected: VecDeque::new(),
             urgent: BTreeMap::new(),
             requests: 0,
-            flying_bytes: 0,
+            in_flight_bytes: 0,
         }
     }
 
-    fn shelf(&mut self, id: ItemId) -> &mut Shelf {
+    fn list(&mut self, id: ItemId) -> &mut EvictionList {
         if id.chunk.is_some() { &mut self.chunks } else { &mut self.indexes }
     }
 
@@ -181,7 +181,7 @@ impl<S> Entries<S> {
         };
         entry.used_ms = now_ms;
         let before_ms = std::mem::replace(&mut entry.kept_until_ms, until_ms);
-        let order = &mut self.shelf(id).order;
+        let order = &mut self.list(id).order;
         if order.remove(&(before_ms, id)) {
             order.insert((until_ms, id));
         }
@@ -200,9 +200,9 @@ impl<S> Entries<S> {
     fn remove(&mut self, id: ItemId) {
         let Some(entry) = self.all.remove(&id) else { return };
         self.end_urgency(id);
-        let shelf = self.shelf(id);
-        shelf.order.remove(&(entry.kept_until_ms, id));
-        shelf.bytes -= entry.weight;
+        let list = self.list(id);
+        list.order.remove(&(entry.kept_until_ms, id));
+        list.bytes -= entry.weight;
     }
 
     /// Evicts the chunk that has been dispensable for the longest time, if there is one.
@@ -228,7 +228,7 @@ impl<S> Entries<S> {
         let (_, bytes) = self.first_queued()?;
         let fits = |used: usize, more: usize, most| used == 0 || more == 0 || used + more <= most;
         if self.requests == REQUESTS_MAX
-            || !fits(self.flying_bytes, bytes, self.limits.flying_bytes)
+            || !fits(self.in_flight_bytes, bytes, self.limits.in_flight_bytes)
         {
             return None;
         }
@@ -247,12 +247,13 @@ impl<S> Entries<S> {
         };
         entry.weight = (self.limits.weight)(bytes);
         self.chunks.bytes += entry.weight;
-        (self.requests, self.flying_bytes) = (self.requests + 1, self.flying_bytes + bytes);
+        (self.requests, self.in_flight_bytes) = (self.requests + 1, self.in_flight_bytes + bytes);
         download
     }
 
     pub fn ended(&mut self, now_ms: i64, of: &Download, result: Result<Content<S>, Fault>) -> bool {
-        (self.requests, self.flying_bytes) = (self.requests - 1, self.flying_bytes - of.bytes());
+        (self.requests, self.in_flight_bytes) =
+            (self.requests - 1, self.in_flight_bytes - of.bytes());
         let mut entry = self.all.remove(&of.id).expect("an entry stays during its download");
         let is_awaited = entry.is_awaited;
         self.chunks.bytes -= entry.weight;
@@ -276,9 +277,9 @@ impl<S> Entries<S> {
             Err(fault) => (0, State::Failed(fault)),
         };
         if !matches!(entry.state, State::Failed(_)) {
-            let shelf = self.shelf(of.id);
-            shelf.order.insert((entry.kept_until_ms, of.id));
-            shelf.bytes += entry.weight;
+            let list = self.list(of.id);
+            list.order.insert((entry.kept_until_ms, of.id));
+            list.bytes += entry.weight;
         }
         self.all.insert(of.id, entry);
         is_awaited

@@ -41,7 +41,7 @@ impl World {
     fn new(chunks: usize) -> World {
         let weight = |bytes| if bytes == 0 { 0 } else { WEIGHT };
         let chunk_bytes = chunks * WEIGHT;
-        let limits = Limits { chunk_bytes, index_bytes: 1 << 20, flying_bytes: 1 << 20, weight };
+        let limits = Limits { chunk_bytes, index_bytes: 1 << 20, in_flight_bytes: 1 << 20, weight };
         World {
             cache: Cache::new(limits),
             keys: Keys::new(Uuid::ZERO, 0),

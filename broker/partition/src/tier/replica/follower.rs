@@ -13,16 +13,16 @@ use crate::tier::reader::Read;
 
 impl<M: Memory> Replica<'_, M> {
     pub(super) fn poll_follower(&mut self) {
-        self.log.roll_for_upload(self.around.wall_ms, self.high_watermark);
+        self.log.roll_for_upload(self.context.wall_ms, self.high_watermark);
         if !self.is_free() {
             return;
         }
-        let has_excess = self.log.local_excess(self.around.wall_ms, self.high_watermark).is_some();
+        let has_excess = self.log.local_excess(self.context.wall_ms, self.high_watermark).is_some();
         if !has_excess {
             self.tier.checks.forget();
         }
         let wants_to_free = has_excess && self.tier.checks.in_flight.is_none();
-        if wants_to_free || !self.tier.standing.is_in_sync || self.tier.wants_manifest {
+        if wants_to_free || !self.tier.role.is_in_sync || self.tier.wants_manifest {
             self.begin_reading();
         } else if !has_excess {
             self.tier.note_progress();
@@ -46,7 +46,7 @@ impl<M: Memory> Replica<'_, M> {
             }
             task => unreachable!("a follower never waits for {task:?}"),
         }
-        self.tier.pause(self.around);
+        self.tier.pause(self.context);
         Ok(())
     }
 
@@ -76,8 +76,8 @@ impl<M: Memory> Replica<'_, M> {
     /// proof, the leader might have the follower truncate again after each skip.
     fn may_skip(&self, manifest: &Manifest) -> bool {
         self.relation(manifest) == Relation::Behind
-            && !self.tier.standing.is_in_sync
-            && manifest.leader_epoch == self.tier.standing.leader_epoch
+            && !self.tier.role.is_in_sync
+            && manifest.leader_epoch == self.tier.role.leader_epoch
             && self.lacks_more_than_it_has(manifest)
     }
 

@@ -18,9 +18,9 @@ impl<M: Memory> Replica<'_, M> {
     /// Deletes the local segments that have passed their local retention and are checked, and
     /// begins the next check. `manifest` must agree with the log. Returns whether any were deleted.
     pub(super) fn free_local(&mut self, manifest: &Manifest) -> bool {
-        let (around, committed) = (self.around, self.high_watermark);
+        let (context, committed) = (self.context, self.high_watermark);
         let uploaded = manifest.end_offset;
-        let Some(excess) = self.log.local_excess(around.wall_ms, uploaded.min(committed)) else {
+        let Some(excess) = self.log.local_excess(context.wall_ms, uploaded.min(committed)) else {
             self.tier.checks.forget();
             return false;
         };
@@ -29,14 +29,14 @@ impl<M: Memory> Replica<'_, M> {
         let unchecked = manifest.segments_from(from).next().filter(|it| it.base_offset < excess);
         if let Some(segment) = unchecked
             && checks.in_flight.is_none()
-            && checks.resumes_ms <= around.now_ms
+            && checks.resumes_ms <= context.now_ms
         {
             let ticket = Ticket { purpose: Purpose::Check, ..self.tier.ticket() };
             let request = Request::get(self.tier.keys.index(&segment.name));
             self.ask_for_check(Check { ticket, segment: segment.clone(), parts: None }, request);
         }
         let checked = unchecked.map_or(excess, |it| it.base_offset);
-        let has_freed = self.log.free_local(around.wall_ms, checked);
+        let has_freed = self.log.free_local(context.wall_ms, checked);
         self.tier.checks.problem.take_if(|_| has_freed);
         has_freed
     }
@@ -51,9 +51,9 @@ impl<M: Memory> Replica<'_, M> {
         if let Some(check) = self.tier.checks.in_flight.take_if(|it| it.ticket == ticket)
             && let Err(problem) = self.continue_check(check, answer)
         {
-            let (checks, now_ms) = (&mut self.tier.checks, self.around.now_ms);
+            let (checks, now_ms) = (&mut self.tier.checks, self.context.now_ms);
             let since_ms = checks.problem.take().map_or(now_ms, |it| it.since_ms);
-            let pause_ms = (now_ms - since_ms).max(PAUSE_MS_MIN).min(self.around.interval_ms);
+            let pause_ms = (now_ms - since_ms).max(PAUSE_MS_MIN).min(self.context.interval_ms);
             (checks.problem, checks.resumes_ms) =
                 (Some(Failure { problem, since_ms }), now_ms + pause_ms);
             // The failure may last for days, and the earlier results would be outdated by then.

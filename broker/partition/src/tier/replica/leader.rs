@@ -8,7 +8,7 @@ use ringlog_storage::transaction::{AbortedTxn, Marker};
 
 use super::problem::Problem;
 use super::state::{
-    Command, Gate, Purpose, Relation, Replica, Task, Ticket, Uploading, producers_in,
+    Command, Purpose, Reconciliation, Relation, Replica, Task, Ticket, Uploading, producers_in,
 };
 use crate::tier::bucket::{Answer, Condition, Request, Response, Version};
 use crate::tier::layout;
@@ -22,11 +22,11 @@ const MISSING_KEYS_MAX: usize = 8;
 impl<M: Memory> Replica<'_, M> {
     pub(super) fn poll_leader(&mut self) {
         let claimed = self.tier.manifest.clone().zip(self.tier.claim.clone());
-        let claimed = claimed.filter(|_| self.tier.gate == Gate::Open);
+        let claimed = claimed.filter(|_| self.tier.reconciliation == Reconciliation::Done);
         if let Some((manifest, _)) = &claimed {
             self.log.advance_log_start(manifest.log_start.min(self.high_watermark));
             self.free_local(manifest);
-            self.log.roll_for_upload(self.around.wall_ms, self.high_watermark);
+            self.log.roll_for_upload(self.context.wall_ms, self.high_watermark);
         }
         if !self.tier.deletions.is_in_flight
             && let Some(name) = self.tier.deletions.names.pop_front()
@@ -37,7 +37,8 @@ impl<M: Memory> Replica<'_, M> {
             self.out.push(Command::Ask(ticket, Request::DeleteAll { prefix }));
         }
         match claimed {
-            _ if !self.is_free() || matches!(self.tier.gate, Gate::Opening(_)) => {}
+            _ if !self.is_free()
+                || matches!(self.tier.reconciliation, Reconciliation::Finishing(_)) => {}
             Some((manifest, version)) => self.begin_task(&manifest, version),
             None => self.begin_reading(),
         }
@@ -45,23 +46,23 @@ impl<M: Memory> Replica<'_, M> {
 
     /// Begins the most urgent task of a leader that has claimed `manifest`.
     fn begin_task(&mut self, manifest: &Manifest, version: Version) {
-        let (around, epoch) = (self.around, self.tier.standing.leader_epoch);
+        let (context, epoch) = (self.context, self.tier.role.leader_epoch);
         let log_start = self.log.log_start_offset().max(self.expired_below(manifest));
         let stable = self.log.last_stable_offset(self.high_watermark);
         let is_paused = self.log.config().tiering.is_none_or(|tiering| tiering.is_paused);
         if self.tier.uploaded.is_some() || log_start > manifest.log_start {
             self.write_changes(manifest.clone(), log_start, Condition::Unchanged(version));
-        } else if self.tier.deletions.next_sweep_ms <= around.now_ms {
+        } else if self.tier.deletions.next_sweep_ms <= context.now_ms {
             let request = Request::List { prefix: self.tier.keys.prefix() };
-            self.ask(Task::ListOrphans(around.now_ms), request);
-        } else if manifest.recent.len() > around.page_segments {
-            let segments = &manifest.recent[..around.page_segments];
-            let name = layout::new_name(segments[0].base_offset, epoch, around.random);
+            self.ask(Task::ListOrphans(context.now_ms), request);
+        } else if manifest.recent.len() > context.page_segments {
+            let segments = &manifest.recent[..context.page_segments];
+            let name = layout::new_name(segments[0].base_offset, epoch, context.random);
             let request = Request::put(self.tier.keys.page(&name), manifest::encode(segments));
             self.ask(Task::WritePage(Page::new(name, segments.into())), request);
         } else if !is_paused && let Some(upload) = self.log.plan_upload(manifest.end_offset, stable)
         {
-            let name = layout::new_name(manifest.end_offset, epoch, around.random);
+            let name = layout::new_name(manifest.end_offset, epoch, context.random);
             let upload = Some(Box::new(upload));
             let uploading = Uploading { name, upload, puts_in_flight: 0, segment: None };
             self.tier.task = Task::Upload(Box::new(uploading));
@@ -73,16 +74,16 @@ impl<M: Memory> Replica<'_, M> {
     /// The offset below which `retention.*` lets the segments expire, once in each task interval.
     fn expired_below(&mut self, manifest: &Manifest) -> i64 {
         let config = self.log.config();
-        if self.around.now_ms < self.tier.next_expiry_ms || !config.cleanup.delete {
+        if self.context.now_ms < self.tier.next_expiry_ms || !config.cleanup.delete {
             return manifest.log_start;
         }
-        self.tier.next_expiry_ms = self.around.now_ms + self.around.interval_ms;
+        self.tier.next_expiry_ms = self.context.now_ms + self.context.interval_ms;
         // A local segment that is partly uploaded does not count, so that no byte counts twice
         // (KAFKA-20732).
         let mut bytes = manifest.bytes() + self.log.bytes_from(manifest.end_offset);
         let expired = manifest.segments().take_while(|segment| {
             bytes -= segment.bytes;
-            let age_ms = self.around.wall_ms.saturating_sub(segment.age_timestamp);
+            let age_ms = self.context.wall_ms.saturating_sub(segment.age_timestamp);
             config.retention.bytes.is_some_and(|limit| bytes >= limit)
                 || config.retention.ms.is_some_and(|limit| age_ms > limit)
         });
@@ -136,7 +137,7 @@ impl<M: Memory> Replica<'_, M> {
                 }
                 self.sweep(&names, asked_ms)
             }
-            (Task::ListOrphans(_), Err(error)) => self.tier.postpone_deletions(self.around, error),
+            (Task::ListOrphans(_), Err(error)) => self.tier.postpone_deletions(self.context, error),
             (Task::Upload(mut uploading), Ok(_)) => {
                 uploading.puts_in_flight -= 1;
                 match uploading.puts_in_flight == 0 && uploading.segment.is_some() {
@@ -147,7 +148,7 @@ impl<M: Memory> Replica<'_, M> {
             (Task::ReadProducers, answer) => {
                 // A partition without its producers is better than one that stays offline.
                 let (producers, manifest) = (producers_in(answer)?, self.tier.manifest.clone());
-                if let Some(manifest) = manifest.filter(|_| self.is_at_gate()) {
+                if let Some(manifest) = manifest.filter(|_| self.is_reconciling()) {
                     self.resume_after(&manifest, producers);
                 } else {
                     self.tier.claim = None;
@@ -160,15 +161,15 @@ impl<M: Memory> Replica<'_, M> {
         Ok(())
     }
 
-    fn is_at_gate(&self) -> bool {
-        matches!(self.tier.gate, Gate::Closed | Gate::Ajar)
+    fn is_reconciling(&self) -> bool {
+        matches!(self.tier.reconciliation, Reconciliation::Required | Reconciliation::BestEffort)
     }
 
     /// Rule T1: writes this leader's epoch into the manifest that it has just read.
     fn claim(&mut self, manifest: Manifest, version: Version) -> Result<(), Problem> {
         // Readers may use the manifest even if this leader may not change it.
         self.tier.manifest = Some(Arc::new(manifest.clone()));
-        if manifest.leader_epoch > self.tier.standing.leader_epoch {
+        if manifest.leader_epoch > self.tier.role.leader_epoch {
             return Err(Problem::Superseded(manifest.leader_epoch));
         }
         if manifest.was_given_up && manifest.end_offset == manifest.log_start {
@@ -180,11 +181,11 @@ impl<M: Memory> Replica<'_, M> {
             // A leader has served since the last claim, so this log may have acknowledged records
             // that are newer than the bucket's. Nothing may replace those.
             let last_epoch = self.log.epochs().epoch_for_offset(self.log.end_offset() - 1);
-            if !self.is_at_gate() || last_epoch > Some(manifest.leader_epoch) {
+            if !self.is_reconciling() || last_epoch > Some(manifest.leader_epoch) {
                 return Err(Problem::Diverged(manifest.end_offset));
             }
             // The log is known to be wrong now, so it must not serve even if the bucket fails.
-            self.tier.gate = Gate::Closed;
+            self.tier.reconciliation = Reconciliation::Required;
             self.write(manifest, Vec::new(), condition);
             return Ok(());
         }
@@ -207,20 +208,20 @@ impl<M: Memory> Replica<'_, M> {
             let deletions = &mut self.tier.deletions;
             deletions.next_sweep_ms = i64::MIN;
             deletions.settled_ms =
-                self.around.now_ms + SECOND_SWEEP_INTERVALS * self.around.interval_ms;
+                self.context.now_ms + SECOND_SWEEP_INTERVALS * self.context.interval_ms;
         }
         if self.tier.uploaded.take().is_some() {
             self.tier.note_progress();
         }
         self.tier.deletions.names.extend(gone);
         self.tier.manifest = Some(Arc::clone(&manifest));
-        if self.is_at_gate() {
-            self.compare_at_gate(&manifest);
+        if self.is_reconciling() {
+            self.reconcile(&manifest);
         }
     }
 
     /// Rule T4. No earlier leader can change the claimed `manifest` any more.
-    fn compare_at_gate(&mut self, manifest: &Manifest) {
+    fn reconcile(&mut self, manifest: &Manifest) {
         if self.relation(manifest) != Relation::Agrees {
             if !self.ask_for_producers(manifest) {
                 self.resume_after(manifest, None);
@@ -234,12 +235,12 @@ impl<M: Memory> Replica<'_, M> {
             Some(last) if open.is_some_and(|first| first < manifest.end_offset) => {
                 self.ask(Task::ReadIndex, Request::get(self.tier.keys.index(&last.name)))
             }
-            _ => self.tier.gate = Gate::Opening(Vec::new()),
+            _ => self.tier.reconciliation = Reconciliation::Finishing(Vec::new()),
         }
     }
 
     fn read_outcomes(&mut self, answer: Answer) -> Result<(), Problem> {
-        let manifest = self.tier.manifest.clone().filter(|_| self.is_at_gate());
+        let manifest = self.tier.manifest.clone().filter(|_| self.is_reconciling());
         let Some(last) = manifest.as_ref().and_then(|it| it.segments().next_back()) else {
             return Ok(());
         };
@@ -258,7 +259,7 @@ impl<M: Memory> Replica<'_, M> {
                 coordinator_epoch: entry.coordinator_epoch.max(0),
             })
         });
-        self.tier.gate = Gate::Opening(markers.collect());
+        self.tier.reconciliation = Reconciliation::Finishing(markers.collect());
         Ok(())
     }
 
@@ -266,8 +267,7 @@ impl<M: Memory> Replica<'_, M> {
     /// the listed objects any more.
     fn sweep(&mut self, entries: &[String], listed_ms: i64) {
         let Some(manifest) = &self.tier.manifest else { return };
-        let (named, epoch) =
-            (BTreeSet::from_iter(manifest.names()), self.tier.standing.leader_epoch);
+        let (named, epoch) = (BTreeSet::from_iter(manifest.names()), self.tier.role.leader_epoch);
         let folders = entries.iter().filter_map(|entry| layout::parse_folder(entry));
         let orphans = folders.filter(|(name, of)| *of <= epoch && !named.contains(name));
         // Without this report, a loss would show only when somebody needs the records. By then the
@@ -281,7 +281,7 @@ impl<M: Memory> Replica<'_, M> {
         let intervals = if is_whole { SWEEP_INTERVALS } else { SECOND_SWEEP_INTERVALS };
         deletions.next_sweep_ms = match listed_ms < deletions.settled_ms {
             true => deletions.settled_ms,
-            false => listed_ms + intervals * self.around.interval_ms,
+            false => listed_ms + intervals * self.context.interval_ms,
         };
     }
 }

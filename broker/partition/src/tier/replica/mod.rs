@@ -13,7 +13,7 @@ mod problem;
 mod state;
 
 pub use self::problem::Problem;
-pub use self::state::{Command, Gate, Purpose, Standing, Surroundings, Ticket, Tier};
+pub use self::state::{Command, Purpose, Reconciliation, ReplicaRole, Ticket, Tier, TierContext};
 
 use ringlog_storage::{Log, Memory};
 
@@ -24,26 +24,26 @@ impl Tier {
     /// Begins whatever is due. Call it about once a second, and after each answer.
     pub fn poll<M: Memory>(
         &mut self,
-        around: &Surroundings,
+        context: &TierContext,
         (log, high_watermark): (&mut Log<M>, i64),
         out: &mut Vec<Command>,
     ) {
-        let mut replica = Replica { tier: self, around, log, high_watermark, out };
-        if replica.tier.standing.leads { replica.poll_leader() } else { replica.poll_follower() }
+        let mut replica = Replica { tier: self, context, log, high_watermark, out };
+        if replica.tier.role.leads { replica.poll_leader() } else { replica.poll_follower() }
     }
 
     /// Takes the bucket's answer to a [`Command::Ask`].
     pub fn answered<M: Memory>(
         &mut self,
-        around: &Surroundings,
+        context: &TierContext,
         (log, high_watermark): (&mut Log<M>, i64),
         (ticket, answer): (Ticket, Answer),
         out: &mut Vec<Command>,
     ) {
-        let leads = self.standing.leads;
-        let mut replica = Replica { tier: self, around, log, high_watermark, out };
+        let leads = self.role.leads;
+        let mut replica = Replica { tier: self, context, log, high_watermark, out };
         match ticket.purpose {
-            Purpose::Deletion => self.deleted(around, answer),
+            Purpose::Deletion => self.deleted(context, answer),
             Purpose::Check => {
                 replica.check_answered(ticket, answer);
                 // A leader frees its disk in each poll.
@@ -59,7 +59,7 @@ impl Tier {
                     false => replica.continue_follower(task, answer),
                 };
                 if let Err(problem) = result {
-                    self.fail(around, problem);
+                    self.fail(context, problem);
                 }
             }
         }

@@ -17,11 +17,11 @@ use crate::tier::reader::{ManifestReader, Read};
 /// The pause after the first failure, in milliseconds. It doubles up to the task interval.
 pub(super) const PAUSE_MS_MIN: i64 = 250;
 /// The longest pause of a leader that does not serve yet, in milliseconds.
-const PAUSE_MS_MAX_AT_GATE: i64 = 1000;
+const RECONCILING_PAUSE_MS_MAX: i64 = 1000;
 
 /// What a replica needs to know of its broker.
 #[derive(Clone, Copy, Debug)]
-pub struct Surroundings {
+pub struct TierContext {
     /// The steady clock, in milliseconds.
     pub now_ms: i64,
     /// The wall clock, in milliseconds since 1970.
@@ -40,7 +40,7 @@ pub struct Surroundings {
 
 /// What the metadata says about a replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct ReplicaRole {
     /// The partition's leader epoch.
     pub leader_epoch: i32,
     /// Whether this replica is the leader.
@@ -51,18 +51,18 @@ pub struct Standing {
 
 /// How far a new leader has come in reconciling its log with the manifest (rule T4).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Gate {
+pub enum Reconciliation {
     /// Nothing is left to reconcile. Only in this state does a leader serve.
     #[default]
-    Open,
+    Done,
     /// The log may lack records that the bucket has, so the leader waits for the manifest.
-    Closed,
+    Required,
     /// The log was recovered after a crash, which has probably cost no records. The leader asks for
     /// the manifest, but serves anyway if the bucket does not answer.
-    Ajar,
+    BestEffort,
     /// The leader has yet to append these markers. They end transactions whose outcome only the
     /// bucket knows.
-    Opening(Vec<Marker>),
+    Finishing(Vec<Marker>),
 }
 
 /// Connects an answer with its request.
@@ -175,8 +175,8 @@ impl Checks {
 #[derive(Debug)]
 pub struct Tier {
     pub(super) keys: Keys,
-    pub(super) standing: Standing,
-    pub(super) gate: Gate,
+    pub(super) role: ReplicaRole,
+    pub(super) reconciliation: Reconciliation,
     pub(super) manifest: Option<Arc<Manifest>>,
     /// The version of the manifest that this leader has written last, unless it must claim again.
     pub(super) claim: Option<Version>,
@@ -207,8 +207,8 @@ impl Tier {
     pub fn new(keys: Keys, number: u32) -> Tier {
         Tier {
             keys,
-            standing: Standing { leader_epoch: -1, ..Standing::default() },
-            gate: Gate::Open,
+            role: ReplicaRole { leader_epoch: -1, ..ReplicaRole::default() },
+            reconciliation: Reconciliation::Done,
             manifest: None,
             claim: None,
             task: Task::None,
@@ -264,24 +264,24 @@ impl Tier {
     }
 
     /// Whether an elected leader may serve.
-    pub fn gate(&self) -> &Gate {
-        &self.gate
+    pub fn reconciliation(&self) -> &Reconciliation {
+        &self.reconciliation
     }
 
     /// Lets the leader serve. The caller has appended the markers, or has given up waiting for a
-    /// [best-effort](Gate::Ajar) reconciliation.
-    pub fn open_gate(&mut self) {
-        assert!(self.gate != Gate::Closed, "the manifest must be read");
-        self.gate = Gate::Open;
+    /// [best-effort](Reconciliation::BestEffort) reconciliation.
+    pub fn finish_reconciliation(&mut self) {
+        assert!(self.reconciliation != Reconciliation::Required, "the manifest must be read");
+        self.reconciliation = Reconciliation::Done;
     }
 
     /// Takes the replica's role from the metadata. A new role or epoch abandons the present task,
     /// and a leader then begins the reconciliation that `needed` returns.
-    pub fn stand(&mut self, standing: Standing, needed: impl FnOnce() -> Gate) {
-        let before = std::mem::replace(&mut self.standing, standing);
-        if (before.leader_epoch, before.leads) != (standing.leader_epoch, standing.leads) {
+    pub fn set_role(&mut self, role: ReplicaRole, needed: impl FnOnce() -> Reconciliation) {
+        let before = std::mem::replace(&mut self.role, role);
+        if (before.leader_epoch, before.leads) != (role.leader_epoch, role.leads) {
             self.abandon();
-            self.gate = if standing.leads { needed() } else { Gate::Open };
+            self.reconciliation = if role.leads { needed() } else { Reconciliation::Done };
             (self.resumes_ms, self.pauses, self.problem) = (i64::MIN, 0, None);
             (self.uploaded, self.deletions.problem) = (None, None);
             self.deletions.names.clear();
@@ -305,44 +305,50 @@ impl Tier {
         Ticket { serial: self.serial, purpose: Purpose::Task }
     }
 
-    pub(super) fn pause(&mut self, around: &Surroundings) {
-        let longest = if self.gate == Gate::Open { i64::MAX } else { PAUSE_MS_MAX_AT_GATE };
-        let pause_ms = (PAUSE_MS_MIN << self.pauses.min(30)).min(around.interval_ms).min(longest);
-        (self.resumes_ms, self.pauses) = (around.now_ms + pause_ms, self.pauses.saturating_add(1));
+    pub(super) fn pause(&mut self, context: &TierContext) {
+        let longest = if self.reconciliation == Reconciliation::Done {
+            i64::MAX
+        } else {
+            RECONCILING_PAUSE_MS_MAX
+        };
+        let pause_ms = (PAUSE_MS_MIN << self.pauses.min(30)).min(context.interval_ms).min(longest);
+        (self.resumes_ms, self.pauses) = (context.now_ms + pause_ms, self.pauses.saturating_add(1));
     }
 
     pub(super) fn note_progress(&mut self) {
         (self.pauses, self.problem) = (0, None);
     }
 
-    pub(super) fn fail(&mut self, around: &Surroundings, problem: Problem) {
+    pub(super) fn fail(&mut self, context: &TierContext, problem: Problem) {
         self.abandon();
-        self.pause(around);
+        self.pause(context);
         let is_waiting_in_vain = match problem {
             Problem::Bucket(BucketError::ConditionFailed) => false,
             // The log does not continue this manifest, and must not be replaced either.
-            Problem::NotRestored(_) | Problem::Diverged(_) => self.gate != Gate::Open,
-            _ => self.gate == Gate::Ajar,
+            Problem::NotRestored(_) | Problem::Diverged(_) => {
+                self.reconciliation != Reconciliation::Done
+            }
+            _ => self.reconciliation == Reconciliation::BestEffort,
         };
         if is_waiting_in_vain {
-            self.gate = Gate::Opening(Vec::new());
+            self.reconciliation = Reconciliation::Finishing(Vec::new());
         }
-        let since_ms = self.problem.take().map_or(around.now_ms, |it| it.since_ms);
+        let since_ms = self.problem.take().map_or(context.now_ms, |it| it.since_ms);
         self.problem = Some(Failure { problem, since_ms });
     }
 
     /// A listing or a deletion has failed. That stops no upload, and the next sweep catches up.
-    pub(super) fn postpone_deletions(&mut self, around: &Surroundings, error: BucketError) {
+    pub(super) fn postpone_deletions(&mut self, context: &TierContext, error: BucketError) {
         self.deletions.names.clear();
-        self.deletions.next_sweep_ms = around.now_ms + around.interval_ms;
-        self.deletions.problem = self.standing.leads.then(|| error.into());
+        self.deletions.next_sweep_ms = context.now_ms + context.interval_ms;
+        self.deletions.problem = self.role.leads.then(|| error.into());
     }
 
-    pub(super) fn deleted(&mut self, around: &Surroundings, answer: Answer) {
+    pub(super) fn deleted(&mut self, context: &TierContext, answer: Answer) {
         self.deletions.is_in_flight = false;
         match answer {
             Ok(_) => self.deletions.problem = None,
-            Err(error) => self.postpone_deletions(around, error),
+            Err(error) => self.postpone_deletions(context, error),
         }
     }
 
@@ -368,7 +374,7 @@ impl Tier {
     /// the caller sends with the same `ticket`.
     pub fn stepped(
         &mut self,
-        around: &Surroundings,
+        context: &TierContext,
         ticket: Ticket,
         upload: Box<Upload>,
         piece: Result<Piece, UploadError>,
@@ -402,7 +408,7 @@ impl Tier {
                 put(keys.index(name), end.index.encode());
                 end.producers.into_iter().for_each(|bytes| put(keys.producers(name), bytes));
             }
-            Err(error) => self.fail(around, Problem::Local(error)),
+            Err(error) => self.fail(context, Problem::Local(error)),
         }
         puts
     }
@@ -422,7 +428,7 @@ pub(super) enum Relation {
 /// A [`Tier`] with all that it works on during one call.
 pub(super) struct Replica<'a, M: Memory> {
     pub tier: &'a mut Tier,
-    pub around: &'a Surroundings,
+    pub context: &'a TierContext,
     pub log: &'a mut Log<M>,
     pub high_watermark: i64,
     pub out: &'a mut Vec<Command>,
@@ -433,7 +439,7 @@ impl<M: Memory> Replica<'_, M> {
     pub fn is_free(&mut self) -> bool {
         self.tier.is_new = false;
         matches!(self.tier.task, Task::None)
-            && self.tier.resumes_ms <= self.around.now_ms
+            && self.tier.resumes_ms <= self.context.now_ms
             && !self.log.is_failed()
     }
 
@@ -456,7 +462,7 @@ impl<M: Memory> Replica<'_, M> {
                 let request = reader.request();
                 self.ask(Task::ReadManifest(reader), request);
             }
-            Read::Found(found, _) if found.generation > self.around.generation => {
+            Read::Found(found, _) if found.generation > self.context.generation => {
                 return Err(Problem::Restored);
             }
             Read::Found(found, _) if found.metadata_offset == manifest::NOT_RESTORED => {
@@ -500,15 +506,15 @@ impl<M: Memory> Replica<'_, M> {
         let offsets = manifest.log_start..manifest.end_offset;
         let resume = Resume { offsets, epochs: manifest.epoch_cache(), producers };
         self.out.push(Command::Resume(Arc::new(resume)));
-        self.tier.pause(self.around);
+        self.tier.pause(self.context);
     }
 
     /// Writes `manifest` as the successor of the version in `condition`.
     pub fn write(&mut self, mut manifest: Manifest, gone: Vec<String>, condition: Condition) {
-        manifest.generation = self.around.generation;
-        manifest.leader_epoch = self.tier.standing.leader_epoch;
+        manifest.generation = self.context.generation;
+        manifest.leader_epoch = self.tier.role.leader_epoch;
         manifest.counter = manifest.counter.wrapping_add(1);
-        manifest.metadata_offset = self.around.metadata_offset;
+        manifest.metadata_offset = self.context.metadata_offset;
         let (key, bytes) = (self.tier.keys.manifest(), manifest::encode(&manifest));
         self.ask(
             Task::WriteManifest(manifest.into(), gone),
