@@ -8,6 +8,7 @@
 //! * [`link`]: Ringlog's own protocol, over which a leader pushes records to a follower.
 //! * [`security`] and [`sasl`]: how a listener is protected, and how a client logs in.
 //! * [`throttle`]: where a response says for how long its client is throttled.
+//! * [`names`]: which topic names are valid, and the names of the internal topics.
 //! * [`properties`]: the syntax of Kafka's configuration files.
 //! * [`codec`]: the primitives; [`message`]: the macro that declares messages; [`error`]: Kafka's
 //!   error codes; [`value`]: messages as trees, for printing.
@@ -30,6 +31,7 @@ pub mod error;
 pub mod frame;
 pub mod header;
 pub mod link;
+pub mod names;
 pub mod properties;
 pub mod records;
 pub mod sasl;

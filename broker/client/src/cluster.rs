@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ringlog_metadata::access::Operation;
-use ringlog_metadata::cluster::fitness::Fitness;
 use ringlog_shard::threads;
 use ringlog_wire::api::describe_cluster::{
     self, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
-use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
+use ringlog_wire::api::describe_log_dirs::{
+    self, DescribeLogDirsRequest, DescribeLogDirsResponse, Fitness,
+};
 use ringlog_wire::api::describe_quorum::ReplicaState;
 use serde::Serialize;
 
@@ -24,6 +24,8 @@ use crate::view::{Quorum, address_of, describe_brokers};
 const SILENT_MS: i64 = 3000;
 /// How long a broker may take to say whether it can write.
 const FITNESS_TIMEOUT: Duration = Duration::from_secs(3);
+/// The bit of Describe among the authorized operations. Kafka's `AclOperation` gives its number.
+const MAY_DESCRIBE: i32 = 1 << 8;
 /// The most partitions that one sentence names.
 const NAMED_MAX: usize = 5;
 /// The pause between two looks at the quorum.
@@ -216,7 +218,7 @@ impl Admin {
         };
         let cluster: DescribeClusterResponse = self.call(&describe_cluster::API, &request)?;
         check(cluster.error_code, &cluster.error_message)?;
-        Ok(cluster.cluster_authorized_operations & (1 << Operation::Describe as i32) != 0)
+        Ok(cluster.cluster_authorized_operations & MAY_DESCRIBE != 0)
     }
 
     fn status_with(&mut self, quorum: Result<Quorum>) -> Result<ClusterStatus> {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_metadata::names::check_topic_name;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_share_group_offsets::DescribeShareGroupOffsetsResponseGroup;
 use ringlog_wire::api::streams_group_describe::{self, TaskIds};
 use ringlog_wire::api::{consumer_group_describe, describe_groups, share_group_describe};
 use ringlog_wire::consumer_protocol::{ConsumerProtocolAssignment, PROTOCOL_TYPE};
+use ringlog_wire::names::check_topic_name;
 use serde::Serialize;
 
 use crate::error::{Error, Result, check};

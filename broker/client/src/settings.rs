@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_metadata::image::RESOURCE_TOPIC;
 use ringlog_wire::api::describe_configs::{
     self, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
-    DescribeConfigsResponse, DescribeConfigsResult,
+    DescribeConfigsResponse, DescribeConfigsResult, RESOURCE_TOPIC,
 };
 use ringlog_wire::api::incremental_alter_configs::{
     self, AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,

@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::config_value::is_true;
-use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_wire::api::create_partitions::{
     self, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
 };
@@ -28,6 +26,7 @@ use crate::settings::SettingSource;
 
 /// The setting that switches tiered storage on for a topic (KIP-405).
 const TIERED: &str = "remote.storage.enable";
+const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 /// A topic in a list.
 #[derive(Clone, Debug, Serialize)]
@@ -221,7 +220,8 @@ impl Admin {
             let all = settings.remove(&topic.name).unwrap_or_default().into_iter();
             let own = all.filter(|it| it.source == SettingSource::Topic);
             topic.settings = own.map(|it| (it.name, it.value.unwrap_or_default())).collect();
-            topic.is_tiered = topic.settings.get(TIERED).is_some_and(|value| is_true(value));
+            topic.is_tiered =
+                topic.settings.get(TIERED).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
         }
         Ok(())
     }

@@ -1,6 +1,5 @@
 //! The state of a cluster in the protocol's own terms, for the commands that move partitions.
 
-use ringlog_metadata::names::METADATA_TOPIC;
 use ringlog_wire::api::describe_cluster::{
     self, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
@@ -8,6 +7,7 @@ use ringlog_wire::api::describe_quorum::{
     self, DescribeQuorumRequest, DescribeQuorumResponse, PartitionAsked, PartitionData, TopicAsked,
 };
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
+use ringlog_wire::names::METADATA_TOPIC;
 
 use crate::client::{Client, address};
 use crate::error::{Result, check, only};
@@ -15,25 +15,34 @@ use crate::error::{Result, check, only};
 /// A partition and its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partition {
+    /// The topic's name.
     pub topic: String,
+    /// The partition's index.
     pub index: i32,
+    /// Whether the topic belongs to the brokers.
     pub is_internal: bool,
     /// The leader's node id, or -1.
     pub leader: i32,
+    /// The leader epoch, which rises with each election.
     pub leader_epoch: i32,
+    /// The brokers that hold the partition. The first is the preferred leader.
     pub replicas: Vec<i32>,
+    /// The replicas that are in sync.
     pub isr: Vec<i32>,
 }
 
 impl Partition {
+    /// The name as `TOPIC-INDEX`.
     pub fn name(&self) -> String {
         format!("{}-{}", self.topic, self.index)
     }
 }
 
+/// The brokers and the partitions of a cluster.
 pub struct View {
     /// All registered brokers, including the fenced ones, by ascending id.
     pub brokers: Vec<DescribeClusterBroker>,
+    /// The partitions that the user may describe, sorted by topic and index.
     pub partitions: Vec<Partition>,
 }
 
@@ -52,6 +61,7 @@ pub(crate) fn describe_brokers(client: &mut Client) -> Result<DescribeClusterRes
 }
 
 impl View {
+    /// Asks one broker for its view of the cluster.
     pub fn read(client: &mut Client) -> Result<View> {
         let cluster = describe_brokers(client)?;
         let request = MetadataRequest { topics: None, ..Default::default() };
@@ -80,11 +90,14 @@ impl View {
 
 /// The state of the controller quorum.
 pub struct Quorum {
+    /// The leader, the voters and the observers of the metadata log.
     pub state: PartitionData,
+    /// The listeners of the voters.
     pub nodes: Vec<describe_quorum::Node>,
 }
 
 impl Quorum {
+    /// Asks the active controller, through the broker of `client`.
     pub fn read(client: &mut Client) -> Result<Quorum> {
         let partitions = vec![PartitionAsked { partition_index: 0 }];
         let topics = vec![TopicAsked { topic_name: METADATA_TOPIC.into(), partitions }];

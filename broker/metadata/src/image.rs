@@ -13,6 +13,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ringlog_wire::Uuid;
+pub use ringlog_wire::api::describe_configs::RESOURCE_TOPIC;
 use ringlog_wire::api::quorum::SharedCommit;
 use ringlog_wire::records::control::{self, KRaftVersionFeature, VoterEndpoint};
 
@@ -22,8 +23,6 @@ use crate::quota::Quotas;
 use crate::security::SecurityImage;
 use crate::{broker_config, names};
 
-/// The resource type of a topic in `Config` records.
-pub const RESOURCE_TOPIC: i8 = 2;
 /// The resource type of a broker in `Config` records. The name `""` means all brokers.
 pub const RESOURCE_BROKER: i8 = 4;
 /// The resource type of a group in `Config` records.

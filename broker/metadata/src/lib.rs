@@ -33,7 +33,6 @@ pub mod image;
 pub mod internal_topics;
 mod isolation;
 pub mod map;
-pub mod names;
 pub mod no_effect;
 mod offset_reset;
 pub mod placement;
@@ -59,3 +58,5 @@ pub use topic_partition::{TopicPartition, by_topic};
 
 /// The error code and message with which a change is rejected.
 pub type MetadataError = (ringlog_wire::ErrorCode, String);
+
+pub use ringlog_wire::names;

@@ -10,6 +10,9 @@ use crate::message::messages;
 pub const API: Api =
     Api { key: 32, name: "DescribeConfigs", min: 1, max: 4, advertised_min: 1, flexible_from: 4 };
 
+/// The resource type of a topic, in requests about settings and in `Config` records.
+pub const RESOURCE_TOPIC: i8 = 2;
+
 messages! {
     /// Asks for the effective settings of resources.
     DescribeConfigsRequest, flexible 4 {

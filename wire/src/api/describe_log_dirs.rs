@@ -75,3 +75,34 @@ messages! {
         is_future_key: bool => 0+;
     }
 }
+
+/// Whether a broker can write. The numbers are those in a DescribeLogDirs response.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fitness {
+    /// It can write.
+    #[default]
+    Fit = 0,
+    /// It has had a symptom lately. It neither gives up partitions nor takes any back.
+    Doubtful = 1,
+    /// Its disk has no space or no inodes left.
+    Full = 2,
+    /// Its disk or one of its shards does not answer.
+    Stalled = 3,
+}
+
+impl Fitness {
+    /// The fitness with this number. An unknown number is doubtful.
+    pub fn of_code(code: i8) -> Fitness {
+        let mut known = [Fitness::Fit, Fitness::Full, Fitness::Stalled].into_iter();
+        known.find(|it| *it as i8 == code).unwrap_or(Fitness::Doubtful)
+    }
+
+    /// Why the broker cannot write, if it cannot.
+    pub fn problem(self) -> Option<&'static str> {
+        match self {
+            Fitness::Fit | Fitness::Doubtful => None,
+            Fitness::Full => Some("its disk has no space or no inodes left"),
+            Fitness::Stalled => Some("its writes do not complete, or one of its shards is stuck"),
+        }
+    }
+}

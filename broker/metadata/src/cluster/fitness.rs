@@ -4,6 +4,8 @@
 //! probe of the disk. Silence is counted in the ticks of the membership thread and not in time, so
 //! a pause of the whole process counts as one tick.
 
+pub use ringlog_wire::api::describe_log_dirs::Fitness;
+
 /// After this many ticks without a pulse, the broker does not offer to take partitions. That is
 /// well before [`STALLED_TICKS`], so brokers that stall together know of each other.
 const DOUBTFUL_TICKS: u32 = 3;
@@ -16,37 +18,6 @@ const RECOVERY_TICKS: u32 = 5;
 /// The same after a full disk. A broker whose logs have failed counts as full for 3 seconds longer
 /// than the others, and must not hand its partitions to them in that time.
 const FULL_RECOVERY_TICKS: u32 = RECOVERY_TICKS + 3;
-
-/// Whether a broker can write. The numbers are those in a DescribeLogDirs response.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Fitness {
-    /// It can write.
-    #[default]
-    Fit = 0,
-    /// It has had a symptom lately. It neither gives up partitions nor takes any back.
-    Doubtful = 1,
-    /// Its disk has no space or no inodes left.
-    Full = 2,
-    /// Its disk or one of its shards does not answer.
-    Stalled = 3,
-}
-
-impl Fitness {
-    /// The fitness with this number. An unknown number is doubtful.
-    pub fn of_code(code: i8) -> Fitness {
-        let mut known = [Fitness::Fit, Fitness::Full, Fitness::Stalled].into_iter();
-        known.find(|it| *it as i8 == code).unwrap_or(Fitness::Doubtful)
-    }
-
-    /// Why the broker cannot write, if it cannot.
-    pub fn problem(self) -> Option<&'static str> {
-        match self {
-            Fitness::Fit | Fitness::Doubtful => None,
-            Fitness::Full => Some("its disk has no space or no inodes left"),
-            Fitness::Stalled => Some("its writes do not complete, or one of its shards is stuck"),
-        }
-    }
-}
 
 /// Counts for how long each symptom has lasted.
 pub struct Symptoms {

@@ -8,7 +8,7 @@ pub const TOPIC_NAME_BYTES_MAX: usize = 249;
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// The fixed topic id of the metadata log (`broker/KRAFT.md` A6).
-pub const METADATA_TOPIC_ID: ringlog_wire::Uuid = ringlog_wire::Uuid(1u128.to_be_bytes());
+pub const METADATA_TOPIC_ID: crate::Uuid = crate::Uuid(1u128.to_be_bytes());
 /// The topic in which Kafka stores the state of share groups.
 pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
