@@ -6,16 +6,16 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use ringlog_client::{Security, requests};
 use ringlog_wire::api;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use api::create_topics::{CreatableTopic, CreateTopicsRequest, CreateTopicsResponse};
-use api::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
+use api::create_topics::CreateTopicsResponse;
+use api::metadata::MetadataResponse;
 
 use crate::control::{CONTROL_TIMEOUT, Control, SETTLE_PAUSE, check};
 use crate::error::Error;
-use crate::options::Common;
-use crate::security::Security;
+use crate::options::{Common, Isolation};
 
 /// The minimum interval between Metadata refreshes, however many connections fail at once.
 pub const REFRESH_INTERVAL: Duration = Duration::from_millis(20);
@@ -34,8 +34,9 @@ pub struct Cluster {
     leaders: Vec<i32>,
     brokers: BTreeMap<i32, String>,
     refreshed: Option<Instant>,
-    /// Only the partitions that leave the first number when divided by the second are used.
-    share: (usize, usize),
+    /// Only the partitions whose index leaves this remainder when divided by `workers` are used.
+    worker: usize,
+    workers: usize,
 }
 
 impl Cluster {
@@ -60,17 +61,19 @@ impl Cluster {
             leaders: Vec::new(),
             brokers: BTreeMap::new(),
             refreshed: None,
-            share: (0, 1),
+            worker: 0,
+            workers: 1,
         };
         let begun = Instant::now();
         let deadline = begun + common.timeout();
         let mut created = false;
         loop {
             let pending = match cluster.ask() {
-                Ok(None) => match cluster.settled(created) {
-                    Ok(()) => return Ok(cluster),
-                    Err(_) => ErrorCode::NotLeaderOrFollower,
-                },
+                // The leaders of a new topic may not know their role yet.
+                Ok(None) if created && cluster.ask_leaders().is_err() => {
+                    ErrorCode::NotLeaderOrFollower
+                }
+                Ok(None) => return Ok(cluster),
                 Ok(Some(ErrorCode::UnknownTopicOrPartition)) if !may_create => {
                     return Err(Error::Broker(format!(
                         "topic {} does not exist; check its name, or write to it first",
@@ -103,13 +106,11 @@ impl Cluster {
         }
     }
 
-    /// Checks that the leaders of a newly created topic answer. They may not know their role yet.
-    fn settled(&self, created: bool) -> Result<(), Error> {
-        if created {
-            for (leader, partitions) in self.by_leader() {
-                let mut control = self.connect(leader)?;
-                control.list_offsets(&self.topic, &partitions, api::list_offsets::LATEST)?;
-            }
+    /// Checks that the leader of each partition tells its end offset.
+    pub fn ask_leaders(&self) -> Result<(), Error> {
+        let (latest, isolation) = (api::list_offsets::LATEST, Isolation::ReadUncommitted);
+        for (leader, partitions) in self.by_leader() {
+            self.connect(leader)?.offsets(&self.topic, &partitions, latest, isolation)?;
         }
         Ok(())
     }
@@ -138,14 +139,14 @@ impl Cluster {
                 self.partitions()
             )));
         }
-        Ok(Cluster { share: (index, count), ..self.clone() })
+        Ok(Cluster { worker: index, workers: count, ..self.clone() })
     }
 
     /// The partitions of each leader, in the order of the leaders' ids.
     pub fn by_leader(&self) -> BTreeMap<i32, Vec<i32>> {
         let mut by_leader: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
-        let (index, count) = self.share;
-        for (partition, leader) in self.leaders.iter().enumerate().skip(index).step_by(count) {
+        let all = self.leaders.iter().enumerate();
+        for (partition, leader) in all.skip(self.worker).step_by(self.workers) {
             by_leader.entry(*leader).or_default().push(partition as i32);
         }
         by_leader
@@ -189,14 +190,7 @@ impl Cluster {
     /// be temporary.
     fn ask(&mut self) -> Result<Option<ErrorCode>, Error> {
         let mut control = self.any()?;
-        let request = MetadataRequest {
-            topics: Some(vec![MetadataRequestTopic {
-                topic_id: Uuid::ZERO,
-                name: Some(self.topic.clone()),
-            }]),
-            allow_auto_topic_creation: false,
-            ..MetadataRequest::default()
-        };
+        let request = requests::metadata(&[&self.topic], false);
         let answer: MetadataResponse = control.call(&api::metadata::API, &request)?;
         check(answer.error_code, || format!("Metadata at {}", control.peer()))?;
         let Some(topic) = answer.topics.first() else {
@@ -242,16 +236,10 @@ impl Cluster {
     }
 
     fn create(&mut self, common: &Common) -> Result<(), Error> {
-        let request = CreateTopicsRequest {
-            topics: vec![CreatableTopic {
-                name: self.topic.clone(),
-                num_partitions: common.partitions.unwrap_or(PARTITIONS_DEFAULT),
-                replication_factor: common.replication_factor,
-                ..CreatableTopic::default()
-            }],
-            timeout_ms: CONTROL_TIMEOUT.as_millis() as i32,
-            validate_only: false,
-        };
+        let partitions = common.partitions.unwrap_or(PARTITIONS_DEFAULT);
+        let mut request =
+            requests::create_topic(&self.topic, partitions, common.replication_factor, []);
+        request.timeout_ms = CONTROL_TIMEOUT.as_millis() as i32;
         let mut control = self.any()?;
         let answer: CreateTopicsResponse = control.call(&api::create_topics::API, &request)?;
         for topic in &answer.topics {

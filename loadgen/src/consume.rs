@@ -18,7 +18,7 @@ pub mod reader;
 
 use crate::ack_log::AckCheck;
 use crate::checker::{Checker, Verdict};
-use crate::client::{Connection, Readiness};
+use crate::client::Readiness;
 use crate::cluster::Cluster;
 use crate::control::CLIENT_ID;
 use crate::drive::{self, Engine, TICK};
@@ -205,7 +205,7 @@ impl Consumer {
     fn positions(&self, leader: i32, partitions: &[i32]) -> Result<Vec<Reader>, Error> {
         let topic = self.cluster.topic().to_owned();
         let mut control = self.cluster.connect(leader)?;
-        self.version_of(control.versions())?;
+        control.negotiate(&API, Some(self.version))?;
         let isolation = self.options.isolation;
         let mut offsets = |at| control.offsets(&topic, partitions, at, isolation);
         let (earliest, latest) = (offsets(list_offsets::EARLIEST)?, offsets(list_offsets::LATEST)?);
@@ -227,18 +227,11 @@ impl Consumer {
         partitions.iter().map(reader).collect()
     }
 
-    fn version_of(&self, versions: &crate::control::Versions) -> Result<i16, Error> {
-        versions.negotiate(&API, Some(self.version))
-    }
-
     fn connect(&mut self, index: usize) -> Result<(), Error> {
         let control = self.cluster.connect(self.lanes[index].leader)?;
-        self.version = self.version_of(control.versions())?;
-        let peer = control.peer().to_owned();
+        self.version = control.negotiate(&API, Some(self.version))?;
         let token = Token(self.plan.first_token + index);
-        let stream = control.into_stream();
-        let connection = Connection::new(stream, &peer, &self.registry, token)?;
-        self.lanes[index].connection = Some(connection);
+        self.lanes[index].connection = Some(control.attach(&self.registry, token)?);
         self.lanes[index].down_since = None;
         Ok(())
     }

@@ -1,29 +1,24 @@
-//! A blocking connection to one broker, with one request in flight at a time.
+//! The blocking requests that prepare a run, with their failures in this program's words.
 //!
 //! Every data connection also starts as a `Control`, which connects, negotiates the API versions
 //! and then hands over its stream.
 
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
+use mio::{Registry, Token};
+use ringlog_client::{CallError, Cause, Security, open_stream, requests};
 use ringlog_shard::Stream;
-use ringlog_wire::api::{self, Api};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::init_producer_id::InitProducerIdResponse;
+use ringlog_wire::api::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+use ringlog_wire::api::{self, Api, find_coordinator};
 use ringlog_wire::message::Message;
-use ringlog_wire::sasl::login::{self, Login};
-use ringlog_wire::{ErrorCode, client, frame, header};
 
-use api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use api::find_coordinator;
-use api::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
-use api::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
-};
-
+use crate::client::Connection;
 use crate::error::Error;
 use crate::options::Isolation;
-use crate::security::Security;
 
 /// The client id in this program's requests.
 pub const CLIENT_ID: &str = "ringlog-loadgen";
@@ -36,32 +31,40 @@ pub const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 /// producer.
 pub const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
 
-const CONTROL_FRAME_BYTES_MAX: u32 = 64 * 1024 * 1024;
-
-/// The API versions and features that a broker supports.
-#[derive(Clone, Debug, Default)]
-pub struct Versions {
-    /// The minimum and maximum version, by API key.
-    apis: BTreeMap<i16, (i16, i16)>,
-    /// The finalized feature levels, by name.
-    features: BTreeMap<String, i16>,
+/// A blocking connection to one broker.
+#[derive(Debug)]
+pub struct Control {
+    connection: ringlog_client::Connection,
+    peer: String,
 }
 
-impl Versions {
+impl Control {
+    /// Connects, asks for the versions, and logs in if `security` has credentials.
+    pub fn connect(address: &str, security: &Security) -> Result<Control, Error> {
+        let failed = |error| explain(error, address);
+        let mut connection = ringlog_client::Connection::new(open(address, security)?, CLIENT_ID);
+        let code = connection.ask_versions(api::api_versions::API.max).map_err(failed)?;
+        check(code, || format!("ApiVersions at {address}"))?;
+        if let Some(credentials) = &security.credentials {
+            connection.log_in(credentials).map_err(failed)?;
+        }
+        Ok(Control { connection, peer: address.to_owned() })
+    }
+
     /// The level of a feature that is in force in the cluster; 0 when it is not known.
     pub fn feature(&self, name: &str) -> i16 {
-        self.features.get(name).copied().unwrap_or(0)
+        self.connection.feature(name)
     }
 
     /// The highest version that both sides know, not above `cap`.
     pub fn negotiate(&self, api: &Api, cap: Option<i16>) -> Result<i16, Error> {
-        let Some(&(min, max)) = self.apis.get(&api.key) else {
-            return Err(Error::Broker(format!("the broker does not serve {}", api.name)));
-        };
-        let version = max.min(api.max).min(cap.unwrap_or(i16::MAX));
-        if version >= min.max(api.min) {
+        let usable = Api { max: cap.unwrap_or(api.max).min(api.max), ..*api };
+        if let Some(version) = self.connection.newest_version(&usable) {
             return Ok(version);
         }
+        let Some((min, max)) = self.connection.served(api).map(|it| it.into_inner()) else {
+            return Err(Error::Broker(format!("the broker does not serve {}", api.name)));
+        };
         if let Some(cap) = cap.filter(|cap| *cap < api.min) {
             return Err(Error::Usage(format!(
                 "{} version {cap}: expected {} to {}, which this client speaks",
@@ -71,53 +74,8 @@ impl Versions {
         Err(Error::Broker(format!(
             "no common version of {}: the broker serves {min} to {max}, this client speaks \
              {} to {}",
-            api.name,
-            api.min,
-            cap.unwrap_or(api.max).min(api.max)
+            api.name, api.min, usable.max
         )))
-    }
-}
-
-/// A blocking connection to one broker.
-#[derive(Debug)]
-pub struct Control {
-    stream: Stream<TcpStream>,
-    peer: String,
-    versions: Versions,
-    correlation_id: i32,
-}
-
-impl Control {
-    /// Connects, asks for the versions, and logs in if `security` has credentials.
-    pub fn connect(address: &str, security: &Security) -> Result<Control, Error> {
-        let failed = |error| Error::io(format!("connect to {address}"), error);
-        let stream = Stream::open(connect(address)?, address, security.tls.as_ref());
-        let (stream, versions) = (stream.map_err(failed)?, Versions::default());
-        let peer = address.to_owned();
-        let mut control = Control { stream, peer, versions, correlation_id: 0 };
-        control.versions = control.ask_versions()?;
-        if let Some(credentials) = &security.credentials {
-            let mut nonce = login::Nonce::default();
-            ringlog_shard::fs::random(&mut nonce).map_err(failed)?;
-            let exchange = |api, body: &[u8]| {
-                control.exchange(api, login::VERSION, |out| out.extend_from_slice(body))
-            };
-            let refused = |why| Error::Broker(format!("{address}: {why}"));
-            Login::run(credentials, nonce, exchange, refused)?;
-        }
-        Ok(control)
-    }
-
-    /// Replaces [`CONTROL_TIMEOUT`] as the time limit of each read and write.
-    pub fn set_timeout(&self, timeout: Duration) -> Result<(), Error> {
-        let set = self.stream.socket.set_read_timeout(Some(timeout));
-        set.and_then(|()| self.stream.socket.set_write_timeout(Some(timeout)))
-            .map_err(|error| Error::io(format!("set the timeout for {}", self.peer), error))
-    }
-
-    /// The versions that the broker speaks.
-    pub fn versions(&self) -> &Versions {
-        &self.versions
     }
 
     /// The address that it is connected to.
@@ -125,19 +83,15 @@ impl Control {
         &self.peer
     }
 
-    /// Gives up the stream, with no request in flight on it.
-    pub fn into_stream(self) -> Stream<TcpStream> {
-        self.stream
+    /// Turns this connection into a non-blocking one, and registers it with the poll.
+    pub fn attach(self, registry: &Registry, token: Token) -> Result<Connection, Error> {
+        Connection::new(self.connection.stream, &self.peer, registry, token)
     }
 
     /// Requests a producer id and epoch. An idempotent producer gets a new id. A transactional
     /// producer keeps its id, and its open transaction is aborted.
     pub fn init_producer_id(&mut self, id: Option<&str>) -> Result<(i64, i16), Error> {
-        let request = InitProducerIdRequest {
-            transactional_id: id.map(str::to_owned),
-            transaction_timeout_ms: TRANSACTION_TIMEOUT.as_millis() as i32,
-            ..InitProducerIdRequest::default()
-        };
+        let request = requests::init_producer_id(id, TRANSACTION_TIMEOUT.as_millis() as i32);
         let deadline = Instant::now() + CONTROL_TIMEOUT;
         let answer = loop {
             let answer: InitProducerIdResponse =
@@ -162,11 +116,7 @@ impl Control {
 
     /// The address of the broker that coordinates a transactional id.
     pub fn find_coordinator(&mut self, id: &str) -> Result<String, Error> {
-        let request = find_coordinator::FindCoordinatorRequest {
-            key: id.to_owned(),
-            key_type: find_coordinator::KEY_TRANSACTION,
-            coordinator_keys: vec![id.to_owned()],
-        };
+        let request = requests::find_coordinator(find_coordinator::KEY_TRANSACTION, id);
         let deadline = Instant::now() + CONTROL_TIMEOUT;
         loop {
             let answer: find_coordinator::FindCoordinatorResponse =
@@ -189,16 +139,6 @@ impl Control {
         }
     }
 
-    /// The offset of each partition at a timestamp, or at one of the API's special ones.
-    pub fn list_offsets(
-        &mut self,
-        topic: &str,
-        partitions: &[i32],
-        timestamp: i64,
-    ) -> Result<BTreeMap<i32, i64>, Error> {
-        self.offsets(topic, partitions, timestamp, Isolation::ReadUncommitted)
-    }
-
     /// The offset of each partition at a timestamp, under the given isolation level.
     pub fn offsets(
         &mut self,
@@ -207,19 +147,10 @@ impl Control {
         timestamp: i64,
         isolation: Isolation,
     ) -> Result<BTreeMap<i32, i64>, Error> {
-        let asked = |&partition_index: &i32| ListOffsetsPartition {
-            partition_index,
-            timestamp,
-            ..ListOffsetsPartition::default()
-        };
         let request = ListOffsetsRequest {
-            replica_id: -1,
             isolation_level: isolation.code(),
-            topics: vec![ListOffsetsTopic {
-                name: topic.to_owned(),
-                partitions: partitions.iter().map(asked).collect(),
-            }],
             timeout_ms: CONTROL_TIMEOUT.as_millis() as i32,
+            ..requests::list_offsets(topic, partitions.iter().map(|index| (*index, timestamp)))
         };
         let answer: ListOffsetsResponse = self.call(&api::list_offsets::API, &request)?;
         let mut offsets = BTreeMap::new();
@@ -236,115 +167,35 @@ impl Control {
         }
     }
 
-    fn ask_versions(&mut self) -> Result<Versions, Error> {
-        let request = ApiVersionsRequest {
-            client_software_name: CLIENT_ID.to_owned(),
-            client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
-            ..Default::default()
-        };
-        let api = &api::api_versions::API;
-        let mut version = api.max;
-        let answer = loop {
-            let body = self.exchange(api, version, |out| request.write(version, out))?;
-            // A broker that does not know this version answers in version 0 and lists its own.
-            let refused =
-                body.get(..2) == Some(&ErrorCode::UnsupportedVersion.code().to_be_bytes());
-            let read_version = if refused { 0 } else { version };
-            let answer = ApiVersionsResponse::read(read_version, &body)
-                .map_err(|error| self.unreadable(api, read_version, error))?;
-            if !refused || version == 0 {
-                break answer;
-            }
-            let known = answer.api_keys.iter().find(|entry| entry.api_key == api.key);
-            version = known.map_or(0, |entry| entry.max_version.clamp(0, version - 1));
-        };
-        check(answer.error_code, || format!("ApiVersions at {}", self.peer))?;
-        let range = |entry: &api::api_versions::ApiVersion| {
-            (entry.api_key, (entry.min_version, entry.max_version))
-        };
-        let level = |feature: &api::api_versions::FinalizedFeature| {
-            (feature.name.clone(), feature.max_version_level)
-        };
-        Ok(Versions {
-            apis: answer.api_keys.iter().map(range).collect(),
-            features: answer.finalized_features.iter().map(level).collect(),
-        })
-    }
-
     /// Sends a request in the highest version that both sides support, and returns the response.
-    pub fn call<Answer: Message>(
-        &mut self,
-        api: &Api,
-        request: &impl Message,
-    ) -> Result<Answer, Error> {
-        self.call_up_to(api, api.max, request)
-    }
-
-    /// Like `call`, but with a version of at most `version_max`.
-    pub fn call_up_to<Answer: Message>(
-        &mut self,
-        api: &Api,
-        version_max: i16,
-        request: &impl Message,
-    ) -> Result<Answer, Error> {
-        let version = self.versions.negotiate(api, Some(version_max))?;
-        let body = self.exchange(api, version, |out| request.write(version, out))?;
-        Answer::read(version, &body).map_err(|error| self.unreadable(api, version, error))
-    }
-
-    fn exchange(
-        &mut self,
-        api: &Api,
-        version: i16,
-        body: impl FnOnce(&mut Vec<u8>),
-    ) -> Result<Vec<u8>, Error> {
-        self.correlation_id += 1;
-        let sent = self.correlation_id;
-        let bytes = client::encode_request(api, version, sent, Some(CLIENT_ID), body);
-        let what = |peer: &str| format!("{} v{version} at {peer}", api.name);
-        let io_error = |error| Error::io(what(&self.peer), error);
-        self.stream.write_all(&bytes).map_err(io_error)?;
-        let mut head = [0; frame::SIZE_BYTES];
-        self.stream.read_exact(&mut head).map_err(io_error)?;
-        let size = frame::frame_size(&head, CONTROL_FRAME_BYTES_MAX)
-            .map_err(|error| Error::protocol(format!("{}: {error}", what(&self.peer))))?
-            .expect("the head is whole");
-        let mut content = vec![0; size - frame::SIZE_BYTES];
-        self.stream.read_exact(&mut content).map_err(io_error)?;
-        let (received, body) = header::parse_response(api, version, &content)
-            .map_err(|error| self.unreadable(api, version, error))?;
-        if received != sent {
-            return Err(Error::protocol(format!(
-                "{}: expected the answer to request {sent}, found {received}",
-                what(&self.peer)
-            )));
-        }
-        Ok(body.to_vec())
-    }
-
-    fn unreadable(&self, api: &Api, version: i16, error: impl std::fmt::Display) -> Error {
-        Error::protocol(format!("answer to {} v{version} from {}: {error}", api.name, self.peer))
+    pub fn call<R: Message>(&mut self, api: &Api, request: &impl Message) -> Result<R, Error> {
+        let version = self.negotiate(api, None)?;
+        self.connection.call(api, version, request).map_err(|error| explain(error, &self.peer))
     }
 }
 
-/// Opens a TCP connection with `CONTROL_TIMEOUT` and with Nagle's algorithm disabled.
-pub fn connect(address: &str) -> Result<TcpStream, Error> {
-    let what = || format!("connect to {address}");
-    let addresses = address.to_socket_addrs().map_err(|error| Error::io(what(), error))?;
-    let mut last = std::io::Error::other("the name has no address");
-    for address in addresses {
-        match TcpStream::connect_timeout(&address, CONTROL_TIMEOUT) {
-            Ok(stream) => {
-                let configured = stream
-                    .set_nodelay(true)
-                    .and_then(|()| stream.set_read_timeout(Some(CONTROL_TIMEOUT)))
-                    .and_then(|()| stream.set_write_timeout(Some(CONTROL_TIMEOUT)));
-                return configured.map(|()| stream).map_err(|error| Error::io(what(), error));
-            }
-            Err(error) => last = error,
+fn explain(CallError { api, version, cause }: CallError, peer: &str) -> Error {
+    let what = format!("{api} v{version} at {peer}");
+    Error::Protocol(match cause {
+        Cause::Io(error) => return Error::io(what, error),
+        Cause::Login(why) => return Error::Broker(format!("{peer}: {why}")),
+        Cause::Size(error) => format!("{what}: {error}"),
+        Cause::OutOfOrder { sent, received } => {
+            format!("{what}: expected the answer to request {sent}, found {received}")
         }
-    }
-    Err(Error::io(what(), last))
+        Cause::Decode(error) => format!("answer to {api} v{version} from {peer}: {error}"),
+    })
+}
+
+/// Opens a stream with [`CONTROL_TIMEOUT`], and sends no request on it.
+pub fn open(address: &str, security: &Security) -> Result<Stream<TcpStream>, Error> {
+    open_stream(address, address, security.tls.as_ref(), CONTROL_TIMEOUT)
+        .map_err(|error| Error::io(format!("connect to {address}"), error))
+}
+
+/// Reads the file of `--command-config`, and warns of the settings that have no effect.
+pub fn read_security(path: &str) -> Result<Security, String> {
+    Security::read(path, |warning| eprintln!("ringlog-loadgen: {path}: {warning}"))
 }
 
 /// Turns every error code except NONE into an `Error`.

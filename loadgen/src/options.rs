@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use ringlog_client::Security;
 use ringlog_wire::batch::Compression;
 use serde::Serialize;
 
+use crate::control::read_security;
 use crate::error::Error;
 use crate::keys::Keys;
 use crate::payload::STAMP_BYTES;
-use crate::security::Security;
 
 /// The limit of `--inflight`. More requests on one connection would only measure queueing.
 pub const INFLIGHT_MAX: usize = 1024;
@@ -163,7 +164,7 @@ pub struct Common {
     pub bootstrap: String,
     /// A Kafka client's properties file with the settings for TLS and SASL
     #[arg(long = "command-config", env = "RINGLOG_COMMAND_CONFIG")]
-    #[arg(value_name = "FILE", value_parser = Security::read)]
+    #[arg(value_name = "FILE", value_parser = read_security)]
     #[serde(skip)]
     pub security: Option<Security>,
     /// Topic to use; every command except `consume` creates it when it does not exist

@@ -12,7 +12,6 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use mio::{Poll, Registry, Token};
-use ringlog_shard::Stream;
 use ringlog_wire::api;
 
 mod coordination;
@@ -24,7 +23,7 @@ pub mod transactions;
 use crate::ack_log::AckLog;
 use crate::client::{Connection, Readiness, SLICES_MAX};
 use crate::cluster::{Cluster, PARTITIONS_DEFAULT};
-use crate::control::{self, Control};
+use crate::control;
 use crate::drive::{self, Engine, TICK};
 use crate::error::Error;
 use crate::keys::Keys;
@@ -223,13 +222,12 @@ impl Producer {
         let token = Token(index);
         let Some(cluster) = &self.cluster else {
             let address = &self.common.bootstrap;
-            let stream = Stream::plain(control::connect(address)?);
+            let stream = control::open(address, &Default::default())?;
             lane.connection = Some(Connection::new(stream, address, &self.registry, token)?);
             return Ok(());
         };
         let mut control = cluster.connect(lane.leader)?;
-        let negotiated =
-            control.versions().negotiate(&api::produce::API, self.options.produce_version)?;
+        let negotiated = control.negotiate(&api::produce::API, self.options.produce_version)?;
         if let Framing::Kafka { version, .. } = self.setup.framing
             && negotiated < version
         {
@@ -245,10 +243,7 @@ impl Producer {
                 Some(requests) => self.enlist(index, requests)?,
             }
         }
-        let peer = control.peer().to_owned();
-        let stream = control.into_stream();
-        let connection = Connection::new(stream, &peer, &self.registry, token)?;
-        self.lanes[index].connection = Some(connection);
+        self.lanes[index].connection = Some(control.attach(&self.registry, token)?);
         Ok(())
     }
 
@@ -606,14 +601,13 @@ fn negotiate(
     let Some(cluster) = cluster else { return Ok(Framing::Bare) };
     let mut version = options.produce_version.unwrap_or(i16::MAX);
     for leader in leaders {
-        let control: Control = cluster.connect(*leader)?;
-        let known = control.versions();
+        let control = cluster.connect(*leader)?;
         if options.transactional.is_some()
-            && known.feature("transaction.version") < FEATURE_IMPLICIT
+            && control.feature("transaction.version") < FEATURE_IMPLICIT
         {
             version = version.min(PRODUCE_IMPLICIT - 1);
         }
-        version = known.negotiate(&api::produce::API, Some(version))?;
+        version = control.negotiate(&api::produce::API, Some(version))?;
     }
     if options.compression == Codec::Zstd && version < PRODUCE_ZSTD {
         return Err(Error::Usage(format!(

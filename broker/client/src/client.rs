@@ -1,30 +1,26 @@
-//! A blocking connection to one broker. It sends one request at a time, in the newest version that
-//! both sides support.
+//! A client of one broker. It sends one request at a time, in the newest version that both sides
+//! support, and explains failures to the user of a command.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringlog_shard::Stream;
 use ringlog_shard::tls::ClientTls;
-use ringlog_shard::{Stream, fs, net};
-use ringlog_wire::api::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse};
-use ringlog_wire::api::{self, Api};
-use ringlog_wire::client::encode_request;
+use ringlog_wire::Address;
+use ringlog_wire::api::{Api, api_versions};
 use ringlog_wire::message::Message;
-use ringlog_wire::sasl::login::{self, Credentials, Login};
-use ringlog_wire::{Address, DecodeError, Reader, header};
+use ringlog_wire::sasl::login::Credentials;
 
+use crate::connection::{CallError, Cause, Connection, open_stream};
 use crate::error::{Error, ErrorKind, Result, check};
 
 /// The default of [`Bootstrap::with_timeout`].
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// The largest response that is held in memory, in bytes. A response with 100,000 partitions takes
-/// about 1/10 of this.
-const ANSWER_BYTES_MAX: u64 = 100 << 20;
 /// The size in bytes of the buffer through which a response is read.
 const BUFFER_BYTES: usize = 64 << 10;
+const NOT_KAFKA: &str = "the response is not in Kafka's protocol";
 
 /// The addresses of some brokers, and what their listener demands of a client.
 #[derive(Clone, Debug)]
@@ -113,11 +109,9 @@ pub(crate) enum State {
 /// A connection to a broker, with the API versions that it supports.
 #[derive(Debug)]
 pub struct Client {
-    stream: BufReader<Stream<TcpStream>>,
+    connection: Connection,
     /// This broker alone.
     broker: Bootstrap,
-    versions: Vec<ApiVersion>,
-    correlation_id: i32,
     pub(crate) state: State,
 }
 
@@ -154,42 +148,25 @@ impl Client {
     /// A connection to the only address of `broker`.
     pub(crate) fn connect_to(broker: Bootstrap) -> Result<Client> {
         let stream = open(&broker).map_err(|why| cannot_connect(why).about(&broker.addresses))?;
-        let stream = BufReader::with_capacity(BUFFER_BYTES, stream);
-        let (versions, state) = (Vec::new(), State::Usable);
-        let mut client = Client { stream, broker, versions, correlation_id: 0, state };
-        client.ask_versions()?;
-        client.log_in()?;
+        let connection = Connection::new(stream, &broker.client_id);
+        let mut client = Client { connection, broker, state: State::Usable };
+        let code = client.connection.ask_versions(0).map_err(|error| {
+            let why = client.fail(error);
+            cannot_connect(format!(
+                "{why}; check that this is a Kafka broker's port. If it has TLS, give \
+                 --command-config"
+            ))
+        })?;
+        check(code, &None).map_err(|error| error.about(client.address()))?;
+        if let Some(credentials) = client.broker.credentials.clone() {
+            client.connection.log_in(&credentials).map_err(|error| client.fail(error))?;
+        }
         Ok(client)
     }
 
     /// The `HOST:PORT` of the broker.
-    pub(crate) fn address(&self) -> &str {
+    pub fn address(&self) -> &str {
         &self.broker.addresses
-    }
-
-    fn ask_versions(&mut self) -> Result<()> {
-        let ask = ApiVersionsRequest::default();
-        let answer: ApiVersionsResponse =
-            self.exchange(&api::api_versions::API, 0, &ask).map_err(|why| {
-                cannot_connect(format!(
-                    "{why}; check that this is a Kafka broker's port. If it has TLS, give \
-                     --command-config"
-                ))
-            })?;
-        check(answer.error_code, &None).map_err(|error| error.about(self.address()))?;
-        self.versions = answer.api_keys;
-        Ok(())
-    }
-
-    fn log_in(&mut self) -> Result<()> {
-        let Some(credentials) = self.broker.credentials.clone() else { return Ok(()) };
-        let mut nonce = login::Nonce::default();
-        fs::random(&mut nonce).map_err(|error| error.to_string())?;
-        let address = self.address().to_string();
-        let exchange =
-            |api, body: &[u8]| self.round_trip(api, login::VERSION, |out| out.extend(body));
-        let refused = |why| Error::new(ErrorKind::LoginFailed, why).about(&address);
-        Login::run(&credentials, nonce, exchange, refused)
     }
 
     /// Sends one request and reads its response.
@@ -197,102 +174,72 @@ impl Client {
     /// # Errors
     /// The connection broke, or the two have no version in common.
     pub fn call<Q: Message, R: Message>(&mut self, api: &Api, request: &Q) -> Result<R> {
-        let version = self.version(api, api.versions())?;
-        self.exchange(api, version, request)
+        let version = self.version(api)?;
+        self.connection.call(api, version, request).map_err(|error| self.fail(error))
     }
 
-    /// The newest of the `usable` versions that the broker supports.
-    pub(crate) fn version(&self, api: &Api, usable: RangeInclusive<i16>) -> Result<i16> {
-        let theirs = self.versions.iter().find(|entry| entry.api_key == api.key);
-        let is_common = |version: &i16| {
-            theirs.is_some_and(|it| (it.min_version..=it.max_version).contains(version))
-        };
-        usable.rev().find(is_common).ok_or_else(|| {
+    fn version(&self, api: &Api) -> Result<i16> {
+        self.connection.newest_version(api).ok_or_else(|| {
             let (address, name) = (self.address(), api.name);
             let why = format!("{address} supports no version of {name} that Ringlog can use");
             Error { code: Some(ringlog_wire::ErrorCode::UnsupportedVersion), ..Error::refused(why) }
         })
     }
 
-    fn exchange<Q: Message, R: Message>(
-        &mut self,
-        api: &Api,
-        version: i16,
-        request: &Q,
-    ) -> Result<R> {
-        let body = self.round_trip(api, version, |out| request.write(version, out))?;
-        let response = R::read_from(version, &mut Reader::new(&body));
-        response.map_err(|error| self.fail(api, &unreadable(error)))
-    }
-
-    /// Sends the request whose body `write` writes, and returns the body of the response.
-    fn round_trip(
-        &mut self,
-        api: &Api,
-        version: i16,
-        write: impl FnOnce(&mut Vec<u8>),
-    ) -> Result<Vec<u8>> {
-        self.stream(api, version, write, |response, size| {
-            if size > ANSWER_BYTES_MAX {
-                return Err(invalid_data("the response is too large, or not in Kafka's protocol"));
-            }
-            let mut body = Vec::new();
-            response.read_to_end(&mut body)?;
-            if (body.len() as u64) < size {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            let mut rest = Reader::new(&body);
-            if header::response_is_flexible(api, version) {
-                rest.skip_tags().map_err(unreadable)?;
-            }
-            Ok(rest.rest().to_vec())
-        })
-    }
-
     /// Sends a request, and passes what follows the response's correlation id to `read` while it
-    /// arrives, together with its size in bytes. What `read` leaves is skipped.
+    /// arrives. What `read` leaves is skipped.
     pub(crate) fn stream<T>(
         &mut self,
         api: &Api,
-        version: i16,
-        write: impl FnOnce(&mut Vec<u8>),
-        read: impl FnOnce(&mut dyn BufRead, u64) -> io::Result<T>,
+        request: &impl Message,
+        read: impl FnOnce(&mut dyn BufRead) -> io::Result<T>,
     ) -> Result<T> {
-        self.correlation_id = self.correlation_id.wrapping_add(1);
-        let id = self.correlation_id;
-        let frame = encode_request(api, version, id, Some(&self.broker.client_id), write);
-        let stream = &mut self.stream;
-        let done = stream.get_mut().write_all(&frame).and_then(|()| {
-            let size = i32::from_be_bytes(array(stream)?);
-            let size = u64::try_from(i64::from(size) - size_of::<i32>() as i64).ok();
-            let is_ours = array(stream)? == id.to_be_bytes();
-            let size = size.filter(|_| is_ours);
-            let size = size.ok_or(invalid_data("the response is not in Kafka's protocol"))?;
-            let mut body = stream.take(size);
-            let result = read(&mut body, size)?;
+        let version = self.version(api)?;
+        let sent = self.connection.send(api, version, |out| request.write(version, out));
+        let id = sent.map_err(|error| self.fail(error))?;
+        let stream = &mut self.connection.stream;
+        let done = array(stream).and_then(|size| {
+            let size = u64::try_from(i32::from_be_bytes(size)).or(Err(invalid_data(NOT_KAFKA)))?;
+            // The inner limit keeps the buffer from reading past the response.
+            let mut body = BufReader::with_capacity(BUFFER_BYTES, stream.take(size)).take(size);
+            if array(&mut body)? != id.to_be_bytes() {
+                return Err(invalid_data(NOT_KAFKA));
+            }
+            let result = read(&mut body)?;
             let left = body.limit();
             skip(&mut body, left).map(|()| result)
         });
-        done.map_err(|error| self.fail(api, &error))
+        done.map_err(|error| self.fail(Cause::Io(error).of(api, version)))
     }
 
     /// Gives the connection up, and says in plain words why a request got no response.
-    fn fail(&mut self, api: &Api, error: &io::Error) -> Error {
+    fn fail(&mut self, CallError { api, cause, .. }: CallError) -> Error {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, TimedOut, UnexpectedEof, WouldBlock};
+        let error = match cause {
+            Cause::Io(error) => error,
+            Cause::Size(_) => invalid_data("the response is too large, or not in Kafka's protocol"),
+            Cause::OutOfOrder { .. } => invalid_data(NOT_KAFKA),
+            Cause::Decode(error) => {
+                invalid_data(format!("the response cannot be decoded: {error}"))
+            }
+            Cause::Login(why) => {
+                return Error::new(ErrorKind::LoginFailed, why).about(self.address());
+            }
+        };
         let is_closed = matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe);
         self.state = if is_closed { State::Closed } else { State::Broken };
-        let (request, seconds) = (api.name, self.broker.timeout.as_secs_f32());
+        let seconds = self.broker.timeout.as_secs_f32();
         let what = match error.kind() {
-            _ if is_closed => format!("closed the connection without answering {request}"),
-            WouldBlock | TimedOut => format!("has not answered {request} within {seconds} s"),
+            _ if is_closed => format!("closed the connection without answering {api}"),
+            WouldBlock | TimedOut => format!("has not answered {api} within {seconds} s"),
             _ => {
                 return cannot_connect(format!("the connection broke: {error}"))
                     .about(self.address());
             }
         };
-        let why = match *api {
-            api::api_versions::API => format!("it {what}"),
-            _ => format!(
+        let why = match api == api_versions::API.name {
+            true => format!("it {what}"),
+            false => format!(
                 "the broker {what}; check its log, and that its controllers are running. If it \
                  needs a login, give --command-config"
             ),
@@ -307,22 +254,13 @@ fn open(broker: &Bootstrap) -> std::result::Result<Stream<TcpStream>, String> {
         Some((advertised, socket)) if advertised == address => Ok(vec![*socket].into_iter()),
         _ => address.to_socket_addrs(),
     };
-    let mut refusal = "the name has no address".to_string();
-    for to in found.map_err(|error| format!("expected HOST:PORT of a broker: {error}"))? {
-        match net::connect(to, *timeout).and_then(|it| Stream::open(it, address, tls.as_ref())) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => refusal = error.to_string(),
-        }
-    }
-    Err(refusal)
+    let found = found.map_err(|error| format!("expected HOST:PORT of a broker: {error}"))?;
+    open_stream(found.as_slice(), address, tls.as_ref(), *timeout)
+        .map_err(|error| error.to_string())
 }
 
 fn cannot_connect(why: String) -> Error {
     Error::new(ErrorKind::CannotConnect, why)
-}
-
-fn unreadable(error: DecodeError) -> io::Error {
-    invalid_data(format!("the response cannot be decoded: {error}"))
 }
 
 /// The error for bytes that are not what the protocol demands.
@@ -331,7 +269,7 @@ pub(crate) fn invalid_data(why: impl ToString) -> io::Error {
 }
 
 /// Reads exactly `N` bytes.
-pub(crate) fn array<const N: usize>(input: &mut dyn BufRead) -> io::Result<[u8; N]> {
+pub(crate) fn array<const N: usize>(input: &mut dyn Read) -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     input.read_exact(&mut bytes).map(|()| bytes)
 }

@@ -5,15 +5,15 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use ringlog_wire::api::fetch::FetchRequest;
 use ringlog_wire::batch::Codecs;
-use ringlog_wire::message::Message as _;
 use serde::Deserialize;
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::fetched::{Cursor, Delivery, FETCH};
 use crate::handle::{Admin, PartitionKey, RETRY_PAUSE, now};
 use crate::message::Message;
+use crate::requests;
 
 /// The bytes that one Fetch asks for. A broker exceeds this only to send a whole batch.
 const FETCH_BYTES: i32 = 1 << 20;
@@ -247,11 +247,7 @@ impl Consumer {
             let may_wait = self.is_idle && !delivery.has_moved;
             let request = self.request(&indexes, if may_wait { wait } else { Duration::ZERO });
             let answer = admin.with_broker(leader, |client| {
-                let version = client.version(&FETCH, FETCH.versions())?;
-                let write = |out: &mut Vec<u8>| request.write(version, out);
-                client.stream(&FETCH, version, write, |it, _| {
-                    delivery.response(it, &mut self.cursors)
-                })
+                client.stream(&FETCH, &request, |it| delivery.response(it, &mut self.cursors))
             });
             match answer {
                 Ok(answer) => codes.extend(answer),
@@ -269,20 +265,13 @@ impl Consumer {
     }
 
     fn request(&self, indexes: &[i32], wait: Duration) -> FetchRequest {
-        let partitions = indexes.iter().map(|index| FetchPartition {
-            partition: *index,
-            fetch_offset: self.cursors[index].position,
-            partition_max_bytes: FETCH_BYTES,
-            ..Default::default()
-        });
-        let (topic, partitions) = (self.options.topic.clone(), partitions.collect());
+        let from = indexes.iter().map(|index| (*index, self.cursors[index].position));
         FetchRequest {
             max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
             max_bytes: FETCH_BYTES,
             isolation_level: self.options.read_committed.into(),
-            topics: vec![FetchTopic { topic, partitions, ..Default::default() }],
-            ..Default::default()
+            ..requests::fetch(&self.options.topic, from, FETCH_BYTES)
         }
     }
 

@@ -97,15 +97,6 @@ impl Admin {
         })
     }
 
-    /// The groups that one broker coordinates, sorted by name.
-    ///
-    /// # Errors
-    /// The broker is not running, or is still loading groups.
-    pub fn list_groups_at(&mut self, broker_id: i32) -> Result<Vec<GroupSummary>> {
-        self.metadata(Some(&[]))?;
-        self.ask_for_groups(broker_id)
-    }
-
     fn ask_for_groups(&mut self, coordinator: i32) -> Result<Vec<GroupSummary>> {
         let mut response: ListGroupsResponse =
             self.call_at(coordinator, &list_groups::API, &ListGroupsRequest::default())?;

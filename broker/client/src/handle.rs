@@ -3,15 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
-use ringlog_wire::api::metadata::{
-    self, MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic,
-};
+use ringlog_wire::api::metadata::{self, MetadataResponse, MetadataResponseTopic};
 use ringlog_wire::message::Message;
-use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::client::{Bootstrap, Client, State, address};
 use crate::error::{Error, ErrorKind, Result, check, check_topic, only};
+use crate::requests;
 
 /// The pause before an operation is tried again.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -206,10 +205,8 @@ impl Admin {
         names: Option<&[String]>,
         allow_auto_topic_creation: bool,
     ) -> Result<Vec<MetadataResponseTopic>> {
-        let named =
-            |name: &String| MetadataRequestTopic { topic_id: Uuid::ZERO, name: Some(name.clone()) };
-        let topics = names.map(|names| names.iter().map(named).collect());
-        let request = MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() };
+        let mut request = requests::metadata(names.unwrap_or_default(), allow_auto_topic_creation);
+        request.topics = names.and(request.topics);
         let mut response: MetadataResponse = self.call(&METADATA, &request)?;
         check(response.error_code, &None)?;
         let brokers = response.brokers.iter();

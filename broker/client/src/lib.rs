@@ -4,7 +4,9 @@
 //!
 //! [`Admin`] is the handle. Its operations are spread over the files `cluster`, `topics`,
 //! `settings`, `groups` and `reset`. [`Consumer`] and [`Producer`] read and write messages through
-//! it. [`Client`] is a single connection, for requests that have no operation here.
+//! it. [`Client`] talks to a single broker, for requests that have no operation here. Below it is
+//! [`Connection`], which the load generator and the tests also use to choose versions, to pipeline
+//! and to reach the socket. [`requests`] builds the requests that all of them send.
 //!
 //! Invariants: nothing here prints, or runs on a shard. Reading never creates a topic. The number
 //! of requests grows with the number of brokers, and not with the partitions or groups.
@@ -12,6 +14,7 @@
 
 mod client;
 mod cluster;
+mod connection;
 mod consumer;
 mod error;
 mod fetched;
@@ -22,7 +25,9 @@ mod health;
 mod message;
 mod offsets;
 mod producer;
+pub mod requests;
 mod reset;
+mod security;
 mod settings;
 mod topics;
 pub mod view;
@@ -30,6 +35,7 @@ mod words;
 
 pub use self::client::{Bootstrap, Client};
 pub use self::cluster::{Broker, ClusterStatus, QuorumStatus, UnhealthyPartition, Voter};
+pub use self::connection::{CallError, Cause, Connection, open_stream, read_frame};
 pub use self::consumer::{Consumer, ReadOptions, Start};
 pub use self::error::{Error, ErrorKind, Result, check};
 pub use self::group::{Group, GroupPartition, GroupSummary, Member, Tasks};
@@ -38,6 +44,7 @@ pub use self::health::Health;
 pub use self::message::{Header, Message, Payload};
 pub use self::producer::{NewMessage, Producer, Written};
 pub use self::reset::{ResetPartition, ResetPlan, ResetTarget, Selection};
+pub use self::security::Security;
 pub use self::settings::{Setting, SettingSource};
 pub use self::topics::{CreatedTopic, NewTopic, Partition, Topic, TopicSummary};
 pub use self::words::counted;

@@ -8,17 +8,15 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::Api;
-use ringlog_wire::api::init_producer_id::{self, InitProducerIdRequest, InitProducerIdResponse};
-use ringlog_wire::api::produce::{
-    self, PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
-    TopicProduceData,
-};
+use ringlog_wire::api::init_producer_id::{self, InitProducerIdResponse};
+use ringlog_wire::api::produce::{self, PartitionProduceResponse, ProduceResponse};
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs, Compression};
 use ringlog_wire::frame::FRAME_BYTES_MAX;
 use serde::Serialize;
 
 use crate::error::{Error, ErrorKind, Result, check, only};
 use crate::handle::{Admin, wall_ms};
+use crate::requests;
 
 /// The versions that take the names of topics.
 const PRODUCE: Api = Api { max: 12, ..produce::API };
@@ -196,7 +194,7 @@ impl Producer {
             return Ok(identity);
         }
         self.sequences.clear();
-        let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+        let request = requests::init_producer_id(None, 0);
         let identity = admin.retrying(|admin| {
             let response: InitProducerIdResponse = admin.call(&init_producer_id::API, &request)?;
             let subject = Some(format!("cannot begin to write to topic {}", self.topic));
@@ -249,20 +247,15 @@ impl Producer {
     ) -> Result<()> {
         let (mut by_leader, mut failures) = (BTreeMap::<i32, Vec<_>>::new(), Vec::new());
         for (index, batch) in &*pending {
-            let data = PartitionProduceData { index: *index, records: Some(batch.bytes.clone()) };
             match admin.leader(&self.topic, *index) {
-                Ok(leader) => by_leader.entry(leader).or_default().push(data),
+                Ok(leader) => {
+                    by_leader.entry(leader).or_default().push((*index, batch.bytes.clone()))
+                }
                 Err(error) => failures.push(error),
             }
         }
-        for (leader, partition_data) in by_leader {
-            let name = self.topic.clone();
-            let request = ProduceRequest {
-                transactional_id: None,
-                acks: -1,
-                timeout_ms: admin.broker_timeout_ms(),
-                topic_data: vec![TopicProduceData { name, partition_data, ..Default::default() }],
-            };
+        for (leader, batches) in by_leader {
+            let request = requests::produce(&self.topic, batches, -1, admin.broker_timeout_ms());
             let response = admin.call_at(leader, &PRODUCE, &request);
             match response.and_then(|it: ProduceResponse| only(it.responses)) {
                 Ok(topic) => {

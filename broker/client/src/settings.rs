@@ -3,21 +3,16 @@
 use std::collections::BTreeMap;
 
 use ringlog_wire::api::describe_configs::{
-    self, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
-    DescribeConfigsResponse, DescribeConfigsResult, RESOURCE_TOPIC,
+    self, DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
+    RESOURCE_TOPIC,
 };
-use ringlog_wire::api::incremental_alter_configs::{
-    self, AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
-};
+use ringlog_wire::api::incremental_alter_configs::{self, IncrementalAlterConfigsResponse};
 use serde::Serialize;
 
 use crate::error::{Result, check_topic, only};
 use crate::handle::Admin;
+use crate::requests;
 
-/// Kafka's `AlterConfigOp` codes.
-const SET: i8 = 0;
-const DELETE: i8 = 1;
 /// The most topics whose settings one request asks for. Each takes about 2 KB of the response.
 const TOPICS_PER_REQUEST_MAX: usize = 2000;
 
@@ -114,14 +109,9 @@ impl Admin {
         name: Option<&str>,
         include_documentation: bool,
     ) -> Result<Vec<DescribeConfigsResult>> {
-        let resource = |topic: &&str| DescribeConfigsResource {
-            resource_type: RESOURCE_TOPIC,
-            resource_name: topic.to_string(),
-            configuration_keys: name.map(|name| vec![name.into()]),
-        };
-        let resources = topics.iter().map(resource).collect();
-        let request =
-            DescribeConfigsRequest { resources, include_synonyms: false, include_documentation };
+        let keys = name.as_ref().map(std::slice::from_ref);
+        let mut request = requests::describe_configs(RESOURCE_TOPIC, topics, keys);
+        request.include_documentation = include_documentation;
         let response: DescribeConfigsResponse = self.call(&describe_configs::API, &request)?;
         Ok(response.results)
     }
@@ -136,20 +126,9 @@ impl Admin {
         set: &BTreeMap<String, String>,
         delete: &[String],
     ) -> Result<()> {
-        let set = set.iter().map(|(name, value)| (name, SET, Some(value.clone())));
-        let changes = set.chain(delete.iter().map(|name| (name, DELETE, None)));
-        let configs = changes.map(|(name, config_operation, value)| AlterableConfig {
-            name: name.trim().into(),
-            config_operation,
-            value,
-        });
-        let resource = AlterConfigsResource {
-            resource_type: RESOURCE_TOPIC,
-            resource_name: topic.into(),
-            configs: configs.collect(),
-        };
-        let request =
-            IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+        let set = set.iter().map(|(name, value)| (name.trim(), Some(value.as_str())));
+        let changes = set.chain(delete.iter().map(|name| (name.trim(), None)));
+        let request = requests::alter_configs(RESOURCE_TOPIC, &[topic], changes);
         let response: IncrementalAlterConfigsResponse =
             self.call(&incremental_alter_configs::API, &request)?;
         let result = only(response.responses)?;

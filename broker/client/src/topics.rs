@@ -2,26 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_wire::api::create_partitions::{
-    self, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
-};
-use ringlog_wire::api::create_topics::{
-    self, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
-};
-use ringlog_wire::api::delete_topics::{
-    self, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
-};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::create_partitions::{self, CreatePartitionsResponse};
+use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
+use ringlog_wire::api::delete_topics::{self, DeleteTopicsResponse};
 use ringlog_wire::api::describe_log_dirs::{
     self, DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse,
 };
 use ringlog_wire::api::list_offsets::{EARLIEST_LOCAL, LATEST_TIERED};
 use ringlog_wire::api::metadata::MetadataResponseTopic;
-use ringlog_wire::{ErrorCode, Uuid};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result, check_topic, only};
 use crate::handle::{Admin, PartitionKey, by_topic, name_of};
 use crate::health::{Health, is_impaired, judge};
+use crate::requests;
 use crate::settings::SettingSource;
 
 /// The setting that switches tiered storage on for a topic (KIP-405).
@@ -361,19 +356,11 @@ impl Admin {
         {
             return Err(Error::invalid("a topic needs at least 1 partition and 1 replica"));
         }
-        let config = |(name, value): (&String, &String)| CreatableTopicConfig {
-            name: name.clone(),
-            value: Some(value.clone()),
-        };
-        let topic = CreatableTopic {
-            name: new.name.clone(),
-            num_partitions: new.partitions.unwrap_or(-1),
-            replication_factor: new.replication_factor.unwrap_or(-1),
-            assignments: Vec::new(),
-            configs: new.settings.iter().map(config).collect(),
-        };
-        let timeout_ms = self.broker_timeout_ms();
-        let request = CreateTopicsRequest { topics: vec![topic], timeout_ms, validate_only: false };
+        let settings = new.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let (partitions, replicas) =
+            (new.partitions.unwrap_or(-1), new.replication_factor.unwrap_or(-1));
+        let mut request = requests::create_topic(&new.name, partitions, replicas, settings);
+        request.timeout_ms = self.broker_timeout_ms();
         let response: CreateTopicsResponse = self.call(&create_topics::API, &request)?;
         let result = only(response.topics)?;
         check_topic(&new.name, result.error_code, &result.error_message)?;
@@ -389,9 +376,7 @@ impl Admin {
     /// # Errors
     /// The topic does not exist or has that many partitions already, or the user lacks Alter.
     pub fn add_partitions(&mut self, name: &str, total: i32) -> Result<()> {
-        let topic = CreatePartitionsTopic { name: name.into(), count: total, assignments: None };
-        let (topics, timeout_ms) = (vec![topic], self.broker_timeout_ms());
-        let request = CreatePartitionsRequest { topics, timeout_ms, validate_only: false };
+        let request = requests::create_partitions(name, total, self.broker_timeout_ms());
         let response: CreatePartitionsResponse = self.call(&create_partitions::API, &request)?;
         let result = only(response.results)?;
         check_topic(name, result.error_code, &result.error_message)
@@ -402,11 +387,7 @@ impl Admin {
     /// # Errors
     /// The topic does not exist, or the user lacks Delete.
     pub fn delete_topic(&mut self, name: &str) -> Result<()> {
-        let request = DeleteTopicsRequest {
-            topics: vec![DeleteTopicState { name: Some(name.into()), topic_id: Uuid::ZERO }],
-            topic_names: vec![name.into()],
-            timeout_ms: self.broker_timeout_ms(),
-        };
+        let request = requests::delete_topics(&[name], self.broker_timeout_ms());
         let response: DeleteTopicsResponse = self.call(&delete_topics::API, &request)?;
         let result = only(response.responses)?;
         check_topic(name, result.error_code, &result.error_message)

@@ -3,14 +3,12 @@
 use ringlog_wire::api::describe_cluster::{
     self, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
-use ringlog_wire::api::describe_quorum::{
-    self, DescribeQuorumRequest, DescribeQuorumResponse, PartitionAsked, PartitionData, TopicAsked,
-};
+use ringlog_wire::api::describe_quorum::{self, DescribeQuorumResponse, PartitionData};
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
-use ringlog_wire::names::METADATA_TOPIC;
 
 use crate::client::{Client, address};
 use crate::error::{Result, check, only};
+use crate::requests;
 
 /// A partition and its replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -99,10 +97,8 @@ pub struct Quorum {
 impl Quorum {
     /// Asks the active controller, through the broker of `client`.
     pub fn read(client: &mut Client) -> Result<Quorum> {
-        let partitions = vec![PartitionAsked { partition_index: 0 }];
-        let topics = vec![TopicAsked { topic_name: METADATA_TOPIC.into(), partitions }];
         let DescribeQuorumResponse { error_code, error_message, topics, nodes } =
-            client.call(&describe_quorum::API, &DescribeQuorumRequest { topics })?;
+            client.call(&describe_quorum::API, &requests::describe_quorum())?;
         check(error_code, &error_message)?;
         let state = only(only(topics)?.partitions)?;
         check(state.error_code, &state.error_message)?;

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use ringlog_client::{Admin, Bootstrap, Error, Result};
-use ringlog_shard::tls::ClientTls;
-use ringlog_wire::security::ClientProperties;
+use ringlog_client::{Admin, Bootstrap, Error, Result, Security};
 
 /// The options with which a command reaches a cluster.
 #[derive(Args, Clone, Debug)]
@@ -65,19 +63,12 @@ impl SecurityArgs {
     ///
     /// # Errors
     /// The file or a store that it names cannot be used.
-    #[allow(clippy::disallowed_methods, reason = "the commands run no shard")]
     pub fn bootstrap(&self, addresses: &str) -> Result<Bootstrap> {
         let plain = Bootstrap::new(addresses);
         let Some(path) = &self.command_config else { return Ok(plain) };
         let in_file = |why: String| Error::invalid(format!("{path}: {why}"));
-        let read = |path: &str| std::fs::read(path);
-        let bytes = read(path).map_err(|error| in_file(error.to_string()))?;
-        let file = ClientProperties::parse(&bytes, read).map_err(in_file)?;
-        if let Some(warning) = file.warning() {
-            eprintln!("ringlog: {}", in_file(warning));
-        }
-        let tls = file.protocol.has_tls().then(|| ClientTls::from_settings(&|name| file.get(name)));
-        let tls = tls.transpose().map_err(in_file)?;
-        Ok(plain.with_tls(tls).with_credentials(file.credentials))
+        let warn = |warning| eprintln!("ringlog: {}", in_file(warning));
+        let Security { tls, credentials } = Security::read(path, warn).map_err(in_file)?;
+        Ok(plain.with_tls(tls).with_credentials(credentials))
     }
 }

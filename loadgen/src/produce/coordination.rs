@@ -79,13 +79,11 @@ impl Producer {
         };
         let is_implicit = *version >= PRODUCE_IMPLICIT;
         let end_max = if is_implicit { i16::MAX } else { END_EXPLICIT_MAX };
-        let end = control.versions().negotiate(&api::end_txn::API, Some(end_max))?;
+        let end = control.negotiate(&api::end_txn::API, Some(end_max))?;
         let add_max = api::add_partitions_to_txn::VERSION_OF_CLIENTS_MAX;
         let add = match is_implicit {
             true => add_max,
-            false => {
-                control.versions().negotiate(&api::add_partitions_to_txn::API, Some(add_max))?
-            }
+            false => control.negotiate(&api::add_partitions_to_txn::API, Some(add_max))?,
         };
         self.tally.versions.insert(api::end_txn::API.name, end);
         let flow = &mut self.lanes[index].flow;
@@ -105,9 +103,7 @@ impl Producer {
     }
 
     fn attach(&self, control: Control, index: usize) -> Result<Connection, Error> {
-        let token = Token(self.common.connections + index);
-        let peer = control.peer().to_owned();
-        Connection::new(control.into_stream(), &peer, &self.registry, token)
+        control.attach(&self.registry, Token(self.common.connections + index))
     }
 
     /// Whether the transaction lets the next request begin.

@@ -2,7 +2,7 @@
 //! catch client bugs, it strictly checks sequences, epochs and the partitions of transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -129,13 +129,7 @@ impl Broker {
 
 fn serve(shared: &Shared, mut stream: TcpStream) {
     stream.set_nodelay(true).unwrap();
-    let mut head = [0; frame::SIZE_BYTES];
-    while stream.read_exact(&mut head).is_ok() {
-        let size = frame::frame_size(&head, frame::FRAME_BYTES_MAX).unwrap().unwrap();
-        let mut content = vec![0; size - frame::SIZE_BYTES];
-        if stream.read_exact(&mut content).is_err() {
-            return;
-        }
+    while let Ok(content) = ringlog_client::read_frame(&mut stream, frame::FRAME_BYTES_MAX) {
         let until = shared.state.lock().unwrap().stalled_until;
         if let Some(left) = until.and_then(|at| at.checked_duration_since(Instant::now())) {
             std::thread::sleep(left);

@@ -1,43 +1,40 @@
 //! A server for the bare protocol that discards each frame and acknowledges it at once.
-//!
-//! One thread serves all connections.
 
-use std::collections::HashMap;
-use std::io::{ErrorKind, Read, Write};
-use std::net::SocketAddr;
+use std::io::{self, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread::{self, JoinHandle};
 
-use mio::net::{TcpListener, TcpStream};
-use mio::{Events, Interest, Poll, Token};
-use ringlog_wire::frame;
+use ringlog_client::read_frame;
+use ringlog_wire::frame::{FRAME_BYTES_MAX, SIZE_BYTES};
 
-const LISTENER: Token = Token(usize::MAX);
-const READ_BYTES: usize = 256 * 1024;
-const HEAD_BYTES: usize = frame::SIZE_BYTES + size_of::<i32>();
-const WAIT: Duration = Duration::from_millis(50);
-
-/// A running sink; it ends when it is dropped.
-#[derive(Debug)]
+/// A running sink, with one thread for each connection.
 pub struct Sink {
     address: SocketAddr,
-    stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<u64>>,
+    state: Arc<State>,
+    acceptor: JoinHandle<()>,
+}
+
+#[derive(Default)]
+struct State {
+    is_stopped: AtomicBool,
+    received_bytes: AtomicU64,
 }
 
 impl Sink {
-    /// Listens on a free port of the loopback interface, and serves on a thread of its own.
+    /// Listens on a free port of the loopback interface.
     pub fn start() -> Sink {
-        let listener = TcpListener::bind(([127, 0, 0, 1], 0).into()).unwrap();
-        let address = listener.local_addr().unwrap();
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
-        let thread = std::thread::spawn(move || {
-            serve(listener, &stopped).expect("polling a loopback socket does not fail")
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let (address, state) = (listener.local_addr().unwrap(), Arc::<State>::default());
+        let shared = Arc::clone(&state);
+        let acceptor = thread::spawn(move || {
+            for stream in listener.incoming().take_while(|_| shared.is_running()) {
+                let state = Arc::clone(&shared);
+                thread::spawn(move || state.serve(stream?));
+            }
         });
-        Sink { address, stop, thread: Some(thread) }
+        Sink { address, state, acceptor }
     }
 
     /// The address that the sink listens on.
@@ -46,115 +43,27 @@ impl Sink {
     }
 
     /// Stops the sink and returns the number of bytes that it received.
-    pub fn stop(mut self) -> u64 {
-        self.end()
-    }
-
-    fn end(&mut self) -> u64 {
-        self.stop.store(true, Ordering::Relaxed);
-        self.thread.take().map_or(0, |thread| thread.join().unwrap_or_default())
-    }
-}
-
-impl Drop for Sink {
-    fn drop(&mut self) {
-        self.end();
+    pub fn stop(self) -> u64 {
+        self.state.is_stopped.store(true, Ordering::SeqCst);
+        // A connection wakes the acceptor, unless another one has done that already.
+        let _ = TcpStream::connect(self.address);
+        self.acceptor.join().unwrap();
+        self.state.received_bytes.load(Ordering::SeqCst)
     }
 }
 
-/// One connection, with the header and the remaining length of the frame that is being received.
-struct Peer {
-    stream: TcpStream,
-    head: Vec<u8>,
-    left: usize,
-    answers: Vec<u8>,
-}
-
-fn serve(mut listener: TcpListener, stop: &AtomicBool) -> std::io::Result<u64> {
-    let mut poll = Poll::new()?;
-    poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
-    let mut events = Events::with_capacity(256);
-    let mut peers: HashMap<usize, Peer> = HashMap::new();
-    let mut next = 0;
-    let mut total = 0;
-    let mut buffer = vec![0; READ_BYTES];
-    while !stop.load(Ordering::Relaxed) {
-        match poll.poll(&mut events, Some(WAIT)) {
-            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
-            other => other?,
-        }
-        for event in &events {
-            if event.token() != LISTENER {
-                let index = event.token().0;
-                if let Some(peer) = peers.get_mut(&index) {
-                    match peer.step(&mut buffer) {
-                        Ok(bytes) => total += bytes,
-                        Err(_) => {
-                            peers.remove(&index);
-                        }
-                    }
-                }
-                continue;
-            }
-            while let Ok((mut stream, _)) = listener.accept() {
-                stream.set_nodelay(true)?;
-                let interest = Interest::READABLE | Interest::WRITABLE;
-                poll.registry().register(&mut stream, Token(next), interest)?;
-                let (head, answers) = (Vec::new(), Vec::new());
-                peers.insert(next, Peer { stream, head, left: 0, answers });
-                next += 1;
-            }
-        }
-    }
-    Ok(total)
-}
-
-impl Peer {
-    fn step(&mut self, buffer: &mut [u8]) -> std::io::Result<u64> {
-        let mut total = 0;
-        loop {
-            let read = match self.stream.read(buffer) {
-                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-                Ok(read) => read,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                Err(error) => return Err(error),
-            };
-            total += read as u64;
-            self.take(&buffer[..read])?;
-            if read < buffer.len() {
-                break;
-            }
-        }
-        while !self.answers.is_empty() {
-            match self.stream.write(&self.answers) {
-                Ok(written) => drop(self.answers.drain(..written)),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(total)
+impl State {
+    fn is_running(&self) -> bool {
+        !self.is_stopped.load(Ordering::SeqCst)
     }
 
-    fn take(&mut self, mut bytes: &[u8]) -> std::io::Result<()> {
-        while !bytes.is_empty() {
-            if self.left == 0 {
-                let missing = HEAD_BYTES - self.head.len();
-                let (head, rest) = bytes.split_at(missing.min(bytes.len()));
-                self.head.extend_from_slice(head);
-                bytes = rest;
-                let Some(whole) = self.head.first_chunk::<HEAD_BYTES>() else { return Ok(()) };
-                let size = frame::frame_size(whole, frame::FRAME_BYTES_MAX).ok().flatten();
-                let size = size.filter(|size| *size > HEAD_BYTES);
-                self.left = size.ok_or(ErrorKind::InvalidData)? - HEAD_BYTES;
-            }
-            let skipped = self.left.min(bytes.len());
-            bytes = &bytes[skipped..];
-            self.left -= skipped;
-            if self.left == 0 {
-                self.answers.extend_from_slice(&4_i32.to_be_bytes());
-                self.answers.extend_from_slice(&self.head[frame::SIZE_BYTES..]);
-                self.head.clear();
-            }
+    /// Answers each frame with its first 4 bytes, which are its correlation id.
+    fn serve(&self, mut stream: TcpStream) -> io::Result<()> {
+        stream.set_nodelay(true)?;
+        while self.is_running() {
+            let content = read_frame(&mut stream, FRAME_BYTES_MAX)?;
+            self.received_bytes.fetch_add((SIZE_BYTES + content.len()) as u64, Ordering::SeqCst);
+            stream.write_all(&[&4_i32.to_be_bytes()[..], &content[..4]].concat())?;
         }
         Ok(())
     }

@@ -1,46 +1,61 @@
-//! A blocking Kafka client for experiments that must control every byte of a log.
+//! Single requests for experiments that must control every byte of a log.
 //!
-//! It talks to one broker and uses partition 0 of each topic. It uses API versions that identify
-//! topics by name. An error code in a response is returned as an error, unless a method says
-//! otherwise.
+//! They go to one broker, concern partition 0 of each topic, and are never sent again. An error
+//! code in a response is returned as an error, unless a method says otherwise.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use ringlog_loadgen::control::{Control, check};
+pub use ringlog_client::wall_ms as now_ms;
+use ringlog_client::{Bootstrap, Client, requests};
+use ringlog_loadgen::control::check;
 use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::Failure;
 use ringlog_testkit::process::eventually;
 use ringlog_wire::ErrorCode;
+use ringlog_wire::api::describe_configs::RESOURCE_TOPIC;
 use ringlog_wire::api::{
-    alter_partition_reassignments as reassign, create_topics, delete_records, delete_topics, fetch,
-    find_coordinator, incremental_alter_configs as alter, list_offsets, metadata, offset_commit,
-    offset_fetch, produce, write_txn_markers as markers,
+    Api, alter_partition_reassignments as reassign, create_topics, delete_records, delete_topics,
+    fetch, find_coordinator, incremental_alter_configs as alter, list_offsets, metadata,
+    offset_commit, offset_fetch, produce, write_txn_markers as markers,
 };
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchHeader, BatchOptions, TransactionEnd};
+use ringlog_wire::message::Message;
 
 /// The time limit of one request: long enough for a stalled disk or a cold JVM.
 const TIMEOUT_MS: i32 = 120_000;
-/// The resource type of topics in requests about settings.
-const TOPIC_RESOURCE: i8 = 2;
+/// How long a broker may search its remote storage for an offset.
+const LOOKUP_TIMEOUT_MS: i32 = 5000;
+/// These versions identify topics by name.
+const PRODUCE: Api = Api { max: 9, ..produce::API };
+const FETCH: Api = Api { max: 12, ..fetch::API };
+const OFFSET_COMMIT: Api = Api { max: 8, ..offset_commit::API };
+const OFFSET_FETCH: Api = Api { max: 7, ..offset_fetch::API };
 const INCOMPLETE: &str = "a response lacks what was asked for";
 
-/// The wall clock, in milliseconds since 1970.
-pub fn now_ms() -> i64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64)
-}
-
 /// A connection to a broker.
-pub struct Connection(Control);
+pub struct Connection(Client);
 
 impl Connection {
     /// Connects, waiting for a broker that is still starting.
     pub fn open(address: SocketAddr) -> Result<Self, Failure> {
-        let control =
-            eventually(|| Ok(Control::connect(&address.to_string(), &Default::default())?))?;
-        control.set_timeout(Duration::from_millis(TIMEOUT_MS as u64))?;
-        Ok(Self(control))
+        let timeout = Duration::from_millis(TIMEOUT_MS as u64);
+        let broker = Bootstrap::new(&address.to_string()).with_timeout(timeout);
+        eventually(|| Ok(Self(Client::connect(&broker)?)))
+    }
+
+    /// Sends a request about `subject`, and fails if the response has any error code.
+    fn call<R: Message>(
+        &mut self,
+        api: &Api,
+        request: &impl Message,
+        subject: &str,
+    ) -> Result<R, Failure> {
+        let response: R = self.0.call(api, request)?;
+        let what = || format!("{} of {subject} at {}", api.name, self.0.address());
+        response.errors().into_iter().try_for_each(|code| check(code, what))?;
+        Ok(response)
     }
 
     /// Creates a topic and waits until it is served. `settings` are `key=value` words.
@@ -57,15 +72,8 @@ impl Connection {
         partitions: i32,
         settings: &str,
     ) -> Result<(ErrorCode, Option<String>), Failure> {
-        let config = |(name, value)| create_topics::CreatableTopicConfig { name, value };
-        let topics = vec![create_topics::CreatableTopic {
-            name: topic.into(),
-            num_partitions: partitions,
-            replication_factor: 1,
-            configs: pairs(settings).map(config).collect(),
-            ..Default::default()
-        }];
-        let request = create_topics::CreateTopicsRequest { topics, ..Default::default() };
+        let settings = pairs(settings).map(|(name, value)| (name, value.unwrap_or_default()));
+        let request = requests::create_topic(topic, partitions, 1, settings);
         let response: create_topics::CreateTopicsResponse =
             self.0.call(&create_topics::API, &request)?;
         let result = response.topics.first().ok_or(INCOMPLETE)?;
@@ -74,14 +82,9 @@ impl Connection {
 
     /// Deletes a topic.
     pub fn delete(&mut self, topic: &str) -> Result<(), Failure> {
-        let (topic_names, topics) = (vec![topic.into()], Vec::new());
-        let request =
-            delete_topics::DeleteTopicsRequest { topics, topic_names, timeout_ms: TIMEOUT_MS };
-        let response: delete_topics::DeleteTopicsResponse =
-            self.0.call_up_to(&delete_topics::API, 5, &request)?;
-        Ok(check(response.responses.first().ok_or(INCOMPLETE)?.error_code, || {
-            format!("delete {topic}")
-        })?)
+        let request = requests::delete_topics(&[topic], TIMEOUT_MS);
+        self.call(&delete_topics::API, &request, topic)
+            .map(|_: delete_topics::DeleteTopicsResponse| ())
     }
 
     /// Begins to move the partition to these brokers.
@@ -92,26 +95,16 @@ impl Connection {
         }];
         let topics = vec![reassign::ReassignableTopic { name: topic.into(), partitions }];
         let request = reassign::AlterPartitionReassignmentsRequest { topics, ..Default::default() };
-        let response: reassign::AlterPartitionReassignmentsResponse =
-            self.0.call(&reassign::API, &request)?;
-        let result = response.responses.first().and_then(|it| it.partitions.first());
-        Ok(check(result.map_or(response.error_code, |it| it.error_code), || {
-            format!("move {topic}")
-        })?)
+        self.call(&reassign::API, &request, topic)
+            .map(|_: reassign::AlterPartitionReassignmentsResponse| ())
     }
 
     /// The brokers whose replicas are in sync.
     pub fn isr(&mut self, topic: &str) -> Result<Vec<i32>, Failure> {
-        let asked =
-            metadata::MetadataRequestTopic { name: Some(topic.into()), ..Default::default() };
-        let request = metadata::MetadataRequest { topics: Some(vec![asked]), ..Default::default() };
+        let request = requests::metadata(&[topic], true);
         let mut response: metadata::MetadataResponse = self.0.call(&metadata::API, &request)?;
-        Ok(response
-            .topics
-            .pop()
-            .and_then(|mut it| it.partitions.pop())
-            .ok_or(INCOMPLETE)?
-            .isr_nodes)
+        let partition = response.topics.pop().and_then(|mut it| it.partitions.pop());
+        Ok(partition.ok_or(INCOMPLETE)?.isr_nodes)
     }
 
     /// Changes the settings of topics, each given with its `key=value` words. A key without a value
@@ -126,16 +119,9 @@ impl Connection {
         &mut self,
         changes: &[(&str, String)],
     ) -> Result<(ErrorCode, Option<String>), Failure> {
-        let config = |(name, value): (String, Option<String>)| {
-            // Kafka's operation 0 sets a value, and 1 deletes it.
-            alter::AlterableConfig { name, config_operation: value.is_none().into(), value }
-        };
-        let resource = |(topic, settings): &(&str, String)| alter::AlterConfigsResource {
-            resource_type: TOPIC_RESOURCE,
-            resource_name: (*topic).into(),
-            configs: pairs(settings).map(config).collect(),
-        };
-        let resources = changes.iter().map(resource).collect();
+        let resources = Vec::from_iter(changes.iter().flat_map(|(topic, settings)| {
+            requests::alter_configs(RESOURCE_TOPIC, &[topic], pairs(settings)).resources
+        }));
         let request = alter::IncrementalAlterConfigsRequest { resources, validate_only: false };
         let response: alter::IncrementalAlterConfigsResponse =
             self.0.call(&alter::API, &request)?;
@@ -146,21 +132,15 @@ impl Connection {
     /// Appends one batch with `acks=all` and returns its base offset.
     pub fn append(&mut self, topic: &str, batch: Vec<u8>) -> Result<i64, Failure> {
         let header = BatchHeader::parse(&batch)?;
-        let partition = produce::PartitionProduceData { index: 0, records: Some(batch) };
-        let request = produce::ProduceRequest {
-            transactional_id: header.is_transactional().then(|| header.producer_id.to_string()),
-            acks: -1,
-            timeout_ms: TIMEOUT_MS,
-            topic_data: vec![produce::TopicProduceData {
-                name: topic.into(),
-                partition_data: vec![partition],
-                ..Default::default()
-            }],
-        };
-        let response: produce::ProduceResponse = self.0.call_up_to(&produce::API, 9, &request)?;
+        let mut request = requests::produce(topic, [(0, batch)], -1, TIMEOUT_MS);
+        request.transactional_id =
+            header.is_transactional().then(|| header.producer_id.to_string());
+        let response: produce::ProduceResponse = self.0.call(&PRODUCE, &request)?;
         let result = response.responses.first().and_then(|it| it.partition_responses.first());
         let result = result.ok_or(INCOMPLETE)?;
-        check(result.error_code, || format!("append {header:?} to {topic} at {}", self.0.peer()))?;
+        check(result.error_code, || {
+            format!("append {header:?} to {topic} at {}", self.0.address())
+        })?;
         Ok(result.base_offset)
     }
 
@@ -175,16 +155,9 @@ impl Connection {
         let mut batch = BatchBuilder::new(BatchOptions::default());
         batch.push(now_ms(), None, Some(b"value"), &[]);
         let batch = batch.finish();
-        let data = |&index| produce::PartitionProduceData { index, records: Some(batch.clone()) };
-        let topic_data = vec![produce::TopicProduceData {
-            name: topic.into(),
-            partition_data: partitions.iter().map(data).collect(),
-            ..Default::default()
-        }];
-        let timeout_ms = TIMEOUT_MS / 2;
-        let request =
-            produce::ProduceRequest { transactional_id: None, acks, timeout_ms, topic_data };
-        let response: produce::ProduceResponse = self.0.call_up_to(&produce::API, 9, &request)?;
+        let batches = partitions.iter().map(|index| (*index, batch.clone()));
+        let request = requests::produce(topic, batches, acks, TIMEOUT_MS / 2);
+        let response: produce::ProduceResponse = self.0.call(&PRODUCE, &request)?;
         let results = &response.responses.first().ok_or(INCOMPLETE)?.partition_responses;
         Ok(results.iter().filter(|it| !it.error_code.is_none()).map(|it| it.index).collect())
     }
@@ -205,22 +178,15 @@ impl Connection {
             ..Default::default()
         };
         let request = markers::WriteTxnMarkersRequest { markers: vec![marker] };
-        let response: markers::WriteTxnMarkersResponse =
-            self.0.call_up_to(&markers::API, 1, &request)?;
-        let result = response.markers.first().and_then(|it| it.topics.first()?.partitions.first());
-        Ok(check(result.ok_or(INCOMPLETE)?.error_code, || format!("write a marker to {topic}"))?)
+        let api = Api { max: 1, ..markers::API };
+        self.call(&api, &request, topic).map(|_: markers::WriteTxnMarkersResponse| ())
     }
 
     /// Deletes the records before `offset`.
     pub fn delete_records(&mut self, topic: &str, offset: i64) -> Result<(), Failure> {
-        let partitions =
-            vec![delete_records::DeleteRecordsPartition { partition_index: 0, offset }];
-        let topics = vec![delete_records::DeleteRecordsTopic { name: topic.into(), partitions }];
-        let request = delete_records::DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS };
-        let response: delete_records::DeleteRecordsResponse =
-            self.0.call(&delete_records::API, &request)?;
-        let result = response.topics.first().and_then(|it| it.partitions.first());
-        Ok(check(result.ok_or(INCOMPLETE)?.error_code, || format!("delete records of {topic}"))?)
+        let request = requests::delete_records(topic, [(0, offset)], TIMEOUT_MS);
+        self.call(&delete_records::API, &request, topic)
+            .map(|_: delete_records::DeleteRecordsResponse| ())
     }
 
     /// The log start offset.
@@ -230,12 +196,20 @@ impl Connection {
 
     /// The offset for a timestamp of ListOffsets, or -1 if there is none.
     pub fn offset_at(&mut self, topic: &str, timestamp: i64) -> Result<i64, Failure> {
-        Ok(self.0.list_offsets(topic, &[0], timestamp)?[&0])
+        self.offset(topic, timestamp, Isolation::ReadUncommitted)
     }
 
     /// The high watermark, or for `read_committed` the last stable offset.
     pub fn end_offset(&mut self, topic: &str, isolation: Isolation) -> Result<i64, Failure> {
-        Ok(self.0.offsets(topic, &[0], list_offsets::LATEST, isolation)?[&0])
+        self.offset(topic, list_offsets::LATEST, isolation)
+    }
+
+    fn offset(&mut self, topic: &str, at: i64, isolation: Isolation) -> Result<i64, Failure> {
+        let mut request = requests::list_offsets(topic, [(0, at)]);
+        (request.isolation_level, request.timeout_ms) = (isolation.code(), LOOKUP_TIMEOUT_MS);
+        let response: list_offsets::ListOffsetsResponse =
+            self.call(&list_offsets::API, &request, topic)?;
+        Ok(response.topics.first().and_then(|it| it.partitions.first()).ok_or(INCOMPLETE)?.offset)
     }
 
     /// Fetches once. An error code of the partition is left in the result.
@@ -247,23 +221,13 @@ impl Connection {
         bytes_max: i32,
         max_wait_ms: i32,
     ) -> Result<fetch::PartitionData, Failure> {
-        let partitions = vec![fetch::FetchPartition {
-            fetch_offset,
-            partition_max_bytes: bytes_max,
-            ..Default::default()
-        }];
         let request = fetch::FetchRequest {
             max_wait_ms,
             min_bytes: 1,
             isolation_level: isolation.code(),
-            topics: vec![fetch::FetchTopic {
-                topic: topic.into(),
-                partitions,
-                ..Default::default()
-            }],
-            ..Default::default()
+            ..requests::fetch(topic, [(0, fetch_offset)], bytes_max)
         };
-        let mut response: fetch::FetchResponse = self.0.call_up_to(&fetch::API, 12, &request)?;
+        let mut response: fetch::FetchResponse = self.0.call(&FETCH, &request)?;
         let data = response.responses.pop().and_then(|mut it| it.partitions.pop());
         Ok(data.ok_or(INCOMPLETE)?)
     }
@@ -280,7 +244,7 @@ impl Connection {
         let (mut next, end) = (self.start_offset(topic)?, self.end_offset(topic, isolation)?);
         while next < end {
             let data = self.fetch(topic, next, isolation, bytes_max, TIMEOUT_MS / 4)?;
-            let what = || format!("fetch offset {next} of {topic} from {}", self.0.peer());
+            let what = || format!("fetch offset {next} of {topic} from {}", self.0.address());
             check(data.error_code, what)?;
             let (mut bytes, mut batches) = (data.records.as_deref().unwrap_or_default(), vec![]);
             // Kafka may cut the last batch short.
@@ -301,11 +265,10 @@ impl Connection {
 
     /// Makes the broker create `__consumer_offsets`, and waits until the group's coordinator is up.
     pub fn await_coordinator(&mut self, group: &str, topic: &str) -> Result<(), Failure> {
-        let request =
-            find_coordinator::FindCoordinatorRequest { key: group.into(), ..Default::default() };
+        let request = requests::find_coordinator(find_coordinator::KEY_GROUP, group);
         eventually(|| {
             let _: find_coordinator::FindCoordinatorResponse =
-                self.0.call_up_to(&find_coordinator::API, 3, &request)?;
+                self.0.call(&find_coordinator::API, &request)?;
             self.committed(group, topic).map(drop)
         })
     }
@@ -318,33 +281,14 @@ impl Connection {
         offset: i64,
         metadata: String,
     ) -> Result<(), Failure> {
-        let partitions = vec![offset_commit::OffsetCommitRequestPartition {
-            committed_offset: offset,
-            committed_metadata: Some(metadata),
-            ..Default::default()
-        }];
-        let name = topic.into();
-        let topics = vec![offset_commit::OffsetCommitRequestTopic {
-            name,
-            partitions,
-            ..Default::default()
-        }];
-        let group_id = group.into();
-        let request = offset_commit::OffsetCommitRequest { group_id, topics, ..Default::default() };
-        let response: offset_commit::OffsetCommitResponse =
-            self.0.call_up_to(&offset_commit::API, 8, &request)?;
-        let result = response.topics.first().and_then(|it| it.partitions.first());
-        Ok(check(result.ok_or(INCOMPLETE)?.error_code, || format!("commit for {group}"))?)
+        let request = requests::offset_commit(group, topic, [0], offset, &metadata);
+        self.call(&OFFSET_COMMIT, &request, group).map(|_: offset_commit::OffsetCommitResponse| ())
     }
 
     /// The group's committed offset, or -1.
     pub fn committed(&mut self, group: &str, topic: &str) -> Result<i64, Failure> {
-        let (group_id, name) = (group.into(), topic.into());
-        let topics =
-            Some(vec![offset_fetch::OffsetFetchRequestTopic { name, partition_indexes: vec![0] }]);
-        let request = offset_fetch::OffsetFetchRequest { group_id, topics, ..Default::default() };
-        let response: offset_fetch::OffsetFetchResponse =
-            self.0.call_up_to(&offset_fetch::API, 7, &request)?;
+        let request = requests::offset_fetch(group, Some((topic, 0)));
+        let response: offset_fetch::OffsetFetchResponse = self.0.call(&OFFSET_FETCH, &request)?;
         check(response.error_code, || format!("fetch the offsets of {group}"))?;
         let result = response.topics.first().and_then(|it| it.partitions.first());
         Ok(result.ok_or(INCOMPLETE)?.committed_offset)
@@ -374,9 +318,9 @@ pub fn keep_committed<'a, 'b>(
     batches.iter().filter(is_returned).collect()
 }
 
-fn pairs(settings: &str) -> impl Iterator<Item = (String, Option<String>)> {
+fn pairs(settings: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
     settings.split_whitespace().map(|word| match word.split_once('=') {
-        Some((name, value)) => (name.into(), Some(value.into())),
-        None => (word.into(), None),
+        Some((name, value)) => (name, Some(value)),
+        None => (word, None),
     })
 }

@@ -277,12 +277,5 @@ fn common_options(bootstrap: &str, partitions: u32) -> Result<Common, Failure> {
 }
 
 fn ask_all(common: &Common) -> Result<(), Failure> {
-    let cluster = Cluster::open(common)?;
-    for (leader, partitions) in cluster.by_leader() {
-        let ends = cluster.connect(leader)?.list_offsets(TOPIC, &partitions, LATEST)?;
-        if ends.len() != partitions.len() {
-            return Err(format!("broker {leader} returned only {} end offsets", ends.len()).into());
-        }
-    }
-    Ok(())
+    Ok(Cluster::open(common)?.ask_leaders()?)
 }

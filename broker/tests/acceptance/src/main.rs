@@ -38,6 +38,7 @@ mod hostile;
 mod kcat;
 mod promises;
 mod queues;
+mod raw;
 mod record;
 mod s3;
 mod soak;

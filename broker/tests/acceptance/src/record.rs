@@ -13,7 +13,7 @@
 //! equal frames are saved only once.
 
 use std::collections::HashMap;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -25,7 +25,7 @@ use ringlog_testkit::Failure;
 /// Larger frames are forwarded but not saved.
 const KEPT_BYTES_MAX: usize = 2048;
 /// The largest frame that the proxy accepts.
-const FRAME_BYTES_MAX: usize = 100 << 20;
+const FRAME_BYTES_MAX: u32 = 100 << 20;
 /// The length of a request's API key, version and correlation id.
 const PREFIX_BYTES: usize = 8;
 
@@ -83,14 +83,8 @@ impl Recorder {
         is_answer: bool,
     ) -> io::Result<()> {
         loop {
-            let mut size = [0; 4];
-            from.read_exact(&mut size)?;
-            let bytes = u32::from_be_bytes(size) as usize;
-            if bytes > FRAME_BYTES_MAX {
-                return Err(io::ErrorKind::InvalidData.into());
-            }
-            let mut content = vec![0; bytes];
-            from.read_exact(&mut content)?;
+            let content = ringlog_client::read_frame(&mut from, FRAME_BYTES_MAX)?;
+            let size = (content.len() as u32).to_be_bytes();
             self.keep(&content, asked, is_answer)?;
             to.write_all(&[&size[..], &content].concat())?;
         }

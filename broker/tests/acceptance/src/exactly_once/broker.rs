@@ -5,7 +5,6 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ringlog_loadgen::raw;
 use ringlog_testkit::process::Server;
 use ringlog_testkit::table::Spread;
 use ringlog_testkit::{Failure, process};
@@ -13,6 +12,7 @@ use ringlog_testkit::{Failure, process};
 use super::harness::Harness;
 use crate::broker::{Brokers, Kind, Setup};
 use crate::promises::Promises;
+use crate::raw;
 
 /// How long a restarted broker may take to respond before the run fails.
 const SERVE_WAIT_MAX: Duration = Duration::from_secs(60);

@@ -25,7 +25,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let beside = harness.good_client(&setup)?;
     // Check on a sample that the broker has not closed the idle connections.
     for stream in connections.iter_mut().step_by(97) {
-        socket::ask(stream, &ringlog_loadgen::raw::api_versions(2))?;
+        socket::ask(stream, &crate::raw::api_versions(2))?;
     }
     let used = server.running_time()?;
     std::thread::sleep(std::time::Duration::from_secs(2));

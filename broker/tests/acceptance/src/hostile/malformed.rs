@@ -12,12 +12,12 @@ use std::thread;
 use std::time::Duration;
 
 use fastrand::Rng;
-use ringlog_loadgen::raw;
 use ringlog_testkit::{Failure, process};
 
 use super::harness::{Harness, MIB, settled_resident};
 use super::mutate::{Bad, Seeds, mutate, seeds};
 use super::socket;
+use crate::raw;
 
 const ATTACKERS: u64 = 16;
 /// How long an attacker waits for a response. A timeout is no failure, since a Fetch may wait.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use ringlog_loadgen::security::Security;
+use ringlog_loadgen::control::read_security;
 use ringlog_testkit::load::Running;
 use ringlog_testkit::table::median;
 use ringlog_testkit::{Failure, process};
@@ -92,7 +92,7 @@ pub fn handshakes(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let mut server = harness.brokers.start(&setup)?;
     let client =
         format!("security.protocol=SSL\nssl.truststore.location={}", authority.file("ca.pem"));
-    let tls = Security::read(&authority.write("client", &client)?)?.tls.ok_or("no TLS")?;
+    let tls = read_security(&authority.write("client", &client)?)?.tls.ok_or("no TLS")?;
     let mut hello = Vec::new();
     tls.connection("127.0.0.1")?.write_tls(&mut hello)?;
     let whole = || {

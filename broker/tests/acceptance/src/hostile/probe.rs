@@ -8,9 +8,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringlog_loadgen::raw;
-
 use super::socket;
+use crate::raw;
 
 /// The topic that the probe writes to. The caller must create it.
 pub const TOPIC: &str = "probe";

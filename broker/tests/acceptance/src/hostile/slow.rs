@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use ringlog_loadgen::raw;
 use ringlog_testkit::{Failure, process};
 
 use super::harness::{Harness, MIB, P99s, settled_resident};
 use super::socket;
+use crate::raw;
 
 const MEMORY: &str = "128M";
 const MEMORY_MIB: f64 = 128.0;

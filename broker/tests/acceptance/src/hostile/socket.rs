@@ -1,15 +1,16 @@
 //! Socket and resource limit helpers for the attackers.
 
 use std::fs;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use ringlog_loadgen::raw;
 use ringlog_testkit::{Failure, process};
 use socket2::SockRef;
 
-const ANSWER_BYTES_MAX: usize = 128 << 20;
+use crate::raw;
+
+const ANSWER_BYTES_MAX: u32 = 128 << 20;
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Connects with `SO_LINGER` 0. Otherwise a million sockets in TIME_WAIT would use up all ports.
@@ -37,15 +38,7 @@ pub fn ask(stream: &mut TcpStream, frame: &[u8]) -> io::Result<Vec<u8>> {
 
 /// The next frame's content.
 pub fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
-    let mut size = [0; 4];
-    stream.read_exact(&mut size)?;
-    let bytes = u32::from_be_bytes(size) as usize;
-    if bytes > ANSWER_BYTES_MAX {
-        return Err(io::ErrorKind::InvalidData.into());
-    }
-    let mut content = vec![0; bytes];
-    stream.read_exact(&mut content)?;
-    Ok(content)
+    ringlog_client::read_frame(stream, ANSWER_BYTES_MAX)
 }
 
 /// Raises the open file limit to the hard limit, for this process and its children.

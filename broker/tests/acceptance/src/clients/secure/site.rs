@@ -13,7 +13,8 @@ use std::net::SocketAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ringlog_loadgen::control::{Control, check};
+use ringlog_client::{Bootstrap, Client};
+use ringlog_loadgen::control::check;
 use ringlog_testkit::Failure;
 use ringlog_testkit::place::Place;
 use ringlog_testkit::process::eventually;
@@ -155,7 +156,7 @@ impl Site {
     /// Creates the SCRAM user and the ACLs. A broker has them once it serves a later topic.
     pub fn admit_user(&self) -> Result<(), Failure> {
         let address = self.address(0).to_string();
-        let mut admin = eventually(|| Ok(Control::connect(&address, &Default::default())?))?;
+        let mut admin = eventually(|| Ok(Client::connect(&Bootstrap::new(&address))?))?;
         let mut errors = Vec::new();
         for hash in [Hash::Sha256, Hash::Sha512] {
             let user = users::ScramCredentialUpsertion::new(USER, hash, &PASSWORD.into(), b"salt");
@@ -177,7 +178,7 @@ impl Site {
         };
         let rights = [(topic, "open-", all), (group, "open-", all), (topic, "shown-", describe)];
         let request = acls::CreateAclsRequest { creations: rights.map(acl).into() };
-        errors.extend(admin.call::<acls::CreateAclsResponse>(&acls::API, &request)?.errors());
+        errors.extend(admin.call::<_, acls::CreateAclsResponse>(&acls::API, &request)?.errors());
         Ok(errors.into_iter().try_for_each(|code| check(code, || "admit the user".into()))?)
     }
 

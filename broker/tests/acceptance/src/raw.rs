@@ -1,5 +1,6 @@
 //! Builds single request frames, for experiments that manage their own sockets.
 
+use ringlog_client::requests;
 use ringlog_wire::api::{self, api_versions, fetch, produce};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use ringlog_wire::message::Message;
@@ -28,19 +29,7 @@ pub fn produce(topic: &str, partition: i32, records: usize, bytes: usize) -> Vec
     let mut builder = BatchBuilder::new(BatchOptions::default());
     let value = vec![b'.'; bytes];
     (0..records).for_each(|_| builder.push(0, None, Some(&value), &[]));
-    let request = produce::ProduceRequest {
-        transactional_id: None,
-        acks: 1,
-        timeout_ms: 30_000,
-        topic_data: vec![produce::TopicProduceData {
-            name: topic.to_owned(),
-            partition_data: vec![produce::PartitionProduceData {
-                index: partition,
-                records: Some(builder.finish()),
-            }],
-            ..Default::default()
-        }],
-    };
+    let request = requests::produce(topic, [(partition, builder.finish())], 1, 30_000);
     frame(&produce::API, PRODUCE_VERSION, 1, &request)
 }
 
@@ -54,24 +43,11 @@ pub fn produce_error(content: &[u8]) -> Option<i16> {
 
 /// A Fetch request for the partitions `0..partitions`, from offset 0.
 pub fn fetch(topic: &str, partitions: i32, bytes_max: i32) -> Vec<u8> {
-    let partition = |partition| fetch::FetchPartition {
-        partition,
-        fetch_offset: 0,
-        partition_max_bytes: bytes_max,
-        ..Default::default()
-    };
     let request = fetch::FetchRequest {
-        replica_id: -1,
         max_wait_ms: 500,
         min_bytes: 1,
         max_bytes: bytes_max,
-        session_epoch: -1,
-        topics: vec![fetch::FetchTopic {
-            topic: topic.to_owned(),
-            partitions: (0..partitions).map(partition).collect(),
-            ..Default::default()
-        }],
-        ..Default::default()
+        ..requests::fetch(topic, (0..partitions).map(|index| (index, 0)), bytes_max)
     };
     frame(&fetch::API, FETCH_VERSION, 1, &request)
 }

@@ -1,4 +1,4 @@
-//! How the load generator reaches a secured listener: `--command-config`.
+//! How a client reaches a secured listener: `--command-config`.
 
 use std::sync::Arc;
 
@@ -16,15 +16,16 @@ pub struct Security {
 }
 
 impl Security {
-    /// Reads a Kafka client's properties file, and warns of the settings that have no effect.
+    /// Reads a Kafka client's properties file, and tells `warn` of settings that have no effect.
     ///
     /// # Errors
     /// The file or a store that it names cannot be used.
-    pub fn read(path: &str) -> Result<Security, String> {
+    #[allow(clippy::disallowed_methods, reason = "a client runs no shard")]
+    pub fn read(path: &str, warn: impl FnOnce(String)) -> Result<Security, String> {
         let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
         let file = ClientProperties::parse(&bytes, |path| std::fs::read(path))?;
         if let Some(warning) = file.warning() {
-            eprintln!("ringlog-loadgen: {path}: {warning}");
+            warn(warning);
         }
         let tls = file.protocol.has_tls().then(|| ClientTls::from_settings(&|name| file.get(name)));
         Ok(Security { tls: tls.transpose()?, credentials: file.credentials })
