@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use mio::{Registry, Token};
-use ringlog_client::{CallError, Cause, Security, open_stream, requests};
+use ringlog_client::{CallError, Cause, Identity, Security, open_stream, requests};
 use ringlog_shard::Stream;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::init_producer_id::InitProducerIdResponse;
@@ -90,7 +90,7 @@ impl Control {
 
     /// Requests a producer id and epoch. An idempotent producer gets a new id. A transactional
     /// producer keeps its id, and its open transaction is aborted.
-    pub fn init_producer_id(&mut self, id: Option<&str>) -> Result<(i64, i16), Error> {
+    pub fn init_producer_id(&mut self, id: Option<&str>) -> Result<Identity, Error> {
         let request = requests::init_producer_id(id, TRANSACTION_TIMEOUT.as_millis() as i32);
         let deadline = Instant::now() + CONTROL_TIMEOUT;
         let answer = loop {
@@ -111,7 +111,7 @@ impl Control {
             std::thread::sleep(SETTLE_PAUSE);
         };
         check(answer.error_code, || format!("InitProducerId at {}", self.peer))?;
-        Ok((answer.producer_id, answer.producer_epoch))
+        Ok(Identity { id: answer.producer_id, epoch: answer.producer_epoch })
     }
 
     /// The address of the broker that coordinates a transactional id.

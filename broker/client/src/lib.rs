@@ -42,7 +42,7 @@ pub use self::group::{Group, GroupPartition, GroupSummary, Member, Tasks};
 pub use self::handle::{Admin, now, wall_ms};
 pub use self::health::Health;
 pub use self::message::{Header, Message, Payload};
-pub use self::producer::{NewMessage, Producer, Written};
+pub use self::producer::{Identity, NewMessage, Producer, Written};
 pub use self::reset::{ResetPartition, ResetPlan, ResetTarget, Selection};
 pub use self::security::Security;
 pub use self::settings::{Setting, SettingSource};

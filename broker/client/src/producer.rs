@@ -62,6 +62,15 @@ pub struct Written {
     pub offset: i64,
 }
 
+/// How the brokers know an idempotent producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// The producer id.
+    pub id: i64,
+    /// The epoch. A producer with a higher epoch fences this one.
+    pub epoch: i16,
+}
+
 /// A writer of one topic.
 pub struct Producer {
     topic: String,
@@ -69,7 +78,7 @@ pub struct Producer {
     compression: Compression,
     codecs: Codecs,
     /// The producer id and epoch. There are none at first, and after a failure.
-    identity: Option<(i64, i16)>,
+    identity: Option<Identity>,
     /// The next sequence number of each partition that has been written.
     sequences: BTreeMap<i32, i32>,
     /// The present size limit of a batch in bytes. It shrinks if the topic's limit is lower.
@@ -189,7 +198,7 @@ impl Producer {
         Ok(queues)
     }
 
-    fn identity(&mut self, admin: &mut Admin) -> Result<(i64, i16)> {
+    fn identity(&mut self, admin: &mut Admin) -> Result<Identity> {
         if let Some(identity) = self.identity {
             return Ok(identity);
         }
@@ -199,7 +208,7 @@ impl Producer {
             let response: InitProducerIdResponse = admin.call(&init_producer_id::API, &request)?;
             let subject = Some(format!("cannot begin to write to topic {}", self.topic));
             check(response.error_code, &subject)?;
-            Ok((response.producer_id, response.producer_epoch))
+            Ok(Identity { id: response.producer_id, epoch: response.producer_epoch })
         });
         Ok(*self.identity.insert(identity?))
     }
@@ -207,7 +216,7 @@ impl Producer {
     /// Makes a batch of the first messages in a partition's queue.
     fn batch(
         &mut self,
-        (producer_id, producer_epoch): (i64, i16),
+        Identity { id: producer_id, epoch: producer_epoch }: Identity,
         index: i32,
         queue: &VecDeque<usize>,
         messages: &[NewMessage],

@@ -4,6 +4,7 @@ use std::io::IoSlice;
 use std::time::Instant;
 
 use mio::Token;
+use ringlog_client::Identity;
 use ringlog_wire::api;
 
 use super::Producer;
@@ -54,7 +55,7 @@ impl Producer {
 
     /// Connects to the coordinator and gets the producer's id and epoch. It retries on timeouts,
     /// because a cluster's first transaction has to wait until `__transaction_state` is created.
-    fn coordinated(&self, id: &str) -> Result<(Control, (i64, i16)), Error> {
+    fn coordinated(&self, id: &str) -> Result<(Control, Identity), Error> {
         let deadline = Instant::now() + self.common.timeout();
         loop {
             let attempt = self.coordinator(id).and_then(|mut control| {
@@ -127,7 +128,7 @@ impl Producer {
             return;
         }
         transactions.plan_request(lane.flow.is_idle(), stopping, lane.flow.next_partitions());
-        let (id, epoch) = lane.flow.identity.unwrap_or((-1, -1));
+        let Identity { id, epoch } = lane.flow.identity.unwrap_or(Identity { id: -1, epoch: -1 });
         transactions.ask(id, epoch, output);
         if transactions.is_in_flight() {
             asked_at.get_or_insert(now);

@@ -15,6 +15,7 @@ use std::io::IoSlice;
 use std::rc::Rc;
 use std::time::Instant;
 
+use ringlog_client::Identity;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::produce::{API, PartitionResultView, ResponseView};
 use ringlog_wire::header;
@@ -116,7 +117,7 @@ pub struct Flow {
     bases: Vec<u64>,
     producer: u64,
     /// Id and epoch of the idempotent producer.
-    pub identity: Option<(i64, i16)>,
+    pub identity: Option<Identity>,
     /// This connection's transactional id. It has the same length as the id in the templates.
     pub transactional_id: Option<String>,
     failing: bool,
@@ -239,8 +240,8 @@ impl Flow {
     /// Switches to a new producer epoch, in which the sequences sent to the broker restart at 0.
     pub fn begin_epoch(&mut self, id: i64, epoch: i16) {
         assert!(self.is_idle(), "what is under way belongs to the epoch before");
-        if self.identity != Some((id, epoch)) {
-            self.identity = Some((id, epoch));
+        if self.identity != Some(Identity { id, epoch }) {
+            self.identity = Some(Identity { id, epoch });
             self.bases.copy_from_slice(&self.sequences);
         }
     }
@@ -329,7 +330,8 @@ impl Flow {
             let base = self.bases[part.partition as usize];
             let stamp = BatchStamp {
                 timestamp_ms: (timestamp_ns / 1_000_000) as i64,
-                producer: self.identity.map(|(id, epoch)| (id, epoch, wrap(part.first - base))),
+                producer: self.identity,
+                base_sequence: wrap(part.first - base),
                 messages: self.setup.verify.then_some(Stamp {
                     producer: self.producer,
                     sequence: part.first,
@@ -350,7 +352,8 @@ impl Flow {
             let batch = maker.batch(&Order {
                 messages: part.messages,
                 intended: part.intended,
-                producer: self.identity.map(|(id, epoch)| (id, epoch, wrap(part.first - base))),
+                producer: self.identity,
+                base_sequence: wrap(part.first - base),
                 transactional: self.setup.transactional,
                 stamp: self.setup.verify.then_some(Stamp {
                     producer: self.producer,

@@ -66,7 +66,7 @@ fn flow_of(framing: Framing, making: Making, idempotent: bool, answered: bool) -
         clock,
     };
     let mut flow = Flow::new(Rc::new(setup), templates, 0, 4, 7);
-    flow.identity = idempotent.then_some((500, 0));
+    flow.identity = idempotent.then_some(ringlog_client::Identity { id: 500, epoch: 0 });
     flow
 }
 

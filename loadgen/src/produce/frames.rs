@@ -11,6 +11,7 @@
 
 use std::ops::Range;
 
+use ringlog_client::Identity;
 use ringlog_wire::api::produce::{
     API, PartitionProduceData, ProduceRequest, RequestView, TopicProduceData,
 };
@@ -152,8 +153,10 @@ fn place(whole: &[u8], part: &[u8]) -> Range<usize> {
 pub struct BatchStamp {
     /// Milliseconds since the Unix epoch.
     pub timestamp_ms: i64,
-    /// Producer id, epoch and the first sequence, of an idempotent producer.
-    pub producer: Option<(i64, i16, i32)>,
+    /// The producer, if it is idempotent.
+    pub producer: Option<Identity>,
+    /// The sequence of the first message, if the producer is idempotent.
+    pub base_sequence: i32,
     /// The stamp of the first message. Each following message gets the next sequence.
     pub messages: Option<Stamp>,
 }
@@ -193,10 +196,10 @@ impl Pattern {
         let mut header = BatchHeader::parse(&self.bytes).expect("the batch was just built");
         header.base_timestamp = stamp.timestamp_ms;
         header.max_timestamp = stamp.timestamp_ms;
-        if let Some((id, epoch, sequence)) = stamp.producer {
+        if let Some(Identity { id, epoch }) = stamp.producer {
             header.producer_id = id;
             header.producer_epoch = epoch;
-            header.base_sequence = sequence;
+            header.base_sequence = stamp.base_sequence;
         }
         batch[..HEADER_BYTES].copy_from_slice(&header.encode());
         let crc = crc32c::crc32c(&batch[CRC.end..]);
@@ -259,8 +262,12 @@ mod tests {
         let pattern = Pattern::new(batch(5, 64));
         let mut bytes = pattern.bytes().to_vec();
         let first = Stamp { producer: 1, sequence: 10, timestamp_ns: 3, partition: 2 };
-        let stamp =
-            BatchStamp { timestamp_ms: 2_000, producer: Some((77, 1, 10)), messages: Some(first) };
+        let stamp = BatchStamp {
+            timestamp_ms: 2_000,
+            producer: Some(Identity { id: 77, epoch: 1 }),
+            base_sequence: 10,
+            messages: Some(first),
+        };
         pattern.stamp(&mut bytes, &stamp);
         let (batch, rest) = Batch::parse(&bytes).unwrap();
         assert!(rest.is_empty());

@@ -6,6 +6,7 @@
 use std::time::Instant;
 
 use fastrand::Rng;
+use ringlog_client::Identity;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs, Compression, HEADER_BYTES};
 
 use crate::keys::{Keys, Sampler};
@@ -41,8 +42,10 @@ pub struct Order {
     pub messages: u64,
     /// When they were meant to be sent.
     pub intended: Intended,
-    /// Producer id, epoch and the first sequence, of an idempotent producer.
-    pub producer: Option<(i64, i16, i32)>,
+    /// The producer, if it is idempotent.
+    pub producer: Option<Identity>,
+    /// The sequence of the first message, if the producer is idempotent.
+    pub base_sequence: i32,
     /// Whether it is part of a transaction.
     pub transactional: bool,
     /// The first message's stamp, if messages carry stamps. Each following message gets the next
@@ -54,7 +57,14 @@ impl Order {
     /// A batch without a producer id or stamps.
     pub fn plain(messages: u64, at: Instant) -> Order {
         let intended = Intended::at(at);
-        Order { messages, intended, producer: None, transactional: false, stamp: None }
+        Order {
+            messages,
+            intended,
+            producer: None,
+            base_sequence: 0,
+            transactional: false,
+            stamp: None,
+        }
     }
 }
 
@@ -95,10 +105,10 @@ impl Maker {
     /// One whole batch.
     pub fn batch(&mut self, order: &Order) -> Vec<u8> {
         let mut options = BatchOptions { transactional: order.transactional, ..Default::default() };
-        if let Some((id, epoch, sequence)) = order.producer {
+        if let Some(Identity { id, epoch }) = order.producer {
             options.producer_id = id;
             options.producer_epoch = epoch;
-            options.base_sequence = sequence;
+            options.base_sequence = order.base_sequence;
         }
         let bytes = self.recipe.message_bytes;
         let record_bytes = bytes + self.recipe.keys.bytes() + RECORD_OVERHEAD_BYTES;
@@ -163,7 +173,8 @@ mod tests {
             let intended = Intended { first: start, step: Duration::from_millis(2), count: 200 };
             let order = Order {
                 intended,
-                producer: Some((7, 1, 40)),
+                producer: Some(Identity { id: 7, epoch: 1 }),
+                base_sequence: 40,
                 stamp: Some(stamp),
                 transactional: true,
                 ..Order::plain(200, start)
