@@ -6,6 +6,7 @@
 use crate::common::client::Topic;
 use crate::common::records::{batch, values};
 use crate::common::{Broker, Client, Options, eventually};
+use ringlog_client::requests;
 use ringlog_wire::ErrorCode::{
     InvalidPartitions, InvalidReplicaAssignment, InvalidRequest, InvalidUpdateVersion,
     LogDirNotFound, MismatchedEndpointType, NoReassignmentInProgress, PolicyViolation,
@@ -28,9 +29,7 @@ use ringlog_wire::api::create_partitions::{
     CreatePartitionsTopic,
 };
 use ringlog_wire::api::describe_cluster::{self, DescribeClusterRequest, DescribeClusterResponse};
-use ringlog_wire::api::describe_quorum::{
-    self, DescribeQuorumRequest, DescribeQuorumResponse, PartitionAsked, TopicAsked,
-};
+use ringlog_wire::api::describe_quorum::{self, DescribeQuorumRequest, DescribeQuorumResponse};
 use ringlog_wire::api::describe_topic_partitions::{
     self, Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicRequest,
 };
@@ -146,12 +145,7 @@ fn create_partitions(
 }
 
 fn leaders(client: &mut Client, name: &str) -> Vec<i32> {
-    let topic = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
-    let request = MetadataRequest {
-        topics: Some(vec![topic]),
-        allow_auto_topic_creation: false,
-        ..MetadataRequest::default()
-    };
+    let request = requests::metadata(&[name], false);
     let told: MetadataResponse = client.call(&metadata::API, 12, &request);
     told.topics[0].partitions.iter().map(|partition| partition.leader_id).collect()
 }
@@ -211,11 +205,7 @@ fn growing_and_deleting_at_once_leaves_nothing_behind() {
     let mut deleter = broker.client();
     for round in 0..20 {
         let topic = grower.create("t", 2);
-        let request = CreatePartitionsRequest {
-            topics: vec![grow("t", 9)],
-            timeout_ms: 5000,
-            validate_only: false,
-        };
+        let request = requests::create_partitions("t", 9, 5000);
         let id = grower.send(&create_partitions::API, 3, &request);
         deleter.delete("t");
         let told: CreatePartitionsResponse = grower.receive(&create_partitions::API, 3, id);
@@ -413,12 +403,7 @@ fn coordinators_are_found_in_every_version() {
 // --- The quorum and its features -------------------------------------------------------------
 
 fn quorum(client: &mut Client, version: i16) -> DescribeQuorumResponse {
-    let topic = TopicAsked {
-        topic_name: "__cluster_metadata".into(),
-        partitions: vec![PartitionAsked { partition_index: 0 }],
-    };
-    let request = DescribeQuorumRequest { topics: vec![topic] };
-    client.call(&describe_quorum::API, version, &request)
+    client.call(&describe_quorum::API, version, &requests::describe_quorum())
 }
 
 #[test]
@@ -453,11 +438,7 @@ fn thousands_of_questions_that_waited_are_answered() {
     first.create("t", 1);
     let mut others: Vec<_> = (0..62).map(|_| broker.client()).collect();
     // This request keeps the controller busy, so the other clients' requests queue up.
-    let request = CreatePartitionsRequest {
-        topics: vec![grow("t", 100)],
-        timeout_ms: 60_000,
-        validate_only: false,
-    };
+    let request = requests::create_partitions("t", 100, 60_000);
     let growing = first.send(&create_partitions::API, 3, &request);
     let question = DescribeQuorumRequest { topics: Vec::new() };
     let asked = others.iter_mut().flat_map(|client| {

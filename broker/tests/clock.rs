@@ -7,13 +7,12 @@ use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::Duration;
 
+use ringlog_client::requests;
 use ringlog_wire::api::describe_transactions::{
     self, DescribeTransactionsRequest, DescribeTransactionsResponse,
 };
-use ringlog_wire::api::find_coordinator::{
-    self, FindCoordinatorRequest, FindCoordinatorResponse, KEY_TRANSACTION,
-};
-use ringlog_wire::api::init_producer_id::{self, InitProducerIdRequest, InitProducerIdResponse};
+use ringlog_wire::api::find_coordinator::{self, FindCoordinatorResponse, KEY_TRANSACTION};
+use ringlog_wire::api::init_producer_id::{self, InitProducerIdResponse};
 use ringlog_wire::api::offset_fetch::{self, OffsetFetchRequest, OffsetFetchResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::BatchOptions;
@@ -98,13 +97,8 @@ fn a_transaction_begun_under_a_fast_clock_times_out() {
     let mut client = broker.client();
     let topic = client.create("written", 1);
     let id = || "open".to_string();
-    let find =
-        FindCoordinatorRequest { key_type: KEY_TRANSACTION, key: id(), ..Default::default() };
-    let init = InitProducerIdRequest {
-        transactional_id: Some(id()),
-        transaction_timeout_ms: 3000,
-        ..Default::default()
-    };
+    let find = requests::find_coordinator(KEY_TRANSACTION, &id());
+    let init = requests::init_producer_id(Some(&id()), 3000);
     let InitProducerIdResponse { producer_id, producer_epoch, .. } = eventually("an id", || {
         let _: FindCoordinatorResponse = client.call(&find_coordinator::API, 3, &find);
         let response: InitProducerIdResponse = client.call(&init_producer_id::API, 4, &init);

@@ -10,14 +10,13 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
+use ringlog_client::requests;
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use ringlog_node::api::table::{ListenerKind, TABLE};
 use ringlog_wire::api::create_topics::{
     self, CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
 };
-use ringlog_wire::api::describe_configs::{
-    self, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
-};
+use ringlog_wire::api::describe_configs::{self, DescribeConfigsResponse};
 use ringlog_wire::api::quorum::StatusResponse;
 use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
 use ringlog_wire::header::RequestHeader;
@@ -225,10 +224,7 @@ impl Cluster {
 
     /// Whether broker `id` says that a topic, or the broker itself, has a replication throttle.
     fn is_throttled(&self, id: u16, resource_type: i8, name: &str) -> bool {
-        let (resource_name, configuration_keys) = (name.into(), None);
-        let resources =
-            vec![DescribeConfigsResource { resource_type, resource_name, configuration_keys }];
-        let request = DescribeConfigsRequest { resources, ..Default::default() };
+        let request = requests::describe_configs(resource_type, &[name], None);
         let told: DescribeConfigsResponse =
             Client::connect(self.address(id)).call(&describe_configs::API, 4, &request);
         let mut set = told.results[0].configs.iter().filter(|it| it.config_source <= 2);

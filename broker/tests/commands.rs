@@ -1,7 +1,7 @@
 //! Runs `ringlog produce`, `consume` and `group` as users do, and the module `admin` below them.
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -242,10 +242,8 @@ fn a_batch_that_cannot_be_read_is_reported_and_passed_over() {
 /// Passes requests to the broker, and hangs up in place of the first 3 responses to Produce.
 fn lose_responses(mut client: TcpStream, to: SocketAddr, produced: &AtomicUsize) -> Option<()> {
     let frame = |from: &mut TcpStream| {
-        let mut size = [0; 4];
-        from.read_exact(&mut size).ok()?;
-        let mut body = vec![0; u32::from_be_bytes(size) as usize];
-        from.read_exact(&mut body).ok().map(|()| [&size[..], &body].concat())
+        let body = ringlog_client::read_frame(from, u32::MAX).ok()?;
+        Some([&(body.len() as u32).to_be_bytes()[..], &body].concat())
     };
     let mut broker = TcpStream::connect(to).ok()?;
     loop {

@@ -3,6 +3,7 @@
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
+use ringlog_client::requests;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_configs as replaced;
 use ringlog_wire::api::create_topics::{
@@ -14,8 +15,7 @@ use ringlog_wire::api::describe_configs::{
     DescribeConfigsResponse, DescribeConfigsResult,
 };
 use ringlog_wire::api::incremental_alter_configs::{
-    self, AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
+    self, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 use ringlog_wire::api::list_config_resources::{
     self, ListConfigResourcesRequest, ListConfigResourcesResponse,
@@ -40,23 +40,11 @@ pub fn alter(
     name: &str,
     changes: &[&str],
 ) -> (ErrorCode, Option<String>) {
-    let config = |text: &&str| match text.split_once('=') {
-        Some((name, value)) => {
-            AlterableConfig { name: name.into(), config_operation: 0, value: Some(value.into()) }
-        }
-        None => AlterableConfig {
-            name: text.trim_start_matches('-').into(),
-            config_operation: 1,
-            value: None,
-        },
-    };
-    let resource = AlterConfigsResource {
-        resource_type: kind,
-        resource_name: name.into(),
-        configs: changes.iter().map(config).collect(),
-    };
-    let request =
-        IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let changes = changes.iter().map(|text| match text.split_once('=') {
+        Some((name, value)) => (name, Some(value)),
+        None => (text.trim_start_matches('-'), None),
+    });
+    let request = requests::alter_configs(kind, &[name], changes);
     let mut response: IncrementalAlterConfigsResponse =
         client.call(&incremental_alter_configs::API, 1, &request);
     let response = response.responses.remove(0);
@@ -76,16 +64,8 @@ fn describe(
     name: &str,
     keys: Option<&[&str]>,
 ) -> DescribeConfigsResult {
-    let resource = DescribeConfigsResource {
-        resource_type: kind,
-        resource_name: name.into(),
-        configuration_keys: keys.map(|keys| keys.iter().map(|key| key.to_string()).collect()),
-    };
-    let request = DescribeConfigsRequest {
-        resources: vec![resource],
-        include_synonyms: true,
-        include_documentation: version >= 3,
-    };
+    let mut request = requests::describe_configs(kind, &[name], keys);
+    (request.include_synonyms, request.include_documentation) = (true, version >= 3);
     let mut response: DescribeConfigsResponse =
         client.call(&describe_configs::API, version, &request);
     response.results.remove(0)
@@ -608,18 +588,9 @@ fn groups_with_settings_are_bounded() {
     let mut client = broker.client();
     assert_eq!(alter(&mut client, GROUP, &"g".repeat(1001), CHANGE).0, ErrorCode::PolicyViolation);
     set(&mut client, GROUP, "first", CHANGE);
-    let config = AlterableConfig {
-        name: "consumer.session.timeout.ms".into(),
-        config_operation: 0,
-        value: Some("55000".into()),
-    };
-    let resources = (0..10_000).map(|number| AlterConfigsResource {
-        resource_type: GROUP,
-        resource_name: format!("g{number}"),
-        configs: vec![config.clone()],
-    });
+    let groups = Vec::from_iter((0..10_000).map(|number| format!("g{number}")));
     let request =
-        IncrementalAlterConfigsRequest { resources: resources.collect(), validate_only: false };
+        requests::alter_configs(GROUP, &groups, [("consumer.session.timeout.ms", Some("55000"))]);
     let response: IncrementalAlterConfigsResponse =
         client.call(&incremental_alter_configs::API, 1, &request);
     assert_eq!(response.errors(), [ErrorCode::PolicyViolation], "one too many");

@@ -4,23 +4,19 @@
 
 use crate::common::{Broker, Client, Options, eventually};
 use crate::configs::{GROUP, set};
+use ringlog_client::requests;
 use ringlog_wire::api::consumer_group_describe::{
     self, ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
 };
 use ringlog_wire::api::consumer_group_heartbeat::{
     self, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
-use ringlog_wire::api::find_coordinator::{
-    self, FindCoordinatorRequest, FindCoordinatorResponse, KEY_GROUP,
-};
+use ringlog_wire::api::find_coordinator::KEY_GROUP;
 use ringlog_wire::api::join_group::{
     self, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
 };
 use ringlog_wire::api::list_groups::{self, ListGroupsRequest, ListGroupsResponse};
-use ringlog_wire::api::offset_commit::{
-    self, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-};
+use ringlog_wire::api::offset_commit::{self, OffsetCommitResponse};
 use ringlog_wire::api::offset_fetch::{
     self, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse,
 };
@@ -33,19 +29,7 @@ fn broker(shards: usize) -> Broker {
 
 /// Returns a client that is connected to the group's coordinator.
 pub fn coordinator(broker: &Broker, group: &str) -> Client {
-    let request = FindCoordinatorRequest {
-        key_type: KEY_GROUP,
-        coordinator_keys: vec![group.into()],
-        ..FindCoordinatorRequest::default()
-    };
-    let found = eventually("a coordinator", || {
-        let mut client = broker.client();
-        let told: FindCoordinatorResponse = client.call(&find_coordinator::API, 4, &request);
-        let found = told.coordinators.into_iter().next().expect("one was asked for");
-        found.error_code.is_none().then_some(found)
-    });
-    let address = format!("{}:{}", found.host, found.port);
-    Client::connect(address.parse().expect("an address"))
+    broker.client().coordinator(KEY_GROUP, group)
 }
 
 /// A group member that behaves like a real client: it sends heartbeats, takes the partitions that
@@ -118,20 +102,8 @@ impl Member {
     }
 
     fn commit(&mut self, epoch: i32, offset: i64) -> ErrorCode {
-        let request = OffsetCommitRequest {
-            group_id: self.group.clone(),
-            generation_id_or_member_epoch: epoch,
-            member_id: self.id.clone(),
-            topics: vec![OffsetCommitRequestTopic {
-                name: "t".into(),
-                partitions: vec![OffsetCommitRequestPartition {
-                    committed_offset: offset,
-                    ..OffsetCommitRequestPartition::default()
-                }],
-                ..OffsetCommitRequestTopic::default()
-            }],
-            ..OffsetCommitRequest::default()
-        };
+        let mut request = requests::offset_commit(&self.group, "t", [0], offset, "");
+        (request.member_id, request.generation_id_or_member_epoch) = (self.id.clone(), epoch);
         let told: OffsetCommitResponse = self.client.call(&offset_commit::API, 9, &request);
         told.topics[0].partitions[0].error_code
     }

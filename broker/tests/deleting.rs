@@ -8,16 +8,11 @@ use std::time::Duration;
 use crate::common::client::{Client, Topic, fetch_request};
 use crate::common::records::{self, batch, batch_of_size, idempotent};
 use crate::common::{Broker, Dir, Options, eventually};
-use ringlog_wire::api::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
-};
-use ringlog_wire::api::delete_records::{
-    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-    HIGH_WATERMARK,
-};
-use ringlog_wire::api::delete_topics::{
-    DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
-};
+use ringlog_client::requests;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api;
+use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse, HIGH_WATERMARK};
+use ringlog_wire::api::delete_topics::DeleteTopicsResponse;
 use ringlog_wire::api::describe_log_dirs::{
     self, DescribableLogDirTopic, DescribeLogDirsRequest, DescribeLogDirsResponse,
 };
@@ -30,8 +25,6 @@ use ringlog_wire::api::offset_for_leader_epoch::{
     self, EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use ringlog_wire::api::{self};
-use ringlog_wire::{ErrorCode, Uuid};
 
 /// Starts a broker with 1 shard and a broker with 2 shards.
 fn brokers() -> Vec<Broker> {
@@ -44,17 +37,7 @@ fn delete_as(
     topic: &str,
     asks: &[(i32, i64)],
 ) -> Vec<(i32, i64, ErrorCode)> {
-    let partition = |&(partition_index, offset): &(i32, i64)| DeleteRecordsPartition {
-        partition_index,
-        offset,
-    };
-    let request = DeleteRecordsRequest {
-        topics: vec![DeleteRecordsTopic {
-            name: topic.into(),
-            partitions: asks.iter().map(partition).collect(),
-        }],
-        timeout_ms: 1000,
-    };
+    let request = requests::delete_records(topic, asks.iter().copied(), 1000);
     let response: DeleteRecordsResponse = client.call(&delete_records::API, version, &request);
     assert_eq!(response.topics.len(), 1);
     assert_eq!(response.topics[0].name, topic);
@@ -68,21 +51,7 @@ pub fn delete(client: &mut Client, topic: &Topic, index: i32, before: i64) -> (i
 }
 
 pub fn create_with(client: &mut Client, name: &str, configs: &[(&str, &str)]) -> Topic {
-    let config = |(name, value): &(&str, &str)| CreatableTopicConfig {
-        name: name.to_string(),
-        value: Some(value.to_string()),
-    };
-    let topic = CreatableTopic {
-        name: name.into(),
-        num_partitions: 1,
-        replication_factor: -1,
-        configs: configs.iter().map(config).collect(),
-        ..CreatableTopic::default()
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-    let response: CreateTopicsResponse = client.call(&api::create_topics::API, 7, &request);
-    assert_eq!(response.topics[0].error_code, ErrorCode::None, "{response:?}");
-    Topic { name: name.into(), id: response.topics[0].topic_id }
+    client.try_create_with(name, 1, configs).unwrap()
 }
 
 #[test]
@@ -461,12 +430,7 @@ fn topics_are_deleted_as_soon_as_the_checkpoints_can_be_written() {
     // A directory at the path of the checkpoint's temporary file makes checkpoint writes fail.
     let in_the_way = broker.dir().path().join("replication-offset-checkpoint.tmp");
     eventually("no checkpoint is being written", || std::fs::create_dir(&in_the_way).ok());
-    let state = |name: &str| DeleteTopicState { name: Some(name.into()), topic_id: Uuid::ZERO };
-    let request = DeleteTopicsRequest {
-        topics: names.map(state).to_vec(),
-        timeout_ms: 10_000,
-        ..DeleteTopicsRequest::default()
-    };
+    let request = requests::delete_topics(&names, 10_000);
     let id = client.send(&api::delete_topics::API, 6, &request);
     std::thread::sleep(Duration::from_millis(500));
     std::fs::remove_dir(&in_the_way).expect("it is empty");

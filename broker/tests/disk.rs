@@ -12,18 +12,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use ringlog_client::requests;
 use ringlog_config::Io;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::create_topics::{
-    self, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
-};
-use ringlog_wire::api::find_coordinator::{
-    self, FindCoordinatorRequest, FindCoordinatorResponse, KEY_GROUP,
-};
-use ringlog_wire::api::offset_commit::{
-    self, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-};
+use ringlog_wire::api::find_coordinator::{self, FindCoordinatorResponse, KEY_GROUP};
+use ringlog_wire::api::offset_commit::{self, OffsetCommitRequest, OffsetCommitResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::Batch;
 
@@ -182,17 +175,7 @@ fn resumed(client: &mut Client, topic: &Topic, begun: Instant) -> i64 {
 
 /// Tries to create a topic. Returns `None` if the broker refuses, as it may on a full disk.
 fn create(client: &mut Client, name: &str) -> Option<Topic> {
-    let topic = CreatableTopic {
-        name: name.into(),
-        num_partitions: 1,
-        replication_factor: 1,
-        ..CreatableTopic::default()
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-    let response: CreateTopicsResponse = client.call(&create_topics::API, 7, &request);
-    let told = &response.topics[0];
-    println!("creating {name}: {:?}", told.error_code);
-    told.error_code.is_none().then(|| Topic { name: name.into(), id: told.topic_id })
+    client.try_create(name, 1).inspect_err(|told| println!("creating {name}: {told:?}")).ok()
 }
 
 #[test]
@@ -404,21 +387,7 @@ fn a_disk_that_fails_late_stops_the_partition_and_nobody_believes_the_page_cache
 
 /// Builds a request that commits an offset for partition 0, with `metadata_bytes` of metadata.
 pub fn commit_request(topic: &Topic, metadata_bytes: usize) -> OffsetCommitRequest {
-    let partition = OffsetCommitRequestPartition {
-        committed_offset: 1,
-        committed_metadata: Some("m".repeat(metadata_bytes)),
-        ..OffsetCommitRequestPartition::default()
-    };
-    OffsetCommitRequest {
-        group_id: GROUP.into(),
-        generation_id_or_member_epoch: -1,
-        topics: vec![OffsetCommitRequestTopic {
-            name: topic.name.clone(),
-            partitions: vec![partition],
-            ..OffsetCommitRequestTopic::default()
-        }],
-        ..OffsetCommitRequest::default()
-    }
+    requests::offset_commit(GROUP, &topic.name, [0], 1, &"m".repeat(metadata_bytes))
 }
 
 pub const GROUP: &str = "readers";
@@ -431,11 +400,7 @@ pub fn committed(client: &mut Client, id: i32) -> ErrorCode {
 
 /// Commits an offset for [`GROUP`], as soon as its coordinator answers.
 pub fn commit_offset(client: &mut Client, topic: &Topic) {
-    let request = FindCoordinatorRequest {
-        key_type: KEY_GROUP,
-        coordinator_keys: vec![GROUP.into()],
-        ..FindCoordinatorRequest::default()
-    };
+    let request = requests::find_coordinator(KEY_GROUP, GROUP);
     eventually("a coordinator", || {
         let _: FindCoordinatorResponse = client.call(&find_coordinator::API, 4, &request);
         let id = client.send(&offset_commit::API, COMMIT_VERSION, &commit_request(topic, 0));

@@ -7,9 +7,6 @@ use std::time::Duration;
 use crate::common::client::{Client, Topic, fetch_request};
 use crate::common::records::{self, batch, batch_of_size};
 use crate::common::{Broker, LONG_MS, Options, now_ms};
-use ringlog_wire::api::delete_records::{
-    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-};
 use ringlog_wire::api::fetch::{
     self, FetchPartition, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic,
 };
@@ -127,11 +124,7 @@ fn what_was_acknowledged_is_found_at_once() {
 }
 
 fn delete(client: &mut Client, topic: &Topic, index: i32, before: i64) {
-    let partitions = vec![DeleteRecordsPartition { partition_index: index, offset: before }];
-    let topics = vec![DeleteRecordsTopic { name: topic.name.clone(), partitions }];
-    let request = DeleteRecordsRequest { topics, timeout_ms: 1000 };
-    let response: DeleteRecordsResponse = client.call(&delete_records::API, 2, &request);
-    assert_eq!(response.topics[0].partitions[0].error_code, NONE);
+    assert_eq!(client.delete_records(topic, index, before).error_code, NONE);
 }
 
 #[test]
@@ -242,10 +235,10 @@ fn rule_45_a_session_waits_for_its_min_bytes() {
         let id = reader.client.send(&fetch::API, 12, &request);
         for index in [2, 0] {
             writer.append(&topic, index, one.clone());
-            reader.client.stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
-            assert!(reader.client.stream.peek(&mut [0]).is_err(), "not before min_bytes");
+            reader.client.stream.socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+            assert!(reader.client.stream.socket.peek(&mut [0]).is_err(), "not before min_bytes");
         }
-        reader.client.stream.set_read_timeout(Some(crate::common::TIMEOUT)).unwrap();
+        reader.client.stream.socket.set_read_timeout(Some(crate::common::TIMEOUT)).unwrap();
         writer.append(&topic, 2, one.clone());
         let response: FetchResponse = reader.client.receive(&fetch::API, 12, id);
         let mut told = told(&response);

@@ -63,11 +63,11 @@ fn rule_45_a_fetch_waits_for_its_min_bytes() {
         let id = reader.send(&fetch::API, 12, &request);
         for index in [0, 1] {
             writer.append(&topic, index, one.clone());
-            reader.stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
-            let early = reader.stream.peek(&mut [0]);
+            reader.stream.socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+            let early = reader.stream.socket.peek(&mut [0]);
             assert!(early.is_err(), "not before min_bytes");
         }
-        reader.stream.set_read_timeout(Some(crate::common::TIMEOUT)).unwrap();
+        reader.stream.socket.set_read_timeout(Some(crate::common::TIMEOUT)).unwrap();
         writer.append(&topic, 0, one.clone());
         let response: FetchResponse = reader.receive(&fetch::API, 12, id);
         assert_eq!(sizes(&response), [2 * one.len(), one.len()]);

@@ -9,10 +9,11 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use ringlog_client::requests;
 use ringlog_client::{Admin, Bootstrap};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::offset_commit;
-use ringlog_wire::api::offset_fetch::{self, OffsetFetchRequest, OffsetFetchResponse};
+use ringlog_wire::api::offset_fetch::{self, OffsetFetchResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
@@ -115,11 +116,7 @@ impl Load {
     }
 
     fn committed_offset(&self, client: &mut Client) -> i64 {
-        let request = OffsetFetchRequest {
-            group_id: GROUP.into(),
-            topics: None,
-            ..OffsetFetchRequest::default()
-        };
+        let request = requests::offset_fetch(GROUP, None);
         eventually("a committed offset", || {
             let response: OffsetFetchResponse = client.call(&offset_fetch::API, 7, &request);
             let topic = response.topics.iter().find(|it| it.name == self.topic.name)?;

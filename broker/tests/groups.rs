@@ -2,26 +2,19 @@
 
 use crate::common::client::{Topic, produce_request};
 use crate::common::{Broker, Client, Options, TIMEOUT, eventually, eventually_within};
+use ringlog_client::requests;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::delete_groups::{self, DeleteGroupsRequest, DeleteGroupsResponse};
 use ringlog_wire::api::describe_groups::{self, DescribeGroupsRequest, DescribeGroupsResponse};
-use ringlog_wire::api::find_coordinator::{
-    self, FindCoordinatorRequest, FindCoordinatorResponse, KEY_GROUP,
-};
+use ringlog_wire::api::find_coordinator::KEY_GROUP;
 use ringlog_wire::api::heartbeat::{self, HeartbeatRequest, HeartbeatResponse};
 use ringlog_wire::api::join_group::{
     self, JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
 };
 use ringlog_wire::api::leave_group::{self, LeaveGroupRequest, LeaveGroupResponse};
 use ringlog_wire::api::list_groups::{self, ListGroupsRequest, ListGroupsResponse};
-use ringlog_wire::api::offset_commit::{
-    self, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-};
-use ringlog_wire::api::offset_fetch::{
-    self, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-    OffsetFetchResponse,
-};
+use ringlog_wire::api::offset_commit::{self, OffsetCommitRequest, OffsetCommitResponse};
+use ringlog_wire::api::offset_fetch::{self, OffsetFetchResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::api::sync_group::{
     self, SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse,
@@ -38,19 +31,7 @@ fn options(shards: usize) -> Options {
 
 /// Connects to the group's coordinator. The lookup creates `__consumer_offsets` if necessary.
 pub fn coordinator(broker: &Broker, group: &str) -> Client {
-    let request = FindCoordinatorRequest {
-        key_type: KEY_GROUP,
-        coordinator_keys: vec![group.into()],
-        ..FindCoordinatorRequest::default()
-    };
-    let found = eventually("a coordinator", || {
-        let mut client = broker.client();
-        let told: FindCoordinatorResponse = client.call(&find_coordinator::API, 4, &request);
-        let found = told.coordinators.into_iter().next().expect("one was asked for");
-        found.error_code.is_none().then_some(found)
-    });
-    let address = format!("{}:{}", found.host, found.port);
-    let mut client = Client::connect(address.parse().expect("an address"));
+    let mut client = broker.client().coordinator(KEY_GROUP, group);
     // This returns only when the coordinator has loaded its log.
     committed(&mut client, group);
     client
@@ -116,20 +97,9 @@ pub fn commit(
     offset: i64,
 ) -> ErrorCode {
     let request = OffsetCommitRequest {
-        group_id: group.into(),
         generation_id_or_member_epoch: member.map_or(-1, |member| member.generation_id),
         member_id: member.map_or_else(String::new, |member| member.member_id.clone()),
-        topics: vec![OffsetCommitRequestTopic {
-            name: "t".into(),
-            partitions: vec![OffsetCommitRequestPartition {
-                partition_index: 0,
-                committed_offset: offset,
-                committed_metadata: Some("note".into()),
-                ..OffsetCommitRequestPartition::default()
-            }],
-            ..OffsetCommitRequestTopic::default()
-        }],
-        ..OffsetCommitRequest::default()
+        ..requests::offset_commit(group, "t", [0], offset, "note")
     };
     let told: OffsetCommitResponse = client.call(&offset_commit::API, 7, &request);
     told.topics[0].partitions[0].error_code
@@ -137,18 +107,7 @@ pub fn commit(
 
 /// Returns the committed offset of partition `t-0`, its metadata and the error code.
 pub fn committed(client: &mut Client, group: &str) -> (i64, Option<String>, ErrorCode) {
-    let request = OffsetFetchRequest {
-        groups: vec![OffsetFetchRequestGroup {
-            group_id: group.into(),
-            topics: Some(vec![OffsetFetchRequestTopics {
-                name: "t".into(),
-                partition_indexes: vec![0],
-                ..OffsetFetchRequestTopics::default()
-            }]),
-            ..OffsetFetchRequestGroup::default()
-        }],
-        ..OffsetFetchRequest::default()
-    };
+    let request = requests::offset_fetch(group, Some(("t", 0)));
     let group = eventually("an answer", || {
         let told: OffsetFetchResponse = client.call(&offset_fetch::API, 8, &request);
         let group = told.groups.into_iter().next().expect("one was asked for");
@@ -317,23 +276,7 @@ fn rule_74_groups_are_listed_described_and_deleted() {
 
 /// Commits offsets for 200 partitions, each with 4,000 bytes of metadata. Returns the error codes.
 fn try_to_commit_much(client: &mut Client, group: &str, offset: i64) -> Vec<ErrorCode> {
-    let partition = |partition_index| OffsetCommitRequestPartition {
-        partition_index,
-        committed_offset: offset,
-        committed_metadata: Some("x".repeat(4000)),
-        ..OffsetCommitRequestPartition::default()
-    };
-    let topic = OffsetCommitRequestTopic {
-        name: "wide".into(),
-        partitions: (0..200).map(partition).collect(),
-        ..OffsetCommitRequestTopic::default()
-    };
-    let request = OffsetCommitRequest {
-        group_id: group.into(),
-        generation_id_or_member_epoch: -1,
-        topics: vec![topic],
-        ..OffsetCommitRequest::default()
-    };
+    let request = requests::offset_commit(group, "wide", 0..200, offset, &"x".repeat(4000));
     let told: OffsetCommitResponse = client.call(&offset_commit::API, 7, &request);
     told.topics[0].partitions.iter().map(|partition| partition.error_code).collect()
 }
@@ -377,12 +320,8 @@ fn a_group_named_a_thousand_times_has_a_bounded_answer() {
         let mut client = coordinator(&broker, "wide");
         commit_much(&mut client, 1);
         let mut ask = |count: usize| {
-            let wide = OffsetFetchRequestGroup {
-                group_id: "wide".into(),
-                topics: None,
-                ..Default::default()
-            };
-            let request = OffsetFetchRequest { groups: vec![wide; count], ..Default::default() };
+            let mut request = requests::offset_fetch("wide", None);
+            request.groups = vec![request.groups[0].clone(); count];
             let told: OffsetFetchResponse = client.call(&offset_fetch::API, 8, &request);
             assert_eq!(told.groups.len(), count);
             let full = told.groups.iter().filter(|group| group.error_code.is_none()).count();
@@ -444,14 +383,7 @@ fn rule_76_a_compacted_log_restores_members_and_offsets() {
     await_compaction(&broker, "__consumer_offsets", 900_000);
     let check = |client: &mut Client| {
         assert_eq!(committed(client, "early").0, 5, "it was written once, long ago");
-        let request = OffsetFetchRequest {
-            groups: vec![OffsetFetchRequestGroup {
-                group_id: "wide".into(),
-                topics: None,
-                ..OffsetFetchRequestGroup::default()
-            }],
-            ..OffsetFetchRequest::default()
-        };
+        let request = requests::offset_fetch("wide", None);
         let told: OffsetFetchResponse = client.call(&offset_fetch::API, 8, &request);
         let partitions = &told.groups[0].topics[0].partitions;
         assert_eq!(partitions.len(), 200);

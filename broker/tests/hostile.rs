@@ -18,16 +18,13 @@ use common::exposition::scrape;
 use common::records::{self, batch, batch_of_size, idempotent};
 use common::{Broker, Options, TIMEOUT, eventually};
 use fastrand::Rng;
+use ringlog_client::requests;
+use ringlog_wire::ErrorCode;
 use ringlog_wire::api::api_versions::ApiVersionsRequest;
-use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
-use ringlog_wire::api::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use ringlog_wire::api::fetch::FetchResponse;
-use ringlog_wire::api::init_producer_id::InitProducerIdRequest;
-use ringlog_wire::api::metadata::{MetadataRequest, MetadataRequestTopic};
 use ringlog_wire::api::{self, Api, fetch, produce};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::message::Message;
-use ringlog_wire::{ErrorCode, Uuid};
 
 /// How much the resident memory may grow during a test. This allows for the log cache (1/4 of 64
 /// MiB), reusable buffers, and memory that the allocator retains.
@@ -161,26 +158,11 @@ fn good_frames(topic: &Topic) -> Vec<Vec<u8>> {
         client_software_version: "1".into(),
         ..Default::default()
     };
-    let named = MetadataRequestTopic { name: Some(topic.name.clone()), topic_id: Uuid::ZERO };
-    let metadata = MetadataRequest { topics: Some(vec![named]), ..MetadataRequest::default() };
-    let new = CreatableTopic {
-        name: "checked".into(),
-        num_partitions: 3,
-        replication_factor: 1,
-        ..CreatableTopic::default()
-    };
-    let create = CreateTopicsRequest {
-        topics: vec![new],
-        validate_only: true,
-        ..CreateTopicsRequest::default()
-    };
-    let delete = DeleteTopicsRequest {
-        topics: vec![DeleteTopicState { name: Some("nope".into()), topic_id: Uuid::ZERO }],
-        topic_names: vec!["nope".into()],
-        timeout_ms: 1000,
-    };
-    let producer =
-        InitProducerIdRequest { transactional_id: None, ..InitProducerIdRequest::default() };
+    let metadata = requests::metadata(&[&topic.name], true);
+    let mut create = requests::create_topic("checked", 3, 1, []);
+    create.validate_only = true;
+    let delete = requests::delete_topics(&["nope"], 1000);
+    let producer = requests::init_producer_id(None, 0);
     let produce = produce_request(1, topic, 0, batch(&[b"one", b"two"]));
     let fetch = fetch_request(topic, &[(0, 0), (1, 0)]);
     let offsets = offsets_request(topic, &[(0, -1), (1, 1000)]);
@@ -365,7 +347,7 @@ fn rule_12_counts_are_believed_only_with_their_bytes() {
                 let frame = encode_request(api, version, 1, None, |out| out.extend([fill; 200]));
                 let mut client = broker.client();
                 client.stream.write_all(&frame).unwrap();
-                client.stream.shutdown(Shutdown::Write).unwrap();
+                client.stream.socket.shutdown(Shutdown::Write).unwrap();
                 // The broker must respond or close the connection. It must not hang.
                 let _ = client.frame();
             }
@@ -442,7 +424,7 @@ fn clients_whose_requests_pile_up_are_slowed_down_and_not_closed() {
     std::thread::scope(|scope| {
         let start = |_| {
             let (mut client, frames) = (broker.client(), &frames);
-            client.stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+            client.stream.socket.set_read_timeout(Some(TIMEOUT)).unwrap();
             scope.spawn(move || {
                 client.stream.write_all(frames).expect("nobody is refused");
                 (0..=requests).for_each(|_| drop(client.frame().expect("each is answered")));
@@ -464,12 +446,12 @@ fn clients_whose_requests_pile_up_are_slowed_down_and_not_closed() {
 
 /// Whether the broker has closed the connection. Does not block or consume any response.
 fn has_ended(client: &Client) -> bool {
-    client.stream.set_nonblocking(true).unwrap();
-    let ended = match client.stream.peek(&mut [0]) {
+    client.stream.socket.set_nonblocking(true).unwrap();
+    let ended = match client.stream.socket.peek(&mut [0]) {
         Ok(bytes) => bytes == 0,
         Err(error) => error.kind() != ErrorKind::WouldBlock,
     };
-    client.stream.set_nonblocking(false).unwrap();
+    client.stream.socket.set_nonblocking(false).unwrap();
     ended
 }
 
@@ -520,7 +502,7 @@ fn connections_that_break_off_are_forgotten() {
             // Close the connection fully or for writing only. The broker must not respond.
             0 => drop(client),
             _ => {
-                client.stream.shutdown(Shutdown::Write).unwrap();
+                client.stream.socket.shutdown(Shutdown::Write).unwrap();
                 assert!(client.is_closed());
             }
         }
@@ -579,7 +561,7 @@ fn pipelined_requests_are_answered_in_order_beside_others() {
     let broker = Broker::start();
     let (mut good, mut greedy) = (broker.client(), broker.client());
     let topic = good.create("t", 1);
-    let mut writer = greedy.stream.try_clone().unwrap();
+    let mut writer = greedy.stream.socket.try_clone().unwrap();
     let requests = 10_000;
     let writing = std::thread::spawn(move || {
         let question = |n| encode_request(&api::api_versions::API, 0, n, None, |_| {});

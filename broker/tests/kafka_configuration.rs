@@ -7,10 +7,9 @@ use std::io::Read;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Child, Command};
 
+use ringlog_client::requests;
 use ringlog_wire::api::describe_cluster::{self, DescribeClusterRequest, DescribeClusterResponse};
-use ringlog_wire::api::describe_configs::{
-    self, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
-};
+use ringlog_wire::api::describe_configs::{self, DescribeConfigsResponse};
 use ringlog_wire::api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 
@@ -144,12 +143,7 @@ fn advertised(port: u16) -> String {
 fn new_topic(port: u16) -> (usize, String) {
     let topic = client(port).create("new", -1);
     assert_eq!(client(port).append(&topic, 0, batch(&[b"v"])), 0);
-    let resource = DescribeConfigsResource {
-        resource_type: 2,
-        resource_name: "new".into(),
-        configuration_keys: Some(vec!["retention.ms".into()]),
-    };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let request = requests::describe_configs(2, &["new"], Some(&["retention.ms"]));
     let told: DescribeConfigsResponse = client(port).call(&describe_configs::API, 4, &request);
     let described = all_metadata(port).topics.into_iter().find(|it| it.topic_id == topic.id);
     (described.unwrap().partitions.len(), told.results[0].configs[0].value.clone().unwrap())

@@ -4,9 +4,6 @@
 #![allow(clippy::disallowed_methods, reason = "the test looks at segment files from outside")]
 
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::delete_records::{
-    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-};
 use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse, MetadataResponseTopic};
 use ringlog_wire::api::produce::{self, ProduceResponse};
@@ -72,11 +69,7 @@ fn assert_refuses(broker: &Broker, topic: &Topic) {
         let fetch = fetch_request(topic, &[(index, 0)]);
         assert_eq!(client.fetch_as(10, &fetch).error_code, NOT_LEADER);
         assert_eq!(client.offset_as(7, topic, index, LATEST).error_code, NOT_LEADER);
-        let partitions = vec![DeleteRecordsPartition { partition_index: index, offset: 1 }];
-        let topics = vec![DeleteRecordsTopic { name: topic.name.clone(), partitions }];
-        let request = DeleteRecordsRequest { topics, timeout_ms: 10_000 };
-        let deleted: DeleteRecordsResponse = client.call(&delete_records::API, 2, &request);
-        assert_eq!(deleted.topics[0].partitions[0].error_code, NOT_LEADER);
+        assert_eq!(client.delete_records(topic, index, 1).error_code, NOT_LEADER);
     }
 }
 

@@ -16,13 +16,10 @@ use std::time::Instant;
 use common::client::{Client, Topic, fetch_request, offsets_request, produce_request};
 use common::records::{self, batch};
 use common::{Broker, Dir, Options};
+use ringlog_client::requests;
 use ringlog_wire::Uuid;
-use ringlog_wire::api::create_partitions::{
-    self, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
-};
-use ringlog_wire::api::delete_records::{
-    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-};
+use ringlog_wire::api::create_partitions::{self, CreatePartitionsResponse};
+use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
 use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
 use ringlog_wire::api::list_offsets::{self, ListOffsetsResponse};
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
@@ -50,12 +47,7 @@ struct Bench {
 }
 
 fn grow(client: &mut Client, name: &str, count: i32) {
-    let topic = CreatePartitionsTopic { name: name.into(), count, assignments: None };
-    let request = CreatePartitionsRequest {
-        topics: vec![topic],
-        timeout_ms: 10_000,
-        ..CreatePartitionsRequest::default()
-    };
+    let request = requests::create_partitions(name, count, 10_000);
     let response: CreatePartitionsResponse = client.call(&create_partitions::API, 3, &request);
     assert_eq!(response.results[0].error_code.code(), OK, "{response:?}");
 }
@@ -311,13 +303,8 @@ impl Bench {
     /// Sends DeleteRecords with offset 0 for most partitions, and an offset past the end for some.
     fn delete(&mut self, indexes: &[i32]) {
         let far = |index: i32| index % 5 == 4;
-        let partition = |&partition_index: &i32| DeleteRecordsPartition {
-            partition_index,
-            offset: if far(partition_index) { 99 } else { 0 },
-        };
-        let partitions = indexes.iter().map(partition).collect();
-        let topics = vec![DeleteRecordsTopic { name: self.topic.name.clone(), partitions }];
-        let request = DeleteRecordsRequest { topics, timeout_ms: 1000 };
+        let before = indexes.iter().map(|&index| (index, if far(index) { 99 } else { 0 }));
+        let request = requests::delete_records(&self.topic.name, before, 1000);
         let what = format!("delete records of {}", indexes.len());
         let response: DeleteRecordsResponse =
             timed(&what, || self.client.call(&delete_records::API, 2, &request));

@@ -10,15 +10,13 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use ringlog_client::requests;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{
     self, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
 };
-use ringlog_wire::api::delete_records::{
-    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-};
 use ringlog_wire::api::delete_topics::{self, DeleteTopicsRequest};
-use ringlog_wire::api::describe_quorum::{self, DescribeQuorumRequest, DescribeQuorumResponse};
+use ringlog_wire::api::describe_quorum::{self, DescribeQuorumResponse};
 
 use crate::common::client::Topic;
 use crate::common::process::{Launch, Process};
@@ -41,9 +39,7 @@ fn create_request(
 }
 
 fn metadata_high_watermark(client: &mut Client) -> i64 {
-    let mut request = DescribeQuorumRequest { topics: vec![Default::default()] };
-    request.topics[0].topic_name = "__cluster_metadata".into();
-    request.topics[0].partitions.push(Default::default());
+    let request = requests::describe_quorum();
     let response: DescribeQuorumResponse = client.call(&describe_quorum::API, 0, &request);
     response.topics[0].partitions[0].high_watermark
 }
@@ -65,10 +61,7 @@ fn stall_recreation(dir: &Dir) -> StalledRecreation {
     let mut client = broker.client();
     let topic = client.create("t", PARTITIONS);
     client.append_to_all(&topic, 0..PARTITIONS, &batch(&[b"old".as_slice(); 10]));
-    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 8 }];
-    let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions }];
-    let request = DeleteRecordsRequest { topics, timeout_ms: 10_000 };
-    let _: DeleteRecordsResponse = client.call(&delete_records::API, 2, &request);
+    client.delete_records(&topic, 0, 8);
     eventually("the log start is checkpointed", || {
         let text = fs::read_to_string(dir.path().join("log-start-offset-checkpoint")).ok()?;
         text.contains("t 0 8").then_some(())

@@ -4,15 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ringlog_client::requests;
 use ringlog_coordinators::group::{GroupSummary, TopicOffsets};
 use ringlog_metadata::TopicPartition;
 use ringlog_node::metrics::groups;
 use ringlog_node::metrics::groups::EndOffsets;
 use ringlog_wire::api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
-use ringlog_wire::api::offset_commit::{
-    self, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-};
+use ringlog_wire::api::offset_commit::{self, OffsetCommitResponse};
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Uuid};
 
@@ -30,14 +28,7 @@ pub fn commit_all(client: &mut Client, group: &str, topic: &str, count: i32, off
     // The lookup creates `__consumer_offsets`.
     let lookup = FindCoordinatorRequest { key: group.into(), ..Default::default() };
     let _: FindCoordinatorResponse = client.call(&find_coordinator::API, 3, &lookup);
-    let partition = |partition_index| OffsetCommitRequestPartition {
-        partition_index,
-        committed_offset: offset,
-        ..Default::default()
-    };
-    let (name, partitions) = (topic.into(), (0..count).map(partition).collect());
-    let topics = vec![OffsetCommitRequestTopic { name, partitions, ..Default::default() }];
-    let request = OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() };
+    let request = requests::offset_commit(group, topic, 0..count, offset, "");
     let response: OffsetCommitResponse = client.call(&offset_commit::API, 7, &request);
     response.errors().iter().all(|code| code.is_none())
 }

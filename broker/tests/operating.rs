@@ -10,8 +10,9 @@ use crate::common::exposition::{Page, exchange, get, scrape, scrape_fresh};
 use crate::common::process::Launch;
 use crate::common::records::{batch, batch_of_size};
 use crate::common::{Broker, Options, TIMEOUT, eventually};
+use ringlog_client::requests;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::delete_topics::{self, DeleteTopicsRequest, DeleteTopicsResponse};
+use ringlog_wire::api::delete_topics::{self, DeleteTopicsResponse};
 
 const ANY: &str = "127.0.0.1:0";
 
@@ -109,11 +110,7 @@ fn errors_are_counted_under_kafkas_names() {
     let refused = client.produce(&topic, 0, vec![0; 100]);
     assert_ne!(refused.error_code, ErrorCode::None);
     assert_eq!(client.fetch(&topic, 0, 77).error_code, ErrorCode::OffsetOutOfRange);
-    let request = DeleteTopicsRequest {
-        topic_names: vec!["no".into(), "nor".into()],
-        timeout_ms: 5000,
-        ..DeleteTopicsRequest::default()
-    };
+    let request = requests::delete_topics(&["no", "nor"], 5000);
     // Errors are counted for every API, once for each occurrence in a response.
     let unknown: DeleteTopicsResponse = client.call(&delete_topics::API, 5, &request);
     assert_eq!(unknown.responses.len(), 2);
@@ -219,10 +216,7 @@ fn is_served(to: SocketAddr) -> Option<Client> {
     // ApiVersions v0, correlation id 7.
     let request = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 255, 255];
     stream.write_all(&request).ok()?;
-    let mut size = [0; 4];
-    stream.read_exact(&mut size).ok()?;
-    let mut body = vec![0; u32::from_be_bytes(size) as usize];
-    stream.read_exact(&mut body).ok()?;
+    ringlog_client::read_frame(&mut stream, u32::MAX).ok()?;
     Some(Client::of(stream))
 }
 

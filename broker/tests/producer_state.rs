@@ -54,7 +54,7 @@ fn five_thousand_partitions_restart_quickly_and_checkpoint_without_a_pause() {
     let flags = "--shards 2 --memory 256M";
     let mut broker = Launch { flags, descriptors: Some(4096), ..Launch::default() }.start();
     let mut client = broker.client();
-    client.stream.set_read_timeout(None).expect("no timeout");
+    client.stream.socket.set_read_timeout(None).expect("no timeout");
     let topic = client.create("wide", 5000);
     for from in (0..5000).step_by(500) {
         client.append_to_all(&topic, from..from + 500, &batch(&[b"in each partition"]));

@@ -13,10 +13,6 @@ use ringlog_wire::ErrorCode::{
     InvalidProducerEpoch, InvalidRequest, InvalidRequiredAcks, InvalidTopicException,
     OutOfOrderSequenceNumber, UnknownServerError, UnknownTopicOrPartition,
 };
-use ringlog_wire::api::create_topics::{self, CreateTopicsRequest, CreateTopicsResponse};
-use ringlog_wire::api::delete_records::{
-    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-};
 use ringlog_wire::api::init_producer_id::{self, InitProducerIdRequest, InitProducerIdResponse};
 use ringlog_wire::api::produce::{self, PartitionProduceData, ProduceRequest, ProduceResponse};
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs, Compression};
@@ -273,20 +269,7 @@ fn produce_named(
 
 /// Creates an internal topic with 2 partitions, and waits until the broker serves it.
 fn internal_topic(client: &mut Client, name: &str) -> Topic {
-    let new = create_topics::CreatableTopic {
-        name: name.into(),
-        num_partitions: 2,
-        replication_factor: 1,
-        ..create_topics::CreatableTopic::default()
-    };
-    let request = CreateTopicsRequest {
-        topics: vec![new],
-        timeout_ms: 10_000,
-        ..CreateTopicsRequest::default()
-    };
-    let created: CreateTopicsResponse = client.call(&create_topics::API, 7, &request);
-    let topic = Topic { name: name.into(), id: created.topics[0].topic_id };
-    assert_eq!(created.topics[0].error_code, ErrorCode::None, "{created:?}");
+    let topic = client.create(name, 2);
     eventually("the topic is served", || {
         (client.offset_as(4, &topic, 0, -1).error_code == ErrorCode::None).then_some(())
     });
@@ -453,11 +436,7 @@ fn rule_28_no_idempotent_batch_is_answered_with_an_unknown_error() {
 }
 
 fn delete_before(client: &mut Client, topic: &Topic, before: i64) {
-    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: before }];
-    let topics = vec![DeleteRecordsTopic { name: topic.name.clone(), partitions }];
-    let request = DeleteRecordsRequest { topics, timeout_ms: 1000 };
-    let response: DeleteRecordsResponse = client.call(&delete_records::API, 2, &request);
-    assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::None);
+    assert_eq!(client.delete_records(topic, 0, before).error_code, ErrorCode::None);
 }
 
 /// Checks the state of the producer in `rule_29_…`, which has written sequences 0 to 5, the last at
@@ -645,7 +624,7 @@ fn a_clean_stop_answers_all_that_it_has_appended() {
         let request = produce_to(-1, &topic, &parts);
         // A socket that is closed with unread input discards its unsent output. The test therefore
         // reads the responses as they arrive.
-        let mut reader = Client::of(client.stream.try_clone().unwrap());
+        let mut reader = Client::of(client.stream.socket.try_clone().unwrap());
         let reading = std::thread::spawn(move || {
             let mut answered = [0; PARTITIONS as usize];
             while let Some(frame) = reader.frame() {

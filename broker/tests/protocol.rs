@@ -4,6 +4,7 @@
 use crate::common::client::{Topic, fetch_request, offsets_request, produce_request};
 use crate::common::records::{self, batch, batch_at, idempotent};
 use crate::common::{Broker, Client, Options, eventually};
+use ringlog_client::requests;
 use ringlog_wire::ErrorCode::{
     CoordinatorNotAvailable, CorruptMessage, InvalidConfig, InvalidPartitions,
     InvalidProducerEpoch, InvalidRecord, InvalidReplicationFactor, InvalidRequest,
@@ -18,7 +19,7 @@ use ringlog_wire::api::create_topics::{
 use ringlog_wire::api::delete_topics::{
     DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
 };
-use ringlog_wire::api::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+use ringlog_wire::api::init_producer_id::InitProducerIdResponse;
 use ringlog_wire::api::list_offsets::{ListOffsetsResponse, MAX_TIMESTAMP};
 use ringlog_wire::api::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use ringlog_wire::api::{
@@ -294,16 +295,7 @@ fn ask_metadata(
     names: &[&str],
     create: bool,
 ) -> MetadataResponse {
-    let topic = |name: &&str| MetadataRequestTopic {
-        name: Some(name.to_string()),
-        ..MetadataRequestTopic::default()
-    };
-    let request = MetadataRequest {
-        topics: Some(names.iter().map(topic).collect()),
-        allow_auto_topic_creation: create,
-        ..MetadataRequest::default()
-    };
-    client.call(&metadata::API, version, &request)
+    client.call(&metadata::API, version, &requests::metadata(names, create))
 }
 
 #[test]
@@ -679,11 +671,7 @@ fn producer_id(
     version: i16,
     transaction: Option<&str>,
 ) -> (ErrorCode, i64, i16) {
-    let request = InitProducerIdRequest {
-        transactional_id: transaction.map(str::to_string),
-        transaction_timeout_ms: 1000,
-        ..InitProducerIdRequest::default()
-    };
+    let request = requests::init_producer_id(transaction, 1000);
     // A client retries while the broker waits for a block of ids from the controller.
     eventually("a producer id", || {
         let it: InitProducerIdResponse = client.call(&init_producer_id::API, version, &request);

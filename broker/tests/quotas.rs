@@ -5,9 +5,10 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use ringlog_client::requests;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
-use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest, CreateTopicsResponse};
+use ringlog_wire::api::create_topics::CreateTopicsResponse;
 use ringlog_wire::api::fetch::{FetchRequest, FetchResponse};
 use ringlog_wire::api::produce::ProduceResponse;
 use ringlog_wire::api::{self, Api};
@@ -186,10 +187,7 @@ fn mutations_are_refused_in_new_versions_and_throttled_in_old_ones() {
     let (broker, _) = start(&[]);
     quota(&broker, "set --client test controller_mutation_rate=0.0001");
     let create = |name: &str, version| {
-        let (name, num_partitions, replication_factor) = (name.into(), 1, 1);
-        let topic =
-            CreatableTopic { name, num_partitions, replication_factor, ..Default::default() };
-        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let request = requests::create_topic(name, 1, 1, []);
         let mut client = broker.client();
         let response: CreateTopicsResponse =
             client.call(&api::create_topics::API, version, &request);

@@ -8,11 +8,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
+use ringlog_client::requests;
 use ringlog_partition::tier::backup::{Backup, METADATA_KEY};
 use ringlog_partition::tier::manifest;
 use ringlog_partition::tier::manifest::Manifest;
 use ringlog_wire::api::init_producer_id::{self, InitProducerIdRequest, InitProducerIdResponse};
-use ringlog_wire::api::offset_fetch::{self, OffsetFetchRequest, OffsetFetchResponse};
+use ringlog_wire::api::offset_fetch::{self, OffsetFetchResponse};
 
 use crate::commands::Cli;
 use crate::common::client::Topic;
@@ -231,8 +232,7 @@ impl Nodes {
 
     /// The offsets of a group in the first answer that is no error, by topic and partition.
     fn committed(&self, group: &str) -> Vec<i64> {
-        let request =
-            OffsetFetchRequest { group_id: group.into(), topics: None, ..Default::default() };
+        let request = requests::offset_fetch(group, None);
         self.on_any("the committed offsets", |client| {
             let told: OffsetFetchResponse = client.call(&offset_fetch::API, 5, &request);
             let partitions = told.topics.iter().flat_map(|topic| &topic.partitions);

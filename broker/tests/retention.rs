@@ -1,10 +1,6 @@
 //! Retention by time and by size, the removal of deleted files, and `flush.ms`.
 
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::incremental_alter_configs::{
-    self, AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
-};
 use ringlog_wire::api::list_offsets::EARLIEST;
 
 use crate::common::client::{Client, Topic};
@@ -34,17 +30,7 @@ fn deleted_files(broker: &Broker) -> usize {
 
 fn set_cluster_default(client: &mut Client, name: &str, value: &str) {
     const BROKER: i8 = 4;
-    let configs = vec![AlterableConfig {
-        name: name.into(),
-        value: Some(value.into()),
-        ..Default::default()
-    }];
-    let resources =
-        vec![AlterConfigsResource { resource_type: BROKER, configs, ..Default::default() }];
-    let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
-    let response: IncrementalAlterConfigsResponse =
-        client.call(&incremental_alter_configs::API, 1, &request);
-    assert_eq!(response.responses[0].error_code, ErrorCode::None);
+    crate::configs::set(client, BROKER, "", &[&format!("{name}={value}")]);
 }
 
 #[test]

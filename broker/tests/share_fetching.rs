@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use ringlog_client::requests;
 use ringlog_wire::ErrorCode::{self, *};
-use ringlog_wire::api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
+use ringlog_wire::api::find_coordinator::{self, FindCoordinatorResponse};
 use ringlog_wire::api::initialize_share_group_state::{
     self as initialize, InitializeShareGroupStateRequest, InitializeShareGroupStateResponse,
     InitializeStateData,
@@ -42,8 +43,7 @@ pub fn initialize(client: &mut Client, topic: &Topic, partitions: i32, (epoch, s
     });
     let topics = vec![InitializeStateData { topic_id: topic.id, partitions: partitions.collect() }];
     let request = InitializeShareGroupStateRequest { group_id: GROUP.into(), topics };
-    let coordinator_keys = vec![format!("{GROUP}:{}:0", topic.id)];
-    let find = FindCoordinatorRequest { key_type: 2, coordinator_keys, ..Default::default() };
+    let find = requests::find_coordinator(2, &format!("{GROUP}:{}:0", topic.id));
     eventually("the share coordinator", || {
         client.call::<_, FindCoordinatorResponse>(&find_coordinator::API, 6, &find);
         let response: InitializeShareGroupStateResponse =

@@ -1,12 +1,11 @@
 //! The share coordinator's APIs (KIP-932), with the requests that another broker would send.
 
+use ringlog_client::requests;
 use ringlog_coordinators::share::state::{
     ACKNOWLEDGED, AVAILABLE, StateBatch, StateRequest, StoredState,
 };
 use ringlog_node::api::share_state::{Delete, Initialize, Read, StateApi, Summary, Write};
-use ringlog_wire::api::find_coordinator::{
-    self, FindCoordinatorRequest, FindCoordinatorResponse, KEY_SHARE,
-};
+use ringlog_wire::api::find_coordinator::{self, FindCoordinatorResponse, KEY_SHARE};
 use ringlog_wire::error::ErrorCode;
 
 use crate::common::client::Topic;
@@ -18,9 +17,7 @@ const STATE_TOPIC: &str = "__share_group_state";
 type Response = Result<StoredState, ErrorCode>;
 
 fn find(client: &mut Client, key: &str) -> ErrorCode {
-    let coordinator_keys = vec![key.into()];
-    let request =
-        FindCoordinatorRequest { key_type: KEY_SHARE, coordinator_keys, ..Default::default() };
+    let request = requests::find_coordinator(KEY_SHARE, key);
     let response: FindCoordinatorResponse = client.call(&find_coordinator::API, 6, &request);
     response.coordinators[0].error_code
 }

@@ -6,14 +6,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use ringlog_bucket::{Done, Store};
+use ringlog_client::requests;
 use ringlog_partition::tier::bucket::{BucketError, Request};
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::create_topics::{
-    self, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
-};
-use ringlog_wire::api::delete_records::{
-    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-};
+use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
 use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse, PartitionData};
 use ringlog_wire::api::list_offsets::{
@@ -112,21 +108,7 @@ impl Bucket {
 /// Creates a topic that keeps only its active segments on the disk.
 fn create(client: &mut Client, partitions: i32, more: &[(&str, &str)]) -> Topic {
     let tiered = [("remote.storage.enable", "true"), ("local.retention.bytes", "1")];
-    let configs = tiered.iter().chain(more).map(|(name, value)| CreatableTopicConfig {
-        name: (*name).into(),
-        value: Some((*value).into()),
-    });
-    let topic = CreatableTopic {
-        name: "tiered".into(),
-        num_partitions: partitions,
-        replication_factor: 1,
-        configs: configs.collect(),
-        ..CreatableTopic::default()
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-    let response: CreateTopicsResponse = client.call(&create_topics::API, 7, &request);
-    assert_eq!(response.topics[0].error_code, ErrorCode::None, "{response:?}");
-    Topic { name: "tiered".into(), id: response.topics[0].topic_id }
+    client.try_create_with("tiered", partitions, &[&tiered, more].concat()).unwrap()
 }
 
 fn value(offset: i64) -> Vec<u8> {
@@ -165,9 +147,7 @@ fn offsets(data: &PartitionData) -> Vec<i64> {
 }
 
 fn delete_records(client: &mut Client, topic: &Topic, offset: i64) {
-    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
-    let topics = vec![DeleteRecordsTopic { name: topic.name.clone(), partitions }];
-    let request = DeleteRecordsRequest { topics, timeout_ms: LONG_MS };
+    let request = requests::delete_records(&topic.name, [(0, offset)], LONG_MS);
     let response: DeleteRecordsResponse = client.call(&delete_records::API, 2, &request);
     assert_eq!(response.topics[0].partitions[0].low_watermark, offset, "{response:?}");
 }

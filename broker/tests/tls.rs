@@ -7,12 +7,11 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 
 use ringlog_client::Bootstrap;
+use ringlog_client::requests;
 use ringlog_shard::tls::ClientTls;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::api_versions::{self, ApiVersionsRequest};
-use ringlog_wire::api::describe_configs::{
-    self, DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
-};
+use ringlog_wire::api::describe_configs::{self, DescribeConfigsResponse};
 use ringlog_wire::api::fetch::{self, FetchResponse};
 use ringlog_wire::client::encode_request;
 
@@ -88,8 +87,8 @@ fn await_line(broker: &Process, text: &str) {
 }
 
 /// Reads until the broker has closed the connection.
-fn await_close(mut stream: TcpStream) {
-    let kind = stream.read_to_end(&mut Vec::new()).err().map(|error| error.kind());
+fn await_close(mut client: Client) {
+    let kind = client.stream.read_to_end(&mut Vec::new()).err().map(|error| error.kind());
     assert!(matches!(kind, None | Some(std::io::ErrorKind::ConnectionReset)), "{kind:?}");
 }
 
@@ -180,14 +179,14 @@ fn the_wrong_protocol_and_half_a_handshake_get_one_line_each() {
     let (broker, tls) = (site.launch(&[]).start(), site.authority.client(None));
     let mut plain = broker.client();
     plain.send(&api_versions::API, 3, &ApiVersionsRequest::default());
-    await_close(plain.stream);
+    await_close(plain);
     await_line(&broker, "does not speak TLS");
 
     let mut hello = Vec::new();
     tls.connection("localhost").unwrap().write_tls(&mut hello).unwrap();
     let halves: Vec<Client> = (0..200).map(|_| broker.client()).collect();
     for (length, client) in halves.iter().enumerate() {
-        (&client.stream).write_all(&hello[..(2 * length).min(hello.len())]).unwrap();
+        (&client.stream.socket).write_all(&hello[..(2 * length).min(hello.len())]).unwrap();
     }
     assert!(is_served(broker.address, &tls));
     drop(halves);
@@ -263,14 +262,8 @@ fn a_request_changes_the_store_and_resolves_no_placeholder_and_shows_no_secret()
     let second =
         eventually("the change", || Some(site.shown(broker.address)).filter(|it| *it != first));
 
-    let resource = DescribeConfigsResource {
-        resource_type: BROKER,
-        resource_name: "1".into(),
-        configuration_keys: None,
-    };
-    let resources = vec![resource];
-    let request =
-        DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
+    let mut request = requests::describe_configs(BROKER, &["1"], None);
+    request.include_synonyms = true;
     let told: DescribeConfigsResponse = admin.call(&describe_configs::API, 4, &request);
     let told = format!("{told:?} {} {:?}", broker.get("/metrics").1, broker.lines_with(""));
     assert!(told.contains("key-2") && !told.contains("hunter"));
@@ -319,7 +312,7 @@ fn the_controller_listener_demands_a_certificate_also_while_it_founds_its_cluste
         await_line(&node, "has shown no certificate");
         let mut plain = Client::connect(at);
         plain.stream.write_all(&api_versions_frame()).unwrap();
-        await_close(plain.stream);
+        await_close(plain);
         await_line(&node, "does not speak TLS");
     }
 }

@@ -10,10 +10,9 @@ use std::time::{Duration, Instant};
 use crate::common::client::{Client, Topic, fetch_request, offsets_request, produce_request};
 use crate::common::records::{self, batch_at, build};
 use crate::common::{Broker, LONG_MS, Options, now_ms};
+use ringlog_client::requests;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::delete_records::{
-    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-};
+use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
 use ringlog_wire::api::describe_producers::{
     self, DescribeProducersRequest, DescribeProducersResponse, ProducerState, TopicRequest,
 };
@@ -243,10 +242,7 @@ fn rule_38_the_bound_is_exclusive_and_cuts_a_fetch() {
     assert_eq!(beyond, ErrorCode::OffsetOutOfRange);
     // Deleting records past the open transaction's start moves the last stable offset up with the
     // log start offset.
-    let name = topic.name.clone();
-    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 3 }];
-    let topics = vec![DeleteRecordsTopic { name, partitions }];
-    let request = DeleteRecordsRequest { topics, timeout_ms: 5000 };
+    let request = requests::delete_records(&topic.name, [(0, 3)], 5000);
     let response: DeleteRecordsResponse = client.call(&delete_records::API, 2, &request);
     assert_eq!(response.topics[0].partitions[0].low_watermark, 3);
     assert_eq!(marks(&read_committed(&mut client, &topic, 0, 3)), (3, 4));

@@ -7,6 +7,7 @@ use crate::common::records::{build, values};
 use crate::common::{Broker, Client, Options, eventually, now_ms};
 use crate::disk::{Mount, fill_up};
 use crate::groups::{COMPACT_SOON, await_compaction};
+use ringlog_client::requests;
 use ringlog_wire::api::add_offsets_to_txn::{
     self, AddOffsetsToTxnRequest, AddOffsetsToTxnResponse,
 };
@@ -15,18 +16,10 @@ use ringlog_wire::api::add_partitions_to_txn::{
 };
 use ringlog_wire::api::end_txn::{self, EndTxnRequest, EndTxnResponse};
 use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
-use ringlog_wire::api::find_coordinator::{
-    self, FindCoordinatorRequest, FindCoordinatorResponse, KEY_GROUP, KEY_TRANSACTION,
-};
-use ringlog_wire::api::init_producer_id::{self, InitProducerIdRequest, InitProducerIdResponse};
-use ringlog_wire::api::offset_commit::{
-    self, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-};
-use ringlog_wire::api::offset_fetch::{
-    self, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-    OffsetFetchResponse,
-};
+use ringlog_wire::api::find_coordinator::{KEY_GROUP, KEY_TRANSACTION};
+use ringlog_wire::api::init_producer_id::{self, InitProducerIdResponse};
+use ringlog_wire::api::offset_commit::{self, OffsetCommitResponse};
+use ringlog_wire::api::offset_fetch::{self, OffsetFetchResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::api::txn_offset_commit::{
     self, TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
@@ -49,30 +42,11 @@ pub struct Producer {
 }
 
 fn coordinator(broker: &Broker, id: &str) -> Client {
-    coordinator_of(broker, KEY_TRANSACTION, id)
-}
-
-fn coordinator_of(broker: &Broker, key_type: i8, id: &str) -> Client {
-    let request = FindCoordinatorRequest {
-        key_type,
-        coordinator_keys: vec![id.into()],
-        ..FindCoordinatorRequest::default()
-    };
-    let found = eventually("a coordinator", || {
-        let told: FindCoordinatorResponse =
-            broker.client().call(&find_coordinator::API, 4, &request);
-        told.coordinators.into_iter().find(|found| found.error_code.is_none())
-    });
-    let address = format!("{}:{}", found.host, found.port);
-    Client::connect(address.parse().expect("an address"))
+    broker.client().coordinator(KEY_TRANSACTION, id)
 }
 
 pub fn init(broker: &Broker, id: &str) -> Producer {
-    let request = InitProducerIdRequest {
-        transactional_id: Some(id.into()),
-        transaction_timeout_ms: 60_000,
-        ..InitProducerIdRequest::default()
-    };
+    let request = requests::init_producer_id(Some(id), 60_000);
     let mut client = coordinator(broker, id);
     let told = eventually("a producer id", || {
         let told: InitProducerIdResponse = client.call(&init_producer_id::API, 4, &request);
@@ -328,27 +302,16 @@ fn try_to_commit_offset(
         }],
         ..TxnOffsetCommitRequest::default()
     };
-    let mut client = coordinator_of(broker, KEY_GROUP, "g");
+    let mut client = broker.client().coordinator(KEY_GROUP, "g");
     let told: TxnOffsetCommitResponse = client.call(&txn_offset_commit::API, version, &request);
     told.topics[0].partitions[0].error_code
 }
 
 /// Fetches the committed offset of group `g` with `require_stable`.
 fn stable_offset(broker: &Broker, topic: &Topic) -> Result<i64, ErrorCode> {
-    let request = OffsetFetchRequest {
-        groups: vec![OffsetFetchRequestGroup {
-            group_id: "g".into(),
-            topics: Some(vec![OffsetFetchRequestTopics {
-                name: topic.name.clone(),
-                partition_indexes: vec![0],
-                ..OffsetFetchRequestTopics::default()
-            }]),
-            ..OffsetFetchRequestGroup::default()
-        }],
-        require_stable: true,
-        ..OffsetFetchRequest::default()
-    };
-    let mut client = coordinator_of(broker, KEY_GROUP, "g");
+    let mut request = requests::offset_fetch("g", Some((&topic.name, 0)));
+    request.require_stable = true;
+    let mut client = broker.client().coordinator(KEY_GROUP, "g");
     let told: OffsetFetchResponse = client.call(&offset_fetch::API, 8, &request);
     let group = &told.groups[0];
     let Some(topic) = group.topics.first() else { return Err(group.error_code) };
@@ -401,21 +364,7 @@ fn rule_40_offsets_in_a_transaction_count_when_it_is_committed() {
 
 /// Commits 800 KB of offsets outside of transactions.
 fn commit_much(client: &mut Client) {
-    let partition = |partition_index| OffsetCommitRequestPartition {
-        partition_index,
-        committed_metadata: Some("x".repeat(4000)),
-        ..OffsetCommitRequestPartition::default()
-    };
-    let request = OffsetCommitRequest {
-        group_id: "much".into(),
-        generation_id_or_member_epoch: -1,
-        topics: vec![OffsetCommitRequestTopic {
-            name: "wide".into(),
-            partitions: (0..200).map(partition).collect(),
-            ..OffsetCommitRequestTopic::default()
-        }],
-        ..OffsetCommitRequest::default()
-    };
+    let request = requests::offset_commit("much", "wide", 0..200, 0, &"x".repeat(4000));
     let told: OffsetCommitResponse = client.call(&offset_commit::API, 7, &request);
     assert!(told.topics[0].partitions.iter().all(|partition| partition.error_code.is_none()));
 }
@@ -432,7 +381,7 @@ fn rule_76_compacted_logs_restore_committed_aborted_and_open_transactions() {
         eventually("the marker", || (stable_offset(&broker, &topic) == Ok(10)).then_some(()));
     }
     assert_eq!(producer.produce(&broker, 12, &topic, 0, "v1"), ErrorCode::None);
-    let mut client = coordinator_of(&broker, KEY_GROUP, "much");
+    let mut client = broker.client().coordinator(KEY_GROUP, "much");
     (0..4).for_each(|_| commit_much(&mut client));
     let long_id = "x".repeat(30_000);
     let epoch = (0..80).map(|_| init(&broker, &long_id).epoch).max().expect("an epoch");

@@ -3,6 +3,7 @@
 
 use std::io::Write as _;
 
+use ringlog_client::requests;
 use ringlog_metadata::access::Operation::{Alter, ClusterAction, Describe, Read, Write};
 use ringlog_metadata::access::acls::ALLOW;
 use ringlog_metadata::access::{Principal, Resource};
@@ -153,17 +154,8 @@ fn a_peer_link_needs_cluster_action_for_as_long_as_it_is_open() {
 fn a_setting_is_not_looked_at_before_the_rights() {
     use api::incremental_alter_configs::*;
     let broker = start();
-    let setting = with!(AlterableConfig {
-        name: "log.retention.ms".into(),
-        value: Some("${file:/etc/passwd:root}".into())
-    });
-    let resource = |name: &str| AlterConfigsResource {
-        resource_type: 4,
-        resource_name: name.into(),
-        configs: vec![setting.clone()],
-    };
-    let request =
-        with!(IncrementalAlterConfigsRequest { resources: vec![resource("1"), resource("x")] });
+    let setting = [("log.retention.ms", Some("${file:/etc/passwd:root}"))];
+    let request = requests::alter_configs(4, &["1", "x"], setting);
     let errors = |mut client: Client| {
         client.call::<_, IncrementalAlterConfigsResponse>(&API, 1, &request).errors()
     };

@@ -1,30 +1,27 @@
-//! A blocking Kafka client that uses a single connection.
+//! Requests in exact versions over a [`Connection`]. Whatever goes wrong fails the test.
 
-use std::io::{ErrorKind, Read, Write};
+use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpStream};
-use std::ops::Range;
+use std::ops::{Deref, DerefMut, Range};
 
-use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest, CreateTopicsResponse};
-use ringlog_wire::api::delete_topics::{
-    DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
-};
-use ringlog_wire::api::fetch::{
-    FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
-};
+use ringlog_client::{Connection, read_frame, requests};
+use ringlog_shard::{Stream, net};
+use ringlog_wire::api::create_topics::CreateTopicsResponse;
+use ringlog_wire::api::delete_records::{DeleteRecordsPartitionResult, DeleteRecordsResponse};
+use ringlog_wire::api::delete_topics::DeleteTopicsResponse;
+use ringlog_wire::api::fetch::{FetchRequest, FetchResponse, PartitionData};
+use ringlog_wire::api::find_coordinator::FindCoordinatorResponse;
 use ringlog_wire::api::list_offsets::{
-    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
-    ListOffsetsTopic,
+    ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
 };
-use ringlog_wire::api::produce::{
-    PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
-    TopicProduceData,
-};
+use ringlog_wire::api::produce::{PartitionProduceResponse, ProduceRequest, ProduceResponse};
 use ringlog_wire::api::{self, Api};
-use ringlog_wire::client::encode_request;
 use ringlog_wire::message::Message;
-use ringlog_wire::{ErrorCode, Reader, Uuid, header};
+use ringlog_wire::{ErrorCode, Reader, Uuid};
 
-use super::TIMEOUT;
+use super::{TIMEOUT, eventually};
+
+const CLIENT_ID: &str = "test";
 
 /// A topic's name and id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,28 +31,42 @@ pub struct Topic {
 }
 
 /// A connection to a broker.
-pub struct Client {
-    pub stream: TcpStream,
-    correlation_id: i32,
+pub struct Client(Connection);
+
+impl Deref for Client {
+    type Target = Connection;
+
+    fn deref(&self) -> &Connection {
+        &self.0
+    }
+}
+
+impl DerefMut for Client {
+    fn deref_mut(&mut self) -> &mut Connection {
+        &mut self.0
+    }
 }
 
 impl Client {
     pub fn connect(to: SocketAddr) -> Client {
-        let stream = TcpStream::connect(to).expect("the broker listens");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-        stream.set_write_timeout(Some(TIMEOUT)).expect("a timeout");
-        stream.set_nodelay(true).expect("no delay");
-        Client::of(stream)
+        Client::of(net::connect(to, TIMEOUT).expect("the broker listens"))
     }
 
-    /// Wraps an existing connection.
-    pub fn of(stream: TcpStream) -> Client {
-        Client { stream, correlation_id: 0 }
+    /// Wraps an existing socket.
+    pub fn of(socket: TcpStream) -> Client {
+        Client::over(Stream::plain(socket))
+    }
+
+    /// Wraps an existing stream, which may have TLS.
+    pub fn over(stream: Stream<TcpStream>) -> Client {
+        let mut connection = Connection::new(stream, CLIENT_ID);
+        connection.response_bytes_max = u32::MAX;
+        Client(connection)
     }
 
     /// Sends a request and returns its correlation id.
     pub fn send<Q: Message>(&mut self, api: &Api, version: i16, request: &Q) -> i32 {
-        self.send_as("test", api, version, request)
+        self.send_as(CLIENT_ID, api, version, request)
     }
 
     /// Sends a request with the given client id, and returns its correlation id.
@@ -66,21 +77,14 @@ impl Client {
         version: i16,
         request: &Q,
     ) -> i32 {
-        self.correlation_id += 1;
-        let id = self.correlation_id;
-        let frame = encode_request(api, version, id, Some(client_id), |out| {
-            request.write(version, out);
-        });
-        self.stream.write_all(&frame).expect("the broker reads");
-        id
+        self.0.client_id = client_id.into();
+        self.0.send(api, version, |out| request.write(version, out)).expect("the broker reads")
     }
 
     /// Reads the response to request `id`. Fails if bytes are left over after decoding.
     pub fn receive<R: Message>(&mut self, api: &Api, version: i16, id: i32) -> R {
-        let frame = self.frame().expect("an answer");
-        let (found, body) = header::parse_response(api, version, &frame).expect("a header");
-        assert_eq!(found, id, "answers come in the order of their requests");
-        let mut input = Reader::new(body);
+        let body = self.0.receive(api, version, id).expect("an answer");
+        let mut input = Reader::new(&body);
         let response = R::read_from(version, &mut input).expect("an answer in its version");
         assert_eq!(input.remaining(), 0, "{} v{version} says more than it should", api.name);
         response
@@ -94,14 +98,9 @@ impl Client {
 
     /// The next frame without its size; `None` when the broker has closed the connection.
     pub fn frame(&mut self) -> Option<Vec<u8>> {
-        let mut size = [0; 4];
-        let mut frame = Vec::new();
-        let got = self.stream.read_exact(&mut size).and_then(|()| {
-            frame = vec![0; usize::try_from(i32::from_be_bytes(size)).expect("a size")];
-            self.stream.read_exact(&mut frame)
-        });
-        match got {
-            Ok(()) => Some(frame),
+        match read_frame(&mut self.0.stream, u32::MAX) {
+            Ok(frame) => Some(frame),
+            Err(error) if error.kind() == ErrorKind::Other => panic!("not a frame: {error}"),
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
                 panic!("neither an answer nor an end within {TIMEOUT:?}")
             }
@@ -114,6 +113,16 @@ impl Client {
         self.frame().is_none()
     }
 
+    /// Waits until the key has a coordinator, and connects to it.
+    pub fn coordinator(&mut self, key_type: i8, key: &str) -> Client {
+        let request = requests::find_coordinator(key_type, key);
+        let found = eventually("a coordinator", || {
+            let told: FindCoordinatorResponse = self.call(&api::find_coordinator::API, 4, &request);
+            told.coordinators.into_iter().find(|found| found.error_code.is_none())
+        });
+        Client::connect(format!("{}:{}", found.host, found.port).parse().expect("an address"))
+    }
+
     /// Creates a topic, which clients can use as soon as this returns.
     pub fn create(&mut self, name: &str, partitions: i32) -> Topic {
         self.try_create(name, partitions).unwrap()
@@ -124,13 +133,17 @@ impl Client {
         name: &str,
         partitions: i32,
     ) -> Result<Topic, CreateTopicsResponse> {
-        let topic = CreatableTopic {
-            name: name.into(),
-            num_partitions: partitions,
-            replication_factor: -1,
-            ..CreatableTopic::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
+        self.try_create_with(name, partitions, &[])
+    }
+
+    /// Asks for a topic with these names and values of settings.
+    pub fn try_create_with(
+        &mut self,
+        name: &str,
+        partitions: i32,
+        settings: &[(&str, &str)],
+    ) -> Result<Topic, CreateTopicsResponse> {
+        let request = requests::create_topic(name, partitions, -1, settings.iter().copied());
         let response: CreateTopicsResponse = self.call(&api::create_topics::API, 7, &request);
         match response.topics[0].error_code {
             ErrorCode::None => Ok(Topic { name: name.into(), id: response.topics[0].topic_id }),
@@ -139,11 +152,21 @@ impl Client {
     }
 
     pub fn delete(&mut self, name: &str) {
-        let topics = vec![DeleteTopicState { name: Some(name.into()), topic_id: Uuid::ZERO }];
-        let request =
-            DeleteTopicsRequest { topics, timeout_ms: 10_000, ..DeleteTopicsRequest::default() };
+        let request = requests::delete_topics(&[name], 10_000);
         let response: DeleteTopicsResponse = self.call(&api::delete_topics::API, 6, &request);
         assert_eq!(response.responses[0].error_code, ErrorCode::None, "{response:?}");
+    }
+
+    /// Asks to delete a partition's records before an offset.
+    pub fn delete_records(
+        &mut self,
+        topic: &Topic,
+        index: i32,
+        before: i64,
+    ) -> DeleteRecordsPartitionResult {
+        let request = requests::delete_records(&topic.name, [(index, before)], 10_000);
+        let mut response: DeleteRecordsResponse = self.call(&api::delete_records::API, 2, &request);
+        response.topics.remove(0).partitions.remove(0)
     }
 
     /// Produces one batch with acks=all, using Produce v10, which identifies topics by name.
@@ -179,9 +202,8 @@ impl Client {
 
     /// Produces the same batch to many partitions in one request, and asserts that all accept it.
     pub fn append_to_all(&mut self, topic: &Topic, partitions: Range<i32>, records: &[u8]) {
-        let data = |index| PartitionProduceData { index, records: Some(records.to_vec()) };
-        let mut request = produce_request(-1, topic, 0, Vec::new());
-        request.topic_data[0].partition_data = partitions.map(data).collect();
+        let batches = partitions.map(|index| (index, records.to_vec()));
+        let request = requests::produce(&topic.name, batches, -1, TIMEOUT.as_millis() as i32);
         let response: ProduceResponse = self.call(&api::produce::API, 10, &request);
         for result in &response.responses[0].partition_responses {
             assert_eq!(result.error_code, ErrorCode::None, "{result:?}");
@@ -217,42 +239,20 @@ impl Client {
 
 /// Builds a Produce request with one batch for one partition.
 pub fn produce_request(acks: i16, topic: &Topic, index: i32, records: Vec<u8>) -> ProduceRequest {
-    let data = PartitionProduceData { index, records: Some(records) };
-    let topic = TopicProduceData {
-        name: topic.name.clone(),
-        topic_id: topic.id,
-        partition_data: vec![data],
-    };
-    let timeout_ms = TIMEOUT.as_millis() as i32;
-    ProduceRequest { transactional_id: None, acks, timeout_ms, topic_data: vec![topic] }
+    let mut request =
+        requests::produce(&topic.name, [(index, records)], acks, TIMEOUT.as_millis() as i32);
+    request.topic_data[0].topic_id = topic.id;
+    request
 }
 
 /// Builds a Fetch request that does not wait. `from` lists (partition, fetch offset) pairs.
 pub fn fetch_request(topic: &Topic, from: &[(i32, i64)]) -> FetchRequest {
-    let partition = |&(partition, fetch_offset): &(i32, i64)| FetchPartition {
-        partition,
-        fetch_offset,
-        partition_max_bytes: 1 << 20,
-        ..FetchPartition::default()
-    };
-    let topic = FetchTopic {
-        topic: topic.name.clone(),
-        topic_id: topic.id,
-        partitions: from.iter().map(partition).collect(),
-    };
-    FetchRequest { min_bytes: 1, topics: vec![topic], ..FetchRequest::default() }
+    let mut request = requests::fetch(&topic.name, from.iter().copied(), 1 << 20);
+    request.topics[0].topic_id = topic.id;
+    FetchRequest { min_bytes: 1, ..request }
 }
 
 /// Builds a ListOffsets request. `asks` lists (partition, timestamp) pairs.
 pub fn offsets_request(topic: &Topic, asks: &[(i32, i64)]) -> ListOffsetsRequest {
-    let partition = |&(partition_index, timestamp): &(i32, i64)| ListOffsetsPartition {
-        partition_index,
-        timestamp,
-        ..ListOffsetsPartition::default()
-    };
-    let topic = ListOffsetsTopic {
-        name: topic.name.clone(),
-        partitions: asks.iter().map(partition).collect(),
-    };
-    ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..ListOffsetsRequest::default() }
+    requests::list_offsets(&topic.name, asks.iter().copied())
 }

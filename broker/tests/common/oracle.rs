@@ -7,10 +7,9 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use ringlog_client::requests;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::create_topics::{
-    self, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
-};
+use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
 use ringlog_wire::api::produce::PartitionProduceResponse;
 
 use super::client::{Client, Topic};
@@ -55,22 +54,7 @@ impl Target {
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
         let name = format!("t-{}-{}-{count}", now_ms(), std::process::id());
         let mut client = self.client();
-        let configs = settings.iter().map(|(name, value)| CreatableTopicConfig {
-            name: (*name).into(),
-            value: Some((*value).into()),
-        });
-        let topic = CreatableTopic {
-            name: name.clone(),
-            num_partitions: 1,
-            replication_factor: 1,
-            configs: configs.collect(),
-            ..CreatableTopic::default()
-        };
-        let request = CreateTopicsRequest {
-            topics: vec![topic],
-            timeout_ms: 10_000,
-            ..CreateTopicsRequest::default()
-        };
+        let request = requests::create_topic(&name, 1, 1, settings.iter().copied());
         let response: CreateTopicsResponse = client.call(&create_topics::API, 7, &request);
         assert_eq!(response.topics[0].error_code, ErrorCode::None, "{response:?}");
         let topic = Topic { name, id: response.topics[0].topic_id };

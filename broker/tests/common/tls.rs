@@ -1,8 +1,7 @@
 //! Certificates for tests, and a [`Client`] that speaks TLS.
 
-use std::io::{self, Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::io;
+use std::net::{SocketAddr, TcpStream};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -13,7 +12,7 @@ use rcgen::{
 use ringlog_shard::tls::ClientTls;
 use ringlog_shard::tls::rustls::ClientConnection;
 
-use super::Client;
+use super::{Client, TIMEOUT};
 
 /// A certificate authority.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
@@ -93,53 +92,14 @@ pub fn version_1_and_its_offspring(issuer: &str, subject: &str) -> (String, Stri
 /// client's certificate only after that.
 pub fn handshake(to: SocketAddr, tls: &ClientTls) -> io::Result<(ClientConnection, TcpStream)> {
     let (mut session, mut stream) =
-        (tls.connection("localhost").unwrap(), Client::connect(to).stream);
+        (tls.connection("localhost").unwrap(), ringlog_shard::net::connect(to, TIMEOUT)?);
     session.complete_io(&mut stream)?;
     Ok((session, stream))
 }
 
-/// A client whose bytes go through TLS. Each direction has a thread, so backpressure gets through.
+/// A client whose bytes go through TLS.
 pub fn connect(to: SocketAddr, tls: &ClientTls) -> Client {
-    let (mut session, far) = handshake(to, tls).expect("a handshake");
-    session.set_buffer_limit(None);
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let client = Client::connect(listener.local_addr().unwrap());
-    let (near, session) = (listener.accept().unwrap().0, Arc::new(Mutex::new(session)));
-    near.set_nodelay(true).unwrap();
-    pump(&near, &far, session.clone(), |session, bytes, out| {
-        session.writer().write_all(bytes)?;
-        while session.wants_write() {
-            session.write_tls(out)?;
-        }
-        Ok(())
-    });
-    pump(&far, &near, session, |session, mut bytes, out| {
-        while !bytes.is_empty() && session.read_tls(&mut bytes)? > 0 {
-            session.process_new_packets().map_err(io::Error::other)?;
-            // This ends with WouldBlock when all plaintext is read.
-            let _ = session.reader().read_to_end(out);
-        }
-        Ok(())
-    });
-    client
-}
-
-fn pump(
-    from: &TcpStream,
-    to: &TcpStream,
-    session: Arc<Mutex<ClientConnection>>,
-    convert: fn(&mut ClientConnection, &[u8], &mut Vec<u8>) -> io::Result<()>,
-) {
-    let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
-    std::thread::spawn(move || {
-        let mut buffer = vec![0; 50_000];
-        while let Ok(length @ 1..) = from.read(&mut buffer) {
-            let mut out = Vec::new();
-            let converted = convert(&mut session.lock().unwrap(), &buffer[..length], &mut out);
-            if to.write_all(&out).and(converted).is_err() {
-                break;
-            }
-        }
-        let _ = to.shutdown(Shutdown::Both);
-    });
+    Client::over(
+        ringlog_client::open_stream(to, "localhost", Some(tls), TIMEOUT).expect("a handshake"),
+    )
 }

@@ -7,6 +7,7 @@ mod sweep;
 
 use std::io::Write;
 
+use ringlog_client::requests;
 use ringlog_wire::api::produce::ProduceResponse;
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::batch::{BatchOptions, Compression};
@@ -103,7 +104,7 @@ fn responses_that_are_never_read_are_bounded_together() {
         let mut client = node.process.client();
         client.stream.write_all(&request).expect("the node reads");
         // This returns when the response begins, or when the connection is closed.
-        let _ = client.stream.peek(&mut [0]);
+        let _ = client.stream.socket.peek(&mut [0]);
         client
     };
     let _unread: Vec<Client> = (0..40).map(send).collect();
@@ -212,7 +213,7 @@ fn a_batch_that_is_slow_to_compress_takes_neither_the_shard_nor_much_memory() {
 
 #[test]
 fn quick_batches_do_not_overtake_slow_ones() {
-    use api::init_producer_id::{self, InitProducerIdRequest, InitProducerIdResponse};
+    use api::init_producer_id::{self, InitProducerIdResponse};
     let broker = Broker::start_with(Options::two_shards());
     let mut client = broker.client();
     let topic = client.create("t", 2);
@@ -223,11 +224,7 @@ fn quick_batches_do_not_overtake_slow_ones() {
         _ => {}
     });
     for (round, transactional_id) in [None, Some("t".to_owned())].into_iter().enumerate() {
-        let request = InitProducerIdRequest {
-            transactional_id: transactional_id.clone(),
-            transaction_timeout_ms: 600_000,
-            ..Default::default()
-        };
+        let request = requests::init_producer_id(transactional_id.as_deref(), 600_000);
         let InitProducerIdResponse { producer_id, producer_epoch, .. } =
             crate::common::eventually("a producer id", || {
                 exchange(&mut client, &lookup);

@@ -1,7 +1,7 @@
 //! A client that plays one role after another: a producer, a member of a group, an administrator.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Mutex;
 use std::time::Duration;
@@ -199,9 +199,5 @@ impl<'a> Actor<'a> {
 
 fn send_and_receive(stream: &mut TcpStream, frame: &[u8]) -> io::Result<Vec<u8>> {
     stream.write_all(frame)?;
-    let mut size = [0; 4];
-    stream.read_exact(&mut size)?;
-    let mut frame = vec![0; u32::from_be_bytes(size) as usize];
-    stream.read_exact(&mut frame)?;
-    Ok(frame)
+    ringlog_client::read_frame(stream, u32::MAX)
 }

@@ -8,14 +8,11 @@ mod restored;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringlog_client::requests;
 use ringlog_shard::sim::{self, Crash, DiskFault};
 use ringlog_wire::api::add_raft_voter::{self, AddRaftVoterRequest};
-use ringlog_wire::api::create_topics::{
-    self, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
-};
-use ringlog_wire::api::produce::{
-    self, PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
+use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::api::quorum::{Listener, StatusResponse};
 use ringlog_wire::api::unregister_broker::{self, UnregisterBrokerRequest};
 use ringlog_wire::{ErrorCode, Uuid};
@@ -60,14 +57,8 @@ pub fn tell_with(
         it.cluster.nodes.iter().for_each(prepare);
         (1..=3).for_each(|id| it.start(id));
         it.cluster.heal().await;
-        let topic = CreatableTopic {
-            name: "t".into(),
-            num_partitions: 3,
-            replication_factor: -1,
-            ..Default::default()
-        };
-        let request =
-            CreateTopicsRequest { topics: vec![topic], timeout_ms: 5000, ..Default::default() };
+        let mut request = requests::create_topic("t", 3, -1, []);
+        request.timeout_ms = 5000;
         let created: CreateTopicsResponse =
             it.client().call(0, &create_topics::API, 7, &request).await.unwrap();
         assert_eq!(created.topics[0].replication_factor, 3);
@@ -123,12 +114,7 @@ impl Story {
         let metadata = Nodes::metadata(client, self.node(via)).await?;
         let leader = metadata.topics.first()?.partitions[index as usize].leader_id;
         let port = self.cluster.nodes.iter().find(|it| it.id == leader)?.address.port();
-        let partition_data =
-            vec![PartitionProduceData { index, records: Some(record(None, Some("v"))) }];
-        let topic_data =
-            vec![TopicProduceData { name: "t".into(), partition_data, ..Default::default() }];
-        let request =
-            ProduceRequest { transactional_id: None, acks: -1, timeout_ms: 1000, topic_data };
+        let request = requests::produce("t", [(index, record(None, Some("v")))], -1, 1000);
         let response: ProduceResponse =
             client.call(port, &produce::API, 11, &request).await.ok()?;
         response.responses[0].partition_responses[0].error_code.is_none().then_some(())
@@ -189,19 +175,10 @@ fn stalled_disks_fence_nobody_and_cause_no_election() {
         let controller = story.controller(1).await;
         story.cluster.nodes.iter().for_each(|node| node.machine.stall_disk(seconds(15)));
         // This request makes all controllers wait for their disks.
-        let topics = vec![CreatableTopic {
-            name: "u".into(),
-            num_partitions: 1,
-            replication_factor: 3,
-            ..Default::default()
-        }];
+        let mut request = requests::create_topic("u", 1, 3, []);
+        request.timeout_ms = 25_000;
         let mut client = story.client();
-        client.send(
-            0,
-            &create_topics::API,
-            7,
-            &CreateTopicsRequest { topics, timeout_ms: 25_000, ..Default::default() },
-        );
+        client.send(0, &create_topics::API, 7, &request);
         sim::sleep(seconds(20)).await;
         assert_eq!(story.controller(1).await, controller);
         let metadata = Nodes::metadata(&mut story.client(), story.node(1)).await.unwrap();
@@ -315,13 +292,7 @@ fn a_controller_without_file_descriptors_goes_on_when_it_has_some_again() {
         for node in &story.cluster.nodes {
             node.machine.fail_disk(DiskFault::NoDescriptors, 100, seconds(3));
         }
-        let topic = CreatableTopic {
-            name: "u".into(),
-            num_partitions: 1,
-            replication_factor: 3,
-            ..Default::default()
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let request = requests::create_topic("u", 1, 3, []);
         let (mut client, began) = (story.client(), sim::elapsed());
         client.timeout = seconds(30);
         let created: CreateTopicsResponse =

@@ -11,15 +11,14 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringlog_client::requests;
 use ringlog_config::DurabilityFlag;
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim::{self, Crash, DiskFault, Random};
 use ringlog_storage::Durability;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::add_raft_voter::{self, AddRaftVoterRequest};
-use ringlog_wire::api::describe_quorum::{
-    self, DescribeQuorumRequest, DescribeQuorumResponse, PartitionAsked, PartitionData, TopicAsked,
-};
+use ringlog_wire::api::describe_quorum::{self, DescribeQuorumResponse, PartitionData};
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 use ringlog_wire::api::quorum::{Listener, StatusResponse};
 use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
@@ -100,9 +99,7 @@ impl Nodes {
 
     /// The quorum's state, as a node forwards it.
     pub async fn quorum(client: &mut Client, node: &Broker) -> Option<PartitionData> {
-        let partitions = vec![PartitionAsked { partition_index: 0 }];
-        let topics = vec![TopicAsked { topic_name: "__cluster_metadata".into(), partitions }];
-        let request = DescribeQuorumRequest { topics };
+        let request = requests::describe_quorum();
         let response = client.call(node.address.port(), &describe_quorum::API, 2, &request).await;
         let mut response: DescribeQuorumResponse = response.ok()?;
         response.topics.pop()?.partitions.pop().filter(|it| it.error_code.is_none())

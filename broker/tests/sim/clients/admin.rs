@@ -1,14 +1,9 @@
 //! An admin client that creates, grows, deletes and recreates topics, and deletes records.
 
-use ringlog_wire::api::create_partitions::{
-    self, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
-};
-use ringlog_wire::api::create_topics::{
-    self, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
-};
-use ringlog_wire::api::delete_records::{
-    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-};
+use ringlog_client::requests;
+use ringlog_wire::api::create_partitions::{self, CreatePartitionsResponse};
+use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
+use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
 use ringlog_wire::api::delete_topics::{
     self, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
 };
@@ -43,16 +38,9 @@ pub async fn create_missing(client: &mut Client) -> Outcome {
 
 fn send_create(client: &mut Client, name: &str) {
     let num_partitions = client.random.pick(&[1, 2]);
-    let config =
-        |(name, value): (&str, _)| CreatableTopicConfig { name: name.into(), value: Some(value) };
-    let topic = CreatableTopic {
-        name: name.into(),
-        num_partitions,
-        replication_factor: -1,
-        configs: client.target.topic_settings().into_iter().map(config).collect(),
-        ..Default::default()
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    let settings = client.target.topic_settings();
+    let settings = settings.iter().map(|(name, value)| (*name, value.as_str()));
+    let request = requests::create_topic(name, num_partitions, -1, settings);
     client.send(PORT, &create_topics::API, 7, &request);
 }
 
@@ -84,8 +72,7 @@ pub async fn recreate(client: &mut Client) -> Outcome {
 
 async fn grow(client: &mut Client, of: Partition) -> Outcome {
     let count = PARTITIONS_MAX.min(client.history().topics[&of.topic_id].partitions + 1);
-    let topics = vec![CreatePartitionsTopic { name: of.topic.into(), count, ..Default::default() }];
-    let request = CreatePartitionsRequest { topics, timeout_ms: TIMEOUT_MS, ..Default::default() };
+    let request = requests::create_partitions(of.topic, count, TIMEOUT_MS);
     let response: CreatePartitionsResponse =
         client.call(PORT, &create_partitions::API, 3, &request).await?;
     Failure::of(response.results[0].error_code)?;
@@ -99,10 +86,8 @@ pub async fn delete_records(client: &mut Client, partition: Partition, divisor: 
     let port = client.leader(partition).await?;
     let seen = client.history().reads.get(&partition).and_then(|it| Some(it.last()?.last_stable));
     let before = client.random.range(0..seen.unwrap_or(0).max(0) as u64 / divisor + 1) as i64;
-    let partitions =
-        vec![DeleteRecordsPartition { partition_index: partition.index, offset: before }];
-    let topics = vec![DeleteRecordsTopic { name: partition.topic.into(), partitions }];
-    let request = DeleteRecordsRequest { topics, timeout_ms: TIMEOUT_MS };
+    let request =
+        requests::delete_records(partition.topic, [(partition.index, before)], TIMEOUT_MS);
     // Record the deletion first: the records may be gone long before the response arrives.
     let deletion =
         RecordDeletion { partition, before, is_topic_certain: false, acknowledged: None };

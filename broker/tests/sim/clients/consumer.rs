@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ringlog_client::requests;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::{
     self, FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
 };
-use ringlog_wire::api::list_offsets::{
-    self, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
-};
+use ringlog_wire::api::list_offsets::{self, ListOffsetsResponse};
 use ringlog_wire::batch::Batch;
 
 use super::{Client, Failure, Outcome, TOPICS};
@@ -182,10 +181,7 @@ fn parse_batches(data: &PartitionData) -> Vec<ReadBatch> {
 /// Returns the partition's earliest or latest offset, depending on `timestamp`.
 pub async fn list_offset(client: &mut Client, of: Partition, timestamp: i64) -> Outcome<i64> {
     let port = client.leader(of).await?;
-    let partitions =
-        vec![ListOffsetsPartition { partition_index: of.index, timestamp, ..Default::default() }];
-    let topics = vec![ListOffsetsTopic { name: of.topic.into(), partitions }];
-    let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+    let request = requests::list_offsets(of.topic, [(of.index, timestamp)]);
     let response: ListOffsetsResponse = client.call(port, &list_offsets::API, 7, &request).await?;
     let found = &response.topics[0].partitions[0];
     Failure::of(found.error_code).map(|()| found.offset)

@@ -1,11 +1,9 @@
 //! Commits a group's offsets, and fetches those of all groups.
 
+use ringlog_client::requests;
 use ringlog_shard::sim;
 use ringlog_wire::api::find_coordinator::KEY_GROUP;
-use ringlog_wire::api::offset_commit::{
-    self, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-};
+use ringlog_wire::api::offset_commit::{self, OffsetCommitResponse};
 use ringlog_wire::api::offset_fetch::{
     self, OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
     OffsetFetchResponse,
@@ -41,15 +39,8 @@ pub async fn commit(client: &mut Client) -> Outcome {
     let of = client.pick_partition(&TOPICS).await?;
     let port = client.coordinator(KEY_GROUP, PLAIN_GROUP).await?;
     let offset = record_commit(client, PLAIN_GROUP, of, None);
-    let partitions = vec![OffsetCommitRequestPartition {
-        partition_index: of.index,
-        committed_offset: offset as i64,
-        ..Default::default()
-    }];
-    let topics =
-        vec![OffsetCommitRequestTopic { topic_id: of.topic_id, partitions, ..Default::default() }];
-    let request =
-        OffsetCommitRequest { group_id: PLAIN_GROUP.into(), topics, ..Default::default() };
+    let mut request = requests::offset_commit(PLAIN_GROUP, of.topic, [of.index], offset as i64, "");
+    request.topics[0].topic_id = of.topic_id;
     let response: OffsetCommitResponse =
         client.call(port, &offset_commit::API, VERSION_BY_ID, &request).await?;
     Failure::of(response.topics[0].partitions[0].error_code)?;

@@ -2,16 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_client::requests;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::create_topics::{
-    self, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
-};
-use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
+use ringlog_wire::api::fetch::{self, FetchResponse};
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
-use ringlog_wire::api::produce::{
-    self, PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 
 use super::{Client, Failure, Outcome};
@@ -43,16 +40,7 @@ async fn leader(client: &mut Client) -> Outcome<u16> {
     }
     let configs =
         [("cleanup.policy", "compact"), ("segment.ms", "500"), ("min.cleanable.dirty.ratio", "0")];
-    let configs = configs
-        .map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
-    let topic = CreatableTopic {
-        name: TOPIC.into(),
-        num_partitions: 1,
-        replication_factor: -1,
-        configs: configs.into(),
-        ..Default::default()
-    };
-    let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    let request = requests::create_topic(TOPIC, 1, -1, configs);
     client.call::<CreateTopicsResponse>(PORT, &create_topics::API, 7, &request).await?;
     Err(Failure::Code(ErrorCode::UnknownTopicOrPartition))
 }
@@ -63,10 +51,7 @@ async fn update(client: &mut Client, port: u16) -> Outcome {
     client.history().updates.push(Update { key, sent, offset: None });
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.push(sent.as_millis() as i64, Some(&[key]), Some(&id.to_be_bytes()), &[]);
-    let partition_data = vec![PartitionProduceData { index: 0, records: Some(builder.finish()) }];
-    let topic_data =
-        vec![TopicProduceData { name: TOPIC.into(), partition_data, ..Default::default() }];
-    let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..Default::default() };
+    let request = requests::produce(TOPIC, [(0, builder.finish())], -1, 30_000);
     let response: ProduceResponse = client.call(port, &produce::API, 9, &request).await?;
     let result = &response.responses[0].partition_responses[0];
     Failure::of(result.error_code)?;
@@ -79,10 +64,7 @@ async fn scan(client: &mut Client, port: u16) -> Outcome<usize> {
     let (mut fetch_offset, mut high_watermark) = (0, i64::MAX);
     while fetch_offset < high_watermark {
         let partition_max_bytes = client.random.pick(&[200, 10_000]);
-        let partitions =
-            vec![FetchPartition { fetch_offset, partition_max_bytes, ..Default::default() }];
-        let topics = vec![FetchTopic { topic: TOPIC.into(), partitions, ..Default::default() }];
-        let request = FetchRequest { topics, ..Default::default() };
+        let request = requests::fetch(TOPIC, [(0, fetch_offset)], partition_max_bytes);
         let response: FetchResponse = client.call(port, &fetch::API, 12, &request).await?;
         let data = &response.responses[0].partitions[0];
         let is_unreadable =

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use ringlog_client::requests;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::add_offsets_to_txn::{
@@ -13,7 +14,7 @@ use ringlog_wire::api::add_partitions_to_txn::{
 };
 use ringlog_wire::api::end_txn::{self, EndTxnRequest, EndTxnResponse};
 use ringlog_wire::api::find_coordinator::{KEY_GROUP, KEY_TRANSACTION};
-use ringlog_wire::api::init_producer_id::{self, InitProducerIdRequest, InitProducerIdResponse};
+use ringlog_wire::api::init_producer_id::{self, InitProducerIdResponse};
 use ringlog_wire::api::txn_offset_commit::{
     self, TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
     TxnOffsetCommitResponse,
@@ -157,11 +158,7 @@ impl Transactional {
     }
 
     async fn init(&mut self, client: &mut Client, port: u16) -> Outcome {
-        let request = InitProducerIdRequest {
-            transactional_id: Some(self.id.into()),
-            transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
-            ..Default::default()
-        };
+        let request = requests::init_producer_id(Some(self.id), TRANSACTION_TIMEOUT_MS);
         let given: InitProducerIdResponse =
             client.call(port, &init_producer_id::API, 4, &request).await?;
         Failure::of(given.error_code)?;

@@ -6,13 +6,11 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringlog_client::requests;
 use ringlog_metadata::image::RESOURCE_GROUP;
 use ringlog_shard::sim;
 use ringlog_wire::api::find_coordinator::KEY_GROUP;
-use ringlog_wire::api::incremental_alter_configs::{
-    self, AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
-};
+use ringlog_wire::api::incremental_alter_configs::{self, IncrementalAlterConfigsResponse};
 use ringlog_wire::api::share_acknowledge::{
     self, ACK_ACCEPT, ACK_REJECT, ACK_RELEASE, ACK_RENEW, AcknowledgePartition, AcknowledgeTopic,
     AcknowledgementBatch, SESSION_CLOSE, SESSION_OPEN, ShareAcknowledgeRequest,
@@ -291,16 +289,9 @@ async fn configure(client: &mut Client, port: u16) -> Outcome {
     if client.history().queue().configured.contains(&port) {
         return Ok(());
     }
-    let config =
-        |it: ConfigRecord| AlterableConfig { name: it.name, config_operation: 0, value: it.value };
-    let configs = group_settings(client.history().queue()).map(config).into();
-    let resource = AlterConfigsResource {
-        resource_type: RESOURCE_GROUP,
-        resource_name: GROUP.into(),
-        configs,
-    };
-    let request =
-        IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
+    let settings = group_settings(client.history().queue());
+    let changes = settings.iter().map(|it| (it.name.as_str(), it.value.as_deref()));
+    let request = requests::alter_configs(RESOURCE_GROUP, &[GROUP], changes);
     let response: IncrementalAlterConfigsResponse =
         client.call(port, &incremental_alter_configs::API, 1, &request).await?;
     Failure::of(response.responses[0].error_code)?;

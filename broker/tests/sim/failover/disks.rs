@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use ringlog_client::requests;
 use ringlog_shard::sim::{self, Crash, DiskFault};
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::delete_topics::{self, DeleteTopicsRequest, DeleteTopicsResponse};
+use ringlog_wire::api::delete_topics::{self, DeleteTopicsResponse};
 
 use super::{Story, tell};
 use crate::quorum::Nodes;
@@ -32,11 +33,7 @@ fn writes_go_on_within_ten_seconds_when_a_node_cannot_write() {
 }
 
 async fn delete_topic(story: &Story, via: i32) {
-    let request = DeleteTopicsRequest {
-        topic_names: vec!["t".into()],
-        timeout_ms: 5000,
-        ..Default::default()
-    };
+    let request = requests::delete_topics(&["t"], 5000);
     let port = story.node(via).address.port();
     let deleted: DeleteTopicsResponse =
         story.client().call(port, &delete_topics::API, 5, &request).await.unwrap();

@@ -1,12 +1,8 @@
 //! Nodes that return with an old copy of their data directory, and crashes of all nodes.
 
-use ringlog_wire::api::delete_records::{
-    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-};
-use ringlog_wire::api::list_offsets::{
-    self, EARLIEST, LATEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse,
-    ListOffsetsTopic,
-};
+use ringlog_client::requests;
+use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
+use ringlog_wire::api::list_offsets::{self, EARLIEST, LATEST, ListOffsetsResponse};
 
 use super::*;
 use crate::stories::files::Files;
@@ -19,10 +15,8 @@ impl Story {
     }
 
     async fn create(&self, name: &str, num_partitions: i32, replication_factor: i16) {
-        let name = name.into();
-        let topics =
-            vec![CreatableTopic { name, num_partitions, replication_factor, ..Default::default() }];
-        let request = CreateTopicsRequest { topics, timeout_ms: 5000, ..Default::default() };
+        let mut request = requests::create_topic(name, num_partitions, replication_factor, []);
+        request.timeout_ms = 5000;
         let port = self.node(1).address.port();
         let created: CreateTopicsResponse =
             self.client().call(port, &create_topics::API, 7, &request).await.unwrap();
@@ -41,10 +35,7 @@ impl Story {
     async fn offsets(&self, timestamp: i64) -> Vec<i64> {
         let mut offsets = Vec::new();
         for (partition_index, port) in (0..).zip(self.leader_ports().await) {
-            let partitions =
-                vec![ListOffsetsPartition { partition_index, timestamp, ..Default::default() }];
-            let topics = vec![ListOffsetsTopic { name: "t".into(), partitions }];
-            let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+            let request = requests::list_offsets("t", [(partition_index, timestamp)]);
             let response: ListOffsetsResponse =
                 self.client().call(port, &list_offsets::API, 7, &request).await.unwrap();
             offsets.push(response.topics[0].partitions[0].offset);
@@ -214,9 +205,7 @@ fn deleted_records_stay_deleted_after_a_crash_of_all_nodes() {
     tell(Duration::ZERO, async |story| {
         story.write_everywhere(1).await;
         for (partition_index, port) in (0..).zip(story.leader_ports().await) {
-            let partitions = vec![DeleteRecordsPartition { partition_index, offset: 1 }];
-            let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions }];
-            let request = DeleteRecordsRequest { topics, timeout_ms: 5000 };
+            let request = requests::delete_records("t", [(partition_index, 1)], 5000);
             let response: DeleteRecordsResponse =
                 story.client().call(port, &delete_records::API, 2, &request).await.unwrap();
             assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::None);

@@ -3,21 +3,16 @@
 
 use std::time::Duration;
 
+use ringlog_client::requests;
 use ringlog_partition::tier::bucket::Request;
 use ringlog_partition::tier::layout;
 use ringlog_partition::tier::layout::Keys;
 use ringlog_partition::tier::manifest::Manifest;
 use ringlog_shard::sim::{self, Crash, DiskFault};
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::delete_records::{
-    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-};
-use ringlog_wire::api::fetch::{
-    self, FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
-};
-use ringlog_wire::api::list_offsets::{
-    self, EARLIEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
-};
+use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
+use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse, PartitionData};
+use ringlog_wire::api::list_offsets::{self, EARLIEST, ListOffsetsResponse};
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 
 use super::health::assert_problems;
@@ -98,18 +93,11 @@ impl Story {
 
     /// Sends the leader one fetch with `read_committed`.
     pub async fn fetch_once(&self, fetch_offset: i64) -> PartitionData {
-        let partitions = vec![FetchPartition {
-            fetch_offset,
-            partition_max_bytes: 1 << 20,
-            ..Default::default()
-        }];
         let request = FetchRequest {
-            topics: vec![FetchTopic { topic: TOPIC.into(), partitions, ..Default::default() }],
-            session_epoch: -1,
             isolation_level: 1,
             min_bytes: 1,
             max_wait_ms: 500,
-            ..Default::default()
+            ..requests::fetch(TOPIC, [(0, fetch_offset)], 1 << 20)
         };
         let response =
             self.call::<FetchResponse>(self.leader(TOPIC), &fetch::API, 12, &request).await;
@@ -143,9 +131,7 @@ impl Story {
     }
 
     async fn list_offset(&self, timestamp: i64) -> Result<i64, ErrorCode> {
-        let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
-        let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions }];
-        let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+        let request = requests::list_offsets(TOPIC, [(0, timestamp)]);
         let response = self.call(self.leader(TOPIC), &list_offsets::API, 7, &request).await;
         let response: ListOffsetsResponse = response.expect("the leader answers");
         let found = &response.topics[0].partitions[0];
@@ -154,9 +140,7 @@ impl Story {
 
     /// Returns whether the leader has answered.
     async fn delete_before(&self, offset: i64) -> bool {
-        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
-        let topics = vec![DeleteRecordsTopic { name: TOPIC.into(), partitions }];
-        let request = DeleteRecordsRequest { topics, timeout_ms: 5000 };
+        let request = requests::delete_records(TOPIC, [(0, offset)], 5000);
         let leader = self.leader(TOPIC);
         self.call::<DeleteRecordsResponse>(leader, &delete_records::API, 2, &request).await.is_ok()
     }

@@ -1,8 +1,9 @@
 //! Consumers that pause, reconnect, or have metadata that differs from the broker's.
 
+use ringlog_client::requests;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
 use ringlog_wire::api::{delete_topics, list_offsets, offset_for_leader_epoch};
 use ringlog_wire::message::Message;
 
@@ -20,13 +21,8 @@ async fn create_live(story: &Story) {
 
 /// A fetch without a session for the first partition of each topic.
 fn request(topics: &[&str], fetch_offset: i64) -> FetchRequest {
-    let partition =
-        FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() };
-    let topics = topics.iter().map(|name| FetchTopic {
-        topic: name.to_string(),
-        partitions: vec![partition.clone()],
-        ..Default::default()
-    });
+    let topics =
+        topics.iter().flat_map(|name| requests::fetch(name, [(0, fetch_offset)], 1 << 20).topics);
     FetchRequest { topics: topics.collect(), min_bytes: 1, max_wait_ms: 2000, ..Default::default() }
 }
 

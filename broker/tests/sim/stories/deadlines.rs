@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
+use ringlog_client::requests;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
-use ringlog_wire::api::list_offsets::{
-    self, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse, ListOffsetsTopic,
-};
+use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
+use ringlog_wire::api::list_offsets::{self, ListOffsetsResponse};
 
 use super::{Setup, Story, WAIT_MAX, seconds, tell};
 use crate::clients::Client;
@@ -26,12 +25,7 @@ async fn write_old_and_new(story: &Story) {
 
 /// Fetches both topics from their start. Returns how long that took, and which had records.
 async fn fetch_both(story: &Story, client: &mut Client) -> (Duration, Vec<bool>) {
-    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..Default::default() }];
-    let topic = |name: &str| FetchTopic {
-        topic: name.into(),
-        partitions: partitions.clone(),
-        ..Default::default()
-    };
+    let topic = |name| requests::fetch(name, [(0, 0)], 1 << 20).topics.remove(0);
     let topics = vec![topic("old"), topic("new")];
     let request =
         FetchRequest { topics, max_wait_ms: 700, session_epoch: -1, ..Default::default() };
@@ -65,9 +59,7 @@ fn a_search_by_time_on_a_stalled_disk_times_out_before_its_client_does() {
     tell(ONE_SHARD, async |story| {
         write_old_and_new(&story).await;
         story.broker(1).machine.stall_disk(seconds(28));
-        let partitions = vec![ListOffsetsPartition { timestamp: 1, ..Default::default() }];
-        let topics = vec![ListOffsetsTopic { name: "old".into(), partitions }];
-        let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+        let request = requests::list_offsets("old", [(0, 1)]);
         let response: ListOffsetsResponse =
             story.call(1, &list_offsets::API, 7, &request).await.expect("the broker answers");
         assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::RequestTimedOut);

@@ -1,8 +1,9 @@
 //! Segments that are missing from a log, or cut short, are fetched from other replicas.
 
+use ringlog_client::requests;
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim;
-use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use ringlog_wire::api::fetch::{self, FetchResponse};
 
 use super::health::{assert_logged, assert_problems, tell_with_log};
 use super::records::of_producer;
@@ -63,13 +64,8 @@ async fn write_and_damage(story: &Story, replicas: &[i32], victims: &[i32], dama
 
 /// The first offsets of the aborted transactions of which broker 1 tells a reader at offset 3.
 async fn aborted(story: &Story) -> Vec<i64> {
-    let partitions = vec![FetchPartition {
-        fetch_offset: 3,
-        partition_max_bytes: 1 << 20,
-        ..Default::default()
-    }];
-    let topics = vec![FetchTopic { topic: "orders".into(), partitions, ..Default::default() }];
-    let request = FetchRequest { topics, isolation_level: 1, ..Default::default() };
+    let mut request = requests::fetch("orders", [(0, 3)], 1 << 20);
+    request.isolation_level = 1;
     let response: FetchResponse = story.call(1, &fetch::API, 12, &request).await.expect("answered");
     let aborted = response.responses[0].partitions[0].aborted_transactions.iter().flatten();
     aborted.map(|it| it.first_offset).collect()

@@ -3,6 +3,7 @@
 //! The story's requests arrive through the listener OUTSIDE. It advertises addresses that no
 //! machine has, so replication works only if the brokers use INSIDE among themselves.
 
+use ringlog_client::requests;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_cluster::{self, DescribeClusterRequest, DescribeClusterResponse};
@@ -10,9 +11,7 @@ use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse
 use ringlog_wire::api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
-use ringlog_wire::api::produce::{
-    self, PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use ringlog_wire::api::produce::{self, ProduceResponse};
 
 use super::records::{ALL, record};
 use super::{Setup, Story, seconds, tell};
@@ -113,12 +112,7 @@ fn rule_22_a_former_leader_names_the_new_one_for_the_clients_listener() {
         let old_epoch = story.partitions("orders")[0].leader_epoch;
         story.elect("orders", 2);
         sim::sleep(seconds(1)).await;
-        let partition_data =
-            vec![PartitionProduceData { index: 0, records: Some(record(None, Some("late"))) }];
-        let topic_data =
-            vec![TopicProduceData { name: "orders".into(), partition_data, ..Default::default() }];
-        let request =
-            ProduceRequest { transactional_id: None, acks: ALL, timeout_ms: 1000, topic_data };
+        let request = requests::produce("orders", [(0, record(None, Some("late")))], ALL, 1000);
         let told: ProduceResponse = story.call(1, &produce::API, 11, &request).await.unwrap();
         let partition = &told.responses[0].partition_responses[0];
         assert_eq!(partition.error_code, ErrorCode::NotLeaderOrFollower);

@@ -3,6 +3,7 @@
 
 use std::fmt::Debug;
 
+use ringlog_client::requests;
 use ringlog_metadata::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
@@ -69,9 +70,7 @@ async fn commit(story: &Story, group: &str, committed_offset: i64) -> ErrorCode 
 
 async fn fetch_offset(story: &Story, broker: i32, group: &str) -> Result<i64, ErrorCode> {
     use offset_fetch::*;
-    let group =
-        OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
-    let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
+    let request = requests::offset_fetch(group, None);
     let response: OffsetFetchResponse = ask(story, (broker, 1), &API, request).await;
     match error_of(&response) {
         ErrorCode::None => Ok(response.groups[0].topics[0].partitions[0].committed_offset),
@@ -100,11 +99,7 @@ async fn send_heartbeat(story: &Story, group: &str) -> ErrorCode {
 
 async fn init_producer(story: &Story, to: (i32, u64), id: Option<&str>) -> ErrorCode {
     use init_producer_id::*;
-    let request = InitProducerIdRequest {
-        transactional_id: id.map(String::from),
-        transaction_timeout_ms: 60_000,
-        ..Default::default()
-    };
+    let request = requests::init_producer_id(id, 60_000);
     ask::<InitProducerIdResponse>(story, to, &API, request).await.error_code
 }
 
@@ -269,9 +264,7 @@ fn markers_and_deletions_time_out_when_a_dead_follower_stays_in_the_isr() {
             assert_eq!(error_of(&response), ErrorCode::RequestTimedOut);
         }
         use delete_records::*;
-        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 1 }];
-        let topics = vec![DeleteRecordsTopic { name: "orders".into(), partitions }];
-        let request = DeleteRecordsRequest { topics, timeout_ms: 3000 };
+        let request = requests::delete_records("orders", [(0, 1)], 3000);
         let response: DeleteRecordsResponse = ask(&story, (1, 5), &API, request).await;
         assert_eq!(error_of(&response), ErrorCode::RequestTimedOut);
     });
@@ -281,9 +274,7 @@ fn markers_and_deletions_time_out_when_a_dead_follower_stays_in_the_isr() {
 fn clients_that_need_a_new_topic_or_a_producer_id_are_told_to_retry_without_a_controller() {
     tell(Setup::default(), async |story| {
         story.cut_off_controllers(seconds(20));
-        let name = Some("new".to_string());
-        let topics = Some(vec![metadata::MetadataRequestTopic { name, ..Default::default() }]);
-        let request = metadata::MetadataRequest { topics, ..Default::default() };
+        let request = requests::metadata(&["new"], true);
         let found: metadata::MetadataResponse = ask(&story, (1, 1), &metadata::API, request).await;
         assert_eq!(error_of(&found), ErrorCode::UnknownTopicOrPartition);
 

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
+use ringlog_client::requests;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
-use ringlog_wire::api::produce::{
-    self, PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use ringlog_wire::api::fetch::{self, FetchResponse};
+use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::api::write_txn_markers::{
     self, WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
@@ -69,15 +68,10 @@ impl Story {
         acks: i16,
         batch: &[u8],
     ) -> Vec<ErrorCode> {
-        let data = |&index| PartitionProduceData { index, records: Some(batch.to_vec()) };
-        let topic_data = vec![TopicProduceData {
-            name: topic.into(),
-            partition_data: partitions.iter().map(data).collect(),
-            ..Default::default()
-        }];
+        let batches = partitions.iter().map(|index| (*index, batch.to_vec()));
+        let mut request = requests::produce(topic, batches, acks, 60_000);
         let is_transactional = Batch::parse(batch).expect("a batch").0.header().is_transactional();
-        let transactional_id = is_transactional.then(|| "story".into());
-        let request = ProduceRequest { transactional_id, acks, timeout_ms: 60_000, topic_data };
+        request.transactional_id = is_transactional.then(|| "story".into());
         match self.call::<ProduceResponse>(broker, &produce::API, 11, &request).await {
             Ok(it) => it.responses[0].partition_responses.iter().map(|it| it.error_code).collect(),
             Err(_) => vec![ErrorCode::NetworkException; partitions.len()],
@@ -114,13 +108,7 @@ impl Story {
     pub async fn consume(&self, topic: &str, mut offset: i64) -> Vec<String> {
         let (began, mut found) = (sim::elapsed(), Vec::new());
         loop {
-            let partitions = vec![FetchPartition {
-                fetch_offset: offset,
-                partition_max_bytes: 1 << 20,
-                ..Default::default()
-            }];
-            let topics = vec![FetchTopic { topic: topic.into(), partitions, ..Default::default() }];
-            let request = FetchRequest { topics, session_epoch: -1, ..Default::default() };
+            let request = requests::fetch(topic, [(0, offset)], 1 << 20);
             let response = self.call(self.leader(topic), &fetch::API, 12, &request).await;
             let response: FetchResponse = response.expect("the leader answers");
             let data = &response.responses[0].partitions[0];

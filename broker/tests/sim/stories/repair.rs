@@ -1,8 +1,9 @@
 //! Damaged segments are repaired from other replicas.
 
+use ringlog_client::requests;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use ringlog_wire::api::fetch::{self, FetchResponse};
 
 use super::health::{assert_logged, assert_problems, tell_with_log};
 use super::{Setup, Story, seconds, tell};
@@ -42,10 +43,7 @@ async fn write_and_damage(story: &Story, damaged: [Option<i64>; 3]) {
 
 /// The error code and the bytes of records that broker 1 returns for `offset`.
 async fn fetch_at(story: &Story, fetch_offset: i64) -> (ErrorCode, usize) {
-    let partitions =
-        vec![FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() }];
-    let topics = vec![FetchTopic { topic: "orders".into(), partitions, ..Default::default() }];
-    let request = FetchRequest { topics, ..Default::default() };
+    let request = requests::fetch("orders", [(0, fetch_offset)], 1 << 20);
     let response: FetchResponse = story.call(1, &fetch::API, 12, &request).await.expect("answered");
     let data = &response.responses[0].partitions[0];
     (data.error_code, data.records.as_ref().map_or(0, Vec::len))

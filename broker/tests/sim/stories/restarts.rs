@@ -1,11 +1,10 @@
 //! What a restarted broker may claim about its data (KIP-966).
 
+use ringlog_client::requests;
 use ringlog_config::Replication;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::delete_records::{
-    self, DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
-};
+use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
 
 use super::{Setup, seconds, tell};
 
@@ -81,9 +80,7 @@ fn a_killed_broker_catches_up_and_can_lead_again() {
 fn a_deletion_waits_for_a_stopped_replica_only_if_that_replica_could_be_elected() {
     tell(Setup::default(), async |story| {
         let delete = async |offset| {
-            let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
-            let topics = vec![DeleteRecordsTopic { name: "orders".into(), partitions }];
-            let request = DeleteRecordsRequest { topics, timeout_ms: 5000 };
+            let request = requests::delete_records("orders", [(0, offset)], 5000);
             let response: DeleteRecordsResponse =
                 story.call(1, &delete_records::API, 2, &request).await.unwrap();
             response.topics[0].partitions[0].error_code

@@ -1,11 +1,9 @@
 //! A Ringlog broker takes over the data directory and the cluster role of an Apache Kafka broker.
 
+use ringlog_client::requests;
 use ringlog_console::health;
 use ringlog_shard::sim;
-use ringlog_wire::api::offset_commit::{
-    self, OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    OffsetCommitResponse,
-};
+use ringlog_wire::api::offset_commit::{self, OffsetCommitResponse};
 use ringlog_wire::api::offset_fetch::{self, OffsetFetchRequest, OffsetFetchResponse};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use ringlog_wire::records::{AccessControlEntryRecord, PartitionChangeRecord};
@@ -127,11 +125,7 @@ fn committed_offsets_do_not_expire_by_a_default_that_keeps_less_than_the_others(
         story.create_topic("orders", 1, &[2], &[]);
         story.create_topic("__consumer_offsets", 1, &[2], &[("min.insync.replicas", "1")]);
         sim::sleep(seconds(2)).await;
-        let partitions = vec![OffsetCommitRequestPartition::default()];
-        let topic =
-            OffsetCommitRequestTopic { name: "orders".into(), partitions, ..Default::default() };
-        let request =
-            OffsetCommitRequest { group_id: "g".into(), topics: vec![topic], ..Default::default() };
+        let request = requests::offset_commit("g", "orders", [0], 0, "");
         let _: OffsetCommitResponse =
             story.call(2, &offset_commit::API, 8, &request).await.expect("an answer");
 

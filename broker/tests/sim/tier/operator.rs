@@ -3,12 +3,10 @@
 
 use std::time::Duration;
 
+use ringlog_client::requests;
 use ringlog_metadata::image::RESOURCE_TOPIC;
 use ringlog_shard::sim;
-use ringlog_wire::api::incremental_alter_configs::{
-    self, AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
-};
+use ringlog_wire::api::incremental_alter_configs::{self, IncrementalAlterConfigsResponse};
 
 use super::{Control, Tiered};
 use crate::clients::{Client, Failure, Outcome, STABLE_TOPIC, TOPICS, admin};
@@ -114,18 +112,8 @@ async fn configure(
         cluster.decide(|controller| topics.iter().for_each(|it| controller.configure(it, changes)));
         return Ok(());
     }
-    let config = |(name, value): &(&str, String)| AlterableConfig {
-        name: name.to_string(),
-        config_operation: 0,
-        value: Some(value.clone()),
-    };
-    let resource = |topic: &&str| AlterConfigsResource {
-        resource_type: RESOURCE_TOPIC,
-        resource_name: topic.to_string(),
-        configs: changes.iter().map(config).collect(),
-    };
-    let resources = topics.iter().map(resource).collect();
-    let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+    let settings = changes.iter().map(|(name, value)| (*name, Some(value.as_str())));
+    let request = requests::alter_configs(RESOURCE_TOPIC, topics, settings);
     let response: IncrementalAlterConfigsResponse =
         client.call(PORT, &incremental_alter_configs::API, 1, &request).await?;
     response.responses.iter().try_for_each(|it| Failure::of(it.error_code))
