@@ -74,8 +74,15 @@ pub struct AckCheck {
 
 #[derive(Debug, Default)]
 struct Expected {
-    ranges: Vec<(Acknowledged, u64)>,
+    ranges: Vec<Progress>,
     cursor: usize,
+}
+
+/// An acknowledged range, and how many of its messages were read.
+#[derive(Debug, PartialEq)]
+struct Progress {
+    range: Acknowledged,
+    seen: u64,
 }
 
 impl AckCheck {
@@ -110,10 +117,10 @@ impl AckCheck {
             if check.partitions.len() <= partition {
                 check.partitions.resize_with(partition + 1, Expected::default);
             }
-            check.partitions[partition].ranges.push((line, 0));
+            check.partitions[partition].ranges.push(Progress { range: line, seen: 0 });
         }
         for expected in &mut check.partitions {
-            expected.ranges.sort_by_key(|(range, _)| (range.base_offset, range.first));
+            expected.ranges.sort_by_key(|it| (it.range.base_offset, it.range.first));
         }
         check
     }
@@ -121,7 +128,7 @@ impl AckCheck {
     /// Records a message that was read. Each partition's messages must be passed in offset order.
     pub fn message(&mut self, partition: i32, offset: i64, producer: u64, sequence: u64) {
         let Some(expected) = self.partitions.get_mut(partition as usize) else { return };
-        while let Some((range, seen)) = expected.ranges.get_mut(expected.cursor) {
+        while let Some(Progress { range, seen }) = expected.ranges.get_mut(expected.cursor) {
             let end = range.base_offset + (range.last - range.first) as i64 + 1;
             if offset >= end {
                 expected.cursor += 1;
@@ -137,7 +144,8 @@ impl AckCheck {
 
     /// Adds the counts of acknowledged messages that were found and missing to `verdict`.
     pub fn finish(self, checker: &Checker, verdict: &mut Verdict) {
-        for (range, seen) in self.partitions.iter().flat_map(|expected| &expected.ranges) {
+        for Progress { range, seen } in self.partitions.iter().flat_map(|expected| &expected.ranges)
+        {
             let missing = range.last - range.first + 1 - seen;
             add(verdict, range, *seen, missing, "not read at that offset");
         }
@@ -229,7 +237,7 @@ mod tests {
         text += "a1 0 10 1";
         std::fs::write(&path, &text).unwrap();
         let check = AckCheck::read(&path).unwrap();
-        assert_eq!(check.partitions[0].ranges, [(line(0, 0, 9, 0), 0)]);
+        assert_eq!(check.partitions[0].ranges, [Progress { range: line(0, 0, 9, 0), seen: 0 }]);
         assert_eq!(check.unplaced, [line(2, 0, 9, -1)]);
         text += "\n";
         std::fs::write(&path, &text).unwrap();

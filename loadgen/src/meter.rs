@@ -187,7 +187,9 @@ pub struct Meter {
     pub measured: Count,
     /// Where the closed seconds go.
     pub track: Option<Track>,
-    begun: Option<(Instant, f64)>,
+    begun: Option<Instant>,
+    /// The CPU time that was used before the measurement began, in seconds.
+    cpu_seconds_before: f64,
     last: Option<Instant>,
     latencies: Histogram<u64>,
     open: Histogram<u64>,
@@ -206,6 +208,7 @@ impl Default for Meter {
             measured: Count::default(),
             track: None,
             begun: None,
+            cpu_seconds_before: 0.0,
             last: None,
             latencies: histogram(),
             open: histogram(),
@@ -221,7 +224,8 @@ impl Default for Meter {
 impl Meter {
     /// The warm-up is over: what is answered from now on is measured.
     pub fn begin(&mut self, now: Instant) {
-        self.begun = Some((now, cpu_seconds()));
+        self.begun = Some(now);
+        self.cpu_seconds_before = cpu_seconds();
         self.measured = Count::default();
         self.position = Position { is_measured: true, number: 0 };
         self.open.reset();
@@ -293,7 +297,7 @@ impl Meter {
         }
         if let Some(Track { tag, worker, collector }) = &self.track {
             let length = now.saturating_duration_since(self.opened);
-            let since = self.begun.map_or(self.started, |(begun, _)| begun);
+            let since = self.begun.unwrap_or(self.started);
             let closed = Closed {
                 tag,
                 position: self.position,
@@ -317,14 +321,14 @@ impl Meter {
     /// Seconds from `begin` to the last response, or to the run's end if a request is unanswered.
     pub fn seconds(&self) -> f64 {
         match (self.begun, self.last) {
-            (Some((begun, _)), Some(last)) => (last - begun).as_secs_f64(),
+            (Some(begun), Some(last)) => (last - begun).as_secs_f64(),
             _ => 0.0,
         }
     }
 
     /// CPU seconds that this thread has used since `begin`.
     pub fn cpu_seconds(&self) -> f64 {
-        self.begun.map_or(0.0, |(_, then)| cpu_seconds() - then)
+        self.begun.map_or(0.0, |_| cpu_seconds() - self.cpu_seconds_before)
     }
 
     /// The measured latencies of the seconds that have ended.
