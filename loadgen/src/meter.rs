@@ -359,11 +359,6 @@ impl WallClock {
     pub fn nanos(&self, now: Instant) -> u64 {
         (self.unix + now.saturating_duration_since(self.at)).as_nanos() as u64
     }
-
-    /// The instant of a reading of this clock; readings from before its start give its start.
-    pub fn instant(&self, nanos: u64) -> Instant {
-        self.at + Duration::from_nanos(nanos).saturating_sub(self.unix)
-    }
 }
 
 /// The CPU seconds that this thread has used, read from `/proc`.
@@ -439,12 +434,5 @@ mod tests {
         assert_eq!((latency.count, meter.measured.requests), (10, 1));
         assert!((latency.max_us - 100_000.0).abs() < 100.0, "{latency:?}");
         assert!((latency.p50_us - 50_000.0).abs() < 100.0, "{latency:?}");
-    }
-
-    #[test]
-    fn the_wall_clock_goes_both_ways() {
-        let clock = WallClock::start();
-        let now = Instant::now();
-        assert_eq!(clock.instant(clock.nanos(now)), now);
     }
 }

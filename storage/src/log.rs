@@ -216,11 +216,6 @@ impl<M: Memory> Log<M> {
         self.failure.as_ref()
     }
 
-    /// The topic's identity, as in `partition.metadata`.
-    pub fn topic_id(&self) -> Uuid {
-        self.topic_id
-    }
-
     /// The partition's directory, relative to the data directory.
     pub fn dir(&self) -> &Path {
         &self.dir

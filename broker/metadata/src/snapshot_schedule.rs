@@ -102,9 +102,4 @@ impl SnapshotSchedule {
     pub fn log_start_offset(&self) -> i64 {
         self.files.front().map_or(0, |oldest| oldest.id.end_offset)
     }
-
-    /// The newest snapshot.
-    pub fn newest(&self) -> Option<SnapshotFile> {
-        self.files.back().copied()
-    }
 }

@@ -53,10 +53,9 @@ struct Super {
     listed: [bool; CHUNK_SIZES.len()],
 }
 
-/// A named pool of chunk memory with a fixed budget and a single owner.
+/// A pool of chunk memory with a fixed budget and a single owner.
 #[derive(Debug)]
 pub struct Pool {
-    name: &'static str,
     shared: Arc<Shared>,
     supers: Vec<Super>,
     /// Megabytes with no piece in use. The most recently used one is at the back.
@@ -107,7 +106,6 @@ impl Pool {
         let shared =
             Shared { region, returns: Returns::new(units), unclaimed: AtomicUsize::new(0) };
         Ok(Pool {
-            name,
             shared: Arc::new(shared),
             supers: vec![Super::default(); count],
             empty: VecDeque::new(),
@@ -157,11 +155,6 @@ impl Pool {
     /// A logical clock for comparing ages: the [`AppendChunk::serial`] of the latest piece.
     pub fn clock(&self) -> u64 {
         self.taken
-    }
-
-    /// The name given at the start.
-    pub fn name(&self) -> &'static str {
-        self.name
     }
 
     /// Bytes that may be in use at once.

@@ -98,11 +98,6 @@ impl Topology {
         self.required.keys().map(String::as_str)
     }
 
-    /// Whether a topic is one of [`Topology::required_topics`].
-    pub fn requires(&self, topic: &str) -> bool {
-        self.required.contains_key(topic)
-    }
-
     /// The id of the subtopology that reads a source or repartition topic.
     pub fn subtopology_reading(&self, topic: &str) -> Option<&str> {
         let position = (*self.required.get(topic)?)?;
