@@ -3,6 +3,8 @@
 //! Invariant: the levels of [`FRESH`] lie within [`SUPPORTED`]. A log whose metadata.version this
 //! build does not know is refused, never read with records missing.
 
+use ringlog_wire::api::broker_registration::Feature;
+
 use crate::image::{FeatureRange, Image};
 
 /// The feature that gates record and request versions.
@@ -49,6 +51,12 @@ const _: () = assert!(METADATA_VERSION_LEVEL == 30, "check RECORDS_CHANGED_IN fo
 /// A feature that is never enabled, and only marks a registration. A broker that has it sends a
 /// heartbeat every 250 ms while any controller has it. Such a controller fences it after 2 s.
 pub const FAST_HEARTBEATS: &str = "ringlog.fast.heartbeats";
+
+impl From<FeatureRange> for Feature {
+    fn from(FeatureRange { name, min, max }: FeatureRange) -> Feature {
+        Feature { name, min_supported_version: min, max_supported_version: max }
+    }
+}
 
 /// The range with which a node registers [`FAST_HEARTBEATS`].
 pub fn fast_heartbeats() -> FeatureRange {

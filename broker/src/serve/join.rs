@@ -222,11 +222,7 @@ fn registration(config: &Config, directory: Uuid) -> BrokerRegistrationRequest {
     let is_fast = !config.statics.contains_key("broker.heartbeat.interval.ms");
     let ranges = features::supported_as_broker().into_iter().chain([features::log_ends()]);
     let ranges = ranges.chain((!config.has_bucket()).then(features::no_bucket));
-    let features = ranges.chain(is_fast.then(features::fast_heartbeats)).map(|range| Feature {
-        name: range.name,
-        min_supported_version: range.min,
-        max_supported_version: range.max,
-    });
+    let features = ranges.chain(is_fast.then(features::fast_heartbeats)).map(Feature::from);
     let listeners = topology::endpoints(config).into_iter().map(|endpoint| Listener {
         name: endpoint.name,
         host: endpoint.host,

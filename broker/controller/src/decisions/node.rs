@@ -270,11 +270,7 @@ impl ControllerNode {
         let Endpoint { name, host, port, security_protocol } =
             self.node.controller_endpoint.clone();
         let ranges = features::supported().into_iter().chain([features::fast_heartbeats()]);
-        let features = ranges.map(|range| Feature {
-            name: range.name,
-            min_supported_version: range.min,
-            max_supported_version: range.max,
-        });
+        let features = ranges.map(Feature::from);
         ControllerRegistrationRequest {
             controller_id: self.node.id,
             incarnation_id: self.node.controller_incarnation,

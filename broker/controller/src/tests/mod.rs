@@ -79,11 +79,7 @@ pub fn start(log: &[u8], epoch: i32) -> (Controller, Vec<u8>) {
     }
     controller.prepare_log(NOW_MS, bootstrap::feature_levels().collect(), &mut out);
     controller.inherit_sessions(NOW_MS, None);
-    let features = features::supported().into_iter().map(|it| Feature {
-        name: it.name,
-        min_supported_version: it.min,
-        max_supported_version: it.max,
-    });
+    let features = features::supported().into_iter().map(Feature::from);
     let own = ControllerRegistrationRequest {
         controller_id: 1,
         features: features.clone().collect(),

@@ -26,7 +26,7 @@ use ringlog_wire::records::FeatureLevelRecord;
 
 use super::alter::{ConfigChanges, Op, ResourceChange};
 use super::{Batches, Controller, Settings};
-use crate::tests::{id, ids, node};
+use crate::tests::{id, ids, node, settings};
 
 /// A controller with `min.insync.replicas=2`, and the batches that it has written.
 struct Cluster {
@@ -40,13 +40,7 @@ impl Cluster {
     /// A cluster at this metadata version, with an unfenced broker in each of these racks.
     fn with(level: i16, racks: &[&str]) -> Cluster {
         let statics = BTreeMap::from([("min.insync.replicas".into(), "2".into())]);
-        let settings = Settings {
-            tokens: None,
-            num_partitions: 1,
-            replication_factor: 3,
-            delete_topic_enable: true,
-            statics,
-        };
+        let settings = Settings { num_partitions: 1, replication_factor: 3, statics, ..settings() };
         let controller = Controller::new(node(), settings, Fold::new(Image::new("cluster")), 1);
         let mut cluster = Cluster { controller, out: Vec::new(), now_ms: 0, starts: 0 };
         let old =
@@ -86,11 +80,7 @@ impl Cluster {
     ) -> Result<i64, ErrorCode> {
         self.starts += 1;
         let ranges = features::supported().into_iter().chain([features::fast_heartbeats()]);
-        let features = ranges.map(|it| Feature {
-            name: it.name,
-            min_supported_version: it.min,
-            max_supported_version: it.max,
-        });
+        let features = ranges.map(Feature::from);
         let mut request = BrokerRegistrationRequest {
             broker_id,
             cluster_id: "cluster".into(),
