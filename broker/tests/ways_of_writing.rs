@@ -100,7 +100,7 @@ fn small_and_large_writes_meet_in_one_file() {
     }
 }
 
-/// Several times the number of logs that may start a write at once (`node/disk/scheduler.rs`).
+/// Several times the number of logs that may start a write at once (`node/src/disk/scheduler.rs`).
 const LOGS: i32 = 100;
 
 /// Builds a request that produces record `n` to every partition.

@@ -1,5 +1,6 @@
 //! The bucket of tiered storage, behind one small interface. The rules for its use are in
-//! [`ringlog_partition::tier`].
+//! [`ringlog_partition::tier`]. `cloud` talks to S3 and GCS, and `directory` keeps the objects in
+//! files.
 #![forbid(unsafe_code)]
 
 #[cfg(feature = "cloud")]

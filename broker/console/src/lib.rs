@@ -6,6 +6,8 @@
 //!   └─ app:     the console's files, and its Kafka requests on a few threads of low priority
 //! ```
 //!
+//! [`health`] decides what the probes answer, and `lag` computes the lag of groups.
+//!
 //! Invariant: the thread with tokio never blocks, and the console shares no other thread with the
 //! three endpoints. So a busy console cannot delay a probe.
 #![forbid(unsafe_code)]

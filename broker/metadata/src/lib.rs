@@ -4,6 +4,12 @@
 //! log bytes ──replay──▶ Fold ──▶ Delta ──▶ DeltaQueue ──▶ every shard
 //! ```
 //!
+//! - [`image`], [`fold`], [`features`]: the metadata, and how records change it.
+//! - [`batches`], [`bootstrap`], [`snapshot`], [`download`]: the log's batches and snapshots.
+//! - [`broker_config`], [`topic_config`], [`group_config`], [`rules`]: settings and their effects.
+//! - [`access`], [`security`], [`quota`]: logins, ACLs, credentials and quotas.
+//! - [`cluster`]: how a broker joins its cluster and follows the log.
+//!
 //! Invariants:
 //! - An [`Image`] depends only on the log's records up to its position. Which shard owns a
 //!   partition is not in the log, and each node chooses it ([`placement`]).

@@ -18,6 +18,9 @@
 //!
 //! `context.rs` has the state that all parts share, and `parts.rs` routes between them.
 //!
+//! Beside the parts, [`api`] has the handlers of requests, and [`controller`] has the controller
+//! thread. Operators see the node through [`metrics`], [`status`] and [`loggers`].
+//!
 //! A produce request: `clients/frames.rs` → `Parts::request` → `data/produce.rs` (check, append) →
 //! `Parts::commit` at the end of the turn → `disk/writer.rs` → `Parts::commit` (acknowledge).
 #![forbid(unsafe_code)]
@@ -100,6 +103,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The logs and state that were loaded for a shard before it starts.
 #[derive(Default)]
 pub struct Startup {
+    /// The logs that the shard owns.
     pub logs: Vec<OpenedLog>,
     /// The offsets in the checkpoint files. Only shard 0 gets them.
     pub ends: Vec<(TopicPartition, PartitionEnd)>,
@@ -116,6 +120,7 @@ pub struct NodeShard {
 }
 
 impl NodeShard {
+    /// Builds the shard with the number `shard`.
     pub fn new(
         shared: Arc<Shared>,
         shard: usize,

@@ -1,5 +1,5 @@
 //! The messages between the shard that has a share group member's connection and the shards that
-//! own its partitions. A shard sends them to itself too. `node/shares/mod.rs` shows their order.
+//! own its partitions. A shard sends them to itself too. `shares/mod.rs` shows their order.
 //!
 //! `request` is always the request's key on the connection's shard, and `entry` is the position of
 //! a partition in that request.

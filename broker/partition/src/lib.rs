@@ -7,6 +7,7 @@
 //! - [`topics`], [`gather`]: which shard has a partition, and requests that need several shards.
 //! - [`datadir`]: the steps that open and close a data directory.
 //! - [`space`]: which writers may use the last free bytes of a volume.
+//! - [`slab`]: the keys of a shard's logs and pending requests.
 #![forbid(unsafe_code)]
 
 pub mod datadir;

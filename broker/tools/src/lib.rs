@@ -1,7 +1,8 @@
 //! The commands of `ringlog`. [`topic`], [`group`], [`produce`] and [`consume`] do the daily work
 //! for users who do not have Kafka's tools. They only read flags and print, and leave the protocol
 //! to [`ringlog_client`]. [`cluster`] reports on a cluster and moves its partitions, and [`local`]
-//! runs one. [`log`] reads a data directory.
+//! runs one. [`log`] reads a data directory, and [`restore`] rebuilds one from the bucket. [`acl`],
+//! [`user`] and [`quota`] manage what clients may do.
 //!
 //! Invariant: a command prints only its result on standard output. A failure gives the exit code of
 //! its kind ([`output::report`]) and one sentence that says what to do.

@@ -3,7 +3,7 @@
 //! A handler takes a [`Request`], usually with its decoded body, reads the [`World`], and returns
 //! an [`Outcome`]: the reply, or whom the node has to ask and how their answers become the reply.
 //! It changes nothing and never waits. Produce and Fetch borrow from the receive buffer, so their
-//! files only parse and encode; `node/data` runs them.
+//! files only parse and encode; `crate::data` runs them.
 //!
 //! A handler gets the whole [`World`] only after its row's [`right`] has been checked. If the right
 //! depends on what the request names, the handler gets a [`View`] instead.

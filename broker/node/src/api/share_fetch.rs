@@ -2,7 +2,7 @@
 //! locks (KIP-1222), and a strict limit on the number of records (KIP-1206).
 //!
 //! A ShareAcknowledge is a ShareFetch that fetches nothing. This file parses both and encodes their
-//! replies; `node/shares` does the work.
+//! replies; `crate::shares` does the work.
 
 use std::collections::BTreeMap;
 

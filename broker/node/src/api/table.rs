@@ -34,13 +34,14 @@ use super::{
 /// The code that handles the requests of an API.
 #[derive(Clone, Copy, Debug)]
 pub enum Handler {
-    /// `node/data` runs the request, because its records borrow from the receive buffer.
+    /// `crate::data` runs the request, because its records borrow from the receive buffer.
     Produce,
-    /// `node/data` runs the request, because it borrows from the receive buffer.
+    /// `crate::data` runs the request, because it borrows from the receive buffer.
     Fetch,
-    /// `node/shares` runs the request, which is a ShareFetch or a ShareAcknowledge.
+    /// `crate::shares` runs the request, which is a ShareFetch or a ShareAcknowledge.
     Share,
-    /// `node/replication` runs the request, which is a report on a peer link and gets no response.
+    /// `crate::replication` runs the request, which is a report on a peer link and gets no
+    /// response.
     Link,
     /// A function of the request and of the shard's view of the cluster.
     Plain(fn(&World, &Request<'_>) -> Outcome),

@@ -3,7 +3,7 @@
 //! v6: topic ids.
 //!
 //! The group's shard first verifies with the transaction coordinator that the group's partition
-//! belongs to the transaction (`node/coordinators/offsets.rs`). Then the group coordinator stores
+//! belongs to the transaction (`coordinators/offsets.rs`). Then the group coordinator stores
 //! the offsets. They take effect when the transaction's commit marker arrives (rules 40, 41 of
 //! `wire/PROTOCOL.md`).
 

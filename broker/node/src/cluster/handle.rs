@@ -34,13 +34,17 @@ pub struct Forward {
 
 /// A message for the membership thread.
 pub enum MembershipMessage {
-    /// The shards have started. `is_intact` is false if a log lacks records that it was known to
-    /// have. `on_ready` is called when the shards begin to serve clients.
+    /// The shards have started.
     Serve {
+        /// Posts messages to the shards.
         shards: Remote<Message>,
+        /// The replicas that this broker cannot serve.
         offline: Arc<Offline>,
+        /// The free space of the data volume.
         space: Arc<DiskSpace>,
+        /// False if a log lacks records that it was known to have.
         is_intact: bool,
+        /// The function to call when the shards begin to serve clients.
         on_ready: Box<dyn FnOnce() + Send>,
     },
     /// A shard has applied the last delta.
@@ -65,11 +69,15 @@ pub enum MembershipMessage {
 
 /// The process's membership in its cluster. A single node is a cluster of one.
 pub struct Cluster {
+    /// The settings for connections to controllers and to other brokers.
     pub settings: ClusterConfig,
+    /// Finds the addresses of other nodes.
     pub resolver: Resolver,
     /// Which shard owns each partition.
     pub placement: Arc<Placement>,
+    /// Limits the bytes of throttled replicas that this broker sends.
     pub leader_throttle: Throttle,
+    /// Limits the bytes of throttled replicas that this broker fetches.
     pub follower_throttle: Throttle,
     membership: OnceLock<Remote<MembershipMessage>>,
     broker_epoch: AtomicI64,
@@ -77,6 +85,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Builds the state of an unregistered broker. `own` is the controller of its process.
     pub fn new(
         settings: ClusterConfig,
         own: Option<OwnController>,

@@ -53,8 +53,11 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 /// What the membership thread is started with.
 #[derive(Clone)]
 pub struct MembershipStart {
+    /// What the thread shares with the shards.
     pub cluster: Arc<Cluster>,
+    /// The broker's id.
     pub node_id: i32,
+    /// The number of shards.
     pub shards: usize,
     /// The data directory's id.
     pub directory: Uuid,
@@ -62,6 +65,7 @@ pub struct MembershipStart {
     pub cluster_id: Option<String>,
     /// The status in which the thread records whether a controller can be reached.
     pub status: Arc<SharedStatus>,
+    /// The data directory.
     pub data: DataDir,
     /// What decides whether the broker may register. `None` once that has been decided.
     pub applicant: Option<Arc<Applicant>>,
@@ -143,6 +147,7 @@ pub struct MembershipThread {
 }
 
 impl MembershipThread {
+    /// Builds a thread that will register the broker through `membership`.
     pub fn new(start: MembershipStart, membership: Membership) -> MembershipThread {
         let MembershipStart { node_id, directory, has_bucket, .. } = start;
         let controllers = start.cluster.settings.controllers.clone();

@@ -1,4 +1,4 @@
-//! The logs of a shard, from opening to closing. `node/disk` runs their reads and writes.
+//! The logs of a shard, from opening to closing. `crate::disk` runs their reads and writes.
 
 pub mod checkpoints;
 pub mod cleaner;

@@ -1,5 +1,5 @@
 //! The active controller of a cluster: brokers, elections, placement and moves. The tests of topics
-//! and settings are in `metadata/tests`.
+//! and settings are in `crate::tests`.
 
 mod outage;
 mod seeds;
