@@ -157,9 +157,8 @@ impl Starting {
         // The listeners begin with the stores that dynamic settings name.
         config.tls.reconfigure(image, config.node_id);
         self.watcher.iter().try_for_each(Watcher::refresh)?;
-        admission::warnings(image, config.node_id, config.has_bucket())
-            .iter()
-            .for_each(|line| tracing::warn!("{line}"));
+        let warnings = admission::warnings(image, config.node_id, config.has_bucket());
+        warnings.iter().for_each(|line| tracing::warn!("{line}"));
         let progress = Progress::new(&status, clocks);
         let deleted_dirs = Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space)));
         let placement = &cluster.placement;
@@ -213,13 +212,8 @@ impl Starting {
         });
         let (shards, offline) = (handle.remote(), Arc::clone(&shared.offline));
         let space = Arc::clone(&shared.space);
-        shared.cluster.post(MembershipMessage::Serve {
-            shards,
-            offline,
-            space,
-            is_intact,
-            on_ready,
-        });
+        let serve = MembershipMessage::Serve { shards, offline, space, is_intact, on_ready };
+        shared.cluster.post(serve);
         Ok(Server { handle, shared, http, status, membership, _watcher: self.watcher })
     }
 }

@@ -26,9 +26,9 @@ use crate::segment::{AbortedIndex, Indexes, Segment, file_name, parse_name};
 use crate::tail::Tail;
 use crate::transaction::{AbortedTxn, Marker, encode_index};
 
-/// Creates an empty first segment if the leader epochs show that the log in `dir` has lost its first
-/// segments, and returns the lost offsets. `log_start` is the checkpointed log start offset. Call
-/// this before opening a log that has other replicas and is not tiered. It blocks.
+/// Creates an empty first segment if the leader epochs show that the log in `dir` has lost its
+/// first segments, and returns the lost offsets. `log_start` is the checkpointed log start offset.
+/// Call this before opening a log that has other replicas and is not tiered. It blocks.
 ///
 /// A crash right after retention can leave the same traces. The records are then fetched and expire
 /// again, or the log adopts the start of the other replicas.

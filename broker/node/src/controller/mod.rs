@@ -93,6 +93,12 @@ struct LoggedQuorum {
     voters: Vec<i32>,
 }
 
+/// The number of partitions without a leader, and the position at which they were counted.
+struct OfflineCount {
+    partitions: usize,
+    at: Position,
+}
+
 /// The state of the controller thread.
 pub struct ControllerThread {
     node: ControllerNode,
@@ -115,9 +121,7 @@ pub struct ControllerThread {
     /// When the quorum last had a leader, and when a broker was last seen shutting down.
     led_ms: i64,
     leaving_ms: i64,
-    /// The number of partitions without a leader, and the position at which they were counted.
-    offline_partitions: usize,
-    offline_counted_at: Position,
+    offline: OfflineCount,
     /// The position of the metadata that the status shows.
     published: Position,
     tick_ms: i64,
@@ -154,8 +158,7 @@ impl ControllerThread {
             was_active: false,
             led_ms: 0,
             leaving_ms: 0,
-            offline_partitions: 0,
-            offline_counted_at: Position::START,
+            offline: OfflineCount { partitions: 0, at: Position::START },
             published: Position::START,
             tick_ms: 0,
             stop: None,
@@ -349,10 +352,10 @@ impl ControllerThread {
         if let Some(tls) = self.requests.inbound.tls.as_ref().filter(|_| is_current) {
             tls.reconfigure(image, quorum.config().me.id);
         }
-        if is_tick && self.offline_counted_at != image.applied {
+        if is_tick && self.offline.at != image.applied {
             let partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
-            self.offline_partitions = partitions.filter(|it| it.leader == NO_LEADER).count();
-            self.offline_counted_at = image.applied;
+            self.offline.partitions = partitions.filter(|it| it.leader == NO_LEADER).count();
+            self.offline.at = image.applied;
         }
         let status = ControllerStatus {
             is_alone: self.is_alone,
@@ -370,7 +373,7 @@ impl ControllerThread {
             high_watermark: quorum.high_watermark(),
             end_offset: quorum.log().end_offset(),
             fenced_brokers: image.brokers.values().filter(|it| it.fenced).count(),
-            offline_partitions: self.offline_partitions,
+            offline_partitions: self.offline.partitions,
             topics: image.topics.len(),
             partitions: image.partition_count(),
             snapshot_bytes: quorum.snapshot_bytes(),
