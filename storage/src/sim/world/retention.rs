@@ -57,7 +57,7 @@ impl World {
     /// Removes deleted segments' files, as the broker does after `file.delete.delay.ms`.
     pub(super) fn remove_deleted_files(&mut self) {
         for path in self.log().take_deleted_files() {
-            self.disk.rename_all(vec![(path, None)]);
+            _ = self.disk.unlink(&path);
         }
     }
 }
