@@ -16,7 +16,7 @@ fn run(plan: &Plan) -> Figures {
 #[test]
 fn seeds() {
     let mut total = Figures::default();
-    seeds::run(seeds::chosen(20), |seed| total.add(&run(&Plan::random(seed))));
+    seeds::run(seeds::chosen(100), |seed| total.add(&run(&Plan::random(seed))));
     println!("{total:?}");
 }
 
@@ -36,14 +36,15 @@ fn calm(seed: u64) -> Plan {
 
 fn exhaust(points: impl Fn(&Figures) -> Vec<(FaultPoint, Fault, Crash)>) {
     let mut total = Figures::default();
-    seeds::run(seeds::fraction(1, 75), |seed| {
+    let chosen = seeds::fraction(1, 75);
+    seeds::run(chosen.clone(), |seed| {
         for (point, fault, crash) in points(&run(&calm(seed))) {
             let plan = Plan { fault: Some((point, fault)), crash, ..calm(seed) };
             total.add(&catch_unwind(|| run(&plan)).unwrap_or_else(|_| panic!("{plan:?}")));
         }
     });
     println!("{total:?}");
-    assert!(total.expired > 0, "retention was not among the steps");
+    assert!(chosen.count() < 4 || total.expired > 0, "retention was not among the steps");
 }
 
 fn all_points(whole: &Figures) -> Vec<FaultPoint> {

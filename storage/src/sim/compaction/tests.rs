@@ -11,7 +11,7 @@ use crate::sim::{Crash, Fault, FaultPoint};
 #[test]
 fn seeds() {
     let (mut swaps, mut expirations, mut crashes) = (0, 0, 0);
-    seeds::run(seeds::chosen(20), |seed| {
+    seeds::run(seeds::chosen(50), |seed| {
         let mut world = World::new(seed);
         world.run(100 + seed % 300);
         world.finish();
@@ -25,10 +25,12 @@ fn seeds() {
 #[test]
 fn a_crash_and_a_full_disk_at_every_step() {
     const ACTIONS: u64 = 120;
+    /// So many consecutive seeds run the same workload, and divide its steps among them.
+    const SEEDS_PER_WORKLOAD: usize = 150;
     let (mut swaps, mut runs) = (0, 0);
-    for seed in seeds::fraction(1, 150) {
+    for seed in seeds::chosen(8) {
         let calm = || {
-            let mut world = World::new(seed);
+            let mut world = World::new(seed / SEEDS_PER_WORKLOAD as u64);
             world.has_chaos = false;
             world
         };
@@ -36,7 +38,8 @@ fn a_crash_and_a_full_disk_at_every_step() {
         whole.run(ACTIONS);
         swaps += whole.swaps;
         let calls = (0..whole.disk.calls_count()).map(FaultPoint::Call);
-        for point in calls.chain((0..whole.disk.ops_count()).map(FaultPoint::Op)) {
+        let points = calls.chain((0..whole.disk.ops_count()).map(FaultPoint::Op));
+        for point in points.skip(seed as usize % SEEDS_PER_WORKLOAD).step_by(SEEDS_PER_WORKLOAD) {
             for (fault, crash) in [
                 (Fault::Stop, Crash::Power),
                 (Fault::Stop, Crash::Process),

@@ -125,5 +125,5 @@ fn simulate(seed: u64) {
 
 #[test]
 fn simulated_controllers_trust_only_complete_replicas() {
-    seeds::run(seeds::chosen(20), simulate);
+    seeds::run(seeds::chosen(200), simulate);
 }

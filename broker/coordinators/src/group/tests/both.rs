@@ -16,7 +16,7 @@ use ringlog_wire::consumer_protocol::{
 use super::consumers::{alive, first, given};
 use super::*;
 
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Phase {

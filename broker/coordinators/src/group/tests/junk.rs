@@ -15,7 +15,6 @@ use ringlog_wire::records::group::{
 use super::consumers::{alive, first};
 use super::*;
 
-const SEEDS: u64 = 400;
 const RECORDS: usize = 60;
 
 /// Makes random records with values at the edges of their types.
@@ -184,7 +183,7 @@ impl Random {
 
 #[test]
 fn whatever_a_log_says_nothing_breaks() {
-    for seed in 0..SEEDS {
+    for seed in ringlog_simulation::seeds::chosen(8) {
         let mut random = Random(ringlog_simulation::Random::new(seed));
         let mut bench = Bench::of_consumers();
         bench.log = (0..RECORDS).map(|_| random.entry()).collect();

@@ -284,5 +284,5 @@ fn simulate(seed: u64) {
 
 #[test]
 fn seeded_histories_keep_every_state() {
-    seeds::run(seeds::chosen(20), simulate);
+    seeds::run(seeds::chosen(100), simulate);
 }

@@ -419,5 +419,5 @@ fn simulate(seed: u64) {
 
 #[test]
 fn simulated_share_partitions_violate_no_invariant() {
-    seeds::run(seeds::chosen(20), simulate);
+    seeds::run(seeds::chosen(100), simulate);
 }

@@ -270,5 +270,5 @@ impl Sim {
 
 #[test]
 fn simulated_share_groups_violate_no_invariant() {
-    seeds::run(seeds::chosen(20), simulate);
+    seeds::run(seeds::chosen(100), simulate);
 }
