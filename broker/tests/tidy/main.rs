@@ -111,6 +111,22 @@ fn nothing_is_left_unfinished() {
     assert_none("unfinished", &offenders);
 }
 
+/// `.ci/nightly planted` runs the tests that the patches name.
+#[test]
+fn every_planted_bug_applies_and_names_a_test() {
+    let mut offenders = Vec::new();
+    for entry in std::fs::read_dir(root().join("broker/tests/planted")).unwrap() {
+        let patch = entry.unwrap().path();
+        let mut git = std::process::Command::new("git");
+        git.current_dir(root()).args(["apply", "--check"]).arg(&patch);
+        let applies = git.status().expect("git is installed").success();
+        if !applies || !std::fs::read_to_string(&patch).unwrap().contains("\nTest: -p ") {
+            offenders.push(patch.display().to_string());
+        }
+    }
+    assert_none("patches that do not apply or name no test", &offenders);
+}
+
 /// A file that no `mod` declaration names is never compiled.
 #[test]
 fn no_file_is_dead() {
