@@ -84,14 +84,15 @@ impl Groups {
             bytes += records::bytes(&record);
             (bytes <= room).then_some(record)
         };
-        let ends = keys.iter().map(|(topic, at)| records::offset(&group_id, topic, *at, None));
+        let tombstones =
+            keys.iter().map(|(topic, at)| records::offset(&group_id, topic, *at, None));
         let group = self.groups.get(group_id.as_str()).map(|group| group.any().tombstones());
         let group = group.unwrap_or_default();
         let all = keys.len() + group.len();
-        let ends: Vec<_> = ends.chain(group).map_while(&mut take).collect();
+        let tombstones: Vec<_> = tombstones.chain(group).map_while(&mut take).collect();
         // Offsets that do not fit into one batch are deleted when the client retries.
-        let complete = ends.len() == all;
-        self.decide(ends, out);
+        let complete = tombstones.len() == all;
+        self.decide(tombstones, out);
         told(if complete { ErrorCode::None } else { ErrorCode::CoordinatorNotAvailable })
     }
 
@@ -115,7 +116,7 @@ impl Groups {
         let mut asked = request.topics;
         // Kafka reports unknown topics first.
         asked.sort_by_key(|topic| topics.named(&topic.name).is_some());
-        let (mut told, mut ends) = (Vec::new(), Vec::new());
+        let (mut told, mut tombstones) = (Vec::new(), Vec::new());
         let room = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
         let mut bytes = 0;
         for topic in asked {
@@ -136,13 +137,13 @@ impl Groups {
                     if bytes > room {
                         return failed(ErrorCode::UnknownServerError);
                     }
-                    ends.push(end);
+                    tombstones.push(end);
                 }
                 partitions.push(OffsetDeleteResponsePartition { partition_index: at, error_code });
             }
             told.push(OffsetDeleteResponseTopic { name: topic.name, partitions });
         }
-        self.decide(ends, out);
+        self.decide(tombstones, out);
         OffsetDeleteResponse { topics: told, ..Default::default() }
     }
 }

@@ -85,7 +85,7 @@ impl Groups {
         let mut more = ids.len() == GROUPS_PER_STEP;
         let room = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
         let mut bytes: usize = out.records.iter().map(records::bytes).sum();
-        let mut ends = Vec::new();
+        let mut tombstones = Vec::new();
         let mut last = None;
         for id in ids {
             let mut full = false;
@@ -96,11 +96,11 @@ impl Groups {
             };
             for record in expired {
                 bytes += records::bytes(&record);
-                if bytes > room && !ends.is_empty() {
+                if bytes > room && !tombstones.is_empty() {
                     full = true;
                     break;
                 }
-                ends.push(record);
+                tombstones.push(record);
             }
             if full {
                 // The next step starts with the rest of this group.
@@ -109,7 +109,7 @@ impl Groups {
             }
             last = Some(id);
         }
-        self.decide(ends, out);
+        self.decide(tombstones, out);
         if more {
             self.sweep.after = last.or(after);
             return self.timers.set(Timer::Sweep, now_ms);
@@ -125,7 +125,7 @@ impl Groups {
         let Some(group) = self.groups.get(id) else { return Vec::new() };
         let group = group.any();
         let retention = group.retention();
-        let (mut ends, mut left) = (Vec::new(), 0);
+        let (mut tombstones, mut left) = (Vec::new(), 0);
         for (topic, partitions) in self.offsets.of_group(id).into_iter().flatten() {
             let reads = group.reads(topic);
             for (at, committed) in partitions {
@@ -137,18 +137,18 @@ impl Groups {
                     deleted.has(committed) && self.is_pending_of(deleted, (id, topic, *at))
                 });
                 if (expired && !open) || deleted {
-                    ends.push(records::offset(id, topic, *at, None));
+                    tombstones.push(records::offset(id, topic, *at, None));
                 } else {
                     left += 1;
                 }
             }
         }
-        self.pending_of_deleted(id, &mut ends);
+        self.pending_of_deleted(id, &mut tombstones);
         let ends_too = retention.is_some() || self.offsets.of_group(id).is_none();
         if left == 0 && ends_too && group.is_empty() && !self.offsets.is_group_open(id) {
-            ends.extend(group.tombstones());
+            tombstones.extend(group.tombstones());
         }
-        ends
+        tombstones
     }
 
     fn is_expired(&self, now_ms: i64, committed: &Committed, retention: Retention) -> bool {
@@ -170,14 +170,14 @@ impl Groups {
     }
 
     /// Adds tombstones for offsets of deleted topics that exist only in open transactions.
-    fn pending_of_deleted(&self, id: &str, ends: &mut Vec<GroupRecord>) {
+    fn pending_of_deleted(&self, id: &str, tombstones: &mut Vec<GroupRecord>) {
         let open = self.offsets.open_of_group(id).into_iter().flatten();
         for (topic, partitions) in open {
             let Some(deleted) = self.sweep.topics.get(&**topic) else { continue };
             for at in partitions.keys() {
                 let only = self.offsets.get(id, topic, *at).is_none();
                 if only && self.is_pending_of(deleted, (id, topic, *at)) {
-                    ends.push(records::offset(id, topic, *at, None));
+                    tombstones.push(records::offset(id, topic, *at, None));
                 }
             }
         }

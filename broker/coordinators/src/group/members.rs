@@ -68,8 +68,8 @@ impl Groups {
             return self.join_consumers(at, joining, ids, out);
         }
         if let Some(group) = self.groups.get(group_id.as_str()).filter(|_| gives_way) {
-            let ends = group.any().tombstones();
-            self.decide(ends, out);
+            let tombstones = group.any().tombstones();
+            self.decide(tombstones, out);
         }
         if !exists {
             let group = ClassicGroup::new(Arc::from(group_id.as_str()), Some(at.now_ms));

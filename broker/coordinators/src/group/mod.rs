@@ -8,7 +8,7 @@
 //!
 //! * [`classic`], [`consumer`]: the state machines of one group; [`kind`]: a group of any kind.
 //! * [`share`]: share groups, with their requests.
-//! * [`members`], [`consumers`]: route members' requests to their group.
+//! * [`members`]: routes the requests of the classic protocol to their group.
 //! * [`streams`]: streams groups, with their requests.
 //! * [`offsets`], [`commit`], [`fetch`], [`expire`]: offsets, from commit to expiration.
 //! * [`admin`]: lists, descriptions, deletions.
@@ -31,11 +31,11 @@ mod classic;
 mod commit;
 mod config;
 pub mod consumer;
-mod consumers;
 mod deadlines;
 mod event;
 mod expire;
 mod fetch;
+mod hash;
 mod kind;
 mod members;
 mod offsets;
@@ -56,13 +56,14 @@ pub use any::Client;
 pub use backup::OffsetsCursor;
 use classic::{ClassicGroup, Joining, Turn};
 pub use config::GroupConfig;
-use consumers::HeartbeatCall;
+use consumer::HeartbeatCall;
 pub use event::{Command, DeletedTopic, Event, Filters, Output, Response};
 use kind::Group;
 use offsets::{Committed, Offsets};
 pub use records::GroupRecord;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::heartbeat::HeartbeatResponse;
+pub use rules::GroupError;
 pub use summary::{GroupSummary, TopicOffsets};
 use timers::{Timer, Timers};
 

@@ -10,12 +10,26 @@ use ringlog_wire::{ErrorCode, Uuid};
 use super::any::Committer;
 use super::assignor::Partitions;
 use super::config::MEMBER_ID_BYTES_MAX;
-use super::consumer::GroupError;
 use super::records::{self, GroupRecord};
 use crate::TopicsView;
 
 /// The first OffsetCommit version that carries a member epoch.
 pub(super) const COMMIT_WITH_EPOCH_VERSION: i16 = 9;
+
+/// Why a request is refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupError {
+    /// The error code of the response.
+    pub code: ErrorCode,
+    /// The error message, for responses that can carry one.
+    pub message: String,
+}
+
+impl GroupError {
+    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> GroupError {
+        GroupError { code, message: message.into() }
+    }
+}
 
 /// An INVALID_REQUEST.
 pub(super) fn invalid(message: &str) -> GroupError {

@@ -147,15 +147,15 @@ struct Run {
     status: Status,
     delivery_count: i16,
     /// How many records were in the first delivery, together with these.
-    lot: i64,
+    first_size: i64,
     /// The number of the write that stores the last change.
     write: u64,
 }
 
 impl Run {
     fn fresh(offsets: &Range<i64>, status: Status) -> Run {
-        let lot = offsets.end - offsets.start;
-        Run { end: offsets.end, status, delivery_count: 0, lot, write: 0 }
+        let first_size = offsets.end - offsets.start;
+        Run { end: offsets.end, status, delivery_count: 0, first_size, write: 0 }
     }
 
     fn is_done(&self) -> bool {
@@ -177,7 +177,7 @@ impl Run {
         match count - from {
             ..0 => None,
             _ if count >= delivery_limit - 1 => Some(1),
-            beyond => Some((self.lot >> (beyond + 1).min(62)).max(1)),
+            beyond => Some((self.first_size >> (beyond + 1).min(62)).max(1)),
         }
     }
 }
@@ -545,7 +545,8 @@ impl SharePartition {
                     && last.status == status
                     && last.delivery_count == 1 =>
             {
-                (last.end, last.lot, self.end) = (offsets.end, last.lot + count, offsets.end);
+                (last.end, last.first_size, self.end) =
+                    (offsets.end, last.first_size + count, offsets.end);
                 1
             }
             _ => {

@@ -3,7 +3,7 @@
 //! The coordinator checks the right to create internal topics, because only it knows which of them
 //! are missing.
 
-use ringlog_coordinators::group::consumer::GroupError;
+use ringlog_coordinators::group::GroupError;
 use ringlog_coordinators::group::streams::{Heartbeat, topology};
 use ringlog_coordinators::group::{Event, Response, streams};
 use ringlog_metadata::access::Operation::{Describe, Read};

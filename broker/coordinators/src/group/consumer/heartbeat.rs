@@ -113,17 +113,17 @@ impl ConsumerGroup {
             && request.topic_partitions.is_some();
         // The rights can change at any time, so an assignment that depends on them is always sent.
         let rights = client.rights.as_deref();
-        let always_tells = rights.is_some() && member.regex().is_some();
-        let tells = joins || is_full || decided.assignment_changed || always_tells;
+        let always_sends = rights.is_some() && member.regex().is_some();
+        let sends_assignment = joins || is_full || decided.assignment_changed || always_sends;
         // Other members get an assignment only once, so they would never learn what it leaves out.
-        if tells && !always_tells {
+        if sends_assignment && !always_sends {
             rules::may_see_all(rights, &member.topics)?;
         }
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(member.id.clone()),
             member_epoch: member.epoch,
             heartbeat_interval_ms: at.config.heartbeat_interval_ms,
-            assignment: tells.then(|| assignment(at, member, rights)),
+            assignment: sends_assignment.then(|| assignment(at, member, rights)),
             ..ConsumerGroupHeartbeatResponse::default()
         };
         let (records, member) = self.apply_step(at, decided);

@@ -80,7 +80,7 @@ impl ConsumerGroup {
     }
 
     /// Builds the classic group from the members that stay. `joining` replaces the static member
-    /// with the same instance id. `ends` are the records that precede the classic group's record in
+    /// with the same instance id. `tombstones` must precede the classic group's record in
     /// the batch. Returns `None` if a member's metadata cannot be parsed or the batch would be too
     /// large.
     pub(super) fn downgraded(
@@ -88,7 +88,7 @@ impl ConsumerGroup {
         at: &Context<'_>,
         leaving: &BTreeSet<String>,
         joining: Option<&Member>,
-        ends: &[GroupRecord],
+        tombstones: &[GroupRecord],
     ) -> Option<Downgrade> {
         let is_replaced =
             |member: &Member| joining.is_some_and(|new| new.instance_id == member.instance_id);
@@ -110,8 +110,8 @@ impl ConsumerGroup {
             let version = consumer_protocol::read_version(metadata).ok()?;
             member.assignment = assignment_bytes(&target, version, at.topics);
         }
-        let ends = batch_bytes(ends) + GROUP_BYTES + 2 * self.id.len();
-        if ends + members.iter().map(about_bytes).sum::<usize>() > at.config.batch_bytes_max {
+        let tombstones = batch_bytes(tombstones) + GROUP_BYTES + 2 * self.id.len();
+        if tombstones + members.iter().map(about_bytes).sum::<usize>() > at.config.batch_bytes_max {
             return None;
         }
         let group = ClassicSnapshot {

@@ -26,17 +26,17 @@ mod classic;
 mod config;
 mod describe;
 mod fence;
-pub(super) mod hash;
 mod heartbeat;
+mod kind;
 mod member;
 mod migrate;
-mod offsets;
 mod reconcile;
 mod records;
 pub mod regex;
 mod replay;
 mod resolve;
 mod resolving;
+mod routing;
 mod snapshot;
 mod step;
 mod subscription;
@@ -49,17 +49,18 @@ use std::sync::Arc;
 
 use ringlog_wire::Uuid;
 
-use super::Client;
 use super::assignor::Partitions;
 use super::deadlines::Deadlines;
 use super::rules;
+use super::{Client, GroupError};
 use resolving::Resolving;
 
 pub use config::{ConsumerGroupConfig, MigrationPolicy};
+pub use kind::CommitCheck;
 pub use member::{Epochs, LEAVE_GROUP_EPOCH, LEAVE_GROUP_STATIC_EPOCH, Member, MemberState};
-pub use offsets::CommitCheck;
+pub(super) use routing::HeartbeatCall;
 pub use snapshot::{ClassicMember, ClassicSnapshot, Downgrade};
-pub use step::{Answer, Context, GroupError};
+pub use step::{Answer, Context};
 
 /// The topics that a regular expression matched when it was last resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,5 @@
 //! The input and the result of one step of a consumer group.
 
-use ringlog_wire::ErrorCode;
 use ringlog_wire::records::group::GroupRecord;
 
 use super::config::ConsumerGroupConfig;
@@ -16,21 +15,6 @@ pub struct Context<'a> {
     pub topics: &'a dyn TopicsView,
     /// The settings of this group.
     pub config: &'a ConsumerGroupConfig,
-}
-
-/// Why a request is refused.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GroupError {
-    /// The error code of the response.
-    pub code: ErrorCode,
-    /// The error message, for responses that can carry one.
-    pub message: String,
-}
-
-impl GroupError {
-    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> GroupError {
-        GroupError { code, message: message.into() }
-    }
 }
 
 /// The result of a step. Unless `downgrade` is set, the group has already applied the records.

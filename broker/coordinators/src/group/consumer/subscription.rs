@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringlog_wire::Uuid;
 
 use super::member::Member;
-use super::{ConsumerGroup, Subscribers, hash};
+use super::{ConsumerGroup, Subscribers};
 use crate::TopicsView;
+use crate::group::hash;
 
 /// The subscriber counts, by topic name.
 pub(super) type Subscriptions = BTreeMap<String, Subscribers>;

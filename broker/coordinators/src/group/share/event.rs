@@ -10,9 +10,8 @@ use ringlog_wire::api::share_group_heartbeat::{
 };
 
 use crate::Ticket;
-use crate::group::Client;
-use crate::group::consumer::GroupError;
 use crate::group::rules::assignment_bytes;
+use crate::group::{Client, GroupError};
 use crate::share::state::{StateError, StateRequest};
 
 /// A topic id and a partition index.

@@ -14,8 +14,7 @@ use super::states::States;
 use super::{Current, Member, Metadata, PartitionId, ShareGroup, records};
 use crate::TopicsView;
 use crate::group::assignor::Partitions;
-use crate::group::consumer::{GroupError, hash};
-use crate::group::{Client, GroupRecord, Now, rules};
+use crate::group::{Client, GroupError, GroupRecord, Now, hash, rules};
 use crate::share::state::{NO_START_OFFSET, StateRequest};
 
 /// A change to a group that is decided, but not yet applied.
@@ -104,17 +103,17 @@ impl ShareGroup {
         }
 
         // A member that sends its previous epoch has missed a response.
-        let tells = named.is_some()
+        let sends_assignment = named.is_some()
             || request.member_epoch != before.current.epoch
             || current.assigned != before.current.assigned;
-        if tells {
+        if sends_assignment {
             rules::may_see_all(client.rights.as_deref(), &metadata.topics)?;
         }
         let response = ShareGroupHeartbeatResponse {
             member_id: Some(id.to_owned()),
             member_epoch: current.epoch,
             heartbeat_interval_ms: settings.heartbeat_interval_ms,
-            assignment: tells.then(|| assignment(&current.assigned)),
+            assignment: sends_assignment.then(|| assignment(&current.assigned)),
             ..Default::default()
         };
         change.resize(known.map_or(0, |it| it.bytes(id)), Member { metadata, current }.bytes(id));
@@ -243,8 +242,8 @@ impl ShareGroup {
     pub(super) fn remove(&self, ids: &[&str], view: &dyn TopicsView) -> Vec<GroupRecord> {
         let gone: Vec<_> = ids.iter().map(|id| &self.members[*id].metadata.topics).collect();
         let hash = self.hash(&self.topics_without(&gone), view);
-        let ends = ids.iter().flat_map(|id| records::end_of_member(&self.id, id));
-        ends.chain([records::epoch(&self.id, Some((self.next_epoch(), hash)))]).collect()
+        let tombstones = ids.iter().flat_map(|id| records::remove_member(&self.id, id));
+        tombstones.chain([records::epoch(&self.id, Some((self.next_epoch(), hash)))]).collect()
     }
 }
 

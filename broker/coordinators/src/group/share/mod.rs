@@ -19,12 +19,12 @@
 //!   coordinator refuses the earlier one if it arrives late, and keeps the members' progress.
 
 mod assignor;
-mod coordinator;
 mod event;
 mod heartbeat;
 mod offsets;
 mod records;
 mod replay;
+mod routing;
 mod states;
 #[cfg(test)]
 mod tests;
@@ -231,7 +231,7 @@ impl AnyGroup for ShareGroup {
     }
 
     fn tombstones(&self) -> Vec<GroupRecord> {
-        records::end_of_group(self)
+        records::remove_group(self)
     }
 
     fn retention(&self) -> Option<Retention> {

@@ -8,8 +8,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 use super::heartbeat::Change;
 use super::{PartitionId, Purpose, ShareGroup, StateResults, records};
 use crate::TopicsView;
-use crate::group::consumer::GroupError;
-use crate::group::{GroupRecord, Now, rules};
+use crate::group::{GroupError, GroupRecord, Now, rules};
 use crate::share::state::StateRequest;
 
 /// Milliseconds before a failed initialization is repeated. Each attempt writes records, so the

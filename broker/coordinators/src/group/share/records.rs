@@ -71,12 +71,12 @@ pub(super) fn states(group: &str, value: Option<&States>) -> GroupRecord {
 }
 
 /// The tombstones that remove a member. Apache Kafka cannot load them in another order.
-pub(super) fn end_of_member(group: &str, member: &str) -> [GroupRecord; 3] {
+pub(super) fn remove_member(group: &str, member: &str) -> [GroupRecord; 3] {
     [current(group, member, None), target(group, member, None), metadata(group, member, None)]
 }
 
 /// The tombstones that remove an empty group. Apache Kafka cannot load them in another order.
-pub(super) fn end_of_group(group: &ShareGroup) -> Vec<GroupRecord> {
+pub(super) fn remove_group(group: &ShareGroup) -> Vec<GroupRecord> {
     let id = &*group.id;
     let targets = group.target.keys().map(|member| target(id, member, None));
     targets.chain([target_epoch(id, None), states(id, None), epoch(id, None)]).collect()

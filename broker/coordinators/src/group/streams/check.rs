@@ -10,7 +10,7 @@ use super::assignor::TaskCount;
 use super::member::Current;
 use super::tasks::{Owned, Task};
 use super::topology;
-use crate::group::consumer::GroupError;
+use crate::group::GroupError;
 use crate::group::rules::{invalid, not_blank, not_long};
 
 /// The most client tags of a member. Kafka Streams allows 5 for rack awareness.

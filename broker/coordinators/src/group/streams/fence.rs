@@ -4,9 +4,8 @@ use ringlog_wire::records::group::{GroupRecord, StreamsGroupMetadataValue};
 use ringlog_wire::records::streams_group::MEMBER_UNREVOKED_TASKS;
 
 use super::{Context, StreamsGroup, records};
-use crate::group::consumer::GroupError;
 use crate::group::deadlines::{TOMBSTONE_BYTES, TimerKind};
-use crate::group::rules;
+use crate::group::{GroupError, rules};
 
 impl StreamsGroup {
     /// Takes members out of the group, with one new group epoch. Returns the applied records.

@@ -15,9 +15,8 @@ use super::target::Layout;
 use super::tasks::Owned;
 use super::topology::Configured;
 use super::{Context, Effects, Heartbeat, StreamsGroup, check, records};
-use crate::group::consumer::GroupError;
 use crate::group::deadlines::TimerKind;
-use crate::group::rules;
+use crate::group::{GroupError, rules};
 
 /// Milliseconds until an assignment that has exceeded a limit is computed again.
 const RETRY_MS: i64 = 1_000;
@@ -225,9 +224,10 @@ impl StreamsGroup {
             owned.iter().count() != current.assigned.iter().count()
                 || owned.iter().any(|task| !current.assigned.contains(task))
         });
-        let tells = request.member_epoch == EPOCH_JOIN || assignment_changed || is_behind;
+        let sends_assignment =
+            request.member_epoch == EPOCH_JOIN || assignment_changed || is_behind;
         let [active_tasks, standby_tasks, warmup_tasks] =
-            if tells { current.assigned.lists().map(Some) } else { [None, None, None] };
+            if sends_assignment { current.assigned.lists().map(Some) } else { [None, None, None] };
         let endpoint_information_epoch = self.endpoints_epoch();
         let knows_endpoints = request.endpoint_information_epoch == endpoint_information_epoch;
         StreamsGroupHeartbeatResponse {
@@ -265,8 +265,8 @@ impl StreamsGroup {
         }
         match &self.configured {
             Some(Configured::Waiting(waiting)) => {
-                let obstacle = self.creation.proceed(at.now_ms, call, &waiting.create, effects);
-                add(waiting.status_code, waiting.detail.clone() + &obstacle);
+                let failure = self.creation.proceed(at.now_ms, call, &waiting.create, effects);
+                add(waiting.status_code, waiting.detail.clone() + &failure);
             }
             _ => self.creation.reset(),
         }

@@ -17,7 +17,7 @@ use ringlog_wire::records::streams_group::{
 use super::StreamsGroup;
 use super::member::Current;
 use super::tasks::{Held, Owned, Role, Target, Task};
-use crate::group::consumer::GroupError;
+use crate::group::GroupError;
 
 /// The inputs for reconciling one member.
 pub(super) struct Goal<'a> {

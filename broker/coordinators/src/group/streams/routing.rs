@@ -12,10 +12,9 @@ use ringlog_wire::records::group::GroupRecord;
 
 use super::{Context, Effects, Event, Heartbeat, StreamsGroup, check, group_of};
 use crate::group::any::AnyGroup;
-use crate::group::consumer::GroupError;
 use crate::group::kind::Group;
 use crate::group::rules::not_found;
-use crate::group::{Command, Groups, Now, Output, Response};
+use crate::group::{Command, GroupError, Groups, Now, Output, Response};
 
 impl Groups {
     pub(in crate::group) fn streams_step(&mut self, now: Now<'_>, event: Event, out: &mut Output) {

@@ -11,7 +11,7 @@ use super::assignor::{self, Assignment, MemberSpec, Tasks};
 use super::tasks::{NO_TARGET, Target};
 use super::topology::{Configured, Topology};
 use super::{Context, StreamsGroup};
-use crate::group::consumer::GroupError;
+use crate::group::GroupError;
 use crate::group::rules::{self, invalid};
 
 /// The name under which the group's record stores the number of standby replicas.

@@ -90,7 +90,7 @@ fn load(log: &[Entry], offsets: Vec<usize>) -> impl PartialEq + std::fmt::Debug 
     let implied = Some(ClassicGroup::new("".into(), None).written());
     let mut classic = written(&groups);
     classic.retain(|id, group| *group != implied || groups.offsets.of_group(id).is_some());
-    (classic, written_consumers(&groups), groups.offsets.all())
+    (classic, durable_states(&groups), groups.offsets.all())
 }
 
 /// Compacts `log` in one random way, and returns the offsets that are left.

@@ -93,7 +93,7 @@ impl Bench {
     /// Checks that replaying the log reproduces the state (rule 76 of `wire/PROTOCOL.md`).
     pub fn check_log(&self) {
         let again = read(&self.groups.config, &self.log);
-        assert_eq!(written_consumers(&again), written_consumers(&self.groups));
+        assert_eq!(durable_states(&again), durable_states(&self.groups));
         for (id, told) in written(&self.groups) {
             let there = written(&again).remove(&id);
             assert!(told.is_none() || there == Some(told), "{id}: {there:?}");
@@ -463,7 +463,7 @@ fn the_log_has_groups_after_their_offsets_and_ends_of_what_never_began() {
     let mut bench = Bench::of_consumers();
     bench.good_beat(&first("one", &["a"]));
     bench.commit(9, commit_of("one", 2, "a", 0));
-    let before = written_consumers(&bench.groups);
+    let before = durable_states(&bench.groups);
     // Compaction can put an offset before its group, and leave tombstones of an unknown group.
     let offset = bench.log.pop().expect("the commit");
     let mut log = vec![offset];
@@ -478,7 +478,7 @@ fn the_log_has_groups_after_their_offsets_and_ends_of_what_never_began() {
     }
     bench.log = log;
     bench.restart();
-    assert_eq!(written_consumers(&bench.groups), before);
+    assert_eq!(durable_states(&bench.groups), before);
     assert_eq!(bench.groups.groups.len(), 1);
     assert_eq!(bench.fetch("a", &[0], true), [(7, NONE)]);
 }

@@ -5,6 +5,7 @@ mod both;
 pub(super) mod compacted;
 mod consumers;
 mod expire;
+mod hash;
 mod heartbeat;
 mod join;
 mod junk;
@@ -129,7 +130,7 @@ pub(super) fn written(groups: &Groups) -> BTreeMap<String, Option<GroupMetadataV
 }
 
 /// Returns the durable state of each group that is not classic, as text.
-pub(super) fn written_consumers(groups: &Groups) -> BTreeMap<String, String> {
+pub(super) fn durable_states(groups: &Groups) -> BTreeMap<String, String> {
     let tell = |group: &Group| match group {
         Group::Streams(group) => Some((group.id().to_owned(), group.durable())),
         Group::Consumer(group) => Some((group.id().to_owned(), group.durable())),

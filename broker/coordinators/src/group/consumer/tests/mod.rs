@@ -4,7 +4,6 @@
 mod actor;
 mod classic;
 mod epochs;
-mod hash;
 mod heartbeat;
 mod migrate;
 mod offsets;

@@ -16,7 +16,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::{Event, PartitionId, Response, ShareGroup, StateCall, StateResults};
 use crate::group::kind::Group;
-use crate::group::tests::{Entry, Topics, read, uuid, written_consumers};
+use crate::group::tests::{Entry, Topics, durable_states, read, uuid};
 use crate::group::{self, Client, Command, GroupConfig, GroupRecord, Groups, Output};
 use crate::share::state::{StateError, StateRequest};
 use crate::{Ticket, TopicsView};
@@ -140,9 +140,9 @@ impl Fixture {
 
     /// Like [`Fixture::load`], and asserts that the log reproduces the groups.
     fn restart(&mut self) {
-        let before = written_consumers(&self.groups);
+        let before = durable_states(&self.groups);
         self.load();
-        assert_eq!(written_consumers(&self.groups), before, "the replay equals the memory");
+        assert_eq!(durable_states(&self.groups), before, "the replay equals the memory");
     }
 
     fn pass(&mut self, ms: i64) {

@@ -15,7 +15,7 @@ use ringlog_wire::api::streams_group_heartbeat::*;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::{Event, Heartbeat, TopicCreation};
-use crate::group::tests::{Entry, Topics, compacted, read, uuid, written_consumers};
+use crate::group::tests::{Entry, Topics, compacted, durable_states, read, uuid};
 use crate::group::{self, Client, Command, GroupConfig, Groups, Output, Response};
 use crate::{Ticket, TopicsView};
 
@@ -92,11 +92,11 @@ impl Bench {
 
     /// Replaces the coordinator with one that replays the log, and checks that nothing is lost.
     fn restart(&mut self) {
-        let before = written_consumers(&self.groups);
+        let before = durable_states(&self.groups);
         self.groups = read(&self.groups.config, &self.log);
         let out = self.groups.loaded(self.now_ms, &self.metadata);
         self.take(out);
-        assert_eq!(written_consumers(&self.groups), before);
+        assert_eq!(durable_states(&self.groups), before);
         compacted::check(&self.log);
     }
 
@@ -144,9 +144,9 @@ impl Bench {
 
     /// Sends a heartbeat that must be refused without any change. Returns the error.
     fn refusal(&mut self, request: Request) -> (ErrorCode, String) {
-        let before = (self.log.len(), written_consumers(&self.groups));
+        let before = (self.log.len(), durable_states(&self.groups));
         let answer = self.send(request);
-        assert_eq!((self.log.len(), written_consumers(&self.groups)), before);
+        assert_eq!((self.log.len(), durable_states(&self.groups)), before);
         (answer.error_code, answer.error_message.expect("a refusal has a reason"))
     }
 

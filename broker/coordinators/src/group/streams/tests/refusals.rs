@@ -40,14 +40,14 @@ fn malformed_heartbeats_get_kafkas_messages() {
 }
 
 #[test]
-fn strangers_stale_epochs_and_unknown_tasks_are_refused() {
+fn unknown_members_stale_epochs_and_unknown_tasks_are_refused() {
     let (mut bench, mut all) = (Bench::new(), ["x", "y"].map(Thread::new));
-    let stranger = Thread { epoch: 3, ..Thread::new("z") };
-    assert_eq!(bench.refusal(stranger.request()).0, GroupIdNotFound);
+    let unknown = Thread { epoch: 3, ..Thread::new("z") };
+    assert_eq!(bench.refusal(unknown.request()).0, GroupIdNotFound);
     bench.settle(&mut all);
     let [x, y] = all;
-    assert_eq!(bench.refusal(stranger.request()).0, UnknownMemberId);
-    assert_eq!(bench.refusal(stranger.leave()).0, UnknownMemberId);
+    assert_eq!(bench.refusal(unknown.request()).0, UnknownMemberId);
+    assert_eq!(bench.refusal(unknown.leave()).0, UnknownMemberId);
     for epoch in [x.epoch + 1, x.epoch - 2] {
         assert_eq!(bench.refusal(Thread { epoch, ..x.clone() }.request()).0, FencedMemberEpoch);
     }

@@ -13,7 +13,7 @@ use ringlog_wire::records::group::{GroupRecord, StreamsGroupTopologyValue};
 use super::{
     RequestTopology, Subtopology, Topology, counts, inputs, internal_topics, invalid, listed,
 };
-use crate::group::consumer::GroupError;
+use crate::group::GroupError;
 
 /// The most subtopologies, the most mentions of topics, and the most copartition groups and their
 /// indexes together, in a request's topology.

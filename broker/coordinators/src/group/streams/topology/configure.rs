@@ -12,7 +12,7 @@ use ringlog_wire::api::streams_group_heartbeat::{
 use super::counts::Counts;
 use super::{TopicInfo, Topology, internal_topics, invalid, listed};
 use crate::TopicsView;
-use crate::group::consumer::GroupError;
+use crate::group::GroupError;
 use crate::group::streams::assignor::TaskCount;
 
 /// The most tasks that a topology may have. This bounds the assignor's time and memory.

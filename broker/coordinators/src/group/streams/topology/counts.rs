@@ -7,7 +7,7 @@ use ringlog_metadata::names::shown;
 use super::check::NAMES_SHOWN_MAX;
 use super::{Subtopology, inputs, invalid, listed};
 use crate::TopicsView;
-use crate::group::consumer::GroupError;
+use crate::group::GroupError;
 
 /// Partition counts by topic name.
 pub(super) type ByName<'a> = BTreeMap<&'a str, i32>;

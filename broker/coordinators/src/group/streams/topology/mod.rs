@@ -28,7 +28,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::streams_group_heartbeat::Topology as RequestTopology;
 use ringlog_wire::records::streams_group::{StreamsGroupTopologyValue, Subtopology, TopicInfo};
 
-use crate::group::consumer::{GroupError, hash};
+use crate::group::{GroupError, hash};
 use crate::{TopicsView, java_hash};
 
 /// The approximate bytes of memory that one name or structure needs besides its text.

@@ -6,7 +6,7 @@ use ringlog_wire::records::streams_group::MEMBER_UNREVOKED_TASKS;
 use super::thread::{Stored, Thread};
 use super::{GROUP, REBALANCE_MS, SESSION_MS, Sim};
 use crate::Ticket;
-use crate::group::tests::{Entry, compacted, read_at, written_consumers};
+use crate::group::tests::{Entry, compacted, durable_states, read_at};
 use crate::group::{Command, Event, GroupRecord, Groups, Output, Response, streams};
 
 impl Sim {
@@ -84,7 +84,7 @@ impl Sim {
 
     /// Restarts a coordinator whose records are all durable, and checks that nothing has changed.
     pub(super) fn restart(&mut self) {
-        let state = |groups: &Groups| (written_consumers(groups), groups.offsets.all());
+        let state = |groups: &Groups| (durable_states(groups), groups.offsets.all());
         let before = state(&self.groups);
         self.load();
         assert_eq!(state(&self.groups), before, "the log reproduces the state");

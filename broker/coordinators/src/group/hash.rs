@@ -62,10 +62,7 @@ pub(super) fn of_group<'a>(topics: impl Iterator<Item = Topic<'a>>) -> i64 {
 }
 
 /// The hash of those of the named topics that exist. `names` must be sorted.
-pub(in crate::group) fn of_existing<'a>(
-    names: impl Iterator<Item = &'a str>,
-    view: &dyn TopicsView,
-) -> i64 {
+pub(super) fn of_existing<'a>(names: impl Iterator<Item = &'a str>, view: &dyn TopicsView) -> i64 {
     of_group(names.filter_map(|name| {
         let (id, partitions) = view.named(name)?;
         Some(Topic { id, name, partitions, view })

@@ -12,12 +12,11 @@ use ringlog_wire::api::share_group_heartbeat::{
 use super::heartbeat::{self, Change};
 use super::{Event, Purpose, Response, ShareGroup, StateCall, StateResults, records};
 use crate::group::any::AnyGroup;
-use crate::group::consumer::GroupError;
 use crate::group::deadlines::{TOMBSTONE_BYTES, TimerKind};
 use crate::group::kind::Group;
 use crate::group::rules::{self, not_found};
 use crate::group::timers::Timers;
-use crate::group::{self, Client, Command, GroupRecord, Groups, Now, Output};
+use crate::group::{self, Client, Command, GroupError, GroupRecord, Groups, Now, Output};
 use crate::{Ticket, TopicsView};
 
 impl ShareGroup {

@@ -16,15 +16,15 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::any::AnyGroup;
-use super::any::Client;
-use super::classic::{ClassicGroup, Turn};
-use super::consumer::{Answer, ConsumerGroup, Context, Downgrade, GroupError, Member};
-use super::event::Output;
-use super::kind::Group;
-use super::records::{self, GroupRecord};
-use super::rules::{self, not_found};
-use super::{Groups, Now};
+use super::{Answer, ConsumerGroup, Context, Downgrade, GroupError, Member};
+use crate::group::any::AnyGroup;
+use crate::group::any::Client;
+use crate::group::classic::{ClassicGroup, Turn};
+use crate::group::event::Output;
+use crate::group::kind::Group;
+use crate::group::records::{self, GroupRecord};
+use crate::group::rules::{self, not_found};
+use crate::group::{Groups, Now};
 
 /// The minimum memory use of a new member in bytes, excluding its subscription.
 const NEW_MEMBER_BYTES: usize = 2_048;
@@ -34,7 +34,7 @@ const COPIES: usize = 4;
 const TEXT_BYTES: usize = 64;
 
 /// A ConsumerGroupHeartbeat, and who sent it.
-pub(super) struct HeartbeatCall {
+pub(in crate::group) struct HeartbeatCall {
     pub client: Client,
     pub version: i16,
     pub request: ConsumerGroupHeartbeatRequest,
@@ -65,7 +65,7 @@ fn known_bytes(member: &Member) -> usize {
 }
 
 impl Groups {
-    pub(super) fn consumer_heartbeat(
+    pub(in crate::group) fn consumer_heartbeat(
         &mut self,
         now: Now<'_>,
         call: &HeartbeatCall,
@@ -184,7 +184,7 @@ impl Groups {
     }
 
     /// Removes a classic group and tells its waiting members to rejoin.
-    pub(super) fn retire(&mut self, now_ms: i64, id: &str, out: &mut Output) {
+    pub(in crate::group) fn retire(&mut self, now_ms: i64, id: &str, out: &mut Output) {
         let Some(group) = self.groups.remove(id) else { return };
         self.groups_bytes -= group.any().bytes();
         let Group::Classic(group) = group else { unreachable!("only classic groups make way") };
@@ -194,7 +194,7 @@ impl Groups {
 
     /// Runs a step on an existing consumer group, collects its records, and updates the memory
     /// count.
-    pub(super) fn on_consumer<R>(
+    pub(in crate::group) fn on_consumer<R>(
         &mut self,
         now: Now<'_>,
         id: &str,
@@ -236,7 +236,12 @@ impl Groups {
 
     /// Handles a consumer group's timer. Returns true if the group was resolving regular
     /// expressions, which can be slow.
-    pub(super) fn consumer_due(&mut self, now: Now<'_>, id: &str, out: &mut Output) -> bool {
+    pub(in crate::group) fn consumer_due(
+        &mut self,
+        now: Now<'_>,
+        id: &str,
+        out: &mut Output,
+    ) -> bool {
         let Some(Group::Consumer(group)) = self.groups.get(id) else { return false };
         let resolves = group.is_resolving();
         self.on_consumer(now, id, out, |group, at| group.timer(at));
@@ -244,7 +249,11 @@ impl Groups {
     }
 
     /// Describes one group for ConsumerGroupDescribe.
-    pub(super) fn describe_consumers(&self, now: Now<'_>, group_id: String) -> DescribedGroup {
+    pub(in crate::group) fn describe_consumers(
+        &self,
+        now: Now<'_>,
+        group_id: String,
+    ) -> DescribedGroup {
         let refused = |error_code, message: String| {
             let group_id = group_id.clone();
             let error_message = Some(message).filter(|message| !message.is_empty());
@@ -266,7 +275,7 @@ impl Groups {
 
     /// Replays a consumer group's record. A value creates the group if necessary, replacing any
     /// other group with this id. A tombstone for an unknown group is ignored.
-    pub(super) fn apply_consumer(&mut self, record: &GroupRecord) {
+    pub(in crate::group) fn apply_consumer(&mut self, record: &GroupRecord) {
         let Some((id, has_value)) = group_of(record) else { return };
         if !matches!(self.groups.get(id), Some(Group::Consumer(_))) {
             if !has_value {

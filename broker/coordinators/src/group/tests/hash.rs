@@ -5,7 +5,7 @@
 use ringlog_wire::Uuid;
 
 use crate::TopicsView;
-use crate::group::consumer::hash::{Topic, of_group};
+use crate::group::hash::{Topic, of_group};
 
 /// Every partition's replicas are in these racks.
 struct Racks(&'static [&'static str]);
