@@ -28,11 +28,11 @@ impl Groups {
         let wanted = |set: &BTreeSet<String>, name: &str| {
             set.is_empty() || set.contains(&name.to_lowercase())
         };
-        let groups = self.groups.values().filter(|group| {
+        let groups = self.groups.iter().filter(|(_, group)| {
             let any = group.any();
             wanted(states, any.state_name()) && wanted(kinds, any.kind())
         });
-        let groups = groups.map(Group::listed).collect();
+        let groups = groups.map(|(id, group)| group.listed(id)).collect();
         ListGroupsResponse { groups, ..Default::default() }
     }
 
@@ -59,18 +59,16 @@ impl Groups {
 
     /// Deletes an empty group and its offsets.
     pub(super) fn delete(&mut self, group_id: String, out: &mut Output) -> DeletableGroupResult {
-        let checked = match self.groups.get(group_id.as_str()) {
-            Some(group) => group.any().check_delete(),
-            None => Err(ErrorCode::GroupIdNotFound),
-        };
         let told = |error_code| DeletableGroupResult {
             group_id: group_id.clone(),
             error_code,
             error_message: None,
         };
-        if let Err(error) = checked {
-            return told(error);
-        }
+        let group = match self.groups.get(group_id.as_str()).map(Group::any) {
+            Some(group) if group.is_empty() => group.tombstones(),
+            Some(_) => return told(ErrorCode::NonEmptyGroup),
+            None => return told(ErrorCode::GroupIdNotFound),
+        };
         let mut keys: BTreeSet<(String, i32)> = BTreeSet::new();
         for (topic, partitions) in self.offsets.of_group(&group_id).into_iter().flatten() {
             keys.extend(partitions.keys().map(|at| (topic.to_string(), *at)));
@@ -86,8 +84,6 @@ impl Groups {
         };
         let tombstones =
             keys.iter().map(|(topic, at)| records::offset(&group_id, topic, *at, None));
-        let group = self.groups.get(group_id.as_str()).map(|group| group.any().tombstones());
-        let group = group.unwrap_or_default();
         let all = keys.len() + group.len();
         let tombstones: Vec<_> = tombstones.chain(group).map_while(&mut take).collect();
         // Offsets that do not fit into one batch are deleted when the client retries.

@@ -50,13 +50,11 @@ pub(crate) trait AnyGroup {
     /// Kafka's name of the state.
     fn state_name(&self) -> &'static str;
     /// The protocol type; empty without one.
-    fn protocol_type(&self) -> &str;
+    fn protocol_type(&self) -> &str {
+        self.kind()
+    }
     /// Whether the group has no members.
     fn is_empty(&self) -> bool;
-    /// Whether a JoinGroup replaces this group with a classic one.
-    fn gives_way_to_classic(&self) -> bool {
-        false
-    }
     /// Whether any member subscribes to the topic.
     fn reads(&self, topic: &str) -> bool;
     /// Checks that the client may commit to this group.
@@ -66,15 +64,20 @@ pub(crate) trait AnyGroup {
         Ok(())
     }
     /// Checks that the client may fetch offsets. `epoch` is -1 for a classic-protocol member.
-    fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode>;
+    fn check_fetch(&self, _member_id: Option<&str>, _epoch: i32) -> Result<(), ErrorCode> {
+        Ok(())
+    }
     /// Checks that individual offsets of the group may be deleted.
-    fn check_delete_offsets(&self) -> Result<(), ErrorCode>;
-    /// Checks that the group may be deleted.
-    fn check_delete(&self) -> Result<(), ErrorCode>;
+    fn check_delete_offsets(&self) -> Result<(), ErrorCode> {
+        Ok(())
+    }
     /// The tombstones that delete the group, excluding its offsets.
     fn tombstones(&self) -> Vec<GroupRecord>;
     /// When the retention of the group's offsets starts, or `None` if they cannot expire now.
-    fn retention(&self) -> Option<Retention>;
+    /// The offsets of subscribed topics never expire.
+    fn retention(&self) -> Option<Retention> {
+        Some(Retention::SinceCommit)
+    }
     /// The approximate memory use of the group, in bytes.
     fn bytes(&self) -> usize;
 }

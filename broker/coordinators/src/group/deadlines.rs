@@ -21,8 +21,6 @@ pub(super) enum TimerKind {
 const KINDS: usize = 4;
 /// Milliseconds until fencing is retried after its records did not fit into a batch.
 const RETRY_MS: i64 = 1_000;
-/// The bytes that a tombstone takes in a batch, excluding the names in its key.
-pub(super) const TOMBSTONE_BYTES: usize = 48;
 
 impl TimerKind {
     fn slot(self) -> usize {
@@ -82,27 +80,6 @@ impl Deadlines {
         self.due.first().map(|(at_ms, _, _)| *at_ms)
     }
 
-    /// Takes the members whose timers have expired, each with its earliest timer, until their
-    /// tombstones fill half a batch. `bytes_if_due` gives the size of a member's tombstones, or
-    /// `None` if the timer no longer applies.
-    pub fn pop_due(
-        &mut self,
-        now_ms: i64,
-        batch_bytes_max: usize,
-        bytes_if_due: impl Fn(&str, TimerKind) -> Option<usize>,
-    ) -> BTreeMap<String, TimerKind> {
-        let (mut due, mut bytes) = (BTreeMap::new(), 0);
-        while bytes < batch_bytes_max / 2
-            && let Some((id, kind)) = self.pop(now_ms)
-        {
-            if let Some(more) = bytes_if_due(&id, kind).filter(|_| !due.contains_key(&id)) {
-                bytes += more;
-                due.insert(id, kind);
-            }
-        }
-        due
-    }
-
     /// Sets the timers again whose members could not be fenced, because the batch limit is too
     /// small for their records.
     pub fn retry(&mut self, now_ms: i64, due: &BTreeMap<String, TimerKind>) {
@@ -112,7 +89,7 @@ impl Deadlines {
     }
 
     /// Removes and returns the earliest expired timer.
-    fn pop(&mut self, now_ms: i64) -> Option<(String, TimerKind)> {
+    pub fn pop(&mut self, now_ms: i64) -> Option<(String, TimerKind)> {
         if self.next_ms()? > now_ms {
             return None;
         }

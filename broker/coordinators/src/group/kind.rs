@@ -1,20 +1,18 @@
-//! A group of any type, and how classic and consumer groups implement [`AnyGroup`].
+//! A group of any type, and how classic groups implement [`AnyGroup`].
 
+use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_groups::ListedGroup;
-use ringlog_wire::consumer_protocol::PROTOCOL_TYPE;
-use ringlog_wire::{ErrorCode, Uuid};
 
 use super::any::{AnyGroup, Committer, Retention};
 use super::classic::{ClassicGroup, State};
-use super::consumer::{CommitCheck, ConsumerGroup, GroupState};
+use super::consumer::ConsumerGroup;
 use super::records::{self, GroupRecord};
 use super::share::ShareGroup;
 use super::streams::StreamsGroup;
 
 /// A group of any type.
-#[allow(clippy::large_enum_variant, reason = "most groups are classic: a box for each costs more")]
 #[derive(Debug)]
-pub(crate) enum Group {
+pub(super) enum Group {
     /// A classic group, or a group that only stores offsets.
     Classic(Box<ClassicGroup>),
     /// A streams group (KIP-1071).
@@ -36,21 +34,21 @@ impl Group {
         }
     }
 
-    /// The group's id.
-    pub fn id(&self) -> &str {
+    /// The earliest of the group's own deadlines. A classic group uses the coordinator's timers.
+    pub fn next_deadline_ms(&self) -> Option<i64> {
         match self {
-            Group::Streams(group) => group.id(),
-            Group::Classic(group) => &group.id,
-            Group::Consumer(group) => group.id(),
-            Group::Share(group) => group.id(),
+            Group::Classic(_) => None,
+            Group::Consumer(group) => group.next_deadline_ms(),
+            Group::Share(group) => group.deadlines.next_ms(),
+            Group::Streams(group) => group.deadlines.next_ms(),
         }
     }
 
     /// The group's entry in a ListGroups response.
-    pub fn listed(&self) -> ListedGroup {
+    pub fn listed(&self, id: &str) -> ListedGroup {
         let any = self.any();
         ListedGroup {
-            group_id: self.id().to_owned(),
+            group_id: id.to_owned(),
             protocol_type: any.protocol_type().to_owned(),
             group_state: any.state_name().to_owned(),
             group_type: any.kind().to_owned(),
@@ -83,20 +81,12 @@ impl AnyGroup for ClassicGroup {
         self.check_commit(who.member_id, who.instance_id, who.generation, who.transactional)
     }
 
-    fn check_fetch(&self, _member_id: Option<&str>, _epoch: i32) -> Result<(), ErrorCode> {
-        Ok(())
-    }
-
     fn check_delete_offsets(&self) -> Result<(), ErrorCode> {
         // Subscriptions are known only for the protocol type "consumer".
         if AnyGroup::is_empty(self) || self.is_consumers() {
             return Ok(());
         }
         Err(ErrorCode::NonEmptyGroup)
-    }
-
-    fn check_delete(&self) -> Result<(), ErrorCode> {
-        if AnyGroup::is_empty(self) { Ok(()) } else { Err(ErrorCode::NonEmptyGroup) }
     }
 
     fn tombstones(&self) -> Vec<GroupRecord> {
@@ -120,78 +110,5 @@ impl AnyGroup for ClassicGroup {
 
     fn bytes(&self) -> usize {
         self.bytes()
-    }
-}
-
-impl AnyGroup for ConsumerGroup {
-    fn kind(&self) -> &'static str {
-        "consumer"
-    }
-
-    fn state_name(&self) -> &'static str {
-        self.state().name()
-    }
-
-    fn protocol_type(&self) -> &str {
-        PROTOCOL_TYPE
-    }
-
-    fn is_empty(&self) -> bool {
-        self.state() == GroupState::Empty
-    }
-
-    fn gives_way_to_classic(&self) -> bool {
-        self.members().is_empty()
-    }
-
-    fn reads(&self, topic: &str) -> bool {
-        self.is_subscribed_to(topic)
-    }
-
-    fn check_commit(&self, who: Committer) -> Result<(), ErrorCode> {
-        self.check_committer(who).map(|_| ())
-    }
-
-    fn check_commit_of(
-        &self,
-        who: Committer,
-        (name, id): (&str, Uuid),
-        partition: i32,
-    ) -> Result<(), ErrorCode> {
-        let checked = self.check_committer(who)?.partition(name, id, partition);
-        checked.map_err(|refusal| refusal.code)
-    }
-
-    fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
-        self.check_fetch(member_id, epoch).map_err(|refusal| refusal.code)
-    }
-
-    fn check_delete_offsets(&self) -> Result<(), ErrorCode> {
-        Ok(())
-    }
-
-    fn check_delete(&self) -> Result<(), ErrorCode> {
-        if AnyGroup::is_empty(self) { Ok(()) } else { Err(ErrorCode::NonEmptyGroup) }
-    }
-
-    fn tombstones(&self) -> Vec<GroupRecord> {
-        self.tombstones()
-    }
-
-    fn retention(&self) -> Option<Retention> {
-        // Offsets expire even while the group has members, except those of subscribed topics.
-        Some(Retention::SinceCommit)
-    }
-
-    fn bytes(&self) -> usize {
-        self.memory_bytes()
-    }
-}
-
-impl ConsumerGroup {
-    fn check_committer(&self, who: Committer) -> Result<CommitCheck<'_>, ErrorCode> {
-        let Committer { member_id, instance_id, generation, transactional, version } = who;
-        let checked = self.check_commit(member_id, instance_id, generation, transactional, version);
-        checked.map_err(|refusal| refusal.code)
     }
 }

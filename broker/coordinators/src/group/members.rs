@@ -12,7 +12,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::classic::{self, ClassicGroup, Joining, Turn};
 use super::config::MEMBER_ID_BYTES_MAX;
-use super::consumer::{Answer, ConsumerGroup, Context, Member};
+use super::consumer::{Answer, Member};
 use super::event::{Output, Response};
 use super::kind::Group;
 use super::{Groups, Now, records};
@@ -51,8 +51,10 @@ impl Groups {
         }
         let group = self.groups.get(group_id.as_str());
         let is_consumers = matches!(group, Some(Group::Consumer(_)));
-        let gives_way = group.is_some_and(|group| group.any().gives_way_to_classic());
-        let exists = group.is_some() && !gives_way;
+        // A classic group replaces an empty consumer or streams group.
+        let is_replaced = matches!(group, Some(Group::Consumer(_) | Group::Streams(_)))
+            && group.is_some_and(|group| group.any().is_empty());
+        let exists = group.is_some() && !is_replaced;
         if exists && !is_consumers && !matches!(group, Some(Group::Classic(_))) {
             let error_code = ErrorCode::InconsistentGroupProtocol;
             let response = JoinGroupResponse { error_code, ..Default::default() };
@@ -65,9 +67,14 @@ impl Groups {
             return out.reply(joining.to, refuse(ErrorCode::CoordinatorNotAvailable));
         }
         if is_consumers && exists {
-            return self.join_consumers(at, joining, ids, out);
+            // A consumer group answers a classic-protocol member immediately.
+            let Joining { to, client, version, request } = joining;
+            let joined = self.on_consumer(at, &group_id, out, |group, at| {
+                group.classic_join(at, &client, version, &request, ids)
+            });
+            return out.reply(to, joined.map_or_else(|error| refuse(error.code), Response::Join));
         }
-        if let Some(group) = self.groups.get(group_id.as_str()).filter(|_| gives_way) {
+        if let Some(group) = self.groups.get(group_id.as_str()).filter(|_| is_replaced) {
             let tombstones = group.any().tombstones();
             self.decide(tombstones, out);
         }
@@ -81,26 +88,6 @@ impl Groups {
         self.on_classic(at.now_ms, &group_id, out, |group, turn| group.join(turn, joining, ids));
     }
 
-    /// A classic-protocol member joins a consumer group; it is answered immediately.
-    fn join_consumers(
-        &mut self,
-        at: Now<'_>,
-        joining: Joining,
-        ids: &mut dyn FnMut() -> Uuid,
-        out: &mut Output,
-    ) {
-        let Joining { to, client, version, request } = joining;
-        let join = |group: &mut ConsumerGroup, at: &Context<'_>| {
-            group.classic_join(at, &client, version, &request, ids).unwrap_or_else(|refusal| {
-                let member_id = request.member_id.clone();
-                let error_code = refusal.code;
-                Answer::only(JoinGroupResponse { member_id, error_code, ..Default::default() })
-            })
-        };
-        let response = self.on_consumer(at, &request.group_id, out, join);
-        out.reply(to, Response::Join(response));
-    }
-
     /// Whether the join fits the memory limit; a quarter is reserved for existing members.
     fn has_room_for(&self, group_id: &str, joining: &Joining) -> bool {
         let id = joining.request.member_id.as_str();
@@ -108,13 +95,13 @@ impl Groups {
             Group::Classic(group) => {
                 group.member(id).map(|member| classic::protocols_bytes(&member.protocols))
             }
-            Group::Consumer(group) => group.members().get(id).map(Member::classic_bytes),
+            Group::Consumer(group) => group.members.get(id).map(Member::classic_bytes),
             _ => None,
         });
         let mut bytes = joining.bytes();
         // A consumer group also keeps the names in each member's subscription.
         if let Some(Group::Consumer(group)) = self.groups.get(group_id) {
-            let before = group.members().get(id).map_or(0, |member| member.topics.len());
+            let before = group.members.get(id).map_or(0, |member| member.topics.len());
             bytes += TOPIC_BYTES * joining.topic_count().saturating_sub(before);
         }
         match known {
@@ -142,12 +129,10 @@ impl Groups {
         match self.groups.get(group_id.as_str()) {
             Some(Group::Classic(_)) => {}
             Some(Group::Consumer(_)) => {
-                let sync = |group: &mut ConsumerGroup, at: &Context<'_>| {
-                    let told = group.classic_sync(at, &request).map(Response::Sync);
-                    Answer::only(told.unwrap_or_else(|refusal| refuse(refusal.code)))
-                };
-                let response = self.on_consumer(at, &group_id, out, sync);
-                return out.reply(to, response);
+                let synced = self.on_consumer(at, &group_id, out, |group, at| {
+                    group.classic_sync(at, &request).map(Answer::only)
+                });
+                return out.reply(to, synced.map_or_else(|it| refuse(it.code), Response::Sync));
             }
             _ => return out.reply(to, refuse(ErrorCode::UnknownMemberId)),
         }
@@ -173,11 +158,10 @@ impl Groups {
                 group.heartbeat(&mut Turn { now_ms: at.now_ms, config, timers, out }, request)
             }
             Some(Group::Consumer(_)) => {
-                let beat = |group: &mut ConsumerGroup, at: &Context<'_>| {
-                    let told = group.classic_heartbeat(at, request);
-                    Answer::only(told.map_or_else(|refusal| refusal.code, |told| told.error_code))
-                };
-                self.on_consumer(at, &request.group_id, out, beat)
+                let result = self.on_consumer(at, &request.group_id, out, |group, at| {
+                    group.classic_heartbeat(at, request).map(Answer::only)
+                });
+                result.map_or_else(|error| error.code, |response| response.error_code)
             }
             _ => ErrorCode::UnknownMemberId,
         }
@@ -207,7 +191,11 @@ impl Groups {
                 self.on_classic(at.now_ms, &group_id, out, leave);
             }
             Some(Group::Consumer(_)) => {
-                response = self.leave_consumers(at, group_id, members, out);
+                match self.on_consumer(at, &group_id, out, |it, at| it.classic_leave(at, &members))
+                {
+                    Ok(results) => response.members = results,
+                    Err(error) => response.error_code = error.code,
+                }
             }
             _ => {
                 let refuse = |who: MemberIdentity| MemberResponse {
@@ -226,22 +214,5 @@ impl Groups {
             }
         }
         response
-    }
-
-    fn leave_consumers(
-        &mut self,
-        at: Now<'_>,
-        group_id: String,
-        members: Vec<MemberIdentity>,
-        out: &mut Output,
-    ) -> LeaveGroupResponse {
-        let request = LeaveGroupRequest { group_id, members, ..Default::default() };
-        let leave = |group: &mut ConsumerGroup, at: &Context<'_>| {
-            group.classic_leave(at, &request).unwrap_or_else(|refusal| {
-                let error_code = refusal.code;
-                Answer::only(LeaveGroupResponse { error_code, ..Default::default() })
-            })
-        };
-        self.on_consumer(at, &request.group_id, out, leave)
     }
 }

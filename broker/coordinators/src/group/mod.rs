@@ -7,6 +7,7 @@
 //! ```
 //!
 //! * [`classic`], [`consumer`]: the state machines of one group; [`kind`]: a group of any kind.
+//! * [`membership`]: what consumer, share and streams groups have in common.
 //! * [`share`]: share groups, with their requests.
 //! * [`members`]: routes the requests of the classic protocol to their group.
 //! * [`streams`]: streams groups, with their requests.
@@ -31,6 +32,7 @@ mod classic;
 mod commit;
 mod config;
 pub mod consumer;
+mod counts;
 mod deadlines;
 mod event;
 mod expire;
@@ -38,6 +40,7 @@ mod fetch;
 mod hash;
 mod kind;
 mod members;
+mod membership;
 mod offsets;
 mod records;
 mod rules;
@@ -59,10 +62,12 @@ pub use config::GroupConfig;
 use consumer::HeartbeatCall;
 pub use event::{Command, DeletedTopic, Event, Filters, Output, Response};
 use kind::Group;
+use membership::Membership;
 use offsets::{Committed, Offsets};
 pub use records::GroupRecord;
-use ringlog_wire::Uuid;
+use records::Kind;
 use ringlog_wire::api::heartbeat::HeartbeatResponse;
+use ringlog_wire::{ErrorCode, Uuid};
 pub use rules::GroupError;
 pub use summary::{GroupSummary, TopicOffsets};
 use timers::{Timer, Timers};
@@ -143,14 +148,15 @@ impl Groups {
                 }
                 Group::Streams(group) => {
                     group.loaded(now_ms, topics.streams_settings(id).session_timeout_ms);
-                    timers.follow(id, group.next_deadline_ms());
                 }
                 Group::Consumer(group) => {
                     group.loaded(now_ms, config.consumer.for_group(id, topics).session_timeout_ms);
-                    timers.follow(id, group.next_deadline_ms());
                 }
-                Group::Share(group) => group.loaded(now_ms, topics, timers),
+                Group::Share(group) => {
+                    group.loaded(now_ms, topics.share_settings(id).session_timeout_ms);
+                }
             }
+            timers.follow(id, group.next_deadline_ms());
         }
         self.position += out.records.len() as i64;
         self.groups_bytes = self.groups.values().map(|group| group.any().bytes()).sum();
@@ -186,6 +192,7 @@ impl Groups {
             Event::ConsumerHeartbeat { to, client, version, request } => {
                 let call = HeartbeatCall { client, version, request };
                 let response = self.consumer_heartbeat(now, &call, ids, &mut out);
+                let response = response.unwrap_or_else(consumer::refused);
                 out.reply(to, Response::ConsumerHeartbeat(response));
             }
             Event::ConsumerDescribe { to, group_id } => {
@@ -265,18 +272,17 @@ impl Groups {
 
     /// Handles [`Timer::Group`]. Returns true if the step may have been slow.
     fn group_due(&mut self, now: Now<'_>, id: &str, out: &mut Output) -> bool {
-        match self.groups.get(id) {
-            Some(Group::Consumer(_)) => self.consumer_due(now, id, out),
-            Some(Group::Streams(_)) => {
-                self.streams_due(now, id, out);
-                false
+        let group = self.groups.get(id);
+        let is_slow = matches!(group, Some(Group::Consumer(group)) if group.is_resolving());
+        match group {
+            Some(Group::Consumer(_)) => {
+                _ = self.on_consumer(now, id, out, |it, at| Ok(it.timer(at)))
             }
-            Some(Group::Share(_)) => {
-                self.share_due(now, id, out);
-                false
-            }
-            Some(Group::Classic(_)) | None => false,
+            Some(Group::Streams(_)) => self.streams_due(now, id, out),
+            Some(Group::Share(_)) => self.share_due(now, id, out),
+            Some(Group::Classic(_)) | None => {}
         }
+        is_slow
     }
 
     /// When [`Groups::timer`] is to be called next.
@@ -290,11 +296,11 @@ impl Groups {
         self.groups_bytes = 0;
         let timers = &mut self.timers;
         groups
-            .into_values()
-            .flat_map(|group| match group {
+            .into_iter()
+            .flat_map(|(id, group)| match group {
                 Group::Classic(group) => group.end(timers),
                 group => {
-                    timers.cancel(Timer::Group(group.id().into()));
+                    timers.cancel(Timer::Group(id));
                     // Apart from an operator's request to a share group, nothing waits in these.
                     let Group::Share(group) = group else { return Vec::new() };
                     Vec::from_iter(group.waiting())
@@ -365,10 +371,83 @@ impl Groups {
                 self.insert(id.clone(), Group::Classic(Box::new(ClassicGroup::read(id, value))));
             }
             GroupRecord::GroupMetadata { key, value: None } => self.remove_group(&key.group),
-            record if streams::group_of(&record).is_some() => self.apply_streams(&record),
-            record if Self::is_of_share_group(&record) => self.apply_share(record),
-            record => self.apply_consumer(&record),
+            record => self.apply_membership(record),
         }
+    }
+
+    /// Applies a record of a consumer, share or streams group. A value creates the group if
+    /// necessary, replacing any other group with this id. A tombstone for an unknown group is
+    /// ignored.
+    fn apply_membership(&mut self, record: GroupRecord) {
+        let Some((kind, id, has_value)) = records::group_of(&record) else { return };
+        if self.groups.get(id).is_none_or(|group| group.any().kind() != kind.name()) {
+            if !has_value {
+                return;
+            }
+            self.remove_group(id);
+            let group = match kind {
+                Kind::Consumer => Group::Consumer(Box::new(Membership::new(id))),
+                Kind::Share => Group::Share(Box::new(Membership::new(id))),
+                Kind::Streams => Group::Streams(Box::new(Membership::new(id))),
+            };
+            self.insert(id.into(), group);
+        }
+        if let GroupRecord::ConsumerGroupMetadata { value: None, .. }
+        | GroupRecord::ShareGroupMetadata { value: None, .. }
+        | GroupRecord::StreamsGroupMetadata { value: None, .. } = record
+        {
+            return self.remove_group(id);
+        }
+        let group = self.groups.get_mut(id).expect("the group was created");
+        self.groups_bytes -= group.any().bytes();
+        match group {
+            Group::Consumer(group) => group.replay(&record),
+            Group::Share(group) => group.replay(record),
+            Group::Streams(group) => group.replay(&record),
+            Group::Classic(_) => unreachable!("the kind was compared"),
+        }
+        self.groups_bytes += group.any().bytes();
+    }
+
+    /// Adds records to the output that their group has applied already.
+    fn append(&mut self, records: Vec<GroupRecord>, out: &mut Output) {
+        self.position += records.len() as i64;
+        out.records.extend(records);
+    }
+
+    /// The GROUP_ID_NOT_FOUND for an id that has no group of this kind.
+    fn no_group(&self, kind: Kind, id: &str) -> GroupError {
+        rules::not_found(match self.groups.contains_key(id) {
+            true => format!("Group {id} is not a {} group.", kind.name()),
+            false => format!("Group {id} not found."),
+        })
+    }
+
+    /// Like [`Groups::no_group`], for a heartbeat with this member epoch.
+    fn no_group_for_heartbeat(&self, kind: Kind, id: &str, epoch: i32) -> GroupError {
+        match epoch < 0 || self.groups.contains_key(id) {
+            true => self.no_group(kind, id),
+            false => rules::not_found(format!("{kind:?} group {id} not found.")),
+        }
+    }
+
+    /// Like [`Groups::no_group`], as the error code and the message of a description.
+    fn no_description(&self, kind: Kind, id: &str) -> (ErrorCode, Option<String>) {
+        let GroupError { code, message } = self.no_group(kind, id);
+        if id.is_empty() { (ErrorCode::InvalidGroupId, None) } else { (code, Some(message)) }
+    }
+
+    /// Adds a new consumer or streams group. If it replaces a classic group, the waiting members of
+    /// that group are told to rejoin.
+    fn install(&mut self, now_ms: i64, id: Arc<str>, group: Group, out: &mut Output) {
+        let Groups { config, groups, timers, .. } = self;
+        if let Some(old) = groups.remove(&id) {
+            let Group::Classic(old) = old else { unreachable!("only a classic group is replaced") };
+            self.groups_bytes -= old.bytes();
+            old.retire(&mut Turn { now_ms, config, timers, out });
+        }
+        timers.follow(&id, group.next_deadline_ms());
+        self.insert(id, group);
     }
 
     /// The id of the group that a commit is for. A missing group is created, only to store offsets.

@@ -1,4 +1,4 @@
-//! Builds the records of classic groups and offsets, and estimates their sizes.
+//! Builds the records of classic groups and offsets, estimates sizes, and finds a record's group.
 
 pub use ringlog_wire::records::group::{
     GroupMetadataKey, GroupMetadataValue, GroupRecord, MemberMetadata, OffsetCommitKey,
@@ -57,4 +57,50 @@ pub(crate) fn batch_bytes(records: &[GroupRecord]) -> usize {
 /// True when the records fit into one batch of at most `max` bytes.
 pub(crate) fn fit(records: &[GroupRecord], max: usize) -> bool {
     batch_bytes(records) <= max
+}
+
+/// The kinds of group whose assignments the coordinator computes. Error messages contain the names
+/// of the variants.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Kind {
+    Consumer,
+    Share,
+    Streams,
+}
+
+impl Kind {
+    /// Kafka's name for the group type.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Consumer => "consumer",
+            Kind::Share => "share",
+            Kind::Streams => "streams",
+        }
+    }
+}
+
+/// The kind and the id of the group that a record belongs to, and whether the record has a value.
+pub(super) fn group_of(record: &GroupRecord) -> Option<(Kind, &str, bool)> {
+    macro_rules! by_kind {
+        ($($kind:ident: $($record:ident),+;)+) => {
+            match record {
+                $($(GroupRecord::$record { key, value } => {
+                    Some((Kind::$kind, key.group_id.as_str(), value.is_some()))
+                })+)+
+                _ => None,
+            }
+        };
+    }
+    by_kind! {
+        Consumer: ConsumerGroupMetadata, ConsumerGroupMemberMetadata,
+            ConsumerGroupTargetAssignmentMetadata, ConsumerGroupTargetAssignmentMember,
+            ConsumerGroupCurrentMemberAssignment, ConsumerGroupPartitionMetadata,
+            ConsumerGroupRegularExpression;
+        Share: ShareGroupMetadata, ShareGroupMemberMetadata,
+            ShareGroupTargetAssignmentMetadata, ShareGroupTargetAssignmentMember,
+            ShareGroupCurrentMemberAssignment, ShareGroupStatePartitionMetadata;
+        Streams: StreamsGroupMetadata, StreamsGroupMemberMetadata,
+            StreamsGroupTargetAssignmentMetadata, StreamsGroupTargetAssignmentMember,
+            StreamsGroupCurrentMemberAssignment, StreamsGroupTopology;
+    }
 }

@@ -69,10 +69,10 @@ impl Groups {
         view: &dyn TopicsView,
     ) -> GroupSummary {
         let (members, epoch) = match group {
-            Group::Streams(group) => (group.member_count(), group.epoch()),
+            Group::Streams(group) => (group.members.len(), group.epoch),
             Group::Classic(group) => (group.members().count(), group.generation()),
-            Group::Consumer(group) => (group.members().len(), group.epoch()),
-            Group::Share(group) => (group.size(), group.epoch()),
+            Group::Consumer(group) => (group.members.len(), group.epoch),
+            Group::Share(group) => (group.members.len(), group.epoch),
         };
         let share_partitions = match group {
             Group::Share(group) => group.partitions(view),

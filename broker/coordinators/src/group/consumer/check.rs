@@ -7,7 +7,7 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 
 use super::member::{Epochs, Member};
 use super::{ConsumerGroup, ConsumerGroupConfig, GroupError};
-use crate::group::rules::{self, invalid, not_blank, not_long};
+use crate::group::rules::{invalid, not_blank, not_long};
 
 /// From this ConsumerGroupHeartbeat version on, a member generates its own id (KIP-1082).
 const OWN_MEMBER_ID_VERSION: i16 = 1;
@@ -56,12 +56,29 @@ impl ConsumerGroup {
         instance_id: Option<&str>,
         config: &ConsumerGroupConfig,
     ) -> Result<(), GroupError> {
-        let known = instance_id.is_some_and(|instance| self.has_static(instance))
-            || self.members.contains_key(member_id);
-        if known || self.members.len() < config.members_max {
+        if instance_id.is_some_and(|instance| self.own.static_members.contains_key(instance)) {
             return Ok(());
         }
-        Err(rules::full("consumer", config.members_max))
+        self.check_capacity(member_id, config.members_max)
+    }
+
+    /// The member that a request names. Fails with UNKNOWN_MEMBER_ID, or with FENCED_INSTANCE_ID if
+    /// another member has taken over the instance id.
+    pub(super) fn identify(&self, id: &str, instance: Option<&str>) -> Result<&Member, GroupError> {
+        let Some(instance) = instance else { return self.member(id) };
+        match self.static_member(instance) {
+            Some(member) if member.id == id => Ok(member),
+            Some(Member { id: other, .. }) => {
+                let message = format!(
+                    "Static member {id} with instance id {instance} was fenced by member {other}."
+                );
+                Err(GroupError::new(ErrorCode::FencedInstanceId, message))
+            }
+            None => {
+                let message = format!("Instance id {instance} is unknown.");
+                Err(GroupError::new(ErrorCode::UnknownMemberId, message))
+            }
+        }
     }
 }
 
@@ -81,43 +98,13 @@ fn joins_in_full(request: &ConsumerGroupHeartbeatRequest) -> Result<(), GroupErr
     Ok(())
 }
 
-/// Checks a heartbeat's epoch, as [`rules::check_epoch`] does.
-pub(super) fn member_epoch(
-    member: &Member,
-    received: i32,
-    owned: Option<&[TopicPartitions]>,
-) -> Result<(), GroupError> {
-    let epochs = (member.epoch, member.previous_epoch);
-    rules::check_epoch("consumer", received, epochs, || lists_only(owned, &member.assigned))
-}
-
-fn lists_only(owned: Option<&[TopicPartitions]>, assigned: &Epochs) -> bool {
+/// Whether a heartbeat lists its partitions, and all of them are assigned to its member.
+pub(super) fn lists_only(owned: Option<&[TopicPartitions]>, assigned: &Epochs) -> bool {
     let Some(owned) = owned else { return false };
     owned.iter().all(|topic| {
         let of_topic = assigned.get(&topic.topic_id);
         of_topic.is_some_and(|of| topic.partitions.iter().all(|p| of.contains_key(p)))
     })
-}
-
-pub(super) fn unknown_instance(instance_id: &str) -> GroupError {
-    let message = format!("Instance id {instance_id} is unknown.");
-    GroupError::new(ErrorCode::UnknownMemberId, message)
-}
-
-/// Fails with FENCED_INSTANCE_ID if another member has taken over the instance id.
-pub(super) fn instance_not_fenced(
-    member: &Member,
-    received_id: &str,
-    instance_id: &str,
-) -> Result<(), GroupError> {
-    if member.id == received_id {
-        return Ok(());
-    }
-    let message = format!(
-        "Static member {received_id} with instance id {instance_id} was fenced by member {}.",
-        member.id
-    );
-    Err(GroupError::new(ErrorCode::FencedInstanceId, message))
 }
 
 /// Fails with UNRELEASED_INSTANCE_ID if the member that holds the instance id has not left.

@@ -3,13 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use ringlog_metadata::access::{Operation, Resource};
 use ringlog_wire::api::consumer_group_heartbeat::TopicPartitions;
 use ringlog_wire::api::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use ringlog_wire::api::join_group::{JoinGroupRequest, JoinGroupResponse};
-use ringlog_wire::api::leave_group::{
-    LeaveGroupRequest, LeaveGroupResponse, MemberIdentity, MemberResponse,
-};
+use ringlog_wire::api::leave_group::{MemberIdentity, MemberResponse};
 use ringlog_wire::api::sync_group::{SyncGroupRequest, SyncGroupResponse};
 use ringlog_wire::consumer_protocol::{self, ConsumerProtocolSubscription, PROTOCOL_TYPE};
 use ringlog_wire::records::group::{ClassicMemberMetadata, ClassicProtocol};
@@ -18,8 +15,9 @@ use ringlog_wire::{ErrorCode, Uuid};
 use super::heartbeat::MemberUpdate;
 use super::member::{Member, MemberState};
 use super::step::Context;
-use super::{Answer, Client, ConsumerGroup, GroupError, MigrationPolicy, check, migrate};
+use super::{Answer, Client, ConsumerGroup, GroupError, MigrationPolicy, migrate};
 use crate::group::deadlines::TimerKind;
+use crate::group::membership::GroupMember;
 use crate::group::rules;
 
 /// From this JoinGroup version on, a dynamic member must obtain its id before it can join.
@@ -36,7 +34,7 @@ struct Join<'a> {
 
 impl ConsumerGroup {
     /// Handles a JoinGroup for a group that has members. (An empty group is instead deleted with
-    /// its [`ConsumerGroup::tombstones`] and replaced by a classic group.) Fails with
+    /// its tombstones and replaced by a classic group.) Fails with
     /// INCONSISTENT_GROUP_PROTOCOL, GROUP_MAX_SIZE_REACHED, UNKNOWN_MEMBER_ID or
     /// FENCED_INSTANCE_ID.
     pub fn classic_join(
@@ -66,7 +64,7 @@ impl ConsumerGroup {
             Some(instance) if is_new => {
                 self.joining_static_member(&id, instance, true, &mut records)?
             }
-            Some(instance) => self.validated_static(&id, instance)?.clone(),
+            Some(instance) => self.identify(&id, Some(instance))?.clone(),
         };
         let replaced = instance_id.and_then(|instance| self.static_member(instance));
         let downgrades = replaced.is_some_and(|member| self.becomes_classic_with(at, member));
@@ -97,9 +95,7 @@ impl ConsumerGroup {
     }
 
     fn check_protocols(&self, id: &str, request: &JoinGroupRequest) -> Result<(), GroupError> {
-        let of_all = |name: &str| {
-            self.classic.protocols.get(name).copied().unwrap_or(0) == self.classic.members
-        };
+        let of_all = |name: &str| self.own.classic_protocols.of(name) == self.own.classic_members;
         let supported = request.protocol_type == PROTOCOL_TYPE
             && request.protocols.iter().any(|protocol| of_all(&protocol.name));
         if supported {
@@ -110,12 +106,11 @@ impl ConsumerGroup {
     }
 
     fn expect_classic(&mut self, now_ms: i64, member: &Member, join: &Join<'_>) {
-        let session_ms = i64::from(join.request.session_timeout_ms);
         let sync_ms = i64::from(join.rebalance_timeout_ms);
-        self.timers.cancel(&member.id, TimerKind::Join);
-        self.timers.cancel(&member.id, TimerKind::Rebalance { epoch: 0 });
-        self.timers.set(&member.id, TimerKind::Session, now_ms + session_ms);
-        self.timers.set(&member.id, TimerKind::Sync, now_ms + sync_ms);
+        self.deadlines.cancel(&member.id, TimerKind::Join);
+        self.deadlines.cancel(&member.id, TimerKind::Rebalance { epoch: 0 });
+        self.expect_session(now_ms, member);
+        self.deadlines.set(&member.id, TimerKind::Sync, now_ms + sync_ms);
     }
 
     /// Downgrades the group because its last consumer-protocol member, a static member, rejoins
@@ -134,7 +129,7 @@ impl ConsumerGroup {
             let next =
                 self.reconcile(at, &member, self.target_epoch, &target, changed, update.owned)?;
             if next != member {
-                records.push(super::records::assignment(&self.id, &next));
+                records.push(super::records::assignment(&self.id, &next.id, Some(&next)));
             }
             member = next;
         }
@@ -178,7 +173,7 @@ impl ConsumerGroup {
         let version = consumer_protocol::read_version(metadata).unwrap_or(0);
         let held = migrate::without_epochs(&member.assigned);
         let assignment = migrate::assignment_bytes(&held, version, at.topics);
-        self.timers.cancel(&member.id, TimerKind::Sync);
+        self.deadlines.cancel(&member.id, TimerKind::Sync);
         self.expect_session(at.now_ms, &member);
         Ok(SyncGroupResponse {
             protocol_type: request.protocol_type.clone(),
@@ -202,7 +197,8 @@ impl ConsumerGroup {
         // Without a consumer-protocol member, no heartbeat computes the new target, so a rejoin
         // must trigger it once the assignment interval allows.
         let is_behind = member.epoch < self.target_epoch
-            || (member.epoch < self.epoch && !self.is_target_fresh(at));
+            || (member.epoch < self.epoch
+                && !self.is_target_fresh(at.now_ms, at.config.assignment_interval_ms));
         let must_join = is_behind
             || member.state == MemberState::UnrevokedPartitions
             || (member.state == MemberState::UnreleasedPartitions && !self.is_waiting(&member));
@@ -218,11 +214,11 @@ impl ConsumerGroup {
     pub fn classic_leave(
         &mut self,
         at: &Context<'_>,
-        request: &LeaveGroupRequest,
-    ) -> Result<Answer<LeaveGroupResponse>, GroupError> {
+        identities: &[MemberIdentity],
+    ) -> Result<Answer<Vec<MemberResponse>>, GroupError> {
         let mut leaving = BTreeSet::new();
         let mut members = Vec::new();
-        for identity in &request.members {
+        for identity in identities {
             let found = self.leaving_member(identity).map(|member| member.id.clone());
             members.push(MemberResponse {
                 member_id: identity.member_id.clone(),
@@ -232,34 +228,20 @@ impl ConsumerGroup {
             leaving.extend(found);
         }
         let fenced = self.fence(at, &leaving)?;
-        let response = LeaveGroupResponse { members, ..LeaveGroupResponse::default() };
-        Ok(Answer { records: fenced.records, response, downgrade: fenced.downgrade })
+        Ok(Answer { records: fenced.records, response: members, downgrade: fenced.downgrade })
     }
 
     fn leaving_member(&self, identity: &MemberIdentity) -> Result<&Member, GroupError> {
-        let Some(instance) = identity.group_instance_id.as_deref() else {
-            return self.member(&identity.member_id);
-        };
-        let member =
-            self.static_member(instance).ok_or_else(|| check::unknown_instance(instance))?;
-        if !identity.member_id.is_empty() {
-            check::instance_not_fenced(member, &identity.member_id, instance)?;
+        let instance = identity.group_instance_id.as_deref();
+        match instance.and_then(|instance| self.static_member(instance)) {
+            // An operator removes a static member by its instance id alone.
+            Some(member) if identity.member_id.is_empty() => Ok(member),
+            _ => self.identify(&identity.member_id, instance),
         }
-        Ok(member)
-    }
-
-    fn validated_static(&self, id: &str, instance: &str) -> Result<&Member, GroupError> {
-        let member =
-            self.static_member(instance).ok_or_else(|| check::unknown_instance(instance))?;
-        check::instance_not_fenced(member, id, instance)?;
-        Ok(member)
     }
 
     fn classic_member(&self, id: &str, instance: Option<&str>) -> Result<&Member, GroupError> {
-        let member = match instance {
-            None => self.member(id)?,
-            Some(instance) => self.validated_static(id, instance)?,
-        };
+        let member = self.identify(id, instance)?;
         if member.is_classic() {
             return Ok(member);
         }
@@ -269,13 +251,12 @@ impl ConsumerGroup {
 
     fn expect_join(&mut self, now_ms: i64, member: &Member) {
         let at_ms = now_ms + i64::from(member.rebalance_timeout_ms);
-        self.timers.set_if_absent(&member.id, TimerKind::Join, at_ms);
+        self.deadlines.set_if_absent(&member.id, TimerKind::Join, at_ms);
     }
 
     fn expect_session(&mut self, now_ms: i64, member: &Member) {
         let classic = member.classic.as_ref().expect("a member of the classic protocol");
-        let at_ms = now_ms + i64::from(classic.session_timeout_ms);
-        self.timers.set(&member.id, TimerKind::Session, at_ms);
+        self.renew_session(now_ms, &member.id, classic.session_timeout_ms);
     }
 
     /// Whether another member still owns a partition that the target assigns to `member`.
@@ -322,10 +303,7 @@ fn joined(before: &Member, join: &Join<'_>) -> Member {
     member.rack_id = rack_id.or(member.rack_id);
     member.rebalance_timeout_ms = join.rebalance_timeout_ms;
     // An assignment would tell the member that a topic exists, and how many partitions it has.
-    let may_see = |name: &&String| {
-        let rights = join.client.rights.as_ref();
-        rights.is_none_or(|it| it.allows(Operation::Describe, Resource::topic(name)))
-    };
+    let may_see = |name: &&String| rules::may_see(join.client.rights.as_deref(), name);
     member.topics = join.subscription.topics.iter().filter(may_see).cloned().collect();
     member.regex = Some(String::new());
     member.client_id = join.client.id.clone();

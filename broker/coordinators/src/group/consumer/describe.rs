@@ -10,6 +10,7 @@ use super::ConsumerGroup;
 use super::Context;
 use super::member::Member;
 use crate::group::assignor::Partitions;
+use crate::group::membership::GroupMember;
 use crate::group::rules::described_assignment;
 
 impl ConsumerGroup {
@@ -18,8 +19,8 @@ impl ConsumerGroup {
     pub fn describe(&self, at: &Context<'_>) -> DescribedGroup {
         let default = *at.config.assignors.first().expect("there is at least one assignor");
         DescribedGroup {
-            group_id: self.id.clone(),
-            group_state: self.state().name().to_string(),
+            group_id: self.id.to_string(),
+            group_state: self.state().to_string(),
             group_epoch: self.epoch,
             assignment_epoch: self.target_epoch,
             assignor_name: self.assignor_name(default).to_string(),

@@ -10,7 +10,7 @@ use ringlog_wire::api::consumer_group_heartbeat::{
 };
 use ringlog_wire::records::group::GroupRecord;
 
-use super::member::{LEAVE_GROUP_STATIC_EPOCH, Member, MemberState};
+use super::member::Member;
 use super::reconcile::Goal;
 use super::resolving::Resolving;
 use super::step::Context;
@@ -18,6 +18,7 @@ use super::target::Change;
 use super::{Answer, Client, ConsumerGroup, GroupError, check, records};
 use crate::group::assignor::Partitions;
 use crate::group::deadlines::TimerKind;
+use crate::group::membership::GroupMember;
 use crate::group::rules;
 
 /// The result of a heartbeat or join, computed but not yet applied to the group.
@@ -56,39 +57,18 @@ pub(super) struct Subscribed {
 }
 
 impl ConsumerGroup {
-    /// Handles a heartbeat. The caller must drop a newly created group that is not
-    /// [`ConsumerGroup::is_recorded`] afterwards. `ids` generates member ids for version 0.
+    /// Handles a heartbeat that has passed [`ConsumerGroup::check_heartbeat`]. `ids` generates
+    /// member ids for version 0.
     pub fn heartbeat(
-        &mut self,
-        at: &Context<'_>,
-        client: &Client,
-        version: i16,
-        request: &ConsumerGroupHeartbeatRequest,
-        ids: &mut dyn FnMut() -> Uuid,
-    ) -> Answer<ConsumerGroupHeartbeatResponse> {
-        let answer =
-            Self::check_heartbeat(version, request, at.config).and_then(|()| {
-                match request.member_epoch {
-                    EPOCH_LEAVE | EPOCH_LEAVE_STATIC => self.leave(at, request),
-                    _ => self.stay(at, client, request, ids),
-                }
-            });
-        answer.unwrap_or_else(|refusal| {
-            Answer::only(ConsumerGroupHeartbeatResponse {
-                error_code: refusal.code,
-                error_message: Some(refusal.message),
-                ..ConsumerGroupHeartbeatResponse::default()
-            })
-        })
-    }
-
-    fn stay(
         &mut self,
         at: &Context<'_>,
         client: &Client,
         request: &ConsumerGroupHeartbeatRequest,
         ids: &mut dyn FnMut() -> Uuid,
     ) -> Result<Answer<ConsumerGroupHeartbeatResponse>, GroupError> {
+        if matches!(request.member_epoch, EPOCH_LEAVE | EPOCH_LEAVE_STATIC) {
+            return self.leave(at, request);
+        }
         let joins = request.member_epoch == EPOCH_JOIN;
         self.check_size(&request.member_id, request.instance_id.as_deref(), at.config)?;
         let id = match request.member_id.as_str() {
@@ -96,12 +76,21 @@ impl ConsumerGroup {
             id => id.to_string(),
         };
         let mut records = Vec::new();
-        let before = match &request.instance_id {
-            None => self.dynamic_member(&id, request)?,
-            Some(instance) => self.joining_or_static(&id, instance, request, &mut records)?,
+        let owned = request.topic_partitions.as_deref();
+        let before = match request.instance_id.as_deref() {
+            Some(instance) if joins => {
+                self.joining_static_member(&id, instance, false, &mut records)?
+            }
+            instance => {
+                if instance.is_some() {
+                    self.identify(&id, instance)?;
+                }
+                let lists_only_own = |it: &Member| check::lists_only(owned, &it.assigned);
+                let known = self.sender(&id, request.member_epoch, lists_only_own)?;
+                known.cloned().unwrap_or_else(|| Member::new(&id))
+            }
         };
         let after = updated(&before, client, request);
-        let owned = request.topic_partitions.as_deref();
         let update = MemberUpdate { client, before, after, owned, records, regex_bumps: false };
         let decided = self.decide(at, update)?;
         rules::check_batch(&decided.records, at.config.batch_bytes_max)?;
@@ -127,10 +116,9 @@ impl ConsumerGroup {
             ..ConsumerGroupHeartbeatResponse::default()
         };
         let (records, member) = self.apply_step(at, decided);
-        let session_ms = i64::from(at.config.session_timeout_ms);
-        self.timers.set(&member.id, TimerKind::Session, at.now_ms + session_ms);
-        self.timers.cancel(&member.id, TimerKind::Join);
-        self.timers.cancel(&member.id, TimerKind::Sync);
+        self.renew_session(at.now_ms, &member.id, at.config.session_timeout_ms);
+        self.deadlines.cancel(&member.id, TimerKind::Join);
+        self.deadlines.cancel(&member.id, TimerKind::Sync);
         Ok(Answer { records, response, downgrade: None })
     }
 
@@ -147,7 +135,7 @@ impl ConsumerGroup {
         let member = self.reconcile(at, after, target_epoch, &target, changed, *owned)?;
         let reconciled = member != *after;
         if reconciled {
-            records.push(records::assignment(&self.id, &member));
+            records.push(records::assignment(&self.id, &member.id, Some(&member)));
         }
         let assignment_changed = before.assigned != member.assigned;
         Ok(Decided { records, member, assignment_changed, reconciled, resolve })
@@ -162,7 +150,7 @@ impl ConsumerGroup {
         let change = Change { before: &update.before, after: &update.after };
         let mut records = update.records.clone();
         if update.before != update.after {
-            records.push(records::member_metadata(&self.id, &update.after));
+            records.push(records::member_metadata(&self.id, &update.after.id, Some(&update.after)));
         }
         let names_changed = update.before.topics != update.after.topics;
         let regex = self.change_regex(at, update.client, change, &mut records)?;
@@ -204,60 +192,17 @@ impl ConsumerGroup {
         let Decided { records, member, reconciled, resolve, .. } = decided;
         self.apply(&records);
         self.compared_version = Some(at.topics.version());
-        self.resolving = self.resolving.take().or(resolve);
+        self.own.resolving = self.own.resolving.take().or(resolve);
         if reconciled && !member.is_classic() {
-            self.expect_rebalance(at.now_ms, &member);
+            self.expect_revocation(at.now_ms, &member.id);
         }
         (records, member)
-    }
-
-    /// Sets or cancels the member's deadline for revoking partitions.
-    pub(super) fn expect_rebalance(&mut self, now_ms: i64, member: &Member) {
-        let kind = TimerKind::Rebalance { epoch: member.epoch };
-        if member.state == MemberState::UnrevokedPartitions {
-            let timeout_ms = i64::from(member.rebalance_timeout_ms);
-            self.timers.set(&member.id, kind, now_ms + timeout_ms);
-        } else {
-            self.timers.cancel(&member.id, kind);
-        }
     }
 
     pub(super) fn apply(&mut self, records: &[GroupRecord]) {
         for record in records {
             self.replay(record);
         }
-    }
-
-    fn dynamic_member(
-        &self,
-        id: &str,
-        request: &ConsumerGroupHeartbeatRequest,
-    ) -> Result<Member, GroupError> {
-        let member = match self.members.get(id) {
-            Some(member) => member.clone(),
-            None if request.member_epoch == EPOCH_JOIN => return Ok(Member::new(id)),
-            None => return Err(self.member(id).expect_err("there is no such member")),
-        };
-        check::member_epoch(&member, request.member_epoch, request.topic_partitions.as_deref())?;
-        Ok(member)
-    }
-
-    fn joining_or_static(
-        &self,
-        id: &str,
-        instance_id: &str,
-        request: &ConsumerGroupHeartbeatRequest,
-        records: &mut Vec<GroupRecord>,
-    ) -> Result<Member, GroupError> {
-        if request.member_epoch == EPOCH_JOIN {
-            return self.joining_static_member(id, instance_id, false, records);
-        }
-        let existing =
-            self.static_member(instance_id).ok_or_else(|| check::unknown_instance(instance_id))?;
-        check::instance_not_fenced(existing, id, instance_id)?;
-        let owned = request.topic_partitions.as_deref();
-        check::member_epoch(existing, request.member_epoch, owned)?;
-        Ok(existing.clone())
     }
 
     /// Handles the join of a static member, which is either new or replaces a member that has left
@@ -280,11 +225,11 @@ impl ConsumerGroup {
         member.id = id.to_string();
         member.epoch = 0;
         member.previous_epoch = 0;
-        records::remove_member(&self.id, &existing.id, records);
-        records.push(records::member_metadata(&self.id, &member));
+        records.extend(records::remove_member(&self.id, &existing.id));
+        records.push(records::member_metadata(&self.id, &member.id, Some(&member)));
         let target = self.target.get(&existing.id).cloned().unwrap_or_default();
-        records.push(records::target(&self.id, id, &target));
-        records.push(records::assignment(&self.id, &member));
+        records.push(records::target(&self.id, id, Some(&target)));
+        records.push(records::assignment(&self.id, &member.id, Some(&member)));
         Ok(member)
     }
 
@@ -293,23 +238,15 @@ impl ConsumerGroup {
         at: &Context<'_>,
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<Answer<ConsumerGroupHeartbeatResponse>, GroupError> {
-        let member = match request.instance_id.as_deref() {
-            None => self.member(&request.member_id)?,
-            Some(instance) => {
-                let member = self
-                    .static_member(instance)
-                    .ok_or_else(|| check::unknown_instance(instance))?;
-                check::instance_not_fenced(member, &request.member_id, instance)?;
-                member
-            }
-        };
+        let member = self.identify(&request.member_id, request.instance_id.as_deref())?;
         let response = ConsumerGroupHeartbeatResponse {
             member_id: Some(request.member_id.clone()),
             member_epoch: request.member_epoch,
             ..ConsumerGroupHeartbeatResponse::default()
         };
         if request.instance_id.is_some() && request.member_epoch == EPOCH_LEAVE_STATIC {
-            let records = vec![records::assignment(&self.id, &after_static_leave(member))];
+            let away = after_static_leave(member);
+            let records = vec![records::assignment(&self.id, &away.id, Some(&away))];
             self.apply(&records);
             return Ok(Answer { records, response, downgrade: None });
         }
@@ -323,7 +260,7 @@ impl ConsumerGroup {
 /// partitions, and releases the partitions that were pending revocation.
 fn after_static_leave(member: &Member) -> Member {
     let mut gone = member.clone();
-    gone.epoch = LEAVE_GROUP_STATIC_EPOCH;
+    gone.epoch = EPOCH_LEAVE_STATIC;
     gone.revoking.clear();
     for epoch in gone.assigned.values_mut().flat_map(|of_topic| of_topic.values_mut()) {
         *epoch = 0;

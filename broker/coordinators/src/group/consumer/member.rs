@@ -3,15 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_wire::Uuid;
+use ringlog_wire::api::consumer_group_heartbeat::{EPOCH_LEAVE, EPOCH_LEAVE_STATIC};
 use ringlog_wire::records::group::{
     ClassicMemberMetadata, ConsumerGroupCurrentMemberAssignmentValue,
     ConsumerGroupMemberMetadataValue, TopicPartitions,
 };
 
-/// The epoch of a member that leaves, or whose assignment record has been deleted.
-pub const LEAVE_GROUP_EPOCH: i32 = -1;
-/// The epoch of a static member that leaves temporarily.
-pub const LEAVE_GROUP_STATIC_EPOCH: i32 = -2;
+use crate::group::membership::{GroupMember, Progress};
 
 /// For each topic and partition, the member epoch at which the partition was assigned.
 pub type Epochs = BTreeMap<Uuid, BTreeMap<i32, i32>>;
@@ -56,7 +54,7 @@ impl MemberState {
 pub struct Member {
     /// The member id.
     pub id: String,
-    /// The member epoch, or [`LEAVE_GROUP_STATIC_EPOCH`] for a static member that left temporarily.
+    /// The member epoch, or [`EPOCH_LEAVE_STATIC`] for a static member that left temporarily.
     pub epoch: i32,
     /// The previous member epoch. A heartbeat with this epoch is accepted too, because the response
     /// with the new epoch may have been lost.
@@ -87,9 +85,8 @@ pub struct Member {
     pub classic: Option<ClassicMemberMetadata>,
 }
 
-impl Member {
-    /// A member without subscription or assignment.
-    pub fn new(id: &str) -> Member {
+impl GroupMember for Member {
+    fn new(id: &str) -> Member {
         Member {
             id: id.to_string(),
             epoch: 0,
@@ -109,24 +106,45 @@ impl Member {
         }
     }
 
-    /// Whether the member uses the classic protocol.
-    pub fn is_classic(&self) -> bool {
+    fn is_classic(&self) -> bool {
         self.classic.is_some()
     }
 
-    /// The member's regular expression, if it has one.
-    pub fn regex(&self) -> Option<&str> {
+    fn regex(&self) -> Option<&str> {
         self.regex.as_deref().filter(|regex| !regex.is_empty())
     }
 
-    /// Whether the member is stable at `target_epoch`.
-    pub fn is_reconciled_to(&self, target_epoch: i32) -> bool {
-        self.state == MemberState::Stable && self.epoch == target_epoch
+    fn progress(&self) -> Progress {
+        let must_revoke = self.state == MemberState::UnrevokedPartitions;
+        Progress {
+            epoch: self.epoch,
+            previous_epoch: self.previous_epoch,
+            is_stable: self.state == MemberState::Stable,
+            revoke_within_ms: must_revoke.then_some(self.rebalance_timeout_ms),
+        }
     }
 
+    fn bytes(&self, id: &str) -> usize {
+        // The member id is copied into several tables. The owner index shares a single copy.
+        let id = id.len() + ENTRY_BYTES;
+        let partitions = pairs(&self.assigned).chain(pairs(&self.revoking)).count();
+        let optional = [&self.instance_id, &self.rack_id, &self.regex, &self.assignor];
+        let classic = self.classic.iter().flat_map(|classic| &classic.supported_protocols);
+        let protocols: usize = classic.map(|p| p.name.len() + p.metadata.len() + ENTRY_BYTES).sum();
+        let client = self.client_id.len() + self.client_host.len();
+        8 * id
+            + partitions * PARTITION_BYTES
+            + 2 * texts(&self.topics)
+            + 2 * texts(optional.into_iter().flatten())
+            + protocols
+            + client
+    }
+}
+
+impl Member {
     /// Whether this is a static member that has left temporarily.
     pub fn is_away(&self) -> bool {
-        self.epoch == LEAVE_GROUP_STATIC_EPOCH
+        self.epoch == EPOCH_LEAVE_STATIC
     }
 
     /// The size in bytes of the member's classic-protocol metadata.
@@ -139,11 +157,6 @@ impl Member {
     pub fn enter_epoch(&mut self, epoch: i32) {
         self.previous_epoch = self.epoch;
         self.epoch = epoch;
-    }
-
-    /// Whether the partition is assigned to the member or pending revocation.
-    pub fn holds(&self, topic: Uuid, partition: i32) -> bool {
-        self.held_since(topic, partition).is_some()
     }
 
     /// The epoch at which the partition was assigned to the member, if the member still holds it.
@@ -176,8 +189,8 @@ impl Member {
 
     /// Applies the tombstone of the member's current assignment record.
     pub fn clear_assignment(&mut self) {
-        self.epoch = LEAVE_GROUP_EPOCH;
-        self.previous_epoch = LEAVE_GROUP_EPOCH;
+        self.epoch = EPOCH_LEAVE;
+        self.previous_epoch = EPOCH_LEAVE;
         self.assigned.clear();
         self.revoking.clear();
     }
@@ -232,4 +245,20 @@ fn topic_partitions(epochs: &Epochs) -> Vec<TopicPartitions> {
         assignment_epochs: Some(of.values().copied().collect()),
     };
     epochs.iter().map(of_topic).collect()
+}
+
+/// The memory overhead in bytes of a map entry or a string, excluding its contents.
+pub const ENTRY_BYTES: usize = 64;
+
+/// The memory in bytes of one assigned partition: its epoch and its entry in the owner index.
+const PARTITION_BYTES: usize = 64;
+
+/// The approximate memory use of these strings, in bytes.
+pub fn texts<'a>(texts: impl IntoIterator<Item = &'a String>) -> usize {
+    texts.into_iter().map(|text| text.len() + ENTRY_BYTES).sum()
+}
+
+/// The topic and the index of each partition.
+pub fn pairs(epochs: &Epochs) -> impl Iterator<Item = (Uuid, i32)> + '_ {
+    epochs.iter().flat_map(|(topic, of)| of.keys().map(|&partition| (*topic, partition)))
 }

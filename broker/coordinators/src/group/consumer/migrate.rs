@@ -4,21 +4,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::access::{KeptRights, Operation, Resource};
+use ringlog_metadata::access::KeptRights;
+use ringlog_wire::ErrorCode;
 use ringlog_wire::consumer_protocol::{
     self, ConsumerProtocolAssignment, ConsumerProtocolSubscription, PROTOCOL_TYPE, TopicPartition,
 };
 use ringlog_wire::records::group::{ClassicMemberMetadata, ClassicProtocol, GroupRecord};
-use ringlog_wire::{ErrorCode, Uuid};
 
-use super::member::{Epochs, Member};
+use super::member::{Epochs, Member, pairs};
 use super::snapshot::{ClassicMember, ClassicSnapshot, Downgrade};
 use super::step::Context;
 use super::{ConsumerGroup, GroupError, records};
 use crate::TopicsView;
 use crate::group::assignor::Partitions;
-use crate::group::deadlines::TimerKind;
+use crate::group::counts::Counts;
+use crate::group::membership::GroupMember;
 use crate::group::records::batch_bytes;
+use crate::group::{hash, rules};
 
 impl ConsumerGroup {
     /// Upgrades a classic group: returns the consumer group and its records, which must follow the
@@ -40,21 +42,22 @@ impl ConsumerGroup {
                 return Err(cannot_upgrade(classic, "a partition is assigned to two members."));
             }
             group.put_target(&member.id, Some(without_epochs(&member.assigned)));
-            group.put_member(member);
+            group.change_member(&member.id.clone(), |new| *new = member);
         }
         let id = &classic.group_id;
         let members = || group.members.values();
-        let mut records: Vec<GroupRecord> =
-            members().map(|member| records::member_metadata(id, member)).collect();
-        let hash = group.subscriptions().hash(at.topics);
-        records.push(records::group_epoch(id, classic.generation, hash));
-        records.extend(group.target.iter().map(|(member, of)| records::target(id, member, of)));
-        records.push(records::target_epoch(id, classic.generation, 0));
-        records.extend(members().map(|member| records::assignment(id, member)));
+        let mut records: Vec<GroupRecord> = members()
+            .map(|member| records::member_metadata(id, &member.id, Some(member)))
+            .collect();
+        let hash = hash::of_existing(group.own.topics.names(), at.topics);
+        records.push(records::group_epoch(id, Some((classic.generation, hash))));
+        records
+            .extend(group.target.iter().map(|(member, of)| records::target(id, member, Some(of))));
+        records.push(records::target_epoch(id, Some((classic.generation, 0))));
+        records.extend(members().map(|member| records::assignment(id, &member.id, Some(member))));
         group.apply(&records);
         for member in &classic.members {
-            let session_ms = i64::from(member.session_timeout_ms);
-            group.timers.set(&member.member_id, TimerKind::Session, at.now_ms + session_ms);
+            group.renew_session(at.now_ms, &member.member_id, member.session_timeout_ms);
         }
         Ok((group, records))
     }
@@ -65,7 +68,7 @@ impl ConsumerGroup {
         let classic = ids.iter().filter(|id| self.members[*id].is_classic()).count();
         let left = self.members.len() - ids.len();
         left > 0
-            && self.classic.members - classic == left
+            && self.own.classic_members - classic == left
             && at.config.migration_policy.allows_downgrade()
             && left <= at.config.classic_members_max
     }
@@ -74,7 +77,7 @@ impl ConsumerGroup {
     /// members remain, and the settings allow the downgrade.
     pub(super) fn becomes_classic_with(&self, at: &Context<'_>, replaced: &Member) -> bool {
         !replaced.is_classic()
-            && self.classic.members == self.members.len() - 1
+            && self.own.classic_members == self.members.len() - 1
             && at.config.migration_policy.allows_downgrade()
             && self.members.len() <= at.config.classic_members_max
     }
@@ -98,11 +101,8 @@ impl ConsumerGroup {
             members.push(classic_member(member)?);
         }
         let protocol = select_protocol(&members)?;
-        for (member, state) in members.iter_mut().map(|member| {
-            let state = joining.filter(|new| new.id == member.member_id);
-            (member, state)
-        }) {
-            let target = match state {
+        for member in &mut members {
+            let target = match joining.filter(|new| new.id == member.member_id) {
                 Some(joining) => self.target_of(joining),
                 None => self.target.get(&member.member_id).cloned().unwrap_or_default(),
             };
@@ -115,7 +115,7 @@ impl ConsumerGroup {
             return None;
         }
         let group = ClassicSnapshot {
-            group_id: self.id.clone(),
+            group_id: self.id.to_string(),
             generation: self.epoch,
             protocol_type: Some(PROTOCOL_TYPE.to_string()),
             protocol_name: Some(protocol),
@@ -159,7 +159,7 @@ fn cannot_upgrade(classic: &ClassicSnapshot, why: &str) -> GroupError {
 }
 
 fn check_describe(rights: Option<&KeptRights>, topic: &str) -> Result<(), GroupError> {
-    if rights.is_none_or(|it| it.allows(Operation::Describe, Resource::topic(topic))) {
+    if rules::may_see(rights, topic) {
         return Ok(());
     }
     let message = "The classic members of this group name topics that the client may not describe.";
@@ -234,28 +234,20 @@ fn classic_member(member: &Member) -> Option<ClassicMember> {
 
 /// The most preferred protocol among those that all members support.
 fn select_protocol(members: &[ClassicMember]) -> Option<String> {
-    let mut supporters: BTreeMap<&str, usize> = BTreeMap::new();
+    let (mut supporters, mut votes) = (Counts::default(), Counts::default());
     for member in members {
-        let names: BTreeSet<_> = member.protocols.iter().map(|it| it.name.as_str()).collect();
-        names.into_iter().for_each(|name| *supporters.entry(name).or_default() += 1);
+        supporters.add(BTreeSet::from_iter(member.protocols.iter().map(|it| &it.name)));
     }
-    let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
     for member in members {
-        let mut names = member.protocols.iter().map(|protocol| protocol.name.as_str());
-        let best = names.find(|name| supporters[name] == members.len())?;
-        *votes.entry(best).or_default() += 1;
+        let mut names = member.protocols.iter().map(|protocol| &protocol.name);
+        votes.add([names.find(|name| supporters.of(name) == members.len())?]);
     }
-    let most = votes.into_iter().rev().max_by_key(|(_, count)| *count);
-    most.map(|(name, _)| name.to_string())
+    votes.most_common().map(str::to_owned)
 }
 
 /// Partitions without the epochs at which a member was given them.
 pub(super) fn without_epochs(epochs: &Epochs) -> Partitions {
     epochs.iter().map(|(topic, of)| (*topic, of.keys().copied().collect())).collect()
-}
-
-fn pairs(epochs: &Epochs) -> impl Iterator<Item = (Uuid, i32)> + '_ {
-    epochs.iter().flat_map(|(topic, of)| of.keys().map(|&partition| (*topic, partition)))
 }
 
 /// Encodes partitions as a classic member's assignment. Deleted topics are left out.

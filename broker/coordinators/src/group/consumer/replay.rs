@@ -3,64 +3,46 @@
 //! Invariant: no record stops the replay. A truncated or compacted log may hold tombstones for
 //! unknown keys; they are ignored, as in Kafka.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use ringlog_wire::records::group::GroupRecord;
 
-use super::member::{Epochs, Member};
-use super::{ConsumerGroup, Resolved, Subscribers};
+use super::member::{ENTRY_BYTES, Member, pairs, texts};
+use super::{Consumer, ConsumerGroup, Resolved};
 use crate::group::assignor::Partitions;
-use crate::group::records::read_partitions;
+use crate::group::membership::{GroupMember, Protocol};
+use crate::group::records::{Kind, read_partitions};
 
 impl ConsumerGroup {
-    /// Applies one record. Records of other group types are ignored.
+    /// Applies one record. The caller handles the tombstone that ends the group.
     pub fn replay(&mut self, record: &GroupRecord) {
         match record {
             GroupRecord::ConsumerGroupMetadata { value: Some(value), .. } => {
                 self.epoch = value.epoch;
                 self.metadata_hash = value.metadata_hash;
             }
-            GroupRecord::ConsumerGroupMetadata { value: None, .. } => {
-                self.recorded = false;
-                return;
-            }
             GroupRecord::ConsumerGroupPartitionMetadata { value, .. } => {
-                self.has_partition_metadata = value.is_some();
+                self.own.has_partition_metadata = value.is_some();
             }
-            GroupRecord::ConsumerGroupMemberMetadata { key, value } => {
-                let mut member = self.member_or_new(&key.member_id);
-                match value {
-                    Some(value) => {
-                        member.apply_metadata(value);
-                        self.put_member(member);
-                    }
-                    None => self.remove_member(&key.member_id),
-                }
-            }
-            GroupRecord::ConsumerGroupTargetAssignmentMetadata { value, .. } => {
-                let epoch_and_time = value
-                    .as_ref()
-                    .map(|value| (value.assignment_epoch, value.assignment_timestamp));
-                (self.target_epoch, self.target_ms) = epoch_and_time.unwrap_or((-1, 0));
-            }
-            GroupRecord::ConsumerGroupTargetAssignmentMember { key, value } => match value {
-                Some(value) => {
-                    self.put_target(&key.member_id, Some(read_partitions(&value.topic_partitions)))
-                }
-                None => self.put_target(&key.member_id, None),
+            GroupRecord::ConsumerGroupMemberMetadata { key, value } => match value {
+                Some(value) => self.change_member(&key.member_id, |it| it.apply_metadata(value)),
+                None => self.remove_member(&key.member_id),
             },
-            GroupRecord::ConsumerGroupCurrentMemberAssignment { key, value: Some(value) } => {
-                let mut member = self.member_or_new(&key.member_id);
-                member.apply_assignment(value);
-                self.put_member(member);
+            GroupRecord::ConsumerGroupTargetAssignmentMetadata { value, .. } => {
+                let value = value.as_ref().map(|it| (it.assignment_epoch, it.assignment_timestamp));
+                (self.target_epoch, self.target_ms) = value.unwrap_or((-1, 0));
             }
-            GroupRecord::ConsumerGroupCurrentMemberAssignment { key, value: None } => {
-                if let Some(mut member) = self.members.get(&key.member_id).cloned() {
-                    member.clear_assignment();
-                    self.put_member(member);
-                }
+            GroupRecord::ConsumerGroupTargetAssignmentMember { key, value } => {
+                let target = value.as_ref().map(|it| read_partitions(&it.topic_partitions));
+                self.put_target(&key.member_id, target);
+            }
+            GroupRecord::ConsumerGroupCurrentMemberAssignment { key, value: Some(value) } => {
+                self.change_member(&key.member_id, |member| member.apply_assignment(value));
+            }
+            GroupRecord::ConsumerGroupCurrentMemberAssignment { key, value: None }
+                if self.members.contains_key(&key.member_id) =>
+            {
+                self.change_member(&key.member_id, Member::clear_assignment);
             }
             GroupRecord::ConsumerGroupRegularExpression { key, value } => {
                 let resolved = value.as_ref().map(|value| Resolved {
@@ -70,60 +52,42 @@ impl ConsumerGroup {
                 });
                 self.put_resolved(&key.regular_expression, resolved);
             }
-            _ => return,
-        }
-        self.recorded |= !is_tombstone(record);
-    }
-
-    fn member_or_new(&self, id: &str) -> Member {
-        self.members.get(id).cloned().unwrap_or_else(|| Member::new(id))
-    }
-
-    pub(super) fn put_member(&mut self, member: Member) {
-        if let Some(old) = self.members.remove(&member.id) {
-            self.forget(&old);
-        }
-        self.remember(&member);
-        self.members.insert(member.id.clone(), member);
-    }
-
-    fn remove_member(&mut self, id: &str) {
-        if let Some(old) = self.members.remove(id) {
-            self.forget(&old);
-            self.timers.cancel_all(id);
+            _ => {}
         }
     }
 
-    pub(super) fn put_target(&mut self, member: &str, target: Option<Partitions>) {
-        let old = match target {
-            Some(target) => {
-                self.bytes += target_bytes(member, &target);
-                self.target.insert(member.to_string(), target)
-            }
-            None => self.target.remove(member),
-        };
-        self.bytes -= old.map_or(0, |old| target_bytes(member, &old));
+    fn put_resolved(&mut self, regex: &str, resolved: Option<Resolved>) {
+        if let Some(old) = self.own.resolved.remove(regex) {
+            self.bytes -= resolved_bytes(regex, &old);
+            self.own.topics.remove(&old.topics);
+        }
+        if let Some(resolved) = resolved {
+            self.bytes += resolved_bytes(regex, &resolved);
+            self.own.topics.add(&resolved.topics);
+            self.own.resolved.insert(regex.to_string(), resolved);
+        }
     }
+}
 
-    fn remember(&mut self, member: &Member) {
-        self.bytes += member_bytes(member);
-        for topic in &member.topics {
-            self.topics.entry(topic.clone()).or_default().by_name += 1;
-        }
-        if let Some(regex) = member.regex() {
-            *self.regexes.entry(regex.to_string()).or_default() += 1;
-        }
-        if let Some(assignor) = &member.assignor {
-            *self.assignors.entry(assignor.clone()).or_default() += 1;
-        }
+fn resolved_bytes(regex: &str, resolved: &Resolved) -> usize {
+    regex.len() + ENTRY_BYTES + 2 * texts(&resolved.topics)
+}
+
+impl Protocol for Consumer {
+    const KIND: Kind = Kind::Consumer;
+    type Member = Member;
+    type Target = Partitions;
+
+    fn index(&mut self, _: &str, member: &Member) {
+        self.topics.add(&member.topics);
+        self.regexes.add(member.regex());
+        self.assignors.add(&member.assignor);
         if let Some(instance) = &member.instance_id {
             self.static_members.insert(instance.clone(), member.id.clone());
         }
         if let Some(classic) = &member.classic {
-            self.classic.members += 1;
-            for protocol in &classic.supported_protocols {
-                *self.classic.protocols.entry(protocol.name.clone()).or_default() += 1;
-            }
+            self.classic_members += 1;
+            self.classic_protocols.add(classic.supported_protocols.iter().map(|it| &it.name));
         }
         let id: Arc<str> = member.id.as_str().into();
         for (topic, partition) in pairs(&member.assigned).chain(pairs(&member.revoking)) {
@@ -131,27 +95,18 @@ impl ConsumerGroup {
         }
     }
 
-    fn forget(&mut self, member: &Member) {
-        self.bytes -= member_bytes(member);
-        for topic in &member.topics {
-            self.unsubscribe(topic, |subscribers| &mut subscribers.by_name);
-        }
-        if let Some(regex) = member.regex() {
-            decrement(&mut self.regexes, regex);
-        }
-        if let Some(assignor) = &member.assignor {
-            decrement(&mut self.assignors, assignor);
-        }
+    fn unindex(&mut self, _: &str, member: &Member) {
+        self.topics.remove(&member.topics);
+        self.regexes.remove(member.regex());
+        self.assignors.remove(&member.assignor);
         if let Some(instance) = &member.instance_id
             && self.static_members.get(instance) == Some(&member.id)
         {
             self.static_members.remove(instance);
         }
         if let Some(classic) = &member.classic {
-            self.classic.members -= 1;
-            for protocol in &classic.supported_protocols {
-                decrement(&mut self.classic.protocols, &protocol.name);
-            }
+            self.classic_members -= 1;
+            self.classic_protocols.remove(classic.supported_protocols.iter().map(|it| &it.name));
         }
         for (topic, partition) in pairs(&member.assigned).chain(pairs(&member.revoking)) {
             let Some(owners) = self.owners.get_mut(&topic) else { continue };
@@ -164,88 +119,9 @@ impl ConsumerGroup {
         }
     }
 
-    fn put_resolved(&mut self, regex: &str, resolved: Option<Resolved>) {
-        if let Some(old) = self.resolved.remove(regex) {
-            self.bytes -= resolved_bytes(regex, &old);
-            for topic in &old.topics {
-                self.unsubscribe(topic, |subscribers| &mut subscribers.by_regex);
-            }
-        }
-        if let Some(resolved) = resolved {
-            self.bytes += resolved_bytes(regex, &resolved);
-            for topic in &resolved.topics {
-                self.topics.entry(topic.clone()).or_default().by_regex += 1;
-            }
-            self.resolved.insert(regex.to_string(), resolved);
-        }
-    }
-
-    fn unsubscribe(&mut self, topic: &str, which: fn(&mut Subscribers) -> &mut usize) {
-        let subscribers = self.topics.get_mut(topic).expect("whoever subscribed was counted");
-        *which(subscribers) -= 1;
-        if *subscribers == Subscribers::default() {
-            self.topics.remove(topic);
-        }
-    }
-}
-
-/// The memory overhead in bytes of a map entry or a string, excluding its contents.
-const ENTRY_BYTES: usize = 64;
-/// The memory in bytes of one assigned partition: its epoch and its entry in the owner index.
-const PARTITION_BYTES: usize = 64;
-
-fn texts<'a>(texts: impl IntoIterator<Item = &'a String>) -> usize {
-    texts.into_iter().map(|text| text.len() + ENTRY_BYTES).sum()
-}
-
-fn member_bytes(member: &Member) -> usize {
-    // The member id is copied into several tables. The owner index shares a single copy.
-    let id = member.id.len() + ENTRY_BYTES;
-    let partitions = pairs(&member.assigned).chain(pairs(&member.revoking)).count();
-    let optional = [&member.instance_id, &member.rack_id, &member.regex, &member.assignor];
-    let classic = member.classic.iter().flat_map(|classic| &classic.supported_protocols);
-    let protocols: usize = classic.map(|p| p.name.len() + p.metadata.len() + ENTRY_BYTES).sum();
-    let client = member.client_id.len() + member.client_host.len();
-    8 * id
-        + partitions * PARTITION_BYTES
-        + 2 * texts(&member.topics)
-        + 2 * texts(optional.into_iter().flatten())
-        + protocols
-        + client
-}
-
-fn target_bytes(member: &str, target: &Partitions) -> usize {
-    let partitions: usize = target.values().map(|of_topic| 8 * of_topic.len() + ENTRY_BYTES).sum();
-    member.len() + ENTRY_BYTES + partitions
-}
-
-fn resolved_bytes(regex: &str, resolved: &Resolved) -> usize {
-    regex.len() + ENTRY_BYTES + 2 * texts(&resolved.topics)
-}
-
-fn pairs(epochs: &Epochs) -> impl Iterator<Item = (ringlog_wire::Uuid, i32)> + '_ {
-    epochs.iter().flat_map(|(topic, of)| of.keys().map(|&partition| (*topic, partition)))
-}
-
-fn decrement(counts: &mut BTreeMap<String, usize>, key: &str) {
-    let Entry::Occupied(mut count) = counts.entry(key.to_string()) else {
-        panic!("{key} was counted");
-    };
-    *count.get_mut() -= 1;
-    if *count.get() == 0 {
-        count.remove();
-    }
-}
-
-fn is_tombstone(record: &GroupRecord) -> bool {
-    match record {
-        GroupRecord::ConsumerGroupMetadata { value, .. } => value.is_none(),
-        GroupRecord::ConsumerGroupPartitionMetadata { value, .. } => value.is_none(),
-        GroupRecord::ConsumerGroupMemberMetadata { value, .. } => value.is_none(),
-        GroupRecord::ConsumerGroupTargetAssignmentMetadata { value, .. } => value.is_none(),
-        GroupRecord::ConsumerGroupTargetAssignmentMember { value, .. } => value.is_none(),
-        GroupRecord::ConsumerGroupCurrentMemberAssignment { value, .. } => value.is_none(),
-        GroupRecord::ConsumerGroupRegularExpression { value, .. } => value.is_none(),
-        _ => true,
+    fn target_bytes(member: &str, target: &Partitions) -> usize {
+        let partitions: usize =
+            target.values().map(|of_topic| 8 * of_topic.len() + ENTRY_BYTES).sum();
+        member.len() + ENTRY_BYTES + partitions
     }
 }

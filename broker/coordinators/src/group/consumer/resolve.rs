@@ -10,11 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::records::group::GroupRecord;
 
-use super::resolving::{Current, Resolving};
+use super::resolving::{Begun, Current, Resolving};
 use super::step::Context;
 use super::target::Change;
 use super::{ConsumerGroup, GroupError, Resolved, records, regex};
 use crate::group::any::Client;
+use crate::group::membership::GroupMember;
 use crate::group::rules;
 
 /// The minimum time between two resolutions of a group's regular expressions, in milliseconds.
@@ -51,16 +52,16 @@ impl ConsumerGroup {
         if change.before.regex != change.after.regex {
             result.changed = true;
             if let Some(old) = old
-                && self.regex_members(old) == 1
+                && self.own.regexes.of(old) == 1
             {
-                records.push(records::regex_tombstone(&self.id, old));
+                records.push(records::regex(&self.id, old, None));
             }
             match new {
-                Some(new) if self.regex_members(new) == 0 => {
+                Some(new) if self.own.regexes.of(new) == 0 => {
                     validate(new)?;
                     refresh = true;
                 }
-                Some(new) => result.resolved = self.resolved.contains_key(new),
+                Some(new) => result.resolved = self.own.resolved.contains_key(new),
                 None => result.resolved = old.is_some(),
             }
         }
@@ -76,18 +77,18 @@ impl ConsumerGroup {
         new: Option<&str>,
         must: bool,
     ) -> Option<Resolving> {
-        if (!must && self.regexes.is_empty()) || self.resolving.is_some() {
+        if (!must && self.own.regexes.names().next().is_none()) || self.own.resolving.is_some() {
             return None;
         }
-        let last = self.resolved.values().next();
+        let last = self.own.resolved.values().next();
         let last_ms = last.map_or(i64::MIN, |resolved| resolved.timestamp);
         // A timestamp in the future came from a process with a wrong clock.
         if (last_ms..=last_ms.saturating_add(REFRESH_MS_MIN)).contains(&at.now_ms) {
             return None;
         }
-        let mut todo: BTreeSet<String> = self.regexes.keys().cloned().collect();
+        let mut todo: BTreeSet<String> = self.own.regexes.names().map(str::to_owned).collect();
         if let Some(old) = old
-            && self.regex_members(old) <= 1
+            && self.own.regexes.of(old) <= 1
         {
             todo.remove(old);
         }
@@ -95,7 +96,7 @@ impl ConsumerGroup {
         let last_version = last.map_or(0, |resolved| resolved.version);
         let due = last_ms.saturating_add(at.config.regex_refresh_interval_ms);
         let refresh = must
-            || todo.len() != self.resolved.len()
+            || todo.len() != self.own.resolved.len()
             || last_version < at.topics.created_version()
             || !(last_ms..=due).contains(&at.now_ms);
         let (since_ms, done, rights) = (at.now_ms, BTreeMap::new(), client.rights.clone());
@@ -106,14 +107,14 @@ impl ConsumerGroup {
     /// Does one turn's share of the resolution. When the last expression is resolved, applies and
     /// returns the resulting records.
     pub(super) fn resolve_turn(&mut self, at: &Context<'_>) -> Vec<GroupRecord> {
-        let Some(mut resolving) = self.resolving.take() else { return Vec::new() };
+        let Some(mut resolving) = self.own.resolving.take() else { return Vec::new() };
         let now = at.topics.version();
-        let (version, begun_ms) = resolving.begun.get_or_insert((now, at.now_ms));
-        if *version != now {
+        let begun = resolving.begun.get_or_insert(Begun { version: now, at_ms: at.now_ms });
+        if begun.version != now {
             // Topics that changed meanwhile may be missed. Version 0 forces a new resolution.
-            *version = 0;
+            begun.version = 0;
         }
-        let (version, begun_ms) = (*version, *begun_ms);
+        let Begun { version, at_ms: begun_ms } = *begun;
         let mut steps = STEPS_PER_TURN;
         loop {
             let current = resolving.current.take();
@@ -125,7 +126,7 @@ impl ConsumerGroup {
                 resolving.current = Some(current);
             }
             if steps == 0 && (resolving.current.is_some() || !resolving.todo.is_empty()) {
-                self.resolving = Some(resolving);
+                self.own.resolving = Some(resolving);
                 return Vec::new();
             }
         }
@@ -147,20 +148,21 @@ impl ConsumerGroup {
         timestamp: i64,
     ) -> Vec<GroupRecord> {
         let mut records = Vec::new();
-        let mut after = self.subscriptions();
+        let mut after = self.own.topics.clone();
         let mut bump = false;
         let nothing = BTreeSet::new();
         for (pattern, topics) in done {
-            if self.regex_members(&pattern) == 0 {
+            if self.own.regexes.of(&pattern) == 0 {
                 continue;
             }
-            let old = self.resolved.get(&pattern).map_or(&nothing, |resolved| &resolved.topics);
+            let old = self.own.resolved.get(&pattern).map_or(&nothing, |resolved| &resolved.topics);
             if *old != topics {
                 bump = true;
-                after.resolve(old, &topics);
+                after.remove(old);
+                after.add(&topics);
             }
             let resolved = Resolved { topics, version, timestamp };
-            records.push(records::regex(&self.id, &pattern, &resolved));
+            records.push(records::regex(&self.id, &pattern, Some(&resolved)));
         }
         self.write_epoch(at, &after, bump, &mut records);
         records

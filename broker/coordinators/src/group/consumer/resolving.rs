@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ringlog_metadata::access::{KeptRights, Operation, Resource};
+use ringlog_metadata::access::KeptRights;
 
 use super::regex;
 use super::step::Context;
+use crate::group::rules;
 
 /// The cost of compiling 1 byte of a regular expression, in matching steps.
 const COMPILE_STEPS_PER_BYTE: usize = 1_000;
@@ -22,8 +23,14 @@ pub(super) struct Resolving {
     pub todo: BTreeSet<String>,
     pub current: Option<Current>,
     pub done: BTreeMap<String, BTreeSet<String>>,
-    /// The version of the topic metadata and the time at which matching began.
-    pub begun: Option<(i64, i64)>,
+    pub begun: Option<Begun>,
+}
+
+/// The version of the topic metadata and the time at which matching began.
+#[derive(Clone, Debug)]
+pub(super) struct Begun {
+    pub version: i64,
+    pub at_ms: i64,
 }
 
 /// The regular expression that is being matched.
@@ -59,9 +66,8 @@ impl Current {
             }
             self.position += 1;
             *steps = steps.saturating_sub(regex.steps(name));
-            let may_see = |it: &KeptRights| it.allows(Operation::Describe, Resource::topic(name));
             // The rights come first, or the time of the match would tell about a hidden name.
-            if rights.is_none_or(may_see) && regex.is_match(name) {
+            if rules::may_see(rights, name) && regex.is_match(name) {
                 self.topics.insert(name.to_string());
             }
         }

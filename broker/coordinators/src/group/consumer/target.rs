@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_wire::Uuid;
 use ringlog_wire::records::group::GroupRecord;
 
 use super::member::Member;
 use super::step::Context;
-use super::subscription::After;
 use super::{ConsumerGroup, records};
+use crate::TopicsView;
 use crate::group::assignor::{Assignor, GroupSpec, MemberSpec, Partitions};
-use crate::group::rules;
+use crate::group::counts::Counts;
+use crate::group::hash;
+use crate::group::membership::GroupMember;
 
 /// A member's state before and after a change.
 #[derive(Clone, Copy)]
@@ -19,11 +22,6 @@ pub(super) struct Change<'a> {
 }
 
 impl ConsumerGroup {
-    /// Whether the topic metadata has changed since the group's hash was last checked.
-    pub(super) fn is_hash_old(&self, at: &Context<'_>) -> bool {
-        self.compared_version != Some(at.topics.version())
-    }
-
     /// Starts a new group epoch if the subscription or a subscribed topic has changed. Returns the
     /// group's epoch.
     pub(super) fn bump_epoch(
@@ -33,12 +31,20 @@ impl ConsumerGroup {
         subscription_changed: bool,
         records: &mut Vec<GroupRecord>,
     ) -> i32 {
-        if !subscription_changed && !self.is_hash_old(at) {
+        if !subscription_changed && self.is_compared(at.topics) {
             return self.epoch;
         }
-        let after = self.subscriptions_with(change.before, change.after);
+        let mut after = self.own.topics.clone();
+        after.remove(&change.before.topics);
+        after.add(&change.after.topics);
+        if let Some(regex) = change.before.regex()
+            && change.after.regex() != Some(regex)
+            && self.own.regexes.of(regex) <= 1
+        {
+            after.remove(self.matched_by(regex));
+        }
         let epoch = self.write_epoch(at, &after, subscription_changed, records);
-        if self.has_partition_metadata {
+        if self.own.has_partition_metadata {
             records.push(records::partition_metadata_tombstone(&self.id));
         }
         epoch
@@ -49,23 +55,17 @@ impl ConsumerGroup {
     pub(super) fn write_epoch(
         &self,
         at: &Context<'_>,
-        after: &After,
+        topics: &Counts,
         bump: bool,
         records: &mut Vec<GroupRecord>,
     ) -> i32 {
-        let hash = after.hash(at.topics);
+        let hash = hash::of_existing(topics.names(), at.topics);
         if !bump && hash == self.metadata_hash {
             return self.epoch;
         }
-        // Overflow takes 60 years in practice, but a log may hold any epoch, so saturate.
-        let epoch = self.epoch.saturating_add(1);
-        records.push(records::group_epoch(&self.id, epoch, hash));
+        let epoch = self.next_epoch();
+        records.push(records::group_epoch(&self.id, Some((epoch, hash))));
         epoch
-    }
-
-    /// Whether the assignment interval has not yet passed since the target was computed.
-    pub(super) fn is_target_fresh(&self, at: &Context<'_>) -> bool {
-        rules::is_target_fresh(at.now_ms, self.target_ms, at.config.assignment_interval_ms)
     }
 
     /// Returns the target epoch and the changing member's target. The target is recomputed if the
@@ -77,7 +77,9 @@ impl ConsumerGroup {
         change: Change<'_>,
         records: &mut Vec<GroupRecord>,
     ) -> (i32, Partitions) {
-        if self.target_epoch >= group_epoch || self.is_target_fresh(at) {
+        if self.target_epoch >= group_epoch
+            || self.is_target_fresh(at.now_ms, at.config.assignment_interval_ms)
+        {
             return (self.target_epoch, self.target_of(change.after));
         }
         let spec = self.group_spec(at, change.after);
@@ -87,10 +89,10 @@ impl ConsumerGroup {
         let is_new = |id: &String| *id == change.after.id && self.replaced_by(change.after);
         for (id, partitions) in &assignment {
             if self.target.get(id) != Some(partitions) || is_new(id) {
-                records.push(records::target(&self.id, id, partitions));
+                records.push(records::target(&self.id, id, Some(partitions)));
             }
         }
-        records.push(records::target_epoch(&self.id, group_epoch, at.now_ms));
+        records.push(records::target_epoch(&self.id, Some((group_epoch, at.now_ms))));
         let own = assignment.remove(&change.after.id).expect("every member is in the target");
         (group_epoch, own)
     }
@@ -98,7 +100,7 @@ impl ConsumerGroup {
     /// Whether `member` is a static member that replaces a member with the same instance id.
     fn replaced_by(&self, member: &Member) -> bool {
         let instance = member.instance_id.as_ref();
-        let holder = instance.and_then(|instance| self.static_members.get(instance));
+        let holder = instance.and_then(|instance| self.own.static_members.get(instance));
         holder.is_some_and(|holder| *holder != member.id)
     }
 
@@ -106,14 +108,30 @@ impl ConsumerGroup {
     pub(super) fn target_of(&self, member: &Member) -> Partitions {
         let id = match &member.instance_id {
             None => Some(&member.id),
-            Some(instance) => self.static_members.get(instance),
+            Some(instance) => self.own.static_members.get(instance),
         };
         id.and_then(|id| self.target.get(id)).cloned().unwrap_or_default()
     }
 
+    /// The existing topics that a member subscribes to, with their partition counts. A regular
+    /// expression that is not resolved yet matches no topic.
+    pub(super) fn subscribed_topics(
+        &self,
+        member: &Member,
+        view: &dyn TopicsView,
+    ) -> BTreeMap<Uuid, i32> {
+        let by_regex = member.regex().into_iter().flat_map(|regex| self.matched_by(regex));
+        member.topics.iter().chain(by_regex).filter_map(|name| view.named(name)).collect()
+    }
+
+    /// The topics that a regular expression matched when it was last resolved.
+    pub(super) fn matched_by(&self, regex: &str) -> impl Iterator<Item = &String> {
+        self.own.resolved.get(regex).into_iter().flat_map(|resolved| &resolved.topics)
+    }
+
     fn group_spec(&self, at: &Context<'_>, changed: &Member) -> GroupSpec {
         let replaced =
-            changed.instance_id.as_ref().and_then(|instance| self.static_members.get(instance));
+            changed.instance_id.as_ref().and_then(|instance| self.own.static_members.get(instance));
         let others = self
             .members
             .values()
@@ -121,12 +139,8 @@ impl ConsumerGroup {
         let mut spec = GroupSpec::default();
         for member in others.chain([changed]) {
             let topics = self.subscribed_topics(member, at.topics);
-            let assigned = if member.id == changed.id {
-                let id = replaced.unwrap_or(&member.id);
-                self.target.get(id).cloned().unwrap_or_default()
-            } else {
-                self.target.get(&member.id).cloned().unwrap_or_default()
-            };
+            let id = replaced.filter(|_| member.id == changed.id).unwrap_or(&member.id);
+            let assigned = self.target.get(id).cloned().unwrap_or_default();
             let instance_id = member.instance_id.clone();
             let subscribed = topics.keys().copied().collect();
             spec.topics.extend(topics);
@@ -139,24 +153,16 @@ impl ConsumerGroup {
     /// The assignor that most members prefer. Falls back to the default if no member has a
     /// preference or the preferred assignor is not configured.
     fn preferred_assignor(&self, at: &Context<'_>, change: Change<'_>) -> Assignor {
-        let mut wanted: BTreeMap<&str, usize> =
-            self.assignors.iter().map(|(name, count)| (name.as_str(), *count)).collect();
-        if let Some(count) = change.before.assignor.as_deref().and_then(|a| wanted.get_mut(a)) {
-            *count = count.saturating_sub(1);
-        }
-        if let Some(assignor) = change.after.assignor.as_deref() {
-            *wanted.entry(assignor).or_default() += 1;
-        }
-        wanted.retain(|_, count| *count > 0);
+        let mut wanted = self.own.assignors.clone();
+        wanted.remove(&change.before.assignor);
+        wanted.add(&change.after.assignor);
         let default = *at.config.assignors.first().expect("there is at least one assignor");
-        let most = wanted.iter().rev().max_by_key(|(_, count)| **count);
-        let preferred = most.and_then(|(name, _)| Assignor::named(name));
+        let preferred = wanted.most_common().and_then(Assignor::named);
         preferred.filter(|assignor| at.config.assignors.contains(assignor)).unwrap_or(default)
     }
 
     /// The assignor name that ConsumerGroupDescribe reports.
     pub(super) fn assignor_name(&self, default: Assignor) -> &str {
-        let most = self.assignors.iter().rev().max_by_key(|(_, count)| **count);
-        most.map_or(default.name(), |(name, _)| name)
+        self.own.assignors.most_common().unwrap_or(default.name())
     }
 }

@@ -14,6 +14,7 @@ use super::states::States;
 use super::{Current, Member, Metadata, PartitionId, ShareGroup, records};
 use crate::TopicsView;
 use crate::group::assignor::Partitions;
+use crate::group::membership::GroupMember;
 use crate::group::{Client, GroupError, GroupRecord, Now, hash, rules};
 use crate::share::state::{NO_START_OFFSET, StateRequest};
 
@@ -34,8 +35,8 @@ impl Change {
 
     /// Adds the record that replaces the group's states, if they differ.
     pub fn set_states(&mut self, group: &ShareGroup, states: &States) {
-        if *states != group.states {
-            self.resize(group.states.bytes(), states.bytes());
+        if *states != group.own.states {
+            self.resize(group.own.states.bytes(), states.bytes());
             self.records.push(records::states(&group.id, Some(states)));
         }
     }
@@ -59,12 +60,17 @@ impl ShareGroup {
     /// Decides the heartbeat of a member that joins or stays.
     pub(super) fn stay(
         &self,
-        (now, settings): (Now<'_>, &ShareSettings),
+        now: Now<'_>,
+        settings: &ShareSettings,
         client: &Client,
         request: &ShareGroupHeartbeatRequest,
     ) -> Result<(Change, ShareGroupHeartbeatResponse), GroupError> {
         let (id, new) = (request.member_id.as_str(), Member::default());
-        let known = self.admit(request, settings)?;
+        self.check_capacity(id, settings.max_size)?;
+        let known = self.sender(id, request.member_epoch, |_| true)?;
+        if known.is_none() {
+            self.check_no_operator()?;
+        }
         let before = known.unwrap_or(&new);
         let named = request.subscribed_topic_names.as_ref();
         let metadata = Metadata {
@@ -80,8 +86,7 @@ impl ShareGroup {
         }
         let (epoch, missing) =
             self.update_epoch(now, &before.metadata.topics, &metadata.topics, &mut change);
-        let is_fresh =
-            rules::is_target_fresh(now.now_ms, self.target_ms, settings.assignment_interval_ms);
+        let is_fresh = self.is_target_fresh(now.now_ms, settings.assignment_interval_ms);
         let computed = (self.target_epoch < epoch && !is_fresh)
             .then(|| self.update_target(now, epoch, (id, &metadata.topics), &mut change));
         let (target_epoch, target) = match &computed {
@@ -97,7 +102,8 @@ impl ShareGroup {
         }
         if !missing.is_empty() {
             // All records of an added partition are newer than the subscription (KAFKA-20742).
-            let start = |topic| if self.states.has_started(topic) { 0 } else { NO_START_OFFSET };
+            let start =
+                |topic| if self.own.states.has_started(topic) { 0 } else { NO_START_OFFSET };
             let offsets = missing.into_iter().map(|partition| (partition, start(partition.0)));
             self.initialize(now.topics, epoch, offsets, &mut change)?;
         }
@@ -120,29 +126,6 @@ impl ShareGroup {
         Ok((change, response))
     }
 
-    /// Checks the sender of a heartbeat. Returns the member, unless it is new.
-    fn admit(
-        &self,
-        request: &ShareGroupHeartbeatRequest,
-        settings: &ShareSettings,
-    ) -> Result<Option<&Member>, GroupError> {
-        let known = self.members.get(&request.member_id);
-        match known {
-            Some(Member { current, .. }) => {
-                let epochs = (current.epoch, current.previous_epoch);
-                rules::check_epoch("share", request.member_epoch, epochs, || true)?;
-            }
-            None if self.members.len() >= settings.max_size => {
-                return Err(rules::full("share", settings.max_size));
-            }
-            None if request.member_epoch != EPOCH_JOIN => {
-                return Err(rules::unknown_member(&self.id, &request.member_id));
-            }
-            None => self.check_no_operator()?,
-        }
-        Ok(known)
-    }
-
     /// Starts a new group epoch if the member's subscription, the topics or their states call for
     /// one. Returns the group epoch, and the partitions to initialize now.
     fn update_epoch(
@@ -152,7 +135,7 @@ impl ShareGroup {
         after: &BTreeSet<String>,
         change: &mut Change,
     ) -> (i32, Vec<PartitionId>) {
-        let is_retry_due = self.retry_ms.is_some_and(|at_ms| at_ms <= now.now_ms);
+        let is_retry_due = self.own.retry_ms.is_some_and(|at_ms| at_ms <= now.now_ms);
         if before == after && self.is_compared(now.topics) && !is_retry_due {
             return (self.epoch, Vec::new());
         }
@@ -160,9 +143,9 @@ impl ShareGroup {
         names.extend(after.iter().map(String::as_str));
         let hash = self.hash(&names, now.topics);
         let mut missing = Vec::new();
-        if self.in_flight.is_none() && (self.retry_ms.is_none() || is_retry_due) {
+        if self.own.in_flight.is_none() && (self.own.retry_ms.is_none() || is_retry_due) {
             missing.extend(names.iter().flat_map(|name| partitions_of(name, now.topics)));
-            missing.retain(|partition| !self.states.is_initialized(*partition));
+            missing.retain(|partition| !self.own.states.is_initialized(*partition));
         }
         let bumps = before != after
             || hash != self.metadata_hash
@@ -175,29 +158,23 @@ impl ShareGroup {
         (self.next_epoch(), missing)
     }
 
-    fn is_compared(&self, view: &dyn TopicsView) -> bool {
-        self.compared_version == Some(view.version())
-    }
-
     /// The subscribed topics without those that only these subscriptions of members have.
     fn topics_without(&self, gone: &[&BTreeSet<String>]) -> BTreeSet<&str> {
-        let is_left = |(name, count): &(&String, &usize)| {
-            gone.iter().filter(|topics| topics.contains(*name)).count() < **count
-        };
-        self.subscribers.iter().filter(is_left).map(|(name, _)| name.as_str()).collect()
+        let leaving = |name: &str| gone.iter().filter(|topics| topics.contains(name)).count();
+        let subscribers = &self.own.subscribers;
+        subscribers.names().filter(|name| leaving(name) < subscribers.of(name)).collect()
     }
 
     /// The metadata hash of these topics. It is computed only if it can have changed.
     fn hash(&self, names: &BTreeSet<&str>, view: &dyn TopicsView) -> i64 {
-        let subscribed = self.subscribers.keys().map(String::as_str);
-        if self.is_compared(view) && subscribed.eq(names.iter().copied()) {
+        if self.is_compared(view) && self.own.subscribers.names().eq(names.iter().copied()) {
             return self.metadata_hash;
         }
         hash::of_existing(names.iter().copied(), view)
     }
 
     fn assignable<'a>(&self, names: &BTreeSet<&'a str>, view: &dyn TopicsView) -> Assignable<'a> {
-        let has_state = |it: &PartitionId| self.states.is_initialized(*it);
+        let has_state = |it: &PartitionId| self.own.states.is_initialized(*it);
         let topics = names.iter().map(|name| (*name, partitions_of(name, view).filter(has_state)));
         let topics = topics.map(|(name, partitions)| (name, Vec::from_iter(partitions)));
         topics.filter(|(_, partitions)| !partitions.is_empty()).collect()
@@ -225,7 +202,7 @@ impl ShareGroup {
         let (ids, members): (Vec<&str>, Vec<Subscriber<'_>>) = (others.chain([(id, topics)]))
             .map(|(id, topics)| (id, Subscriber { topics, previous: self.target.get(id) }))
             .unzip();
-        let names = self.subscribers.keys().chain(topics).map(String::as_str).collect();
+        let names = self.own.subscribers.names().chain(topics.iter().map(String::as_str)).collect();
         let mut targets = assignor::assign(&self.assignable(&names, now.topics), &members);
         for ((id, member), target) in ids.into_iter().zip(members).zip(&targets) {
             if member.previous != Some(target) {

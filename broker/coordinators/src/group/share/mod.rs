@@ -29,8 +29,7 @@ mod states;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeSet;
 
 pub use event::{Event, PartitionId, Response, StateCall, StateResults};
 use ringlog_wire::ErrorCode;
@@ -39,7 +38,9 @@ use states::States;
 
 use super::any::{AnyGroup, Committer, Retention};
 use super::assignor::Partitions;
-use super::deadlines::Deadlines;
+use super::counts::Counts;
+use super::membership::Membership;
+use super::records::Kind;
 use super::{GroupRecord, rules};
 use crate::{Ticket, TopicsView};
 
@@ -69,7 +70,7 @@ impl Default for Current {
 
 /// A member. Each of the two parts is one record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Member {
+pub(super) struct Member {
     metadata: Metadata,
     current: Current,
 }
@@ -85,28 +86,16 @@ enum Purpose {
 }
 
 /// The state machine of one share group.
-#[derive(Debug)]
-pub(crate) struct ShareGroup {
-    id: Arc<str>,
-    epoch: i32,
-    metadata_hash: i64,
-    target_epoch: i32,
-    /// When the target assignment was computed, in milliseconds. 0 means never.
-    target_ms: i64,
-    members: BTreeMap<String, Member>,
-    target: BTreeMap<String, Partitions>,
-    states: States,
+pub(super) type ShareGroup = Membership<Share>;
 
-    // Derived from the above.
+/// The state that only a share group has.
+#[derive(Debug, Default)]
+pub(super) struct Share {
+    states: States,
     /// The number of members that subscribe to each topic.
-    subscribers: BTreeMap<String, usize>,
-    /// The approximate memory use of the members, the target and the states, in bytes.
-    bytes: usize,
+    subscribers: Counts,
 
     // State that is not stored in the log.
-    /// The version of the topics with which the hash, the states and the target were last compared.
-    compared_version: Option<i64>,
-    deadlines: Deadlines,
     in_flight: Option<Purpose>,
     /// The number of initializations that have failed in a row.
     failures: u32,
@@ -115,59 +104,19 @@ pub(crate) struct ShareGroup {
 }
 
 impl ShareGroup {
-    fn new(id: &str) -> ShareGroup {
-        ShareGroup {
-            id: id.into(),
-            epoch: 1,
-            metadata_hash: 0,
-            target_epoch: 1,
-            target_ms: 0,
-            members: BTreeMap::new(),
-            target: BTreeMap::new(),
-            states: States::default(),
-            subscribers: BTreeMap::new(),
-            bytes: 0,
-            compared_version: None,
-            deadlines: Deadlines::default(),
-            in_flight: None,
-            failures: 0,
-            retry_ms: None,
-        }
-    }
-
-    /// The group id.
-    pub fn id(&self) -> &str {
-        &self.id
-    }
-
-    /// The group epoch.
-    pub fn epoch(&self) -> i32 {
-        self.epoch
-    }
-
-    /// The number of members.
-    pub fn size(&self) -> usize {
-        self.members.len()
-    }
-
     /// The existing partitions for which the group has state, in order.
     pub fn partitions(&self, view: &dyn TopicsView) -> Vec<PartitionId> {
-        self.states.existing(view)
+        self.own.states.existing(view)
     }
 
     /// The request that waits for the share coordinator, if there is one.
     pub fn waiting(&self) -> Option<Ticket> {
-        match self.in_flight? {
+        match self.own.in_flight? {
             Purpose::Subscription => None,
             Purpose::AlterOffsets(to) | Purpose::DeleteOffsets(to) | Purpose::DeleteGroup(to) => {
                 Some(to)
             }
         }
-    }
-
-    /// The next group epoch. A log may hold any epoch, so it saturates.
-    fn next_epoch(&self) -> i32 {
-        self.epoch.saturating_add(1)
     }
 
     fn describe(&self, topics: &dyn TopicsView) -> DescribedGroup {
@@ -195,15 +144,11 @@ impl ShareGroup {
 /// A share group has no committed offsets, and it never expires.
 impl AnyGroup for ShareGroup {
     fn kind(&self) -> &'static str {
-        "share"
+        Kind::Share.name()
     }
 
     fn state_name(&self) -> &'static str {
         if self.members.is_empty() { "Empty" } else { "Stable" }
-    }
-
-    fn protocol_type(&self) -> &str {
-        "share"
     }
 
     fn is_empty(&self) -> bool {
@@ -211,23 +156,15 @@ impl AnyGroup for ShareGroup {
     }
 
     fn reads(&self, topic: &str) -> bool {
-        self.subscribers.contains_key(topic)
+        self.own.subscribers.of(topic) > 0
     }
 
     fn check_commit(&self, _: Committer) -> Result<(), ErrorCode> {
         Err(ErrorCode::GroupIdNotFound)
     }
 
-    fn check_fetch(&self, _: Option<&str>, _: i32) -> Result<(), ErrorCode> {
-        Ok(())
-    }
-
     fn check_delete_offsets(&self) -> Result<(), ErrorCode> {
         Err(ErrorCode::GroupIdNotFound)
-    }
-
-    fn check_delete(&self) -> Result<(), ErrorCode> {
-        if self.members.is_empty() { Ok(()) } else { Err(ErrorCode::NonEmptyGroup) }
     }
 
     fn tombstones(&self) -> Vec<GroupRecord> {

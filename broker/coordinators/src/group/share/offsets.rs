@@ -37,13 +37,13 @@ impl ShareGroup {
             return Err(GroupError::new(ErrorCode::NonEmptyGroup, "The group is not empty."));
         }
         let message = "The group is waiting for the share coordinator.";
-        self.in_flight.map_or(Ok(()), |_| Err(try_again(message)))
+        self.own.in_flight.map_or(Ok(()), |_| Err(try_again(message)))
     }
 
     /// Whether an earlier request to initialize one of these partitions may still arrive at the
     /// share coordinator. The next request then needs a new group epoch.
     pub(super) fn is_unfinished(&self, partitions: &[PartitionId]) -> bool {
-        partitions.iter().any(|it| self.states.is_initializing(*it))
+        partitions.iter().any(|it| self.own.states.is_initializing(*it))
     }
 
     /// Begins to give existing partitions a new state with these start offsets.
@@ -54,7 +54,7 @@ impl ShareGroup {
         offsets: impl Iterator<Item = (PartitionId, i64)>,
         change: &mut Change,
     ) -> Result<(), GroupError> {
-        let mut states = self.states.clone();
+        let mut states = self.own.states.clone();
         for (partition, start_offset) in offsets {
             let (name, _) = view.with_id(partition.0).expect("the topic was looked up");
             states.begin_initializing(name, partition);
@@ -63,7 +63,7 @@ impl ShareGroup {
                 .push((partition, StateRequest::Initialize { state_epoch, start_offset }));
         }
         let count = states.count();
-        if count > self.states.count() && count * self.id.len() > ID_COPIES_BYTES_MAX {
+        if count > self.own.states.count() && count * self.id.len() > ID_COPIES_BYTES_MAX {
             return Err(rules::invalid(&format!("GroupId is too long for {count} partitions.")));
         }
         change.set_states(self, &states);
@@ -107,7 +107,7 @@ impl ShareGroup {
         topics: BTreeSet<Uuid>,
     ) -> Result<Change, GroupError> {
         self.check_idle()?;
-        let (mut change, mut states) = (Change::default(), self.states.clone());
+        let (mut change, mut states) = (Change::default(), self.own.states.clone());
         for topic in topics {
             if let Some((_, count)) = view.with_id(topic)
                 && states.begin_deleting(topic)
@@ -127,8 +127,8 @@ impl ShareGroup {
         now: Now<'_>,
         results: &StateResults,
     ) -> Option<(Purpose, Vec<GroupRecord>)> {
-        let purpose = self.in_flight.take()?;
-        let (mut change, mut states) = (Change::default(), self.states.clone());
+        let purpose = self.own.in_flight.take()?;
+        let (mut change, mut states) = (Change::default(), self.own.states.clone());
         let failed: BTreeSet<Uuid> =
             results.iter().filter(|(_, it)| it.is_err()).map(|((topic, _), _)| *topic).collect();
         for (partition, _) in results.iter().filter(|(_, result)| result.is_ok()) {
@@ -149,11 +149,11 @@ impl ShareGroup {
         self.compared_version = None;
         if purpose == Purpose::Subscription && !failed.is_empty() {
             let most_ms = now.topics.share_settings(&self.id).initialize_retry_interval_ms;
-            let pause_ms = (RETRY_MS << self.failures.min(32)).min(most_ms.into());
-            self.retry_ms = Some(now.now_ms + pause_ms);
-            self.failures = self.failures.saturating_add(1);
+            let pause_ms = (RETRY_MS << self.own.failures.min(32)).min(most_ms.into());
+            self.own.retry_ms = Some(now.now_ms + pause_ms);
+            self.own.failures = self.own.failures.saturating_add(1);
         } else {
-            (self.retry_ms, self.failures) = (None, 0);
+            (self.own.retry_ms, self.own.failures) = (None, 0);
         }
         change.set_states(self, &states);
         Some((purpose, change.records))
@@ -162,8 +162,8 @@ impl ShareGroup {
     /// The record that drops the topics which were deleted, if there are any.
     pub fn forget_deleted_topics(&self, view: &dyn TopicsView) -> Vec<GroupRecord> {
         let mut change = Change::default();
-        if self.states.topics().any(|id| view.with_id(id).is_none()) {
-            let mut states = self.states.clone();
+        if self.own.states.topics().any(|id| view.with_id(id).is_none()) {
+            let mut states = self.own.states.clone();
             states.forget_deleted(view);
             change.set_states(self, &states);
         }

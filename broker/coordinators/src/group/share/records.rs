@@ -81,18 +81,3 @@ pub(super) fn remove_group(group: &ShareGroup) -> Vec<GroupRecord> {
     let targets = group.target.keys().map(|member| target(id, member, None));
     targets.chain([target_epoch(id, None), states(id, None), epoch(id, None)]).collect()
 }
-
-/// The id of the share group that a record belongs to, and whether the record has a value.
-pub(super) fn group_of(record: &GroupRecord) -> Option<(&str, bool)> {
-    use GroupRecord::*;
-    let (id, has_value) = match record {
-        ShareGroupMetadata { key, value } => (&key.group_id, value.is_some()),
-        ShareGroupMemberMetadata { key, value } => (&key.group_id, value.is_some()),
-        ShareGroupTargetAssignmentMetadata { key, value } => (&key.group_id, value.is_some()),
-        ShareGroupTargetAssignmentMember { key, value } => (&key.group_id, value.is_some()),
-        ShareGroupCurrentMemberAssignment { key, value } => (&key.group_id, value.is_some()),
-        ShareGroupStatePartitionMetadata { key, value } => (&key.group_id, value.is_some()),
-        _ => return None,
-    };
-    Some((id, has_value))
-}

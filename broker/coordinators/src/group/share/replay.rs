@@ -5,9 +5,10 @@
 //! a member's records in any order.
 
 use super::states::States;
-use super::{Current, Member, Metadata, ShareGroup};
+use super::{Current, Member, Metadata, Share, ShareGroup};
 use crate::group::assignor::Partitions;
-use crate::group::records::{GroupRecord, read_partitions};
+use crate::group::membership::{GroupMember, Progress, Protocol};
+use crate::group::records::{GroupRecord, Kind, read_partitions};
 
 /// The memory in bytes of the first nodes of a group's or a member's maps.
 pub(super) const NODES_BYTES: usize = 2_048;
@@ -23,9 +24,35 @@ pub(super) fn partitions_bytes(partitions: &Partitions) -> usize {
     partitions.values().map(|indexes| topic_bytes("", indexes.len())).sum()
 }
 
-impl Member {
-    /// The approximate memory use in bytes, including the copies in the group's indexes.
-    pub(super) fn bytes(&self, id: &str) -> usize {
+impl Protocol for Share {
+    const KIND: Kind = Kind::Share;
+    type Member = Member;
+    type Target = Partitions;
+
+    fn index(&mut self, _: &str, member: &Member) {
+        self.subscribers.add(&member.metadata.topics);
+    }
+
+    fn unindex(&mut self, _: &str, member: &Member) {
+        self.subscribers.remove(&member.metadata.topics);
+    }
+
+    fn target_bytes(_: &str, target: &Partitions) -> usize {
+        partitions_bytes(target)
+    }
+}
+
+impl GroupMember for Member {
+    fn new(_: &str) -> Member {
+        Member::default()
+    }
+
+    fn progress(&self) -> Progress {
+        let Current { epoch, previous_epoch, .. } = self.current;
+        Progress { epoch, previous_epoch, is_stable: true, revoke_within_ms: None }
+    }
+
+    fn bytes(&self, id: &str) -> usize {
         let Metadata { rack_id, client_id, client_host, topics } = &self.metadata;
         let texts = [client_id, client_host].into_iter().chain(rack_id).map(String::len);
         let topics = topics.iter().map(|name| 2 * (ENTRY_BYTES + name.len()));
@@ -36,7 +63,7 @@ impl Member {
 
 impl ShareGroup {
     /// Applies one record of this group, except for the tombstone that removes the group.
-    pub(super) fn replay(&mut self, record: GroupRecord) {
+    pub fn replay(&mut self, record: GroupRecord) {
         match record {
             GroupRecord::ShareGroupMetadata { value: Some(value), .. } => {
                 (self.epoch, self.metadata_hash) = (value.epoch, value.metadata_hash);
@@ -48,12 +75,10 @@ impl ShareGroup {
                     client_host: value.client_host,
                     topics: value.subscribed_topic_names.into_iter().collect(),
                 };
-                let member = self.take_member(&key.member_id).unwrap_or_default();
-                self.put_member(key.member_id, Member { metadata, ..member });
+                self.change_member(&key.member_id, |member| member.metadata = metadata);
             }
             GroupRecord::ShareGroupMemberMetadata { key, value: None } => {
-                self.take_member(&key.member_id);
-                self.deadlines.cancel_all(&key.member_id);
+                self.remove_member(&key.member_id);
             }
             GroupRecord::ShareGroupCurrentMemberAssignment { key, value: Some(value) } => {
                 let current = Current {
@@ -61,55 +86,28 @@ impl ShareGroup {
                     previous_epoch: value.previous_member_epoch,
                     assigned: read_partitions(&value.assigned_partitions),
                 };
-                let member = self.take_member(&key.member_id).unwrap_or_default();
-                self.put_member(key.member_id, Member { current, ..member });
+                self.change_member(&key.member_id, |member| member.current = current);
             }
-            GroupRecord::ShareGroupCurrentMemberAssignment { key, value: None } => {
-                if let Some(member) = self.take_member(&key.member_id) {
-                    let current = Current { epoch: -1, ..Current::default() };
-                    self.put_member(key.member_id, Member { current, ..member });
-                }
+            GroupRecord::ShareGroupCurrentMemberAssignment { key, value: None }
+                if self.members.contains_key(&key.member_id) =>
+            {
+                let current = Current { epoch: -1, ..Current::default() };
+                self.change_member(&key.member_id, |member| member.current = current);
             }
             GroupRecord::ShareGroupTargetAssignmentMetadata { value, .. } => {
                 let value = value.map(|it| (it.assignment_epoch, it.assignment_timestamp));
                 (self.target_epoch, self.target_ms) = value.unwrap_or((-1, 0));
             }
             GroupRecord::ShareGroupTargetAssignmentMember { key, value } => {
-                let old = self.target.remove(&key.member_id);
-                self.bytes -= old.as_ref().map_or(0, partitions_bytes);
-                if let Some(value) = value {
-                    let target = read_partitions(&value.topic_partitions);
-                    self.bytes += partitions_bytes(&target);
-                    self.target.insert(key.member_id, target);
-                }
+                let target = value.map(|it| read_partitions(&it.topic_partitions));
+                self.put_target(&key.member_id, target);
             }
             GroupRecord::ShareGroupStatePartitionMetadata { value, .. } => {
                 let states = value.map(States::read).unwrap_or_default();
-                self.bytes = self.bytes - self.states.bytes() + states.bytes();
-                self.states = states;
+                self.bytes = self.bytes - self.own.states.bytes() + states.bytes();
+                self.own.states = states;
             }
             _ => {}
         }
-    }
-
-    fn take_member(&mut self, id: &str) -> Option<Member> {
-        let member = self.members.remove(id)?;
-        self.bytes -= member.bytes(id);
-        for topic in &member.metadata.topics {
-            let count = self.subscribers.get_mut(topic).expect("every subscriber was counted");
-            *count -= 1;
-            if *count == 0 {
-                self.subscribers.remove(topic);
-            }
-        }
-        Some(member)
-    }
-
-    fn put_member(&mut self, id: String, member: Member) {
-        self.bytes += member.bytes(&id);
-        for topic in &member.metadata.topics {
-            *self.subscribers.entry(topic.clone()).or_default() += 1;
-        }
-        self.members.insert(id, member);
     }
 }

@@ -1,8 +1,7 @@
-//! Routes requests, timers and records to share groups, and applies what the groups decide.
+//! Routes requests and timers to share groups, and applies what the groups decide.
 
 use std::collections::BTreeSet;
 
-use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_groups::DeletableGroupResult;
 use ringlog_wire::api::share_group_describe::DescribedGroup;
 use ringlog_wire::api::share_group_heartbeat::{
@@ -10,30 +9,13 @@ use ringlog_wire::api::share_group_heartbeat::{
 };
 
 use super::heartbeat::{self, Change};
-use super::{Event, Purpose, Response, ShareGroup, StateCall, StateResults, records};
+use super::{Event, Purpose, Response, ShareGroup, StateCall, StateResults};
+use crate::Ticket;
 use crate::group::any::AnyGroup;
-use crate::group::deadlines::{TOMBSTONE_BYTES, TimerKind};
 use crate::group::kind::Group;
-use crate::group::rules::{self, not_found};
-use crate::group::timers::Timers;
+use crate::group::records::Kind;
+use crate::group::rules;
 use crate::group::{self, Client, Command, GroupError, GroupRecord, Groups, Now, Output};
-use crate::{Ticket, TopicsView};
-
-impl ShareGroup {
-    /// Starts the members' sessions after the replay.
-    pub(in crate::group) fn loaded(
-        &mut self,
-        now_ms: i64,
-        topics: &dyn TopicsView,
-        timers: &mut Timers,
-    ) {
-        let end_ms = now_ms + i64::from(topics.share_settings(&self.id).session_timeout_ms);
-        for id in self.members.keys() {
-            self.deadlines.set(id, TimerKind::Session, end_ms);
-        }
-        timers.follow(&self.id, self.deadlines.next_ms());
-    }
-}
 
 impl Groups {
     /// Handles an event for a share group.
@@ -52,8 +34,7 @@ impl Groups {
                 (to, Response::Describe(self.describe_share_group(now, group_id)))
             }
             Event::Initialized { to, group_id } => {
-                let partitions =
-                    self.share_group(&group_id).map(|it| it.states.existing(now.topics));
+                let partitions = self.share_group(&group_id).map(|it| it.partitions(now.topics));
                 (to, Response::Initialized(partitions.unwrap_or_default()))
             }
             Event::AlterOffsets { to, group_id, offsets } => {
@@ -80,8 +61,7 @@ impl Groups {
     fn share_group(&self, id: &str) -> Result<&ShareGroup, GroupError> {
         match self.groups.get(id) {
             Some(Group::Share(group)) => Ok(group),
-            Some(_) => Err(not_found(format!("Group {id} is not a share group."))),
-            None => Err(not_found(format!("Group {id} not found."))),
+            _ => Err(self.no_group(Kind::Share, id)),
         }
     }
 
@@ -100,9 +80,7 @@ impl Groups {
         heartbeat::check(request)?;
         let (id, member) = (request.group_id.as_str(), request.member_id.as_str());
         if request.member_epoch == EPOCH_LEAVE {
-            if !self.share_group(id)?.members.contains_key(member) {
-                return Err(rules::unknown_member(id, member));
-            }
+            self.share_group(id)?.member(member)?;
             self.remove_share_members(now, id, &[member], out);
             let (member_id, member_epoch) = (Some(member.to_owned()), EPOCH_LEAVE);
             return Ok(ShareGroupHeartbeatResponse {
@@ -112,11 +90,11 @@ impl Groups {
             });
         }
         if request.member_epoch != EPOCH_JOIN && !self.groups.contains_key(id) {
-            return Err(not_found(format!("Share group {id} not found.")));
+            return Err(self.no_group_for_heartbeat(Kind::Share, id, request.member_epoch));
         }
         let (new, settings) = (ShareGroup::new(id), now.topics.share_settings(id));
         let group = self.share_group_or(&new)?;
-        let (change, response) = group.stay((now, &settings), client, request)?;
+        let (change, response) = group.stay(now, &settings, client, request)?;
         // A quarter of the memory is reserved for existing members.
         let room = match group.members.contains_key(member) {
             true => self.room(id),
@@ -127,14 +105,13 @@ impl Groups {
             unreachable!("a group with a member has records")
         };
         group.compared_version = Some(now.topics.version());
-        group.retry_ms.take_if(|at_ms| *at_ms <= now.now_ms);
-        let end_ms = now.now_ms + i64::from(settings.session_timeout_ms);
-        group.deadlines.set(member, TimerKind::Session, end_ms);
+        group.own.retry_ms.take_if(|at_ms| *at_ms <= now.now_ms);
+        group.renew_session(now.now_ms, member, settings.session_timeout_ms);
         self.timers.follow(&group.id, group.deadlines.next_ms());
         Ok(response)
     }
 
-    /// Applies a change and sends its requests, if it fits into a batch and into `bytes_max` of
+    /// Applies a change and sends its requests, if it fits into a batch and into `room` bytes of
     /// memory. The first records of a group create it.
     fn change_share_group(
         &mut self,
@@ -158,7 +135,10 @@ impl Groups {
         self.decide(records, out);
         if let Some(Group::Share(group)) = self.groups.get_mut(id).filter(|_| !requests.is_empty())
         {
-            assert!(group.in_flight.replace(purpose).is_none(), "a group has one call in flight");
+            assert!(
+                group.own.in_flight.replace(purpose).is_none(),
+                "a group has one call in flight"
+            );
             out.commands.push(Command::CallState(StateCall { group: group.id.clone(), requests }));
         }
         Ok(())
@@ -176,18 +156,18 @@ impl Groups {
     /// Removes the members of a share group whose sessions have expired.
     pub(in crate::group) fn share_due(&mut self, now: Now<'_>, id: &str, out: &mut Output) {
         let Some(Group::Share(group)) = self.groups.get_mut(id) else { return };
-        let bytes = |member: &str, _| Some(3 * (TOMBSTONE_BYTES + id.len() + member.len()));
-        let due = group.deadlines.pop_due(now.now_ms, self.config.batch_bytes_max, bytes);
+        let due = group.expired(now.now_ms, self.config.batch_bytes_max);
         let ids: Vec<&str> = due.keys().map(String::as_str).collect();
         self.remove_share_members(now, id, &ids, out);
     }
 
     fn describe_share_group(&self, now: Now<'_>, group_id: String) -> DescribedGroup {
-        let (error_code, error_message) = match self.share_group(&group_id) {
-            _ if group_id.is_empty() => (ErrorCode::InvalidGroupId, None),
-            Ok(group) => return group.describe(now.topics),
-            Err(error) => (error.code, Some(error.message)),
-        };
+        if let Some(Group::Share(group)) = self.groups.get(group_id.as_str())
+            && !group_id.is_empty()
+        {
+            return group.describe(now.topics);
+        }
+        let (error_code, error_message) = self.no_description(Kind::Share, &group_id);
         DescribedGroup { group_id, error_code, error_message, ..Default::default() }
     }
 
@@ -201,7 +181,7 @@ impl Groups {
     ) {
         let group = self.share_group(id);
         let change =
-            group.and_then(|it| it.delete_states(now.topics, it.states.topics().collect()));
+            group.and_then(|it| it.delete_states(now.topics, it.own.states.topics().collect()));
         self.operate(id, Purpose::DeleteGroup(to), change, out);
     }
 
@@ -248,33 +228,5 @@ impl Groups {
                 out.reply(to, group::Response::Delete(result));
             }
         }
-    }
-
-    /// Whether a record belongs to a share group.
-    pub(in crate::group) fn is_of_share_group(record: &GroupRecord) -> bool {
-        records::group_of(record).is_some()
-    }
-
-    /// Applies a share group's record. A value creates the group if necessary, replacing any other
-    /// group with this id. A tombstone for an unknown group is ignored.
-    pub(in crate::group) fn apply_share(&mut self, record: GroupRecord) {
-        let Some((id, has_value)) = records::group_of(&record) else { return };
-        if !matches!(self.groups.get(id), Some(Group::Share(_))) {
-            if !has_value {
-                return;
-            }
-            self.remove_group(id);
-            let group = ShareGroup::new(id);
-            self.insert(group.id.clone(), Group::Share(Box::new(group)));
-        }
-        if matches!(record, GroupRecord::ShareGroupMetadata { value: None, .. }) {
-            return self.remove_group(id);
-        }
-        let Some(Group::Share(group)) = self.groups.get_mut(id) else {
-            unreachable!("it was put in")
-        };
-        let bytes = group.bytes();
-        group.replay(record);
-        self.groups_bytes = self.groups_bytes - bytes + group.bytes();
     }
 }

@@ -11,11 +11,12 @@ use crate::group::any::AnyGroup;
 impl StreamsGroup {
     /// The group, its topology, its members, and their current and target assignments.
     pub(super) fn describe(&self) -> DescribedGroup {
-        let topology = self.topology.as_ref().map(|it| it.describe(self.configured.as_ref()));
+        let topology =
+            self.own.topology.as_ref().map(|it| it.describe(self.own.configured.as_ref()));
         DescribedGroup {
-            group_id: self.id.clone(),
+            group_id: self.id.to_string(),
             group_state: self.state_name().to_owned(),
-            group_epoch: self.epoch(),
+            group_epoch: self.epoch,
             assignment_epoch: self.target_epoch,
             topology,
             members: self.members.iter().map(|(id, member)| self.described(id, member)).collect(),

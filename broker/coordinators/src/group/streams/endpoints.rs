@@ -37,9 +37,9 @@ impl StreamsGroup {
     /// Identifies the present result of [`StreamsGroup::endpoints`]. It is 0 while no member has an
     /// endpoint, and never the -1 with which a client starts.
     pub(super) fn endpoints_epoch(&self) -> i32 {
-        match self.endpoints_hash {
+        match self.own.endpoints_hash {
             0 => 0,
-            hash => (((hash ^ self.metadata.metadata_hash as u64) >> 33) as i32).max(1),
+            hash => (((hash ^ self.metadata_hash as u64) >> 33) as i32).max(1),
         }
     }
 
@@ -61,7 +61,7 @@ impl StreamsGroup {
             }
         }
         for (subtopology, tasks) in by_subtopology {
-            for topic in self.topology.iter().flat_map(|it| it.input_topics(subtopology)) {
+            for topic in self.own.topology.iter().flat_map(|it| it.input_topics(subtopology)) {
                 // A topic may have fewer partitions than its subtopology has tasks.
                 let count = view.named(topic).map_or(0, |(_, count)| count);
                 for &(partition, role, place) in tasks.iter().take_while(|it| it.0 < count) {

@@ -10,12 +10,11 @@ use ringlog_wire::records::group::GroupRecord;
 
 use super::member::{self, Member};
 use super::reconcile::Goal;
-use super::replay::target_bytes;
 use super::target::Layout;
 use super::tasks::Owned;
 use super::topology::Configured;
-use super::{Context, Effects, Heartbeat, StreamsGroup, check, records};
-use crate::group::deadlines::TimerKind;
+use super::{Backoff, Context, Effects, Heartbeat, Streams, StreamsGroup, check, records};
+use crate::group::membership::Protocol;
 use crate::group::{GroupError, rules};
 
 /// Milliseconds until an assignment that has exceeded a limit is computed again.
@@ -53,13 +52,12 @@ impl StreamsGroup {
         }
         let decided = self.decide_within_limits(at, call, &effects.records)?;
 
-        self.delayed_until_ms = self.delay_end_ms(at);
+        self.own.delayed_until_ms = self.delay_end_ms(at);
         decided.records.iter().for_each(|record| self.replay(record));
         effects.records = decided.records;
-        self.configured = decided.configured.or(self.configured.take());
+        self.own.configured = decided.configured.or(self.own.configured.take());
         self.compared_version = Some(at.topics.version());
-        let session_ms = at.now_ms + i64::from(at.settings.session_timeout_ms);
-        self.deadlines.set(id, TimerKind::Session, session_ms);
+        self.renew_session(at.now_ms, id, at.settings.session_timeout_ms);
         if decided.reconciled {
             self.expect_revocation(at.now_ms, id);
         }
@@ -79,17 +77,18 @@ impl StreamsGroup {
         call: &Heartbeat,
         records: &[GroupRecord],
     ) -> Result<Decided, GroupError> {
-        self.held_back.take_if(|(until_ms, _)| *until_ms <= at.now_ms);
+        self.own.backoff.take_if(|backoff| backoff.until_ms <= at.now_ms);
         let attempt = |group: &StreamsGroup| {
             let step = group.decide(at, call, records.to_vec())?;
             Ok((group.check_limits(at, call, &step), step))
         };
         match attempt(self)? {
-            (Err(limit), _) if self.held_back.is_none() => {
-                self.held_back = Some((at.now_ms + RETRY_MS, limit.message));
+            (Err(limit), _) if self.own.backoff.is_none() => {
+                self.own.backoff =
+                    Some(Backoff { until_ms: at.now_ms + RETRY_MS, reason: limit.message });
                 let step = attempt(self).and_then(|(fits, step)| fits.map(|()| step));
                 // A refused member must not keep tasks from the others.
-                step.inspect_err(|_| self.held_back = None)
+                step.inspect_err(|_| self.own.backoff = None)
             }
             (fits, step) => fits.map(|()| step),
         }
@@ -112,27 +111,17 @@ impl StreamsGroup {
     }
 
     /// The member that a heartbeat comes from, or `None` if it is new.
-    fn sender(
+    fn admit(
         &self,
         at: &Context<'_>,
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<Option<&Member>, GroupError> {
-        if request.member_epoch == EPOCH_JOIN && !self.members.contains_key(&request.member_id) {
-            let is_full = self.members.len() >= at.settings.max_size;
-            return if is_full {
-                Err(rules::full("streams", at.settings.max_size))
-            } else {
-                Ok(None)
-            };
+        if request.member_epoch == EPOCH_JOIN {
+            self.check_capacity(&request.member_id, at.settings.max_size)?;
         }
-        let member = self.member(&request.member_id)?;
-        let current = &member.current;
-        let lists_only_own = || {
+        self.sender(&request.member_id, request.member_epoch, |Member { current, .. }| {
             Owned::of(request).is_some_and(|it| it.iter().all(|it| current.assigned.contains(it)))
-        };
-        let epochs = (current.epoch, current.previous_epoch);
-        rules::check_epoch("streams", request.member_epoch, epochs, lists_only_own)?;
-        Ok(Some(member))
+        })
     }
 
     /// Computes the records of a heartbeat: member, topology, group epoch, target and current
@@ -144,7 +133,7 @@ impl StreamsGroup {
         records: Vec<GroupRecord>,
     ) -> Result<Decided, GroupError> {
         let (request, member_id) = (&call.request, call.request.member_id.as_str());
-        let (known, new) = (self.sender(at, request)?, Member::default());
+        let (known, new) = (self.admit(at, request)?, Member::default());
         let before = known.unwrap_or(&new);
         let (layout, owned) = (self.layout(at, request)?, Owned::of(request));
         if let (Some(owned), Some(counts)) = (owned, layout.configured.tasks()) {
@@ -167,8 +156,8 @@ impl StreamsGroup {
         if step.delay.is_none() && epoch < group_epoch {
             let mut targets = self.changed_targets(at, &layout.configured, (member_id, process_id));
             for (id, target) in &targets {
-                step.added += target_bytes(id, target);
-                step.freed += self.target.get(id).map_or(0, |old| target_bytes(id, old));
+                step.added += Streams::target_bytes(id, target);
+                step.freed += self.target.get(id).map_or(0, |old| Streams::target_bytes(id, old));
                 step.records.push(records::target(&self.id, id, Some(target)));
             }
             step.records.push(records::target_epoch(&self.id, Some((group_epoch, at.now_ms))));
@@ -176,7 +165,7 @@ impl StreamsGroup {
         }
         let target = own.as_ref().unwrap_or_else(|| self.target_of(member_id));
         let has_moved = process_id != before.metadata.process_id;
-        let may_grow = self.held_back.is_none();
+        let may_grow = self.own.backoff.is_none();
         let goal =
             Goal { group: self, member_id, process_id, has_moved, may_grow, epoch, target, owned };
         if let Some(next) = goal.reconcile(&before.current)? {
@@ -204,7 +193,7 @@ impl StreamsGroup {
             step.added += topology.bytes();
             step.records.push(records::topology(&self.id, Some(topology.record().clone())));
         }
-        let Some(next) = self.next_epoch(at, layout, member_changed) else { return self.epoch() };
+        let Some(next) = self.next_metadata(at, layout, member_changed) else { return self.epoch };
         let epoch = next.epoch;
         step.records.push(records::group(&self.id, Some(next)));
         epoch
@@ -254,7 +243,9 @@ impl StreamsGroup {
         let mut all = Vec::new();
         let mut add = |status_code, status_detail| all.push(Status { status_code, status_detail });
         let known = self.members[&call.request.member_id].metadata.topology_epoch;
-        if let Some(epoch) = self.topology.as_ref().map(|it| it.epoch()).filter(|it| known < *it) {
+        if let Some(epoch) =
+            self.own.topology.as_ref().map(|it| it.epoch()).filter(|it| known < *it)
+        {
             let detail = format!(
                 "The member's topology epoch {known} is behind the group's topology epoch {epoch}."
             );
@@ -263,14 +254,14 @@ impl StreamsGroup {
         if let Some(detail) = delay {
             add(STATUS_ASSIGNMENT_DELAYED, detail);
         }
-        match &self.configured {
+        match &self.own.configured {
             Some(Configured::Waiting(waiting)) => {
-                let failure = self.creation.proceed(at.now_ms, call, &waiting.create, effects);
+                let failure = self.own.creation.proceed(at.now_ms, call, &waiting.create, effects);
                 add(waiting.status_code, waiting.detail.clone() + &failure);
             }
-            _ => self.creation.reset(),
+            _ => self.own.creation.reset(),
         }
-        if let Some(id) = &self.shutdown_by {
+        if let Some(id) = &self.own.shutdown_by {
             let detail = format!(
                 "Streams group member {id} encountered a fatal error and requested a shutdown for \
                  the entire application."
@@ -282,8 +273,11 @@ impl StreamsGroup {
 
     /// Remembers the first request to shut the application down, until the group is empty.
     fn note_shutdown(&mut self, request: &StreamsGroupHeartbeatRequest) {
-        if request.shutdown_application && self.shutdown_by.is_none() && !self.members.is_empty() {
-            self.shutdown_by = Some(request.member_id.clone());
+        if request.shutdown_application
+            && self.own.shutdown_by.is_none()
+            && !self.members.is_empty()
+        {
+            self.own.shutdown_by = Some(request.member_id.clone());
         }
     }
 

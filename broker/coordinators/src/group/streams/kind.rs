@@ -3,42 +3,24 @@
 use ringlog_wire::records::group::GroupRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::member::Current;
 use super::tasks::{Role, Task};
 use super::topology::Topology;
 use super::{StreamsGroup, records};
-use crate::group::any::{AnyGroup, Committer, Retention};
-use crate::group::rules::{self, COMMIT_WITH_EPOCH_VERSION};
+use crate::group::any::{AnyGroup, Committer};
+use crate::group::records::Kind;
 
 impl AnyGroup for StreamsGroup {
     fn kind(&self) -> &'static str {
-        "streams"
+        Kind::Streams.name()
     }
 
     fn state_name(&self) -> &'static str {
-        let validated = self.metadata.validated_topology_epoch;
-        if self.members.is_empty() {
-            "Empty"
-        } else if self.topology.as_ref().is_none_or(|topology| topology.epoch() != validated) {
-            "NotReady"
-        } else if self.epoch() > self.target_epoch {
-            "Assigning"
-        } else if self.members.values().all(|it| it.current.is_reconciled_to(self.target_epoch)) {
-            "Stable"
-        } else {
-            "Reconciling"
-        }
-    }
-
-    fn protocol_type(&self) -> &str {
-        "streams"
+        let validated = self.own.validated_topology_epoch.unwrap_or(-1);
+        let is_ready = self.own.topology.as_ref().is_some_and(|it| it.epoch() == validated);
+        if is_ready || self.members.is_empty() { self.state() } else { "NotReady" }
     }
 
     fn is_empty(&self) -> bool {
-        self.members.is_empty()
-    }
-
-    fn gives_way_to_classic(&self) -> bool {
         self.members.is_empty()
     }
 
@@ -56,63 +38,26 @@ impl AnyGroup for StreamsGroup {
         (topic, _): (&str, Uuid),
         partition: i32,
     ) -> Result<(), ErrorCode> {
-        let Some(member) = self.stale_committer(who)? else { return Ok(()) };
         let task = |subtopology| Task { role: Role::Active, subtopology, partition };
-        match self.subtopology_reading(topic).and_then(|it| member.held_since(task(it))) {
-            Some(since) if since <= who.generation => Ok(()),
-            _ => Err(ErrorCode::StaleMemberEpoch),
-        }
+        self.check_holder(who, |it| it.current.held_since(task(self.subtopology_reading(topic)?)))
     }
 
     fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
-        match member_id.and_then(|id| self.members.get(id)) {
-            None if member_id.is_none() && epoch < 0 => Ok(()),
-            None => Err(ErrorCode::UnknownMemberId),
-            Some(member) if member.current.epoch == epoch => Ok(()),
-            Some(_) => Err(ErrorCode::StaleMemberEpoch),
-        }
-    }
-
-    fn check_delete_offsets(&self) -> Result<(), ErrorCode> {
-        Ok(())
-    }
-
-    fn check_delete(&self) -> Result<(), ErrorCode> {
-        if self.members.is_empty() { Ok(()) } else { Err(ErrorCode::NonEmptyGroup) }
+        self.check_fetcher(member_id, epoch)
     }
 
     fn tombstones(&self) -> Vec<GroupRecord> {
         records::remove_group(self)
     }
 
-    fn retention(&self) -> Option<Retention> {
-        Some(Retention::SinceCommit)
-    }
-
     fn bytes(&self) -> usize {
-        let topology = self.topology.as_ref().map_or(0, Topology::bytes);
+        let topology = self.own.topology.as_ref().map_or(0, Topology::bytes);
         size_of::<StreamsGroup>() + 2 * self.id.len() + topology + self.bytes
     }
 }
 
 impl StreamsGroup {
     fn subtopology_reading(&self, topic: &str) -> Option<&str> {
-        self.topology.as_ref()?.subtopology_reading(topic)
-    }
-
-    /// Checks who commits. Returns the member if it has sent an older epoch than its own: then it
-    /// may commit only for the active tasks that it has held since that epoch.
-    fn stale_committer(&self, who: Committer) -> Result<Option<&Current>, ErrorCode> {
-        if rules::needs_no_member(who, self.members.is_empty()) {
-            return Ok(None);
-        }
-        let member = &self.members.get(who.member_id).ok_or(ErrorCode::UnknownMemberId)?.current;
-        if !who.transactional && who.version < COMMIT_WITH_EPOCH_VERSION {
-            return Err(ErrorCode::UnsupportedVersion);
-        }
-        if who.generation > member.epoch {
-            return Err(ErrorCode::StaleMemberEpoch);
-        }
-        Ok((who.generation < member.epoch).then_some(member))
+        self.own.topology.as_ref()?.subtopology_reading(topic)
     }
 }

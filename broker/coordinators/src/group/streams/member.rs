@@ -6,10 +6,11 @@ use ringlog_wire::api::streams_group_heartbeat::{EPOCH_JOIN, KeyValue};
 use ringlog_wire::records::group::{
     StreamsGroupCurrentMemberAssignmentValue, StreamsGroupMemberMetadataValue,
 };
-use ringlog_wire::records::streams_group::MEMBER_STABLE;
+use ringlog_wire::records::streams_group::{MEMBER_STABLE, MEMBER_UNREVOKED_TASKS};
 
 use super::Heartbeat;
 use super::tasks::{Held, Task};
+use crate::group::membership::{GroupMember, Progress};
 
 /// The memory in bytes of a member and its entries in the group's tables, without texts and tasks.
 const MEMBER_BYTES: usize = 1_024;
@@ -20,9 +21,26 @@ const TAG_BYTES: usize = 96;
 
 /// A member, as its two records store it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Member {
+pub(in crate::group) struct Member {
     pub metadata: StreamsGroupMemberMetadataValue,
-    pub current: Current,
+    pub(super) current: Current,
+}
+
+impl GroupMember for Member {
+    fn new(_: &str) -> Member {
+        Member::default()
+    }
+
+    fn progress(&self) -> Progress {
+        let Current { epoch, previous_epoch, state, .. } = self.current;
+        let revoke_within_ms =
+            (state == MEMBER_UNREVOKED_TASKS).then_some(self.metadata.rebalance_timeout_ms);
+        Progress { epoch, previous_epoch, is_stable: state == MEMBER_STABLE, revoke_within_ms }
+    }
+
+    fn bytes(&self, id: &str) -> usize {
+        metadata_bytes(id, &self.metadata) + self.current.bytes()
+    }
 }
 
 /// A member's epoch and tasks.
@@ -77,11 +95,6 @@ impl Current {
             standby_tasks_pending_revocation: standby,
             warmup_tasks_pending_revocation: warmup,
         }
-    }
-
-    /// Whether the member is stable at `target_epoch`.
-    pub fn is_reconciled_to(&self, target_epoch: i32) -> bool {
-        self.state == MEMBER_STABLE && self.epoch == target_epoch
     }
 
     /// The epoch at which the task was assigned, if it is assigned or pending revocation.

@@ -7,9 +7,8 @@
 //! records ── replay ─→ the group's state
 //! ```
 //!
-//! The three epochs work as in a [consumer group](super::consumer). The group epoch advances when a
-//! member comes, goes or changes, when a topic of the topology changes, and when the number of
-//! standby replicas changes.
+//! The [group epoch](super::membership) advances when a member comes, goes or changes, when a topic
+//! of the topology changes, and when the number of standby replicas changes.
 //!
 //! Invariants:
 //! * The records define the state: a step applies its own records through
@@ -38,23 +37,18 @@ mod tasks;
 mod tests;
 pub mod topology;
 
-use std::collections::BTreeMap;
-
 use creation::Creation;
 pub use creation::TopicCreation;
 pub(super) use describe::described_bytes;
-use member::Member;
-pub(super) use records::group_of;
 use ringlog_metadata::access::Subject;
 use ringlog_metadata::group_config::StreamsSettings;
-use ringlog_wire::api::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
+use ringlog_wire::api::streams_group_heartbeat::{KeyValue, StreamsGroupHeartbeatRequest};
 use ringlog_wire::records::group::{GroupRecord, StreamsGroupMetadataValue};
-use tasks::{Holders, Target};
+use tasks::Holders;
 use topology::{Configured, Topology};
 
-use super::consumer::GroupError;
-use super::deadlines::Deadlines;
-use super::{Client, rules};
+use super::Client;
+use super::membership::Membership;
 use crate::{Ticket, TopicsView};
 
 /// An input to the streams groups of one partition.
@@ -108,95 +102,50 @@ struct Effects {
 }
 
 /// The state machine of one streams group.
-#[derive(Debug)]
-pub(crate) struct StreamsGroup {
-    id: String,
-    /// The group epoch, and the hash and settings for which it began.
-    metadata: StreamsGroupMetadataValue,
+pub(super) type StreamsGroup = Membership<Streams>;
+
+/// The state that only a streams group has.
+#[derive(Debug, Default)]
+pub(super) struct Streams {
+    /// The epoch of the topology, if its topics were ready when the group epoch began.
+    validated_topology_epoch: Option<i32>,
+    /// The settings for which the group epoch began.
+    assignment_configs: Option<Vec<KeyValue>>,
     /// Only a log that was cut or written by a client leaves a group without a topology.
     topology: Option<Topology>,
-    target_epoch: i32,
-    /// When the target assignment was computed, in milliseconds. 0 means never.
-    target_ms: i64,
-    members: BTreeMap<String, Member>,
-    target: BTreeMap<String, Target>,
 
     // Derived from the members.
     holders: Holders,
     /// The wrapping sum of [`endpoints::hash`] over the members.
     endpoints_hash: u64,
-    /// The approximate memory use of the members, targets and indexes, in bytes.
-    bytes: usize,
 
     // State that is not stored in the log.
-    /// The topology as it fits the topics that have `metadata`'s hash.
+    /// The topology as it fits the topics that have the group's hash.
     configured: Option<Configured>,
-    /// The version of the topic metadata against which that hash was last checked.
-    compared_version: Option<i64>,
     /// The end of the initial rebalance delay, in milliseconds.
-    delayed_until_ms: i64,
-    /// Until this time no tasks are assigned, because the last attempt has exceeded this limit.
-    held_back: Option<(i64, String)>,
+    delayed_until_ms: Option<i64>,
+    backoff: Option<Backoff>,
     /// The member that has asked all members to shut down.
     shutdown_by: Option<String>,
     creation: Creation,
-    deadlines: Deadlines,
+}
+
+/// A pause in which no tasks are assigned, because the last attempt has exceeded a limit.
+#[derive(Debug)]
+struct Backoff {
+    until_ms: i64,
+    /// The message that names the limit.
+    reason: String,
 }
 
 impl StreamsGroup {
-    /// Creates an empty group that has no records in the log yet.
-    fn new(id: &str) -> StreamsGroup {
-        StreamsGroup {
-            id: id.to_owned(),
-            metadata: StreamsGroupMetadataValue { epoch: 1, ..Default::default() },
-            topology: None,
-            target_epoch: 1,
-            target_ms: 0,
-            members: BTreeMap::new(),
-            target: BTreeMap::new(),
-            holders: Holders::default(),
-            endpoints_hash: 0,
-            bytes: 0,
-            configured: None,
-            compared_version: None,
-            delayed_until_ms: i64::MIN,
-            held_back: None,
-            shutdown_by: None,
-            creation: Creation::default(),
-            deadlines: Deadlines::default(),
+    /// The value of the record of the group epoch.
+    fn metadata(&self) -> StreamsGroupMetadataValue {
+        StreamsGroupMetadataValue {
+            epoch: self.epoch,
+            metadata_hash: self.metadata_hash,
+            validated_topology_epoch: self.own.validated_topology_epoch.unwrap_or(-1),
+            last_assignment_configs: self.own.assignment_configs.clone(),
         }
-    }
-
-    /// The group id.
-    pub fn id(&self) -> &str {
-        &self.id
-    }
-
-    /// The group epoch.
-    pub fn epoch(&self) -> i32 {
-        self.metadata.epoch
-    }
-
-    /// The number of members.
-    pub fn member_count(&self) -> usize {
-        self.members.len()
-    }
-
-    /// The time at which the next member's session or rebalance timeout ends.
-    pub fn next_deadline_ms(&self) -> Option<i64> {
-        self.deadlines.next_ms()
-    }
-
-    /// The stored state as text, to compare a group with its replay.
-    #[cfg(test)]
-    pub fn durable(&self) -> String {
-        let StreamsGroup { metadata, topology, target_epoch, target_ms, members, target, .. } =
-            self;
-        let derived = (&self.holders, self.endpoints_hash, self.bytes);
-        format!("{:?}", (metadata, topology, target_epoch, target_ms, members, target, derived))
-    }
-
-    fn member(&self, id: &str) -> Result<&Member, GroupError> {
-        self.members.get(id).ok_or_else(|| rules::unknown_member(&self.id, id))
     }
 }

@@ -88,7 +88,7 @@ impl Goal<'_> {
     /// Whether no other member stands in the way of this member's taking the task. The member's own
     /// entries do not count, because it has just been found to have released them.
     fn is_free(&self, task: Task<'_>) -> bool {
-        let mut others = self.group.holders.of(task).filter(|(_, id)| *id != self.member_id);
+        let mut others = self.group.own.holders.of(task).filter(|(_, id)| *id != self.member_id);
         !others.any(|(role, id)| {
             let shares_process = self.group.members[id].metadata.process_id == self.process_id;
             (role == Role::Active && task.role == Role::Active) || shares_process

@@ -69,23 +69,3 @@ pub(super) fn remove_group(of: &StreamsGroup) -> Vec<GroupRecord> {
     let own = [target_epoch(&of.id, None), topology(&of.id, None), group(&of.id, None)];
     ids.into_iter().flat_map(|id| remove_member(&of.id, id)).chain(own).collect()
 }
-
-/// The id of the streams group that a record belongs to, and whether the record has a value.
-pub(crate) fn group_of(record: &GroupRecord) -> Option<(&str, bool)> {
-    let (id, has_value) = match record {
-        GroupRecord::StreamsGroupMetadata { key, value } => (&key.group_id, value.is_some()),
-        GroupRecord::StreamsGroupTopology { key, value } => (&key.group_id, value.is_some()),
-        GroupRecord::StreamsGroupMemberMetadata { key, value } => (&key.group_id, value.is_some()),
-        GroupRecord::StreamsGroupTargetAssignmentMetadata { key, value } => {
-            (&key.group_id, value.is_some())
-        }
-        GroupRecord::StreamsGroupTargetAssignmentMember { key, value } => {
-            (&key.group_id, value.is_some())
-        }
-        GroupRecord::StreamsGroupCurrentMemberAssignment { key, value } => {
-            (&key.group_id, value.is_some())
-        }
-        _ => return None,
-    };
-    Some((id, has_value))
-}

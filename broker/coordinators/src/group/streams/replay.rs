@@ -7,43 +7,42 @@ use std::sync::Arc;
 
 use ringlog_wire::records::group::GroupRecord;
 
-use super::member::{self, Current, Member};
+use super::member::{Current, Member};
 use super::tasks::Target;
 use super::topology::Topology;
-use super::{StreamsGroup, endpoints};
+use super::{Streams, StreamsGroup, endpoints};
+use crate::group::membership::Protocol;
+use crate::group::records::Kind;
 
 /// The memory in bytes of a member's entry in the target, without its id and its tasks.
 const TARGET_BYTES: usize = 192;
 
 impl StreamsGroup {
     /// Applies one record. The caller handles the tombstone that ends the group.
-    pub(super) fn replay(&mut self, record: &GroupRecord) {
+    pub fn replay(&mut self, record: &GroupRecord) {
         match record {
             GroupRecord::StreamsGroupMetadata { value: Some(value), .. } => {
-                self.metadata = value.clone();
+                (self.epoch, self.metadata_hash) = (value.epoch, value.metadata_hash);
+                self.own.validated_topology_epoch =
+                    Some(value.validated_topology_epoch).filter(|epoch| *epoch != -1);
+                self.own.assignment_configs.clone_from(&value.last_assignment_configs);
             }
             GroupRecord::StreamsGroupTopology { value, .. } => {
-                self.topology = value.clone().map(Topology::from_record);
-                (self.configured, self.compared_version) = (None, None);
+                self.own.topology = value.clone().map(Topology::from_record);
+                (self.own.configured, self.compared_version) = (None, None);
             }
             GroupRecord::StreamsGroupMemberMetadata { key, value: Some(value) } => {
-                let member = self.take_member(&key.member_id).unwrap_or_default();
-                self.put_member(&key.member_id, Member { metadata: value.clone(), ..member });
+                self.change_member(&key.member_id, |member| member.metadata = value.clone());
             }
             GroupRecord::StreamsGroupMemberMetadata { key, value: None } => {
-                self.take_member(&key.member_id);
-                self.deadlines.cancel_all(&key.member_id);
-                self.shutdown_by.take_if(|_| self.members.is_empty());
+                self.remove_member(&key.member_id);
+                self.own.shutdown_by.take_if(|_| self.members.is_empty());
             }
-            GroupRecord::StreamsGroupCurrentMemberAssignment { key, value } => {
-                let known = self.take_member(&key.member_id);
-                if known.is_some() || value.is_some() {
-                    let current = value.as_ref().map(Current::from_record).unwrap_or_default();
-                    self.put_member(
-                        &key.member_id,
-                        Member { current, ..known.unwrap_or_default() },
-                    );
-                }
+            GroupRecord::StreamsGroupCurrentMemberAssignment { key, value }
+                if value.is_some() || self.members.contains_key(&key.member_id) =>
+            {
+                let current = value.as_ref().map(Current::from_record).unwrap_or_default();
+                self.change_member(&key.member_id, |member| member.current = current);
             }
             GroupRecord::StreamsGroupTargetAssignmentMetadata { value, .. } => {
                 let value = value.as_ref().map(|it| (it.assignment_epoch, it.assignment_timestamp));
@@ -59,37 +58,26 @@ impl StreamsGroup {
             _ => {}
         }
     }
+}
 
-    fn take_member(&mut self, id: &str) -> Option<Member> {
-        let (member, shared_id) = (self.members.remove(id)?, Arc::from(id));
-        member.current.held().for_each(|task| self.holders.remove(task, &shared_id));
-        self.endpoints_hash = self.endpoints_hash.wrapping_sub(endpoints::hash(&member));
-        self.bytes -= member_bytes(id, &member);
-        Some(member)
-    }
+impl Protocol for Streams {
+    const KIND: Kind = Kind::Streams;
+    type Member = Member;
+    type Target = Target;
 
-    fn put_member(&mut self, id: &str, member: Member) {
+    fn index(&mut self, id: &str, member: &Member) {
         let shared_id = Arc::from(id);
         member.current.held().for_each(|task| self.holders.insert(task, &shared_id));
-        self.endpoints_hash = self.endpoints_hash.wrapping_add(endpoints::hash(&member));
-        self.bytes += member_bytes(id, &member);
-        self.members.insert(id.to_owned(), member);
+        self.endpoints_hash = self.endpoints_hash.wrapping_add(endpoints::hash(member));
     }
 
-    fn put_target(&mut self, id: &str, target: Option<Target>) {
-        self.bytes -= self.target.remove(id).map_or(0, |old| target_bytes(id, &old));
-        if let Some(target) = target {
-            self.bytes += target_bytes(id, &target);
-            self.target.insert(id.to_owned(), target);
-        }
+    fn unindex(&mut self, id: &str, member: &Member) {
+        let shared_id = Arc::from(id);
+        member.current.held().for_each(|task| self.holders.remove(task, &shared_id));
+        self.endpoints_hash = self.endpoints_hash.wrapping_sub(endpoints::hash(member));
     }
-}
 
-fn member_bytes(id: &str, member: &Member) -> usize {
-    member::metadata_bytes(id, &member.metadata) + member.current.bytes()
-}
-
-/// The approximate memory use of a member's target, in bytes.
-pub(super) fn target_bytes(id: &str, target: &Target) -> usize {
-    TARGET_BYTES + id.len() + target.bytes()
+    fn target_bytes(id: &str, target: &Target) -> usize {
+        TARGET_BYTES + id.len() + target.bytes()
+    }
 }

@@ -1,19 +1,15 @@
-//! Routes requests, timers and records to the streams groups of a partition.
+//! Routes requests and timers to the streams groups of a partition.
 //!
 //! A group changes between the classic and the streams type only while it is empty, and keeps its
 //! offsets. Kafka 4.3 has no migration of a running application.
 
-use std::sync::Arc;
-
-use ringlog_wire::ErrorCode;
 use ringlog_wire::api::streams_group_describe::DescribedGroup;
 use ringlog_wire::api::streams_group_heartbeat::{EPOCH_JOIN, StreamsGroupHeartbeatResponse};
-use ringlog_wire::records::group::GroupRecord;
 
-use super::{Context, Effects, Event, Heartbeat, StreamsGroup, check, group_of};
+use super::{Context, Effects, Event, Heartbeat, StreamsGroup, check};
 use crate::group::any::AnyGroup;
 use crate::group::kind::Group;
-use crate::group::rules::not_found;
+use crate::group::records::Kind;
 use crate::group::{Command, GroupError, Groups, Now, Output, Response};
 
 impl Groups {
@@ -29,7 +25,7 @@ impl Groups {
             Event::TopicsCreated { group_id, failures } => {
                 if let Some(Group::Streams(group)) = self.groups.get_mut(group_id.as_str()) {
                     let interval_ms = now.topics.streams_settings(&group_id).heartbeat_interval_ms;
-                    group.creation.ended(now.now_ms, interval_ms, &failures);
+                    group.own.creation.ended(now.now_ms, interval_ms, &failures);
                 }
             }
         }
@@ -49,10 +45,8 @@ impl Groups {
                 let records = old.any().tombstones();
                 self.begin_streams(now, call, Effects { records, creation: None }, out)
             }
-            Some(_) => Err(not_found(format!("Group {id} is not a streams group."))),
             None if epoch == EPOCH_JOIN => self.begin_streams(now, call, Effects::default(), out),
-            None if epoch < EPOCH_JOIN => Err(not_found(format!("Group {id} not found."))),
-            None => Err(not_found(format!("Streams group {id} not found."))),
+            _ => Err(self.no_group_for_heartbeat(Kind::Streams, id, epoch)),
         });
         answer.unwrap_or_else(|GroupError { code, message }| StreamsGroupHeartbeatResponse {
             error_code: code,
@@ -71,13 +65,11 @@ impl Groups {
         mut effects: Effects,
         out: &mut Output,
     ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
-        let id: Arc<str> = call.request.group_id.as_str().into();
-        let (mut group, mut at) = (StreamsGroup::new(&id), self.streams_context(now, &id));
+        let id = &call.request.group_id;
+        let (mut group, mut at) = (StreamsGroup::new(id), self.streams_context(now, id));
         at.room_for_new = at.room_for_new.saturating_sub(group.bytes());
         let response = group.heartbeat(&at, call, &mut effects)?;
-        self.retire(now.now_ms, &id, out);
-        self.timers.follow(&id, group.next_deadline_ms());
-        self.insert(id, Group::Streams(Box::new(group)));
+        self.install(now.now_ms, group.id.clone(), Group::Streams(Box::new(group)), out);
         self.emit(effects, out);
         Ok(response)
     }
@@ -102,21 +94,19 @@ impl Groups {
         what: impl FnOnce(&mut StreamsGroup, &Context<'_>, &mut Effects) -> R,
     ) -> R {
         let (at, mut effects) = (self.streams_context(now, id), Effects::default());
-        let key = self.groups.get_key_value(id).map(|(key, _)| key.clone());
-        let (Some(key), Some(Group::Streams(group))) = (key, self.groups.get_mut(id)) else {
+        let Some(Group::Streams(group)) = self.groups.get_mut(id) else {
             unreachable!("it was looked up")
         };
         let bytes = group.bytes();
         let result = what(group, &at, &mut effects);
         self.groups_bytes = self.groups_bytes - bytes + group.bytes();
-        self.timers.follow(&key, group.next_deadline_ms());
+        self.timers.follow(&group.id, group.deadlines.next_ms());
         self.emit(effects, out);
         result
     }
 
     fn emit(&mut self, Effects { records, creation }: Effects, out: &mut Output) {
-        self.position += records.len() as i64;
-        out.records.extend(records);
+        self.append(records, out);
         out.commands.extend(creation.map(Command::CreateTopics));
     }
 
@@ -127,30 +117,12 @@ impl Groups {
 
     /// Describes one group for StreamsGroupDescribe.
     fn describe_streams(&self, group_id: String) -> DescribedGroup {
-        let code = ErrorCode::GroupIdNotFound;
-        let (error_code, error_message) = match self.groups.get(group_id.as_str()) {
-            _ if group_id.is_empty() => (ErrorCode::InvalidGroupId, None),
-            Some(Group::Streams(group)) => return group.describe(),
-            Some(_) => (code, Some(format!("Group {group_id} is not a streams group."))),
-            None => (code, Some(format!("Group {group_id} not found."))),
-        };
+        if let Some(Group::Streams(group)) = self.groups.get(group_id.as_str())
+            && !group_id.is_empty()
+        {
+            return group.describe();
+        }
+        let (error_code, error_message) = self.no_description(Kind::Streams, &group_id);
         DescribedGroup { group_id, error_code, error_message, ..Default::default() }
-    }
-
-    /// Replays a streams group's record. A value creates the group if necessary, replacing any
-    /// other group with this id. A tombstone for an unknown group is ignored.
-    pub(in crate::group) fn apply_streams(&mut self, record: &GroupRecord) {
-        let Some((id, has_value)) = group_of(record) else { return };
-        if has_value && !matches!(self.groups.get(id), Some(Group::Streams(_))) {
-            self.remove_group(id);
-            self.insert(id.into(), Group::Streams(Box::new(StreamsGroup::new(id))));
-        }
-        let Some(Group::Streams(group)) = self.groups.get_mut(id) else { return };
-        if matches!(record, GroupRecord::StreamsGroupMetadata { value: None, .. }) {
-            return self.remove_group(id);
-        }
-        let bytes = group.bytes();
-        group.replay(record);
-        self.groups_bytes = self.groups_bytes - bytes + group.bytes();
     }
 }

@@ -10,9 +10,9 @@ use ringlog_wire::records::group::StreamsGroupMetadataValue;
 use super::assignor::{self, Assignment, MemberSpec, Tasks};
 use super::tasks::{NO_TARGET, Target};
 use super::topology::{Configured, Topology};
-use super::{Context, StreamsGroup};
+use super::{Backoff, Context, StreamsGroup};
 use crate::group::GroupError;
-use crate::group::rules::{self, invalid};
+use crate::group::rules::invalid;
 
 /// The name under which the group's record stores the number of standby replicas.
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
@@ -34,24 +34,24 @@ impl StreamsGroup {
         at: &Context<'_>,
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<Layout<'_>, GroupError> {
-        let topology = match (&self.topology, request.topology.as_ref().map(Topology::from_request))
-        {
-            (Some(own), Some(sent)) if sent.epoch() >= own.epoch() && sent != *own => {
-                return Err(invalid("Topology updates are not supported yet."));
-            }
-            (Some(own), _) => Cow::Borrowed(own),
-            (None, Some(sent)) => Cow::Owned(sent),
-            (None, None) => {
-                let message = "The group has no topology. The member must rejoin.";
-                return Err(GroupError::new(ErrorCode::FencedMemberEpoch, message));
-            }
-        };
-        let hash = match self.compared_version == Some(at.topics.version()) {
-            true => self.metadata.metadata_hash,
+        let topology =
+            match (&self.own.topology, request.topology.as_ref().map(Topology::from_request)) {
+                (Some(own), Some(sent)) if sent.epoch() >= own.epoch() && sent != *own => {
+                    return Err(invalid("Topology updates are not supported yet."));
+                }
+                (Some(own), _) => Cow::Borrowed(own),
+                (None, Some(sent)) => Cow::Owned(sent),
+                (None, None) => {
+                    let message = "The group has no topology. The member must rejoin.";
+                    return Err(GroupError::new(ErrorCode::FencedMemberEpoch, message));
+                }
+            };
+        let hash = match self.is_compared(at.topics) {
+            true => self.metadata_hash,
             false => topology.metadata_hash(at.topics),
         };
-        let configured = match &self.configured {
-            Some(known) if hash == self.metadata.metadata_hash => Cow::Borrowed(known),
+        let configured = match &self.own.configured {
+            Some(known) if hash == self.metadata_hash => Cow::Borrowed(known),
             _ => Cow::Owned(topology.configure(at.topics)?),
         };
         Ok(Layout { topology, configured, hash })
@@ -59,7 +59,7 @@ impl StreamsGroup {
 
     /// The record of the next group epoch, if the member or anything else that the assignment
     /// depends on has changed.
-    pub(super) fn next_epoch(
+    pub(super) fn next_metadata(
         &self,
         at: &Context<'_>,
         layout: &Layout<'_>,
@@ -68,35 +68,31 @@ impl StreamsGroup {
         let is_ready = layout.configured.tasks().is_some();
         let value = at.settings.num_standby_replicas.to_string();
         let now = StreamsGroupMetadataValue {
-            epoch: self.metadata.epoch,
+            epoch: self.epoch,
             metadata_hash: layout.hash,
             validated_topology_epoch: if is_ready { layout.topology.epoch() } else { -1 },
             last_assignment_configs: Some(vec![KeyValue { key: STANDBY_REPLICAS.into(), value }]),
         };
-        // A log may hold any epoch, so saturate.
-        let epoch = now.epoch.saturating_add(1);
-        (member_changed || now != self.metadata)
-            .then_some(StreamsGroupMetadataValue { epoch, ..now })
+        (member_changed || now != self.metadata())
+            .then_some(StreamsGroupMetadataValue { epoch: self.next_epoch(), ..now })
     }
 
     /// The end of the initial rebalance delay, which the first member of an empty group starts.
-    pub(super) fn delay_end_ms(&self, at: &Context<'_>) -> i64 {
-        match self.members.is_empty() && self.delayed_until_ms <= at.now_ms {
-            true => at.now_ms + i64::from(at.settings.initial_rebalance_delay_ms),
-            false => self.delayed_until_ms,
+    pub(super) fn delay_end_ms(&self, at: &Context<'_>) -> Option<i64> {
+        match self.members.is_empty() && self.own.delayed_until_ms <= Some(at.now_ms) {
+            true => Some(at.now_ms + i64::from(at.settings.initial_rebalance_delay_ms)),
+            false => self.own.delayed_until_ms,
         }
     }
 
     /// Why the target for `group_epoch` is not computed yet, as the status tells the member.
     pub(super) fn delay(&self, at: &Context<'_>, group_epoch: i32) -> Option<String> {
         let interval_ms = at.settings.assignment_interval_ms;
-        if let Some((_, limit)) = &self.held_back {
-            Some(format!("Assignment delayed. {limit}"))
-        } else if at.now_ms < self.delay_end_ms(at) {
+        if let Some(Backoff { reason, .. }) = &self.own.backoff {
+            Some(format!("Assignment delayed. {reason}"))
+        } else if Some(at.now_ms) < self.delay_end_ms(at) {
             Some("Assignment delayed due to the configured initial rebalance delay.".into())
-        } else if self.target_epoch < group_epoch
-            && rules::is_target_fresh(at.now_ms, self.target_ms, interval_ms)
-        {
+        } else if self.target_epoch < group_epoch && self.is_target_fresh(at.now_ms, interval_ms) {
             Some("Assignment delayed due to the configured assignment interval.".into())
         } else {
             None

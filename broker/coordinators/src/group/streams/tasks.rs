@@ -17,7 +17,7 @@ const HELD_TASK_BYTES: usize = 128;
 
 /// What a member does with a task. The order is that of the lists in Kafka's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Role {
+pub(in crate::group) enum Role {
     /// The member processes the task's records.
     Active,
     /// The member keeps a copy of the task's state.
@@ -32,7 +32,7 @@ impl Role {
 
 /// One task in one role.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Task<'a> {
+pub(in crate::group) struct Task<'a> {
     pub role: Role,
     pub subtopology: &'a str,
     pub partition: i32,
@@ -62,7 +62,7 @@ impl<'a> Owned<'a> {
 
 /// A member's part of the target assignment, by role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Target(pub [Tasks; 3]);
+pub(in crate::group) struct Target(pub [Tasks; 3]);
 
 /// The target of a member that has none.
 pub(super) static NO_TARGET: Target = Target([Tasks::new(), Tasks::new(), Tasks::new()]);

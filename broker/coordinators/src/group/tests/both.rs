@@ -160,7 +160,7 @@ impl Sim {
         let now = self.bench.groups.groups.get("g").filter(|group| !group.any().is_empty());
         let now = now.map(|group| match group {
             Group::Classic(group) => ("classic", group.written().generation),
-            Group::Consumer(group) => ("consumer", group.epoch()),
+            Group::Consumer(group) => ("consumer", group.epoch),
             other => panic!("nobody joins {other:?}"),
         });
         if let (Some(last), Some(now)) = (self.last, now) {

@@ -162,7 +162,7 @@ fn rule_75_a_first_heartbeat_makes_a_group_and_others_share_it() {
     owns.topic_partitions = Some(left);
     assert_eq!(bench.good_beat(&owns).member_epoch, 3);
     assert_eq!(given(&bench.good_beat(&alive("two", 3))).len(), 2);
-    assert_eq!(bench.consumers().state().name(), "Stable");
+    assert_eq!(bench.consumers().state(), "Stable");
     bench.check_log();
 }
 
@@ -200,11 +200,11 @@ fn members_that_fall_silent_are_out_and_a_restart_gives_them_time() {
     bench.pass(LONG - 1_000);
     bench.good_beat(&alive("two", 3));
     bench.pass(1_000);
-    assert_eq!(bench.consumers().members().keys().collect::<Vec<_>>(), ["two"]);
+    assert_eq!(bench.consumers().members.keys().collect::<Vec<_>>(), ["two"]);
     assert_eq!(bench.beat(&alive("one", 2)).error_code, ErrorCode::UnknownMemberId);
     bench.good_beat(&alive("two", 3));
     bench.pass(LONG);
-    assert_eq!(bench.consumers().state().name(), "Empty");
+    assert_eq!(bench.consumers().state(), "Empty");
     bench.check_log();
 }
 
@@ -216,11 +216,11 @@ fn an_expression_is_resolved_in_its_own_time() {
     assert_eq!(given(&bench.good_beat(&request)).len(), 0);
     assert_eq!(bench.groups.next_deadline_ms(), Some(bench.now_ms));
     bench.pass(1);
-    let epoch = bench.consumers().members()["one"].epoch;
+    let epoch = bench.consumers().members["one"].epoch;
     assert_eq!(given(&bench.good_beat(&alive("one", epoch))).len(), 5);
     bench.topics.0.insert("b".to_owned(), (uuid(2), 3));
     bench.pass(1_000);
-    let epoch = bench.consumers().members()["one"].epoch;
+    let epoch = bench.consumers().members["one"].epoch;
     assert_eq!(given(&bench.good_beat(&alive("one", epoch))).len(), 7, "partitions that are new");
     bench.check_log();
 }

@@ -144,13 +144,13 @@ fn a_classic_group_with_members_becomes_a_consumer_group() {
         for member in &members {
             again(&mut bench, &member.member_id);
         }
-        let epoch = bench.consumers().members()["new"].epoch;
+        let epoch = bench.consumers().members["new"].epoch;
         bench.good_beat(&alive("new", epoch));
     }
-    assert_eq!(bench.consumers().state().name(), "Stable");
+    assert_eq!(bench.consumers().state(), "Stable");
     bench.check_log();
     bench.restart();
-    assert_eq!(bench.consumers().state().name(), "Stable");
+    assert_eq!(bench.consumers().state(), "Stable");
 }
 
 fn commit_as(member: &JoinGroupResponse) -> OffsetCommitRequest {
@@ -172,7 +172,7 @@ fn who_waits_in_a_group_that_is_converted_joins_again() {
     for ticket in [late, waits] {
         let told = bench.joined(ticket);
         assert_eq!(told.error_code, ErrorCode::RebalanceInProgress);
-        assert!(bench.consumers().members().contains_key(&told.member_id));
+        assert!(bench.consumers().members.contains_key(&told.member_id));
     }
     bench.check_log();
     bench.pass(2 * LONG);
@@ -220,7 +220,7 @@ fn when_the_last_consumer_leaves_a_classic_group_is_left() {
             bench.good_beat(&alive("new", -1));
         } else {
             bench.groups.config.consumer.session_timeout_ms = 1;
-            let epoch = bench.consumers().members()["new"].epoch;
+            let epoch = bench.consumers().members["new"].epoch;
             bench.good_beat(&alive("new", epoch));
             bench.pass(1);
         }
@@ -247,7 +247,7 @@ fn without_leave_to_go_back_a_consumer_group_stays_one() {
     let members = two(&mut bench);
     bench.good_beat(&first("new", &["a"]));
     bench.good_beat(&alive("new", -1));
-    assert_eq!((bench.kind(), bench.consumers().members().len()), (Some("consumer"), 2));
+    assert_eq!((bench.kind(), bench.consumers().members.len()), (Some("consumer"), 2));
     for member in &members {
         again(&mut bench, &member.member_id);
     }
@@ -268,7 +268,7 @@ fn without_leave_to_go_back_a_consumer_group_stays_one() {
         panic!("who leaves is answered at once")
     };
     assert!(told.members.iter().all(|told| told.error_code.is_none()) && told.members.len() == 2);
-    assert_eq!(bench.consumers().state().name(), "Empty");
+    assert_eq!(bench.consumers().state(), "Empty");
     assert_eq!(bench.join_error(asks("")), ErrorCode::MemberIdRequired);
     assert_eq!(bench.kind(), Some("classic"));
     bench.check_log();

@@ -132,12 +132,20 @@ pub(super) fn written(groups: &Groups) -> BTreeMap<String, Option<GroupMetadataV
 /// Returns the durable state of each group that is not classic, as text.
 pub(super) fn durable_states(groups: &Groups) -> BTreeMap<String, String> {
     let tell = |group: &Group| match group {
-        Group::Streams(group) => Some((group.id().to_owned(), group.durable())),
-        Group::Consumer(group) => Some((group.id().to_owned(), group.durable())),
-        Group::Share(group) => Some((group.id().to_owned(), group.durable())),
+        Group::Streams(group) => Some((group.id.to_string(), group.durable())),
+        Group::Consumer(group) => Some((group.id.to_string(), group.durable())),
+        Group::Share(group) => Some((group.id.to_string(), group.durable())),
         _ => None,
     };
     groups.groups.values().filter_map(tell).collect()
+}
+
+impl<P: membership::Protocol> Membership<P> {
+    /// Formats the common state that survives a restart, together with `own`.
+    pub fn durable_with(&self, own: impl std::fmt::Debug) -> String {
+        let epochs = (self.epoch, self.metadata_hash, self.target_epoch, self.target_ms);
+        format!("{:?}", (epochs, &self.members, &self.target, self.bytes, own))
+    }
 }
 
 /// The request and the response of a command that must be a reply.

@@ -6,7 +6,7 @@ use ringlog_wire::api::heartbeat::HeartbeatRequest;
 use ringlog_wire::api::join_group::{
     JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
 };
-use ringlog_wire::api::leave_group::{LeaveGroupRequest, MemberIdentity};
+use ringlog_wire::api::leave_group::MemberIdentity;
 use ringlog_wire::api::sync_group::SyncGroupRequest;
 use ringlog_wire::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, TopicPartition,
@@ -114,7 +114,7 @@ fn rule_75_a_classic_member_joins_syncs_and_is_asked_to_join_again() {
     let (told, _) = fixture.classic(&classic("", &["a"], &[])).expect("an id");
     let id = Uuid([1; 16]).to_string();
     assert_eq!((told.error_code, &told.member_id), (ErrorCode::MemberIdRequired, &id));
-    assert_eq!(fixture.group.members().len(), 1);
+    assert_eq!(fixture.group.members.len(), 1);
 
     let joined = fixture.joined(&classic("c", &["a"], &[]));
     assert_eq!((joined.generation_id, joined.protocol_name.as_deref()), (3, Some("range")));
@@ -165,13 +165,9 @@ fn rule_75_classic_joins_that_do_not_fit_are_refused() {
     request.protocols[0].name = "sticky".to_string();
     let refused = fixture.classic(&request).expect_err("another protocol");
     assert_eq!(refused.message, "Member d's protocols are not supported.");
-    let unknown = LeaveGroupRequest {
-        group_id: "g".to_string(),
-        members: vec![MemberIdentity { member_id: "x".to_string(), ..Default::default() }],
-        ..Default::default()
-    };
+    let unknown = [MemberIdentity { member_id: "x".to_string(), ..Default::default() }];
     let answer = fixture.step(|group, at, _| group.classic_leave(at, &unknown).expect("an answer"));
-    assert_eq!(answer.response.members[0].error_code, ErrorCode::UnknownMemberId);
+    assert_eq!(answer.response[0].error_code, ErrorCode::UnknownMemberId);
     // A member of the consumer protocol is unknown to the classic Heartbeat API.
     assert_eq!(fixture.classic_beat("m", 2), ErrorCode::UnknownMemberId);
     fixture.config.migration_policy = MigrationPolicy::Disabled;
@@ -225,7 +221,7 @@ fn rule_75_classic_members_that_are_left_get_what_is_free() {
     fixture.joined(&classic("c", &["a"], &[("a", &[2, 3])]));
     assert_eq!(fixture.synced("c", 4), Ok(named(&[("a", &[0, 1, 2, 3])])));
     assert_eq!(fixture.classic_beat("c", 4), ErrorCode::None);
-    assert_eq!(fixture.group.state().name(), "Stable");
+    assert_eq!(fixture.group.state(), "Stable");
 }
 
 #[test]
@@ -233,9 +229,9 @@ fn rule_75_a_member_may_change_its_protocol() {
     let mut fixture = Fixture::new();
     fixture.good(&join("m", &["a"]));
     fixture.joined(&classic("c", &["a"], &[]));
-    assert!(fixture.group.members()["c"].is_classic());
+    assert!(fixture.group.members["c"].is_classic());
     fixture.good(&join("c", &["a"]));
-    assert!(!fixture.group.members()["c"].is_classic());
+    assert!(!fixture.group.members["c"].is_classic());
     assert_eq!(fixture.synced("c", 3), Err(ErrorCode::UnknownMemberId));
 }
 
@@ -258,5 +254,5 @@ fn rule_75_a_static_member_that_comes_back_as_a_classic_one_ends_the_consumer_gr
     assert_eq!(assignment.expect("an assignment").assigned_partitions, expected);
     // Replaying the log shows that the consumer group no longer exists.
     let left = read_back(&fixture.log);
-    assert!(!left.is_recorded() && left.is_empty() && left.target().is_empty());
+    assert!(!fixture.is_recorded() && left.is_empty() && left.target.is_empty());
 }

@@ -3,11 +3,11 @@
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
-use crate::group::consumer::{GroupState, MemberState};
+use crate::group::consumer::MemberState;
 
 /// Returns the partitions of `topic` that are currently assigned to `member`.
 fn has(fixture: &Fixture, member: &str, topic: &str) -> Vec<i32> {
-    let assigned = &fixture.group.members()[member].assigned;
+    let assigned = &fixture.group.members[member].assigned;
     assigned.get(&fixture.topic(topic)).map(|of| of.keys().copied().collect()).unwrap_or_default()
 }
 
@@ -18,12 +18,12 @@ fn rule_75_a_partition_moves_when_its_owner_no_longer_lists_it() {
     // The second member enters the new epoch at once, but has no partitions yet.
     let joined = fixture.good(&join("n", &["a"]));
     assert_eq!((joined.member_epoch, assigned(&joined)), (3, Vec::new()));
-    assert_eq!(fixture.group.members()["n"].state, MemberState::UnreleasedPartitions);
+    assert_eq!(fixture.group.members["n"].state, MemberState::UnreleasedPartitions);
 
     // The first member is told to keep two partitions, and stays in its old epoch.
     let told = fixture.good(&alive("m", 2));
     assert_eq!((told.member_epoch, assigned(&told)), (2, fixture.list(&[("a", &[0, 1])])));
-    assert_eq!(fixture.group.members()["m"].state, MemberState::UnrevokedPartitions);
+    assert_eq!(fixture.group.members["m"].state, MemberState::UnrevokedPartitions);
     // While the first member still reports all four partitions, none of them moves.
     let all = fixture.list(&[("a", &[0, 1, 2, 3])]);
     assert_eq!(fixture.good(&owning("m", 2, all)).assignment, None);
@@ -33,7 +33,7 @@ fn rule_75_a_partition_moves_when_its_owner_no_longer_lists_it() {
     assert_eq!(fixture.good(&owning("m", 2, kept)).member_epoch, 3);
     let given = fixture.good(&alive("n", 3));
     assert_eq!(assigned(&given), fixture.list(&[("a", &[2, 3])]));
-    assert_eq!(fixture.group.state(), GroupState::Stable);
+    assert_eq!(fixture.group.state(), "Stable");
     check_owners(&fixture.group);
 }
 
@@ -43,18 +43,18 @@ fn rule_75_who_leaves_makes_room() {
     fixture.good(&join("m", &["a"]));
     fixture.good(&join("n", &["a"]));
     let request = alive("m", -1);
-    let answer = fixture.step(|group, at, ids| group.heartbeat(at, &client(), 1, &request, ids));
+    let answer = fixture.heartbeat(1, &request);
     assert_eq!(kinds(&answer.records), ["-current", "-target", "-member", "epoch"]);
     assert_eq!((answer.response.member_epoch, answer.response.assignment), (-1, None));
-    assert_eq!(fixture.group.state(), GroupState::Assigning);
+    assert_eq!(fixture.group.state(), "Assigning");
     assert_eq!(assigned(&fixture.good(&alive("n", 3))), fixture.list(&[("a", &[0, 1, 2, 3])]));
     // The last member leaves. The empty group exists until its tombstones are written.
     fixture.good(&alive("n", -1));
-    assert_eq!((fixture.group.state(), fixture.group.is_recorded()), (GroupState::Empty, true));
+    assert_eq!((fixture.group.state(), fixture.is_recorded()), ("Empty", true));
     let ends = fixture.group.tombstones();
     assert_eq!(kinds(&ends), ["-target epoch", "-partitions", "-epoch"]);
     fixture.log.extend(ends);
-    assert!(!read_back(&fixture.log).is_recorded());
+    assert!(!fixture.is_recorded());
 }
 
 #[test]
@@ -67,39 +67,42 @@ fn rule_75_null_is_unchanged_and_a_new_subscription_is_an_epoch() {
     // The partitions of the old subscription are revoked first.
     let told = fixture.good(&request);
     assert_eq!((told.member_epoch, assigned(&told)), (2, Vec::new()));
-    assert_eq!(fixture.group.epoch(), 3);
+    assert_eq!(fixture.group.epoch, 3);
     let told = fixture.good(&owning("m", 2, Vec::new()));
     assert_eq!((told.member_epoch, assigned(&told)), (3, fixture.list(&[("b", &[0, 1])])));
-    let member = &fixture.group.members()["m"];
+    let member = &fixture.group.members["m"];
     assert_eq!((member.rack_id.as_deref(), member.rebalance_timeout_ms), (Some("r"), 60_000));
     // The same set of topics with a duplicate name does not count as a change.
     request.member_epoch = 3;
     request.subscribed_topic_names = Some(vec!["b".to_string(), "b".to_string()]);
     fixture.good(&request);
-    assert_eq!(fixture.group.epoch(), 3);
+    assert_eq!(fixture.group.epoch, 3);
 }
 
 #[test]
 fn rule_75_topics_that_come_grow_and_go_are_epochs() {
     let mut fixture = Fixture::new();
     fixture.good(&join("m", &["a", "later"]));
-    assert_eq!(fixture.group.epoch(), 2);
+    assert_eq!(fixture.group.epoch, 2);
     // Creating a topic without subscribers changes nothing.
     fixture.world.create("other", 9);
     fixture.good(&alive("m", 2));
-    assert_eq!(fixture.group.epoch(), 2);
+    assert_eq!(fixture.group.epoch, 2);
     fixture.world.create("later", 1);
     let told = fixture.good(&alive("m", 2));
     let expected = fixture.list(&[("a", &[0, 1, 2, 3]), ("later", &[0])]);
     assert_eq!((told.member_epoch, assigned(&told)), (3, expected));
     fixture.world.grow("later", 1);
     fixture.good(&alive("m", 3));
-    assert_eq!((fixture.group.epoch(), has(&fixture, "m", "later")), (4, vec![0, 1]));
+    assert_eq!((fixture.group.epoch, has(&fixture, "m", "later")), (4, vec![0, 1]));
     let gone = fixture.topic("later");
     fixture.world.delete("later");
     let told = fixture.good(&alive("m", 4));
     assert_eq!((told.member_epoch, assigned(&told).len()), (4, 1));
-    assert!(fixture.group.members()["m"].holds(gone, 0), "until it is no longer listed");
+    assert!(
+        fixture.group.members["m"].held_since(gone, 0).is_some(),
+        "until it is no longer listed"
+    );
     let owned = fixture.list(&[("a", &[0, 1, 2, 3])]);
     assert_eq!(fixture.good(&owning("m", 4, owned)).member_epoch, 5);
     // A topic that is recreated with the same name counts as a new topic.
@@ -109,7 +112,7 @@ fn rule_75_topics_that_come_grow_and_go_are_epochs() {
     // After a restart the group checks its topics again and finds no change.
     fixture.group = read_back(&fixture.log);
     fixture.good(&alive("m", 6));
-    assert_eq!(fixture.group.epoch(), 6);
+    assert_eq!(fixture.group.epoch, 6);
 }
 
 #[test]
@@ -119,13 +122,13 @@ fn rule_75_targets_are_not_made_more_often_than_the_interval() {
     fixture.good(&join("m", &["a"]));
     let joined = fixture.good(&join("n", &["a"]));
     // The group is in epoch 3, but its target assignment is still in epoch 2.
-    assert_eq!((joined.member_epoch, fixture.group.epoch()), (2, 3));
-    assert_eq!(fixture.group.state(), GroupState::Assigning);
+    assert_eq!((joined.member_epoch, fixture.group.epoch), (2, 3));
+    assert_eq!(fixture.group.state(), "Assigning");
     fixture.now_ms += 999;
     assert_eq!(fixture.good(&alive("n", 2)).member_epoch, 2);
     fixture.now_ms += 1;
     assert_eq!(fixture.good(&alive("n", 2)).member_epoch, 3);
-    assert_eq!(fixture.group.state(), GroupState::Reconciling);
+    assert_eq!(fixture.group.state(), "Reconciling");
 }
 
 #[test]
@@ -180,16 +183,16 @@ fn rule_75_who_gives_nothing_up_is_fenced_after_its_rebalance_timeout() {
 fn rule_75_a_state_of_a_later_kafka_is_given_up() {
     let mut fixture = Fixture::new();
     fixture.good(&join("m", &["a"]));
-    let mut strange = fixture.group.members()["m"].clone();
+    let mut strange = fixture.group.members["m"].clone();
     strange.state = MemberState::Unknown;
-    let record = crate::group::consumer::records::assignment("g", &strange);
+    let record = crate::group::consumer::records::assignment("g", &strange.id, Some(&strange));
     fixture.log.push(record);
     fixture.group = read_back(&fixture.log);
     let (code, message) = fixture.bad(&alive("m", 2));
     assert_eq!(code, ErrorCode::FencedMemberEpoch);
     assert!(message.starts_with("The consumer group member is in a unknown state."));
     assert_eq!(fixture.good(&owning("m", 2, Vec::new())).member_epoch, 2);
-    assert_eq!(fixture.group.members()["m"].state, MemberState::Stable);
+    assert_eq!(fixture.group.members["m"].state, MemberState::Stable);
 }
 
 #[test]
@@ -203,7 +206,7 @@ fn rule_76_a_record_of_kafka_4_0_is_ended() {
     fixture.log.push(GroupRecord::ConsumerGroupPartitionMetadata { key, value });
     fixture.group = read_back(&fixture.log);
     let request = alive("m", 2);
-    let answer = fixture.step(|group, at, ids| group.heartbeat(at, &client(), 1, &request, ids));
+    let answer = fixture.heartbeat(1, &request);
     assert_eq!(kinds(&answer.records), ["-partitions"]);
     assert_eq!(fixture.good(&request).assignment, None);
 }
@@ -253,11 +256,11 @@ fn rule_75_all_partitions_of_a_member_share_its_id() {
     assert_eq!(fixture.bad(&named).1, "InstanceId can't be longer than 1024 bytes.");
 
     fixture.world.create("large", 2_000);
-    let before = fixture.group.memory_bytes();
+    let before = fixture.group.bytes();
     fixture.good(&join(&long[1..], &["large"]));
-    let owners: Vec<_> = fixture.group.owners.values().flat_map(|of| of.values()).collect();
+    let owners: Vec<_> = fixture.group.own.owners.values().flat_map(|of| of.values()).collect();
     assert_eq!(owners.len(), 2_000);
     assert!(owners.iter().all(|id| std::sync::Arc::ptr_eq(id, owners[0])));
-    let bytes = fixture.group.memory_bytes() - before;
+    let bytes = fixture.group.bytes() - before;
     assert!((2_000 * 40..2_000 * 100).contains(&bytes), "{bytes}");
 }

@@ -4,7 +4,6 @@
 
 use super::*;
 use crate::group::assignor::Assignor;
-use crate::group::consumer::GroupState;
 
 /// The reason for rejecting a heartbeat, and the edit that makes the heartbeat invalid.
 type Edit = (&'static str, fn(&mut ConsumerGroupHeartbeatRequest));
@@ -42,24 +41,24 @@ fn rule_75_malformed_heartbeats_are_refused() {
     request.server_assignor = Some("sticky".to_string());
     let message = "ServerAssignor sticky is not supported. Supported assignors: uniform, range.";
     assert_eq!(fixture.bad(&request), (ErrorCode::UnsupportedAssignor, message.to_string()));
-    assert!(!fixture.group.is_recorded());
+    assert!(!fixture.is_recorded());
 }
 
 #[test]
 fn rule_75_version_0_gets_its_member_id_from_the_broker() {
     let mut fixture = Fixture::new();
     let request = join("", &["a"]);
-    let answer = fixture.step(|group, at, ids| group.heartbeat(at, &client(), 0, &request, ids));
+    let answer = fixture.heartbeat(0, &request);
     assert_eq!(answer.response.error_code, ErrorCode::None);
     assert_eq!(answer.response.member_id, Some(Uuid([1; 16]).to_string()));
-    assert!(fixture.group.members().contains_key(&Uuid([1; 16]).to_string()));
+    assert!(fixture.group.members.contains_key(&Uuid([1; 16]).to_string()));
 }
 
 #[test]
 fn rule_75_a_join_writes_kafkas_records_and_is_answered_in_full() {
     let mut fixture = Fixture::new();
     let request = join("m", &["a", "b"]);
-    let answer = fixture.step(|group, at, ids| group.heartbeat(at, &client(), 1, &request, ids));
+    let answer = fixture.heartbeat(1, &request);
     assert_eq!(kinds(&answer.records), ["member", "epoch", "target", "target epoch", "current"]);
     let expected = fixture.list(&[("a", &[0, 1, 2, 3]), ("b", &[0, 1])]);
     let response = answer.response;
@@ -67,7 +66,7 @@ fn rule_75_a_join_writes_kafkas_records_and_is_answered_in_full() {
     // A new group starts in epoch 1, and the first join raises it to 2.
     assert_eq!((response.member_epoch, response.heartbeat_interval_ms), (2, 5_000));
     assert_eq!(response.member_id.as_deref(), Some("m"));
-    assert_eq!(fixture.group.state(), GroupState::Stable);
+    assert_eq!(fixture.group.state(), "Stable");
 
     // If nothing has changed, the response has no assignment and no record is written.
     let written = fixture.log.len();
@@ -107,7 +106,7 @@ fn rule_75_stale_and_unknown_members_are_told() {
     fixture.good(&join("n", &["a"]));
     fixture.good(&alive("m", 2));
     let owned = fixture.list(&[("a", &[0, 1])]);
-    let member = &fixture.group.members()["m"];
+    let member = &fixture.group.members["m"];
     let kept: Vec<i32> = member.assigned[&owned[0].topic_id].keys().copied().collect();
     let before = fixture.list(&[("a", &kept)]);
     assert_eq!(fixture.good(&owning("m", 2, before.clone())).member_epoch, 3);
@@ -152,7 +151,7 @@ fn rule_75_too_large_a_change_is_refused_and_changes_nothing() {
     let mut fixture = Fixture::new();
     fixture.config.batch_bytes_max = 300;
     assert_eq!(fixture.bad(&join("m", &["a"])).0, ErrorCode::UnknownServerError);
-    assert!(!fixture.group.is_recorded());
+    assert!(!fixture.is_recorded());
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn rule_75_an_upgrade_keeps_what_members_have() {
     let expected =
         ["member", "member", "epoch", "target", "target", "target epoch", "current", "current"];
     assert_eq!(kinds(&fixture.log), expected);
-    assert_eq!((fixture.group.epoch(), fixture.group.target_epoch()), (5, 5));
+    assert_eq!((fixture.group.epoch, fixture.group.target_epoch), (5, 5));
     assert_eq!(fixture.group.next_deadline_ms(), Some(fixture.now_ms + 10_000));
     // The member that triggered the upgrade joins like any other member.
     let joined = fixture.good(&join("m", &["a"]));
@@ -69,7 +69,7 @@ fn rule_75_an_upgrade_keeps_what_members_have() {
 
     // When that member leaves, the group is downgraded to a classic group again.
     let request = alive("m", -1);
-    let answer = fixture.step(|group, at, ids| group.heartbeat(at, &client(), 1, &request, ids));
+    let answer = fixture.heartbeat(1, &request);
     let downgrade = answer.downgrade.expect("only classic members are left");
     assert!(downgrade.rebalance);
     assert_eq!(downgrade.group.generation, 6);
@@ -77,7 +77,7 @@ fn rule_75_an_upgrade_keeps_what_members_have() {
     let ids: Vec<&str> = downgrade.group.members.iter().map(|m| m.member_id.as_str()).collect();
     assert_eq!(ids, ["x", "y"]);
     let left = read_back(&fixture.log);
-    assert!(!left.is_recorded() && left.is_empty() && left.target().is_empty());
+    assert!(!fixture.is_recorded() && left.is_empty() && left.target.is_empty());
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn rule_75_without_the_policy_the_group_stays() {
     fixture.good(&join("m", &["a"]));
     fixture.config.migration_policy = MigrationPolicy::Upgrade;
     let request = alive("m", -1);
-    let answer = fixture.step(|group, at, ids| group.heartbeat(at, &client(), 1, &request, ids));
+    let answer = fixture.heartbeat(1, &request);
     assert_eq!(answer.downgrade, None);
-    assert_eq!(fixture.group.members().len(), 1);
+    assert_eq!(fixture.group.members.len(), 1);
 }

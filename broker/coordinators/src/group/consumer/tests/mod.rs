@@ -20,8 +20,11 @@ use ringlog_wire::records::group::GroupRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::step::Context;
-use super::{Answer, Client, ConsumerGroup, ConsumerGroupConfig};
+use super::{Answer, Client, ConsumerGroup, ConsumerGroupConfig, routing};
 use crate::TopicsView;
+use crate::group::any::AnyGroup;
+use crate::group::membership::GroupMember;
+use crate::group::tests::{Entry, read};
 
 /// The topics of a fake broker.
 #[derive(Clone, Debug, Default)]
@@ -129,8 +132,26 @@ impl Fixture {
         answer
     }
 
+    fn heartbeat(
+        &mut self,
+        version: i16,
+        request: &ConsumerGroupHeartbeatRequest,
+    ) -> Answer<ConsumerGroupHeartbeatResponse> {
+        self.step(|group, at, ids| {
+            ConsumerGroup::check_heartbeat(version, request, at.config)
+                .and_then(|()| group.heartbeat(at, &client(), request, ids))
+                .unwrap_or_else(|error| Answer::only(routing::refused(error)))
+        })
+    }
+
+    /// Whether a coordinator that loads the log has the group.
+    fn is_recorded(&self) -> bool {
+        let log = Vec::from_iter(self.log.iter().map(|it| Entry::record(it.clone(), None)));
+        read(&Default::default(), &log).groups.contains_key("g")
+    }
+
     fn beat(&mut self, request: &ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
-        let answer = self.step(|group, at, ids| group.heartbeat(at, &client(), 1, request, ids));
+        let answer = self.heartbeat(1, request);
         assert!(answer.downgrade.is_none(), "the group stays a consumer group");
         answer.response
     }
@@ -207,17 +228,12 @@ fn read_back(log: &[GroupRecord]) -> ConsumerGroup {
 impl ConsumerGroup {
     /// Formats the state that survives a restart, so that tests can compare it.
     pub(crate) fn durable(&self) -> String {
-        let owners: BTreeMap<_, _> = self.owners.iter().collect();
-        format!(
-            "{:?}",
-            (
-                (self.recorded, self.epoch, self.metadata_hash, self.target_epoch),
-                (self.target_ms, self.has_partition_metadata, &self.members),
-                (&self.target, &self.resolved, &self.static_members, owners),
-                (&self.topics, &self.regexes, &self.assignors),
-                (self.classic.members, &self.classic.protocols, self.bytes),
-            )
-        )
+        let own = &self.own;
+        self.durable_with((
+            (own.has_partition_metadata, &own.resolved, &own.static_members),
+            (BTreeMap::from_iter(&own.owners), &own.topics, &own.regexes, &own.assignors),
+            (own.classic_members, &own.classic_protocols),
+        ))
     }
 }
 

@@ -3,11 +3,19 @@
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
 use super::*;
+use crate::group::any::Committer;
 
 #[test]
 fn rule_75_commits_are_checked_against_epochs() {
     let mut fixture = Fixture::new();
-    assert!(fixture.group.check_commit("", None, -1, false, 9).is_ok(), "an empty group");
+    let who = |member_id, generation, transactional, version| Committer {
+        member_id,
+        instance_id: None,
+        generation,
+        transactional,
+        version,
+    };
+    assert!(fixture.group.check_commit(who("", -1, false, 9)).is_ok(), "an empty group");
     fixture.good(&join("m", &["a"]));
     fixture.good(&join("n", &["a"]));
     let kept = fixture.list(&[("a", &[0, 1])]);
@@ -27,27 +35,24 @@ fn rule_75_commits_are_checked_against_epochs() {
         ("x", 3, false, 9, Some(ErrorCode::UnknownMemberId)),
     ];
     for (member, epoch, transactional, version, error) in cases {
-        let checked = group.check_commit(member, None, epoch, transactional, version);
-        assert_eq!(checked.err().map(|refusal| refusal.code), error, "{member} {epoch}");
+        let checked = group.check_commit(who(member, epoch, transactional, version));
+        assert_eq!(checked.err(), error, "{member} {epoch}");
     }
     // With its previous epoch, a member may commit the partitions that it already had then.
-    let behind = group.check_commit("m", None, 2, false, 9).expect("to be seen by partition");
-    assert_eq!(behind.partition("a", topic, 0), Ok(()));
-    let refused = behind.partition("a", topic, 2).expect_err("another member's");
-    assert_eq!(refused.code, ErrorCode::StaleMemberEpoch);
-    let newer = group.check_commit("n", None, 2, false, 9).expect("to be seen by partition");
-    let refused = newer.partition("a", topic, 2).expect_err("not its own then");
-    assert_eq!(
-        refused.message,
-        "Received member epoch 2 is older than assignment epoch 3 for partition a-2."
-    );
+    let stale = Err(ErrorCode::StaleMemberEpoch);
+    for (member, partition, result) in [("m", 0, Ok(())), ("m", 2, stale), ("n", 2, stale)] {
+        let behind = who(member, 2, false, 9);
+        assert_eq!(group.check_commit(behind), Ok(()));
+        assert_eq!(group.check_commit_of(behind, ("a", topic), partition), result, "{member}");
+    }
+    assert_eq!(group.members["n"].held_since(topic, 2), Some(3));
 }
 
 #[test]
 fn rule_75_fetches_are_checked_against_epochs() {
     let mut fixture = Fixture::new();
     fixture.good(&join("m", &["a"]));
-    let code = |member, epoch| fixture.group.check_fetch(member, epoch).err().map(|r| r.code);
+    let code = |member, epoch| fixture.group.check_fetch(member, epoch).err();
     assert_eq!(code(None, -1), None);
     assert_eq!(code(Some("m"), 2), None);
     assert_eq!(code(Some("m"), 1), Some(ErrorCode::StaleMemberEpoch));

@@ -17,20 +17,20 @@ fn regex_join(member: &str, regex: &str) -> ConsumerGroupHeartbeatRequest {
 fn rule_75_the_broker_resolves_expressions() {
     let mut fixture = Fixture::new();
     let request = regex_join("m", "a|x.*");
-    let answer = fixture.step(|group, at, ids| group.heartbeat(at, &client(), 1, &request, ids));
+    let answer = fixture.heartbeat(1, &request);
     // The expression matches no topic until it is resolved, so the group stays in epoch 1.
     assert_eq!(kinds(&answer.records), ["member", "current"]);
     assert_eq!((answer.response.member_epoch, assigned(&answer.response)), (1, Vec::new()));
     assert_eq!(fixture.group.next_deadline_ms(), Some(fixture.now_ms));
     assert_eq!(kinds(&fixture.timer()), ["regex", "epoch"]);
-    assert!(fixture.group.is_subscribed_to("a") && !fixture.group.is_subscribed_to("b"));
+    assert!(fixture.group.reads("a") && !fixture.group.reads("b"));
     let told = fixture.good(&alive("m", 1));
     assert_eq!((told.member_epoch, assigned(&told)), (2, fixture.list(&[("a", &[0, 1, 2, 3])])));
 
     // A second member with the same expression need not wait.
     let joined = fixture.good(&regex_join("n", "a|x.*"));
-    assert_eq!((joined.member_epoch, fixture.group.epoch()), (3, 3));
-    assert_eq!(fixture.group.members()["n"].state, MemberState::UnreleasedPartitions);
+    assert_eq!((joined.member_epoch, fixture.group.epoch), (3, 3));
+    assert_eq!(fixture.group.members["n"].state, MemberState::UnreleasedPartitions);
 }
 
 #[test]
@@ -49,13 +49,13 @@ fn rule_75_new_topics_are_found_at_most_every_ten_seconds() {
     // Deleting a topic changes the topic hash, but the expression is not resolved again.
     fixture.world.delete("x1");
     fixture.good(&alive("m", 2));
-    assert_eq!((fixture.group.epoch(), fixture.timer()), (3, vec![]));
+    assert_eq!((fixture.group.epoch, fixture.timer()), (3, vec![]));
     // After the refresh interval the expression is resolved again, even without a change.
     fixture.good(&owning("m", 2, Vec::new()));
     fixture.now_ms += 600_001;
     fixture.good(&alive("m", 3));
     assert_eq!(kinds(&fixture.timer()), ["regex", "epoch"]);
-    assert!(!fixture.group.is_subscribed_to("x1"));
+    assert!(!fixture.group.reads("x1"));
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn rule_75_expressions_change_and_go_with_their_last_member() {
     fixture.now_ms += 20_000;
     let mut request = alive("m", 2);
     request.subscribed_topic_regex = Some("b".to_string());
-    let answer = fixture.step(|group, at, ids| group.heartbeat(at, &client(), 1, &request, ids));
+    let answer = fixture.heartbeat(1, &request);
     assert_eq!(kinds(&answer.records), ["member", "-regex", "current"]);
     assert_eq!(assigned(&answer.response), Vec::new());
     assert_eq!(kinds(&fixture.timer()), ["regex", "epoch"]);
@@ -77,12 +77,11 @@ fn rule_75_expressions_change_and_go_with_their_last_member() {
     request.member_epoch = 3;
     request.subscribed_topic_regex = Some(String::new());
     fixture.good(&request);
-    assert!(!fixture.group.is_subscribed_to("b"));
+    assert!(!fixture.group.reads("b"));
     fixture.good(&owning("m", 3, Vec::new()));
     fixture.good(&regex_join("n", "b"));
     fixture.now_ms += 20_000;
-    let answer =
-        fixture.step(|group, at, ids| group.heartbeat(at, &client(), 1, &alive("n", -1), ids));
+    let answer = fixture.heartbeat(1, &alive("n", -1));
     assert_eq!(kinds(&answer.records), ["-current", "-target", "-member", "-regex", "epoch"]);
 }
 
@@ -112,7 +111,7 @@ fn rule_75_many_topics_are_resolved_in_turns() {
     let (turns, kinds_told) = resolved(&mut fixture);
     assert_eq!(kinds_told, ["regex", "regex", "regex", "epoch"]);
     assert!((2..10).contains(&turns), "{turns}");
-    assert!(fixture.group.is_subscribed_to("t1") && !fixture.group.is_subscribed_to("t2"));
+    assert!(fixture.group.reads("t1") && !fixture.group.reads("t2"));
 }
 
 /// Runs the timer until it writes records. Returns the number of runs and the records' kinds.
@@ -143,6 +142,6 @@ fn rule_75_a_costly_expression_is_held_against_few_topics_in_a_turn() {
     fixture.now_ms += 20_000;
     fixture.good(&alive("m", 1));
     resolved(&mut fixture);
-    assert!(fixture.group.is_subscribed_to("aaa1"));
-    assert!(fixture.group.is_subscribed_to(&format!("{}31", "a".repeat(247))));
+    assert!(fixture.group.reads("aaa1"));
+    assert!(fixture.group.reads(&format!("{}31", "a".repeat(247))));
 }

@@ -12,7 +12,7 @@ use ringlog_wire::api::sync_group::SyncGroupRequest;
 
 use super::actor::{Actor, Owned, classic_join, lists, pairs, told_classic};
 use super::*;
-use crate::group::consumer::{GroupState, MigrationPolicy};
+use crate::group::consumer::MigrationPolicy;
 use crate::group::tests::{Entry, compacted};
 
 const STEPS: usize = 250;
@@ -124,7 +124,7 @@ impl Sim {
             check_owners(&self.fixture.group);
             // A fenced member owns nothing, even if it does not know yet.
             for actor in &mut self.actors {
-                actor.fenced |= !self.fixture.group.members().contains_key(&actor.id);
+                actor.fenced |= !self.fixture.group.members.contains_key(&actor.id);
             }
         }
     }
@@ -181,11 +181,11 @@ impl Sim {
         }
         let group = &self.fixture.group;
         check_owners(group);
-        assert!(group.epoch() >= group.target_epoch(), "the target answers to the group's epoch");
+        assert!(group.epoch >= group.target_epoch, "the target answers to the group's epoch");
         if lost && self.random.chance(1, 2) {
             self.restart();
         }
-        let epochs = (self.fixture.group.epoch(), self.fixture.group.target_epoch());
+        let epochs = (self.fixture.group.epoch, self.fixture.group.target_epoch);
         assert!(epochs.0 >= self.epochs.0 && epochs.1 >= self.epochs.1, "epochs only grow");
         self.epochs = epochs;
     }
@@ -287,7 +287,7 @@ impl Sim {
     fn give(&mut self, index: usize, told: Owned) {
         let group = &self.fixture.group;
         for (other, actor) in self.actors.iter().enumerate() {
-            let member = group.members().get(&actor.id).filter(|_| !actor.fenced);
+            let member = group.members.get(&actor.id).filter(|_| !actor.fenced);
             let owned = member.map(|_| &actor.owned).filter(|_| other != index);
             let both: Vec<_> = owned.into_iter().flat_map(|owned| owned & &told).collect();
             assert!(both.is_empty(), "{} is given what {} owns: {both:?}", index, actor.id);
@@ -307,13 +307,13 @@ impl Sim {
             assert!(living.iter().all(|actor| actor.classic), "who lives is in the group");
             return;
         }
-        assert_eq!(group.state(), GroupState::Stable, "{:?}", group.members());
-        assert_eq!(group.members().len(), living.len(), "who lives is in the group");
+        assert_eq!(group.state(), "Stable", "{:?}", group.members);
+        assert_eq!(group.members.len(), living.len(), "who lives is in the group");
         for actor in living {
-            let member = group.members().get(&actor.id);
-            let member = member.unwrap_or_else(|| panic!("{actor:?} in {:?}", group.members()));
+            let member = group.members.get(&actor.id);
+            let member = member.unwrap_or_else(|| panic!("{actor:?} in {:?}", group.members));
             // A new group has no target assignment until its epoch is first raised.
-            let target = pairs(group.target().get(&actor.id).into_iter().flatten());
+            let target = pairs(group.target.get(&actor.id).into_iter().flatten());
             let assigned: Owned = member
                 .assigned
                 .iter()
@@ -321,9 +321,9 @@ impl Sim {
                 .collect();
             assert_eq!((&actor.owned, &assigned), (&target, &target), "{}", actor.id);
         }
-        let given: Owned = pairs(group.target().values().flatten());
+        let given: Owned = pairs(group.target.values().flatten());
         for (name, (id, partitions)) in &self.fixture.world.topics {
-            let wanted = group.is_subscribed_to(name);
+            let wanted = group.reads(name);
             for partition in 0..*partitions {
                 assert_eq!(given.contains(&(*id, partition)), wanted, "{name}-{partition}");
             }

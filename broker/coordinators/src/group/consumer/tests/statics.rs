@@ -33,14 +33,14 @@ fn rule_75_a_static_member_comes_back_to_its_partitions() {
     );
     let left = fixture.good(&static_alive("m", -2, "i"));
     assert_eq!((left.member_epoch, left.member_id.as_deref()), (-2, Some("m")));
-    assert_eq!(fixture.group.epoch(), 2, "nothing is rebalanced");
+    assert_eq!(fixture.group.epoch, 2, "nothing is rebalanced");
 
     let request = static_join("n", "i");
-    let answer = fixture.step(|group, at, ids| group.heartbeat(at, &client(), 1, &request, ids));
+    let answer = fixture.heartbeat(1, &request);
     let expected = ["-current", "-target", "-member", "member", "target", "current", "current"];
     assert_eq!(kinds(&answer.records), expected);
     assert_eq!(assigned(&answer.response), first);
-    assert_eq!((answer.response.member_epoch, fixture.group.epoch()), (2, 2));
+    assert_eq!((answer.response.member_epoch, fixture.group.epoch), (2, 2));
     assert_eq!(
         fixture.bad(&static_alive("m", 2, "i")),
         (
@@ -91,7 +91,7 @@ fn rule_75_a_replacement_may_want_something_else() {
     let told = fixture.good(&request);
     // The replacement reports no partitions, so the old assignment is released at once.
     assert_eq!((told.member_epoch, assigned(&told)), (3, fixture.list(&[("b", &[0, 1])])));
-    assert_eq!(fixture.group.members().len(), 1);
+    assert_eq!(fixture.group.members.len(), 1);
 }
 
 /// An existing member replaces a static member and inherits its target assignment. The log must
@@ -113,7 +113,7 @@ fn who_takes_the_place_of_another_is_given_its_target_in_the_log_too() {
     fixture.good(&asks(join("x", &[]), &["t"], "range"));
     fixture.good(&static_alive("a", -2, "i9"));
     fixture.good(&asks(static_join("x", "i9"), &["t", "u"], "uniform"));
-    let epoch = fixture.group.epoch();
+    let epoch = fixture.group.epoch;
     fixture.good(&asks(static_alive("s0", 2, "i0"), &["t", "u"], "uniform"));
-    assert_eq!(fixture.group.epoch(), epoch + 1);
+    assert_eq!(fixture.group.epoch, epoch + 1);
 }

@@ -95,7 +95,7 @@ fn a_silent_member_loses_its_partitions_after_its_session() {
     assert_eq!(assigned(&it.beat("n", epoch, &[])).map(|it| it.len()), Some(4));
     assert_eq!(it.beat("m", 2, &[]).error_code, ErrorCode::UnknownMemberId);
     it.pass(30 * 24 * 3_600_000);
-    assert_eq!(it.group().map(ShareGroup::size), Some(0), "an empty group stays");
+    assert_eq!(it.group().map(|it| it.members.len()), Some(0), "an empty group stays");
 }
 
 #[test]

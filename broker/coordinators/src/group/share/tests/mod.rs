@@ -60,9 +60,7 @@ impl TopicsView for World {
 impl ShareGroup {
     /// Formats the state that survives a restart, so that tests can compare it.
     pub(crate) fn durable(&self) -> String {
-        let epochs = (self.epoch, self.metadata_hash, self.target_epoch, self.target_ms);
-        let stored = (&self.members, &self.target, &self.states);
-        format!("{:?}", (epochs, stored, &self.subscribers, self.bytes))
+        self.durable_with((&self.own.states, &self.own.subscribers))
     }
 }
 

@@ -67,9 +67,9 @@ fn new_partitions_get_states_and_deleted_topics_are_forgotten() {
     it.delete_topic("a", true);
     it.finish(&[]);
     it.delete_topic("b", false);
-    assert_eq!(it.group().expect("a group").states.topics().count(), 1);
+    assert_eq!(it.group().expect("a group").own.states.topics().count(), 1);
     it.pass(600_000);
-    assert_eq!(it.group().expect("a group").states.topics().count(), 0);
+    assert_eq!(it.group().expect("a group").own.states.topics().count(), 0);
     it.restart();
 }
 

@@ -248,7 +248,7 @@ impl Sim {
             }
             self.it.pass(15_000);
         }
-        assert_eq!(self.it.group().map(ShareGroup::size), Some(self.actors.len()));
+        assert_eq!(self.it.group().map(|it| it.members.len()), Some(self.actors.len()));
         for (name, (topic, count)) in &self.it.world.topics.0 {
             let subscribers = self.actors.iter().filter(|it| it.topics.contains(&name.as_str()));
             for partition in (0..*count).map(|index| (*topic, index)) {

@@ -260,3 +260,11 @@ impl Thread {
 fn statuses(answer: &Answer) -> Vec<i8> {
     answer.status.iter().flatten().map(|status| status.status_code).collect()
 }
+
+impl super::StreamsGroup {
+    /// Formats the state that survives a restart, so that tests can compare it.
+    pub(crate) fn durable(&self) -> String {
+        let own = &self.own;
+        self.durable_with((self.metadata(), &own.topology, &own.holders, own.endpoints_hash))
+    }
+}
