@@ -20,13 +20,14 @@ use std::fmt::{self, Display, Write};
 
 pub use clock::Clock;
 pub use machine::{
-    Answer, Command, CoordinatorRequest, Decision, Event, Machine, Markers, QueryKind, StepContext,
+    Answer, Command, CoordinatorRequest, Decision, Event, Machine, QueryKind, StepContext,
 };
 pub use replay::{Read, Replay, Replayed, replay};
 use ringlog_metadata::group_config::{ShareSettings, StreamsSettings};
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_wire::Uuid;
 pub use settings::{group_config, share_config, transaction_config};
+pub use txn::Markers;
 
 /// The memory limit, in bytes, of the response for one id or for all ids of one request.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;

@@ -11,7 +11,7 @@ use crate::group::{self, Groups};
 use crate::replay::{Read, Replayed};
 use crate::share::coordinator::{Environment, ShareStates};
 use crate::share::state::{ShareKey, StateError, StateRequest, StateResult};
-use crate::txn::{self, Transactions};
+use crate::txn::{self, Markers, Transactions};
 use crate::{Clock, ImageView, Ticket, group_config, share_config, transaction_config};
 
 /// A request to a coordinator, which becomes an event once it has a [`Ticket`].
@@ -157,26 +157,6 @@ pub enum Command {
     Prune(i64),
     /// A share group's requests go to the share coordinator.
     CallState(group::share::StateCall),
-}
-
-/// A transaction's markers.
-#[derive(Clone, Debug)]
-pub struct Markers {
-    /// The transactional id.
-    pub transactional_id: String,
-    /// The producer's id.
-    pub producer_id: i64,
-    /// The producer epoch that the markers carry.
-    pub producer_epoch: i16,
-    /// The coordinator's epoch.
-    pub coordinator_epoch: i32,
-    /// True for a commit, false for an abort.
-    pub committed: bool,
-    /// The transaction version, which decides how the producer epoch is validated (rule 35 of
-    /// `wire/PROTOCOL.md`).
-    pub transaction_version: i8,
-    /// The partitions that get a marker, as (topic, index).
-    pub partitions: Vec<(String, i32)>,
 }
 
 /// The output of one coordinator step: records to append, and commands to run once they are
@@ -357,27 +337,6 @@ impl Machine {
     }
 }
 
-fn group_record(key: &[u8], value: Option<&[u8]>) -> Result<(GroupRecord, Read), String> {
-    let record = GroupRecord::decode(key, value).map_err(|error| error.to_string())?;
-    let read = match &record {
-        GroupRecord::Unknown { .. } => Read::OfUnknownType,
-        _ => Read::Known,
-    };
-    Ok((record, read))
-}
-
-fn transaction_record(
-    key: &[u8],
-    value: Option<&[u8]>,
-) -> Result<(TransactionRecord, Read), String> {
-    let record = TransactionRecord::decode(key, value).map_err(|error| error.to_string())?;
-    let read = match &record {
-        TransactionRecord::Unknown { .. } => Read::OfUnknownType,
-        TransactionRecord::TransactionLog { .. } => Read::Known,
-    };
-    Ok((record, read))
-}
-
 impl Replayed for Machine {
     fn record(
         &mut self,
@@ -385,28 +344,29 @@ impl Replayed for Machine {
         value: Option<&[u8]>,
         producer: Option<(i64, i16)>,
         offset: i64,
-        timestamp_ms: i64,
     ) -> Result<Read, String> {
+        let is_unknown;
         match &mut self.state {
             State::Groups(groups) => {
-                let (mut record, read) = group_record(key, value)?;
+                let mut record = GroupRecord::decode(key, value).map_err(|it| it.to_string())?;
+                is_unknown = matches!(record, GroupRecord::Unknown { .. });
                 self.clock.read_group(&mut record);
-                groups.replay(record, producer, offset, timestamp_ms);
-                Ok(read)
+                groups.replay(record, producer, offset);
             }
             State::Transactions(transactions) => {
-                let (mut record, read) = transaction_record(key, value)?;
+                let mut record =
+                    TransactionRecord::decode(key, value).map_err(|it| it.to_string())?;
+                is_unknown = matches!(record, TransactionRecord::Unknown { .. });
                 self.clock.read_transaction(&mut record);
                 transactions.replay(record).map_err(|error| error.to_string())?;
-                Ok(read)
             }
             State::Shares(shares) => {
                 let record = ShareRecord::decode(key, value).map_err(|error| error.to_string())?;
-                let is_unknown = matches!(record, ShareRecord::Unknown { .. });
+                is_unknown = matches!(record, ShareRecord::Unknown { .. });
                 shares.replay(record, offset);
-                Ok(if is_unknown { Read::OfUnknownType } else { Read::Known })
             }
         }
+        Ok(if is_unknown { Read::OfUnknownType } else { Read::Known })
     }
 
     fn marker(&mut self, producer_id: i64, committed: bool, offset: i64) {
@@ -438,23 +398,7 @@ fn of_transactions(mut output: txn::Output, clock: Clock) -> Decision {
         txn::Command::Reply { to, response } => {
             Command::Reply { to, answer: Answer::Transaction(response) }
         }
-        txn::Command::WriteMarkers {
-            transactional_id,
-            producer_id,
-            producer_epoch,
-            coordinator_epoch,
-            committed,
-            transaction_version,
-            partitions,
-        } => Command::WriteMarkers(Markers {
-            transactional_id,
-            producer_id,
-            producer_epoch,
-            coordinator_epoch,
-            committed,
-            transaction_version,
-            partitions,
-        }),
+        txn::Command::WriteMarkers(markers) => Command::WriteMarkers(markers),
     });
     Decision { records: records.collect(), transactional: None, commands: commands.collect() }
 }

@@ -35,7 +35,6 @@ pub trait Replayed {
         value: Option<&[u8]>,
         producer: Option<(i64, i16)>,
         offset: i64,
-        timestamp_ms: i64,
     ) -> Result<Read, String>;
 
     /// The next marker.
@@ -136,9 +135,8 @@ fn replay_records(
             continue;
         }
         least = offset + 1;
-        let timestamp = header.base_timestamp.saturating_add(record.timestamp_delta);
         let key = record.key.unwrap_or_default();
-        match into.record(key, record.value, producer, offset, timestamp) {
+        match into.record(key, record.value, producer, offset) {
             Ok(Read::Known) => {}
             Ok(Read::OfUnknownType) => done.unknown += 1,
             Err(why) => done.unreadable(format!("the record at offset {offset}: {why}")),
@@ -171,11 +169,10 @@ mod tests {
             value: Option<&[u8]>,
             producer: Option<(i64, i16)>,
             offset: i64,
-            timestamp_ms: i64,
         ) -> Result<Read, String> {
             let clock = Clock { now_ms: 0, wall_ms: 0 };
             let mut machine = Machine::new(self.kind, &BrokerDefaults::default(), clock);
-            let read = machine.record(key, value, producer, offset, timestamp_ms)?;
+            let read = machine.record(key, value, producer, offset)?;
             if read == Read::Known {
                 self.offsets.push(offset);
             }

@@ -36,8 +36,15 @@ impl TimerKind {
 /// At most one timer of each kind for each member.
 #[derive(Debug, Default)]
 pub(super) struct Deadlines {
-    due: BTreeSet<(i64, String, TimerKind)>,
+    due: BTreeSet<Deadline>,
     of_member: BTreeMap<String, [Option<(i64, TimerKind)>; KINDS]>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Deadline {
+    at_ms: i64,
+    member: String,
+    kind: TimerKind,
 }
 
 impl Deadlines {
@@ -45,7 +52,7 @@ impl Deadlines {
     pub fn set(&mut self, member: &str, kind: TimerKind, at_ms: i64) {
         self.cancel(member, kind);
         self.of_member.entry(member.to_string()).or_default()[kind.slot()] = Some((at_ms, kind));
-        self.due.insert((at_ms, member.to_string(), kind));
+        self.due.insert(Deadline { at_ms, member: member.to_string(), kind });
     }
 
     /// Sets a timer unless the member already has a timer of this kind.
@@ -60,7 +67,8 @@ impl Deadlines {
     pub fn cancel(&mut self, member: &str, kind: TimerKind) {
         let Some(slots) = self.of_member.get_mut(member) else { return };
         if let Some((at_ms, kind)) = slots[kind.slot()].take() {
-            assert!(self.due.remove(&(at_ms, member.to_string(), kind)), "what is set is due");
+            let deadline = Deadline { at_ms, member: member.to_string(), kind };
+            assert!(self.due.remove(&deadline), "what is set is due");
         }
         if slots.iter().all(Option::is_none) {
             self.of_member.remove(member);
@@ -71,13 +79,14 @@ impl Deadlines {
     pub fn cancel_all(&mut self, member: &str) {
         let slots = self.of_member.remove(member).unwrap_or_default();
         for (at_ms, kind) in slots.into_iter().flatten() {
-            assert!(self.due.remove(&(at_ms, member.to_string(), kind)), "what is set is due");
+            let deadline = Deadline { at_ms, member: member.to_string(), kind };
+            assert!(self.due.remove(&deadline), "what is set is due");
         }
     }
 
     /// The earliest deadline.
     pub fn next_ms(&self) -> Option<i64> {
-        self.due.first().map(|(at_ms, _, _)| *at_ms)
+        self.due.first().map(|deadline| deadline.at_ms)
     }
 
     /// Sets the timers again whose members could not be fenced, because the batch limit is too
@@ -93,7 +102,7 @@ impl Deadlines {
         if self.next_ms()? > now_ms {
             return None;
         }
-        let (_, member, kind) = self.due.first().cloned()?;
+        let Deadline { member, kind, .. } = self.due.first().cloned()?;
         self.cancel(&member, kind);
         Some((member, kind))
     }

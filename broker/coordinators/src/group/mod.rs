@@ -118,13 +118,7 @@ impl Groups {
     }
 
     /// Replays the log's next record. `producer` is set if its batch is transactional.
-    pub fn replay(
-        &mut self,
-        record: GroupRecord,
-        producer: Option<(i64, i16)>,
-        offset: i64,
-        _timestamp_ms: i64,
-    ) {
+    pub fn replay(&mut self, record: GroupRecord, producer: Option<(i64, i16)>, offset: i64) {
         assert!(offset > self.position, "a log is read in its order");
         self.position = offset;
         self.apply(record, producer.map(|(producer_id, _)| producer_id));

@@ -39,23 +39,27 @@ pub enum Command {
     /// Write a transaction's markers. The runtime must report each partition's outcome, good or
     /// bad, with one [`super::Event::MarkerWritten`]. It may do so only when this command can no
     /// longer write to the partition, because a late marker would end the next transaction.
-    WriteMarkers {
-        /// The transactional id.
-        transactional_id: String,
-        /// The producer's id.
-        producer_id: i64,
-        /// The producer epoch that the markers carry.
-        producer_epoch: i16,
-        /// The coordinator's epoch.
-        coordinator_epoch: i32,
-        /// True for a commit, false for an abort.
-        committed: bool,
-        /// Selects how the partition checks the producer epoch: 0, or 2 if the marker must carry a
-        /// new epoch (rule 35 of `wire/PROTOCOL.md`).
-        transaction_version: i8,
-        /// The partitions that need the marker.
-        partitions: Vec<(String, i32)>,
-    },
+    WriteMarkers(Markers),
+}
+
+/// A transaction's markers.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Markers {
+    /// The transactional id.
+    pub transactional_id: String,
+    /// The producer's id.
+    pub producer_id: i64,
+    /// The producer epoch that the markers carry.
+    pub producer_epoch: i16,
+    /// The coordinator's epoch.
+    pub coordinator_epoch: i32,
+    /// True for a commit, false for an abort.
+    pub committed: bool,
+    /// Selects how the partition checks the producer epoch: 0, or 2 if the marker must carry a
+    /// new epoch (rule 35 of `wire/PROTOCOL.md`).
+    pub transaction_version: i8,
+    /// The partitions that need the marker.
+    pub partitions: Vec<(String, i32)>,
 }
 
 /// The transaction coordinator's response to a request.

@@ -18,7 +18,7 @@ use super::config::{
     TOPIC_BYTES, TxnConfig,
 };
 use super::event::Event;
-use super::markers::Markers;
+use super::markers::PendingMarkers;
 use super::record::{ReplayError, record_of, tombstone, transaction_of};
 use super::state::{Ending, State, TopicPartitions, Transaction};
 use crate::Ticket;
@@ -43,7 +43,7 @@ pub struct Transactions {
 pub(super) struct Entry {
     pub(super) transaction: Transaction,
     /// In PREPARE_*, the outstanding markers and the requests waiting for them.
-    pub(super) markers: Option<Markers>,
+    pub(super) markers: Option<PendingMarkers>,
     deadline_ms: Option<i64>,
     bytes: usize,
 }
@@ -88,7 +88,7 @@ impl Transactions {
         for id in ids {
             let Some(entry) = self.entries.get_mut(&id) else { continue };
             if entry.transaction.state.is_prepared() {
-                entry.markers = Some(Markers::of(&entry.transaction));
+                entry.markers = Some(PendingMarkers::of(&entry.transaction));
                 self.send_markers(&id, None, &mut out);
             }
             self.set_deadline(&id, now_ms);
@@ -172,7 +172,8 @@ impl Transactions {
         let entries = std::mem::take(&mut self.entries);
         self.deadlines.clear();
         (self.bytes, self.open_bytes) = (0, 0);
-        let waiting = |entry: Entry| entry.markers.into_iter().flat_map(Markers::into_tickets);
+        let waiting =
+            |entry: Entry| entry.markers.into_iter().flat_map(PendingMarkers::into_tickets);
         entries.into_values().flat_map(waiting).collect()
     }
 
@@ -232,12 +233,12 @@ impl Transactions {
         out: &mut Output,
     ) {
         out.records.push(record_of(id, &transaction));
-        let markers = transaction.state.is_prepared().then(|| Markers::of(&transaction));
+        let markers = transaction.state.is_prepared().then(|| PendingMarkers::of(&transaction));
         self.put(id, transaction, markers);
         self.set_deadline(id, now_ms);
     }
 
-    fn put(&mut self, id: &Arc<str>, transaction: Transaction, markers: Option<Markers>) {
+    fn put(&mut self, id: &Arc<str>, transaction: Transaction, markers: Option<PendingMarkers>) {
         let bytes = entry_bytes(id, &transaction.partitions);
         let entry = Entry { transaction, markers, deadline_ms: None, bytes };
         self.forget(id);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ringlog_wire::error::ErrorCode;
 
-use super::command::{Command, Output, Response};
+use super::command::{Command, Markers, Output, Response};
 use super::config::{MARKER_RETRY_MS, PARKED_PER_TRANSACTION_MAX};
 use super::event::Event;
 use super::machine::Transactions;
@@ -17,7 +17,7 @@ use crate::Ticket;
 
 /// What is left to do for a decided transaction.
 #[derive(Debug, Default)]
-pub(super) struct Markers {
+pub(super) struct PendingMarkers {
     /// Partitions that have no marker yet.
     pub(super) left: TopicPartitions,
     /// The partitions whose marker must be retried.
@@ -41,9 +41,9 @@ pub(super) struct Parked {
     pub(super) until_ms: i64,
 }
 
-impl Markers {
-    pub(super) fn of(transaction: &Transaction) -> Markers {
-        Markers { left: transaction.partitions.clone(), ..Markers::default() }
+impl PendingMarkers {
+    pub(super) fn of(transaction: &Transaction) -> PendingMarkers {
+        PendingMarkers { left: transaction.partitions.clone(), ..PendingMarkers::default() }
     }
 
     pub(super) fn into_tickets(self) -> impl Iterator<Item = Ticket> {
@@ -83,7 +83,7 @@ impl Transactions {
         if partitions.is_empty() {
             return;
         }
-        out.commands.push(Command::WriteMarkers {
+        out.commands.push(Command::WriteMarkers(Markers {
             transactional_id: id.to_string(),
             producer_id: entry.transaction.producer_id,
             producer_epoch: entry.transaction.producer_epoch,
@@ -91,7 +91,7 @@ impl Transactions {
             committed: entry.transaction.state == State::PrepareCommit,
             transaction_version: entry.transaction.client_version as i8,
             partitions,
-        });
+        }));
     }
 
     pub(super) fn marker_written(&mut self, now_ms: i64, event: Event, out: &mut Output) {

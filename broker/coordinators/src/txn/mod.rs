@@ -41,7 +41,7 @@ mod sim;
 #[cfg(test)]
 mod tests;
 
-pub use command::{Command, Output, Response};
+pub use command::{Command, Markers, Output, Response};
 pub use config::TxnConfig;
 pub use event::{Event, Filters, IdFilter, Refused, states_named};
 pub use machine::Transactions;

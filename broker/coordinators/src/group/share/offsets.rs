@@ -162,9 +162,12 @@ impl ShareGroup {
     /// The record that drops the topics which were deleted, if there are any.
     pub fn forget_deleted_topics(&self, view: &dyn TopicsView) -> Vec<GroupRecord> {
         let mut change = Change::default();
-        if self.own.states.topics().any(|id| view.with_id(id).is_none()) {
+        // The share coordinator deletes the states of these topics by itself.
+        let mut deleted =
+            self.own.states.topics().filter(|id| view.with_id(*id).is_none()).peekable();
+        if deleted.peek().is_some() {
             let mut states = self.own.states.clone();
-            states.forget_deleted(view);
+            deleted.for_each(|topic| _ = states.forget(topic));
             change.set_states(self, &states);
         }
         change.records

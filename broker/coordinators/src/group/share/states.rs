@@ -15,8 +15,14 @@ use super::PartitionId;
 use super::replay::topic_bytes;
 use crate::TopicsView;
 
-/// The name and some partition indexes of each topic.
-type Topics = BTreeMap<Uuid, (String, BTreeSet<i32>)>;
+/// Some partitions of one topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Topic {
+    name: String,
+    indexes: BTreeSet<i32>,
+}
+
+type Topics = BTreeMap<Uuid, Topic>;
 
 /// The contents of a ShareGroupStatePartitionMetadata record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,35 +36,33 @@ pub(super) struct States {
 }
 
 fn has(topics: &Topics, (topic, index): PartitionId) -> bool {
-    topics.get(&topic).is_some_and(|(_, indexes)| indexes.contains(&index))
+    topics.get(&topic).is_some_and(|topic| topic.indexes.contains(&index))
 }
 
 fn add(topics: &mut Topics, name: &str, (topic, index): PartitionId) {
-    topics.entry(topic).or_insert_with(|| (name.to_owned(), BTreeSet::new())).1.insert(index);
+    let new = || Topic { name: name.to_owned(), indexes: BTreeSet::new() };
+    topics.entry(topic).or_insert_with(new).indexes.insert(index);
 }
 
 impl States {
     pub fn read(value: ShareGroupStatePartitionMetadataValue) -> States {
-        let topics = |all: Vec<TopicPartitionsInfo>| -> Topics {
-            let all = all.into_iter();
-            all.map(|it| (it.topic_id, (it.topic_name, BTreeSet::from_iter(it.partitions))))
-                .collect()
+        let topic = |TopicPartitionsInfo { topic_id, topic_name: name, partitions }| {
+            (topic_id, Topic { name, indexes: BTreeSet::from_iter(partitions) })
         };
         let deleting = value.deleting_topics.into_iter().map(|it| (it.topic_id, it.topic_name));
         States {
-            initializing: topics(value.initializing_topics),
-            initialized: topics(value.initialized_topics),
+            initializing: value.initializing_topics.into_iter().map(topic).collect(),
+            initialized: value.initialized_topics.into_iter().map(topic).collect(),
             deleting: deleting.collect(),
         }
     }
 
     pub fn stored(&self) -> ShareGroupStatePartitionMetadataValue {
-        let topic =
-            |(id, (name, indexes)): (&Uuid, &(String, BTreeSet<i32>))| TopicPartitionsInfo {
-                topic_id: *id,
-                topic_name: name.clone(),
-                partitions: indexes.iter().copied().collect(),
-            };
+        let topic = |(id, Topic { name, indexes }): (&Uuid, &Topic)| TopicPartitionsInfo {
+            topic_id: *id,
+            topic_name: name.clone(),
+            partitions: indexes.iter().copied().collect(),
+        };
         let deleting =
             |(id, name): (&Uuid, &String)| TopicInfo { topic_id: *id, topic_name: name.clone() };
         ShareGroupStatePartitionMetadataValue {
@@ -71,15 +75,15 @@ impl States {
     /// The approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
         let topics = self.initializing.values().chain(self.initialized.values());
-        let topics = topics.map(|(name, indexes)| topic_bytes(name, indexes.len()));
+        let topics = topics.map(|Topic { name, indexes }| topic_bytes(name, indexes.len()));
         topics.chain(self.deleting.values().map(|name| topic_bytes(name, 0))).sum()
     }
 
     /// The number of partitions that have a state or are getting one.
     pub fn count(&self) -> usize {
         let begun = self.initializing.iter();
-        let begun = begun.flat_map(|(id, (_, indexes))| indexes.iter().map(move |it| (*id, *it)));
-        let initialized = self.initialized.values().map(|(_, indexes)| indexes.len());
+        let begun = begun.flat_map(|(id, it)| it.indexes.iter().map(move |at| (*id, *at)));
+        let initialized = self.initialized.values().map(|topic| topic.indexes.len());
         begun.filter(|it| !self.is_initialized(*it)).count() + initialized.sum::<usize>()
     }
 
@@ -103,7 +107,7 @@ impl States {
 
     /// The existing partitions that have a state, in order.
     pub fn existing(&self, view: &dyn TopicsView) -> Vec<PartitionId> {
-        let all = self.initialized.iter().flat_map(|(id, (_, indexes))| {
+        let all = self.initialized.iter().flat_map(|(id, Topic { indexes, .. })| {
             let count = view.with_id(*id).map_or(0, |(_, count)| count);
             indexes.range(0..count).map(move |index| (*id, *index))
         });
@@ -118,7 +122,7 @@ impl States {
 
     /// Notes a successful initialization, unless the topic was forgotten meanwhile.
     pub fn end_initializing(&mut self, partition @ (topic, index): PartitionId) {
-        let Some((name, indexes)) = self.initializing.get_mut(&topic) else { return };
+        let Some(Topic { name, indexes }) = self.initializing.get_mut(&topic) else { return };
         add(&mut self.initialized, name, partition);
         indexes.remove(&index);
         if indexes.is_empty() {
@@ -135,14 +139,6 @@ impl States {
     /// Drops a topic that has no states any more. Returns its name if it was noted.
     pub fn forget(&mut self, topic: Uuid) -> Option<String> {
         let noted = self.initializing.remove(&topic).or(self.initialized.remove(&topic));
-        noted.map(|(name, _)| name).or(self.deleting.remove(&topic))
-    }
-
-    /// Drops the topics that were deleted. The share coordinator deletes their states by itself.
-    pub fn forget_deleted(&mut self, view: &dyn TopicsView) {
-        let deleted: Vec<Uuid> = self.topics().filter(|id| view.with_id(*id).is_none()).collect();
-        for topic in deleted {
-            self.forget(topic);
-        }
+        noted.map(|topic| topic.name).or(self.deleting.remove(&topic))
     }
 }

@@ -93,11 +93,6 @@ impl Creation {
             _ => format!("; Creation failed: {}.", first_of(each, FAILURES_NAMED)),
         };
     }
-
-    /// Forgets the attempts, because no topic is missing any more.
-    pub fn reset(&mut self) {
-        *self = Creation::default();
-    }
 }
 
 /// The first topics that fit into one request, and at least one.

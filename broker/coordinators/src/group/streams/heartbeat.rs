@@ -8,6 +8,7 @@ use ringlog_wire::api::streams_group_heartbeat::{
 };
 use ringlog_wire::records::group::GroupRecord;
 
+use super::creation::Creation;
 use super::member::{self, Member};
 use super::reconcile::Goal;
 use super::target::Layout;
@@ -259,7 +260,7 @@ impl StreamsGroup {
                 let failure = self.own.creation.proceed(at.now_ms, call, &waiting.create, effects);
                 add(waiting.status_code, waiting.detail.clone() + &failure);
             }
-            _ => self.own.creation.reset(),
+            _ => self.own.creation = Creation::default(),
         }
         if let Some(id) = &self.own.shutdown_by {
             let detail = format!(

@@ -176,14 +176,14 @@ impl Held {
         self.0.iter().all(BTreeMap::is_empty)
     }
 
-    /// The approximate memory use in bytes, including the entries in [`Holders`]. A subtopology
-    /// pays for its assigned and its revoked tasks at once, so that a revocation never needs more
-    /// memory. The subtopologies in `paid` have done so already.
-    pub fn bytes(&self, paid: &Held) -> usize {
+    /// The approximate memory use in bytes, including the entries in [`Holders`]. A subtopology is
+    /// counted for its assigned and its revoked tasks at once, so that a revocation never needs
+    /// more memory. The subtopologies in `counted` are not counted again.
+    pub fn bytes(&self, counted: &Held) -> usize {
         let mut bytes = 0;
-        for (tasks, paid) in self.0.iter().zip(&paid.0) {
+        for (tasks, counted) in self.0.iter().zip(&counted.0) {
             for (id, of) in tasks {
-                let maps = if paid.contains_key(id) { 0 } else { 3 };
+                let maps = if counted.contains_key(id) { 0 } else { 3 };
                 bytes += maps * (MAP_BYTES + id.len()) + HELD_TASK_BYTES * of.len();
             }
         }
@@ -191,8 +191,13 @@ impl Held {
     }
 }
 
-/// A task's partition, and the role and the id of a member that holds it.
-type Holder = (i32, Role, Arc<str>);
+/// A member that holds the task of a partition.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Holder {
+    partition: i32,
+    role: Role,
+    member: Arc<str>,
+}
 
 /// The members that hold each task, also while they revoke it, by subtopology. In the middle of a
 /// compacted log a task can have two active holders, so each has an entry of its own.
@@ -200,24 +205,24 @@ type Holder = (i32, Role, Arc<str>);
 pub(super) struct Holders(BTreeMap<String, BTreeSet<Holder>>);
 
 impl Holders {
-    pub fn insert(&mut self, task: Task<'_>, member: &Arc<str>) {
-        entry(&mut self.0, task.subtopology).insert((task.partition, task.role, member.clone()));
+    pub fn insert(&mut self, Task { role, subtopology, partition }: Task<'_>, member: &Arc<str>) {
+        entry(&mut self.0, subtopology).insert(Holder { partition, role, member: member.clone() });
     }
 
-    pub fn remove(&mut self, task: Task<'_>, member: &Arc<str>) {
-        let Some(holders) = self.0.get_mut(task.subtopology) else { return };
-        holders.remove(&(task.partition, task.role, member.clone()));
+    pub fn remove(&mut self, Task { role, subtopology, partition }: Task<'_>, member: &Arc<str>) {
+        let Some(holders) = self.0.get_mut(subtopology) else { return };
+        holders.remove(&Holder { partition, role, member: member.clone() });
         if holders.is_empty() {
-            self.0.remove(task.subtopology);
+            self.0.remove(subtopology);
         }
     }
 
     /// The role and the member id of each holder of the task, in any role.
     pub fn of(&self, task: Task<'_>) -> impl Iterator<Item = (Role, &str)> {
         let (holders, partition) = (self.0.get(task.subtopology).into_iter(), task.partition);
-        let from =
-            holders.flat_map(move |it| it.range((partition, Role::Active, Arc::default())..));
-        from.take_while(move |it| it.0 == partition).map(|(_, role, id)| (*role, &**id))
+        let first = move || Holder { partition, role: Role::Active, member: Arc::default() };
+        let from = holders.flat_map(move |it| it.range(first()..));
+        from.take_while(move |it| it.partition == partition).map(|it| (it.role, &*it.member))
     }
 }
 

@@ -108,7 +108,7 @@ fn read_at(
     let mut groups = Groups::new(config.clone());
     for offset in offsets {
         match log[offset].clone() {
-            Entry::Record(record, producer) => groups.replay(*record, producer, offset as i64, 0),
+            Entry::Record(record, producer) => groups.replay(*record, producer, offset as i64),
             Entry::Marker(producer_id, committed) => {
                 groups.replay_marker(producer_id, committed, offset as i64);
             }

@@ -23,7 +23,7 @@ impl World {
         let dropped = std::mem::take(&mut self.pending).into_iter().flat_map(|(_, all)| all);
         let waiting = dropped.filter_map(|command| match command {
             Command::Reply { to, .. } => Some(to),
-            Command::WriteMarkers { .. } => None,
+            Command::WriteMarkers(_) => None,
         });
         let waiting: Vec<Ticket> = waiting.chain(parked).collect();
         waiting.into_iter().for_each(|to| self.answer(to, ErrorCode::NotCoordinator, None));

@@ -11,7 +11,7 @@ use super::producers::{Producer, What, id_name};
 use crate::Ticket;
 use crate::txn::record::record_of;
 use crate::txn::state::Transaction;
-use crate::txn::{Command, Event, Output, Response, Transactions, TxnConfig};
+use crate::txn::{Command, Event, Markers, Output, Response, Transactions, TxnConfig};
 
 const IDS: usize = 3;
 const LIVE_MAX: usize = 6;
@@ -254,7 +254,7 @@ impl World {
                 let (code, identity) = read(response);
                 self.answer(to, code, identity);
             }
-            Command::WriteMarkers {
+            Command::WriteMarkers(Markers {
                 transactional_id,
                 producer_id,
                 producer_epoch,
@@ -262,7 +262,7 @@ impl World {
                 committed,
                 transaction_version,
                 partitions,
-            } => {
+            }) => {
                 let place = |(topic, index): (String, i32)| {
                     let at = PARTITIONS.iter().position(|&known| known == (&*topic, index));
                     at.expect("a partition that was added")

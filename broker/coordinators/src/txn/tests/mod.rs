@@ -25,7 +25,7 @@ use ringlog_wire::records::TransactionRecord;
 
 use super::record::{record_of, transaction_of};
 use super::state::{NO_PRODUCER_ID, State, Transaction, by_topic, pairs};
-use super::{Command, Event, Output, Response, Transactions, TxnConfig};
+use super::{Command, Event, Markers, Output, Response, Transactions, TxnConfig};
 use crate::Ticket;
 
 const START_MS: i64 = 1_000_000;
@@ -254,16 +254,10 @@ fn show_record(record: &TransactionRecord) -> String {
 fn show_command(command: &Command) -> String {
     match command {
         Command::Reply { response, .. } => show_response(response),
-        Command::WriteMarkers {
-            transactional_id,
-            producer_id,
-            producer_epoch,
-            coordinator_epoch,
-            committed,
-            transaction_version,
-            partitions,
-        } => {
-            assert_eq!(*coordinator_epoch, 7);
+        Command::WriteMarkers(markers) => {
+            let Markers { transactional_id, producer_id, producer_epoch, .. } = markers;
+            let Markers { committed, transaction_version, partitions, .. } = markers;
+            assert_eq!(markers.coordinator_epoch, 7);
             let what = if *committed { "commit" } else { "abort" };
             let partitions = show_partitions(partitions);
             format!(
