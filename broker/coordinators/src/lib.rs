@@ -14,6 +14,8 @@ mod machine;
 mod replay;
 mod settings;
 pub mod share;
+#[cfg(test)]
+mod test_topics;
 pub mod txn;
 
 use std::fmt::{self, Display, Write};

@@ -4,16 +4,11 @@ use ringlog_wire::api::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
 use ringlog_wire::api::list_groups::ListGroupsRequest;
-use ringlog_wire::api::offset_delete::{
-    OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
-};
-use ringlog_wire::api::txn_offset_commit::{
-    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
-};
 use ringlog_wire::records::group::{
     ConsumerGroupMetadataKey, ConsumerGroupTargetAssignmentMetadataKey,
 };
 
+use super::offsets::delete_offset;
 use super::*;
 use crate::group::consumer::ConsumerGroup;
 
@@ -22,7 +17,7 @@ const NONE: ErrorCode = ErrorCode::None;
 pub(super) const LONG: i64 = 45_000;
 
 /// A heartbeat for group `g` that carries only the member id and the epoch.
-pub(super) fn alive(member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
+pub fn alive(member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
         group_id: "g".to_owned(),
         member_id: member.to_owned(),
@@ -32,7 +27,7 @@ pub(super) fn alive(member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
 }
 
 /// The first heartbeat of a member of group `g`.
-pub(super) fn first(member: &str, topics: &[&str]) -> ConsumerGroupHeartbeatRequest {
+pub fn first(member: &str, topics: &[&str]) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest {
         rebalance_timeout_ms: REBALANCE,
         subscribed_topic_names: Some(topics.iter().map(|topic| (*topic).to_owned()).collect()),
@@ -42,9 +37,32 @@ pub(super) fn first(member: &str, topics: &[&str]) -> ConsumerGroupHeartbeatRequ
 }
 
 /// Returns the partitions that a response assigns, over all topics.
-pub(super) fn given(told: &ConsumerGroupHeartbeatResponse) -> Vec<i32> {
+pub fn given(told: &ConsumerGroupHeartbeatResponse) -> Vec<i32> {
     let topics = told.assignment.iter().flat_map(|told| &told.topic_partitions);
     topics.flat_map(|topic| topic.partitions.iter().copied()).collect()
+}
+
+/// Returns the kind of each record, in order. A leading "-" marks a tombstone.
+pub fn kinds(records: &[GroupRecord]) -> Vec<&'static str> {
+    let kind = |record: &GroupRecord| match record {
+        GroupRecord::GroupMetadata { value: Some(_), .. } => "group",
+        GroupRecord::GroupMetadata { .. } => "-group",
+        GroupRecord::ConsumerGroupMetadata { value: Some(_), .. } => "epoch",
+        GroupRecord::ConsumerGroupMetadata { .. } => "-epoch",
+        GroupRecord::ConsumerGroupPartitionMetadata { .. } => "-partitions",
+        GroupRecord::ConsumerGroupMemberMetadata { value: Some(_), .. } => "member",
+        GroupRecord::ConsumerGroupMemberMetadata { .. } => "-member",
+        GroupRecord::ConsumerGroupTargetAssignmentMetadata { value: Some(_), .. } => "target epoch",
+        GroupRecord::ConsumerGroupTargetAssignmentMetadata { .. } => "-target epoch",
+        GroupRecord::ConsumerGroupTargetAssignmentMember { value: Some(_), .. } => "target",
+        GroupRecord::ConsumerGroupTargetAssignmentMember { .. } => "-target",
+        GroupRecord::ConsumerGroupCurrentMemberAssignment { value: Some(_), .. } => "current",
+        GroupRecord::ConsumerGroupCurrentMemberAssignment { .. } => "-current",
+        GroupRecord::ConsumerGroupRegularExpression { value: Some(_), .. } => "regex",
+        GroupRecord::ConsumerGroupRegularExpression { .. } => "-regex",
+        _ => "other",
+    };
+    records.iter().map(kind).collect()
 }
 
 impl Bench {
@@ -59,15 +77,8 @@ impl Bench {
         &mut self,
         request: &ConsumerGroupHeartbeatRequest,
     ) -> ConsumerGroupHeartbeatResponse {
-        let to = self.ticket();
-        let client =
-            Client { id: "client".to_owned(), host: "/127.0.0.1".to_owned(), rights: None };
-        let request = request.clone();
-        self.step(Event::ConsumerHeartbeat { to, client, version: 1, request });
-        match self.answers.remove(&to) {
-            Some(Response::ConsumerHeartbeat(response)) => response,
-            other => panic!("a heartbeat is answered at once, not {other:?}"),
-        }
+        let (client, request) = (client(), request.clone());
+        ask!(self, ConsumerHeartbeat { client, version: 1, request })
     }
 
     pub fn good_beat(
@@ -100,51 +111,12 @@ impl Bench {
         }
     }
 
-    fn listed(&mut self, kinds: &[&str], states: &[&str]) -> Vec<(String, String)> {
-        let to = self.ticket();
+    pub fn listed(&mut self, kinds: &[&str], states: &[&str]) -> Vec<(String, String)> {
         let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
         let (types_filter, states_filter) = (texts(kinds), texts(states));
         let request = ListGroupsRequest { types_filter, states_filter };
-        self.step(Event::List { to, filters: Arc::new(Filters::of(&request)) });
-        match self.answers.remove(&to) {
-            Some(Response::List(told)) => {
-                told.groups.into_iter().map(|group| (group.group_id, group.group_state)).collect()
-            }
-            other => panic!("a list is answered at once, not {other:?}"),
-        }
-    }
-
-    fn delete(&mut self) -> ErrorCode {
-        let to = self.ticket();
-        self.step(Event::Delete { to, group_id: "g".to_owned() });
-        match self.answers.remove(&to) {
-            Some(Response::Delete(told)) => told.error_code,
-            other => panic!("a deletion is answered at once, not {other:?}"),
-        }
-    }
-
-    /// Deletes the offset of a topic's first partition.
-    fn delete_offset(&mut self, topic: &str) -> ErrorCode {
-        let to = self.ticket();
-        let partitions = vec![OffsetDeleteRequestPartition { partition_index: 0 }];
-        let topics = vec![OffsetDeleteRequestTopic { name: topic.to_owned(), partitions }];
-        let request = OffsetDeleteRequest { group_id: "g".to_owned(), topics };
-        self.step(Event::DeleteOffsets { to, request });
-        match self.answers.remove(&to) {
-            Some(Response::DeleteOffsets(told)) => match told.topics.first() {
-                Some(topic) => topic.partitions[0].error_code,
-                None => told.error_code,
-            },
-            other => panic!("a deletion is answered at once, not {other:?}"),
-        }
-    }
-}
-
-fn commit_of(member: &str, epoch: i32, topic: &str, at: i32) -> OffsetCommitRequest {
-    OffsetCommitRequest {
-        generation_id_or_member_epoch: epoch,
-        member_id: member.to_owned(),
-        ..commits(topic, &[(at, 7)])
+        let told = ask!(self, List { filters: Arc::new(Filters::of(&request)) });
+        told.groups.into_iter().map(|group| (group.group_id, group.group_state)).collect()
     }
 }
 
@@ -218,7 +190,7 @@ fn an_expression_is_resolved_in_its_own_time() {
     bench.pass(1);
     let epoch = bench.consumers().members["one"].epoch;
     assert_eq!(given(&bench.good_beat(&alive("one", epoch))).len(), 5);
-    bench.topics.0.insert("b".to_owned(), (uuid(2), 3));
+    bench.topics.grow("b", 2);
     bench.pass(1_000);
     let epoch = bench.consumers().members["one"].epoch;
     assert_eq!(given(&bench.good_beat(&alive("one", epoch))).len(), 7, "partitions that are new");
@@ -272,11 +244,7 @@ fn rule_74_each_kind_has_its_own_description() {
         ("none", ErrorCode::GroupIdNotFound, Some("Group none not found.")),
         ("", ErrorCode::InvalidGroupId, None),
     ] {
-        let to = bench.ticket();
-        bench.step(Event::ConsumerDescribe { to, group_id: id.to_owned() });
-        let Some(Response::ConsumerDescribe(told)) = bench.answers.remove(&to) else {
-            panic!("a description is answered at once")
-        };
+        let told = ask!(bench, ConsumerDescribe { group_id: id.to_owned() });
         assert_eq!((told.error_code, told.error_message.as_deref()), (code, words), "{id}");
         assert_eq!((told.group_id.as_str(), told.members.len()), (id, usize::from(id == "g")));
     }
@@ -284,11 +252,7 @@ fn rule_74_each_kind_has_its_own_description() {
         (6, ErrorCode::GroupIdNotFound, "Dead", Some("Group g is not a classic group.")),
         (5, NONE, "Dead", None),
     ] {
-        let to = bench.ticket();
-        bench.step(Event::Describe { to, version, group_id: "g".to_owned() });
-        let Some(Response::Describe(told)) = bench.answers.remove(&to) else {
-            panic!("a description is answered at once")
-        };
+        let told = ask!(bench, Describe { version, group_id: "g".to_owned() });
         assert_eq!((told.error_code, told.group_state.as_str()), (code, state), "{version}");
         assert_eq!(told.error_message.as_deref(), words);
     }
@@ -334,21 +298,7 @@ fn rule_41_producers_commit_for_members_of_consumer_groups() {
         ("old epoch, owned", 5, "one", 2, "a", NONE),
         ("unknown member", 5, "who", 2, "a", ErrorCode::UnknownMemberId),
     ] {
-        let to = bench.ticket();
-        let partitions = vec![TxnOffsetCommitRequestPartition::default()];
-        let name = topic.to_owned();
-        let request = TxnOffsetCommitRequest {
-            group_id: "g".to_owned(),
-            member_id: member_id.to_owned(),
-            generation_id_or_member_epoch: generation_id,
-            topics: vec![TxnOffsetCommitRequestTopic { name, partitions, ..Default::default() }],
-            ..Default::default()
-        };
-        bench.step(Event::TxnCommit { to, version, request });
-        let Some(Response::TxnCommit(told)) = bench.answers.remove(&to) else {
-            panic!("a commit is answered at once")
-        };
-        let told = told.topics[0].partitions[0].error_code;
+        let told = bench.commit_in_transaction(version, (member_id, generation_id), topic, 0);
         assert_eq!(told, code, "{case}");
     }
 }
@@ -363,18 +313,7 @@ fn members_fetch_in_their_epoch() {
         (Some("one"), 1, ErrorCode::StaleMemberEpoch),
         (Some("who"), 2, ErrorCode::UnknownMemberId),
     ] {
-        let to = bench.ticket();
-        let member = member_id.map(str::to_owned);
-        let group = OffsetFetchRequestGroup {
-            group_id: "g".to_owned(),
-            member_id: member,
-            member_epoch,
-            topics: None,
-        };
-        bench.step(Event::Fetch { to, version: 9, require_stable: true, group });
-        let Some(Response::Fetch(told)) = bench.answers.remove(&to) else {
-            panic!("a fetch is answered at once")
-        };
+        let told = bench.fetch_as(member_id, member_epoch, true);
         assert_eq!(told.error_code, code, "{member_id:?} {member_epoch}");
     }
 }
@@ -385,8 +324,9 @@ fn rule_74_only_an_empty_group_is_deleted_and_only_offsets_that_nobody_reads() {
     bench.good_beat(&first("one", &["a"]));
     assert_eq!(bench.commit(9, commit_of("one", 2, "a", 0)), [(0, NONE)]);
     assert_eq!(bench.commit(9, commit_of("one", 2, "b", 0)), [(0, NONE)]);
-    assert_eq!(bench.delete_offset("a"), ErrorCode::GroupSubscribedToTopic);
-    assert_eq!(bench.delete_offset("b"), NONE);
+    let mut delete = |topic| delete_offset(&mut bench, topic, 0).topics[0].partitions[0].error_code;
+    assert_eq!(delete("a"), ErrorCode::GroupSubscribedToTopic);
+    assert_eq!(delete("b"), NONE);
     assert_eq!(bench.fetch("b", &[0], true), [(-1, NONE)]);
     assert_eq!(bench.delete(), ErrorCode::NonEmptyGroup);
     bench.good_beat(&alive("one", -1));
@@ -421,7 +361,7 @@ fn offsets_of_deleted_topics_go_from_groups_with_members() {
     let mut bench = Bench::of_consumers();
     bench.good_beat(&first("one", &["a"]));
     bench.commit(9, commit_of("one", 2, "a", 0));
-    let (id, _) = bench.topics.0.remove("a").expect("a topic");
+    let id = bench.topics.delete("a");
     bench.step(Event::TopicsDeleted(vec![DeletedTopic { name: "a".to_owned(), id }]));
     bench.pass(1);
     assert_eq!(bench.fetch("a", &[0], true), [(-1, NONE)]);

@@ -112,7 +112,7 @@ fn committed() -> Committed {
 #[test]
 fn offsets_of_deleted_topics_go_in_bounded_batches() {
     let mut bench = Bench::new();
-    bench.topics.0.insert("a".to_owned(), (uuid(77), 4));
+    bench.topics.put("a", uuid(77), 4);
     for group in 0..3_000 {
         let mut request = commits("a", &[(0, 1), (1, 2)]);
         request.topics.extend(commits("b", &[(0, 3)]).topics);
@@ -120,7 +120,7 @@ fn offsets_of_deleted_topics_go_in_bounded_batches() {
         assert_eq!(bench.commit(8, request).len(), 3);
     }
     bench.groups.config.batch_bytes_max = 20_000;
-    bench.topics.0.insert("a".to_owned(), (uuid(1), 4));
+    bench.topics.put("a", uuid(1), 4);
     let mut by_id = commits("", &[(0, 4)]);
     by_id.topics[0].topic_id = uuid(1);
     bench.commit(10, by_id);
@@ -147,7 +147,7 @@ fn offsets_of_deleted_topics_go_in_bounded_batches() {
 fn what_was_committed_since_a_topic_was_deleted_is_of_another() {
     let mut bench = Bench::new();
     // Offsets without a topic id, as older logs have them.
-    bench.topics.0.insert("a".to_owned(), (Uuid::ZERO, 4));
+    bench.topics.put("a", Uuid::ZERO, 4);
     bench.commit(8, commits("a", &[(0, 7), (1, 7)]));
     let deleted = DeletedTopic { name: "a".to_owned(), id: uuid(1) };
     bench.step(Event::TopicsDeleted(vec![deleted]));
@@ -190,7 +190,7 @@ fn a_group_that_is_empty_and_has_nothing_goes() {
 fn a_topic_does_not_inherit_offsets_when_the_coordinator_missed_the_deletion() {
     let mut bench = Bench::new();
     bench.commit(8, commits("a", &[(0, 7)]));
-    bench.topics.0.insert("a".to_owned(), (uuid(77), 4));
+    bench.topics.put("a", uuid(77), 4);
     bench.restart();
     assert_eq!(bench.fetch("a", &[0], true), [(-1, NONE)]);
 }

@@ -5,7 +5,6 @@ use ringlog_wire::api::leave_group::LeaveGroupResponse;
 use super::*;
 
 fn leave(bench: &mut Bench, version: i16, who: &[(&str, Option<&str>)]) -> LeaveGroupResponse {
-    let to = bench.ticket();
     let member = |(id, instance_id): &(&str, Option<&str>)| MemberIdentity {
         member_id: (*id).to_owned(),
         group_instance_id: instance_id.map(str::to_owned),
@@ -16,11 +15,7 @@ fn leave(bench: &mut Bench, version: i16, who: &[(&str, Option<&str>)]) -> Leave
         member_id: who[0].0.to_owned(),
         members: who.iter().map(member).collect(),
     };
-    bench.step(Event::Leave { to, version, request });
-    match bench.answers.remove(&to) {
-        Some(Response::Leave(response)) => response,
-        other => panic!("who leaves is answered at once, not {other:?}"),
-    }
+    ask!(bench, Leave { version, request })
 }
 
 fn codes(response: LeaveGroupResponse) -> Vec<ErrorCode> {

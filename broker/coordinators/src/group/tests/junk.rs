@@ -46,7 +46,7 @@ impl Random {
     }
 
     fn topic(&mut self) -> Uuid {
-        let known = Topics::new().0;
+        let known = Topics::new().by_name;
         self.of(&[Uuid::ZERO, uuid(77), known.values().next().expect("a topic").0])
     }
 

@@ -2,7 +2,7 @@
 
 use ringlog_wire::consumer_protocol::{ConsumerProtocolAssignment, TopicPartition};
 
-use super::consumers::{LONG, alive, first, given};
+use super::consumers::{LONG, alive, first, given, kinds};
 use super::*;
 use crate::group::consumer::MigrationPolicy;
 
@@ -53,28 +53,7 @@ fn again(bench: &mut Bench, id: &str) -> (JoinGroupResponse, Vec<i32>) {
 
 /// Returns the kinds of the last `count` entries of the log.
 fn last_kinds(bench: &Bench, count: usize) -> Vec<&'static str> {
-    let kind = |entry: &Entry| match entry {
-        Entry::Marker(..) => "marker",
-        Entry::Record(record, _) => match &**record {
-            GroupRecord::GroupMetadata { value: Some(_), .. } => "group",
-            GroupRecord::GroupMetadata { .. } => "-group",
-            GroupRecord::ConsumerGroupMetadata { value: Some(_), .. } => "epoch",
-            GroupRecord::ConsumerGroupMetadata { .. } => "-epoch",
-            GroupRecord::ConsumerGroupPartitionMetadata { .. } => "-partitions",
-            GroupRecord::ConsumerGroupMemberMetadata { value: Some(_), .. } => "member",
-            GroupRecord::ConsumerGroupMemberMetadata { .. } => "-member",
-            GroupRecord::ConsumerGroupTargetAssignmentMetadata { value: Some(_), .. } => {
-                "target epoch"
-            }
-            GroupRecord::ConsumerGroupTargetAssignmentMetadata { .. } => "-target epoch",
-            GroupRecord::ConsumerGroupTargetAssignmentMember { value: Some(_), .. } => "target",
-            GroupRecord::ConsumerGroupTargetAssignmentMember { .. } => "-target",
-            GroupRecord::ConsumerGroupCurrentMemberAssignment { value: Some(_), .. } => "current",
-            GroupRecord::ConsumerGroupCurrentMemberAssignment { .. } => "-current",
-            _ => "other",
-        },
-    };
-    bench.log[bench.log.len() - count..].iter().map(kind).collect()
+    kinds(&bench.records_since(bench.log.len() - count))
 }
 
 #[test]
@@ -131,7 +110,8 @@ fn a_classic_group_with_members_becomes_a_consumer_group() {
     bench.check_log();
     for member in &members {
         assert_eq!(bench.heartbeat(member), ErrorCode::RebalanceInProgress);
-        assert_eq!(bench.commit(8, commit_as(member)), [(0, NONE)]);
+        let request = commit_of(&member.member_id, member.generation_id, "a", 0);
+        assert_eq!(bench.commit(8, request), [(0, NONE)]);
     }
     // The members rejoin without waiting for each other, and release their excess partitions.
     let mut all = Vec::new();
@@ -151,14 +131,6 @@ fn a_classic_group_with_members_becomes_a_consumer_group() {
     bench.check_log();
     bench.restart();
     assert_eq!(bench.consumers().state(), "Stable");
-}
-
-fn commit_as(member: &JoinGroupResponse) -> OffsetCommitRequest {
-    OffsetCommitRequest {
-        generation_id_or_member_epoch: member.generation_id,
-        member_id: member.member_id.clone(),
-        ..commits("a", &[(0, 7)])
-    }
 }
 
 #[test]
@@ -253,7 +225,6 @@ fn without_leave_to_go_back_a_consumer_group_stays_one() {
     }
     bench.check_log();
     // Once all members have left, the next JoinGroup creates a classic group.
-    let to = bench.ticket();
     let leaves = |member: &JoinGroupResponse| MemberIdentity {
         member_id: member.member_id.clone(),
         ..Default::default()
@@ -263,10 +234,7 @@ fn without_leave_to_go_back_a_consumer_group_stays_one() {
         members: members.iter().map(leaves).collect(),
         ..Default::default()
     };
-    bench.step(Event::Leave { to, version: 3, request });
-    let Some(Response::Leave(told)) = bench.answers.remove(&to) else {
-        panic!("who leaves is answered at once")
-    };
+    let told = ask!(bench, Leave { version: 3, request });
     assert!(told.members.iter().all(|told| told.error_code.is_none()) && told.members.len() == 2);
     assert_eq!(bench.consumers().state(), "Empty");
     assert_eq!(bench.join_error(asks("")), ErrorCode::MemberIdRequired);
@@ -309,13 +277,9 @@ fn who_is_not_of_a_consumer_group_is_told_so() {
     }
     let connect = asks("").with(|request| request.protocol_type = "connect".to_owned());
     assert_eq!(bench.join_error(connect), ErrorCode::InconsistentGroupProtocol);
-    let to = bench.ticket();
     let (group_id, member_id) = ("g".to_owned(), "who".to_owned());
     let request = LeaveGroupRequest { group_id, member_id, ..Default::default() };
-    bench.step(Event::Leave { to, version: 2, request });
-    let Some(Response::Leave(told)) = bench.answers.remove(&to) else {
-        panic!("who leaves is answered at once")
-    };
+    let told = ask!(bench, Leave { version: 2, request });
     assert_eq!(told.error_code, ErrorCode::UnknownMemberId);
     bench.check_log();
 }

@@ -1,9 +1,9 @@
-//! The test fixture: a clock, topics, ids, a log and the pending requests.
+//! The test fixture of all kinds of group: a clock, topics, ids, a log and the pending requests.
 
 mod backup;
 mod both;
 pub(super) mod compacted;
-mod consumers;
+pub(super) mod consumers;
 mod expire;
 mod hash;
 mod heartbeat;
@@ -21,6 +21,7 @@ mod txn;
 
 use std::collections::BTreeMap;
 
+use ringlog_metadata::access::{Principal, Subject};
 use ringlog_wire::api::heartbeat::HeartbeatRequest;
 use ringlog_wire::api::join_group::{
     JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
@@ -29,7 +30,10 @@ use ringlog_wire::api::leave_group::{LeaveGroupRequest, MemberIdentity};
 use ringlog_wire::api::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use ringlog_wire::api::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use ringlog_wire::api::offset_fetch::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponseGroup,
+};
+use ringlog_wire::api::streams_group_heartbeat::StreamsGroupHeartbeatRequest;
 use ringlog_wire::api::sync_group::{
     SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse,
 };
@@ -39,47 +43,24 @@ use super::classic::ClassicGroup;
 use super::kind::Group;
 use super::records::GroupMetadataValue;
 use super::*;
+pub(super) use crate::test_topics::{Topics, uuid};
+
+/// Sends the event of this name, and returns the response of the same name, which must come at
+/// once.
+macro_rules! ask {
+    ($bench:expr, $name:ident { $($fields:tt)* }) => {
+        match $bench.ask(|to| $crate::group::Event::$name { to, $($fields)* }) {
+            $crate::group::Response::$name(response) => response,
+            other => panic!("{other:?} answers another request"),
+        }
+    };
+}
+pub(super) use ask;
 
 /// The session timeout, in milliseconds.
 pub(super) const SESSION: i32 = 10_000;
 /// The rebalance timeout, in milliseconds.
 pub(super) const REBALANCE: i32 = 60_000;
-
-/// Topic `a` has id 1 and 4 partitions. Topic `b` has id 2 and 1 partition.
-pub(super) struct Topics(pub BTreeMap<String, (Uuid, i32)>);
-
-impl Topics {
-    pub fn new() -> Topics {
-        Topics(BTreeMap::from([("a".to_owned(), (uuid(1), 4)), ("b".to_owned(), (uuid(2), 1))]))
-    }
-}
-
-impl TopicsView for Topics {
-    fn named(&self, name: &str) -> Option<(Uuid, i32)> {
-        self.0.get(name).copied()
-    }
-
-    fn with_id(&self, id: Uuid) -> Option<(&str, i32)> {
-        let mut all = self.0.iter();
-        all.find(|(_, (known, _))| *known == id).map(|(name, (_, count))| (name.as_str(), *count))
-    }
-
-    fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
-        Box::new(self.0.keys().map(String::as_str))
-    }
-
-    fn version(&self) -> i64 {
-        self.0.values().map(|(_, count)| i64::from(*count)).sum()
-    }
-
-    fn created_version(&self) -> i64 {
-        self.0.len() as i64
-    }
-}
-
-pub(super) fn uuid(number: u128) -> Uuid {
-    Uuid(number.to_be_bytes())
-}
 
 /// An entry of the log: a record or a transaction marker.
 #[derive(Clone, Debug, PartialEq)]
@@ -163,7 +144,11 @@ pub(super) struct Bench {
     pub now_ms: i64,
     pub log: Vec<Entry>,
     pub answers: BTreeMap<Ticket, Response>,
-    tickets: u64,
+    /// A share group's call to the share coordinator that is in flight.
+    pub call: Option<share::StateCall>,
+    /// The requests of streams groups for their internal topics.
+    pub creations: Vec<streams::TopicCreation>,
+    pub tickets: u64,
     ids: u128,
 }
 
@@ -179,6 +164,8 @@ impl Bench {
             now_ms: 1_000_000,
             log: Vec::new(),
             answers: BTreeMap::new(),
+            call: None,
+            creations: Vec::new(),
             tickets: 0,
             ids: 0,
         };
@@ -190,10 +177,18 @@ impl Bench {
     fn take(&mut self, out: Output) {
         let producer = out.transactional;
         assert!(producer.is_none() || !out.records.is_empty(), "a transaction of nothing");
+        assert!(records::fit(&out.records, self.groups.config.batch_bytes_max));
         self.log.extend(out.records.into_iter().map(|record| Entry::record(record, producer)));
-        for (to, response) in out.commands.into_iter().map(reply) {
-            assert!(to.0 <= self.tickets, "{to:?} was never given out");
-            assert!(self.answers.insert(to, response).is_none(), "{to:?} is answered twice");
+        assert_eq!(self.groups.position, self.log.len() as i64 - 1);
+        for command in out.commands {
+            match command {
+                Command::CallState(call) => assert_eq!(self.call.replace(call), None),
+                Command::CreateTopics(creation) => self.creations.push(creation),
+                Command::Reply { to, response } => {
+                    assert!(to.0 <= self.tickets, "{to:?} was never given out");
+                    assert_eq!(self.answers.insert(to, response), None, "{to:?} is answered twice");
+                }
+            }
         }
         self.check();
     }
@@ -223,6 +218,28 @@ impl Bench {
         self.take(out);
     }
 
+    /// Sends a request that may have to wait.
+    pub fn send(&mut self, event: impl FnOnce(Ticket) -> Event) -> Ticket {
+        let to = self.ticket();
+        self.step(event(to));
+        to
+    }
+
+    /// Sends a request that must be answered at once.
+    pub fn ask(&mut self, event: impl FnOnce(Ticket) -> Event) -> Response {
+        let to = self.send(event);
+        self.answers.remove(&to).expect("the request is answered at once")
+    }
+
+    /// The records from position `from` on, in a log without transactions.
+    pub fn records_since(&self, from: usize) -> Vec<GroupRecord> {
+        let record = |entry: &Entry| match entry {
+            Entry::Record(record, _) => (**record).clone(),
+            Entry::Marker(..) => panic!("no transaction writes here"),
+        };
+        self.log[from..].iter().map(record).collect()
+    }
+
     /// Advances the clock by `ms`, and runs each timer at its deadline.
     pub fn pass(&mut self, ms: i64) {
         let end_ms = self.now_ms + ms;
@@ -236,18 +253,20 @@ impl Bench {
 
     /// Replaces the coordinator with a new one that replays the log.
     pub fn restart(&mut self) {
-        let config = self.groups.config.clone();
-        self.groups = read(&config, &self.log);
+        (self.groups, self.call) = (read(&self.groups.config, &self.log), None);
         let out = self.groups.loaded(self.now_ms, &self.topics);
         self.take(out);
     }
 
-    pub fn join(&mut self, asks: JoinBuilder) -> Ticket {
-        let to = self.ticket();
-        let client =
-            Client { id: "client".to_owned(), host: "/127.0.0.1".to_owned(), rights: None };
-        self.step(Event::Join { to, client, version: asks.version, request: asks.request });
-        to
+    /// Restarts, and asserts that the log reproduces the groups that are not classic.
+    pub fn restart_unchanged(&mut self) {
+        let before = durable_states(&self.groups);
+        self.restart();
+        assert_eq!(durable_states(&self.groups), before, "the replay equals the memory");
+    }
+
+    pub fn join(&mut self, JoinBuilder { version, request }: JoinBuilder) -> Ticket {
+        self.send(|to| Event::Join { to, client: client(), version, request })
     }
 
     /// The answer to a JoinGroup.
@@ -282,9 +301,7 @@ impl Bench {
     }
 
     pub fn sync_of(&mut self, request: SyncGroupRequest) -> Ticket {
-        let to = self.ticket();
-        self.step(Event::Sync { to, request });
-        to
+        self.send(|to| Event::Sync { to, request })
     }
 
     /// The answer to a SyncGroup.
@@ -328,31 +345,37 @@ impl Bench {
     }
 
     pub fn heartbeat(&mut self, who: &JoinGroupResponse) -> ErrorCode {
-        let to = self.ticket();
         let request = HeartbeatRequest {
             group_id: "g".to_owned(),
             generation_id: who.generation_id,
             member_id: who.member_id.clone(),
             ..Default::default()
         };
-        self.step(Event::Heartbeat { to, request });
-        match self.answers.remove(&to) {
-            Some(Response::Heartbeat(response)) => response.error_code,
-            other => panic!("a heartbeat is answered at once, not {other:?}"),
-        }
+        ask!(self, Heartbeat { request }).error_code
     }
 
     /// Commits offsets and returns the error code of each partition.
     pub fn commit(&mut self, version: i16, request: OffsetCommitRequest) -> Vec<(i32, ErrorCode)> {
-        let to = self.ticket();
-        self.step(Event::Commit { to, version, request });
-        match self.answers.remove(&to) {
-            Some(Response::Commit(response)) => {
-                let partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
-                partitions.map(|told| (told.partition_index, told.error_code)).collect()
-            }
-            other => panic!("a commit is answered at once, not {other:?}"),
-        }
+        let response = ask!(self, Commit { version, request });
+        let partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
+        partitions.map(|told| (told.partition_index, told.error_code)).collect()
+    }
+
+    /// Deletes group `g`.
+    pub fn delete(&mut self) -> ErrorCode {
+        ask!(self, Delete { group_id: "g".to_owned() }).error_code
+    }
+
+    /// Fetches all offsets of group `g` as the member with this id and epoch.
+    pub fn fetch_as(
+        &mut self,
+        member_id: Option<&str>,
+        member_epoch: i32,
+        require_stable: bool,
+    ) -> OffsetFetchResponseGroup {
+        let (group_id, member_id) = ("g".into(), member_id.map(String::from));
+        let group = OffsetFetchRequestGroup { group_id, member_id, member_epoch, topics: None };
+        ask!(self, Fetch { version: 9, require_stable, group })
     }
 
     /// Fetches the committed offset and the error code of each of `partitions`.
@@ -362,7 +385,6 @@ impl Bench {
         partitions: &[i32],
         stable: bool,
     ) -> Vec<(i64, ErrorCode)> {
-        let to = self.ticket();
         let topic = OffsetFetchRequestTopics {
             name: topic.to_owned(),
             partition_indexes: partitions.to_vec(),
@@ -373,14 +395,9 @@ impl Bench {
             topics: Some(vec![topic]),
             ..Default::default()
         };
-        self.step(Event::Fetch { to, version: 8, require_stable: stable, group });
-        match self.answers.remove(&to) {
-            Some(Response::Fetch(response)) => {
-                let partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
-                partitions.map(|told| (told.committed_offset, told.error_code)).collect()
-            }
-            other => panic!("a fetch is answered at once, not {other:?}"),
-        }
+        let response = ask!(self, Fetch { version: 8, require_stable: stable, group });
+        let partitions = response.topics.into_iter().flat_map(|topic| topic.partitions);
+        partitions.map(|told| (told.committed_offset, told.error_code)).collect()
     }
 }
 
@@ -439,4 +456,23 @@ pub(super) fn commits(topic: &str, partitions: &[(i32, i64)]) -> OffsetCommitReq
     let topic =
         OffsetCommitRequestTopic { name: topic.to_owned(), partitions, ..Default::default() };
     OffsetCommitRequest { group_id: "g".to_owned(), topics: vec![topic], ..Default::default() }
+}
+
+/// A member's commit of offset 7.
+pub(super) fn commit_of(member: &str, epoch: i32, topic: &str, at: i32) -> OffsetCommitRequest {
+    OffsetCommitRequest {
+        generation_id_or_member_epoch: epoch,
+        member_id: member.to_owned(),
+        ..commits(topic, &[(at, 7)])
+    }
+}
+
+pub(super) fn client() -> Client {
+    Client { id: "client".to_owned(), host: "/127.0.0.1".to_owned(), rights: None }
+}
+
+pub(super) fn streams_heartbeat(to: Ticket, request: StreamsGroupHeartbeatRequest) -> Event {
+    let subject = Subject { principal: Principal::ANONYMOUS, host: [127, 0, 0, 1].into() };
+    let heartbeat = streams::Heartbeat { client: client(), subject, request };
+    Event::Streams(streams::Event::Heartbeat(to, Box::new(heartbeat)))
 }

@@ -2,7 +2,6 @@
 //! and 74 of `wire/PROTOCOL.md`.
 
 use ringlog_wire::api::describe_groups::DescribedGroup;
-use ringlog_wire::api::list_groups::ListGroupsRequest;
 use ringlog_wire::api::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
     OffsetDeleteResponse,
@@ -12,55 +11,20 @@ use ringlog_wire::api::offset_fetch::OffsetFetchResponseGroup;
 use super::*;
 
 fn fetch_all(bench: &mut Bench, version: i16) -> OffsetFetchResponseGroup {
-    let to = bench.ticket();
     let group =
         OffsetFetchRequestGroup { group_id: "g".to_owned(), topics: None, ..Default::default() };
-    bench.step(Event::Fetch { to, version, require_stable: false, group });
-    match bench.answers.remove(&to) {
-        Some(Response::Fetch(response)) => response,
-        other => panic!("a fetch is answered at once, not {other:?}"),
-    }
+    ask!(bench, Fetch { version, require_stable: false, group })
 }
 
-fn delete(bench: &mut Bench) -> ErrorCode {
-    let to = bench.ticket();
-    bench.step(Event::Delete { to, group_id: "g".to_owned() });
-    match bench.answers.remove(&to) {
-        Some(Response::Delete(response)) => response.error_code,
-        other => panic!("a deletion is answered at once, not {other:?}"),
-    }
-}
-
-fn delete_offset(bench: &mut Bench, topic: &str, at: i32) -> OffsetDeleteResponse {
-    let to = bench.ticket();
+pub fn delete_offset(bench: &mut Bench, topic: &str, at: i32) -> OffsetDeleteResponse {
     let partitions = vec![OffsetDeleteRequestPartition { partition_index: at }];
     let topics = vec![OffsetDeleteRequestTopic { name: topic.to_owned(), partitions }];
     let request = OffsetDeleteRequest { group_id: "g".to_owned(), topics };
-    bench.step(Event::DeleteOffsets { to, request });
-    match bench.answers.remove(&to) {
-        Some(Response::DeleteOffsets(response)) => response,
-        other => panic!("a deletion is answered at once, not {other:?}"),
-    }
+    ask!(bench, DeleteOffsets { request })
 }
 
 fn describe(bench: &mut Bench, version: i16) -> DescribedGroup {
-    let to = bench.ticket();
-    bench.step(Event::Describe { to, version, group_id: "g".to_owned() });
-    match bench.answers.remove(&to) {
-        Some(Response::Describe(response)) => response,
-        other => panic!("a description comes at once, not {other:?}"),
-    }
-}
-
-fn list(bench: &mut Bench, states: &[&str], types: &[&str]) -> usize {
-    let to = bench.ticket();
-    let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-    let request = ListGroupsRequest { states_filter: owned(states), types_filter: owned(types) };
-    bench.step(Event::List { to, filters: Arc::new(Filters::of(&request)) });
-    match bench.answers.remove(&to) {
-        Some(Response::List(response)) => response.groups.len(),
-        other => panic!("a list comes at once, not {other:?}"),
-    }
+    ask!(bench, Describe { version, group_id: "g".to_owned() })
 }
 
 #[test]
@@ -153,7 +117,6 @@ fn rule_73_version_10_names_topics_by_their_ids() {
     let told = fetch_all(&mut bench, 10);
     assert_eq!((told.topics.len(), told.topics[0].topic_id), (1, uuid(1)));
     let fetch = |bench: &mut Bench, id| {
-        let to = bench.ticket();
         let topic = OffsetFetchRequestTopics {
             topic_id: id,
             partition_indexes: vec![0],
@@ -164,23 +127,18 @@ fn rule_73_version_10_names_topics_by_their_ids() {
             topics: Some(vec![topic]),
             ..Default::default()
         };
-        bench.step(Event::Fetch { to, version: 10, require_stable: true, group });
-        match bench.answers.remove(&to) {
-            Some(Response::Fetch(mut told)) => {
-                let told = told.topics.remove(0).partitions.remove(0);
-                (told.committed_offset, told.error_code)
-            }
-            other => panic!("a fetch is answered at once, not {other:?}"),
-        }
+        let mut told = ask!(bench, Fetch { version: 10, require_stable: true, group });
+        let told = told.topics.remove(0).partitions.remove(0);
+        (told.committed_offset, told.error_code)
     };
     assert_eq!(fetch(&mut bench, uuid(1)), (7, None));
     assert_eq!(fetch(&mut bench, uuid(9)), (-1, UnknownTopicId));
     // The topic is deleted and recreated. The committed offset belongs to the old topic.
-    bench.topics.0.insert("a".to_owned(), (uuid(3), 4));
+    bench.topics.put("a", uuid(3), 4);
     assert_eq!(fetch(&mut bench, uuid(3)), (-1, None));
     assert_eq!(bench.fetch("a", &[0], true), [(-1, None)], "nor does it show by name");
     // Topics that were deleted are left out, by id and by name.
-    bench.topics.0.remove("a");
+    bench.topics.delete("a");
     assert_eq!(fetch_all(&mut bench, 10).topics, []);
     assert_eq!(fetch_all(&mut bench, 9).topics, []);
 }
@@ -232,7 +190,7 @@ fn rule_74_groups_are_listed_and_described() {
         (&[], &["nonsense"], 0),
     ];
     for (states, types, count) in counts {
-        assert_eq!(list(&mut bench, states, types), count, "{states:?} {types:?}");
+        assert_eq!(bench.listed(types, states).len(), count, "{states:?} {types:?}");
     }
     bench.newcomer();
     let told = describe(&mut bench, 6);
@@ -246,13 +204,13 @@ fn rule_74_groups_are_listed_and_described() {
 #[test]
 fn only_what_nobody_is_in_is_deleted_with_all_it_has() {
     let mut bench = Bench::new();
-    assert_eq!(delete(&mut bench), ErrorCode::GroupIdNotFound);
+    assert_eq!(bench.delete(), ErrorCode::GroupIdNotFound);
     bench.stable(1);
-    assert_eq!(delete(&mut bench), ErrorCode::NonEmptyGroup);
+    assert_eq!(bench.delete(), ErrorCode::NonEmptyGroup);
     bench.pass(i64::from(SESSION));
     bench.commit(8, commits("a", &[(0, 1), (1, 2)]));
     let records = bench.log.len();
-    assert_eq!(delete(&mut bench), ErrorCode::None);
+    assert_eq!(bench.delete(), ErrorCode::None);
     assert_eq!((bench.log.len(), bench.groups.groups.len()), (records + 3, 0));
     assert_eq!(bench.groups.bytes(), 0, "nothing is left");
     bench.restart();
@@ -266,7 +224,7 @@ fn a_group_with_more_offsets_than_a_batch_holds_is_deleted_in_parts() {
     bench.groups.config.batch_bytes_max = 180;
     let mut told = Vec::new();
     while told.last() != Some(&ErrorCode::None) && told.len() < 10 {
-        told.push(delete(&mut bench));
+        told.push(bench.delete());
     }
     assert!(told.len() > 1 && told.len() < 10, "{told:?}");
     assert!(told.iter().rev().skip(1).all(|code| *code == ErrorCode::CoordinatorNotAvailable));

@@ -27,15 +27,9 @@ fn request(producer_id: i64, partitions: &[(i32, i64)]) -> TxnOffsetCommitReques
 }
 
 fn commit(bench: &mut Bench, version: i16, request: TxnOffsetCommitRequest) -> Vec<ErrorCode> {
-    let to = bench.ticket();
-    bench.step(Event::TxnCommit { to, version, request });
-    match bench.answers.remove(&to) {
-        Some(Response::TxnCommit(told)) => {
-            let partitions = told.topics.into_iter().flat_map(|topic| topic.partitions);
-            partitions.map(|told| told.error_code).collect()
-        }
-        other => panic!("a commit is answered at once, not {other:?}"),
-    }
+    let told = ask!(bench, TxnCommit { version, request });
+    let partitions = told.topics.into_iter().flat_map(|topic| topic.partitions);
+    partitions.map(|told| told.error_code).collect()
 }
 
 fn end(bench: &mut Bench, producer_id: i64, committed: bool) {
@@ -165,4 +159,20 @@ fn a_full_coordinator_takes_some_transactions_for_offsets_that_it_has() {
     assert!(
         (1..1000).any(|producer| commit(&mut bench, 3, request(producer, &[(0, 3)])) == [full])
     );
+}
+
+impl Bench {
+    /// Commits one partition in a transaction, as the member with this id and epoch.
+    pub fn commit_in_transaction(
+        &mut self,
+        version: i16,
+        (id, epoch): (&str, i32),
+        topic: &str,
+        partition: i32,
+    ) -> ErrorCode {
+        let mut request = request(0, &[(partition, 0)]);
+        (request.member_id, request.generation_id_or_member_epoch) = (id.to_owned(), epoch);
+        request.topics[0].name = topic.to_owned();
+        commit(self, version, request)[0]
+    }
 }

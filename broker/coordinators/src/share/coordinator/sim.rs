@@ -16,6 +16,7 @@ use ringlog_wire::ErrorCode;
 
 use super::machine::weight;
 use super::tests::{Bench, INTERVAL_MS, TOPICS, batch};
+use crate::TopicsView;
 use crate::share::state::{
     ACKNOWLEDGED, ARCHIVED, AVAILABLE, ShareKey, StateBatch, StateRequest, StoredState,
 };
@@ -174,7 +175,7 @@ impl World {
     }
 
     fn ask(&mut self, (key, request): (ShareKey, StateRequest)) {
-        let has_topic = self.bench.topics.0.contains(&key.topic);
+        let has_topic = self.bench.topics.with_id(key.topic).is_some();
         let expected = expect(&mut self.model, &key, has_topic, &request);
         let response = self.bench.ask(&key, request.clone()).map_err(|error| error.code);
         assert_eq!(response, expected, "{key} {request:?}");
@@ -194,13 +195,14 @@ impl World {
         self.prunings.extend(before.map(|before| (self.bench.end(), before)));
         // The timer may delete the states of deleted topics.
         let Bench { topics, machine, .. } = &self.bench;
-        self.model
-            .retain(|key, _| topics.0.contains(&key.topic) || machine.states.contains_key(key));
+        self.model.retain(|key, _| {
+            topics.with_id(key.topic).is_some() || machine.states.contains_key(key)
+        });
         self.decided();
     }
 
     fn delete_topic(&mut self) {
-        self.bench.topics.0.truncate(1);
+        self.bench.topics.by_name.remove(&TOPICS[1].to_string());
         // A coordinator that is loading at that time is not told.
         if self.random.bool() {
             self.bench.log.extend(self.bench.machine.topics_deleted(&TOPICS[1..]));
@@ -277,7 +279,7 @@ fn simulate(seed: u64) {
     world.check();
     (0..4).for_each(|_| world.wait(INTERVAL_MS));
     world.replicate(world.decisions.len() - 1);
-    assert!(world.model.keys().all(|key| world.bench.topics.0.contains(&key.topic)));
+    assert!(world.model.keys().all(|key| world.bench.topics.with_id(key.topic).is_some()));
     assert_eq!(world.bench.end() - world.log_start, world.model.len() as i64, "garbage is left");
     world.crash();
 }

@@ -14,37 +14,13 @@ use crate::share::state::StateRequest::{self, Delete, Initialize, Read, Summary,
 use crate::share::state::{
     ACKNOWLEDGED, ARCHIVED, AVAILABLE, ShareKey, StateBatch, StateResult, StoredState,
 };
-use crate::{Clock, TopicsView, partition_of};
+use crate::test_topics::Topics;
+use crate::{Clock, partition_of};
 
 /// The interval of both timers, in milliseconds.
 pub const INTERVAL_MS: i64 = 1000;
 pub const TOPICS: [Uuid; 2] = [Uuid([1; 16]), Uuid([2; 16])];
 const OK: ErrorCode = ErrorCode::None;
-
-/// Topics of 100 partitions each.
-pub struct Topics(pub Vec<Uuid>);
-
-impl TopicsView for Topics {
-    fn named(&self, _: &str) -> Option<(Uuid, i32)> {
-        None
-    }
-
-    fn with_id(&self, id: Uuid) -> Option<(&str, i32)> {
-        self.0.contains(&id).then_some(("t", 100))
-    }
-
-    fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
-        Box::new(std::iter::empty())
-    }
-
-    fn version(&self) -> i64 {
-        0
-    }
-
-    fn created_version(&self) -> i64 {
-        0
-    }
-}
 
 /// A coordinator with its log.
 pub struct Bench {
@@ -62,7 +38,8 @@ impl Bench {
             prune_interval_ms: INTERVAL_MS,
             cold_snapshot_interval_ms: INTERVAL_MS,
         };
-        let (machine, topics) = (ShareStates::new(config), Topics(TOPICS.to_vec()));
+        let (machine, mut topics) = (ShareStates::new(config), Topics::default());
+        TOPICS.iter().for_each(|id| topics.put(&id.to_string(), *id, 100));
         let mut bench = Bench { config, machine, log: Vec::new(), topics, now_ms: 0 };
         bench.load(0);
         bench
@@ -251,7 +228,7 @@ fn the_states_of_a_deleted_topic_go_also_if_its_deletion_was_missed() {
     for topic in TOPICS {
         bench.code(&ShareKey { topic, ..key(0) }, init(1, 0));
     }
-    bench.topics.0.clear();
+    bench.topics.by_name.clear();
     bench.log.extend(bench.machine.topics_deleted(&TOPICS[..1]));
     assert_eq!(bench.kinds(), "SSx");
     assert_eq!(bench.wait(INTERVAL_MS), Some(3));

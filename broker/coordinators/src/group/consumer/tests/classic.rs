@@ -55,17 +55,14 @@ impl Fixture {
         &mut self,
         request: &JoinGroupRequest,
     ) -> Result<(JoinGroupResponse, Option<Downgrade>), GroupError> {
-        let mut refused = None;
+        let mut refused = Ok(());
         let answer = self.step(|group, at, ids| {
             group.classic_join(at, &client(), 9, request, ids).unwrap_or_else(|refusal| {
-                refused = Some(refusal);
-                Answer { records: vec![], response: Default::default(), downgrade: None }
+                refused = Err(refusal);
+                Answer::only(Default::default())
             })
         });
-        match refused {
-            Some(refusal) => Err(refusal),
-            None => Ok((answer.response, answer.downgrade)),
-        }
+        refused.map(|()| (answer.response, answer.downgrade))
     }
 
     fn joined(&mut self, request: &JoinGroupRequest) -> JoinGroupResponse {

@@ -46,7 +46,7 @@ impl Fixture {
         let (group, records) = ConsumerGroup::from_classic(&at, None, classic)?;
         self.group = group;
         self.log.extend(records);
-        assert_eq!(durable(&self.group), durable(&read_back(&self.log)), "rule 76");
+        assert_eq!(self.group.durable(), read_back(&self.log).durable(), "rule 76");
         Ok(())
     }
 }

@@ -20,71 +20,18 @@ use ringlog_wire::records::group::GroupRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::step::Context;
-use super::{Answer, Client, ConsumerGroup, ConsumerGroupConfig, routing};
+use super::{Answer, ConsumerGroup, ConsumerGroupConfig, routing};
 use crate::TopicsView;
 use crate::group::any::AnyGroup;
 use crate::group::membership::GroupMember;
-use crate::group::tests::{Entry, read};
-
-/// The topics of a fake broker.
-#[derive(Clone, Debug, Default)]
-struct World {
-    topics: BTreeMap<String, (Uuid, i32)>,
-    version: i64,
-    created: i64,
-}
-
-impl World {
-    fn create(&mut self, name: &str, partitions: i32) -> Uuid {
-        self.version += 1;
-        self.created = self.version;
-        let mut id = [0; 16];
-        id[..8].copy_from_slice(&self.version.to_be_bytes());
-        id[8..].copy_from_slice(&7i64.to_be_bytes());
-        self.topics.insert(name.to_string(), (Uuid(id), partitions));
-        Uuid(id)
-    }
-
-    fn delete(&mut self, name: &str) {
-        self.version += 1;
-        self.topics.remove(name);
-    }
-
-    fn grow(&mut self, name: &str, more: i32) {
-        self.version += 1;
-        self.topics.get_mut(name).expect("a topic").1 += more;
-    }
-}
-
-impl TopicsView for World {
-    fn named(&self, name: &str) -> Option<(Uuid, i32)> {
-        self.topics.get(name).copied()
-    }
-    fn with_id(&self, id: Uuid) -> Option<(&str, i32)> {
-        let found = self.topics.iter().find(|(_, topic)| topic.0 == id)?;
-        Some((found.0, found.1.1))
-    }
-    fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
-        Box::new(self.topics.keys().map(String::as_str))
-    }
-    fn version(&self) -> i64 {
-        self.version
-    }
-
-    fn created_version(&self) -> i64 {
-        self.created
-    }
-}
-
-fn client() -> Client {
-    Client { id: "client".to_string(), host: "/127.0.0.1".to_string(), rights: None }
-}
+use crate::group::tests::consumers::{alive, first as join, kinds};
+use crate::group::tests::{Entry, Topics, client, read};
 
 /// One group with its log, topics, settings and clock.
 struct Fixture {
     group: ConsumerGroup,
     log: Vec<GroupRecord>,
-    world: World,
+    world: Topics,
     config: ConsumerGroupConfig,
     now_ms: i64,
     ids: u8,
@@ -97,9 +44,7 @@ impl Fixture {
     /// Creates a new group, topic "a" with 4 partitions and topic "b" with 2. The assignment
     /// interval is 0, so target assignments are computed without delay.
     fn new() -> Fixture {
-        let mut world = World::default();
-        world.create("a", 4);
-        world.create("b", 2);
+        let world = Topics::of(&[("a", 4), ("b", 2)]);
         let config = ConsumerGroupConfig { assignment_interval_ms: 0, ..Default::default() };
         let group = ConsumerGroup::new("g");
         Fixture {
@@ -127,7 +72,7 @@ impl Fixture {
         self.log.extend(answer.records.iter().cloned());
         self.steps += 1;
         if answer.downgrade.is_none() && self.steps.is_multiple_of(self.read_back_steps) {
-            assert_eq!(durable(&self.group), durable(&read_back(&self.log)), "rule 76");
+            assert_eq!(self.group.durable(), read_back(&self.log).durable(), "rule 76");
         }
         answer
     }
@@ -166,9 +111,9 @@ impl Fixture {
 
     /// Sends a heartbeat, asserts that it is rejected without any effect, and returns the error.
     fn bad(&mut self, request: &ConsumerGroupHeartbeatRequest) -> (ErrorCode, String) {
-        let before = (durable(&self.group), self.log.len());
+        let before = (self.group.durable(), self.log.len());
         let response = self.beat(request);
-        assert_eq!((durable(&self.group), self.log.len()), before, "a refusal changes nothing");
+        assert_eq!((self.group.durable(), self.log.len()), before, "a refusal changes nothing");
         (response.error_code, response.error_message.expect("an error has its words"))
     }
 
@@ -187,25 +132,6 @@ impl Fixture {
             partitions: partitions.to_vec(),
         };
         topics.iter().map(one).collect()
-    }
-}
-
-/// A heartbeat that carries only the group id, the member id and the epoch.
-fn alive(member: &str, epoch: i32) -> ConsumerGroupHeartbeatRequest {
-    ConsumerGroupHeartbeatRequest {
-        group_id: "g".to_string(),
-        member_id: member.to_string(),
-        member_epoch: epoch,
-        ..Default::default()
-    }
-}
-
-fn join(member: &str, topics: &[&str]) -> ConsumerGroupHeartbeatRequest {
-    ConsumerGroupHeartbeatRequest {
-        rebalance_timeout_ms: 60_000,
-        subscribed_topic_names: Some(topics.iter().map(|topic| topic.to_string()).collect()),
-        topic_partitions: Some(Vec::new()),
-        ..alive(member, 0)
     }
 }
 
@@ -235,31 +161,6 @@ impl ConsumerGroup {
             (own.classic_members, &own.classic_protocols),
         ))
     }
-}
-
-fn durable(group: &ConsumerGroup) -> String {
-    group.durable()
-}
-
-/// Returns the kind of each record, in order. A leading "-" marks a tombstone.
-fn kinds(records: &[GroupRecord]) -> Vec<&'static str> {
-    let kind = |record: &GroupRecord| match record {
-        GroupRecord::ConsumerGroupMetadata { value: Some(_), .. } => "epoch",
-        GroupRecord::ConsumerGroupMetadata { .. } => "-epoch",
-        GroupRecord::ConsumerGroupPartitionMetadata { .. } => "-partitions",
-        GroupRecord::ConsumerGroupMemberMetadata { value: Some(_), .. } => "member",
-        GroupRecord::ConsumerGroupMemberMetadata { .. } => "-member",
-        GroupRecord::ConsumerGroupTargetAssignmentMetadata { value: Some(_), .. } => "target epoch",
-        GroupRecord::ConsumerGroupTargetAssignmentMetadata { .. } => "-target epoch",
-        GroupRecord::ConsumerGroupTargetAssignmentMember { value: Some(_), .. } => "target",
-        GroupRecord::ConsumerGroupTargetAssignmentMember { .. } => "-target",
-        GroupRecord::ConsumerGroupCurrentMemberAssignment { value: Some(_), .. } => "current",
-        GroupRecord::ConsumerGroupCurrentMemberAssignment { .. } => "-current",
-        GroupRecord::ConsumerGroupRegularExpression { value: Some(_), .. } => "regex",
-        GroupRecord::ConsumerGroupRegularExpression { .. } => "-regex",
-        _ => "other",
-    };
-    records.iter().map(kind).collect()
 }
 
 /// Asserts that no partition belongs to two members.

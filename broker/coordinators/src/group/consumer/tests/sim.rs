@@ -107,12 +107,12 @@ impl Sim {
     fn change_topics(&mut self) {
         let name = ["a", "b", "c", "c2"][self.random.below(4) as usize];
         let world = &mut self.fixture.world;
-        match (world.topics.contains_key(name), self.random.below(3)) {
+        match (world.by_name.contains_key(name), self.random.below(3)) {
             (false, _) => {
                 let partitions = 1 + self.random.below(5) as i32;
                 world.create(name, partitions);
             }
-            (true, 0) => world.delete(name),
+            (true, 0) => _ = world.delete(name),
             (true, _) => world.grow(name, 1),
         }
     }
@@ -322,7 +322,7 @@ impl Sim {
             assert_eq!((&actor.owned, &assigned), (&target, &target), "{}", actor.id);
         }
         let given: Owned = pairs(group.target.values().flatten());
-        for (name, (id, partitions)) in &self.fixture.world.topics {
+        for (name, (id, partitions)) in &self.fixture.world.by_name {
             let wanted = group.reads(name);
             for partition in 0..*partitions {
                 assert_eq!(given.contains(&(*id, partition)), wanted, "{name}-{partition}");

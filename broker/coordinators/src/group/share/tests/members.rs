@@ -1,11 +1,10 @@
 //! Members, their epochs and their assignments.
 
-use ringlog_wire::api::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use ringlog_wire::api::join_group::JoinGroupRequest;
 use ringlog_wire::api::offset_delete::OffsetDeleteRequest;
 
 use super::*;
-use crate::group::tests::commits;
+use crate::group::tests::{commits, consumers};
 
 #[test]
 fn partitions_are_assigned_once_their_states_exist() {
@@ -20,7 +19,7 @@ fn partitions_are_assigned_once_their_states_exist() {
 
     let told = it.beat("m", 2, &[]);
     assert_eq!((told.member_epoch, assigned(&told)), (3, Some((0..4).map(a).collect())));
-    it.restart();
+    it.restart_unchanged();
     let written = it.log.len();
     assert_eq!(assigned(&it.beat("m", 3, &[])), None);
     assert_eq!((it.log.len(), &it.call), (written, &None), "a restart changes nothing");
@@ -33,7 +32,7 @@ fn partitions_are_assigned_once_their_states_exist() {
 fn bad_heartbeats_get_kafkas_errors() {
     use ErrorCode::*;
     let mut it = Fixture::new();
-    it.world.settings.max_size = 2;
+    it.topics.share.max_size = 2;
     let mut refusal = |request| {
         let response = it.beat_with(request);
         (response.error_code, response.error_message.unwrap_or_default())
@@ -88,7 +87,7 @@ fn a_silent_member_loses_its_partitions_after_its_session() {
     it.finish(&[]);
     let epoch = it.beat("n", 0, &["a"]).member_epoch;
     it.pass(30_000);
-    it.restart();
+    it.restart_unchanged();
     it.pass(44_999);
     assert_eq!(assigned(&it.beat("n", epoch, &["a"])).map(|it| it.len()), Some(2));
     it.pass(1);
@@ -104,7 +103,7 @@ fn a_dropped_topic_is_taken_away_before_the_next_target_is_due() {
     it.beat("m", 0, &["a", "b"]);
     it.finish(&[]);
     it.beat("m", 2, &[]);
-    it.world.settings.assignment_interval_ms = 1_000;
+    it.topics.share.assignment_interval_ms = 1_000;
     let told = it.beat("m", 3, &["b"]);
     assert_eq!((told.member_epoch, assigned(&told)), (3, Some(vec![b()])));
     it.pass(1_000);
@@ -146,7 +145,7 @@ fn an_id_belongs_to_one_kind_of_group() {
     let mut it = Fixture::new();
     it.beat("m", 0, &["missing"]);
     it.beat("m", -1, &[]);
-    let (written, client, group_id) = (it.log.len(), Client::default, || "g".to_owned());
+    let (written, group_id) = (it.log.len(), || "g".to_owned());
 
     let request =
         JoinGroupRequest { group_id: group_id(), session_timeout_ms: 9_000, ..Default::default() };
@@ -154,14 +153,7 @@ fn an_id_belongs_to_one_kind_of_group() {
     assert!(
         matches!(join, Response::Join(it) if it.error_code == ErrorCode::InconsistentGroupProtocol)
     );
-    let request = ConsumerGroupHeartbeatRequest {
-        group_id: group_id(),
-        member_id: "c".into(),
-        rebalance_timeout_ms: 1,
-        subscribed_topic_names: Some(vec![]),
-        topic_partitions: Some(vec![]),
-        ..Default::default()
-    };
+    let request = consumers::first("c", &[]);
     let delete = OffsetDeleteRequest { group_id: group_id(), topics: vec![] };
     for response in [
         it.ask(|to| Event::ConsumerHeartbeat { to, client: client(), version: 1, request }),

@@ -7,55 +7,22 @@ mod offsets;
 mod sim;
 
 use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 
-use ringlog_metadata::group_config::ShareSettings;
 use ringlog_wire::api::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{Event, PartitionId, Response, ShareGroup, StateCall, StateResults};
+use super::{Event, PartitionId, Response, ShareGroup, StateResults};
 use crate::group::kind::Group;
-use crate::group::tests::{Entry, Topics, durable_states, read, uuid};
-use crate::group::{self, Client, Command, GroupConfig, GroupRecord, Groups, Output};
+use crate::group::tests::{Bench, client, uuid};
+use crate::group::{self, GroupRecord};
 use crate::share::state::{StateError, StateRequest};
 use crate::{Ticket, TopicsView};
 
 const NONE: ErrorCode = ErrorCode::None;
 const UNAVAILABLE: ErrorCode = ErrorCode::CoordinatorNotAvailable;
-
-/// Topics and settings that can change.
-struct World {
-    topics: Topics,
-    version: i64,
-    settings: ShareSettings,
-}
-
-impl TopicsView for World {
-    fn named(&self, name: &str) -> Option<(Uuid, i32)> {
-        self.topics.named(name)
-    }
-
-    fn with_id(&self, id: Uuid) -> Option<(&str, i32)> {
-        self.topics.with_id(id)
-    }
-
-    fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
-        self.topics.names()
-    }
-
-    fn version(&self) -> i64 {
-        self.version
-    }
-
-    fn created_version(&self) -> i64 {
-        self.version
-    }
-
-    fn share_settings(&self, _: &str) -> ShareSettings {
-        self.settings
-    }
-}
 
 impl ShareGroup {
     /// Formats the state that survives a restart, so that tests can compare it.
@@ -66,102 +33,49 @@ impl ShareGroup {
 
 /// The coordinator of the group `g`. Topic `a` has 4 partitions, and topic `b` has 1.
 struct Fixture {
-    groups: Groups,
-    world: World,
-    now_ms: i64,
-    log: Vec<Entry>,
-    /// The call to the share coordinator that is in flight.
-    call: Option<StateCall>,
-    /// The responses that the test has not taken yet.
-    responses: BTreeMap<Ticket, group::Response>,
+    bench: Bench,
     /// The share coordinator's state epoch and start offset of each partition.
     states: BTreeMap<PartitionId, (i32, i64)>,
-    tickets: u64,
+}
+
+impl Deref for Fixture {
+    type Target = Bench;
+
+    fn deref(&self) -> &Bench {
+        &self.bench
+    }
+}
+
+impl DerefMut for Fixture {
+    fn deref_mut(&mut self) -> &mut Bench {
+        &mut self.bench
+    }
 }
 
 impl Fixture {
     fn new() -> Fixture {
-        let settings = ShareSettings { assignment_interval_ms: 0, ..Default::default() };
-        let mut fixture = Fixture {
-            groups: Groups::new(GroupConfig::default()),
-            world: World { topics: Topics::new(), version: 100, settings },
-            now_ms: 1_000_000,
-            log: Vec::new(),
-            call: None,
-            responses: BTreeMap::new(),
-            states: BTreeMap::new(),
-            tickets: 0,
-        };
-        fixture.load();
-        fixture
+        let mut bench = Bench::new();
+        bench.topics.share.assignment_interval_ms = 0;
+        Fixture { bench, states: BTreeMap::new() }
     }
 
-    fn take(&mut self, out: Output) {
-        self.log.extend(out.records.into_iter().map(|record| Entry::record(record, None)));
-        for command in out.commands {
-            match command {
-                Command::CallState(call) => assert_eq!(self.call.replace(call), None),
-                command => {
-                    let (to, response) = group::tests::reply(command);
-                    assert_eq!(self.responses.insert(to, response), None, "one response each");
-                }
-            }
-        }
-        let bytes: usize = self.groups.groups.values().map(|group| group.any().bytes()).sum();
-        assert_eq!(bytes, self.groups.groups_bytes, "groups are weighed");
-    }
-
-    fn step(&mut self, event: group::Event) {
-        let out = self.groups.step(self.now_ms, event, &self.world, &mut || uuid(9));
-        self.take(out);
-    }
-
-    fn send(&mut self, event: impl FnOnce(Ticket) -> group::Event) -> Ticket {
-        self.tickets += 1;
-        self.step(event(Ticket(self.tickets)));
-        Ticket(self.tickets)
-    }
-
-    /// Sends a request that must be answered at once.
-    fn ask(&mut self, event: impl FnOnce(Ticket) -> group::Event) -> group::Response {
-        let ticket = self.send(event);
-        self.responses.remove(&ticket).expect("a response")
-    }
-
-    /// Replaces the coordinator with one that replays the log.
-    fn load(&mut self) {
-        self.groups = read(&self.groups.config, &self.log);
-        self.call = None;
-        let out = self.groups.loaded(self.now_ms, &self.world);
-        self.take(out);
-    }
-
-    /// Like [`Fixture::load`], and asserts that the log reproduces the groups.
-    fn restart(&mut self) {
-        let before = durable_states(&self.groups);
-        self.load();
-        assert_eq!(durable_states(&self.groups), before, "the replay equals the memory");
-    }
-
+    /// Advances the clock in one step, so that timers expire together.
     fn pass(&mut self, ms: i64) {
         self.now_ms += ms;
-        while self.groups.next_deadline_ms().is_some_and(|at_ms| at_ms <= self.now_ms) {
-            let out = self.groups.timer(self.now_ms, &self.world);
-            self.take(out);
-        }
+        self.bench.pass(0);
     }
 
     /// Creates a topic, or sets its number of partitions.
     fn set_topic(&mut self, name: &str, count: i32) {
-        self.world.version += 1;
-        let new = (uuid(self.world.version as u128), 0);
-        self.world.topics.0.entry(name.to_owned()).or_insert(new).1 = count;
+        match self.topics.partitions(name) {
+            Some(before) => self.topics.grow(name, count - before),
+            None => self.topics.create(name, count),
+        }
     }
 
     /// Deletes a topic. The group coordinator `hears` of it, unless it is loading.
     fn delete_topic(&mut self, name: &str, hears: bool) {
-        self.world.version += 1;
-        let (id, _) = self.world.topics.0.remove(name).expect("a topic");
+        let id = self.topics.delete(name);
         self.states.retain(|(topic, _), _| *topic != id);
         if hears {
             let name = name.to_owned();
@@ -187,8 +101,7 @@ impl Fixture {
     }
 
     fn beat_with(&mut self, request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse {
-        let client = Client { id: "client".into(), host: "/127.0.0.1".into(), rights: None };
-        let written = self.log.len();
+        let (client, written) = (client(), self.log.len());
         match self.ask(|to| group::Event::Share(Event::Heartbeat { to, client, request })) {
             group::Response::Share(Response::Heartbeat(response)) => {
                 let is_refused = !response.error_code.is_none();
@@ -215,7 +128,7 @@ impl Fixture {
 
     /// The first error in the response to an operator, or `None` while the request waits.
     fn outcome(&mut self, ticket: Ticket) -> Option<ErrorCode> {
-        Some(match self.responses.remove(&ticket)? {
+        Some(match self.answers.remove(&ticket)? {
             group::Response::Delete(result) => result.error_code,
             group::Response::Share(Response::Offsets(Err(error))) => error.code,
             group::Response::Share(Response::Offsets(Ok(results))) => {
@@ -227,7 +140,7 @@ impl Fixture {
 
     /// Does what the share coordinator does with one request.
     fn serve(&mut self, partition: PartitionId, request: &StateRequest) -> Result<(), ErrorCode> {
-        self.world.with_id(partition.0).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        self.topics.with_id(partition.0).ok_or(ErrorCode::UnknownTopicOrPartition)?;
         match *request {
             StateRequest::Initialize { state_epoch, start_offset } => {
                 if self.states.get(&partition).is_some_and(|(epoch, _)| *epoch > state_epoch) {
@@ -261,21 +174,19 @@ impl Fixture {
 
     /// The type of each record from position `from` on. A tombstone's type is negative.
     fn types_since(&self, from: usize) -> Vec<i16> {
-        let record_type = |entry: &Entry| {
-            let Entry::Record(record, _) = entry else { panic!("no transaction writes here") };
+        let record_type = |record: &GroupRecord| {
             let mut key = Vec::new();
             let sign = if record.encode(&mut key, &mut Vec::new()) { 1 } else { -1 };
             sign * i16::from_be_bytes([key[0], key[1]])
         };
-        self.log[from..].iter().map(record_type).collect()
+        self.records_since(from).iter().map(record_type).collect()
     }
 
     /// Asserts what Apache Kafka demands of a tombstone when it loads the log.
     fn check_tombstones(&self) {
         let mut group = ShareGroup::new("g");
-        for entry in &self.log {
-            let Entry::Record(record, _) = entry else { continue };
-            match &**record {
+        for record in self.records_since(0) {
+            match &record {
                 GroupRecord::ShareGroupMemberMetadata { key, value: None } => {
                     assert_eq!(group.members[&key.member_id].current.epoch, -1);
                     assert!(!group.target.contains_key(&key.member_id));
@@ -289,7 +200,7 @@ impl Fixture {
                 }
                 _ => {}
             }
-            group.replay((**record).clone());
+            group.replay(record);
         }
     }
 }

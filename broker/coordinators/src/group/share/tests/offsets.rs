@@ -40,7 +40,7 @@ fn a_failed_initialization_is_repeated_after_a_pause_with_a_higher_epoch() {
         assert_eq!(it.call.as_ref().expect("a call").requests, [(a(2), request)]);
         it.finish(&[a(2)]);
     }
-    it.restart();
+    it.restart_unchanged();
     it.beat("m", 6, &[]);
     it.finish(&[]);
     assert_eq!(it.states[&a(2)], (7, 0), "a new coordinator does not wait");
@@ -52,7 +52,7 @@ fn a_partition_whose_first_initialization_has_failed_does_not_count_as_added() {
     it.beat("m", 0, &["a", "b"]);
     it.finish(&[a(3)]);
     assert_eq!(initialized(&mut it), [b()]);
-    it.restart();
+    it.restart_unchanged();
     it.beat("m", 2, &[]);
     it.finish(&[]);
     assert_eq!(Vec::from_iter(it.states.values().map(|(_, start)| *start)), [-1; 5]);
@@ -70,7 +70,7 @@ fn new_partitions_get_states_and_deleted_topics_are_forgotten() {
     assert_eq!(it.group().expect("a group").own.states.topics().count(), 1);
     it.pass(600_000);
     assert_eq!(it.group().expect("a group").own.states.topics().count(), 0);
-    it.restart();
+    it.restart_unchanged();
 }
 
 #[test]
@@ -100,9 +100,9 @@ fn deleted_offsets_begin_anew() {
     assert_eq!((it.outcome(deleting), initialized(&mut it)), (Some(NONE), vec![b()]));
     let again = it.delete_offsets(&[a(0).0]);
     let nothing = group::Response::Share(Response::Offsets(Ok(StateResults::new())));
-    assert_eq!(it.responses.remove(&again), Some(nothing));
+    assert_eq!(it.answers.remove(&again), Some(nothing));
     it.beat("m", 0, &["a", "b"]);
-    assert_eq!(it.call.map(|call| call.requests.len()), Some(4));
+    assert_eq!(it.bench.call.map(|call| call.requests.len()), Some(4));
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn a_group_stays_until_all_its_states_are_deleted() {
     assert_eq!((it.outcome(failing), it.states.len()), (Some(UNAVAILABLE), 1));
     let unloaded = it.delete_group();
     assert_eq!(it.groups.unload(), [unloaded]);
-    it.load();
+    it.restart();
 
     let deleting = it.delete_group();
     let written = it.log.len();

@@ -63,12 +63,12 @@ fn simulate(seed: u64) {
         calls: 0,
         is_quiet: false,
     };
-    sim.it.world.settings.assignment_interval_ms = [0, 1_000][sim.random.index(2)];
+    sim.it.topics.share.assignment_interval_ms = [0, 1_000][sim.random.index(2)];
     for _ in 0..STEPS {
         sim.step();
     }
     sim.settle();
-    sim.it.restart();
+    sim.it.restart_unchanged();
     compacted::check(&sim.it.log);
     sim.delete_group();
     sim.it.check_tombstones();
@@ -137,7 +137,7 @@ impl Sim {
                 self.it.log.truncate(written);
                 self.it.call.take_if(|_| !had_call);
                 self.lose_call();
-                self.it.load();
+                self.it.restart();
             }
             return;
         }
@@ -151,7 +151,7 @@ impl Sim {
         }
         let Some(partitions) = assigned(&response) else { return };
         for partition in &partitions {
-            let Some((name, _)) = self.it.world.with_id(partition.0) else { continue };
+            let Some((name, _)) = self.it.topics.with_id(partition.0) else { continue };
             assert!(actor.topics.contains(&name), "{name} is not subscribed");
             assert!(self.it.states.contains_key(partition), "{partition:?} has no state");
             self.read.insert(*partition);
@@ -161,7 +161,7 @@ impl Sim {
 
     fn change_topics(&mut self) {
         let name = NAMES[self.random.index(NAMES.len())];
-        match self.it.world.named(name) {
+        match self.it.topics.named(name) {
             Some(_) if self.random.chance(1, 3) => {
                 self.it.delete_topic(name, self.random.chance(3, 4))
             }
@@ -170,7 +170,9 @@ impl Sim {
     }
 
     fn operate(&mut self) {
-        let Some((topic, count)) = self.it.world.named(NAMES[self.random.index(3)]) else { return };
+        let Some((topic, count)) = self.it.topics.named(NAMES[self.random.index(3)]) else {
+            return;
+        };
         let partition = (topic, self.random.index(count as usize) as i32);
         self.waiting.push(match self.random.below(4) {
             0 => self.it.delete_group(),
@@ -181,7 +183,7 @@ impl Sim {
 
     fn crash(&mut self) {
         self.lose_call();
-        self.it.restart();
+        self.it.restart_unchanged();
     }
 
     /// The coordinator is gone, but its requests may still take effect.
@@ -249,7 +251,7 @@ impl Sim {
             self.it.pass(15_000);
         }
         assert_eq!(self.it.group().map(|it| it.members.len()), Some(self.actors.len()));
-        for (name, (topic, count)) in &self.it.world.topics.0 {
+        for (name, (topic, count)) in &self.it.topics.by_name {
             let subscribers = self.actors.iter().filter(|it| it.topics.contains(&name.as_str()));
             for partition in (0..*count).map(|index| (*topic, index)) {
                 let is_read = self.actors.iter().any(|it| it.assigned.contains(&partition));

@@ -6,7 +6,7 @@ use super::*;
 
 #[test]
 fn a_task_moves_only_after_its_owner_has_released_it() {
-    let (mut bench, mut x, mut y) = (Bench::new(), Thread::new("x"), Thread::new("y"));
+    let (mut bench, mut x, mut y) = (Fixture::new(), Thread::new("x"), Thread::new("y"));
     bench.beat(&mut x);
     assert_eq!((x.epoch, x.active()), (2, vec![0, 1, 2, 3]));
     bench.beat(&mut y);
@@ -32,10 +32,10 @@ fn a_task_moves_only_after_its_owner_has_released_it() {
 
 #[test]
 fn standby_tasks_follow_the_setting_and_take_over() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let mut all = ["x1", "x2", "y1"].map(Thread::new);
     bench.settle(&mut all);
-    bench.metadata.settings.num_standby_replicas = 1;
+    bench.topics.streams.num_standby_replicas = 1;
     bench.settle(&mut all);
     assert_eq!(all.iter().map(|it| it.standby().len()).sum::<usize>(), 4);
     bench.restart();
@@ -48,10 +48,10 @@ fn standby_tasks_follow_the_setting_and_take_over() {
 
 #[test]
 fn a_member_that_rejoins_from_another_process_loses_what_that_process_has() {
-    let (mut bench, mut all) = (Bench::new(), ["x", "y"].map(Thread::new));
-    bench.metadata.settings.num_standby_replicas = 1;
+    let (mut bench, mut all) = (Fixture::new(), ["x", "y"].map(Thread::new));
+    bench.topics.streams.num_standby_replicas = 1;
     bench.settle(&mut all);
-    bench.metadata.settings.assignment_interval_ms = 1_000;
+    bench.topics.streams.assignment_interval_ms = 1_000;
     let mut moved = Thread { process: "x".into(), ..Thread::new("y") };
     bench.beat(&mut moved);
     assert_eq!((moved.active(), moved.standby()), (vec![], vec![]));
@@ -59,8 +59,8 @@ fn a_member_that_rejoins_from_another_process_loses_what_that_process_has() {
 
 #[test]
 fn the_first_assignment_waits_for_more_members_and_later_ones_for_the_interval() {
-    let (mut bench, [mut x, mut y, mut z]) = (Bench::new(), ["x", "y", "z"].map(Thread::new));
-    bench.metadata.settings = StreamsSettings::default();
+    let (mut bench, [mut x, mut y, mut z]) = (Fixture::new(), ["x", "y", "z"].map(Thread::new));
+    bench.topics.streams = StreamsSettings::default();
     assert_eq!(statuses(&bench.beat(&mut x)), [STATUS_ASSIGNMENT_DELAYED]);
     bench.pass(2_999);
     assert_eq!(statuses(&bench.beat(&mut y)), [STATUS_ASSIGNMENT_DELAYED]);
@@ -75,7 +75,7 @@ fn the_first_assignment_waits_for_more_members_and_later_ones_for_the_interval()
 
 #[test]
 fn a_member_that_has_missed_a_response_gets_its_tasks_again() {
-    let (mut bench, mut all) = (Bench::new(), ["x", "y"].map(Thread::new));
+    let (mut bench, mut all) = (Fixture::new(), ["x", "y"].map(Thread::new));
     bench.settle(&mut all);
     let [mut x, y] = all;
     bench.send(y.leave());
@@ -86,18 +86,18 @@ fn a_member_that_has_missed_a_response_gets_its_tasks_again() {
 
 #[test]
 fn members_are_fenced_when_they_are_silent_or_do_not_revoke() {
-    let (mut bench, [mut x, mut y]) = (Bench::new(), ["x", "y"].map(Thread::new));
+    let (mut bench, [mut x, mut y]) = (Fixture::new(), ["x", "y"].map(Thread::new));
     bench.beat(&mut x);
     bench.beat(&mut y);
     bench.send(x.request());
     bench.restart();
-    bench.pass(REBALANCE_MS - 1);
+    bench.pass(i64::from(REBALANCE_MS) - 1);
     assert_eq!(bench.send(x.request()).error_code, ErrorCode::None);
     bench.pass(1);
     assert_eq!(bench.refusal(x.request()).0, ErrorCode::UnknownMemberId);
     bench.beat(&mut y);
     assert_eq!(y.active().len(), 4);
-    bench.pass(bench.metadata.settings.session_timeout_ms - 1);
+    bench.0.pass(i64::from(bench.topics.streams.session_timeout_ms - 1));
     assert_eq!(bench.describe().members.len(), 1);
     bench.pass(1);
     assert_eq!(bench.describe().group_state, "Empty");
@@ -106,15 +106,15 @@ fn members_are_fenced_when_they_are_silent_or_do_not_revoke() {
 
 #[test]
 fn many_members_that_time_out_together_leave_in_several_batches() {
-    let mut bench = Bench::with(GroupConfig { batch_bytes_max: 4_000, ..GroupConfig::default() });
+    let mut bench = Fixture::with(GroupConfig { batch_bytes_max: 4_000, ..GroupConfig::default() });
     (0..100).for_each(|number| drop(bench.beat(&mut Thread::new(&format!("x{number}")))));
-    bench.pass(bench.metadata.settings.session_timeout_ms);
+    bench.0.pass(i64::from(bench.topics.streams.session_timeout_ms));
     assert_eq!(bench.describe().group_state, "Empty");
 }
 
 #[test]
 fn a_request_to_shut_down_holds_until_the_group_is_empty() {
-    let (mut bench, mut all) = (Bench::new(), ["x", "y"].map(Thread::new));
+    let (mut bench, mut all) = (Fixture::new(), ["x", "y"].map(Thread::new));
     bench.settle(&mut all);
     let [x, mut y] = all;
     bench.send(Request { shutdown_application: true, ..x.leave() });
@@ -127,7 +127,7 @@ fn a_request_to_shut_down_holds_until_the_group_is_empty() {
 
 #[test]
 fn members_learn_each_change_of_the_endpoints_once() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let mut all = ["x1", "x2", "y1"].map(Thread::new).map(|mut it| {
         it.topology.subtopologies[0].source_topics.push("b".into());
         Thread { endpoint: Some(Endpoint { host: it.process.clone(), port: 80 }), ..it }
@@ -136,7 +136,7 @@ fn members_learn_each_change_of_the_endpoints_once() {
     bench.restart();
     assert_eq!(bench.beat(&mut all[0]).partitions_by_user_endpoint, None);
     // Until the next assignment, only the leave itself changes the endpoints.
-    bench.metadata.settings.assignment_interval_ms = 1_000;
+    bench.topics.streams.assignment_interval_ms = 1_000;
     bench.send(all[2].leave());
     let endpoints = bench.beat(&mut all[0]).partitions_by_user_endpoint.unwrap();
     let mut partitions = [all[0].active(), all[1].active()].concat();
@@ -152,7 +152,7 @@ fn members_learn_each_change_of_the_endpoints_once() {
 
 #[test]
 fn warm_up_tasks_and_unknown_states_of_a_later_kafka_are_given_up() {
-    let (mut bench, mut x) = (Bench::new(), Thread::new("x"));
+    let (mut bench, mut x) = (Fixture::new(), Thread::new("x"));
     bench.beat(&mut x);
     let Some(Entry::Record(last, _)) = bench.log.last_mut() else { panic!("a record") };
     let GroupRecord::StreamsGroupCurrentMemberAssignment { value: Some(value), .. } = &mut **last

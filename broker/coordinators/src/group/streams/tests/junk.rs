@@ -7,23 +7,18 @@ use ringlog_wire::records::streams_group::*;
 
 use super::super::records;
 use super::super::tasks::Target;
-use super::{Bench, Entry, Request, Thread, read};
-use crate::group::GroupConfig;
+use super::{Entry, Fixture, Request, Thread};
 
 const SEEDS: u64 = 200;
 
-fn one_of<T: Copy>(random: &mut Random, those: &[T]) -> T {
-    those[random.index(those.len())]
-}
-
 fn number(random: &mut Random) -> i32 {
-    one_of(random, &[i32::MIN, -2, -1, 0, 1, 2, 3, i32::MAX - 1, i32::MAX])
+    random.pick(&[i32::MIN, -2, -1, 0, 1, 2, 3, i32::MAX - 1, i32::MAX])
 }
 
 fn tasks(random: &mut Random) -> Vec<OwnedTaskIds> {
     let (count, epochs) = (random.below(3), random.index(3));
     let ids = |_| OwnedTaskIds {
-        subtopology_id: one_of(random, &["0", "0", "9"]).into(),
+        subtopology_id: random.pick(&["0", "0", "9"]).into(),
         partitions: vec![number(random), number(random)],
         assignment_epochs: Some(vec![number(random); epochs]),
     };
@@ -31,7 +26,7 @@ fn tasks(random: &mut Random) -> Vec<OwnedTaskIds> {
 }
 
 fn record(random: &mut Random) -> GroupRecord {
-    let (id, has_value) = (one_of(random, &["x", "y", ""]), random.chance(5, 6));
+    let (id, has_value) = (random.pick(&["x", "y", ""]), random.chance(5, 6));
     let epoch = number(random);
     match random.below(7) {
         0 => {
@@ -41,7 +36,7 @@ fn record(random: &mut Random) -> GroupRecord {
         1 => {
             let mut subtopologies = Thread::new("x").topology.subtopologies;
             subtopologies[0].source_topics.truncate(random.index(4));
-            let epoch = one_of(random, &[0, 0, epoch]);
+            let epoch = random.pick(&[0, 0, epoch]);
             let value = StreamsGroupTopologyValue { epoch, subtopologies };
             records::topology("g", has_value.then_some(value))
         }
@@ -55,7 +50,7 @@ fn record(random: &mut Random) -> GroupRecord {
             records::member("g", id, has_value.then_some(value))
         }
         3 => {
-            let time_ms = one_of(random, &[i64::MIN, 0, 1_000_000, i64::MAX]);
+            let time_ms = random.pick(&[i64::MIN, 0, 1_000_000, i64::MAX]);
             records::target_epoch("g", has_value.then_some((epoch, time_ms)))
         }
         4 => {
@@ -71,7 +66,7 @@ fn record(random: &mut Random) -> GroupRecord {
             value: has_value.then(|| StreamsGroupCurrentMemberAssignmentValue {
                 member_epoch: epoch,
                 previous_member_epoch: number(random),
-                state: one_of(random, &[0, 1, 2, 3, 127]),
+                state: random.pick(&[0, 1, 2, 3, 127]),
                 active_tasks: tasks(random),
                 warmup_tasks: tasks(random),
                 active_tasks_pending_revocation: tasks(random),
@@ -84,10 +79,9 @@ fn record(random: &mut Random) -> GroupRecord {
 #[test]
 fn whatever_a_log_says_about_a_streams_group_nothing_breaks() {
     for seed in 0..SEEDS {
-        let (mut random, mut bench) = (Random::new(seed), Bench::new());
+        let (mut random, mut bench) = (Random::new(seed), Fixture::new());
         bench.log = (0..30).map(|_| Entry::record(record(&mut random), None)).collect();
-        bench.groups = read(&GroupConfig::default(), &bench.log);
-        bench.groups.loaded(bench.now_ms, &bench.metadata);
+        bench.0.restart();
         for member in bench.describe().members {
             let (member_id, member_epoch) = (member.member_id, member.member_epoch);
             let known = Thread { epoch: 1, ..Thread::new("x") }.request();
@@ -97,7 +91,7 @@ fn whatever_a_log_says_about_a_streams_group_nothing_breaks() {
             bench.send(Thread::new(id).request());
             bench.pass(1_000);
         }
-        bench.pass(bench.metadata.settings.session_timeout_ms);
+        bench.0.pass(i64::from(bench.topics.streams.session_timeout_ms));
         assert!(bench.describe().members.is_empty(), "seed {seed}");
     }
 }

@@ -7,17 +7,16 @@ mod refusals;
 mod topics;
 
 use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 
-use ringlog_metadata::access::{Principal, Subject};
 use ringlog_metadata::group_config::StreamsSettings;
+use ringlog_wire::ErrorCode;
 use ringlog_wire::api::streams_group_describe::DescribedGroup;
 use ringlog_wire::api::streams_group_heartbeat::*;
-use ringlog_wire::{ErrorCode, Uuid};
 
-use super::{Event, Heartbeat, TopicCreation};
-use crate::group::tests::{Entry, Topics, compacted, durable_states, read, uuid};
-use crate::group::{self, Client, Command, GroupConfig, Groups, Output, Response};
-use crate::{Ticket, TopicsView};
+use super::Event;
+use crate::group::tests::{Bench, Entry, compacted, durable_states, read, streams_heartbeat};
+use crate::group::{self, GroupConfig, Response};
 
 type Request = StreamsGroupHeartbeatRequest;
 type Answer = StreamsGroupHeartbeatResponse;
@@ -25,119 +24,46 @@ type Answer = StreamsGroupHeartbeatResponse;
 /// The rebalance timeout of all members, in milliseconds.
 const REBALANCE_MS: i32 = 20_000;
 
-struct Metadata {
-    topics: Topics,
-    settings: StreamsSettings,
-}
-
-impl TopicsView for Metadata {
-    fn named(&self, name: &str) -> Option<(Uuid, i32)> {
-        self.topics.named(name)
-    }
-
-    fn with_id(&self, id: Uuid) -> Option<(&str, i32)> {
-        self.topics.with_id(id)
-    }
-
-    fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
-        self.topics.names()
-    }
-
-    fn version(&self) -> i64 {
-        self.topics.version()
-    }
-
-    fn created_version(&self) -> i64 {
-        self.topics.created_version()
-    }
-
-    fn streams_settings(&self, _: &str) -> StreamsSettings {
-        self.settings
-    }
-}
-
 /// A coordinator whose groups assign without delay. It has the topics `a` (4 partitions), `b` (1)
 /// and `store` (4).
-struct Bench {
-    groups: Groups,
-    metadata: Metadata,
-    now_ms: i64,
-    log: Vec<Entry>,
-    creations: Vec<TopicCreation>,
+struct Fixture(Bench);
+
+impl Deref for Fixture {
+    type Target = Bench;
+
+    fn deref(&self) -> &Bench {
+        &self.0
+    }
 }
 
-impl Bench {
-    fn new() -> Bench {
-        Bench::with(GroupConfig::default())
+impl DerefMut for Fixture {
+    fn deref_mut(&mut self) -> &mut Bench {
+        &mut self.0
+    }
+}
+
+impl Fixture {
+    fn new() -> Fixture {
+        Fixture::with(GroupConfig::default())
     }
 
-    fn with(config: GroupConfig) -> Bench {
-        let settings = StreamsSettings {
-            initial_rebalance_delay_ms: 0,
-            assignment_interval_ms: 0,
-            ..StreamsSettings::default()
-        };
-        let metadata = Metadata { topics: Topics::new(), settings };
-        let (groups, log, creations) = (Groups::new(config), Vec::new(), Vec::new());
-        let mut bench = Bench { groups, metadata, now_ms: 1_000_000, log, creations };
-        bench.create("store", 4);
-        bench.restart();
-        bench
-    }
-
-    fn create(&mut self, name: &str, partitions: i32) {
-        let id = uuid(100 + self.metadata.topics.0.len() as u128);
-        self.metadata.topics.0.insert(name.into(), (id, partitions));
+    fn with(config: GroupConfig) -> Fixture {
+        let mut bench = Bench::with(config);
+        bench.topics.streams.initial_rebalance_delay_ms = 0;
+        bench.topics.streams.assignment_interval_ms = 0;
+        bench.topics.create("store", 4);
+        Fixture(bench)
     }
 
     /// Replaces the coordinator with one that replays the log, and checks that nothing is lost.
     fn restart(&mut self) {
-        let before = durable_states(&self.groups);
-        self.groups = read(&self.groups.config, &self.log);
-        let out = self.groups.loaded(self.now_ms, &self.metadata);
-        self.take(out);
-        assert_eq!(durable_states(&self.groups), before);
+        self.restart_unchanged();
         compacted::check(&self.log);
     }
 
-    fn take(&mut self, out: Output) -> Option<Response> {
-        assert!(group::records::fit(&out.records, self.groups.config.batch_bytes_max));
-        self.log.extend(out.records.into_iter().map(|it| Entry::record(it, out.transactional)));
-        assert_eq!(self.groups.position, self.log.len() as i64 - 1);
-        let bytes: usize = self.groups.groups.values().map(|group| group.any().bytes()).sum();
-        assert_eq!(bytes, self.groups.groups_bytes);
-        let mut answer = None;
-        for command in out.commands {
-            match command {
-                Command::CreateTopics(creation) => self.creations.push(creation),
-                other => answer = Some(group::tests::reply(other).1),
-            }
-        }
-        answer
-    }
-
-    fn step(&mut self, event: group::Event) -> Option<Response> {
-        let out = self.groups.step(self.now_ms, event, &self.metadata, &mut || uuid(7));
-        self.take(out)
-    }
-
-    /// Advances the clock, and runs each timer at its deadline.
-    fn pass(&mut self, ms: impl Into<i64>) {
-        let end_ms = self.now_ms + ms.into();
-        while let Some(due_ms) = self.groups.next_deadline_ms().filter(|it| *it <= end_ms) {
-            self.now_ms = self.now_ms.max(due_ms);
-            let out = self.groups.timer(self.now_ms, &self.metadata);
-            self.take(out);
-        }
-        self.now_ms = end_ms;
-    }
-
     fn send(&mut self, request: Request) -> Answer {
-        let subject = Subject { principal: Principal::ANONYMOUS, host: [127, 0, 0, 1].into() };
-        let client = Client { id: "app".into(), host: "/127.0.0.1".into(), rights: None };
-        let event = Event::Heartbeat(Ticket(0), Box::new(Heartbeat { client, subject, request }));
-        match self.step(group::Event::Streams(event)) {
-            Some(Response::StreamsHeartbeat(answer)) => answer,
+        match self.ask(|to| streams_heartbeat(to, request)) {
+            Response::StreamsHeartbeat(answer) => answer,
             other => panic!("a heartbeat is answered at once, not with {other:?}"),
         }
     }
@@ -180,8 +106,8 @@ impl Bench {
     }
 
     fn describe(&mut self) -> DescribedGroup {
-        match self.step(group::Event::Streams(Event::Describe(Ticket(0), "g".into()))) {
-            Some(Response::StreamsDescribe(group)) => group,
+        match self.ask(|to| group::Event::Streams(Event::Describe(to, "g".into()))) {
+            Response::StreamsDescribe(group) => group,
             other => panic!("{other:?}"),
         }
     }

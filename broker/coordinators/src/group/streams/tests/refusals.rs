@@ -9,7 +9,7 @@ use super::*;
 
 #[test]
 fn malformed_heartbeats_get_kafkas_messages() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     type Change = fn(&mut Request);
     let changes: [(Change, &str); 14] = [
         (|it| it.instance_id = Some("i".into()), "Static membership"),
@@ -41,7 +41,7 @@ fn malformed_heartbeats_get_kafkas_messages() {
 
 #[test]
 fn unknown_members_stale_epochs_and_unknown_tasks_are_refused() {
-    let (mut bench, mut all) = (Bench::new(), ["x", "y"].map(Thread::new));
+    let (mut bench, mut all) = (Fixture::new(), ["x", "y"].map(Thread::new));
     let unknown = Thread { epoch: 3, ..Thread::new("z") };
     assert_eq!(bench.refusal(unknown.request()).0, GroupIdNotFound);
     bench.settle(&mut all);
@@ -66,8 +66,8 @@ fn unknown_members_stale_epochs_and_unknown_tasks_are_refused() {
 
 #[test]
 fn a_full_group_takes_only_its_own_members_back() {
-    let mut bench = Bench::new();
-    bench.metadata.settings.max_size = 1;
+    let mut bench = Fixture::new();
+    bench.topics.streams.max_size = 1;
     bench.beat(&mut Thread::new("x"));
     assert_eq!(bench.refusal(Thread::new("y").request()).0, GroupMaxSizeReached);
     assert!(bench.beat(&mut Thread::new("x")).active_tasks.is_some());
@@ -79,18 +79,18 @@ fn tasks_that_do_not_fit_into_the_memory_or_a_batch_wait_while_the_member_stays(
         [((8 << 20) / 5, 1 << 20, "memory limit"), (32 << 20, 100_000, "batch size")]
     {
         let mut bench =
-            Bench::with(GroupConfig { memory_bytes_max, batch_bytes_max, ..Default::default() });
+            Fixture::with(GroupConfig { memory_bytes_max, batch_bytes_max, ..Default::default() });
         let mut x = Thread::new("x");
         x.topology.subtopologies[0].state_changelog_topics.clear();
         bench.beat(&mut x);
-        bench.create("a", 10_000);
+        bench.topics.create("a", 10_000);
         for _ in 0..3 {
             let status = bench.beat(&mut x).status.unwrap().remove(0);
             assert!(status.status_detail.contains(limit), "{status:?}");
             assert_eq!(x.active().len(), 4);
             bench.pass(30_000);
         }
-        bench.create("a", 3_000);
+        bench.topics.create("a", 3_000);
         bench.beat(&mut x);
         assert_eq!(x.active().len(), 3_000);
     }
@@ -98,14 +98,14 @@ fn tasks_that_do_not_fit_into_the_memory_or_a_batch_wait_while_the_member_stays(
 
 #[test]
 fn a_member_that_does_not_fit_into_a_batch_is_refused() {
-    let mut bench = Bench::with(GroupConfig { batch_bytes_max: 10_000, ..Default::default() });
+    let mut bench = Fixture::with(GroupConfig { batch_bytes_max: 10_000, ..Default::default() });
     let request = Request { rack_id: Some("r".repeat(10_000)), ..Thread::new("x").request() };
     assert_eq!((bench.refusal(request).0, bench.groups.bytes()), (UnknownServerError, 0));
 }
 
 #[test]
 fn new_members_are_refused_at_the_memory_limit_and_known_ones_go_on() {
-    let mut bench = Bench::with(GroupConfig { memory_bytes_max: 200_000, ..Default::default() });
+    let mut bench = Fixture::with(GroupConfig { memory_bytes_max: 200_000, ..Default::default() });
     let mut x = Thread::new("x");
     bench.beat(&mut x);
     let tags = vec![KeyValue { key: "k".into(), value: "v".repeat(10_000) }];

@@ -6,33 +6,34 @@ fn detail(answer: &Answer) -> &str {
     &answer.status.as_ref().unwrap()[0].status_detail
 }
 
-fn end_creation(bench: &mut Bench, failures: Vec<(String, String)>) {
+fn end_creation(bench: &mut Fixture, failures: Vec<(String, String)>) {
     let event = Event::TopicsCreated { group_id: "g".into(), failures };
-    assert_eq!(bench.step(group::Event::Streams(event)), None);
+    bench.step(group::Event::Streams(event));
+    assert!(bench.answers.is_empty());
 }
 
 #[test]
 fn tasks_come_and_go_with_the_topics() {
-    let (mut bench, mut x) = (Bench::new(), [Thread::new("x")]);
-    bench.metadata.topics.0.clear();
+    let (mut bench, mut x) = (Fixture::new(), [Thread::new("x")]);
+    bench.topics.by_name.clear();
     assert_eq!(statuses(&bench.beat(&mut x[0])), [STATUS_MISSING_SOURCE_TOPICS]);
     assert_eq!((bench.describe().group_state, bench.creations.len()), ("NotReady".into(), 0));
-    bench.create("a", 3);
+    bench.topics.create("a", 3);
     assert_eq!(statuses(&bench.beat(&mut x[0])), [STATUS_MISSING_INTERNAL_TOPICS]);
     let asked = &bench.creations[0].topics[0];
     assert_eq!((&*asked.name, asked.num_partitions), ("store", 3));
-    bench.create("store", 3);
+    bench.topics.create("store", 3);
     bench.settle(&mut x);
     assert_eq!(x[0].active(), [0, 1, 2]);
     let described = bench.describe().topology.unwrap().subtopologies.unwrap();
     assert_eq!(described[0].state_changelog_topics[0].partitions, 3);
     bench.restart();
 
-    bench.create("a", 2);
-    bench.create("store", 2);
+    bench.topics.create("a", 2);
+    bench.topics.create("store", 2);
     bench.settle(&mut x);
     assert_eq!(x[0].active(), [0, 1]);
-    bench.create("a", 5);
+    bench.topics.create("a", 5);
     assert_eq!(statuses(&bench.beat(&mut x[0])), [STATUS_INCORRECTLY_PARTITIONED_TOPICS]);
     assert!(x[0].active().is_empty());
     bench.restart();
@@ -40,15 +41,15 @@ fn tasks_come_and_go_with_the_topics() {
 
 #[test]
 fn one_creation_is_in_flight_and_a_failed_one_is_reported_and_repeated_after_a_pause() {
-    let (mut bench, mut all) = (Bench::new(), ["x", "y"].map(Thread::new));
-    bench.metadata.topics.0.remove("store");
+    let (mut bench, mut all) = (Fixture::new(), ["x", "y"].map(Thread::new));
+    bench.topics.delete("store");
     for _ in 0..3 {
         all.iter_mut().for_each(|member| drop(bench.beat(member)));
         bench.pass(5_000);
     }
     assert_eq!(bench.creations.len(), 1);
     end_creation(&mut bench, (1..=5).map(|it| (format!("t{it}"), "no".into())).collect());
-    bench.pass(2 * bench.metadata.settings.heartbeat_interval_ms - 1);
+    bench.0.pass(i64::from(2 * bench.topics.streams.heartbeat_interval_ms - 1));
     let answer = bench.beat(&mut all[0]);
     let end = "; Creation failed: t1 (no), t2 (no), t3 (no) and 2 more.";
     assert!(detail(&answer).ends_with(end), "{answer:?}");
@@ -62,15 +63,15 @@ fn one_creation_is_in_flight_and_a_failed_one_is_reported_and_repeated_after_a_p
 
 #[test]
 fn more_partitions_than_a_controller_creates_at_once_take_several_requests() {
-    let (mut bench, mut x) = (Bench::new(), Thread::new("x"));
+    let (mut bench, mut x) = (Fixture::new(), Thread::new("x"));
     let stores = (0..5).map(|it| TopicInfo { name: format!("s{it}"), ..Default::default() });
     x.topology.subtopologies[0].state_changelog_topics = stores.collect();
-    bench.create("a", 2_000);
+    bench.topics.create("a", 2_000);
     for count in [2, 2, 1] {
         bench.beat(&mut x);
         let topics = bench.creations.pop().unwrap().topics;
         assert_eq!(topics.len(), count);
-        topics.iter().for_each(|topic| bench.create(&topic.name, topic.num_partitions));
+        topics.iter().for_each(|topic| bench.topics.create(&topic.name, topic.num_partitions));
         end_creation(&mut bench, Vec::new());
         bench.pass(500);
     }
@@ -80,7 +81,7 @@ fn more_partitions_than_a_controller_creates_at_once_take_several_requests() {
 
 #[test]
 fn only_a_member_with_an_older_epoch_may_bring_another_topology() {
-    let mut bench = Bench::new();
+    let mut bench = Fixture::new();
     let with = |id, epoch, topic: &str| {
         let mut member = Thread::new(id);
         member.topology.epoch = epoch;

@@ -1,24 +1,11 @@
 //! Examples of topologies with the answers of Kafka 4.3, and random topologies.
 
-use std::collections::BTreeMap;
-
+use ringlog_wire::ErrorCode;
 use ringlog_wire::api::streams_group_heartbeat::{CopartitionGroup, KeyValue};
-use ringlog_wire::{ErrorCode, Uuid};
 
 use super::check::NAMES_MAX;
 use super::*;
 use crate::group::tests::Topics;
-
-fn topics(counts: &[(&str, i32)]) -> Topics {
-    let mut topics = Topics(BTreeMap::new());
-    counts.iter().for_each(|(name, count)| create(&mut topics, name, *count));
-    topics
-}
-
-fn create(topics: &mut Topics, name: &str, count: i32) {
-    let id = Uuid((topics.0.len() as u128 + 1).to_be_bytes());
-    topics.0.insert(name.to_owned(), (id, count));
-}
 
 /// Builds subtopologies "0", "1" and so on from words: `a` is a source topic, `<r` a repartition
 /// topic to read, `<r:3` one with three partitions, `>r` one to write, and `+c` a changelog topic.
@@ -63,7 +50,8 @@ fn waiting(topology: &Topology, topics: &Topics) -> Waiting {
 
 /// The topics to create when `a` has 2 partitions, `b` 5 and `c` 2.
 fn to_create<T: AsRef<str>>(subtopologies: &[T]) -> String {
-    let create = waiting(&topology(subtopologies), &topics(&[("a", 2), ("b", 5), ("c", 2)])).create;
+    let create =
+        waiting(&topology(subtopologies), &Topics::of(&[("a", 2), ("b", 5), ("c", 2)])).create;
     let counts: Vec<_> =
         create.iter().map(|it| format!("{}:{}", it.name, it.num_partitions)).collect();
     counts.join(" ")
@@ -82,22 +70,22 @@ fn a_topology_waits_for_its_topics_and_then_has_tasks() {
     log.replication_factor = 2;
     log.topic_configs.push(KeyValue { key: "cleanup.policy".into(), value: "compact".into() });
     let topology = Topology::from_request(&request);
-    let mut topics = topics(&[]);
+    let mut topics = Topics::of(&[]);
     assert_eq!(topology.metadata_hash(&topics), 0);
     let status = waiting(&topology, &topics);
     assert_eq!((status.status_code, &*status.detail), (1, "Source topics a, b are missing."));
-    create(&mut topics, "a", 2);
-    create(&mut topics, "b", 3);
+    topics.create("a", 2);
+    topics.create("b", 3);
     let status = waiting(&topology, &topics);
     assert_eq!((status.status_code, &*status.detail), (3, "Internal topics are missing: log, r"));
     let [log, r] = &status.create[..] else { panic!("{status:?}") };
     assert_eq!((log.num_partitions, log.replication_factor, r.replication_factor), (3, 2, -1));
     assert_eq!(log.configs[0].value.as_deref(), Some("compact"));
     let hash = topology.metadata_hash(&topics);
-    create(&mut topics, "other", 1);
+    topics.create("other", 1);
     assert_eq!(topology.metadata_hash(&topics), hash);
-    create(&mut topics, "r", 3);
-    create(&mut topics, "log", 3);
+    topics.create("r", 3);
+    topics.create("log", 3);
     assert_ne!(topology.metadata_hash(&topics), hash);
     let ready = topology.configure(&topics).unwrap();
     let tasks: Vec<_> = ready.tasks().unwrap().values().map(|it| (it.tasks, it.stateful)).collect();
@@ -106,7 +94,7 @@ fn a_topology_waits_for_its_topics_and_then_has_tasks() {
         topology.describe(configured).subtopologies.unwrap()[1].state_changelog_topics[0].partitions
     };
     assert_eq!((described(None), described(Some(&ready))), (0, 3));
-    create(&mut topics, "b", 4);
+    topics.create("b", 4);
     let status = waiting(&topology, &topics);
     let detail = "Existing topic r has different number of partitions: expected 4, found 3";
     assert_eq!((status.status_code, &*status.detail), (2, detail));
@@ -114,7 +102,7 @@ fn a_topology_waits_for_its_topics_and_then_has_tasks() {
 
 #[test]
 fn a_status_names_three_missing_topics() {
-    let status = waiting(&topology(&["e d c", "b a e"]), &topics(&[]));
+    let status = waiting(&topology(&["e d c", "b a e"]), &Topics::of(&[]));
     assert_eq!(status.detail, "Source topics a, b, c and 2 additional topics are missing.");
 }
 
@@ -148,7 +136,7 @@ fn copartitioned_topics_get_one_count() {
 #[test]
 fn topics_that_cannot_be_copartitioned_are_reported() {
     let detail = |subtopologies: &[&str]| {
-        let status = waiting(&topology(subtopologies), &topics(&[("a", 2), ("b", 5)]));
+        let status = waiting(&topology(subtopologies), &Topics::of(&[("a", 2), ("b", 5)]));
         assert_eq!((status.status_code, status.create.len()), (2, 0));
         status.detail
     };
@@ -222,7 +210,8 @@ fn sizes_are_bounded() {
     assert!(with_groups(1_000).contains("to be stored"));
     let names: String = (0..100).map(|n| format!("{n}{} ", "?".repeat(1_000))).collect();
     assert!(refusal(&request(&[names])).len() < 6_000);
-    let error = topology(&["<r:2147483647", "<s:2147483647"]).configure(&topics(&[])).unwrap_err();
+    let error =
+        topology(&["<r:2147483647", "<s:2147483647"]).configure(&Topics::of(&[])).unwrap_err();
     assert_eq!(error.message, "The topology has 4294967294 tasks. The limit is 100000.");
     // Kafka needs a pass over all subtopologies for almost each link of this chain.
     let mut chain: Vec<String> = (0..2_000).map(|n| format!("<r{} >r{n}", n + 1)).collect();
@@ -272,13 +261,13 @@ fn random_topologies_are_refused_or_get_what_they_ask_for() {
         let mut random = fastrand::Rng::with_seed(seed);
         let request = random_request(&mut random);
         let topology = Topology::from_request(&request);
-        let mut topics = topics(&[("a", 2), ("b", random.i32(1..4)), ("c", 2)]);
+        let mut topics = Topics::of(&[("a", 2), ("b", random.i32(1..4)), ("c", 2)]);
         let first = topology.configure(&topics);
         if let Err(error) = &first {
             assert_eq!(check(&request).as_ref(), Err(error), "seed {seed}");
         }
         if let Ok(Configured::Waiting(waiting)) = first {
-            waiting.create.iter().for_each(|it| create(&mut topics, &it.name, it.num_partitions));
+            waiting.create.iter().for_each(|it| topics.create(&it.name, it.num_partitions));
         }
         let Ok(configured) = topology.configure(&topics) else { continue };
         let Some(tasks) = configured.tasks() else {
@@ -286,9 +275,12 @@ fn random_topologies_are_refused_or_get_what_they_ask_for() {
             continue;
         };
         ready += 1;
-        assert!(topology.required_topics().all(|name| topics.0.contains_key(name)), "seed {seed}");
+        assert!(
+            topology.required_topics().all(|name| topics.by_name.contains_key(name)),
+            "seed {seed}"
+        );
         for (id, count) in tasks {
-            let most = topology.input_topics(id).map(|name| topics.0[name].1).max();
+            let most = topology.input_topics(id).map(|name| topics.by_name[name].1).max();
             assert_eq!(Some(count.tasks), most, "seed {seed}");
         }
     }

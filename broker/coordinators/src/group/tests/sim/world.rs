@@ -110,7 +110,7 @@ impl World {
             ..GroupConfig::default()
         };
         let mut topics = Topics::new();
-        topics.0.insert("a".to_owned(), (uuid(1), PARTITIONS));
+        topics.put("a", uuid(1), PARTITIONS);
         let count = random.range(2..10) as usize;
         let members = (0..count).map(|number| Member {
             number,

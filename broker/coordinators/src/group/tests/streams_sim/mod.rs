@@ -24,9 +24,9 @@ use ringlog_simulation::{Random, seeds};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::streams_group_heartbeat::STATUS_STALE_TOPOLOGY;
 use thread::{Role, Task, Thread};
-use world::{App, World};
+use world::App;
 
-use super::Entry;
+use super::{Entry, Topics};
 use crate::Ticket;
 use crate::group::streams::{self, TopicCreation};
 use crate::group::{DeletedTopic, Event, GroupConfig, Groups, Response};
@@ -42,7 +42,7 @@ const QUIET_ROUNDS_MAX: usize = 25;
 
 struct Sim {
     random: Random,
-    world: World,
+    world: Topics,
     now_ms: i64,
     config: GroupConfig,
     groups: Groups,
@@ -82,7 +82,7 @@ impl Sim {
             config.memory_bytes_max = random.range(8_000..40_000) as usize;
         }
         let mut sim = Sim {
-            world: World::new(&mut random),
+            world: world::new(&mut random),
             usual_app: App::random(&mut random),
             random,
             now_ms: 1_000_000,
@@ -108,7 +108,7 @@ impl Sim {
             14..24 => self.repair_topics(),
             24..40 => self.create_topics(),
             40..43 => self.restart(),
-            43 => self.world.settings.num_standby_replicas = self.random.index(3),
+            43 => self.world.streams.num_standby_replicas = self.random.index(3),
             44 if self.random.chance(1, 3) => self.end_application(),
             45..47 => {
                 let ms = self.random.below(SESSION_MS as u64);
@@ -147,7 +147,7 @@ impl Sim {
         let name = self.random.pick(&world::TOPICS);
         match self.world.partitions(name) {
             None => self.world.create(name, self.random.range(1..7) as i32),
-            Some(_) if self.random.chance(1, 2) => self.world.grow(name),
+            Some(_) if self.random.chance(1, 2) => self.world.grow(name, 1),
             Some(_) => self.delete_topic(name),
         }
     }
@@ -214,7 +214,7 @@ impl Sim {
         self.has_faults = false;
         self.config.memory_bytes_max = GroupConfig::default().memory_bytes_max;
         self.groups.limit_bytes(self.config.memory_bytes_max);
-        self.world.settings.max_size = usize::MAX;
+        self.world.streams.max_size = usize::MAX;
         let is_stable = (0..QUIET_ROUNDS_MAX).any(|_| {
             self.quiet_round();
             let group = self.describe();
@@ -255,7 +255,7 @@ impl Sim {
     fn check_tasks(&self) {
         let app = self.app.expect("a stable group has a topology");
         let processes: BTreeSet<u16> = self.threads.iter().map(|thread| thread.process).collect();
-        let standbys = self.world.settings.num_standby_replicas.min(processes.len() - 1);
+        let standbys = self.world.streams.num_standby_replicas.min(processes.len() - 1);
         let mut expected = BTreeMap::new();
         for (subtopology, part) in app.parts().iter().enumerate() {
             for partition in 0..app.tasks(subtopology, &self.world) {

@@ -1,10 +1,6 @@
 //! The threads' requests, with their faults, and the answers that each may get.
 
-use std::net::Ipv4Addr;
-
-use ringlog_metadata::access::{Principal, Subject};
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::offset_commit::OffsetCommitRequest;
 use ringlog_wire::api::streams_group_heartbeat::{
     EPOCH_JOIN, EPOCH_LEAVE, StreamsGroupHeartbeatRequest,
 };
@@ -12,18 +8,14 @@ use ringlog_wire::api::streams_group_heartbeat::{
 use super::thread::{Role, Task, Thread};
 use super::{GROUP, Sim};
 use crate::Ticket;
-use crate::group::streams::{self, Heartbeat};
-use crate::group::tests::commits;
-use crate::group::{Client, Command, Event, GroupConfig, Output, Response};
+use crate::group::tests::{commit_of, streams_heartbeat};
+use crate::group::{Command, Event, GroupConfig, Output, Response};
 
 impl Sim {
     /// Lets the coordinator decide a heartbeat. Returns `None` if it crashes before the records are
     /// durable.
     fn decide_heartbeat(&mut self, request: StreamsGroupHeartbeatRequest) -> Option<Output> {
-        let client = Client { id: "app".to_owned(), host: "/127.0.0.1".to_owned(), rights: None };
-        let subject = Subject { principal: Principal::ANONYMOUS, host: Ipv4Addr::LOCALHOST.into() };
-        let heartbeat = Box::new(Heartbeat { client, subject, request });
-        let out = self.decide(Event::Streams(streams::Event::Heartbeat(Ticket(0), heartbeat)));
+        let out = self.decide(streams_heartbeat(Ticket(0), request));
         if !out.records.is_empty() && self.fault(1, 30) {
             self.load();
             return None;
@@ -135,11 +127,8 @@ impl Sim {
         let Some(count) = self.world.partitions(topic) else { return };
         let partition = self.random.below(count as u64) as i32;
         let epoch = (self.threads[index].epoch - self.random.pick(&[0, 0, 1, 3])).max(0);
-        let request = OffsetCommitRequest {
-            member_id: self.threads[index].id.clone(),
-            generation_id_or_member_epoch: epoch,
-            ..commits(topic, &[(partition, self.now_ms)])
-        };
+        let mut request = commit_of(&self.threads[index].id, epoch, topic, partition);
+        request.topics[0].partitions[0].committed_offset = self.now_ms;
         let code = match self.send(Event::Commit { to: Ticket(0), version: 9, request }) {
             Some(Response::Commit(response)) => response.topics[0].partitions[0].error_code,
             other => panic!("a commit is answered at once, not {other:?}"),

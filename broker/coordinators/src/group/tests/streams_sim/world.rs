@@ -1,82 +1,27 @@
 //! The cluster's topics and settings, and the applications that the threads run.
 
-use std::collections::BTreeMap;
-
 use ringlog_metadata::group_config::StreamsSettings;
 use ringlog_simulation::Random;
-use ringlog_wire::Uuid;
 use ringlog_wire::api::streams_group_heartbeat::{Subtopology, TopicInfo, Topology};
 
 use super::{HEARTBEAT_MS, SESSION_MS};
-use crate::TopicsView;
-use crate::group::tests::{Topics, uuid};
+use crate::group::tests::Topics;
 
 pub const SOURCES: [&str; 2] = ["a", "b"];
 pub const TOPICS: [&str; 5] = ["a", "b", "shuffled", "log0", "log1"];
 
-pub struct World {
-    topics: Topics,
-    version: i64,
-    pub settings: StreamsSettings,
-}
-
-impl World {
-    pub fn new(random: &mut Random) -> World {
-        let settings = StreamsSettings {
-            session_timeout_ms: SESSION_MS as i32,
-            heartbeat_interval_ms: HEARTBEAT_MS as i32,
-            assignment_interval_ms: random.pick(&[0, 1_000]),
-            initial_rebalance_delay_ms: random.pick(&[0, 3_000]),
-            max_size: random.pick(&[4, 200, 200]),
-            num_standby_replicas: random.index(3),
-        };
-        World { topics: Topics(BTreeMap::new()), version: 0, settings }
-    }
-
-    pub fn partitions(&self, name: &str) -> Option<i32> {
-        self.named(name).map(|(_, count)| count)
-    }
-
-    pub fn create(&mut self, name: &str, partitions: i32) {
-        self.version += 1;
-        self.topics.0.insert(name.to_owned(), (uuid(self.version as u128), partitions));
-    }
-
-    pub fn grow(&mut self, name: &str) {
-        self.version += 1;
-        self.topics.0.get_mut(name).expect("the topic exists").1 += 1;
-    }
-
-    pub fn delete(&mut self, name: &str) -> Uuid {
-        self.version += 1;
-        self.topics.0.remove(name).expect("the topic exists").0
-    }
-}
-
-impl TopicsView for World {
-    fn named(&self, name: &str) -> Option<(Uuid, i32)> {
-        self.topics.named(name)
-    }
-
-    fn with_id(&self, id: Uuid) -> Option<(&str, i32)> {
-        self.topics.with_id(id)
-    }
-
-    fn names(&self) -> Box<dyn Iterator<Item = &str> + '_> {
-        self.topics.names()
-    }
-
-    fn version(&self) -> i64 {
-        self.version
-    }
-
-    fn created_version(&self) -> i64 {
-        self.version
-    }
-
-    fn streams_settings(&self, _: &str) -> StreamsSettings {
-        self.settings
-    }
+/// A cluster without topics, and with random settings.
+pub fn new(random: &mut Random) -> Topics {
+    let mut topics = Topics::default();
+    topics.streams = StreamsSettings {
+        session_timeout_ms: SESSION_MS as i32,
+        heartbeat_interval_ms: HEARTBEAT_MS as i32,
+        assignment_interval_ms: random.pick(&[0, 1_000]),
+        initial_rebalance_delay_ms: random.pick(&[0, 3_000]),
+        max_size: random.pick(&[4, 200, 200]),
+        num_standby_replicas: random.index(3),
+    };
+    topics
 }
 
 /// A subtopology. Its id is its position in the application.
@@ -127,7 +72,7 @@ impl App {
     }
 
     /// The number of tasks that a subtopology should have.
-    pub fn tasks(self, subtopology: usize, world: &World) -> i32 {
+    pub fn tasks(self, subtopology: usize, world: &Topics) -> i32 {
         let part = &self.parts()[subtopology];
         match part.shuffled {
             Some(_) => self.tasks(subtopology - 1, world),
@@ -138,7 +83,7 @@ impl App {
     }
 
     /// The internal topics, with the partition counts that they should have.
-    pub fn internal_topics(self, world: &World) -> Vec<(&'static str, i32)> {
+    pub fn internal_topics(self, world: &Topics) -> Vec<(&'static str, i32)> {
         let mut topics = Vec::new();
         for (subtopology, part) in self.parts().iter().enumerate() {
             let names = part.shuffled.into_iter().chain(part.changelog);
