@@ -12,7 +12,7 @@
 //!
 //! Invariants:
 //! * The records define the state: a step applies its own records through
-//!   [`ConsumerGroup::replay`], as a restart does. Only timers, regex resolution in progress and
+//!   `ConsumerGroup::replay`, as a restart does. Only timers, regex resolution in progress and
 //!   the freshness of the topic hash are not stored; a restart resets them.
 //! * No two members have one partition (`assigned` or `revoking`).
 //! * A step that is refused changes nothing.

@@ -11,7 +11,7 @@
 //!
 //! Invariants:
 //! * The records define the state. A decision changes nothing until its records are applied with
-//!   [`ShareGroup::replay`]. Only deadlines and the [`StateCall`] in flight are not stored.
+//!   `ShareGroup::replay`. Only deadlines and the [`StateCall`] in flight are not stored.
 //! * A partition is assigned only after its state was initialized.
 //! * A group has at most one [`StateCall`] in flight. If an operator has caused it, the group has
 //!   no members until it ends.

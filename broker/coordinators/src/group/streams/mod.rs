@@ -12,7 +12,7 @@
 //!
 //! Invariants:
 //! * The records define the state: a step applies its own records through
-//!   [`StreamsGroup::replay`], as a restart does. Timers, the initial delay, a request to shut
+//!   `StreamsGroup::replay`, as a restart does. Timers, the initial delay, a request to shut
 //!   down, and the creation of topics are not stored, as in Kafka.
 //! * No two members have one active task (`assigned` or `revoking`). No member is given a task of
 //!   which another member of its process has a copy, because the two would share a directory.
