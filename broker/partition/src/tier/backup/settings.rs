@@ -163,7 +163,7 @@ mod tests {
     use ringlog_metadata::image::RESOURCE_TOPIC;
     use ringlog_metadata::{Fold, Position};
     use ringlog_wire::Uuid;
-    use ringlog_wire::records::{FeatureLevelRecord, TopicRecord};
+    use ringlog_wire::records::{FeatureLevelRecord, RegisterBrokerRecord, TopicRecord};
 
     use super::*;
 
@@ -177,6 +177,8 @@ mod tests {
         let mut fold = Fold::new(Image::new("old"));
         let version = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 27 };
         fold.apply(&version.into(), Position { offset: 0, epoch: 1 }).unwrap();
+        let broker = RegisterBrokerRecord { broker_id: 1, ..Default::default() };
+        fold.apply(&broker.into(), Position { offset: 1, epoch: 1 }).unwrap();
         let at = Position { offset: fold.staged().applied.offset + 1, epoch: 1 };
         fold.apply(&TopicRecord { name: "t".into(), topic_id: Uuid([1; 16]) }.into(), at).unwrap();
         let mut image = fold.published().clone();
