@@ -78,14 +78,15 @@ pub async fn inject(node: &Node) {
         pause(&mut random, 1).await;
     }
     sim::sleep(Duration::from_millis(SPAN_MS_MAX)).await;
-    node.machine.cancel_crash();
+    node.broker.machine.cancel_crash();
     if !node.is_up() {
         node.start().await;
     }
 }
 
 async fn strike(node: &Node, fault: Fault, random: &mut Random) {
-    let (machine, span) = (node.machine, Duration::from_millis(random.range(1..SPAN_MS_MAX)));
+    let (machine, span) =
+        (node.broker.machine, Duration::from_millis(random.range(1..SPAN_MS_MAX)));
     tracing::info!(machine = %machine.ip(), ?fault, ?span, "fault");
     match fault {
         Fault::Crash(how) if random.percent(30) => node.crash(how),

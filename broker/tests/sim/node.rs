@@ -1,25 +1,24 @@
-//! One broker on one simulated machine: its settings, and starting and stopping its process.
+//! A single node: its settings, and what it may lose whenever its process ends.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ringlog_broker::serve::{self, Clocks, Server};
-use ringlog_config::{Config, DurabilityFlag, Flags, Io};
-use ringlog_shard::sim::{self, Crash, Machine};
+use ringlog_broker::serve::Server;
+use ringlog_config::{DurabilityFlag, Flags, Io};
+use ringlog_shard::sim::{self, Crash};
 use ringlog_storage::Durability;
 
 use crate::FAULTY_SPAN;
 use crate::clients::{Target, worker};
+use crate::cluster::broker::{Broker, POLL, STOP_SPAN_MAX};
 use crate::history::{History, Loss};
 
 /// The port on which the broker listens.
 pub const PORT: u16 = 9092;
-/// How long a start or a clean stop may take, including disk stalls.
-const STOP_SPAN_MAX: Duration = Duration::from_secs(60);
 
 pub struct Node {
-    pub machine: Machine,
+    pub broker: Broker,
     pub history: RefCell<History>,
     /// The number of workload clients that are still running.
     pub clients: Cell<usize>,
@@ -29,17 +28,14 @@ pub struct Node {
     pub had_disk_faults: Cell<bool>,
     /// Whether flushes were ever made to fail.
     pub had_flush_faults: Cell<bool>,
-    /// The disk's error count at the time when the process started.
-    errors_at_start: Cell<u64>,
-    started: Cell<Duration>,
-    server: RefCell<Option<Server>>,
-    flags: Flags,
+    /// When the process started, until its end is recorded in the history.
+    started: Cell<Option<Duration>>,
 }
 
 impl Node {
     /// Creates a node with random settings, without starting it.
     pub fn draw(has_queue: bool) -> Node {
-        let (machine, mut random) = (Machine::add(), sim::random());
+        let (broker, mut random) = (Broker::new(1), sim::random());
         let (flag, durability) = match random.range(0..10) {
             0 => (DurabilityFlag::Memory, Durability::Memory),
             1..5 => (DurabilityFlag::Written, Durability::Written),
@@ -69,7 +65,7 @@ impl Node {
         ];
         let mut flags = Flags {
             data_dir: Some("/data".into()),
-            listen: Some(format!("{}:{PORT}", machine.ip())),
+            listen: Some(format!("{}:{PORT}", broker.machine.ip())),
             durability: Some(flag),
             io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Direct, Io::Buffered])),
             http_listen: Some("none".into()),
@@ -81,129 +77,75 @@ impl Node {
             history.add_queue();
             flags.set.extend(worker::draw_settings());
         }
+        broker.flags.replace(flags);
         Node {
-            machine,
+            broker,
             history: RefCell::new(history),
             clients: Cell::new(0),
             planned_crash: Cell::new(None),
             had_disk_faults: Cell::new(false),
             had_flush_faults: Cell::new(false),
-            errors_at_start: Cell::new(0),
             started: Cell::default(),
-            server: RefCell::new(None),
-            flags,
         }
     }
 
     /// Whether the broker is running. Also records a scheduled crash if it has happened.
     pub fn is_up(&self) -> bool {
-        if self.server.borrow().is_some() && !self.machine.is_running() {
-            self.ended(Some(self.planned_crash.get().expect("liveness: the shards ended unasked")));
+        if self.broker.is_up() {
+            assert!(self.broker.machine.is_running(), "liveness: the shards ended unasked");
         }
-        self.server.borrow().is_some()
-    }
-
-    /// Whether a disk operation of the current process has failed.
-    pub fn had_disk_errors(&self) -> bool {
-        self.machine.disk_errors() > self.errors_at_start.get()
+        self.record_end();
+        self.broker.is_up()
     }
 
     /// Starts the broker with a random number of shards. Only a fault may make the start fail.
     pub async fn start(&self) {
-        let cpus = (0..sim::random().range(1..4) as usize).collect();
-        let hardware = ringlog_config::Machine {
-            cpus,
-            siblings: vec![],
-            cpu_quota: None,
-            memory_bytes: 512 << 20,
-        };
-        let config = Config::resolve(self.flags.clone(), Flags::default(), &hardware).unwrap();
-        let clocks = Clocks { wall_ms: sim::wall_ms, now: sim::now };
-        self.errors_at_start.set(self.machine.disk_errors());
-        self.started.set(sim::elapsed());
-        let process = self.machine.crashes();
-        let mut joining = match self.machine.execute(|| serve::join(config, clocks)) {
-            Some(Ok(joining)) => joining,
-            Some(Err(why)) => return self.exit(Err(why)),
-            None => return self.ended(self.planned_crash.get()),
-        };
-        let (deadline, mut server) = (sim::elapsed() + STOP_SPAN_MAX, None::<Server>);
-        while self.machine.crashes() == process {
+        let (broker, deadline) = (&self.broker, sim::elapsed() + STOP_SPAN_MAX);
+        self.started.set(Some(sim::elapsed()));
+        broker.start(deadline).await;
+        while broker.is_up() && !broker.with_server(Server::has_served) {
             assert!(sim::elapsed() < deadline, "liveness: a start does not end");
-            if server.as_ref().is_some_and(Server::has_served) {
-                return *self.server.borrow_mut() = server;
-            }
-            let result = match server.take_if(|_| !self.machine.is_running()) {
-                Some(failed) => self.machine.execute(|| failed.wait()),
-                None if server.is_some() => None,
-                None => match self.machine.execute(|| joining.poll()) {
-                    Some(Err(why)) => Some(Err(why)),
-                    polled => {
-                        server = polled.and_then(Result::ok).flatten();
-                        None
-                    }
-                },
-            };
-            match result {
-                Some(result) => return self.exit(result),
-                None => sim::sleep(Duration::from_millis(20)).await,
+            match broker.machine.is_running() {
+                true => sim::sleep(POLL).await,
+                false => broker.stop().await,
             }
         }
-        self.ended(self.planned_crash.get());
+        self.record_end();
     }
 
     /// Stops the broker as SIGTERM does.
     pub async fn stop(&self) {
-        let server = self.server.take().expect("only a node that is up is stopped");
-        let (deadline, crashes) = (sim::elapsed() + STOP_SPAN_MAX, self.machine.crashes());
-        self.machine.execute(|| server.stop());
-        while self.machine.is_running() {
-            assert!(sim::elapsed() < deadline, "liveness: a clean stop does not end");
-            sim::sleep(Duration::from_millis(50)).await;
-        }
-        let is_alive = self.machine.crashes() == crashes;
-        match is_alive.then(|| self.machine.execute(|| server.wait())).flatten() {
-            Some(result) => self.exit(result),
-            None => self.ended(self.planned_crash.get()),
-        }
+        assert!(self.broker.is_up(), "only a node that is up is stopped");
+        self.broker.stop().await;
+        self.record_end();
     }
 
     pub fn crash(&self, how: Crash) {
-        self.machine.crash(how);
-        self.ended(Some(how));
+        self.planned_crash.set(Some(how));
+        self.broker.crash(how);
+        self.record_end();
     }
 
     /// Schedules a crash after `operations` more disk changes, whatever the process is doing then.
     pub fn crash_after(&self, operations: u64, how: Crash) {
         self.planned_crash.set(Some(how));
-        self.machine.crash_after(operations, how);
+        self.broker.machine.crash_after(operations, how);
     }
 
-    /// Simulates the return from the process's `main`.
-    fn exit(&self, result: Result<(), String>) {
-        if let Err(why) = result {
-            tracing::info!(why, "the broker exits with an error");
-            assert!(self.had_disk_errors(), "liveness: the broker fails on a sound disk: {why}");
-        }
-        // A clean stop has flushed everything, so a power loss right after it must lose nothing.
-        let is_flushed = !self.had_disk_errors() && sim::random().percent(50);
-        self.machine.crash(if is_flushed { Crash::PowerLoss } else { Crash::Kill });
-        self.ended(None);
-    }
-
-    /// Records in the history which data the ended process was allowed to lose.
-    fn ended(&self, crash: Option<Crash>) {
-        self.server.take();
-        self.planned_crash.set(None);
+    /// If the process has ended, records in the history which data it was allowed to lose.
+    fn record_end(&self) {
+        let Some(started) = self.started.get().filter(|_| !self.broker.is_up()) else { return };
+        self.started.set(None);
+        let crash = self.planned_crash.take().filter(|_| !self.broker.has_exited.get());
         let (now, losses) = (sim::elapsed(), &mut self.history.borrow_mut().losses);
         let survives =
             |loses_cache| if loses_cache { Durability::Synced } else { Durability::Written };
         if let Some(how) = crash {
             losses.push(Loss { span: now..now, survives: survives(how == Crash::PowerLoss) });
         }
-        if self.had_disk_errors() {
+        if self.broker.had_disk_errors() {
             let survives = survives(self.had_flush_faults.get());
-            losses.push(Loss { span: self.started.get()..now, survives });
+            losses.push(Loss { span: started..now, survives });
         }
     }
 }
@@ -217,8 +159,12 @@ impl Target for Node {
         &self.clients
     }
 
+    fn brokers(&self) -> &[Broker] {
+        std::slice::from_ref(&self.broker)
+    }
+
     fn address(&self, port: u16) -> SocketAddr {
-        SocketAddr::new(self.machine.ip(), port)
+        SocketAddr::new(self.broker.machine.ip(), port)
     }
 
     fn workload(&self) -> (Duration, u64) {

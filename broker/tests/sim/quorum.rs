@@ -7,7 +7,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -325,9 +324,8 @@ impl Target for Nodes {
         &self.clients
     }
 
-    fn address(&self, port: u16) -> SocketAddr {
-        let named = self.nodes.iter().find(|it| it.address.port() == port);
-        named.unwrap_or(&self.nodes[sim::random().index(self.nodes.len())]).address
+    fn brokers(&self) -> &[Broker] {
+        &self.nodes
     }
 
     fn workload(&self) -> (Duration, u64) {

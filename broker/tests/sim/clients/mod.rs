@@ -19,6 +19,7 @@ use std::time::Duration;
 pub use connection::{Client, Failure, Outcome};
 use ringlog_shard::sim::{self, Random};
 
+use crate::cluster::broker::Broker;
 use crate::history::History;
 
 /// A topic that is never deleted, so that its name always identifies the same topic.
@@ -39,8 +40,15 @@ pub trait Target {
     /// The number of clients from [`spawn_all`] that are still running.
     fn clients(&self) -> &Cell<usize>;
 
-    /// The address to use for a new connection to `port`.
-    fn address(&self, port: u16) -> SocketAddr;
+    /// The brokers, which have the ids 1, 2, 3 and so on.
+    fn brokers(&self) -> &[Broker];
+
+    /// The address to use for a new connection to `port`. An unknown port maps to a random broker.
+    fn address(&self, port: u16) -> SocketAddr {
+        let brokers = self.brokers();
+        let named = brokers.iter().find(|it| it.address.port() == port);
+        named.unwrap_or(&brokers[sim::random().index(brokers.len())]).address
+    }
 
     /// The time at which the clients from [`spawn_all`] stop, and the divisor for their pauses.
     fn workload(&self) -> (Duration, u64);

@@ -1,4 +1,4 @@
-//! One broker of the cluster: its settings, and the life cycle of its process.
+//! One broker on its own simulated machine: its settings, and the life cycle of its process.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -17,9 +17,9 @@ use crate::tier::bucket;
 /// The data directory, relative to the root of the machine's file system.
 pub const DATA_DIR: &str = "data";
 /// How often the main thread checks whether the process has finished starting or stopping.
-const POLL: Duration = Duration::from_millis(20);
+pub const POLL: Duration = Duration::from_millis(20);
 /// How long a stop may take under faults.
-const STOP_SPAN_MAX: Duration = Duration::from_secs(60);
+pub const STOP_SPAN_MAX: Duration = Duration::from_secs(60);
 
 pub struct Broker {
     pub id: i32,
@@ -41,6 +41,8 @@ pub struct Broker {
     pub is_in_story: bool,
     /// The error message of the last process that exited with an error.
     pub exit_error: RefCell<Option<String>>,
+    /// Whether the last process has returned from its `main`, which a crashed process has not.
+    pub has_exited: Cell<bool>,
 }
 
 /// Gives the seed a share group, and its brokers the settings for that.
@@ -110,6 +112,7 @@ impl Broker {
             shards: None,
             is_in_story: false,
             exit_error: RefCell::default(),
+            has_exited: Cell::default(),
         }
     }
 
@@ -141,7 +144,7 @@ impl Broker {
     /// Starts one process, and returns when it has ended.
     pub async fn run(&self) {
         let process = self.machine.crashes();
-        self.start(process).await;
+        self.start(Duration::MAX).await;
         while self.machine.crashes() == process {
             if self.is_up() && !self.machine.is_running() {
                 self.stop().await;
@@ -157,10 +160,10 @@ impl Broker {
         self.had_disk_errors() || self.is_in_story
     }
 
-    async fn start(&self, process: u64) {
+    /// The configuration and the clocks of the next process.
+    pub fn configure(&self) -> (Config, Clocks) {
         let shards = self.shards.unwrap_or_else(|| sim::random().pick(&[1, 1, 2, 2, 3]));
         let cpus = (0..shards).collect();
-        self.exit_error.take();
         tracing::info!(broker = self.id, ?cpus, "start");
         let hardware = ringlog_config::Machine {
             cpus,
@@ -171,7 +174,15 @@ impl Broker {
         let mut config =
             Config::resolve(self.flags.borrow().clone(), Flags::default(), &hardware).unwrap();
         bucket::connect(self.machine, &mut config.tier);
-        let clocks = Clocks { wall_ms: sim::wall_ms, now: sim::now };
+        (config, Clocks { wall_ms: sim::wall_ms, now: sim::now })
+    }
+
+    /// Starts a process, which must be up or have ended before the time `deadline`.
+    pub async fn start(&self, deadline: Duration) {
+        let (process, (config, clocks)) = (self.machine.crashes(), self.configure());
+        self.server.take();
+        self.exit_error.take();
+        self.has_exited.set(false);
         self.errors_at_start.set(self.machine.disk_errors());
         let mut joining = match self.machine.execute(|| serve::join(config, clocks)) {
             Some(Ok(joining)) => joining,
@@ -179,6 +190,7 @@ impl Broker {
             None => return,
         };
         while self.machine.crashes() == process {
+            assert!(sim::elapsed() < deadline, "liveness: broker {} does not start", self.id);
             match self.machine.execute(|| joining.poll()) {
                 Some(Ok(Some(server))) => {
                     return *self.server.borrow_mut() = Some((server, process));
@@ -231,6 +243,7 @@ impl Broker {
             assert!(self.may_fail(), "liveness: broker {} fails: {why}", self.id);
             self.exit_error.replace(Some(why));
         }
+        self.has_exited.set(true);
         // A clean stop has flushed everything, so a power loss right after it must lose nothing.
         let is_flushed = !self.had_disk_errors() && sim::random().percent(50);
         self.crash(if is_flushed { Crash::PowerLoss } else { Crash::Kill });

@@ -10,7 +10,6 @@ pub mod faults;
 pub mod replicas;
 
 use std::cell::{Cell, RefCell};
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -219,10 +218,8 @@ impl Target for Cluster {
         &self.clients
     }
 
-    /// Returns the broker that has this port. The bootstrap port maps to a random broker.
-    fn address(&self, port: u16) -> SocketAddr {
-        let named = self.brokers.iter().find(|it| it.address.port() == port);
-        named.unwrap_or(&self.brokers[sim::random().index(self.brokers.len())]).address
+    fn brokers(&self) -> &[Broker] {
+        &self.brokers
     }
 
     fn workload(&self) -> (Duration, u64) {

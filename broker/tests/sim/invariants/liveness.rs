@@ -32,7 +32,7 @@ pub async fn check(node: &Rc<Node>) {
     }
     let client = &mut Client::new(node.clone());
     client.timeout = SPAN_MAX;
-    if node.had_disk_errors() && node.had_disk_faults.get() {
+    if node.broker.had_disk_errors() && node.had_disk_faults.get() {
         // With `memory` durability, reopening a log needs the controller, which may have failed.
         if !node.had_flush_faults.get() && client.history().durability != Durability::Memory {
             eventually(client, "producing without a restart", produce_everywhere).await;

@@ -9,6 +9,7 @@ use ringlog_wire::batch::BatchHeader;
 use super::Tiered;
 use super::audit::PartitionId;
 use super::coverage::{Path, reach};
+use crate::clients::Target;
 use crate::cluster::broker::{Broker, DATA_DIR};
 use crate::cluster::replicas::{first_segment, read_log};
 use crate::history::{History, Partition};
@@ -49,8 +50,7 @@ fn replicas<'a>(cluster: &'a Tiered, history: &History) -> Vec<Replica<'a>> {
 
 /// Rule T3: no replica has deleted records that the manifest lacks, unless they have left the log.
 pub fn check_freed(cluster: &Tiered) {
-    let (history, audit) =
-        (cluster.control.target().history().borrow(), cluster.bucket.audit.borrow());
+    let (history, audit) = (cluster.history().borrow(), cluster.bucket.audit.borrow());
     for replica in replicas(cluster, &history) {
         let Some(first) = first_segment(replica.broker, &replica.dir) else { continue };
         let uploaded = audit.partitions.get(&replica.id());
@@ -71,7 +71,7 @@ pub fn check_freed(cluster: &Tiered) {
 /// Describes a replica that still has records which could leave its disk, if there is one. Each
 /// partition must have been read to its end.
 pub fn excess(cluster: &Tiered) -> Option<String> {
-    let history = cluster.control.target().history().borrow();
+    let history = cluster.history().borrow();
     replicas(cluster, &history).into_iter().find_map(|replica| {
         let read = history.reads.get(&replica.of)?.last()?;
         // After an allowed loss a transaction can stay open for ever, and that stops the uploads.
@@ -87,7 +87,7 @@ pub struct Copies(Vec<(PartitionId, String, BTreeMap<i64, BatchHeader>)>);
 impl Copies {
     /// All replicas must be in sync.
     pub fn take(cluster: &Tiered) -> Copies {
-        let history = cluster.control.target().history().borrow();
+        let history = cluster.history().borrow();
         let copy = |replica: Replica<'_>| {
             let log = read_log(replica.broker, &replica.dir, 0).into_iter();
             (replica.id(), replica.describe(), log.map(|(at, (header, _))| (at, header)).collect())

@@ -16,7 +16,6 @@ mod faults;
 mod operator;
 
 use std::cell::{Cell, RefCell};
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -153,13 +152,6 @@ impl Tiered {
         cluster
     }
 
-    fn brokers(&self) -> &[Broker] {
-        match &self.control {
-            Control::Model(cluster) => &cluster.brokers,
-            Control::Own(nodes) => &nodes.nodes,
-        }
-    }
-
     async fn heal(&self) {
         match &self.control {
             Control::Model(cluster) => cluster.heal().await,
@@ -211,8 +203,8 @@ impl Target for Tiered {
         self.control.target().clients()
     }
 
-    fn address(&self, port: u16) -> SocketAddr {
-        self.control.target().address(port)
+    fn brokers(&self) -> &[Broker] {
+        self.control.target().brokers()
     }
 
     fn workload(&self) -> (Duration, u64) {
