@@ -11,7 +11,7 @@ use ringlog_partition::replica::pusher::LinkId;
 use ringlog_partition::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
-use ringlog_wire::link::{API, Entry, PUSH_BYTES, Push, Report, Terms};
+use ringlog_wire::link::{API, Action, Entry, PUSH_BYTES, Push, Report, Terms};
 
 use crate::api::Request;
 use crate::context::Context;
@@ -70,13 +70,18 @@ impl Links {
         let mut by_owner = BTreeMap::<usize, Vec<Entry>>::new();
         for entry in entries {
             let of: TopicPartition = entry.stream.into();
-            let other = match cx.world.place(of) {
+            let owner = match cx.world.place(of) {
                 Some(Place::OtherShard(shard)) => Some(shard),
-                Some(_) => None,
+                Some(_) => Some(cx.world.shard),
                 // The owner may already know a partition that this shard does not know yet.
                 None => cx.shared.cluster.placement.shard_of(of.topic, of.index),
             };
-            let owner = other.unwrap_or(cx.world.shard);
+            if owner.is_none() && matches!(entry.action, Action::Confirm { .. } | Action::Stop) {
+                // The topic was deleted. Its stream may still fill the window on any of the shards.
+                link.owners.iter().for_each(|it| by_owner.entry(*it).or_default().push(entry));
+                continue;
+            }
+            let owner = owner.unwrap_or(cx.world.shard);
             link.owners.insert(owner);
             by_owner.entry(owner).or_default().push(entry);
         }
