@@ -96,6 +96,7 @@ fn an_unclean_leader_ends_an_open_transaction_as_the_bucket_says() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_crash_at_any_step_of_continuing_after_the_bucket_loses_no_record_and_no_producer() {
     tell(TWO, async |story| {
         story.create_tiered(&[1, 2], &[]);

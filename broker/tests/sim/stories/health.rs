@@ -145,6 +145,7 @@ fn a_fenced_broker_says_so() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn many_changes_make_few_lines() {
     tell_with_log(Setup { brokers: 2, ..Setup::default() }, async |story, log| {
         story.create_topic("wide", 200, &[1, 2], &[]);
