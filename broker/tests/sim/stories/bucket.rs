@@ -48,10 +48,10 @@ impl Story {
     }
 
     /// Creates the topic. Each batch from [`Story::append`] begins a new segment.
-    pub fn create_tiered(&self, replicas: &[i32], settings: &[(&str, &str)]) {
+    pub async fn create_tiered(&self, replicas: &[i32], settings: &[(&str, &str)]) {
         let own =
             [("remote.storage.enable", "true"), ("segment.ms", "1"), ("min.insync.replicas", "1")];
-        self.create_topic(TOPIC, 1, replicas, &[&own, settings].concat());
+        self.create_topic(TOPIC, 1, replicas, &[&own, settings].concat()).await;
     }
 
     /// Writes one record for each value, with different timestamps.
@@ -175,7 +175,7 @@ fn a_put_of_the_manifest_whose_outcome_is_unknown_loses_and_repeats_nothing() {
                 strikes ^= puts(request, "/manifest");
                 (strikes && puts(request, "/manifest")).then_some(mishap)
             });
-            story.create_tiered(&[1], &[FREE_AT_ONCE]);
+            story.create_tiered(&[1], &[FREE_AT_ONCE]).await;
             story.append(&["a", "b", "c", "d"]).await;
             story.wait_for_local_start(&[1], 4).await;
             assert_eq!(story.consume_committed(0).await, ["a", "b", "c", "d"]);
@@ -187,7 +187,7 @@ fn a_put_of_the_manifest_whose_outcome_is_unknown_loses_and_repeats_nothing() {
 #[test]
 fn an_object_that_arrives_after_the_first_sweep_is_swept_even_if_a_deletion_has_failed() {
     tell(ONE, async |story| {
-        story.create_tiered(&[1], &[]);
+        story.create_tiered(&[1], &[]).await;
         let keys = Keys::new(story.topic_id(TOPIC), 0);
         let plant = |number| {
             let name = layout::new_name(0, 0, number);
@@ -213,14 +213,14 @@ fn an_object_that_arrives_after_the_first_sweep_is_swept_even_if_a_deletion_has_
 #[test]
 fn the_log_start_survives_crashes_and_elections_without_the_bucket() {
     tell(THREE, async |story| {
-        story.create_tiered(&[1, 2, 3], &[FREE_AT_ONCE]);
+        story.create_tiered(&[1, 2, 3], &[FREE_AT_ONCE]).await;
         story.append(&["a", "b", "c"]).await;
         story.wait_for_local_start(&[1, 2, 3], 3).await;
         story.cut_off_bucket();
         story.broker(2).crash(Crash::PowerLoss);
         story.start(2).await;
         story.wait_for_isr(TOPIC, &[1, 2, 3]).await;
-        story.elect(TOPIC, 2);
+        story.elect(TOPIC, 2).await;
         story.append(&["d"]).await;
         story.assert_unreadable_but_kept().await;
 
@@ -235,10 +235,10 @@ fn the_log_start_survives_crashes_and_elections_without_the_bucket() {
 fn a_new_leader_counts_no_byte_twice() {
     tell(THREE, async |story| {
         let limit = (4 * record(None, Some("a")).len()).to_string();
-        story.create_tiered(&[1, 2, 3], &[("retention.bytes", &limit)]);
+        story.create_tiered(&[1, 2, 3], &[("retention.bytes", &limit)]).await;
         story.append(&["a", "b", "c", "d"]).await;
         story.wait_for_upload(3).await;
-        story.elect(TOPIC, 2);
+        story.elect(TOPIC, 2).await;
         sim::sleep(seconds(5)).await;
         assert_eq!(story.list_offset(EARLIEST).await, Ok(0));
         story.append(&["e"]).await;
@@ -250,7 +250,7 @@ fn a_new_leader_counts_no_byte_twice() {
 #[test]
 fn a_missing_manifest_is_not_taken_for_an_empty_one() {
     tell(THREE, async |story| {
-        story.create_tiered(&[1, 2, 3], &[FREE_AT_ONCE]);
+        story.create_tiered(&[1, 2, 3], &[FREE_AT_ONCE]).await;
         story.append(&["a", "b"]).await;
         story.wait_for_local_start(&[1, 2, 3], 2).await;
         story.stop(2).await;
@@ -259,7 +259,7 @@ fn a_missing_manifest_is_not_taken_for_an_empty_one() {
         let before = bucket.keys(&keys.prefix());
         story.start(2).await;
         story.wait_for_isr(TOPIC, &[1, 2, 3]).await;
-        story.elect(TOPIC, 2);
+        story.elect(TOPIC, 2).await;
         story.append(&["c"]).await;
         story.assert_unreadable_but_kept().await;
         sim::sleep(seconds(10)).await;
@@ -276,7 +276,7 @@ fn a_missing_manifest_is_not_taken_for_an_empty_one() {
 
 /// Uploads three of four records, and keeps all on the disks. Returns the second segment's prefix.
 async fn upload_and_keep(story: &Story, replicas: &[i32]) -> String {
-    story.create_tiered(replicas, &[]);
+    story.create_tiered(replicas, &[]).await;
     story.append(&["a", "b", "c", "d"]).await;
     // After the third upload, the leader moves two entries to a page. Only then is it idle.
     story.wait_until("the manifest has a page", || !story.manifest().pages.is_empty()).await;
@@ -305,7 +305,7 @@ fn an_idle_leader_reports_vanished_objects_and_keeps_its_copy_of_their_records()
         let manifest = Keys::new(story.topic_id(TOPIC), 0).manifest();
         let put_manifest_back = hide_objects(&story, &manifest);
         sim::sleep(seconds(12)).await;
-        story.configure_topic(TOPIC, &[FREE_AT_ONCE]);
+        story.configure_topic(TOPIC, &[FREE_AT_ONCE]).await;
         sim::sleep(seconds(6)).await;
         assert_problems(&story, 1, &[&folder, "manifest is missing"]).await;
         assert_eq!(story.local_start(1), 0);
@@ -330,7 +330,7 @@ fn all_replicas_keep_a_segment_with_a_vanished_object_through_restarts_and_faile
         tell(THREE, async move |story| {
             let key = upload_and_keep(&story, &[1, 2, 3]).await + object;
             let put_back = hide_objects(&story, &key);
-            story.configure_topic(TOPIC, &[FREE_AT_ONCE]);
+            story.configure_topic(TOPIC, &[FREE_AT_ONCE]).await;
             story.wait_for_local_start(&[1, 2, 3], 1).await;
             story.bucket().disturb(FOREVER, |_, request| {
                 matches!(request, Request::List { .. }).then_some(Mishap::Refused)
@@ -361,7 +361,7 @@ fn all_replicas_keep_a_segment_with_a_vanished_object_through_restarts_and_faile
 fn writes_go_on_while_the_bucket_is_away_for_hours() {
     // The task interval is the default here.
     tell(Setup { settings: &BROKER_SETTINGS[..1], ..ONE }, async |story| {
-        story.create_tiered(&[1], &[FREE_AT_ONCE]);
+        story.create_tiered(&[1], &[FREE_AT_ONCE]).await;
         story.append(&["first"]).await;
         story.wait_for_local_start(&[1], 1).await;
         story.cut_off_bucket();
@@ -386,9 +386,9 @@ fn a_new_topic_works_while_the_bucket_is_down() {
         story.cut_off_bucket();
         story.stop(1).await;
         story.start(1).await;
-        story.create_tiered(&[1, 2, 3], &[FREE_AT_ONCE]);
+        story.create_tiered(&[1, 2, 3], &[FREE_AT_ONCE]).await;
         assert!(story.produce(TOPIC, "a").await < seconds(1));
-        story.elect(TOPIC, 2);
+        story.elect(TOPIC, 2).await;
         assert!(story.produce(TOPIC, "b").await < seconds(1));
         sim::sleep(seconds(10)).await;
         assert_eq!(story.consume_committed(0).await, ["a", "b"]);
@@ -404,7 +404,7 @@ fn a_new_topic_works_while_the_bucket_is_down() {
 fn aborted_records_and_look_ups_by_time_are_right_at_the_seam_of_the_tiers() {
     tell(ONE, async |story| {
         // The last segment stays on the disk.
-        story.create_tiered(&[1], &[("local.retention.bytes", "1")]);
+        story.create_tiered(&[1], &[("local.retention.bytes", "1")]).await;
         story.append(&["a", "b"]).await;
         let before_aborted = sim::wall_ms();
         story.produce_batch(TOPIC, &of_producer(0, true, None, "aborted")).await;
@@ -427,13 +427,13 @@ fn aborted_records_and_look_ups_by_time_are_right_at_the_seam_of_the_tiers() {
 #[test]
 fn uploads_go_on_after_all_objects_have_expired() {
     tell(THREE, async |story| {
-        story.create_tiered(&[1, 2, 3], &[FREE_AT_ONCE, ("retention.ms", "10000")]);
+        story.create_tiered(&[1, 2, 3], &[FREE_AT_ONCE, ("retention.ms", "10000")]).await;
         story.append(&["a", "b", "c", "d"]).await;
         let prefix = Keys::new(story.topic_id(TOPIC), 0).prefix();
         let is_empty =
             || story.manifest().log_start == 4 && story.bucket().keys(&prefix).len() == 1;
         story.wait_until("only the manifest is left", is_empty).await;
-        story.elect(TOPIC, 2);
+        story.elect(TOPIC, 2).await;
         story.append(&["e"]).await;
         story.wait_for_local_start(&[1, 2, 3], 5).await;
         assert_eq!(story.consume_committed(4).await, ["e"]);
@@ -449,7 +449,7 @@ fn a_log_that_was_once_compacted_is_uploaded_with_its_gaps() {
             ("cleanup.policy", "compact"),
             ("min.cleanable.dirty.ratio", "0"),
         ];
-        story.create_tiered(&[1], &compacted);
+        story.create_tiered(&[1], &compacted).await;
         for key in ["x", "y", "x", "x", "z", "x"] {
             story.produce_batch(TOPIC, &record(Some(key), Some("1"))).await;
             sim::sleep(POLL).await;
@@ -459,7 +459,7 @@ fn a_log_that_was_once_compacted_is_uploaded_with_its_gaps() {
         story.bucket().audit.borrow_mut().may_have_gaps = true;
         let tiered =
             [("cleanup.policy", "delete"), ("remote.storage.enable", "true"), FREE_AT_ONCE];
-        story.configure_topic(TOPIC, &tiered);
+        story.configure_topic(TOPIC, &tiered).await;
         story.wait_for_local_start(&[1], 6).await;
         assert_eq!(story.consume_committed(0).await, kept);
     });
@@ -469,7 +469,7 @@ fn a_log_that_was_once_compacted_is_uploaded_with_its_gaps() {
 #[test]
 fn a_timestamp_in_the_future_does_not_keep_a_segment_on_the_disk() {
     tell(ONE, async |story| {
-        story.create_tiered(&[1], &[("local.retention.ms", "5000")]);
+        story.create_tiered(&[1], &[("local.retention.ms", "5000")]).await;
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.push(sim::wall_ms() + 3_000_000, None, Some(b"future"), &[]);
         story.produce_batch(TOPIC, &builder.finish()).await;
@@ -482,7 +482,7 @@ fn a_timestamp_in_the_future_does_not_keep_a_segment_on_the_disk() {
 #[test]
 fn uploads_go_on_after_a_crash_during_a_deletion_of_records_that_were_never_uploaded() {
     tell(ONE, async |story| {
-        story.create_tiered(&[1], &[FREE_AT_ONCE]);
+        story.create_tiered(&[1], &[FREE_AT_ONCE]).await;
         for operations in 0..16 {
             let end = 3 * operations as i64;
             story.wait_for_local_start(&[1], end).await;
@@ -507,7 +507,7 @@ fn records_that_expire_while_the_disk_refuses_writes_are_not_missed_in_the_bucke
     tell(Setup { settings: SETTINGS, ..ONE }, async |story| {
         story.cut_off_bucket();
         let paused = [("remote.log.copy.disable", "true"), ("retention.ms", "60000")];
-        story.create_tiered(&[1], &paused);
+        story.create_tiered(&[1], &paused).await;
         story.append(&["expired"]).await;
         sim::sleep(seconds(50)).await;
         story.append(&["kept"]).await;
@@ -519,7 +519,7 @@ fn records_that_expire_while_the_disk_refuses_writes_are_not_missed_in_the_bucke
 
         story.bucket().heal();
         story.start(1).await;
-        story.configure_topic(TOPIC, &[("remote.log.copy.disable", "false"), FREE_AT_ONCE]);
+        story.configure_topic(TOPIC, &[("remote.log.copy.disable", "false"), FREE_AT_ONCE]).await;
         story.wait_for_upload(2).await;
         assert_eq!(story.consume_committed(1).await, ["kept"]);
     });

@@ -19,7 +19,7 @@ const DISTANT: Duration = Duration::from_millis(200);
 /// the keys of the partitions.
 async fn create_wide(story: &Story, partitions: i32) -> Vec<Keys> {
     let settings = [("remote.storage.enable", "true"), ("min.insync.replicas", "1")];
-    story.create_topic(WIDE, partitions, &[1], &settings);
+    story.create_topic(WIDE, partitions, &[1], &settings).await;
     story.produce(WIDE, "a").await;
     let all = Vec::from_iter((0..partitions).map(|index| Keys::new(story.topic_id(WIDE), index)));
     let exists = |keys: &Keys| story.bucket().objects.borrow().contains_key(&keys.manifest());
@@ -48,7 +48,7 @@ fn long_deletions_in_many_partitions_do_not_hold_up_an_upload() {
         story.start(1).await;
         story.wait_until("the deletions have begun", || count_objects(&story, &all) < 3900).await;
 
-        story.create_tiered(&[1], &[FREE_AT_ONCE]);
+        story.create_tiered(&[1], &[FREE_AT_ONCE]).await;
         story.produce(TOPIC, "a").await;
         story.wait_for_local_start(&[1], 1).await;
         assert!(count_objects(&story, &all) > 2000, "the upload has waited for the deletions");
@@ -69,7 +69,7 @@ fn the_disk_is_freed_while_hundreds_of_deletions_wait() {
         story.start(1).await;
         sim::sleep(seconds(40)).await;
 
-        story.create_tiered(&[1], &[FREE_AT_ONCE]);
+        story.create_tiered(&[1], &[FREE_AT_ONCE]).await;
         story.produce(TOPIC, "a").await;
         story.wait_for_upload(1).await;
         let before = count_objects(&story, &all);
@@ -110,7 +110,7 @@ fn the_segments_of_an_untiered_topic_are_deleted_in_parallel() {
         plant_orphans(&story, &all[0], 200);
         story.bucket().latency.set(DISTANT);
         let off = [("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")];
-        story.configure_topic(WIDE, &off);
+        story.configure_topic(WIDE, &off).await;
         let is_done = || count_objects(&story, &all) == 1;
         let took = story.wait_until("only the manifest is left", is_done).await;
         assert!(took < seconds(20), "it takes {took:?}, and one request at a time would take 80 s");

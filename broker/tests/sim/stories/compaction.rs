@@ -23,7 +23,7 @@ pub const TOPIC_SETTINGS: [(&str, &str); 4] = [
 /// Creates the topic, and lets the brokers ask each other for their settings. A broker compacts
 /// nothing until all others have answered.
 async fn create_table(story: &Story) {
-    story.create_topic("table", 1, &[1, 2, 3], &TOPIC_SETTINGS);
+    story.create_topic("table", 1, &[1, 2, 3], &TOPIC_SETTINGS).await;
     sim::sleep(seconds(5)).await;
 }
 
@@ -59,7 +59,7 @@ fn a_deleted_record_does_not_come_back_with_a_replica_that_was_away() {
 
         story.start(3).await;
         story.wait_for_isr("table", &[1, 2, 3]).await;
-        story.elect("table", 3);
+        story.elect("table", 3).await;
         let_the_cleaners_work(&story).await;
         for id in [1, 2, 3] {
             assert_eq!(stored(&story, id), [""; 0], "broker {id} has neither record nor tombstone");
@@ -83,7 +83,7 @@ fn an_aborted_record_does_not_come_back_with_a_replica_that_was_away() {
 
         story.start(3).await;
         story.wait_for_isr("table", &[1, 2, 3]).await;
-        story.elect("table", 3);
+        story.elect("table", 3).await;
         let_the_cleaners_work(&story).await;
         assert_eq!(stored(&story, 3), ["committed=committed"]);
     });
@@ -96,17 +96,17 @@ fn a_deleted_record_does_not_come_back_with_a_restored_replica() {
         create_table(&story).await;
         story.produce_batch("table", &record(Some("kept"), Some("old"))).await;
         story.produce_batch("table", &record(Some("key"), Some("old"))).await;
-        let copy = story.copy_files(3);
+        let copy = story.broker(3).copy_files();
         story.produce_batch("table", &record(Some("key"), None)).await;
         let_the_cleaners_work(&story).await;
         for restarts_leader in [false, true] {
             story.stop(3).await;
-            story.restore_files(3, &copy);
+            story.broker(3).restore_files(&copy);
             if restarts_leader {
                 story.stop(2).await;
                 story.start(2).await;
                 story.wait_for_isr("table", &[1, 2]).await;
-                story.elect("table", 2);
+                story.elect("table", 2).await;
             }
             story.start(3).await;
             story.wait_for_isr("table", &[1, 2, 3]).await;

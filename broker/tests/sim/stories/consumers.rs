@@ -15,7 +15,7 @@ const LIVE: &str = "live";
 const THREE_SHARDS: Setup = Setup { brokers: 1, shards: 3, ..Setup::DEFAULT };
 
 async fn create_live(story: &Story) {
-    story.create_topic(LIVE, 1, &[1], &[("min.insync.replicas", "1")]);
+    story.create_topic(LIVE, 1, &[1], &[("min.insync.replicas", "1")]).await;
     story.produce(LIVE, "new").await;
 }
 
@@ -51,7 +51,7 @@ fn with_records(response: FetchResponse) -> Vec<String> {
 fn a_slow_consumer_gets_records_from_the_bucket_beside_new_ones() {
     tell(Setup { shards: 2, ..ONE }, async |story| {
         create_live(&story).await;
-        story.create_tiered(&[1], &[FREE_AT_ONCE]);
+        story.create_tiered(&[1], &[FREE_AT_ONCE]).await;
         story.append(&["first", "second"]).await;
         story.wait_until("a record leaves the disk", || story.local_start(1) > 0).await;
         let (mut client, both) = (Client::new(story.cluster.clone()), request(&[LIVE, TOPIC], 0));
@@ -124,8 +124,8 @@ fn a_fetch_by_name_of_a_deleted_topic_gets_an_error_that_old_clients_know() {
 fn a_follower_checks_the_leader_epoch_before_it_says_that_it_does_not_lead() {
     use ErrorCode::{FencedLeaderEpoch, NotLeaderOrFollower, UnknownLeaderEpoch};
     tell(Setup::DEFAULT, async |story| {
-        story.create_topic(LIVE, 1, &[1, 2, 3], &[]);
-        story.elect(LIVE, 2);
+        story.create_topic(LIVE, 1, &[1, 2, 3], &[]).await;
+        story.elect(LIVE, 2).await;
         story.produce(LIVE, "new").await;
         let epoch_end = async |current_leader_epoch| {
             use offset_for_leader_epoch::*;

@@ -15,8 +15,8 @@ const ONE_SHARD: Setup = Setup { brokers: 1, shards: 1, ..Setup::DEFAULT };
 
 /// Leaves one record of topic `old` only on the disk, and one of topic `new` in memory.
 async fn write_old_and_new(story: &Story) {
-    story.create_topic("old", 1, &[1], &[]);
-    story.create_topic("new", 1, &[1], &[]);
+    story.create_topic("old", 1, &[1], &[]).await;
+    story.create_topic("new", 1, &[1], &[]).await;
     story.produce("old", "on the disk").await;
     story.stop(1).await;
     story.start(1).await;

@@ -8,7 +8,7 @@ use super::{Setup, Story, seconds, tell};
 #[test]
 fn the_read_cache_does_not_bring_truncated_records_back() {
     tell(Setup { shards: 1, ..Setup::DEFAULT }, async |story| {
-        story.create_topic("orders", 1, &[1, 2, 3], &[]);
+        story.create_topic("orders", 1, &[1, 2, 3], &[]).await;
         story.produce("orders", "first").await;
         // Only broker 1 gets the second record. It then reopens its log, which empties the caches.
         for follower in [2, 3] {
@@ -23,10 +23,10 @@ fn the_read_cache_does_not_bring_truncated_records_back() {
         let cached = r#"ringlog_memory_used_bytes{shard="0",use="read_cache"}"#;
         assert!(story.metric(1, cached).await > 0);
 
-        story.elect("orders", 2);
+        story.elect("orders", 2).await;
         story.produce("orders", "second").await;
         story.wait_for_isr("orders", &[1, 2, 3]).await;
-        story.elect("orders", 1);
+        story.elect("orders", 1).await;
         story.produce("orders", "third").await;
         assert_eq!(story.consume("orders", 0).await, ["first", "second", "third"]);
     });
@@ -44,7 +44,7 @@ async fn reopen_log(story: &Story) {
 #[test]
 fn large_replies_are_sent_without_a_copy_by_default() {
     tell(Setup::DEFAULT, async |story| {
-        story.create_topic("orders", 1, &[1, 2, 3], &[]);
+        story.create_topic("orders", 1, &[1, 2, 3], &[]).await;
         let value = "x".repeat(100_000);
         for _ in 0..5 {
             story.produce("orders", &value).await;

@@ -24,7 +24,8 @@ fn read_all(data: &DataDir, dir: &str, files: &mut Files) {
 }
 
 impl Broker {
-    fn in_data_dir<R>(&self, code: impl FnOnce(&DataDir) -> R) -> R {
+    /// Runs `code` on the data directory, from outside the process.
+    pub fn in_data_dir<R>(&self, code: impl FnOnce(&DataDir) -> R) -> R {
         let open = || DataDir::create(format!("/{DATA_DIR}")).expect("no fault strikes");
         self.machine.inspect(|| code(&open()))
     }
@@ -54,21 +55,6 @@ impl Broker {
 }
 
 impl Story {
-    /// Runs `code` on a broker's data directory, from outside its process.
-    pub fn in_data_dir<R>(&self, id: i32, code: impl FnOnce(&DataDir) -> R) -> R {
-        self.broker(id).in_data_dir(code)
-    }
-
-    /// See [`Broker::copy_files`].
-    pub fn copy_files(&self, id: i32) -> Files {
-        self.broker(id).copy_files()
-    }
-
-    /// See [`Broker::restore_files`].
-    pub fn restore_files(&self, id: i32, files: &Files) {
-        self.broker(id).restore_files(files);
-    }
-
     /// The records on disk of a replica such as `orders-0`, in the notation of [`Story::consume`].
     pub fn stored(&self, id: i32, partition: &str) -> Vec<String> {
         let log = read_log(self.broker(id), partition, 0);

@@ -42,7 +42,7 @@ fn remove_all_files(data: &DataDir) {
 
 /// Writes segments that begin at offsets 0, 2, 5 and 6, and damages the second on the `victims`.
 async fn write_and_damage(story: &Story, replicas: &[i32], victims: &[i32], damage: Damage) {
-    story.create_topic("orders", 1, replicas, &[("segment.ms", "1000")]);
+    story.create_topic("orders", 1, replicas, &[("segment.ms", "1000")]).await;
     for value in ALL {
         if value == "aborted" {
             story.produce_batch("orders", &of_producer(0, true, None, value)).await;
@@ -54,11 +54,11 @@ async fn write_and_damage(story: &Story, replicas: &[i32], victims: &[i32], dama
     }
     for &id in victims {
         story.stop(id).await;
-        story.in_data_dir(id, damage);
+        story.broker(id).in_data_dir(damage);
         story.start(id).await;
         story.wait_for_isr("orders", replicas).await;
     }
-    story.elect("orders", 1);
+    story.elect("orders", 1).await;
     sim::sleep(seconds(1)).await;
 }
 
@@ -148,7 +148,7 @@ fn a_leader_that_returns_without_its_first_segment_does_not_delete_the_other_cop
             story.stop(id).await;
         }
         story.kill(1);
-        story.in_data_dir(1, remove_first_segment);
+        story.broker(1).in_data_dir(remove_first_segment);
         for id in 1..=3 {
             story.start(id).await;
         }
@@ -165,18 +165,18 @@ fn a_leader_whose_epochs_still_name_expired_segments_adopts_the_start_of_its_fol
         write_and_damage(&story, &[1, 2, 3], &[], remove_first_segment).await;
         for id in [3, 2, 1] {
             story.stop(id).await;
-            story.in_data_dir(id, remove_first_segment);
+            story.broker(id).in_data_dir(remove_first_segment);
         }
         for id in [2, 3] {
             let forget = |data: &DataDir| data.remove("orders-0/leader-epoch-checkpoint");
-            story.in_data_dir(id, forget).expect("it is there");
+            story.broker(id).in_data_dir(forget).expect("it is there");
         }
         for id in 1..=3 {
             story.start(id).await;
         }
         let first = |data: &DataDir| data.read_file("orders-0/00000000000000000000.log");
         story
-            .wait_until("the empty segment is gone", || story.in_data_dir(1, first).is_err())
+            .wait_until("the empty segment is gone", || story.broker(1).in_data_dir(first).is_err())
             .await;
         assert_eq!(story.consume("orders", 2).await, ALL[2..]);
         assert_problems(&story, 1, &[]).await;

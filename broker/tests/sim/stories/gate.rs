@@ -24,14 +24,14 @@ async fn fail_over_uncleanly(story: &Story) {
 async fn assert_after_return(story: &Story, expected: &[&str]) {
     story.start(1).await;
     story.wait_for_isr(TOPIC, &[1, 2]).await;
-    story.elect(TOPIC, 1);
+    story.elect(TOPIC, 1).await;
     assert_eq!(story.consume_committed(0).await, expected);
 }
 
 #[test]
 fn an_unclean_leader_waits_for_the_bucket_and_continues_after_its_records() {
     tell(TWO, async |story| {
-        story.create_tiered(&[1, 2], &[]);
+        story.create_tiered(&[1, 2], &[]).await;
         story.append(&["a"]).await;
         story.stop(2).await;
         story.append(&["b", "c", "lost"]).await;
@@ -53,7 +53,7 @@ fn an_unclean_leader_waits_for_the_bucket_and_continues_after_its_records() {
 #[test]
 fn an_unclean_leader_with_other_records_gives_them_up_for_those_in_the_bucket() {
     tell(TWO, async |story| {
-        story.create_tiered(&[2, 1], &[]);
+        story.create_tiered(&[2, 1], &[]).await;
         story.append(&["a"]).await;
         sim::partition(story.broker(1).machine.ip(), story.broker(2).machine.ip(), seconds(60));
         for _ in 0..4 {
@@ -74,7 +74,7 @@ fn an_unclean_leader_with_other_records_gives_them_up_for_those_in_the_bucket() 
 fn an_unclean_leader_ends_an_open_transaction_as_the_bucket_says() {
     for (commits, has_record) in [(true, true), (true, false), (false, true), (false, false)] {
         tell(TWO, async move |story| {
-            story.create_tiered(&[1, 2], &[]);
+            story.create_tiered(&[1, 2], &[]).await;
             story.append(&["a"]).await;
             if !has_record {
                 story.stop(2).await;
@@ -99,10 +99,10 @@ fn an_unclean_leader_ends_an_open_transaction_as_the_bucket_says() {
 #[ignore = "slow: .ci/run runs it"]
 fn a_crash_at_any_step_of_continuing_after_the_bucket_loses_no_record_and_no_producer() {
     tell(TWO, async |story| {
-        story.create_tiered(&[1, 2], &[]);
+        story.create_tiered(&[1, 2], &[]).await;
         story.append(&["a", "b"]).await;
         story.stop(2).await;
-        let (behind, repeated) = (story.copy_files(2), of_producer(0, false, None, "c"));
+        let (behind, repeated) = (story.broker(2).copy_files(), of_producer(0, false, None, "c"));
         story.produce_batch(TOPIC, &repeated).await;
         sim::sleep(POLL).await;
         story.append(&["lost"]).await;
@@ -111,7 +111,7 @@ fn a_crash_at_any_step_of_continuing_after_the_bucket_loses_no_record_and_no_pro
         let machine = story.broker(2).machine;
         for operations in 0.. {
             story.stop(2).await;
-            story.restore_files(2, &behind);
+            story.broker(2).restore_files(&behind);
             // The broker reads the producers just before it replaces its log.
             let (process, how) =
                 (machine.crashes(), [Crash::Kill, Crash::PowerLoss][operations % 2]);
@@ -148,7 +148,7 @@ fn a_crash_at_any_step_of_continuing_after_the_bucket_loses_no_record_and_no_pro
 #[test]
 fn a_new_replica_copies_only_the_tail_and_knows_the_producers_before_it() {
     tell(TWO, async |story| {
-        story.create_tiered(&[1, 2], &[]);
+        story.create_tiered(&[1, 2], &[]).await;
         story.append(&["a"]).await;
         story.broker(2).wipe();
         story.wait_for_isr(TOPIC, &[1]).await;
@@ -163,7 +163,7 @@ fn a_new_replica_copies_only_the_tail_and_knows_the_producers_before_it() {
         story.wait_for_isr(TOPIC, &[1, 2]).await;
         assert_eq!(story.stored(2, "orders-0"), ["tail"]);
 
-        story.elect(TOPIC, 2);
+        story.elect(TOPIC, 2).await;
         story.produce_batch(TOPIC, &repeated).await;
         assert_eq!(story.consume_committed(0).await, ["a", "b", "tail"]);
     });
@@ -172,7 +172,7 @@ fn a_new_replica_copies_only_the_tail_and_knows_the_producers_before_it() {
 #[test]
 fn a_follower_that_cannot_reach_the_bucket_gets_its_records_through_the_leader() {
     tell(TWO, async |story| {
-        story.create_tiered(&[1, 2], &[FREE_AT_ONCE]);
+        story.create_tiered(&[1, 2], &[FREE_AT_ONCE]).await;
         story.append(&["a"]).await;
         story.stop(2).await;
         story.append(&["b", "c"]).await;
@@ -193,7 +193,7 @@ fn a_follower_that_cannot_reach_the_bucket_gets_its_records_through_the_leader()
 #[test]
 fn a_follower_that_has_missed_only_a_little_keeps_its_segments() {
     tell(TWO, async |story| {
-        story.create_tiered(&[1, 2], &[]);
+        story.create_tiered(&[1, 2], &[]).await;
         story.append(&["a", "b", "c"]).await;
         story.stop(2).await;
         story.append(&["d", "e"]).await;

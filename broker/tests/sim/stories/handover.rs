@@ -21,7 +21,7 @@ pub const FAULTS: [(Strike, &str); 4] = [
 ];
 
 async fn create(story: &Story, topic: &str, replicas: &[i32]) {
-    story.create_topic(topic, 4, replicas, &[]);
+    story.create_topic(topic, 4, replicas, &[]).await;
     story.produce(topic, "first").await;
 }
 
@@ -47,7 +47,7 @@ fn a_broker_that_cannot_write_leaves_once_and_returns_by_itself() {
 
             story.wait_for_isr("led", &[1, 2, 3]).await;
             story.wait_for_isr("followed", &[1, 2, 3]).await;
-            story.elect("followed", 1);
+            story.elect("followed", 1).await;
             sim::sleep(seconds(1)).await;
             assert_eq!(story.leader("followed"), 1);
             assert_eq!(story.consume("followed", 0).await, ["first", "second"]);
@@ -80,7 +80,7 @@ fn a_shard_beside_a_stuck_one_stops_leading_although_it_gets_no_metadata() {
         create(&story, "orders", &[1, 2, 3]).await;
         story.broker(1).machine.stall_last_shard(seconds(600));
         // All later metadata waits until the stuck shard has applied this change.
-        story.create_topic("other", 1, &[2], &[]);
+        story.create_topic("other", 1, &[2], &[]).await;
         sim::sleep(seconds(10)).await;
         // Only the requests whose connection and partition are on the working shard get an answer.
         let (answers, codes) = std::sync::mpsc::channel();

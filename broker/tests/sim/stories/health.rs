@@ -73,9 +73,9 @@ pub async fn assert_problems(story: &Story, id: i32, texts: &[&str]) {
 
 #[test]
 fn the_survivor_of_three_brokers_says_what_is_wrong_and_stays_ready() {
-    tell_with_log(Setup::default(), async |story, log| {
-        story.create_topic("orders", 2, &[2, 1, 3], &[]);
-        story.create_topic("elsewhere", 1, &[3], &[]);
+    tell_with_log(Setup::DEFAULT, async |story, log| {
+        story.create_topic("orders", 2, &[2, 1, 3], &[]).await;
+        story.create_topic("elsewhere", 1, &[3], &[]).await;
         story.produce("orders", "first").await;
         story.kill(2);
         story.wait_for_isr("orders", &[1, 3]).await;
@@ -108,8 +108,8 @@ fn the_survivor_of_three_brokers_says_what_is_wrong_and_stays_ready() {
 
 #[test]
 fn a_raised_minimum_is_reported_like_a_lost_replica() {
-    tell_with_log(Setup::default(), async |story, log| {
-        story.create_topic("orders", 1, &[1, 2, 3], &[]);
+    tell_with_log(Setup::DEFAULT, async |story, log| {
+        story.create_topic("orders", 1, &[1, 2, 3], &[]).await;
         story.stop(3).await;
         let id = story.topic_id("orders");
         story.cluster.decide(|it| it.set_topic_config(id, "min.insync.replicas", Some("3")));
@@ -123,7 +123,7 @@ fn a_raised_minimum_is_reported_like_a_lost_replica() {
 
 #[test]
 fn a_broker_without_a_controller_is_unhealthy_but_ready() {
-    tell_with_log(Setup::default(), async |story, log| {
+    tell_with_log(Setup::DEFAULT, async |story, log| {
         story.cut_off_controllers(seconds(30));
         sim::sleep(seconds(8)).await;
         assert_problems(&story, 1, &["No active controller can be reached"]).await;
@@ -135,7 +135,7 @@ fn a_broker_without_a_controller_is_unhealthy_but_ready() {
 
 #[test]
 fn a_fenced_broker_says_so() {
-    let setup = Setup { settings: &["broker.heartbeat.interval.ms=20000"], ..Setup::default() };
+    let setup = Setup { settings: &["broker.heartbeat.interval.ms=20000"], ..Setup::DEFAULT };
     tell_with_log(setup, async |story, log| {
         sim::sleep(seconds(12)).await;
         let health = health::health(&survey(&story, 1).await);
@@ -147,12 +147,12 @@ fn a_fenced_broker_says_so() {
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn many_changes_make_few_lines() {
-    tell_with_log(Setup { brokers: 2, ..Setup::default() }, async |story, log| {
-        story.create_topic("wide", 200, &[1, 2], &[]);
-        story.create_topic("restless", 1, &[1, 2], &[]);
+    tell_with_log(Setup { brokers: 2, ..Setup::DEFAULT }, async |story, log| {
+        story.create_topic("wide", 200, &[1, 2], &[]).await;
+        story.create_topic("restless", 1, &[1, 2], &[]).await;
         story.produce("wide", "first").await;
         log.take();
-        story.elect("wide", 2);
+        story.elect("wide", 2).await;
         sim::sleep(seconds(2)).await;
         let moved = |lines: &[String]| lines.iter().filter(|it| it.contains("from=")).count();
         let lines = log.take();
@@ -160,7 +160,7 @@ fn many_changes_make_few_lines() {
         assert_logged(&lines, &["count=200", "wide-9 and 190 more"]);
 
         for round in 0..100 {
-            story.elect("restless", 2 - round % 2);
+            story.elect("restless", 2 - round % 2).await;
             sim::sleep(seconds(1) / 100).await;
         }
         sim::sleep(seconds(2)).await;
@@ -172,7 +172,7 @@ fn many_changes_make_few_lines() {
 
 #[test]
 fn a_broker_with_the_id_of_any_controller_exits_and_says_why() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         story.stop(3).await;
         for id in server::VOTERS {
             let broker = story.broker(3);

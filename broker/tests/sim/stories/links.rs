@@ -25,7 +25,7 @@ const PUSHED: &str = "ringlog_replication_pushed_bytes_total";
 
 /// Creates the topic `orders`, which broker 1 leads, with one record.
 async fn orders(story: &Story, replicas: &[i32]) {
-    story.create_topic("orders", 1, replicas, &[]);
+    story.create_topic("orders", 1, replicas, &[]).await;
     story.produce("orders", "first").await;
 }
 
@@ -132,8 +132,8 @@ fn a_paused_follower_holds_up_no_other_and_catches_up() {
 fn a_topic_that_is_deleted_with_a_full_window_does_not_block_its_link() {
     let settings = &["replica.fetch.response.max.bytes=100000"];
     tell(Setup { settings, ..PAIR }, async |story| {
-        story.create_topic("orders", 8, &[1, 2], &[]);
-        story.create_topic("doomed", 8, &[1, 2], &[]);
+        story.create_topic("orders", 8, &[1, 2], &[]).await;
+        story.create_topic("doomed", 8, &[1, 2], &[]).await;
         story.produce("doomed", "first").await;
         story.broker(2).machine.pause(seconds(2));
         let (all, batch) = (Vec::from_iter(0..8), record(None, Some(&"x".repeat(200_000))));
@@ -306,7 +306,7 @@ fn a_leader_closes_a_bad_link_with_one_log_line() {
 fn a_stream_with_a_stale_epoch_is_refused() {
     tell(PAIR, async |story| {
         orders(&story, &[1, 2]).await;
-        story.elect("orders", 2);
+        story.elect("orders", 2).await;
         story.produce("orders", "second").await;
         let id = StreamId { topic: story.topic_id("orders").0, index: 0, serial: 1 };
         for (leader_epoch, broker_epoch, code) in

@@ -52,7 +52,7 @@ async fn restart_with_listeners(story: &Story) {
         story.broker(id).flags.borrow_mut().set = settings;
         story.start(id).await;
     }
-    story.create_topic("orders", 1, &[1, 2, 3], &[]);
+    story.create_topic("orders", 1, &[1, 2, 3], &[]).await;
     story.produce("orders", "replicated").await;
     sim::sleep(seconds(1)).await;
 }
@@ -73,7 +73,7 @@ async fn fetch_from(story: &Story, broker: i32, rack: &str, leader_epoch: i32) -
 
 #[test]
 fn brokers_replicate_through_the_inter_broker_listener() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         restart_with_listeners(&story).await;
         for id in 1..=3 {
             assert_eq!(story.stored(id, "orders-0"), ["replicated"]);
@@ -83,7 +83,7 @@ fn brokers_replicate_through_the_inter_broker_listener() {
 
 #[test]
 fn clients_are_told_the_addresses_of_their_own_listener() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         restart_with_listeners(&story).await;
         let request = MetadataRequest::default();
         let told: MetadataResponse = story.call(2, &metadata::API, 12, &request).await.unwrap();
@@ -96,7 +96,7 @@ fn clients_are_told_the_addresses_of_their_own_listener() {
         let brokers = told.brokers.into_iter().map(|it| (it.broker_id, it.host, it.port));
         assert_eq!(brokers.collect::<Vec<_>>(), [outside(1), outside(2)]);
 
-        story.create_topic("__consumer_offsets", 1, &[1, 2, 3], &[]);
+        story.create_topic("__consumer_offsets", 1, &[1, 2, 3], &[]).await;
         sim::sleep(seconds(1)).await;
         let request = FindCoordinatorRequest { key: "group".into(), ..Default::default() };
         let told: FindCoordinatorResponse =
@@ -107,10 +107,10 @@ fn clients_are_told_the_addresses_of_their_own_listener() {
 
 #[test]
 fn rule_22_a_former_leader_names_the_new_one_for_the_clients_listener() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         restart_with_listeners(&story).await;
         let old_epoch = story.partitions("orders")[0].leader_epoch;
-        story.elect("orders", 2);
+        story.elect("orders", 2).await;
         sim::sleep(seconds(1)).await;
         let request = requests::produce("orders", [(0, record(None, Some("late")))], ALL, 1000);
         let told: ProduceResponse = story.call(1, &produce::API, 11, &request).await.unwrap();
@@ -127,13 +127,13 @@ fn rule_22_a_former_leader_names_the_new_one_for_the_clients_listener() {
 
 #[test]
 fn clients_are_not_sent_to_a_broker_that_lacks_their_listener() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         restart_with_listeners(&story).await;
         for (rack, replica) in [("rack-2", 2), ("rack-3", -1)] {
             let told = fetch_from(&story, 1, rack, -1).await;
             assert_eq!(told.responses[0].partitions[0].preferred_read_replica, replica, "{rack}");
         }
-        story.elect("orders", 3);
+        story.elect("orders", 3).await;
         sim::sleep(seconds(1)).await;
         let request = MetadataRequest { topics: None, ..Default::default() };
         for (version, code) in

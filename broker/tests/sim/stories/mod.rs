@@ -88,12 +88,6 @@ impl Setup {
     };
 }
 
-impl Default for Setup {
-    fn default() -> Setup {
-        Setup::DEFAULT
-    }
-}
-
 /// Starts a cluster, waits until all of its brokers serve, and then runs `story`.
 pub fn tell(setup: Setup, story: impl AsyncFnOnce(Story) + 'static) {
     crate::show_log_lines();
@@ -184,7 +178,7 @@ impl Story {
 
     /// Creates a topic on the controller, without waiting for the brokers. All partitions have the
     /// same `replicas`, with the first one as the leader.
-    pub fn create_topic(
+    pub async fn create_topic(
         &self,
         name: &str,
         partitions: i32,
@@ -226,7 +220,7 @@ impl Story {
     }
 
     /// Makes an in-sync broker the leader of all partitions of a topic.
-    pub fn elect(&self, topic: &str, leader: i32) {
+    pub async fn elect(&self, topic: &str, leader: i32) {
         let id = self.topic_id(topic);
         self.cluster.decide(|controller| controller.move_leaders_to(id, leader));
     }

@@ -28,7 +28,7 @@ const UNAFFECTED: &str = "a";
 
 /// Creates `orders` and the coordinators' topics, all with broker 1 as the leader.
 async fn prepare(story: &Story) {
-    story.create_topic("orders", 1, &[1, 2], &[]);
+    story.create_topic("orders", 1, &[1, 2], &[]).await;
     story.cluster.decide(|controller| {
         for name in [OFFSETS_TOPIC, TRANSACTIONS_TOPIC] {
             let topic = controller.add_topic(name);
@@ -123,7 +123,7 @@ async fn producer_epoch(story: &Story, id: &str) -> Result<i16, ErrorCode> {
 
 #[test]
 fn groups_below_min_isr_are_served_as_far_as_they_are_committed() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         prepare(&story).await;
         for group in [OLD, UNAFFECTED] {
             assert_eq!(commit(&story, group, 1).await, ErrorCode::None);
@@ -153,7 +153,7 @@ fn groups_below_min_isr_are_served_as_far_as_they_are_committed() {
 
 #[test]
 fn transactions_below_min_isr_are_served_as_far_as_they_are_committed() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         prepare(&story).await;
         for id in [OLD, UNAFFECTED] {
             assert_eq!(init_producer(&story, (1, 1), Some(id)).await, ErrorCode::None);
@@ -175,7 +175,7 @@ fn transactions_below_min_isr_are_served_as_far_as_they_are_committed() {
 
 #[test]
 fn a_new_leader_that_cannot_tell_what_is_committed_returns_no_offset() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         prepare(&story).await;
         assert_eq!(commit(&story, OLD, 1).await, ErrorCode::None);
         sim::sleep(seconds(2)).await;
@@ -201,7 +201,7 @@ fn a_new_leader_that_cannot_tell_what_is_committed_returns_no_offset() {
 fn a_load_waits_if_the_high_watermark_lies_in_a_gap_of_the_compacted_log() {
     tell(super::compaction::SETUP, async |story| {
         prepare(&story).await;
-        story.configure_topic(OFFSETS_TOPIC, &super::compaction::TOPIC_SETTINGS);
+        story.configure_topic(OFFSETS_TOPIC, &super::compaction::TOPIC_SETTINGS).await;
         for (offset, group) in (0..).zip([NEW, OLD, OLD, OLD, OLD, OLD, OLD]) {
             assert_eq!(commit(&story, group, offset).await, ErrorCode::None);
             sim::sleep(seconds(2)).await;
@@ -213,7 +213,8 @@ fn a_load_waits_if_the_high_watermark_lies_in_a_gap_of_the_compacted_log() {
         // A crash can leave such an old checkpoint. Below min.insync.replicas it stays in force.
         let old = format!("0\n1\n{OFFSETS_TOPIC} 0 3\n");
         story
-            .in_data_dir(1, |data| data.replace("replication-offset-checkpoint", old.as_bytes()))
+            .broker(1)
+            .in_data_dir(|data| data.replace("replication-offset-checkpoint", old.as_bytes()))
             .expect("no fault strikes");
         story.start(1).await;
         sim::sleep(seconds(10)).await;
@@ -227,7 +228,7 @@ fn a_load_waits_if_the_high_watermark_lies_in_a_gap_of_the_compacted_log() {
 
 #[test]
 fn coordinators_time_out_when_no_controller_takes_a_dead_follower_from_the_isr() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         prepare(&story).await;
         assert_eq!(commit(&story, OLD, 1).await, ErrorCode::None);
         assert_eq!(init_producer(&story, (1, 1), Some(OLD)).await, ErrorCode::None);
@@ -249,7 +250,7 @@ fn coordinators_time_out_when_no_controller_takes_a_dead_follower_from_the_isr()
 
 #[test]
 fn markers_and_deletions_time_out_when_a_dead_follower_stays_in_the_isr() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         prepare(&story).await;
         story.produce("orders", "first").await;
         story.cut_off_controllers(seconds(300));
@@ -272,7 +273,7 @@ fn markers_and_deletions_time_out_when_a_dead_follower_stays_in_the_isr() {
 
 #[test]
 fn clients_that_need_a_new_topic_or_a_producer_id_are_told_to_retry_without_a_controller() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         story.cut_off_controllers(seconds(20));
         let request = requests::metadata(&["new"], true);
         let found: metadata::MetadataResponse = ask(&story, (1, 1), &metadata::API, request).await;
@@ -311,7 +312,7 @@ fn one<T: Default>() -> Vec<T> {
 
 #[test]
 fn changes_of_topics_and_settings_fail_with_a_reason_without_a_controller() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         story.cut_off_controllers(seconds(600));
         sim::sleep(seconds(10)).await;
         assert_refused!(
@@ -354,7 +355,7 @@ fn changes_of_topics_and_settings_fail_with_a_reason_without_a_controller() {
 
 #[test]
 fn other_forwarded_requests_fail_with_a_reason_without_a_controller() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         story.cut_off_controllers(seconds(600));
         sim::sleep(seconds(10)).await;
         assert_refused!(
@@ -398,7 +399,7 @@ fn other_forwarded_requests_fail_with_a_reason_without_a_controller() {
 
 #[test]
 fn a_forwarded_request_outlasts_a_short_outage_of_the_controllers() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         use create_topics::*;
         story.cut_off_controllers(seconds(6));
         sim::sleep(seconds(4)).await;
@@ -412,7 +413,7 @@ fn a_forwarded_request_outlasts_a_short_outage_of_the_controllers() {
 
 #[test]
 fn only_a_broker_that_has_the_replica_confirms_its_directory() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         use alter_replica_log_dirs::*;
         prepare(&story).await;
         for (broker, code) in [(2, ErrorCode::None), (3, ErrorCode::ReplicaNotAvailable)] {

@@ -111,15 +111,15 @@ impl Worker {
     }
 }
 
-fn create_topics(story: &Story, partitions: i32) {
+async fn create_topics(story: &Story, partitions: i32) {
     for (name, count) in [(JOBS, partitions), (OFFSETS_TOPIC, 1), (SHARE_STATE_TOPIC, 1)] {
-        story.create_topic(name, count, &[1], &[("min.insync.replicas", "1")]);
+        story.create_topic(name, count, &[1], &[("min.insync.replicas", "1")]).await;
     }
 }
 
 /// A member for which `jobs` batches of one record wait in each partition.
 async fn with_backlog(story: &Story, partitions: i32, jobs: usize) -> Worker {
-    create_topics(story, partitions);
+    create_topics(story, partitions).await;
     let mut worker = Worker::join(story, &[JOBS]).await;
     assert_eq!(worker.ranges().await, []);
     for _ in 0..jobs {
@@ -169,7 +169,7 @@ fn the_batch_size_divides_the_acquired_records() {
 fn a_fetch_that_waits_for_no_new_jobs_gets_those_that_exist() {
     for limits in [(0, 60_000), (1, 0)] {
         tell(SETUP, async move |story| {
-            create_topics(&story, 1);
+            create_topics(&story, 1).await;
             let mut worker = Worker::join(&story, &[JOBS]).await;
             (worker.next.min_bytes, worker.next.max_wait_ms) = limits;
             let began = sim::elapsed();
@@ -190,8 +190,8 @@ fn a_fetch_that_waits_for_no_new_jobs_gets_those_that_exist() {
 #[test]
 fn a_slow_member_gets_jobs_from_the_bucket_beside_new_ones() {
     tell(SETUP, async |story| {
-        create_topics(&story, 1);
-        story.create_tiered(&[1], &[FREE_AT_ONCE]);
+        create_topics(&story, 1).await;
+        story.create_tiered(&[1], &[FREE_AT_ONCE]).await;
         let mut worker = Worker::join(&story, &[JOBS, TOPIC]).await;
         assert_eq!(worker.ranges().await, []);
         story.append(&["first", "second"]).await;

@@ -19,7 +19,7 @@ fn values() -> Vec<String> {
 /// Writes the records to `orders`, and flips one bit in the batch at the given offset on each
 /// broker that has one. The brokers are restarted, so that they have nothing in memory.
 async fn write_and_damage(story: &Story, damaged: [Option<i64>; 3]) {
-    story.create_topic("orders", 1, &[1, 2, 3], &[]);
+    story.create_topic("orders", 1, &[1, 2, 3], &[]).await;
     for value in values() {
         story.produce("orders", &value).await;
     }
@@ -28,7 +28,7 @@ async fn write_and_damage(story: &Story, damaged: [Option<i64>; 3]) {
         let log = read_log(story.broker(id), "orders-0", 0);
         let before = offset.map(|offset| log.range(..offset).map(|(_, it)| it.1.len()).sum());
         if let Some(at) = before.map(|before: usize| before + 500) {
-            story.in_data_dir(id, |data| {
+            story.broker(id).in_data_dir(|data| {
                 let byte = data.read_file(SEGMENT).expect("it is there")[at];
                 data.write_at(SEGMENT, at as u64, &[byte ^ 4]).expect("no fault strikes");
                 data.sync_file(SEGMENT).expect("no fault strikes");
@@ -37,7 +37,7 @@ async fn write_and_damage(story: &Story, damaged: [Option<i64>; 3]) {
         story.start(id).await;
         story.wait_for_isr("orders", &[1, 2, 3]).await;
     }
-    story.elect("orders", 1);
+    story.elect("orders", 1).await;
     sim::sleep(seconds(1)).await;
 }
 
@@ -59,7 +59,8 @@ fn three_replicas_with_three_flipped_bits_end_up_equal() {
 
         let is_whole = |id| story.stored(id, "orders-0") == values();
         story.wait_until("all replicas are whole", || (1..=3).all(is_whole)).await;
-        let segment = |id| story.in_data_dir(id, |data| data.read_file(SEGMENT).expect("read"));
+        let segment =
+            |id| story.broker(id).in_data_dir(|data| data.read_file(SEGMENT).expect("read"));
         assert!(segment(1) == segment(2) && segment(1) == segment(3));
         assert_logged(&log.take(), &["repaired a damaged segment", SEGMENT]);
         sim::sleep(seconds(20)).await;
@@ -87,7 +88,7 @@ fn nothing_is_given_up_until_a_replica_has_the_good_bytes() {
     tell_with_log(Setup::DEFAULT, async |story, log| {
         write_and_damage(&story, [Some(30), Some(30), None]).await;
         story.stop(3).await;
-        let segment = || story.in_data_dir(1, |data| data.read_file(SEGMENT).expect("read"));
+        let segment = || story.broker(1).in_data_dir(|data| data.read_file(SEGMENT).expect("read"));
         let damaged = segment();
         for _ in 0..35 {
             fetch_at(&story, 30).await;

@@ -30,7 +30,7 @@ fn keep_producing(story: &Story, topic: &'static str) -> Rc<Cell<Duration>> {
 
 /// Creates a topic that broker 1 leads, and waits until it takes writes.
 async fn ready_topic(story: &Story, name: &str, partitions: i32) {
-    story.create_topic(name, partitions, &[1, 2, 3], &[]);
+    story.create_topic(name, partitions, &[1, 2, 3], &[]).await;
     story.produce(name, "first").await;
 }
 
@@ -62,7 +62,7 @@ fn a_busy_leader_is_followed_while_topics_keep_coming() {
         story.broker(1).machine.set_speed(Duration::from_micros(200), Duration::from_millis(40));
         let longest = keep_producing(&story, "orders");
         for index in 0..300 {
-            story.create_topic(&format!("topic-{index}"), 1, &[1, 2, 3], &[]);
+            story.create_topic(&format!("topic-{index}"), 1, &[1, 2, 3], &[]).await;
             sim::sleep(Duration::from_millis(40)).await;
         }
         sim::sleep(seconds(5)).await;
@@ -75,15 +75,15 @@ fn a_busy_leader_is_followed_while_topics_keep_coming() {
 fn a_new_leader_does_not_wait_for_the_fetches_that_it_holds() {
     tell(Setup::DEFAULT, async |story| {
         // The followers have idle fetches waiting on broker 2, on every shard.
-        story.create_topic("idle", 8, &[2, 1, 3], &[]);
+        story.create_topic("idle", 8, &[2, 1, 3], &[]).await;
         ready_topic(&story, "orders", 1).await;
         for round in 0..5 {
             sim::sleep(seconds(3) + Duration::from_millis(100) * round).await;
-            story.elect("orders", 2);
+            story.elect("orders", 2).await;
             sim::sleep(Duration::from_millis(10)).await;
             let took = story.produce("orders", "after the election").await;
             assert!(took < Duration::from_millis(200), "the first write took {took:?}");
-            story.elect("orders", 1);
+            story.elect("orders", 1).await;
         }
     });
 }
@@ -101,7 +101,7 @@ fn a_follower_whose_disk_fails_leaves_the_isr_within_seconds() {
             story.broker(3).machine.fail_disk(fault, 0, Duration::ZERO);
             story.wait_for_isr("orders", &[1, 2, 3]).await;
             sim::sleep(seconds(10)).await;
-            story.elect("orders", 3);
+            story.elect("orders", 3).await;
             assert_eq!(story.leader("orders"), 3, "the repaired replica can lead");
             assert_eq!(story.consume("orders", 0).await, ["first", "while it fails"]);
         });
@@ -126,7 +126,7 @@ fn a_follower_whose_disk_is_nearly_full_leaves_the_isr_within_seconds() {
 #[test]
 fn a_leader_whose_reopened_log_lacks_records_gives_way() {
     tell(Setup::DEFAULT, async |story| {
-        story.create_topic("orders", 1, &[1, 2, 3], &[]);
+        story.create_topic("orders", 1, &[1, 2, 3], &[]).await;
         story.produce("orders", "first").await;
         rot_log(story.broker(1), "orders-0");
         // The log is reopened before the leader can hand the partition over.
@@ -142,7 +142,7 @@ fn a_leader_whose_reopened_log_lacks_records_gives_way() {
 #[test]
 fn an_eligible_replica_leads_when_its_disk_works_again() {
     tell(Setup { brokers: 2, ..Setup::DEFAULT }, async |story| {
-        story.create_topic("orders", 1, &[1, 2], &[]);
+        story.create_topic("orders", 1, &[1, 2], &[]).await;
         story.produce("orders", "first").await;
         story.broker(2).machine.fail_disk(DiskFault::Write, 100, seconds(30));
         story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("second"))).await;
@@ -206,7 +206,7 @@ fn truncating_many_logs_takes_few_flushes_and_little_time() {
 #[test]
 fn a_follower_copies_a_batch_that_is_larger_than_segment_bytes() {
     tell(Setup::DEFAULT, async |story| {
-        story.create_topic("orders", 1, &[1, 2, 3], &[("max.message.bytes", "2000000")]);
+        story.create_topic("orders", 1, &[1, 2, 3], &[("max.message.bytes", "2000000")]).await;
         story.produce("orders", "first").await;
         story.stop(3).await;
         let large = "x".repeat(1_500_000);
@@ -219,7 +219,7 @@ fn a_follower_copies_a_batch_that_is_larger_than_segment_bytes() {
         });
         story.start(3).await;
         story.wait_for_isr("orders", &[1, 2, 3]).await;
-        story.elect("orders", 3);
+        story.elect("orders", 3).await;
         assert!(story.consume("orders", 0).await == ["first", &large, "last"]);
     });
 }

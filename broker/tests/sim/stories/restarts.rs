@@ -10,14 +10,14 @@ use super::{Setup, seconds, tell};
 
 #[test]
 fn a_broker_whose_files_were_rolled_back_is_not_elected() {
-    tell(Setup { brokers: 2, ..Setup::default() }, async |story| {
-        story.create_topic("orders", 1, &[1, 2], &[]);
+    tell(Setup { brokers: 2, ..Setup::DEFAULT }, async |story| {
+        story.create_topic("orders", 1, &[1, 2], &[]).await;
         story.produce("orders", "before the copy").await;
-        let copy = story.copy_files(2);
+        let copy = story.broker(2).copy_files();
         story.produce("orders", "after the copy").await;
         story.kill(2);
         story.stop(1).await;
-        story.restore_files(2, &copy);
+        story.broker(2).restore_files(&copy);
 
         story.start(2).await;
         sim::sleep(seconds(20)).await;
@@ -32,16 +32,16 @@ fn a_broker_whose_files_were_rolled_back_is_not_elected() {
 
 #[test]
 fn a_copy_from_an_earlier_clean_stop_does_not_count_as_clean() {
-    tell(Setup { brokers: 2, ..Setup::default() }, async |story| {
-        story.create_topic("orders", 1, &[1, 2], &[]);
+    tell(Setup { brokers: 2, ..Setup::DEFAULT }, async |story| {
+        story.create_topic("orders", 1, &[1, 2], &[]).await;
         story.produce("orders", "before the copy").await;
         story.stop(2).await;
-        let copy = story.copy_files(2);
+        let copy = story.broker(2).copy_files();
         story.start(2).await;
         story.produce("orders", "after the copy").await;
         story.stop(2).await;
         story.stop(1).await;
-        story.restore_files(2, &copy);
+        story.broker(2).restore_files(&copy);
 
         story.start(2).await;
         sim::sleep(seconds(20)).await;
@@ -51,8 +51,8 @@ fn a_copy_from_an_earlier_clean_stop_does_not_count_as_clean() {
 
 #[test]
 fn a_broker_that_stopped_cleanly_leads_again_without_the_others() {
-    tell(Setup { brokers: 2, ..Setup::default() }, async |story| {
-        story.create_topic("orders", 1, &[1, 2], &[]);
+    tell(Setup { brokers: 2, ..Setup::DEFAULT }, async |story| {
+        story.create_topic("orders", 1, &[1, 2], &[]).await;
         story.produce("orders", "kept").await;
         story.stop(2).await;
         story.kill(1);
@@ -63,14 +63,14 @@ fn a_broker_that_stopped_cleanly_leads_again_without_the_others() {
 
 #[test]
 fn a_killed_broker_catches_up_and_can_lead_again() {
-    tell(Setup::default(), async |story| {
-        story.create_topic("orders", 1, &[1, 2, 3], &[]);
+    tell(Setup::DEFAULT, async |story| {
+        story.create_topic("orders", 1, &[1, 2, 3], &[]).await;
         story.produce("orders", "before").await;
         story.kill(1);
         story.produce("orders", "meanwhile").await;
         story.start(1).await;
         story.wait_for_isr("orders", &[1, 2, 3]).await;
-        story.elect("orders", 1);
+        story.elect("orders", 1).await;
         story.produce("orders", "after").await;
         assert_eq!(story.consume("orders", 0).await, ["before", "meanwhile", "after"]);
     });
@@ -78,14 +78,14 @@ fn a_killed_broker_catches_up_and_can_lead_again() {
 
 #[test]
 fn a_deletion_waits_for_a_stopped_replica_only_if_that_replica_could_be_elected() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         let delete = async |offset| {
             let request = requests::delete_records("orders", [(0, offset)], 5000);
             let response: DeleteRecordsResponse =
                 story.call(1, &delete_records::API, 2, &request).await.unwrap();
             response.topics[0].partitions[0].error_code
         };
-        story.create_topic("orders", 1, &[1, 2, 3], &[]);
+        story.create_topic("orders", 1, &[1, 2, 3], &[]).await;
         story.produce("orders", "first").await;
         story.produce("orders", "second").await;
         story.stop(3).await;

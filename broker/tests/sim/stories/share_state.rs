@@ -23,10 +23,12 @@ const PARTITIONS: i32 = 3;
 
 /// Broker 1 leads the jobs and the groups. `state_replicas` have the share coordinators.
 async fn prepare(story: &Story, state_replicas: &[i32]) {
-    story.create_topic(JOBS, PARTITIONS, &[1, 2, 3], &[]);
-    story.create_topic(OFFSETS_TOPIC, 2, &[1, 2, 3], &[]);
+    story.create_topic(JOBS, PARTITIONS, &[1, 2, 3], &[]).await;
+    story.create_topic(OFFSETS_TOPIC, 2, &[1, 2, 3], &[]).await;
     if !state_replicas.is_empty() {
-        story.create_topic(SHARE_STATE_TOPIC, 4, state_replicas, &[("min.insync.replicas", "1")]);
+        story
+            .create_topic(SHARE_STATE_TOPIC, 4, state_replicas, &[("min.insync.replicas", "1")])
+            .await;
     }
     sim::sleep(seconds(2)).await;
 }
@@ -115,7 +117,7 @@ async fn work(story: &Story, group: &str) -> Vec<(i64, i16)> {
 
 #[test]
 fn the_first_call_creates_the_state_topic() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         prepare(&story, &[]).await;
         assert_eq!(reset(&story, "g", 5).await, Ok(()));
         let partitions = story.partitions(SHARE_STATE_TOPIC);
@@ -127,7 +129,7 @@ fn the_first_call_creates_the_state_topic() {
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn the_calls_of_many_groups_follow_a_share_coordinator_that_moves() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         prepare(&story, &[2, 3, 1]).await;
         let running = Rc::new(Cell::new(9));
         for number in 0..running.get() {
@@ -147,7 +149,7 @@ fn the_calls_of_many_groups_follow_a_share_coordinator_that_moves() {
         }
         for leader in [3, 1, 2, 3, 2] {
             sim::sleep(seconds(1) / 3).await;
-            story.elect(SHARE_STATE_TOPIC, leader);
+            story.elect(SHARE_STATE_TOPIC, leader).await;
         }
         story.stop(2).await;
         story.wait_until("all groups are done", || running.get() == 0).await;
@@ -159,7 +161,7 @@ fn the_calls_of_many_groups_follow_a_share_coordinator_that_moves() {
 #[test]
 fn a_call_fails_in_bounded_time_while_the_share_coordinator_is_dead_or_silent() {
     for crash in [Crash::Kill, Crash::PowerLoss] {
-        tell(Setup::default(), async move |story| {
+        tell(Setup::DEFAULT, async move |story| {
             prepare(&story, &[3]).await;
             assert_eq!(reset(&story, "g", 0).await, Ok(()));
             story.broker(3).crash(crash);
@@ -176,7 +178,7 @@ fn a_call_fails_in_bounded_time_while_the_share_coordinator_is_dead_or_silent() 
 
 #[test]
 fn a_call_is_not_retried_after_its_group_coordinator_has_moved() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         prepare(&story, &[3]).await;
         assert_eq!(reset(&story, "g", 10).await, Ok(()));
         story.stop(3).await;
@@ -185,7 +187,7 @@ fn a_call_is_not_retried_after_its_group_coordinator_has_moved() {
             assert_eq!(reset(&caller, "g", 20).await, Err(ErrorCode::NotCoordinator));
         });
         sim::sleep(seconds(1)).await;
-        story.elect(OFFSETS_TOPIC, 2);
+        story.elect(OFFSETS_TOPIC, 2).await;
         sim::sleep(seconds(2)).await;
         let retries = story.metric(1, "ringlog_share_state_retries_total").await;
         sim::sleep(seconds(2)).await;
@@ -196,7 +198,7 @@ fn a_call_is_not_retried_after_its_group_coordinator_has_moved() {
 
 #[test]
 fn acknowledgements_outlive_the_leader_and_the_share_coordinator() {
-    tell(Setup::default(), async |story| {
+    tell(Setup::DEFAULT, async |story| {
         prepare(&story, &[2, 3]).await;
         assert_eq!(reset(&story, "g", 0).await, Ok(()));
         for value in ["a", "b", "c"] {
@@ -205,10 +207,10 @@ fn acknowledgements_outlive_the_leader_and_the_share_coordinator() {
         assert_eq!(work(&story, "g").await, [(0, 1), (1, 1), (2, 1)]);
         story.kill(2);
         story.wait_for_isr(SHARE_STATE_TOPIC, &[3]).await;
-        story.elect(JOBS, 3);
+        story.elect(JOBS, 3).await;
         sim::sleep(seconds(1)).await;
         assert_eq!(work(&story, "g").await, [(0, 2), (1, 2)]);
-        story.elect(JOBS, 1);
+        story.elect(JOBS, 1).await;
         sim::sleep(seconds(1)).await;
         assert_eq!(work(&story, "g").await, [(0, 3)]);
     });

@@ -52,7 +52,7 @@ async fn keep_two_weeks(story: &Story, replicas: &[i32]) {
     for &id in replicas {
         restart_with(story, id, &[TWO_WEEKS]).await;
     }
-    story.create_topic("orders", 1, replicas, &[]);
+    story.create_topic("orders", 1, replicas, &[]).await;
     let mut old = BatchBuilder::new(BatchOptions::default());
     old.push(sim::wall_ms() - 10 * DAY_MS, None, Some(b"ten days old"), &[]);
     story.produce_batch("orders", &old.finish()).await;
@@ -62,14 +62,14 @@ async fn keep_two_weeks(story: &Story, replicas: &[i32]) {
 async fn kept_by(story: &Story, id: i32) -> Vec<String> {
     let replicas = story.partitions("orders").remove(0).replicas;
     story.wait_for_isr("orders", &replicas).await;
-    story.elect("orders", id);
+    story.elect("orders", id).await;
     sim::sleep(seconds(5)).await;
     story.stored(id, "orders-0")
 }
 
 #[test]
 fn a_new_broker_deletes_nothing_by_a_default_that_keeps_less_than_the_others() {
-    tell(Setup { brokers: 2, ..Setup::default() }, async |story| {
+    tell(Setup { brokers: 2, ..Setup::DEFAULT }, async |story| {
         keep_two_weeks(&story, &[1, 2]).await;
         replace_by_a_new_one(&story, 2).await;
         assert_eq!(kept_by(&story, 2).await, ["ten days old"]);
@@ -94,11 +94,11 @@ fn a_new_broker_deletes_nothing_by_a_default_that_keeps_less_than_the_others() {
 
 #[test]
 fn a_broker_that_is_down_is_waited_for() {
-    tell(Setup { brokers: 2, ..Setup::default() }, async |story| {
+    tell(Setup { brokers: 2, ..Setup::DEFAULT }, async |story| {
         story.stop(1).await;
         replace_by_a_new_one(&story, 2).await;
-        story.create_topic("shared", 1, &[2, 1], &[]);
-        story.create_topic("orders", 1, &[2], &[("min.insync.replicas", "1")]);
+        story.create_topic("shared", 1, &[2, 1], &[]).await;
+        story.create_topic("orders", 1, &[2], &[("min.insync.replicas", "1")]).await;
         sim::sleep(seconds(2)).await;
         let mut old = BatchBuilder::new(BatchOptions::default());
         old.push(sim::wall_ms() - 10 * DAY_MS, None, Some(b"ten days old"), &[]);
@@ -120,10 +120,10 @@ async fn committed_offsets(story: &Story) -> usize {
 
 #[test]
 fn committed_offsets_do_not_expire_by_a_default_that_keeps_less_than_the_others() {
-    tell(Setup { brokers: 2, ..Setup::default() }, async |story| {
+    tell(Setup { brokers: 2, ..Setup::DEFAULT }, async |story| {
         restart_with(&story, 1, &["offsets.retention.minutes=43200"]).await;
-        story.create_topic("orders", 1, &[2], &[]);
-        story.create_topic("__consumer_offsets", 1, &[2], &[("min.insync.replicas", "1")]);
+        story.create_topic("orders", 1, &[2], &[]).await;
+        story.create_topic("__consumer_offsets", 1, &[2], &[("min.insync.replicas", "1")]).await;
         sim::sleep(seconds(2)).await;
         let request = requests::offset_commit("g", "orders", [0], 0, "");
         let _: OffsetCommitResponse =
@@ -144,23 +144,23 @@ fn committed_offsets_do_not_expire_by_a_default_that_keeps_less_than_the_others(
 /// Stops a broker, and removes from its directory what an Apache broker would not have written.
 async fn make_apache(story: &Story, id: i32) {
     story.stop(id).await;
-    let mut files = story.copy_files(id);
+    let mut files = story.broker(id).copy_files();
     files.retain(|path, _| !path.starts_with("ringlog."));
-    story.restore_files(id, &files);
+    story.broker(id).restore_files(&files);
 }
 
 /// Asserts that a start fails with an error that contains `words`, and that it changes neither the
 /// files nor the broker's registration.
 async fn assert_refused(story: &Story, id: i32, words: &str) {
     let registration = || story.cluster.controller.borrow().brokers[&id].record.clone();
-    let (files, registered) = (story.copy_files(id), registration());
+    let (files, registered) = (story.broker(id).copy_files(), registration());
     story.broker(id).exit_error.take();
     story.launch(id);
     story.wait_until("the start fails", || story.broker(id).exit_error.borrow().is_some()).await;
     let why = story.broker(id).exit_error.take().expect("it has failed");
     assert!(why.contains(words), "{why}");
     assert_eq!(registration(), registered);
-    let now = story.copy_files(id);
+    let now = story.broker(id).copy_files();
     // The reserve and the spare hold no data and are not flushed, so a power loss may change them.
     let paths = files
         .keys()
@@ -172,14 +172,14 @@ async fn assert_refused(story: &Story, id: i32, words: &str) {
 
 #[test]
 fn a_takeover_needs_to_know_the_retention() {
-    tell(Setup { brokers: 2, ..Setup::default() }, async |story| {
+    tell(Setup { brokers: 2, ..Setup::DEFAULT }, async |story| {
         keep_two_weeks(&story, &[1, 2]).await;
         make_apache(&story, 2).await;
         set(&story, 2, &[]);
         assert_refused(&story, 2, "--set log.retention.hours=").await;
 
         // The controller assigns this replica to broker 2's directory before it exists there.
-        story.create_topic("created-meanwhile", 1, &[1, 2], &[]);
+        story.create_topic("created-meanwhile", 1, &[1, 2], &[]).await;
         start_with(&story, 2, &[TWO_WEEKS]).await;
         assert_eq!(kept_by(&story, 2).await, ["ten days old"]);
     });
@@ -188,11 +188,11 @@ fn a_takeover_needs_to_know_the_retention() {
 #[test]
 fn one_of_two_log_directories_is_refused() {
     const OTHER_DISK: Uuid = Uuid([0xd2; 16]);
-    tell(Setup { brokers: 1, ..Setup::default() }, async |story| {
-        story.create_topic("here", 1, &[1], &[("min.insync.replicas", "1")]);
+    tell(Setup { brokers: 1, ..Setup::DEFAULT }, async |story| {
+        story.create_topic("here", 1, &[1], &[("min.insync.replicas", "1")]).await;
         story.produce("here", "record").await;
         make_apache(&story, 1).await;
-        story.create_topic("there", 1, &[1], &[]);
+        story.create_topic("there", 1, &[1], &[]).await;
         let topic_id = story.topic_id("there");
         story.cluster.decide(|controller| {
             controller.topics.get_mut(&topic_id).expect("it exists").partitions[0].directories =
@@ -212,12 +212,15 @@ fn one_of_two_log_directories_is_refused() {
 
 #[test]
 fn a_directory_from_before_directories_had_ids_gets_one() {
-    tell(Setup { brokers: 2, ..Setup::default() }, async |story| {
+    tell(Setup { brokers: 2, ..Setup::DEFAULT }, async |story| {
         keep_two_weeks(&story, &[1, 2]).await;
         make_apache(&story, 2).await;
-        let meta = || String::from_utf8(story.copy_files(2)["meta.properties"].clone()).unwrap();
+        let meta =
+            || String::from_utf8(story.broker(2).copy_files()["meta.properties"].clone()).unwrap();
         let old = meta().replace("directory.id", "#");
-        story.in_data_dir(2, |data| data.replace("meta.properties", old.as_bytes()).unwrap());
+        story
+            .broker(2)
+            .in_data_dir(|data| data.replace("meta.properties", old.as_bytes()).unwrap());
         story.start(2).await;
         assert!(meta().contains("directory.id="));
         assert_eq!(kept_by(&story, 2).await, ["ten days old"]);
@@ -226,7 +229,7 @@ fn a_directory_from_before_directories_had_ids_gets_one() {
 
 #[test]
 fn a_cluster_with_acls_is_refused_unless_it_has_no_authorizer() {
-    tell(Setup { brokers: 1, ..Setup::default() }, async |story| {
+    tell(Setup { brokers: 1, ..Setup::DEFAULT }, async |story| {
         let acl = AccessControlEntryRecord { id: Uuid([0xac; 16]), ..Default::default() };
         story.cluster.decide(|controller| controller.write_lasting(acl));
         sim::sleep(seconds(1)).await;

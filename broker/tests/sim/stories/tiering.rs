@@ -12,13 +12,13 @@ const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
 impl Story {
     /// Changes several settings of a topic in one metadata batch.
-    pub fn configure_topic(&self, topic: &str, settings: &[(&str, &str)]) {
+    pub async fn configure_topic(&self, topic: &str, settings: &[(&str, &str)]) {
         self.cluster.decide(|controller| controller.configure(topic, settings));
     }
 }
 
 fn files_of_orders(story: &Story, broker: i32) -> Files {
-    let mut files = story.copy_files(broker);
+    let mut files = story.broker(broker).copy_files();
     files.retain(|path, _| path.starts_with("orders-0"));
     files
 }
@@ -26,15 +26,17 @@ fn files_of_orders(story: &Story, broker: i32) -> Files {
 /// Leaves broker 1 stopped, with the directory of an Apache broker that has uploaded the first
 /// segment of `orders` and deleted its local copy.
 async fn tier_first_segment(story: &Story) {
-    story.create_topic("orders", 1, &[1], &[("segment.ms", "1000"), ("min.insync.replicas", "1")]);
+    story
+        .create_topic("orders", 1, &[1], &[("segment.ms", "1000"), ("min.insync.replicas", "1")])
+        .await;
     story.produce("orders", "remote").await;
     sim::sleep(seconds(2)).await;
     story.produce("orders", "local").await;
     story.stop(1).await;
-    let mut files = story.copy_files(1);
+    let mut files = story.broker(1).copy_files();
     files.retain(|path, _| !path.starts_with("orders-0/00000000000000000000."));
     assert!(files.contains_key("orders-0/00000000000000000001.log"));
-    story.restore_files(1, &files);
+    story.broker(1).restore_files(&files);
 }
 
 async fn assert_offline_and_untouched(story: &Story) {
@@ -46,7 +48,7 @@ async fn assert_offline_and_untouched(story: &Story) {
         assert_eq!(codes, [ErrorCode::KafkaStorageError]);
         story.stop(1).await;
         assert_eq!(files_of_orders(story, 1), before);
-        let root = story.copy_files(1);
+        let root = story.broker(1).copy_files();
         assert_eq!(root["log-start-offset-checkpoint"], b"0\n0\n", "the log still starts at 0");
         assert!(root.contains_key(".kafka_cleanshutdown"), "the stop is clean");
     }
@@ -54,26 +56,26 @@ async fn assert_offline_and_untouched(story: &Story) {
 
 #[test]
 fn a_tiered_replica_stays_offline_and_untouched() {
-    tell(Setup { brokers: 1, ..Setup::default() }, async |story| {
+    tell(Setup { brokers: 1, ..Setup::DEFAULT }, async |story| {
         tier_first_segment(&story).await;
-        story.configure_topic("orders", &[(ENABLE, "true")]);
+        story.configure_topic("orders", &[(ENABLE, "true")]).await;
         assert_offline_and_untouched(&story).await;
     });
 }
 
 #[test]
 fn remote_segments_that_outlive_the_setting_keep_their_replica_offline() {
-    tell(Setup { brokers: 1, ..Setup::default() }, async |story| {
-        story.create_topic("__remote_log_metadata", 1, &[1], &[]);
-        story.create_topic("never-tiered", 1, &[1], &[("min.insync.replicas", "1")]);
+    tell(Setup { brokers: 1, ..Setup::DEFAULT }, async |story| {
+        story.create_topic("__remote_log_metadata", 1, &[1], &[]).await;
+        story.create_topic("never-tiered", 1, &[1], &[("min.insync.replicas", "1")]).await;
         story.produce("never-tiered", "served").await;
         tier_first_segment(&story).await;
-        story.configure_topic("orders", &[(ENABLE, "false")]);
+        story.configure_topic("orders", &[(ENABLE, "false")]).await;
         assert_offline_and_untouched(&story).await;
 
         story.start(1).await;
         assert_eq!(story.consume("never-tiered", 0).await, ["served"]);
-        story.configure_topic("orders", &[(DELETE_ON_DISABLE, "true")]);
+        story.configure_topic("orders", &[(DELETE_ON_DISABLE, "true")]).await;
         assert_eq!(story.consume("orders", 1).await, ["local"]);
     });
 }
@@ -81,15 +83,15 @@ fn remote_segments_that_outlive_the_setting_keep_their_replica_offline() {
 #[test]
 fn tiering_that_is_switched_on_closes_the_replicas_until_it_is_given_up() {
     const SETTINGS: &[&str] = &["log.retention.check.interval.ms=1000"];
-    tell(Setup { settings: SETTINGS, ..Setup::default() }, async |story| {
-        story.create_topic("orders", 1, &[1, 2, 3], &[]);
-        story.create_topic("other", 1, &[1, 2, 3], &[]);
+    tell(Setup { settings: SETTINGS, ..Setup::DEFAULT }, async |story| {
+        story.create_topic("orders", 1, &[1, 2, 3], &[]).await;
+        story.create_topic("other", 1, &[1, 2, 3], &[]).await;
         story.produce("orders", "before").await;
-        story.configure_topic("orders", &[(ENABLE, "true")]);
+        story.configure_topic("orders", &[(ENABLE, "true")]).await;
         sim::sleep(seconds(2)).await;
         let closed = [1, 2, 3].map(|id| files_of_orders(&story, id));
 
-        story.configure_topic("orders", &[("retention.ms", "1")]);
+        story.configure_topic("orders", &[("retention.ms", "1")]).await;
         sim::sleep(seconds(60)).await;
         for id in [1, 2, 3] {
             let codes = story.try_produce(id, ("orders", &[0]), 1, &record(None, Some("x"))).await;
@@ -97,12 +99,15 @@ fn tiering_that_is_switched_on_closes_the_replicas_until_it_is_given_up() {
         }
         story.produce("other", "other topics go on").await;
         story.stop(3).await;
-        assert!(story.copy_files(3).contains_key(".kafka_cleanshutdown"), "the stop is clean");
+        assert!(
+            story.broker(3).copy_files().contains_key(".kafka_cleanshutdown"),
+            "the stop is clean"
+        );
         story.start(3).await;
         assert_eq!([1, 2, 3].map(|id| files_of_orders(&story, id)), closed);
 
         let give_up = [("retention.ms", "-1"), (ENABLE, "false"), (DELETE_ON_DISABLE, "true")];
-        story.configure_topic("orders", &give_up);
+        story.configure_topic("orders", &give_up).await;
         story.produce("orders", "after").await;
         story.wait_for_isr("orders", &[1, 2, 3]).await;
         assert_eq!(story.consume("orders", 0).await, ["before", "after"]);
@@ -111,8 +116,8 @@ fn tiering_that_is_switched_on_closes_the_replicas_until_it_is_given_up() {
 
 #[test]
 fn a_new_tiered_replica_gets_no_directory_and_leaves_the_isr() {
-    tell(Setup::default(), async |story| {
-        story.create_topic("orders", 1, &[1, 2, 3], &[(ENABLE, "true")]);
+    tell(Setup::DEFAULT, async |story| {
+        story.create_topic("orders", 1, &[1, 2, 3], &[(ENABLE, "true")]).await;
         let has_shrunk = || story.partitions("orders")[0].isr.len() < 2;
         let took = story.wait_until("the replicas give way", has_shrunk).await;
         assert!(took < seconds(15), "{took:?}");
