@@ -11,17 +11,18 @@ use std::time::Duration;
 use ringlog_client::requests;
 use ringlog_shard::sim::{self, Crash, DiskFault};
 use ringlog_wire::api::add_raft_voter::{self, AddRaftVoterRequest};
-use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
+use ringlog_wire::api::create_topics::{self, CreatableTopicResult, CreateTopicsResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::api::quorum::{Listener, StatusResponse};
 use ringlog_wire::api::unregister_broker::{self, UnregisterBrokerRequest};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use crate::clients::Client;
+use crate::clients::requests::produce_request;
+use crate::clients::{Client, Connection};
 use crate::cluster::broker::Broker;
 use crate::quorum::{Nodes, flip_metadata};
-use crate::stories::records::record;
-use crate::stories::seconds;
+use crate::stories::records::{ALL, record};
+use crate::stories::{Setup, seconds};
 
 const POLL: Duration = Duration::from_millis(10);
 
@@ -41,27 +42,15 @@ pub fn tell_with(
     prepare: fn(&Broker),
     story: impl AsyncFnOnce(Story) + 'static,
 ) {
-    crate::show_log_lines();
-    sim::run(ringlog_simulation::seeds::single(), async move {
-        sim::set_network(Duration::from_micros(100), 4 << 20);
-        let node = |id| {
-            let mut node = Broker::new(id);
-            (node.shards, node.is_in_story) = (Some(2), true);
+    Setup { round_trip, ..Setup::DEFAULT }.simulate(async move |nodes| {
+        for node in &nodes {
             node.machine.set_speed(Duration::from_micros(500), Duration::from_micros(20));
-            node
-        };
-        let it = Story { cluster: Nodes::of((1..=3).map(node).collect()) };
-        for (one, other) in [(1, 2), (1, 3), (2, 3)] {
-            sim::set_distance(it.node(one).machine.ip(), it.node(other).machine.ip(), round_trip);
         }
+        let it = Story { cluster: Nodes::of(nodes) };
         it.cluster.nodes.iter().for_each(prepare);
         (1..=3).for_each(|id| it.start(id));
         it.cluster.heal().await;
-        let mut request = requests::create_topic("t", 3, -1, []);
-        request.timeout_ms = 5000;
-        let created: CreateTopicsResponse =
-            it.client().call(0, &create_topics::API, 7, &request).await.unwrap();
-        assert_eq!(created.topics[0].replication_factor, 3);
+        assert_eq!(it.create("t", 3, -1).await.replication_factor, 3);
         it.write_everywhere(1).await;
         sim::sleep(seconds(3)).await;
         story(it).await;
@@ -75,6 +64,20 @@ impl Story {
 
     pub fn client(&self) -> Client {
         Client::new(self.cluster.clone())
+    }
+
+    fn connect(&self, id: i32) -> Connection {
+        Connection::open(self.node(id).address, seconds(3))
+    }
+
+    /// Creates a topic through node 1.
+    async fn create(&self, name: &str, partitions: i32, replicas: i16) -> CreatableTopicResult {
+        let mut connection = Connection::open(self.node(1).address, seconds(30));
+        let request = requests::create_topic(name, partitions, replicas, []);
+        let mut created: CreateTopicsResponse =
+            connection.call(&create_topics::API, 7, &request).await.unwrap();
+        assert_eq!(created.topics[0].error_code, ErrorCode::None);
+        created.topics.remove(0)
     }
 
     pub fn start(&self, id: i32) {
@@ -114,7 +117,7 @@ impl Story {
         let metadata = Nodes::metadata(client, self.node(via)).await?;
         let leader = metadata.topics.first()?.partitions[index as usize].leader_id;
         let port = self.cluster.nodes.iter().find(|it| it.id == leader)?.address.port();
-        let request = requests::produce("t", [(index, record(None, Some("v")))], -1, 1000);
+        let request = produce_request("t", &[index], ALL, &record(None, Some("v")));
         let response: ProduceResponse =
             client.call(port, &produce::API, 11, &request).await.ok()?;
         response.responses[0].partition_responses[0].error_code.is_none().then_some(())
@@ -175,10 +178,8 @@ fn stalled_disks_fence_nobody_and_cause_no_election() {
         let controller = story.controller(1).await;
         story.cluster.nodes.iter().for_each(|node| node.machine.stall_disk(seconds(15)));
         // This request makes all controllers wait for their disks.
-        let mut request = requests::create_topic("u", 1, 3, []);
-        request.timeout_ms = 25_000;
         let mut client = story.client();
-        client.send(0, &create_topics::API, 7, &request);
+        client.send(0, &create_topics::API, 7, &requests::create_topic("u", 1, 3, []));
         sim::sleep(seconds(20)).await;
         assert_eq!(story.controller(1).await, controller);
         let metadata = Nodes::metadata(&mut story.client(), story.node(1)).await.unwrap();
@@ -293,12 +294,8 @@ fn a_controller_without_file_descriptors_goes_on_when_it_has_some_again() {
         for node in &story.cluster.nodes {
             node.machine.fail_disk(DiskFault::NoDescriptors, 100, seconds(3));
         }
-        let request = requests::create_topic("u", 1, 3, []);
-        let (mut client, began) = (story.client(), sim::elapsed());
-        client.timeout = seconds(30);
-        let created: CreateTopicsResponse =
-            client.call(0, &create_topics::API, 7, &request).await.unwrap();
-        assert_eq!(created.topics[0].error_code, ErrorCode::None);
+        let began = sim::elapsed();
+        story.create("u", 1, 3).await;
         assert!(sim::elapsed() >= began + seconds(3), "the fault has delayed the change");
     });
 }

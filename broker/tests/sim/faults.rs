@@ -8,6 +8,7 @@ use ringlog_storage::Durability;
 
 use crate::FAULTY_SPAN;
 use crate::clients::pause;
+use crate::cluster::faults::draw_from;
 use crate::node::Node;
 
 /// The longest duration of a stall, a network partition or a disk fault, in milliseconds.
@@ -49,8 +50,7 @@ const FAULTS: [(Fault, u64); 15] = [
 /// and the node is up.
 pub async fn inject(node: &Node) {
     let mut random = sim::random();
-    let drawn = FAULTS.iter().filter(|(_, percent)| random.percent(*percent));
-    let mut faults: Vec<Fault> = drawn.map(|(fault, _)| *fault).collect();
+    let mut faults = draw_from(&FAULTS);
     // Usually omit the faults that may lose data at this durability, so that any loss is a failure.
     if node.history.borrow().durability != Durability::Synced && random.percent(75) {
         faults.retain(|it| {

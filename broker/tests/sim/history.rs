@@ -20,6 +20,7 @@ pub struct Partition {
     pub index: i32,
 }
 
+#[derive(Default)]
 pub struct History {
     /// The node's `--durability`.
     pub durability: Durability,
@@ -30,6 +31,8 @@ pub struct History {
     pub clock_leads: Vec<(Duration, Duration)>,
     /// Whether the target is a cluster, where a leader change can expose a stale high watermark.
     pub is_replicated: bool,
+    /// The number of workload clients that may still add to this history.
+    pub running_clients: usize,
     pub losses: Vec<Loss>,
     /// All batches that were sent. A batch's index in this list is the key of its records.
     pub batches: Vec<SentBatch>,
@@ -231,28 +234,7 @@ impl History {
     }
 
     pub fn new(durability: Durability) -> History {
-        History {
-            durability,
-            retention: None,
-            tiering: Tiering::default(),
-            clock_leads: Vec::new(),
-            is_replicated: false,
-            losses: Vec::new(),
-            batches: Vec::new(),
-            transactions: Vec::new(),
-            producer_ids: Vec::new(),
-            reads: BTreeMap::new(),
-            commits: Vec::new(),
-            fetched_offsets: Vec::new(),
-            ownerships: Vec::new(),
-            topics: BTreeMap::new(),
-            record_deletions: Vec::new(),
-            updates: Vec::new(),
-            scans: Scans::default(),
-            queue: None,
-            final_partitions: BTreeSet::new(),
-            final_reads_from: Duration::MAX,
-        }
+        History { durability, final_reads_from: Duration::MAX, ..History::default() }
     }
 
     /// Whether the node was allowed to lose data at some time within `span`.

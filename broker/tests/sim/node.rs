@@ -20,8 +20,6 @@ pub const PORT: u16 = 9092;
 pub struct Node {
     pub broker: Broker,
     pub history: RefCell<History>,
-    /// The number of workload clients that are still running.
-    pub clients: Cell<usize>,
     /// The kind of crash that [`Node::crash_after`] has scheduled, if any.
     planned_crash: Cell<Option<Crash>>,
     /// Whether any disk fault was ever injected, not counting a disk that filled up.
@@ -81,7 +79,6 @@ impl Node {
         Node {
             broker,
             history: RefCell::new(history),
-            clients: Cell::new(0),
             planned_crash: Cell::new(None),
             had_disk_faults: Cell::new(false),
             had_flush_faults: Cell::new(false),
@@ -153,10 +150,6 @@ impl Node {
 impl Target for Node {
     fn history(&self) -> &RefCell<History> {
         &self.history
-    }
-
-    fn clients(&self) -> &Cell<usize> {
-        &self.clients
     }
 
     fn brokers(&self) -> &[Broker] {

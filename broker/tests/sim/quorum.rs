@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use ringlog_client::requests;
 use ringlog_config::DurabilityFlag;
-use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim::{self, Crash, DiskFault, Random};
 use ringlog_storage::Durability;
 use ringlog_wire::Uuid;
@@ -23,7 +22,7 @@ use ringlog_wire::api::quorum::{Listener, StatusResponse};
 use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
 
 use crate::clients::{self, Client, Target, member, pause};
-use crate::cluster::broker::{Broker, DATA_DIR, add_queue};
+use crate::cluster::broker::{Broker, add_queue};
 use crate::history::{History, Loss};
 use crate::invariants::{self, liveness};
 
@@ -35,7 +34,6 @@ pub const CONTROLLER_PORT: u16 = 9093;
 pub struct Nodes {
     pub nodes: Vec<Broker>,
     history: RefCell<History>,
-    clients: Cell<usize>,
     /// Whether a node has lost files that it has not got back yet. Other nodes do not crash then.
     is_damaged: Cell<bool>,
     /// The directory ids of the voters whose removal was ever requested, by node id.
@@ -51,11 +49,15 @@ impl Nodes {
             let mut flags = node.flags.borrow_mut();
             (flags.join, flags.voters) = (None, Some(voters.clone()));
         }
+        Nodes::new(nodes)
+    }
+
+    /// Leaves the roles of the nodes as they are.
+    pub fn new(nodes: Vec<Broker>) -> Rc<Nodes> {
         let history = History { is_replicated: true, ..History::new(Durability::Written) };
         Rc::new(Nodes {
             nodes,
             history: RefCell::new(history),
-            clients: Cell::new(0),
             is_damaged: Cell::new(false),
             removed: RefCell::default(),
         })
@@ -182,10 +184,9 @@ impl Nodes {
 
 /// Flips a byte in the newest file of a node's metadata log whose name has this end.
 pub fn flip_metadata(node: &Broker, end: &str) {
-    node.machine.inspect(|| {
-        let (root, dir) =
-            (DataDir::create("/").unwrap(), format!("{DATA_DIR}/__cluster_metadata-0"));
-        let files = root.list(&dir).unwrap_or_default();
+    node.in_data_dir(|root| {
+        let dir = "__cluster_metadata-0";
+        let files = root.list(dir).unwrap_or_default();
         if let Some(file) = files.iter().rfind(|it| it.name.ends_with(end) && it.bytes > 0) {
             let (path, at) = (format!("{dir}/{}", file.name), sim::random().range(0..file.bytes));
             // The CRC does not cover a batch's epoch, so this avoids the headers' first bytes.
@@ -237,7 +238,7 @@ pub async fn inject(cluster: &Rc<Nodes>, kinds: &[u64], until: Duration) {
         }
         pause(&mut random, 1).await;
     }
-    while cluster.clients.get() > 0 || Rc::strong_count(&running) > 1 {
+    while cluster.history.borrow().running_clients > 0 || Rc::strong_count(&running) > 1 {
         sim::sleep(POLL).await;
     }
     cluster.nodes.iter().for_each(|node| node.machine.cancel_crash());
@@ -318,10 +319,6 @@ async fn fail_disk(cluster: &Nodes, node: &Broker, span: Duration, random: &mut 
 impl Target for Nodes {
     fn history(&self) -> &RefCell<History> {
         &self.history
-    }
-
-    fn clients(&self) -> &Cell<usize> {
-        &self.clients
     }
 
     fn brokers(&self) -> &[Broker] {

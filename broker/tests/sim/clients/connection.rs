@@ -2,6 +2,8 @@
 
 use std::cell::RefMut;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -33,12 +35,61 @@ impl Failure {
     }
 }
 
-struct Connection {
+/// A connection to one listener.
+pub struct Connection {
+    /// A request fails after waiting this long for a byte of its response.
+    pub timeout: Duration,
     stream: Stream,
     input: Vec<u8>,
     /// The correlation ids of the last request and of the last response.
     sent: i32,
     received: i32,
+}
+
+impl Connection {
+    pub fn open(address: SocketAddr, timeout: Duration) -> Connection {
+        let stream = Stream::connect(address);
+        Connection { timeout, stream, input: Vec::new(), sent: 0, received: 0 }
+    }
+
+    pub fn send(&mut self, api: &Api, version: i16, request: &impl Message) {
+        self.sent += 1;
+        let body = |out: &mut Vec<u8>| request.write(version, out);
+        self.stream.send(encode_request(api, version, self.sent, Some("sim"), body));
+    }
+
+    /// The response to the oldest request in flight.
+    pub async fn receive<R: Message>(&mut self, api: &Api, version: i16) -> Outcome<R> {
+        let end = loop {
+            let size = self.input.first_chunk().map(|it| u32::from_be_bytes(*it) as usize);
+            if let Some(size) = size.filter(|size| self.input.len() >= 4 + size) {
+                break 4 + size;
+            }
+            match self.stream.receive(self.timeout).await {
+                Ok(bytes) => self.input.extend(bytes),
+                Err(error) => return Err(Failure::Connection(error.kind())),
+            }
+        };
+        let frame = &self.input[4..end];
+        let (id, body) = header::parse_response(api, version, frame).expect("a response header");
+        self.received += 1;
+        assert_eq!(id, self.received, "responses come in the order of their requests");
+        let response = R::read_from(version, &mut Reader::new(body)).expect("a valid response");
+        self.input.drain(..end);
+        Ok(response)
+    }
+
+    pub async fn call<R: Message + Debug>(
+        &mut self,
+        api: &Api,
+        version: i16,
+        request: &(impl Message + Debug),
+    ) -> Outcome<R> {
+        self.send(api, version, request);
+        let (sent, response) = (sim::elapsed(), self.receive(api, version).await);
+        tracing::debug!(?sent, version, ?request, ?response);
+        response
+    }
 }
 
 pub struct Client {
@@ -70,54 +121,32 @@ impl Client {
         self.target.history().borrow_mut()
     }
 
+    /// The connection to `port`, which is opened if there is none.
+    fn connection(&mut self, port: u16) -> &mut Connection {
+        let open = || Connection::open(self.target.address(port), self.timeout);
+        let connection = self.connections.entry(port).or_insert_with(open);
+        connection.timeout = self.timeout;
+        connection
+    }
+
     pub fn send(&mut self, port: u16, api: &Api, version: i16, request: &impl Message) {
-        let connection = self.connections.entry(port).or_insert_with(|| Connection {
-            stream: Stream::connect(self.target.address(port)),
-            input: Vec::new(),
-            sent: 0,
-            received: 0,
-        });
-        connection.sent += 1;
-        let body = |out: &mut Vec<u8>| request.write(version, out);
-        connection.stream.send(encode_request(api, version, connection.sent, Some("sim"), body));
+        self.connection(port).send(api, version, request);
     }
 
     /// The response to the oldest request in flight to `port`.
     pub async fn receive<R: Message>(&mut self, port: u16, api: &Api, version: i16) -> Outcome<R> {
-        let connection = self.connections.get_mut(&port).expect("a request was sent");
-        let end = loop {
-            let size = connection.input.first_chunk().map(|it| u32::from_be_bytes(*it) as usize);
-            if let Some(size) = size.filter(|size| connection.input.len() >= 4 + size) {
-                break 4 + size;
-            }
-            match connection.stream.receive(self.timeout).await {
-                Ok(bytes) => connection.input.extend(bytes),
-                Err(error) => {
-                    self.connections.clear();
-                    return Err(Failure::Connection(error.kind()));
-                }
-            }
-        };
-        let frame = &connection.input[4..end];
-        let (id, body) = header::parse_response(api, version, frame).expect("a response header");
-        connection.received += 1;
-        assert_eq!(id, connection.received, "responses come in the order of their requests");
-        let response = R::read_from(version, &mut Reader::new(body)).expect("a valid response");
-        connection.input.drain(..end);
-        Ok(response)
+        self.connection(port).receive(api, version).await.inspect_err(|_| self.connections.clear())
     }
 
-    pub async fn call<R: Message + std::fmt::Debug>(
+    pub async fn call<R: Message + Debug>(
         &mut self,
         port: u16,
         api: &Api,
         version: i16,
-        request: &(impl Message + std::fmt::Debug),
+        request: &(impl Message + Debug),
     ) -> Outcome<R> {
-        self.send(port, api, version, request);
-        let (sent, response) = (sim::elapsed(), self.receive(port, api, version).await);
-        tracing::debug!(?sent, version, ?request, ?response);
-        response
+        let response = self.connection(port).call(api, version, request).await;
+        response.inspect_err(|_| self.connections.clear())
     }
 
     /// Clears the cached leaders and coordinators, so that they are looked up again.

@@ -122,7 +122,7 @@ pub fn spawn_all(target: &Rc<impl Target + 'static>) {
     for _ in 0..MEMBERS {
         let (mut member, target, mut random) =
             (Member::new(target.clone()), target.clone(), sim::random());
-        target.clients().update(|count| count + 1);
+        target.history().borrow_mut().running_clients += 1;
         sim::spawn(async move {
             while sim::elapsed() < target.workload().0 {
                 let _ = member.act().await;
@@ -134,7 +134,7 @@ pub fn spawn_all(target: &Rc<impl Target + 'static>) {
                 let beats_max = random.pick(&[1, 1, 1, 1, 1, 1, 6]);
                 pause(&mut random, beats_max).await;
             }
-            target.clients().update(|count| count - 1);
+            target.history().borrow_mut().running_clients -= 1;
         });
     }
 }

@@ -7,16 +7,17 @@ pub mod consumer;
 pub mod member;
 pub mod offsets;
 pub mod producer;
+pub mod requests;
 pub mod table;
 pub mod transactional;
 pub mod worker;
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-pub use connection::{Client, Failure, Outcome};
+pub use connection::{Client, Connection, Failure, Outcome};
 use ringlog_shard::sim::{self, Random};
 
 use crate::cluster::broker::Broker;
@@ -36,9 +37,6 @@ const BEAT_MICROS: u64 = 1_300_000;
 /// What clients talk to: one node, or a cluster.
 pub trait Target {
     fn history(&self) -> &RefCell<History>;
-
-    /// The number of clients from [`spawn_all`] that are still running.
-    fn clients(&self) -> &Cell<usize>;
 
     /// The brokers, which have the ids 1, 2, 3 and so on.
     fn brokers(&self) -> &[Broker];
@@ -109,7 +107,7 @@ pub fn spawn(
 ) {
     let mut client = Client::new(node.clone());
     let (until, pace) = node.workload();
-    node.clients().update(|count| count + 1);
+    node.history().borrow_mut().running_clients += 1;
     sim::spawn(async move {
         while sim::elapsed() < until {
             if act(&mut client).await.is_err() || client.random.percent(10) {
@@ -119,6 +117,6 @@ pub fn spawn(
                 pause(&mut client.random, beats_max.div_ceil(pace)).await;
             }
         }
-        client.target.clients().update(|count| count - 1);
+        client.history().running_clients -= 1;
     });
 }

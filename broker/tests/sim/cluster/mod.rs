@@ -33,7 +33,6 @@ pub struct Cluster {
     pub brokers: Vec<Broker>,
     pub controller: RefCell<Controller>,
     history: RefCell<History>,
-    clients: Cell<usize>,
     /// The last process of broker [`Controller::damaged`] that may lose data, as a crash count.
     damaged_process: Cell<u64>,
     /// Whether the damaged broker's disk is still to be replaced, which loses its data once more.
@@ -49,7 +48,7 @@ pub async fn exercise(has_queue: bool) {
     cluster.launch();
     clients::spawn_all(&cluster);
     faults::inject(&cluster, &faults::draw(), FAULTY_SPAN).await;
-    while cluster.clients.get() > 0 {
+    while cluster.history.borrow().running_clients > 0 {
         sim::sleep(POLL).await;
     }
     cluster.heal().await;
@@ -94,7 +93,6 @@ impl Cluster {
                 is_replicated: true,
                 ..History::new(Durability::Written)
             }),
-            clients: Cell::new(0),
             damaged_process: Cell::new(0),
             awaits_new_disk: Cell::new(false),
             slow_until: Cell::default(),
@@ -212,10 +210,6 @@ impl Cluster {
 impl Target for Cluster {
     fn history(&self) -> &RefCell<History> {
         &self.history
-    }
-
-    fn clients(&self) -> &Cell<usize> {
-        &self.clients
     }
 
     fn brokers(&self) -> &[Broker] {

@@ -2,10 +2,7 @@
 
 use std::time::Duration;
 
-use ringlog_client::requests;
 use ringlog_shard::sim::{self, Crash, DiskFault};
-use ringlog_wire::ErrorCode;
-use ringlog_wire::api::delete_topics::{self, DeleteTopicsResponse};
 
 use super::{Story, tell};
 use crate::quorum::Nodes;
@@ -34,11 +31,8 @@ fn writes_go_on_within_ten_seconds_when_a_node_cannot_write() {
 }
 
 async fn delete_topic(story: &Story, via: i32) {
-    let request = requests::delete_topics(&["t"], 5000);
-    let port = story.node(via).address.port();
-    let deleted: DeleteTopicsResponse =
-        story.client().call(port, &delete_topics::API, 5, &request).await.unwrap();
-    assert_eq!(deleted.responses[0].error_code, ErrorCode::None);
+    let metadata = Nodes::metadata(&mut story.client(), story.node(via)).await.unwrap();
+    story.connect(via).delete_topic(metadata.topics[0].topic_id).await;
 }
 
 #[test]

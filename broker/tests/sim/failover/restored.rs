@@ -1,8 +1,6 @@
 //! Nodes that return with an old copy of their data directory, and crashes of all nodes.
 
-use ringlog_client::requests;
-use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
-use ringlog_wire::api::list_offsets::{self, EARLIEST, LATEST, ListOffsetsResponse};
+use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 
 use super::*;
 use crate::stories::files::Files;
@@ -14,31 +12,19 @@ impl Story {
         sim::sleep(seconds(5)).await;
     }
 
-    async fn create(&self, name: &str, num_partitions: i32, replication_factor: i16) {
-        let mut request = requests::create_topic(name, num_partitions, replication_factor, []);
-        request.timeout_ms = 5000;
-        let port = self.node(1).address.port();
-        let created: CreateTopicsResponse =
-            self.client().call(port, &create_topics::API, 7, &request).await.unwrap();
-        assert_eq!(created.topics[0].error_code, ErrorCode::None);
-    }
-
-    /// The ports of the leaders of the partitions of `t`, according to node 2.
-    async fn leader_ports(&self) -> Vec<u16> {
+    /// The leaders of the partitions of `t`, according to node 2.
+    async fn leaders(&self) -> Vec<i32> {
         let metadata = Nodes::metadata(&mut self.client(), self.node(2)).await.expect("it runs");
         let topic = metadata.topics.iter().find(|it| it.name.as_deref() == Some("t"));
         let partitions = topic.expect("the topic exists").partitions.iter();
-        partitions.map(|it| self.node(it.leader_id).address.port()).collect()
+        partitions.map(|it| it.leader_id).collect()
     }
 
     /// The [`EARLIEST`] or [`LATEST`] offset of each partition of `t`.
     async fn offsets(&self, timestamp: i64) -> Vec<i64> {
         let mut offsets = Vec::new();
-        for (partition_index, port) in (0..).zip(self.leader_ports().await) {
-            let request = requests::list_offsets("t", [(partition_index, timestamp)]);
-            let response: ListOffsetsResponse =
-                self.client().call(port, &list_offsets::API, 7, &request).await.unwrap();
-            offsets.push(response.topics[0].partitions[0].offset);
+        for (index, leader) in (0..).zip(self.leaders().await) {
+            offsets.push(self.connect(leader).list_offset("t", index, timestamp).await.unwrap());
         }
         offsets
     }
@@ -205,11 +191,8 @@ fn intact_replicas_do_not_truncate_to_a_restored_one_that_returns_last() {
 fn deleted_records_stay_deleted_after_a_crash_of_all_nodes() {
     tell(Duration::ZERO, async |story| {
         story.write_everywhere(1).await;
-        for (partition_index, port) in (0..).zip(story.leader_ports().await) {
-            let request = requests::delete_records("t", [(partition_index, 1)], 5000);
-            let response: DeleteRecordsResponse =
-                story.client().call(port, &delete_records::API, 2, &request).await.unwrap();
-            assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::None);
+        for (index, leader) in (0..).zip(story.leaders().await) {
+            assert_eq!(story.connect(leader).delete_records("t", index, 1).await, Ok(()));
         }
         story.cluster.nodes.iter().for_each(|node| node.crash(Crash::Kill));
         (1..=3).for_each(|id| story.start(id));

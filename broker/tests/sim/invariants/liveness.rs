@@ -27,7 +27,7 @@ const SPAN_MAX: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 pub async fn check(node: &Rc<Node>) {
-    while node.clients.get() > 0 {
+    while node.history.borrow().running_clients > 0 {
         sim::sleep(RETRY_PAUSE).await;
     }
     let client = &mut Client::new(node.clone());

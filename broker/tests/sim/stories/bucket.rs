@@ -3,21 +3,21 @@
 
 use std::time::Duration;
 
-use ringlog_client::requests;
 use ringlog_partition::tier::bucket::Request;
 use ringlog_partition::tier::layout;
 use ringlog_partition::tier::layout::Keys;
 use ringlog_partition::tier::manifest::Manifest;
 use ringlog_shard::sim::{self, Crash, DiskFault};
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
-use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse, PartitionData};
-use ringlog_wire::api::list_offsets::{self, EARLIEST, ListOffsetsResponse};
-use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
+use ringlog_wire::api::fetch::FetchRequest;
+use ringlog_wire::api::list_offsets::EARLIEST;
+use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
 use super::health::assert_problems;
-use super::records::{of_producer, record, texts};
-use super::{POLL, Setup, Story, WAIT_MAX, seconds, tell};
+use super::records::{of_producer, record};
+use super::{POLL, Setup, Story, seconds, tell};
+use crate::clients::Outcome;
+use crate::clients::requests::fetch_request;
 use crate::cluster::replicas::first_segment;
 use crate::tier::BROKER_SETTINGS;
 use crate::tier::bucket::{Bucket, Mishap};
@@ -91,58 +91,13 @@ impl Story {
         self.bucket().disturb(FOREVER, |_, _| Some(Mishap::Refused));
     }
 
-    /// Sends the leader one fetch with `read_committed`.
-    pub async fn fetch_once(&self, fetch_offset: i64) -> PartitionData {
-        let request = FetchRequest {
-            isolation_level: 1,
-            min_bytes: 1,
-            max_wait_ms: 500,
-            ..requests::fetch(TOPIC, [(0, fetch_offset)], 1 << 20)
-        };
-        let response =
-            self.call::<FetchResponse>(self.leader(TOPIC), &fetch::API, 12, &request).await;
-        response.expect("the leader answers").responses.remove(0).partitions.remove(0)
-    }
-
     /// Consumes with `read_committed` from `offset` to the high watermark.
-    pub async fn consume_committed(&self, mut offset: i64) -> Vec<String> {
-        let (began, mut found) = (sim::elapsed(), Vec::new());
-        loop {
-            let data = self.fetch_once(offset).await;
-            assert_ne!(data.error_code, ErrorCode::OffsetOutOfRange);
-            assert!(sim::elapsed() < began + WAIT_MAX, "offset {offset} is unreadable: {data:?}");
-            let mut aborted = data.aborted_transactions.unwrap_or_default();
-            let mut bytes = data.records.as_deref().unwrap_or_default();
-            while let Ok((batch, rest)) = Batch::parse(bytes) {
-                let header = batch.header();
-                let has_begun = aborted.iter().any(|it| it.first_offset <= header.base_offset);
-                if header.is_control() {
-                    aborted.retain(|it| it.first_offset > header.base_offset);
-                } else if !(header.is_transactional() && has_begun) {
-                    found.extend(texts(&batch));
-                }
-                (offset, bytes) = (header.next_offset(), rest);
-            }
-            if data.error_code.is_none() && offset >= data.high_watermark {
-                return found;
-            }
-            sim::sleep(POLL).await;
-        }
+    pub async fn consume_committed(&self, offset: i64) -> Vec<String> {
+        self.consume_with(committed_fetch(offset)).await
     }
 
-    async fn list_offset(&self, timestamp: i64) -> Result<i64, ErrorCode> {
-        let request = requests::list_offsets(TOPIC, [(0, timestamp)]);
-        let response = self.call(self.leader(TOPIC), &list_offsets::API, 7, &request).await;
-        let response: ListOffsetsResponse = response.expect("the leader answers");
-        let found = &response.topics[0].partitions[0];
-        if found.error_code.is_none() { Ok(found.offset) } else { Err(found.error_code) }
-    }
-
-    /// Returns whether the leader has answered.
-    async fn delete_before(&self, offset: i64) -> bool {
-        let request = requests::delete_records(TOPIC, [(0, offset)], 5000);
-        let leader = self.leader(TOPIC);
-        self.call::<DeleteRecordsResponse>(leader, &delete_records::API, 2, &request).await.is_ok()
+    async fn list_offset(&self, timestamp: i64) -> Outcome<i64> {
+        self.connect(self.leader(TOPIC)).list_offset(TOPIC, 0, timestamp).await
     }
 
     fn orphan(&self) -> Option<String> {
@@ -153,13 +108,19 @@ impl Story {
     /// Asserts that offset 0 cannot be read now, and that no consumer would skip it.
     async fn assert_unreadable_but_kept(&self) {
         for _ in 0..5 {
-            let data = self.fetch_once(0).await;
+            let data = self.connect(self.leader(TOPIC)).fetch(&committed_fetch(0)).await;
             assert_ne!(data.error_code, ErrorCode::OffsetOutOfRange);
             assert!(data.records.unwrap_or_default().is_empty());
             assert!(matches!(self.list_offset(EARLIEST).await, Ok(0) | Err(_)));
             sim::sleep(seconds(1)).await;
         }
     }
+}
+
+/// A fetch with `read_committed`, which waits for the bucket.
+fn committed_fetch(offset: i64) -> FetchRequest {
+    let plain = fetch_request(&[TOPIC], offset);
+    FetchRequest { isolation_level: 1, min_bytes: 1, max_wait_ms: 500, ..plain }
 }
 
 fn puts(request: &Request, suffix: &str) -> bool {
@@ -359,8 +320,9 @@ fn all_replicas_keep_a_segment_with_a_vanished_object_through_restarts_and_faile
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn writes_go_on_while_the_bucket_is_away_for_hours() {
-    // The task interval is the default here.
-    tell(Setup { settings: &BROKER_SETTINGS[..1], ..ONE }, async |story| {
+    // The task interval is the default here. Rare heartbeats make the hours cheaper to simulate.
+    const SETTINGS: &[&str] = &[BROKER_SETTINGS[0], "broker.heartbeat.interval.ms=2000"];
+    tell(Setup { settings: SETTINGS, ..ONE }, async |story| {
         story.create_tiered(&[1], &[FREE_AT_ONCE]).await;
         story.append(&["first"]).await;
         story.wait_for_local_start(&[1], 1).await;
@@ -418,7 +380,7 @@ fn aborted_records_and_look_ups_by_time_are_right_at_the_seam_of_the_tiers() {
         assert_eq!(story.consume_committed(0).await, ["a", "b", "c"]);
         assert_eq!(story.list_offset(before_aborted).await, Ok(2));
         assert_eq!(story.list_offset(before_marker).await, Ok(4));
-        assert!(story.delete_before(1).await);
+        assert_eq!(story.connect(1).delete_records(TOPIC, 0, 1).await, Ok(()));
         assert_eq!(story.list_offset(0).await, Ok(1));
     });
 }
@@ -489,7 +451,7 @@ fn uploads_go_on_after_a_crash_during_a_deletion_of_records_that_were_never_uplo
             story.cut_off_bucket();
             story.append(&["a", "b", "c"]).await;
             story.broker(1).machine.crash_after(operations, Crash::Kill);
-            story.delete_before(end + 2).await;
+            _ = story.connect(1).delete_records(TOPIC, 0, end + 2).await;
             story.broker(1).machine.cancel_crash();
             story.kill(1);
             story.bucket().heal();

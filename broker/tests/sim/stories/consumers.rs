@@ -1,15 +1,15 @@
 //! Consumers that pause, reconnect, or have metadata that differs from the broker's.
 
-use ringlog_client::requests;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
-use ringlog_wire::api::{delete_topics, list_offsets, offset_for_leader_epoch};
+use ringlog_wire::api::{list_offsets, offset_for_leader_epoch};
 use ringlog_wire::message::Message;
 
 use super::bucket::{FREE_AT_ONCE, ONE, TOPIC};
 use super::{POLL, Setup, Story, seconds, tell};
-use crate::clients::Client;
+use crate::clients::Connection;
+use crate::clients::requests::fetch_request;
 
 const LIVE: &str = "live";
 const THREE_SHARDS: Setup = Setup { brokers: 1, shards: 3, ..Setup::DEFAULT };
@@ -19,24 +19,22 @@ async fn create_live(story: &Story) {
     story.produce(LIVE, "new").await;
 }
 
-/// A fetch without a session for the first partition of each topic.
+/// A fetch that waits for records.
 fn request(topics: &[&str], fetch_offset: i64) -> FetchRequest {
-    let topics =
-        topics.iter().flat_map(|name| requests::fetch(name, [(0, fetch_offset)], 1 << 20).topics);
-    FetchRequest { topics: topics.collect(), min_bytes: 1, max_wait_ms: 2000, ..Default::default() }
+    FetchRequest { min_bytes: 1, max_wait_ms: 2000, ..fetch_request(topics, fetch_offset) }
 }
 
 /// Sends a fetch on a new connection, which any shard may accept.
-async fn send(story: &Story, request: &FetchRequest) -> Client {
-    let mut client = Client::new(story.cluster.clone());
+async fn send(story: &Story, request: &FetchRequest) -> Connection {
+    let mut client = story.connect(1);
     client.timeout = seconds(1);
-    client.send(story.broker(1).address.port(), &fetch::API, 12, request);
+    client.send(&fetch::API, 12, request);
     sim::sleep(POLL).await;
     client
 }
 
-async fn receive(story: &Story, client: &mut Client) -> FetchResponse {
-    client.receive(story.broker(1).address.port(), &fetch::API, 12).await.unwrap()
+async fn receive(client: &mut Connection) -> FetchResponse {
+    client.receive(&fetch::API, 12).await.unwrap()
 }
 
 /// The topics that have records in a response, which must have no errors.
@@ -54,11 +52,11 @@ fn a_slow_consumer_gets_records_from_the_bucket_beside_new_ones() {
         story.create_tiered(&[1], &[FREE_AT_ONCE]).await;
         story.append(&["first", "second"]).await;
         story.wait_until("a record leaves the disk", || story.local_start(1) > 0).await;
-        let (mut client, both) = (Client::new(story.cluster.clone()), request(&[LIVE, TOPIC], 0));
+        let (mut client, both) = (story.connect(1), request(&[LIVE, TOPIC], 0));
+        client.timeout = seconds(3);
         let mut fetch_after = async |pause| {
             sim::sleep(pause).await;
-            let port = story.broker(1).address.port();
-            with_records(client.call(port, &fetch::API, 12, &both).await.unwrap())
+            with_records(client.call(&fetch::API, 12, &both).await.unwrap())
         };
         for _ in 0..2 {
             assert_eq!(fetch_after(seconds(35)).await, [LIVE, TOPIC]);
@@ -79,7 +77,7 @@ fn a_slow_consumer_gets_records_from_the_bucket_beside_new_ones() {
 fn a_fetch_session_continues_and_ends_on_any_shard() {
     tell(THREE_SHARDS, async |story| {
         create_live(&story).await;
-        let call = async |request| receive(&story, &mut send(&story, &request).await).await;
+        let call = async |request| receive(&mut send(&story, &request).await).await;
         for end in 1..10 {
             let first = FetchRequest { session_epoch: 0, ..request(&[LIVE], 0) };
             let session_id = call(first).await.session_id;
@@ -90,9 +88,9 @@ fn a_fetch_session_continues_and_ends_on_any_shard() {
             };
             let mut earlier = send(&story, &next(1, &[LIVE], end)).await;
             let mut later = send(&story, &next(2, &[], 0)).await;
-            assert!(with_records(receive(&story, &mut earlier).await).is_empty());
+            assert!(with_records(receive(&mut earlier).await).is_empty());
             story.produce(LIVE, "new").await;
-            let woken = receive(&story, &mut later).await;
+            let woken = receive(&mut later).await;
             assert_eq!((woken.session_id, with_records(woken)), (session_id, vec![LIVE.into()]));
 
             assert_eq!(call(next(9, &[], 0)).await.error_code, ErrorCode::InvalidFetchSessionEpoch);
@@ -105,15 +103,12 @@ fn a_fetch_session_continues_and_ends_on_any_shard() {
 
 #[test]
 fn a_fetch_by_name_of_a_deleted_topic_gets_an_error_that_old_clients_know() {
-    use delete_topics::*;
     tell(THREE_SHARDS, async |story| {
         for _ in 0..6 {
             create_live(&story).await;
             let mut waiting = send(&story, &request(&[LIVE], 1)).await;
-            let topics = vec![DeleteTopicState { name: None, topic_id: story.topic_id(LIVE) }];
-            let deletion = DeleteTopicsRequest { topics, timeout_ms: 5000, ..Default::default() };
-            story.call::<DeleteTopicsResponse>(1, &API, 6, &deletion).await.unwrap();
-            let code = receive(&story, &mut waiting).await.errors()[0];
+            story.connect(1).delete_topic(story.topic_id(LIVE)).await;
+            let code = receive(&mut waiting).await.errors()[0];
             let known = [ErrorCode::UnknownTopicOrPartition, ErrorCode::NotLeaderOrFollower];
             assert!(known.contains(&code), "{code}");
         }

@@ -50,6 +50,8 @@ fn large_replies_are_sent_without_a_copy_by_default() {
             story.produce("orders", &value).await;
         }
         assert_eq!(story.consume("orders", 0).await.len(), 5);
+        // The broker counts a send when it has completed.
+        sim::sleep(seconds(1)).await;
         let sent = async |path: &str| {
             story.metric(1, &format!("ringlog_sent_bytes_total{{path=\"{path}\"}}")).await
         };

@@ -1,13 +1,13 @@
 //! Segments that are missing from a log, or cut short, are fetched from other replicas.
 
-use ringlog_client::requests;
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim;
-use ringlog_wire::api::fetch::{self, FetchResponse};
+use ringlog_wire::api::fetch::FetchRequest;
 
 use super::health::{assert_logged, assert_problems, tell_with_log};
 use super::records::of_producer;
 use super::{Setup, Story, seconds, tell};
+use crate::clients::requests::fetch_request;
 
 const SETUP: Setup =
     Setup { settings: &["transaction.partition.verification.enable=false"], ..Setup::DEFAULT };
@@ -64,11 +64,9 @@ async fn write_and_damage(story: &Story, replicas: &[i32], victims: &[i32], dama
 
 /// The first offsets of the aborted transactions of which broker 1 tells a reader at offset 3.
 async fn aborted(story: &Story) -> Vec<i64> {
-    let mut request = requests::fetch("orders", [(0, 3)], 1 << 20);
-    request.isolation_level = 1;
-    let response: FetchResponse = story.call(1, &fetch::API, 12, &request).await.expect("answered");
-    let aborted = response.responses[0].partitions[0].aborted_transactions.iter().flatten();
-    aborted.map(|it| it.first_offset).collect()
+    let request = FetchRequest { isolation_level: 1, ..fetch_request(&["orders"], 3) };
+    let aborted = story.connect(1).fetch(&request).await.aborted_transactions;
+    aborted.iter().flatten().map(|it| it.first_offset).collect()
 }
 
 #[test]
@@ -130,10 +128,8 @@ fn offsets_that_no_replica_has_are_skipped_with_an_error_in_the_log() {
 fn a_gap_is_filled_before_it_reaches_the_bucket() {
     tell(super::bucket::THREE, async |story| {
         write_and_damage(&story, &[1, 2, 3], &[1], remove_all_files).await;
-        let id = story.topic_id("orders");
-        for (name, value) in [("remote.storage.enable", "true"), super::bucket::FREE_AT_ONCE] {
-            story.cluster.decide(|controller| controller.set_topic_config(id, name, Some(value)));
-        }
+        let tiered = [("remote.storage.enable", "true"), super::bucket::FREE_AT_ONCE];
+        story.configure_topic("orders", &tiered).await;
         let is_freed = |id| story.stored(id, "orders-0").len() <= 1;
         story.wait_until("only the bucket has the records", || (1..=3).all(is_freed)).await;
         assert_eq!(story.consume("orders", 0).await, ALL);

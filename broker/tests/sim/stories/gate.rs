@@ -16,8 +16,7 @@ const TWO: Setup = Setup { brokers: 2, ..THREE };
 async fn fail_over_uncleanly(story: &Story) {
     story.stop(1).await;
     story.start(2).await;
-    story.cluster.decide(|controller| controller.elect_uncleanly(Some(2)));
-    assert_eq!(story.leader(TOPIC), 2);
+    story.elect_uncleanly(TOPIC, 2).await;
 }
 
 /// Lets broker 1 follow and then lead again, and asserts that it serves `expected` too.
@@ -98,7 +97,9 @@ fn an_unclean_leader_ends_an_open_transaction_as_the_bucket_says() {
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn a_crash_at_any_step_of_continuing_after_the_bucket_loses_no_record_and_no_producer() {
-    tell(TWO, async |story| {
+    // Ringlog's controller would otherwise wait for broker 1 after each crash of broker 2.
+    let controller_settings = &["unclean.leader.election.enable=true"];
+    tell(Setup { controller_settings, ..TWO }, async |story| {
         story.create_tiered(&[1, 2], &[]).await;
         story.append(&["a", "b"]).await;
         story.stop(2).await;

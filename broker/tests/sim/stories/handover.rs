@@ -96,7 +96,7 @@ fn a_shard_beside_a_stuck_one_stops_leading_although_it_gets_no_metadata() {
         let mut codes: Vec<_> = codes.try_iter().collect();
         codes.dedup();
         assert_eq!(codes, [ErrorCode::NotLeaderOrFollower]);
-        assert!(!story.cluster.serves(story.broker(1)), "clients are not sent to it any more");
+        assert!(!story.serves(1), "clients are not sent to it any more");
     });
 }
 

@@ -10,7 +10,6 @@ use tracing::Dispatch;
 use tracing::subscriber::NoSubscriber;
 
 use super::{POLL, Setup, Story, seconds, tell};
-use crate::cluster::controller::server;
 
 /// The log lines of all brokers of a story.
 #[derive(Clone, Default)]
@@ -35,7 +34,7 @@ impl Log {
 }
 
 /// Like [`tell`], but the story can read what the brokers log.
-pub fn tell_with_log(setup: Setup, story: impl AsyncFnOnce(Story, Log) + 'static) {
+pub fn tell_with_log(setup: Setup, story: impl AsyncFnOnce(Story, Log) + Clone + 'static) {
     let (log, filter) = (Log::default(), "ringlog_broker=info,ringlog_node=info");
     let writer = log.clone();
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
@@ -43,7 +42,11 @@ pub fn tell_with_log(setup: Setup, story: impl AsyncFnOnce(Story, Log) + 'static
     let _second = Dispatch::new(NoSubscriber::new());
     let _guard =
         tracing::subscriber::set_default(lines.with_writer(move || writer.clone()).finish());
-    tell(setup, async |handle| story(handle, log).await);
+    tell(setup, async move |handle| {
+        story(handle, log.clone()).await;
+        // The run with the next controller must not find these lines.
+        log.take();
+    });
 }
 
 #[track_caller]
@@ -111,8 +114,7 @@ fn a_raised_minimum_is_reported_like_a_lost_replica() {
     tell_with_log(Setup::DEFAULT, async |story, log| {
         story.create_topic("orders", 1, &[1, 2, 3], &[]).await;
         story.stop(3).await;
-        let id = story.topic_id("orders");
-        story.cluster.decide(|it| it.set_topic_config(id, "min.insync.replicas", Some("3")));
+        story.configure_topic("orders", &[("min.insync.replicas", "3")]).await;
         sim::sleep(seconds(1)).await;
         assert_problems(&story, 1, &["below min.insync.replicas"]).await;
         let lines = log.take();
@@ -174,7 +176,7 @@ fn many_changes_make_few_lines() {
 fn a_broker_with_the_id_of_any_controller_exits_and_says_why() {
     tell(Setup::DEFAULT, async |story| {
         story.stop(3).await;
-        for id in server::VOTERS {
+        for (id, _) in story.voters() {
             let broker = story.broker(3);
             let mut flags = broker.flags.take();
             (flags.node_id, flags.data_dir) = (Some(id), Some(format!("/{id}").into()));
@@ -184,7 +186,7 @@ fn a_broker_with_the_id_of_any_controller_exits_and_says_why() {
             story.wait_until("it exits", || broker.exit_error.borrow().is_some()).await;
             let why = broker.exit_error.take().unwrap();
             assert!(why.contains(&format!("node id {id} belongs to a controller")), "{why}");
-            assert!(!story.cluster.controller.borrow().brokers.contains_key(&id));
+            assert!(!story.image().brokers.contains_key(&id));
             sim::sleep(seconds(1)).await;
         }
     });

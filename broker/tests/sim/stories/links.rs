@@ -13,14 +13,14 @@ use ringlog_wire::client::encode_request;
 use ringlog_wire::header::{self, RequestHeader};
 use ringlog_wire::link::{self, Action, Entry, Push, PushDecoder, Report, StreamId, Terms};
 use ringlog_wire::message::Message;
-use ringlog_wire::records::RemoveTopicRecord;
 use ringlog_wire::{ErrorCode, frame};
 
 use super::health::{assert_logged, tell_with_log};
 use super::records::record;
-use super::{Setup, Story, seconds, tell};
+use super::{LONG_SESSIONS, Setup, Story, seconds, tell};
 
-const PAIR: Setup = Setup { brokers: 2, ..Setup::DEFAULT };
+/// The long sessions keep a paused or impersonated broker in the cluster.
+const PAIR: Setup = Setup { brokers: 2, controller_settings: LONG_SESSIONS, ..Setup::DEFAULT };
 const PUSHED: &str = "ringlog_replication_pushed_bytes_total";
 
 /// Creates the topic `orders`, which broker 1 leads, with one record.
@@ -111,7 +111,7 @@ fn a_leader_does_not_reuse_the_offset_of_a_pushed_record_whose_write_failed() {
 
 #[test]
 fn a_paused_follower_holds_up_no_other_and_catches_up() {
-    tell(Setup::DEFAULT, async |story| {
+    tell(Setup { brokers: 3, ..PAIR }, async |story| {
         orders(&story, &[1, 2, 3]).await;
         story.broker(3).machine.pause(seconds(5));
         let before = story.metric(1, PUSHED).await;
@@ -138,11 +138,7 @@ fn a_topic_that_is_deleted_with_a_full_window_does_not_block_its_link() {
         story.broker(2).machine.pause(seconds(2));
         let (all, batch) = (Vec::from_iter(0..8), record(None, Some(&"x".repeat(200_000))));
         story.try_produce(1, ("doomed", &all), 1, &batch).await;
-        let topic_id = story.topic_id("doomed");
-        story.cluster.decide(|controller| {
-            controller.topics.remove(&topic_id);
-            controller.write(RemoveTopicRecord { topic_id });
-        });
+        story.connect(1).delete_topic(story.topic_id("doomed")).await;
         sim::sleep(seconds(4)).await;
         assert!(story.produce("orders", "afterwards").await < seconds(1));
     });
@@ -163,7 +159,7 @@ async fn next_request(stream: &Stream, input: &mut Vec<u8>) -> (i16, Vec<u8>) {
 /// Kills broker 1 and takes its place. Offers `version` of the link to the next follower. Returns
 /// the connection, and the key and the bytes of the follower's next request.
 async fn pose_as_leader(story: &Story, version: i16) -> (Stream, i16, Vec<u8>) {
-    story.kill(1);
+    story.kill_unnoticed(1);
     let stream = Listener::bind(story.broker(1).address).accept(seconds(5)).await;
     let (stream, mut input) = (stream.expect("the follower connects"), Vec::new());
     let (_, request) = next_request(&stream, &mut input).await;

@@ -3,11 +3,10 @@
 //! The story's requests arrive through the listener OUTSIDE. It advertises addresses that no
 //! machine has, so replication works only if the brokers use INSIDE among themselves.
 
-use ringlog_client::requests;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_cluster::{self, DescribeClusterRequest, DescribeClusterResponse};
-use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
 use ringlog_wire::api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
@@ -15,6 +14,7 @@ use ringlog_wire::api::produce::{self, ProduceResponse};
 
 use super::records::{ALL, record};
 use super::{Setup, Story, seconds, tell};
+use crate::clients::requests::{fetch_request, produce_request};
 
 /// The node id, host and port that broker `id` advertises for OUTSIDE.
 fn outside(id: i32) -> (i32, String, i32) {
@@ -59,15 +59,9 @@ async fn restart_with_listeners(story: &Story) {
 
 /// Fetches the start of `orders` from a broker, as a consumer in `rack`.
 async fn fetch_from(story: &Story, broker: i32, rack: &str, leader_epoch: i32) -> FetchResponse {
-    let partition = FetchPartition {
-        current_leader_epoch: leader_epoch,
-        partition_max_bytes: 1 << 20,
-        ..Default::default()
-    };
-    let (topic_id, partitions) = (story.topic_id("orders"), vec![partition]);
-    let topics = vec![FetchTopic { topic_id, partitions, ..Default::default() }];
-    let request =
-        FetchRequest { topics, session_epoch: -1, rack_id: rack.into(), ..Default::default() };
+    let mut request = FetchRequest { rack_id: rack.into(), ..fetch_request(&[""], 0) };
+    request.topics[0].topic_id = story.topic_id("orders");
+    request.topics[0].partitions[0].current_leader_epoch = leader_epoch;
     story.call(broker, &fetch::API, 16, &request).await.unwrap()
 }
 
@@ -112,7 +106,7 @@ fn rule_22_a_former_leader_names_the_new_one_for_the_clients_listener() {
         let old_epoch = story.partitions("orders")[0].leader_epoch;
         story.elect("orders", 2).await;
         sim::sleep(seconds(1)).await;
-        let request = requests::produce("orders", [(0, record(None, Some("late")))], ALL, 1000);
+        let request = produce_request("orders", &[0], ALL, &record(None, Some("late")));
         let told: ProduceResponse = story.call(1, &produce::API, 11, &request).await.unwrap();
         let partition = &told.responses[0].partition_responses[0];
         assert_eq!(partition.error_code, ErrorCode::NotLeaderOrFollower);

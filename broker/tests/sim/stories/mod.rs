@@ -2,12 +2,13 @@
 //! spells out each step, so unlike a random seed it tests the same case when the code changes. Time
 //! is simulated, so the results do not depend on the speed of this machine.
 //!
-//! Unless a story says otherwise, the brokers and controllers have Kafka's default settings: a
-//! session of 9 s, a heartbeat every 2 s, and 30 s for a follower to lag. The cluster's
-//! `min.insync.replicas` is 2.
+//! [`tell`] runs each story twice: with the model of Kafka's controllers, and with Ringlog's own
+//! [`controller`]. Unless a story says otherwise, all nodes have their default settings. The model
+//! fences a broker after 9 s of silence. Ringlog's controller does so after 2 s, or at once if the
+//! process has ended. A follower may lag for 30 s. The cluster's `min.insync.replicas` is 2.
 //!
 //! ```text
-//! cargo test --test sim stories                       all of them
+//! cargo test --test sim stories                       all but the slow ones
 //! RINGLOG_LOG=info cargo test --test sim NAME -- --nocapture
 //! ```
 
@@ -15,6 +16,7 @@ mod bucket;
 mod bucket_scale;
 mod compaction;
 mod consumers;
+mod controller;
 mod deadlines;
 mod fetching;
 pub mod files;
@@ -34,23 +36,26 @@ mod share_state;
 mod switching;
 mod tiering;
 
+use std::cell::{Cell, RefCell};
 use std::fmt::Debug;
 use std::rc::Rc;
 use std::time::Duration;
 
 use ringlog_console::health::Survey;
+use ringlog_metadata::{Fold, Image, PartitionImage};
 use ringlog_node::metrics::report;
 use ringlog_shard::sim::{self, Crash};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::Api;
 use ringlog_wire::message::Message;
-use ringlog_wire::records::PartitionRecord;
 
-use crate::clients::{Client, Outcome};
+use crate::clients::{Connection, Outcome, Target};
 use crate::cluster::Cluster;
 use crate::cluster::broker::Broker;
-use crate::cluster::controller::{Controller, server};
+use crate::cluster::controller::{self as model, CLUSTER_ID};
+use crate::quorum::Nodes;
 use crate::tier::bucket::Bucket;
+use controller::{Controller, OwnController};
 
 /// How often a condition is checked while a story waits for it.
 const POLL: Duration = Duration::from_millis(20);
@@ -63,7 +68,11 @@ pub const fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
 }
 
+/// With these [`Setup::controller_settings`], Ringlog's controller waits as long as Kafka's.
+const LONG_SESSIONS: &[&str] = &["broker.session.timeout.ms=9000"];
+
 /// The cluster that a story begins with.
+#[derive(Clone, Copy)]
 pub struct Setup {
     /// The number of brokers. Their ids begin at 1.
     pub brokers: i32,
@@ -71,8 +80,10 @@ pub struct Setup {
     pub shards: usize,
     /// The network round-trip time between two brokers.
     pub round_trip: Duration,
-    /// Static settings of every broker, each as `name=value`.
+    /// Static settings of every node, each as `name=value`.
     pub settings: &'static [&'static str],
+    /// Further settings of Ringlog's controller.
+    pub controller_settings: &'static [&'static str],
     /// Whether the brokers have a bucket for tiered storage.
     pub has_bucket: bool,
 }
@@ -84,55 +95,96 @@ impl Setup {
         shards: 2,
         round_trip: Duration::ZERO,
         settings: &[],
+        controller_settings: &[],
         has_bucket: false,
     };
+
+    fn broker(&self, id: i32) -> Broker {
+        let mut broker = Broker::new(id);
+        (broker.shards, broker.is_in_story) = (Some(self.shards), true);
+        broker.flags.get_mut().set = self.settings.iter().map(|it| it.to_string()).collect();
+        broker.machine.set_speed(Duration::from_micros(200), Duration::from_micros(20));
+        broker
+    }
+
+    /// Runs `main` in a new simulation, with brokers that are not started yet.
+    pub fn simulate(self, main: impl AsyncFnOnce(Vec<Broker>) + 'static) {
+        crate::show_log_lines();
+        sim::run(ringlog_simulation::seeds::single(), async move {
+            sim::set_network(Duration::from_micros(100), 4 << 20);
+            let brokers: Vec<_> = (1..=self.brokers).map(|id| self.broker(id)).collect();
+            for (index, one) in brokers.iter().enumerate() {
+                for other in &brokers[..index] {
+                    sim::set_distance(one.machine.ip(), other.machine.ip(), self.round_trip);
+                }
+            }
+            main(brokers).await;
+        });
+    }
+
+    /// Starts the brokers, and waits until all of them serve.
+    async fn start(self, cluster: Rc<dyn Target>, controller: Controller) -> Story {
+        let bucket = self.has_bucket.then(|| Bucket::create(cluster.clone(), 1000, 2));
+        let replayed = RefCell::new(Fold::new(Image::new(CLUSTER_ID)));
+        let story = Story { cluster, controller, bucket, replayed, replayed_bytes: Cell::new(0) };
+        for id in 1..=self.brokers {
+            story.start(id).await;
+        }
+        story
+    }
 }
 
-/// Starts a cluster, waits until all of its brokers serve, and then runs `story`.
-pub fn tell(setup: Setup, story: impl AsyncFnOnce(Story) + 'static) {
-    crate::show_log_lines();
-    sim::run(ringlog_simulation::seeds::single(), async move {
-        sim::set_network(Duration::from_micros(100), 4 << 20);
-        let brokers = (1..=setup.brokers).map(|id| {
-            let mut broker = Broker::new(id);
-            (broker.shards, broker.is_in_story) = (Some(setup.shards), true);
-            broker.flags.get_mut().set = setup.settings.iter().map(|it| it.to_string()).collect();
-            broker.machine.set_speed(Duration::from_micros(200), Duration::from_micros(20));
-            broker
-        });
-        let controller = Controller::new(METADATA_VERSION, seconds(9));
-        let cluster = Rc::new(Cluster::new(brokers.collect(), controller));
-        for (index, one) in cluster.brokers.iter().enumerate() {
-            for other in &cluster.brokers[..index] {
-                sim::set_distance(one.machine.ip(), other.machine.ip(), setup.round_trip);
-            }
+/// Runs `story` once with each kind of controller, in a cluster whose brokers all serve.
+pub fn tell(setup: Setup, story: impl AsyncFnOnce(Story) + Clone + 'static) {
+    let again = story.clone();
+    println!("The story runs with Ringlog's controller.");
+    setup.simulate(async move |mut brokers| {
+        let own = Rc::new(OwnController::start(&setup));
+        for broker in &mut brokers {
+            broker.flags.get_mut().join = Some(own.node.address.to_string());
         }
-        server::spawn(&cluster);
-        let bucket = setup.has_bucket.then(|| Bucket::create(cluster.clone(), 1000, 2));
-        let handle = Story { cluster, bucket };
-        for id in 1..=setup.brokers {
-            handle.start(id).await;
-        }
-        story(handle).await;
+        story(setup.start(Nodes::new(brokers), Controller::Own(own)).await).await;
+    });
+    tell_with_model(setup, "each story runs with both", async |it, _| again(it).await);
+}
+
+/// Runs `story` only with the model of Kafka's controllers, in which it may forge any record.
+fn tell_with_model(setup: Setup, why: &str, story: impl AsyncFnOnce(Story, Rc<Cluster>) + 'static) {
+    println!("The story runs with the model of Kafka's controllers, because {why}.");
+    setup.simulate(async move |brokers| {
+        let controller = model::Controller::new(METADATA_VERSION, seconds(9));
+        let cluster = Rc::new(Cluster::new(brokers, controller));
+        model::server::spawn(&cluster);
+        let handle = setup.start(cluster.clone(), Controller::Model(cluster.clone())).await;
+        story(handle, cluster).await;
     });
 }
 
 /// A story's handle to its cluster. Clones can be moved into other tasks.
 #[derive(Clone)]
 pub struct Story {
-    pub cluster: Rc<Cluster>,
+    cluster: Rc<dyn Target>,
+    controller: Controller,
+    /// The result of replaying the first `replayed_bytes` of the controller's metadata log.
+    replayed: RefCell<Fold>,
+    replayed_bytes: Cell<usize>,
     bucket: Option<Rc<Bucket>>,
 }
 
 impl Story {
     pub fn broker(&self, id: i32) -> &Broker {
-        self.cluster.broker(id)
+        &self.cluster.brokers()[id as usize - 1]
+    }
+
+    /// Whether a broker is up, and neither fenced nor shutting down.
+    pub fn serves(&self, id: i32) -> bool {
+        self.broker(id).is_up() && self.image().brokers.get(&id).is_some_and(|it| it.is_active())
     }
 
     /// Starts a broker's process without waiting for it.
     pub fn launch(&self, id: i32) {
-        let cluster = self.cluster.clone();
-        sim::spawn(async move { cluster.broker(id).run().await });
+        let story = self.clone();
+        sim::spawn(async move { story.broker(id).run().await });
     }
 
     /// Starts a broker, and waits until the controller has unfenced it.
@@ -142,7 +194,7 @@ impl Story {
         let broker = self.broker(id);
         let serves = || {
             assert_eq!(*broker.exit_error.borrow(), None, "broker {id} does not start");
-            self.cluster.serves(broker)
+            self.serves(id)
         };
         self.wait_until(&format!("broker {id} serves"), serves).await;
     }
@@ -157,12 +209,20 @@ impl Story {
         self.broker(id).crash(Crash::Kill);
     }
 
+    /// Kills a broker, and hides that from the controller for the span of [`LONG_SESSIONS`].
+    pub fn kill_unnoticed(&self, id: i32) {
+        self.cut_off(self.broker(id), seconds(9));
+        self.kill(id);
+    }
+
     /// Cuts the network between all brokers and all controllers for `span`.
     pub fn cut_off_controllers(&self, span: Duration) {
-        for broker in &self.cluster.brokers {
-            for controller in server::addresses() {
-                sim::partition(broker.machine.ip(), controller.ip(), span);
-            }
+        self.cluster.brokers().iter().for_each(|broker| self.cut_off(broker, span));
+    }
+
+    fn cut_off(&self, broker: &Broker, span: Duration) {
+        for (_, controller) in self.voters() {
+            sim::partition(broker.machine.ip(), controller.ip(), span);
         }
     }
 
@@ -176,60 +236,33 @@ impl Story {
         sim::elapsed() - began
     }
 
-    /// Creates a topic on the controller, without waiting for the brokers. All partitions have the
-    /// same `replicas`, with the first one as the leader.
-    pub async fn create_topic(
-        &self,
-        name: &str,
-        partitions: i32,
-        replicas: &[i32],
-        settings: &[(&str, &str)],
-    ) {
-        self.cluster.decide(|controller| {
-            let id = controller.add_topic(name);
-            for (setting, value) in settings {
-                controller.set_topic_config(id, setting, Some(value));
-            }
-            (0..partitions).for_each(|_| controller.add_partition(id, replicas.to_vec()));
-        });
-    }
-
     pub fn topic_id(&self, name: &str) -> Uuid {
-        let controller = self.cluster.controller.borrow();
-        *controller.topics.iter().find(|(_, it)| it.name == name).expect("the topic exists").0
+        self.image().topic_named(name).expect("the topic exists").id
     }
 
     /// The controller's current state of a topic's partitions.
-    pub fn partitions(&self, topic: &str) -> Vec<PartitionRecord> {
-        self.cluster.controller.borrow().topics[&self.topic_id(topic)].partitions.clone()
+    pub fn partitions(&self, topic: &str) -> Vec<PartitionImage> {
+        self.image().topics[&self.topic_id(topic)].partitions.values().cloned().collect()
     }
 
     /// The leader of a topic's first partition, or -1 if it has none.
     pub fn leader(&self, topic: &str) -> i32 {
-        self.partitions(topic)[0].leader
+        self.image().topics[&self.topic_id(topic)].partitions[&0].leader
     }
 
     /// Waits until every partition of a topic has exactly these in-sync replicas, in any order.
     /// Returns how long that took.
     pub async fn wait_for_isr(&self, topic: &str, isr: &[i32]) -> Duration {
-        let matches = |it: &PartitionRecord| {
+        let matches = |it: &PartitionImage| {
             it.isr.len() == isr.len() && isr.iter().all(|id| it.isr.contains(id))
         };
         let what = format!("the ISR of {topic} is {isr:?}");
         self.wait_until(&what, || self.partitions(topic).iter().all(matches)).await
     }
 
-    /// Makes an in-sync broker the leader of all partitions of a topic.
-    pub async fn elect(&self, topic: &str, leader: i32) {
-        let id = self.topic_id(topic);
-        self.cluster.decide(|controller| controller.move_leaders_to(id, leader));
-    }
-
     /// The value of a metric without labels on a broker's `/metrics` page.
     pub async fn metric(&self, broker: i32, name: &str) -> u64 {
-        let finish = self.broker(broker).with_server(|server| server.begin_survey());
-        sim::sleep(POLL).await;
-        let Survey { snapshots, status, .. } = finish();
+        let Survey { snapshots, status, .. } = health::survey(self, broker).await;
         let process = ringlog_shard::process::stats();
         let info = report::ProcessInfo {
             process,
@@ -243,6 +276,11 @@ impl Story {
         value.and_then(|it| it.parse().ok()).unwrap_or_else(|| panic!("there is no metric {name}"))
     }
 
+    /// Opens a new connection to a broker.
+    pub fn connect(&self, broker: i32) -> Connection {
+        Connection::open(self.broker(broker).address, WAIT_MAX)
+    }
+
     /// Sends one request to a broker on a new connection, and returns the response.
     pub async fn call<R: Message + Debug>(
         &self,
@@ -251,8 +289,6 @@ impl Story {
         version: i16,
         request: &(impl Message + Debug),
     ) -> Outcome<R> {
-        let mut client = Client::new(self.cluster.clone());
-        client.timeout = WAIT_MAX;
-        client.call(self.broker(broker).address.port(), api, version, request).await
+        self.connect(broker).call(api, version, request).await
     }
 }

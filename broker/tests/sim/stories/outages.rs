@@ -16,7 +16,7 @@ use ringlog_wire::api::{
 };
 use ringlog_wire::message::Message;
 
-use super::{Setup, Story, seconds, tell};
+use super::{LONG_SESSIONS, Setup, Story, seconds, tell};
 use crate::cluster::replicas::read_log;
 
 /// Group or transactional ids that map to coordinator partition 0, with replicas on brokers 1 and
@@ -29,13 +29,9 @@ const UNAFFECTED: &str = "a";
 /// Creates `orders` and the coordinators' topics, all with broker 1 as the leader.
 async fn prepare(story: &Story) {
     story.create_topic("orders", 1, &[1, 2], &[]).await;
-    story.cluster.decide(|controller| {
-        for name in [OFFSETS_TOPIC, TRANSACTIONS_TOPIC] {
-            let topic = controller.add_topic(name);
-            controller.add_partition(topic, vec![1, 2]);
-            controller.add_partition(topic, vec![1, 3]);
-        }
-    });
+    for name in [OFFSETS_TOPIC, TRANSACTIONS_TOPIC] {
+        story.create_assigned(name, &[&[1, 2], &[1, 3]], &[]).await;
+    }
     sim::sleep(seconds(2)).await;
 }
 
@@ -123,12 +119,12 @@ async fn producer_epoch(story: &Story, id: &str) -> Result<i16, ErrorCode> {
 
 #[test]
 fn groups_below_min_isr_are_served_as_far_as_they_are_committed() {
-    tell(Setup::DEFAULT, async |story| {
+    tell(Setup { controller_settings: LONG_SESSIONS, ..Setup::DEFAULT }, async |story| {
         prepare(&story).await;
         for group in [OLD, UNAFFECTED] {
             assert_eq!(commit(&story, group, 1).await, ErrorCode::None);
         }
-        story.kill(2);
+        story.kill_unnoticed(2);
         let other = story.clone();
         sim::spawn(async move { _ = commit(&other, NEW, 2).await });
         assert_eq!(commit(&story, OLD, 2).await, ErrorCode::CoordinatorNotAvailable);
@@ -153,12 +149,12 @@ fn groups_below_min_isr_are_served_as_far_as_they_are_committed() {
 
 #[test]
 fn transactions_below_min_isr_are_served_as_far_as_they_are_committed() {
-    tell(Setup::DEFAULT, async |story| {
+    tell(Setup { controller_settings: LONG_SESSIONS, ..Setup::DEFAULT }, async |story| {
         prepare(&story).await;
         for id in [OLD, UNAFFECTED] {
             assert_eq!(init_producer(&story, (1, 1), Some(id)).await, ErrorCode::None);
         }
-        story.kill(2);
+        story.kill_unnoticed(2);
         let unavailable = ErrorCode::CoordinatorNotAvailable;
         assert_eq!(init_producer(&story, (1, 11), Some(OLD)).await, unavailable);
         assert_eq!(init_producer(&story, (1, 1), Some(NEW)).await, unavailable);
@@ -293,17 +289,17 @@ fn clients_that_need_a_new_topic_or_a_producer_id_are_told_to_retry_without_a_co
 }
 
 /// Sends a request that the broker forwards to the controller. Asserts that the broker reports
-/// within `$limit` seconds that it cannot reach a controller.
-macro_rules! assert_refused {
-    ($story:expr, $limit:expr, $api:ident, $request:ident { $($field:ident: $value:expr),* },
-     $response:ty) => {{
-        #[allow(clippy::needless_update, reason = "some requests have no other fields")]
-        let request = $api::$request { $($field: $value,)* ..Default::default() };
-        let response: $response = ask(&$story, (1, $limit), &$api::API, request).await;
-        assert_eq!(error_of(&response), ErrorCode::RequestTimedOut, "{response:?}");
-        let text = format!("{response:?}");
-        assert!(text.contains("cannot reach an active controller"), "{text}");
-    }};
+/// within `limit` seconds that it cannot reach a controller.
+async fn assert_refused<R: Message + Debug>(
+    story: &Story,
+    limit: u64,
+    api: &Api,
+    request: impl Message + Debug,
+) {
+    let response: R = ask(story, (1, limit), api, request).await;
+    assert_eq!(error_of(&response), ErrorCode::RequestTimedOut, "{response:?}");
+    let text = format!("{response:?}");
+    assert!(text.contains("cannot reach an active controller"), "{text}");
 }
 
 fn one<T: Default>() -> Vec<T> {
@@ -315,41 +311,32 @@ fn changes_of_topics_and_settings_fail_with_a_reason_without_a_controller() {
     tell(Setup::DEFAULT, async |story| {
         story.cut_off_controllers(seconds(600));
         sim::sleep(seconds(10)).await;
-        assert_refused!(
-            story,
-            10,
-            create_topics,
-            CreateTopicsRequest { topics: one(), timeout_ms: 8000 },
-            create_topics::CreateTopicsResponse
-        );
-        assert_refused!(
-            story,
-            7,
-            create_partitions,
-            CreatePartitionsRequest { topics: one() },
-            create_partitions::CreatePartitionsResponse
-        );
-        assert_refused!(
-            story,
-            7,
-            delete_topics,
-            DeleteTopicsRequest { topics: one() },
-            delete_topics::DeleteTopicsResponse
-        );
-        assert_refused!(
-            story,
-            27,
-            alter_configs,
-            AlterConfigsRequest { resources: one() },
-            alter_configs::AlterConfigsResponse
-        );
-        assert_refused!(
-            story,
-            27,
-            incremental_alter_configs,
-            IncrementalAlterConfigsRequest { resources: one() },
-            incremental_alter_configs::IncrementalAlterConfigsResponse
-        );
+        {
+            use create_topics::*;
+            let request =
+                CreateTopicsRequest { topics: one(), timeout_ms: 8000, ..Default::default() };
+            assert_refused::<CreateTopicsResponse>(&story, 10, &API, request).await;
+        }
+        {
+            use create_partitions::*;
+            let request = CreatePartitionsRequest { topics: one(), ..Default::default() };
+            assert_refused::<CreatePartitionsResponse>(&story, 7, &API, request).await;
+        }
+        {
+            use delete_topics::*;
+            let request = DeleteTopicsRequest { topics: one(), ..Default::default() };
+            assert_refused::<DeleteTopicsResponse>(&story, 7, &API, request).await;
+        }
+        {
+            use alter_configs::*;
+            let request = AlterConfigsRequest { resources: one(), ..Default::default() };
+            assert_refused::<AlterConfigsResponse>(&story, 27, &API, request).await;
+        }
+        {
+            use incremental_alter_configs::*;
+            let request = IncrementalAlterConfigsRequest { resources: one(), ..Default::default() };
+            assert_refused::<IncrementalAlterConfigsResponse>(&story, 27, &API, request).await;
+        }
     });
 }
 
@@ -358,42 +345,33 @@ fn other_forwarded_requests_fail_with_a_reason_without_a_controller() {
     tell(Setup::DEFAULT, async |story| {
         story.cut_off_controllers(seconds(600));
         sim::sleep(seconds(10)).await;
-        assert_refused!(
-            story,
-            27,
-            alter_partition_reassignments,
-            AlterPartitionReassignmentsRequest {},
-            alter_partition_reassignments::AlterPartitionReassignmentsResponse
-        );
-        assert_refused!(
-            story,
-            27,
-            list_partition_reassignments,
-            ListPartitionReassignmentsRequest {},
-            list_partition_reassignments::ListPartitionReassignmentsResponse
-        );
-        assert_refused!(
-            story,
-            27,
-            update_features,
-            UpdateFeaturesRequest {},
-            update_features::UpdateFeaturesResponse
-        );
-        assert_refused!(
-            story,
-            27,
-            describe_quorum,
-            DescribeQuorumRequest {},
-            describe_quorum::DescribeQuorumResponse
-        );
+        {
+            use alter_partition_reassignments::*;
+            let request = AlterPartitionReassignmentsRequest::default();
+            assert_refused::<AlterPartitionReassignmentsResponse>(&story, 27, &API, request).await;
+        }
+        {
+            use list_partition_reassignments::*;
+            let request = ListPartitionReassignmentsRequest::default();
+            assert_refused::<ListPartitionReassignmentsResponse>(&story, 27, &API, request).await;
+        }
+        {
+            use update_features::*;
+            let request = UpdateFeaturesRequest::default();
+            assert_refused::<UpdateFeaturesResponse>(&story, 27, &API, request).await;
+        }
+        {
+            use describe_quorum::*;
+            let request = DescribeQuorumRequest::default();
+            assert_refused::<DescribeQuorumResponse>(&story, 27, &API, request).await;
+        }
         let asked = elect_leaders::TopicPartitions { topic: "orders".into(), partitions: vec![0] };
-        assert_refused!(
-            story,
-            27,
-            elect_leaders,
-            ElectLeadersRequest { topic_partitions: Some(vec![asked]) },
-            elect_leaders::ElectLeadersResponse
-        );
+        {
+            use elect_leaders::*;
+            let request =
+                ElectLeadersRequest { topic_partitions: Some(vec![asked]), ..Default::default() };
+            assert_refused::<ElectLeadersResponse>(&story, 27, &API, request).await;
+        }
     });
 }
 
@@ -403,9 +381,7 @@ fn a_forwarded_request_outlasts_a_short_outage_of_the_controllers() {
         use create_topics::*;
         story.cut_off_controllers(seconds(6));
         sim::sleep(seconds(4)).await;
-        let topic =
-            CreatableTopic { name: "new".into(), replication_factor: 3, ..Default::default() };
-        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let request = requests::create_topic("new", 1, 3, []);
         let response: CreateTopicsResponse = ask(&story, (1, 10), &API, request).await;
         assert_eq!(error_of(&response), ErrorCode::None);
     });

@@ -16,8 +16,8 @@ use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::bucket::{FREE_AT_ONCE, ONE, TOPIC};
-use super::{Setup, Story, WAIT_MAX, seconds, tell};
-use crate::clients::Client;
+use super::{Setup, Story, seconds, tell};
+use crate::clients::Connection;
 
 const GROUP: &str = "workers";
 const JOBS: &str = "jobs";
@@ -34,8 +34,7 @@ struct Jobs {
 
 /// A member with a share session at broker 1.
 struct Worker {
-    client: Client,
-    port: u16,
+    client: Connection,
     next: ShareFetchRequest,
 }
 
@@ -68,14 +67,12 @@ impl Worker {
             topics: topics.collect(),
             ..Default::default()
         };
-        let mut client = Client::new(story.cluster.clone());
-        client.timeout = WAIT_MAX;
-        Worker { client, port: story.broker(1).address.port(), next }
+        Worker { client: story.connect(1), next }
     }
 
     async fn fetch(&mut self) -> Vec<Jobs> {
         let response: ShareFetchResponse =
-            self.client.call(self.port, &share_fetch::API, 2, &self.next).await.unwrap();
+            self.client.call(&share_fetch::API, 2, &self.next).await.unwrap();
         self.next.share_session_epoch += 1;
         assert_eq!(response.errors(), []);
         let mut jobs = Vec::new();
@@ -105,7 +102,7 @@ impl Worker {
             ..Default::default()
         };
         let response: ShareAcknowledgeResponse =
-            self.client.call(self.port, &share_acknowledge::API, 2, &request).await.unwrap();
+            self.client.call(&share_acknowledge::API, 2, &request).await.unwrap();
         self.next.share_session_epoch += 1;
         assert_eq!(response.errors(), []);
     }
@@ -132,8 +129,7 @@ async fn with_backlog(story: &Story, partitions: i32, jobs: usize) -> Worker {
 fn a_group_on_latest_gets_the_first_jobs_of_an_added_partition() {
     tell(SETUP, async |story| {
         with_backlog(&story, 1, 0).await;
-        let id = story.topic_id(JOBS);
-        story.cluster.decide(|controller| controller.add_partition(id, vec![1]));
+        story.add_partition(JOBS, vec![1]).await;
         story.produce(JOBS, "job").await;
         let mut worker = Worker::join(&story, &[JOBS]).await;
         assert_eq!([worker.ranges().await, worker.ranges().await], [[(0, 0)]; 2]);

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use ringlog_client::requests;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::fetch::{self, FetchResponse};
+use ringlog_wire::api::fetch::FetchRequest;
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::api::write_txn_markers::{
     self, WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
@@ -14,6 +13,7 @@ use ringlog_wire::api::write_txn_markers::{
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 
 use super::{POLL, Story, WAIT_MAX};
+use crate::clients::requests::{fetch_request, produce_request};
 
 /// The `acks` of a producer that waits for all in-sync replicas.
 pub const ALL: i16 = -1;
@@ -68,10 +68,7 @@ impl Story {
         acks: i16,
         batch: &[u8],
     ) -> Vec<ErrorCode> {
-        let batches = partitions.iter().map(|index| (*index, batch.to_vec()));
-        let mut request = requests::produce(topic, batches, acks, 60_000);
-        let is_transactional = Batch::parse(batch).expect("a batch").0.header().is_transactional();
-        request.transactional_id = is_transactional.then(|| "story".into());
+        let request = produce_request(topic, partitions, acks, batch);
         match self.call::<ProduceResponse>(broker, &produce::API, 11, &request).await {
             Ok(it) => it.responses[0].partition_responses.iter().map(|it| it.error_code).collect(),
             Err(_) => vec![ErrorCode::NetworkException; partitions.len()],
@@ -105,25 +102,32 @@ impl Story {
 
     /// Consumes a topic's first partition from `offset` to the high watermark. Each record is shown
     /// as `value`, `key=value`, or `key=` for a tombstone. Transaction markers are left out.
-    pub async fn consume(&self, topic: &str, mut offset: i64) -> Vec<String> {
+    pub async fn consume(&self, topic: &str, offset: i64) -> Vec<String> {
+        self.consume_with(fetch_request(&[topic], offset)).await
+    }
+
+    /// Like [`Story::consume`], beginning with this request.
+    pub async fn consume_with(&self, mut request: FetchRequest) -> Vec<String> {
         let (began, mut found) = (sim::elapsed(), Vec::new());
         loop {
-            let request = requests::fetch(topic, [(0, offset)], 1 << 20);
-            let response = self.call(self.leader(topic), &fetch::API, 12, &request).await;
-            let response: FetchResponse = response.expect("the leader answers");
-            let data = &response.responses[0].partitions[0];
-            assert!(
-                sim::elapsed() < began + WAIT_MAX,
-                "{topic} is unreadable: {}",
-                data.error_code
-            );
-            if data.error_code.is_none() && offset >= data.high_watermark {
-                return found;
-            }
+            let data = self.connect(self.leader(&request.topics[0].topic)).fetch(&request).await;
+            let offset = &mut request.topics[0].partitions[0].fetch_offset;
+            assert_ne!(data.error_code, ErrorCode::OffsetOutOfRange);
+            assert!(sim::elapsed() < began + WAIT_MAX, "offset {offset} is unreadable: {data:?}");
+            let mut aborted = data.aborted_transactions.unwrap_or_default();
             let mut bytes = data.records.as_deref().unwrap_or_default();
             while let Ok((batch, rest)) = Batch::parse(bytes) {
-                found.extend(texts(&batch));
-                (offset, bytes) = (batch.header().next_offset(), rest);
+                let header = batch.header();
+                let has_begun = aborted.iter().any(|it| it.first_offset <= header.base_offset);
+                if header.is_control() {
+                    aborted.retain(|it| it.first_offset > header.base_offset);
+                } else if !(header.is_transactional() && has_begun) {
+                    found.extend(texts(&batch));
+                }
+                (*offset, bytes) = (header.next_offset(), rest);
+            }
+            if data.error_code.is_none() && *offset >= data.high_watermark {
+                return found;
             }
             sim::sleep(POLL).await;
         }

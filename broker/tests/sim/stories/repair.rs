@@ -1,12 +1,11 @@
 //! Damaged segments are repaired from other replicas.
 
-use ringlog_client::requests;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::fetch::{self, FetchResponse};
 
 use super::health::{assert_logged, assert_problems, tell_with_log};
 use super::{Setup, Story, seconds, tell};
+use crate::clients::requests::fetch_request;
 use crate::cluster::replicas::read_log;
 
 const RECORDS: usize = 60;
@@ -43,9 +42,7 @@ async fn write_and_damage(story: &Story, damaged: [Option<i64>; 3]) {
 
 /// The error code and the bytes of records that broker 1 returns for `offset`.
 async fn fetch_at(story: &Story, fetch_offset: i64) -> (ErrorCode, usize) {
-    let request = requests::fetch("orders", [(0, fetch_offset)], 1 << 20);
-    let response: FetchResponse = story.call(1, &fetch::API, 12, &request).await.expect("answered");
-    let data = &response.responses[0].partitions[0];
+    let data = story.connect(1).fetch(&fetch_request(&["orders"], fetch_offset)).await;
     (data.error_code, data.records.as_ref().map_or(0, Vec::len))
 }
 

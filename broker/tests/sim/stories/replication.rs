@@ -212,11 +212,8 @@ fn a_follower_copies_a_batch_that_is_larger_than_segment_bytes() {
         let large = "x".repeat(1_500_000);
         story.produce("orders", &large).await;
         story.produce("orders", "last").await;
-        let id = story.topic_id("orders");
-        story.cluster.decide(|controller| {
-            controller.set_topic_config(id, "segment.bytes", Some("1048576"));
-            controller.set_topic_config(id, "max.message.bytes", Some("1000"));
-        });
+        let smaller = [("segment.bytes", "1048576"), ("max.message.bytes", "1000")];
+        story.configure_topic("orders", &smaller).await;
         story.start(3).await;
         story.wait_for_isr("orders", &[1, 2, 3]).await;
         story.elect("orders", 3).await;

@@ -1,12 +1,11 @@
 //! What a restarted broker may claim about its data (KIP-966).
 
-use ringlog_client::requests;
 use ringlog_config::Replication;
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
-use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
 
 use super::{Setup, seconds, tell};
+use crate::clients::Failure;
 
 #[test]
 fn a_broker_whose_files_were_rolled_back_is_not_elected() {
@@ -79,21 +78,16 @@ fn a_killed_broker_catches_up_and_can_lead_again() {
 #[test]
 fn a_deletion_waits_for_a_stopped_replica_only_if_that_replica_could_be_elected() {
     tell(Setup::DEFAULT, async |story| {
-        let delete = async |offset| {
-            let request = requests::delete_records("orders", [(0, offset)], 5000);
-            let response: DeleteRecordsResponse =
-                story.call(1, &delete_records::API, 2, &request).await.unwrap();
-            response.topics[0].partitions[0].error_code
-        };
+        let delete = async |offset| story.connect(1).delete_records("orders", 0, offset).await;
         story.create_topic("orders", 1, &[1, 2, 3], &[]).await;
         story.produce("orders", "first").await;
         story.produce("orders", "second").await;
         story.stop(3).await;
-        assert_eq!(delete(1).await, ErrorCode::None);
+        assert_eq!(delete(1).await, Ok(()));
         story.stop(2).await;
-        assert_eq!(delete(2).await, ErrorCode::RequestTimedOut);
+        assert_eq!(delete(2).await, Err(Failure::Code(ErrorCode::RequestTimedOut)));
         story.broker(3).flags.borrow_mut().replication = Some(Replication::Fetch);
         story.start(3).await;
-        assert_eq!(delete(2).await, ErrorCode::None);
+        assert_eq!(delete(2).await, Ok(()));
     });
 }

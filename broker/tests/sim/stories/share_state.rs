@@ -16,7 +16,6 @@ use ringlog_wire::api::{
 use ringlog_wire::message::Message;
 
 use super::{Setup, Story, seconds, tell};
-use crate::clients::Client;
 
 const JOBS: &str = "jobs";
 const PARTITIONS: i32 = 3;
@@ -75,9 +74,9 @@ async fn delete_offsets(story: &Story, group: &str) {
 /// their offsets and delivery counts.
 async fn work(story: &Story, group: &str) -> Vec<(i64, i16)> {
     use share_fetch::*;
-    let mut client = Client::new(story.cluster.clone());
+    let mut client = story.connect(story.leader(JOBS));
     client.timeout = seconds(30);
-    let (port, topic_id) = (story.broker(story.leader(JOBS)).address.port(), story.topic_id(JOBS));
+    let topic_id = story.topic_id(JOBS);
     let topics = |acknowledgement_batches| {
         let partitions = vec![FetchPartition { partition_index: 0, acknowledgement_batches }];
         vec![FetchTopic { topic_id, partitions }]
@@ -92,7 +91,7 @@ async fn work(story: &Story, group: &str) -> Vec<(i64, i16)> {
         topics: topics(Vec::new()),
         ..Default::default()
     };
-    let response: ShareFetchResponse = client.call(port, &API, 2, &fetch).await.unwrap();
+    let response: ShareFetchResponse = client.call(&API, 2, &fetch).await.unwrap();
     let acquired = &checked(response).unwrap().responses[0].partitions[0].acquired_records;
     let jobs = Vec::from_iter(acquired.iter().flat_map(|it| {
         (it.first_offset..=it.last_offset).map(|offset| (offset, it.delivery_count))
@@ -110,7 +109,7 @@ async fn work(story: &Story, group: &str) -> Vec<(i64, i16)> {
         ..Default::default()
     };
     let response: share_acknowledge::ShareAcknowledgeResponse =
-        client.call(port, &share_acknowledge::API, 2, &close).await.unwrap();
+        client.call(&share_acknowledge::API, 2, &close).await.unwrap();
     assert_eq!(response.errors(), []);
     jobs
 }
@@ -149,6 +148,10 @@ fn the_calls_of_many_groups_follow_a_share_coordinator_that_moves() {
         }
         for leader in [3, 1, 2, 3, 2] {
             sim::sleep(seconds(1) / 3).await;
+            if leader == 3 {
+                // Broker 1 hears of this move late, so some of its calls reach the old coordinator.
+                story.cut_off(story.broker(1), seconds(1) / 5);
+            }
             story.elect(SHARE_STATE_TOPIC, leader).await;
         }
         story.stop(2).await;
@@ -218,8 +221,7 @@ fn acknowledgements_outlive_the_leader_and_the_share_coordinator() {
 
 async fn ask_directly<A: StateApi>(story: &Story, request: StateRequest) -> StoredState {
     let request = A::of("g", vec![(story.topic_id(JOBS), 0, request)]);
-    let mut client = Client::new(story.cluster.clone());
-    let response = client.call(story.broker(3).address.port(), A::API, 0, &request).await;
+    let response = story.call(3, A::API, 0, &request).await;
     A::results(response.expect("a response")).remove(0).2.expect("a result")
 }
 

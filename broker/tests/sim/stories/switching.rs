@@ -6,11 +6,11 @@ use ringlog_shard::sim;
 use ringlog_wire::api::offset_commit::{self, OffsetCommitResponse};
 use ringlog_wire::api::offset_fetch::{self, OffsetFetchRequest, OffsetFetchResponse};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
-use ringlog_wire::records::{AccessControlEntryRecord, PartitionChangeRecord};
+use ringlog_wire::records::PartitionChangeRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::health::survey;
-use super::{Setup, Story, seconds, tell};
+use super::{Setup, Story, seconds, tell, tell_with_model};
 
 const DAY_MS: i64 = 24 * 3_600_000;
 const FREQUENT_CHECKS: &[&str] = &[
@@ -152,7 +152,7 @@ async fn make_apache(story: &Story, id: i32) {
 /// Asserts that a start fails with an error that contains `words`, and that it changes neither the
 /// files nor the broker's registration.
 async fn assert_refused(story: &Story, id: i32, words: &str) {
-    let registration = || story.cluster.controller.borrow().brokers[&id].record.clone();
+    let registration = || story.image().brokers[&id].clone();
     let (files, registered) = (story.broker(id).copy_files(), registration());
     story.broker(id).exit_error.take();
     story.launch(id);
@@ -188,13 +188,14 @@ fn a_takeover_needs_to_know_the_retention() {
 #[test]
 fn one_of_two_log_directories_is_refused() {
     const OTHER_DISK: Uuid = Uuid([0xd2; 16]);
-    tell(Setup { brokers: 1, ..Setup::DEFAULT }, async |story| {
+    let why = "only an Apache broker puts a replica into a second directory";
+    tell_with_model(Setup { brokers: 1, ..Setup::DEFAULT }, why, async |story, model| {
         story.create_topic("here", 1, &[1], &[("min.insync.replicas", "1")]).await;
         story.produce("here", "record").await;
         make_apache(&story, 1).await;
         story.create_topic("there", 1, &[1], &[]).await;
         let topic_id = story.topic_id("there");
-        story.cluster.decide(|controller| {
+        model.decide(|controller| {
             controller.topics.get_mut(&topic_id).expect("it exists").partitions[0].directories =
                 vec![OTHER_DISK];
             let directories = Some(vec![OTHER_DISK]);
@@ -229,9 +230,12 @@ fn a_directory_from_before_directories_had_ids_gets_one() {
 
 #[test]
 fn a_cluster_with_acls_is_refused_unless_it_has_no_authorizer() {
-    tell(Setup { brokers: 1, ..Setup::DEFAULT }, async |story| {
-        let acl = AccessControlEntryRecord { id: Uuid([0xac; 16]), ..Default::default() };
-        story.cluster.decide(|controller| controller.write_lasting(acl));
+    let controller_settings = &[
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users=User:ANONYMOUS",
+    ];
+    tell(Setup { brokers: 1, controller_settings, ..Setup::DEFAULT }, async |story| {
+        story.create_acl().await;
         sim::sleep(seconds(1)).await;
         assert!(health_of(&story, 1).await.contains("the cluster has ACLs"));
         story.stop(1).await;

@@ -5,17 +5,11 @@ use ringlog_wire::ErrorCode;
 
 use super::files::Files;
 use super::records::record;
-use super::{Setup, Story, seconds, tell};
+use super::{Setup, Story, seconds, tell, tell_with_model};
 
 const ENABLE: &str = "remote.storage.enable";
 const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
-
-impl Story {
-    /// Changes several settings of a topic in one metadata batch.
-    pub async fn configure_topic(&self, topic: &str, settings: &[(&str, &str)]) {
-        self.cluster.decide(|controller| controller.configure(topic, settings));
-    }
-}
+const WHY: &str = "Ringlog's controller refuses to tier a topic whose brokers have no bucket";
 
 fn files_of_orders(story: &Story, broker: i32) -> Files {
     let mut files = story.broker(broker).copy_files();
@@ -56,7 +50,7 @@ async fn assert_offline_and_untouched(story: &Story) {
 
 #[test]
 fn a_tiered_replica_stays_offline_and_untouched() {
-    tell(Setup { brokers: 1, ..Setup::DEFAULT }, async |story| {
+    tell_with_model(Setup { brokers: 1, ..Setup::DEFAULT }, WHY, async |story, _| {
         tier_first_segment(&story).await;
         story.configure_topic("orders", &[(ENABLE, "true")]).await;
         assert_offline_and_untouched(&story).await;
@@ -83,7 +77,7 @@ fn remote_segments_that_outlive_the_setting_keep_their_replica_offline() {
 #[test]
 fn tiering_that_is_switched_on_closes_the_replicas_until_it_is_given_up() {
     const SETTINGS: &[&str] = &["log.retention.check.interval.ms=1000"];
-    tell(Setup { settings: SETTINGS, ..Setup::DEFAULT }, async |story| {
+    tell_with_model(Setup { settings: SETTINGS, ..Setup::DEFAULT }, WHY, async |story, _| {
         story.create_topic("orders", 1, &[1, 2, 3], &[]).await;
         story.create_topic("other", 1, &[1, 2, 3], &[]).await;
         story.produce("orders", "before").await;
@@ -116,7 +110,7 @@ fn tiering_that_is_switched_on_closes_the_replicas_until_it_is_given_up() {
 
 #[test]
 fn a_new_tiered_replica_gets_no_directory_and_leaves_the_isr() {
-    tell(Setup::DEFAULT, async |story| {
+    tell_with_model(Setup::DEFAULT, WHY, async |story, _| {
         story.create_topic("orders", 1, &[1, 2, 3], &[(ENABLE, "true")]).await;
         let has_shrunk = || story.partitions("orders")[0].isr.len() < 2;
         let took = story.wait_until("the replicas give way", has_shrunk).await;

@@ -45,7 +45,7 @@ pub async fn inject(cluster: &Rc<Tiered>) {
         Control::Model(it) => faults::inject(it, &faults::draw_from(&FAULTS), FAULTY_SPAN).await,
         Control::Own(nodes) => quorum::inject(nodes, &quorum::draw_faults(), FAULTY_SPAN).await,
     }
-    while cluster.clients().get() > 0 {
+    while cluster.history().borrow().running_clients > 0 {
         sim::sleep(POLL).await;
     }
     cluster.bucket.heal();

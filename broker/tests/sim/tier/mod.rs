@@ -199,10 +199,6 @@ impl Target for Tiered {
         self.control.target().history()
     }
 
-    fn clients(&self) -> &Cell<usize> {
-        self.control.target().clients()
-    }
-
     fn brokers(&self) -> &[Broker] {
         self.control.target().brokers()
     }

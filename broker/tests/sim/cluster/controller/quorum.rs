@@ -120,6 +120,11 @@ impl Quorum {
         self.log.high_watermark
     }
 
+    /// All batches of the log, including those before its start.
+    pub fn bytes(&self) -> Vec<u8> {
+        self.log.batches.iter().map(|it| &*it.bytes).collect::<Vec<_>>().concat()
+    }
+
     fn elect(&mut self) {
         let log = &mut self.log;
         let others: Vec<_> = VOTERS.into_iter().filter(|id| *id != log.leader).collect();

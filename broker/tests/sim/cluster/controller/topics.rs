@@ -61,7 +61,7 @@ impl Controller {
     }
 
     /// Changes a setting of a topic, or removes it if `value` is `None`.
-    pub fn set_topic_config(&mut self, topic_id: Uuid, name: &str, value: Option<&str>) {
+    fn set_topic_config(&mut self, topic_id: Uuid, name: &str, value: Option<&str>) {
         let topic = self.topics.get_mut(&topic_id).expect("it exists");
         let record = ConfigRecord {
             resource_type: 2,
