@@ -47,9 +47,7 @@ pub struct History {
     pub ownerships: Vec<Ownership>,
     pub topics: BTreeMap<Uuid, Topic>,
     pub record_deletions: Vec<RecordDeletion>,
-    /// The records sent to the compacted topic. A record's index in this list is its value.
-    pub updates: Vec<Update>,
-    pub scans: Scans,
+    pub table: Table,
     /// Present if the seed has a share group.
     pub queue: Option<Queue>,
     /// The partitions that exist at the end of the run.
@@ -58,10 +56,12 @@ pub struct History {
     pub final_reads_from: Duration,
 }
 
-/// The attempts to read the whole compacted topic.
+/// The writes to the compacted topic, and the attempts to read all of it.
 #[derive(Default)]
-pub struct Scans {
-    pub complete: Vec<Scan>,
+pub struct Table {
+    /// The records sent to the compacted topic. A record's index in this list is its value.
+    pub updates: Vec<Update>,
+    pub scans: Vec<Scan>,
     /// The scans that ended in a storage error.
     pub unreadable: Vec<Span>,
 }

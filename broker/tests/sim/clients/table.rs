@@ -47,15 +47,15 @@ async fn leader(client: &mut Client) -> Outcome<u16> {
 
 async fn update(client: &mut Client, port: u16) -> Outcome {
     let (key, sent) = (client.random.range(0..KEYS as u64) as u8, sim::elapsed());
-    let id = client.history().updates.len();
-    client.history().updates.push(Update { key, sent, offset: None });
+    let id = client.history().table.updates.len();
+    client.history().table.updates.push(Update { key, sent, offset: None });
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.push(sent.as_millis() as i64, Some(&[key]), Some(&id.to_be_bytes()), &[]);
     let request = requests::produce(TOPIC, [(0, builder.finish())], -1, 30_000);
     let response: ProduceResponse = client.call(port, &produce::API, 9, &request).await?;
     let result = &response.responses[0].partition_responses[0];
     Failure::of(result.error_code)?;
-    client.history().updates[id].offset = Some(result.base_offset);
+    client.history().table.updates[id].offset = Some(result.base_offset);
     Ok(())
 }
 
@@ -69,7 +69,7 @@ async fn scan(client: &mut Client, port: u16) -> Outcome<usize> {
         let data = &response.responses[0].partitions[0];
         let is_unreadable =
             matches!(data.error_code, ErrorCode::KafkaStorageError | ErrorCode::CorruptMessage);
-        client.history().scans.unreadable.extend(is_unreadable.then(|| began..sim::elapsed()));
+        client.history().table.unreadable.extend(is_unreadable.then(|| began..sim::elapsed()));
         Failure::of(data.error_code)?;
         high_watermark = data.high_watermark;
         let mut rest = data.records.as_deref().unwrap_or_default();
@@ -86,6 +86,6 @@ async fn scan(client: &mut Client, port: u16) -> Outcome<usize> {
         }
     }
     let count = records.len();
-    client.history().scans.complete.push(Scan { span: began..sim::elapsed(), records });
+    client.history().table.scans.push(Scan { span: began..sim::elapsed(), records });
     Ok(count)
 }

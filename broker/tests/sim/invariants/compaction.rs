@@ -4,10 +4,10 @@
 use crate::history::History;
 
 pub fn check(history: &History) {
-    for (index, scan) in history.scans.complete.iter().enumerate() {
+    for (index, scan) in history.table.scans.iter().enumerate() {
         // Before the faults are over, a replica may show an old high watermark.
-        let may_end_early = history.is_replicated && index + 1 < history.scans.complete.len();
-        for (id, update) in history.updates.iter().enumerate() {
+        let may_end_early = history.is_replicated && index + 1 < history.table.scans.len();
+        for (id, update) in history.table.updates.iter().enumerate() {
             let Some(offset) = update.offset else { continue };
             if update.sent >= scan.span.start || history.may_lose(update.sent..scan.span.end) {
                 continue;
@@ -16,7 +16,7 @@ pub fn check(history: &History) {
             let is_kept = match scan.records.get(&offset) {
                 Some(found) => *found == id,
                 None if may_end_early && later.clone().next().is_none() => true,
-                None => later.any(|(_, found)| history.updates[*found].key == update.key),
+                None => later.any(|(_, found)| history.table.updates[*found].key == update.key),
             };
             assert!(
                 is_kept,
@@ -25,7 +25,7 @@ pub fn check(history: &History) {
             );
         }
     }
-    for span in &history.scans.unreadable {
+    for span in &history.table.unreadable {
         let mut faults = history.losses.iter().map(|loss| &loss.span);
         let is_excused = faults.any(|fault| fault.start <= span.end && span.start <= fault.end);
         assert!(is_excused, "compaction: a read fails on a sound disk at {span:?}");
