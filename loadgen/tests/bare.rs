@@ -1,17 +1,13 @@
 //! Tests the whole produce path against the sink: sockets, frames, rates and reports.
 
-// This test is a client of a socket.
-#![allow(clippy::disallowed_methods)]
-
-mod sink;
-
 use std::time::Instant;
 
 use clap::Parser;
 use ringlog_loadgen::options::ProduceOptions;
 use ringlog_loadgen::produce;
 use ringlog_loadgen::report::Report;
-use sink::Sink;
+
+use crate::sink::Sink;
 
 #[derive(Parser)]
 struct Line {

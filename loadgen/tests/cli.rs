@@ -1,15 +1,12 @@
 //! Tests the loadgen binary: signals, exit codes, printed output and written files.
 
-// This test starts processes and reads files.
-#![allow(clippy::disallowed_methods)]
-
-mod sink;
-
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use sink::Sink;
+
+use crate::sink::Sink;
 
 fn loadgen(words: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog-loadgen"));
@@ -18,15 +15,14 @@ fn loadgen(words: &[&str]) -> Command {
 }
 
 /// Starts loadgen against a sink, and sends it `signal` once `after` has passed.
-fn signalled(words: &[&str], signal: &str, after: Duration) -> Output {
+fn signalled(words: &[&str], signal: Signal, after: Duration) -> Output {
     let sink = Sink::start();
     let address = sink.address().to_string();
     let child = loadgen(&[&["produce", "--bare", "--bootstrap", &address], words].concat())
         .spawn()
         .unwrap();
     std::thread::sleep(after);
-    let kill = Command::new("kill").args([signal, &child.id().to_string()]).status().unwrap();
-    assert!(kill.success());
+    kill_process(Pid::from_child(&child), signal).unwrap();
     let output = child.wait_with_output().unwrap();
     assert!(sink.stop() > 0, "the load arrived");
     output
@@ -34,15 +30,15 @@ fn signalled(words: &[&str], signal: &str, after: Duration) -> Output {
 
 #[test]
 fn a_run_that_is_stopped_reports_what_it_has() {
-    for signal in ["-INT", "-TERM"] {
-        let path = std::env::temp_dir().join(format!("ringlog-cli-{}{signal}", std::process::id()));
+    for signal in [Signal::INT, Signal::TERM] {
+        let path = std::env::temp_dir().join(format!("ringlog-cli-{}", std::process::id()));
         let path = path.to_str().unwrap();
         let words = ["--duration", "60", "--json", "--progress", "--hdr-log", path];
         let began = Instant::now();
         let output = signalled(&words, signal, Duration::from_millis(2_500));
         assert!(began.elapsed() < Duration::from_secs(20));
         let stderr = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.success(), "{signal}: {} {stderr}", output.status);
+        assert!(output.status.success(), "{signal:?}: {} {stderr}", output.status);
         let json: Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!((&json["stopped"], &json["failure"]), (&Value::Bool(true), &Value::Null));
         assert!(json["messages"].as_u64().unwrap() > 0);

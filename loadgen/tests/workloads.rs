@@ -1,8 +1,5 @@
 //! Runs every workload against a strict in-process broker that can be stalled.
 
-// This test is a client of sockets and files.
-#![allow(clippy::disallowed_methods)]
-
 use std::time::Duration;
 
 use clap::{Args, Parser};
@@ -12,9 +9,7 @@ use ringlog_loadgen::options::{
 use ringlog_loadgen::report::Report;
 use ringlog_loadgen::{Error, consume, end_to_end, hdr_log, mix, produce, sweep};
 
-mod broker;
-
-use broker::Broker;
+use crate::broker::Broker;
 
 #[derive(Parser)]
 struct Line<T: Args> {

@@ -1,16 +1,11 @@
 //! File operations through the ring: concurrent direct writes, reads, syncs and errors.
 
-#![allow(clippy::disallowed_methods)]
-
-mod common;
-
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
-use common::on_each_backend;
 use ringlog_shard::buf::{CHUNK_SIZES, ReadBuf};
 use ringlog_shard::fs::{DataDir, File, OpenMode};
 use ringlog_shard::{Backend, CloseReason, ConnId, Core, Host, Service, ShardConfig, ShardId, run};

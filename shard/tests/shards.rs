@@ -1,15 +1,10 @@
 //! Tests of shards without clients: messages, wake-ups, blocking jobs, timers and idling.
 
-#![allow(clippy::disallowed_methods)]
-
-mod common;
-
 use std::net::SocketAddr;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
-use common::on_each_backend;
 use ringlog_shard::buf::ReadBuf;
 use ringlog_shard::{Backend, CloseReason, ConnId, Core, Host, Service, ShardConfig, ShardId, run};
 

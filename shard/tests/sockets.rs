@@ -1,16 +1,11 @@
 //! Tests connections with an echo service over real sockets, on each backend and host.
 
-#![allow(clippy::disallowed_methods)]
-
-mod common;
-
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use common::{has_io_uring, on_each_backend};
 use ringlog_shard::buf::{Landing, ReadBuf, Slice};
 use ringlog_shard::{
     Backend, CloseReason, ConnId, Core, Handle, Host, Service, ShardConfig, ShardId, run,
@@ -280,10 +275,8 @@ fn zero_copy_output_keeps_its_order(backend: Backend) {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn each_connection_falls_back_when_the_kernel_reports_a_copy() {
-    if !has_io_uring("each_connection_falls_back_when_the_kernel_reports_a_copy") {
-        return;
-    }
     let backend = Backend::IoUring;
     for (zero_copy, tries) in
         [(ZeroCopy::Never, 0), (ZeroCopy::UntilCopied, 1), (ZeroCopy::Always, 3)]
@@ -315,10 +308,8 @@ fn lend(addr: SocketAddr, counts: &Counts, byte: u8) -> TcpStream {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn lent_memory_is_not_reused_and_is_delivered_before_a_close() {
-    if !has_io_uring("lent_memory_is_not_reused_and_is_delivered_before_a_close") {
-        return;
-    }
     let backend = Backend::IoUring;
     let (handle, counts, addr) = serve(backend, |config| config.zero_copy = ZeroCopy::Always);
     // The pool hands out the most recently freed chunk first, so reuse would overwrite the bytes.
@@ -333,10 +324,8 @@ fn lent_memory_is_not_reused_and_is_delivered_before_a_close() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn an_abort_takes_lent_memory_back_from_a_peer_that_reads_nothing() {
-    if !has_io_uring("an_abort_takes_lent_memory_back_from_a_peer_that_reads_nothing") {
-        return;
-    }
     let backend = Backend::IoUring;
     let (handle, counts, addr) = serve(backend, |config| config.zero_copy = ZeroCopy::Always);
     let _stuck = lend(addr, &counts, 1);
