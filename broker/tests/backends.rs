@@ -1,6 +1,5 @@
 //! The choice between io_uring and epoll. A real seccomp filter takes io_uring away from the
 //! processes that these tests start. The program `without-io-uring` does that for all tests.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it starts processes")]
 
 use std::io::Write;
 use std::process::Command;

@@ -1,5 +1,4 @@
 //! The bucket of tiered storage: a directory, who owns it, its janitor, and the topic settings.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has files and sockets")]
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,4 @@
 //! A broker on a machine whose cores are taken by other programs.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it reads /proc")]
 
 use std::fs;
 

@@ -1,7 +1,6 @@
 //! The wall clock is wrong when the broker starts, and is corrected later.
 //!
 //! These tests need libfaketime. Without it they print a notice and pass.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has files")]
 
 use std::path::PathBuf;
 use std::thread::sleep;

@@ -1,6 +1,5 @@
 //! The client for S3 and GCS against a scripted server, for what MinIO does not show.
 #![cfg(feature = "cloud")]
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has files and sockets")]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

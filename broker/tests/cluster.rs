@@ -1,6 +1,5 @@
 //! Runs clusters of `ringlog` processes through the procedures of `docs/controllers.md`. Random
 //! faults and the speed of a failover are tested in the simulation (`sim`).
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,5 +1,4 @@
 //! Runs `ringlog produce`, `consume` and `group` as users do, and `ringlog-client` below them.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -1,7 +1,5 @@
 //! Log compaction in a running broker. The storage crate tests which individual records are kept.
 
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! The console over HTTP: who gets in, with which rights, and what bad input does. The browser's
 //! side is tested in `broker/tests/browser`.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has files and sockets")]
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

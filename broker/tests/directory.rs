@@ -1,7 +1,6 @@
 //! The data directory: its identity, and its contents after shutdown and at startup.
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
-#![allow(clippy::disallowed_methods, reason = "a test looks at files from outside")]
 
 use std::collections::BTreeMap;
 use std::process::Command;

@@ -5,7 +5,6 @@
 //!
 //! These tests need root and a loop device to create their own small file systems. Without those
 //! they print a notice and pass.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
 //! Fetch in detail: long polls, size limits, epochs, cold data, and partitions of other shards.
-#![allow(clippy::disallowed_methods, reason = "these tests measure how long an answer takes")]
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

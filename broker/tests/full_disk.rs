@@ -2,7 +2,6 @@
 //!
 //! Like `disk.rs`, these tests need root and a loop device. Without those they print a notice and
 //! pass.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,5 @@
 //! Runs `ringlog` with configurations written for Apache Kafka: `server.properties` files and a
 //! container's environment variables. The translation rules are tested in `broker/config`.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
 use std::fs;
 use std::io::Read;

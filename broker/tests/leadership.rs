@@ -1,7 +1,6 @@
 //! A running node loses and regains leadership through records in its metadata log. The other
 //! replica, node [`OTHER`], exists only in the partitions' metadata and never fetches. The
 //! controller takes it out of every ISR whenever the real broker stops or starts.
-#![allow(clippy::disallowed_methods, reason = "the test looks at segment files from outside")]
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};

@@ -3,7 +3,6 @@
 //! `data/kafka-4.3.1` is part of a directory that Apache Kafka wrote, compacted and closed. It has
 //! every codec, committed and aborted transactions, tombstones, and groups of both protocols.
 //! `data/kafka-4.3.1-compact.txt` is Kafka's `DumpLogSegments --print-data-log` of `compact-0`.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has files")]
 
 use std::fs;
 use std::path::Path;

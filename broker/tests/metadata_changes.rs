@@ -4,7 +4,6 @@
 //! The measurement creates 20,000 logs, so it runs on request:
 //! `cargo test --test broker one_more_topic -- --ignored --nocapture`. With `TMPDIR=/dev/shm` the
 //! disk's flushes do not hide the broker's own work.
-#![allow(clippy::disallowed_methods, reason = "these tests measure time")]
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,7 +1,5 @@
 //! Snapshots of the metadata log: trimming the log, and starting from intact or damaged snapshots.
 
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
-
 use std::fs;
 use std::path::PathBuf;
 

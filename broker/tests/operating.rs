@@ -1,5 +1,4 @@
 //! Operations: metrics, health checks and limits.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

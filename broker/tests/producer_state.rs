@@ -1,5 +1,4 @@
 //! The state of idempotent producers stays within its memory budget and survives restarts.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock")]
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,5 @@
 //! Quotas, on a broker with 2 shards. A test that needs a client to stay throttled gives it a
 //! throttle time of hours, and releases it by changing the quota.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -1,6 +1,5 @@
 //! Generates the pages in `docs/reference` from the code's own tables, and fails if a page in the
 //! repository is stale. With `UPDATE_REFERENCE=1` the tests rewrite the pages instead.
-#![allow(clippy::disallowed_methods, reason = "these tests read and write the pages")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,6 +1,5 @@
 //! Loses clusters of `ringlog` processes, and restores them from a directory as `docs/restore.md`
 //! says. `ringlog log verify` looks at the same buckets.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
 use std::collections::BTreeMap;
 use std::fs;

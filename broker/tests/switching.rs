@@ -1,6 +1,5 @@
 //! Apache Kafka data directories that a broker must refuse. The broker and `ringlog check` run as
 //! processes, and must give the same verdict without changing anything.
-#![allow(clippy::disallowed_methods, reason = "a test looks at files from outside")]
 
 use std::collections::BTreeMap;
 use std::fs;

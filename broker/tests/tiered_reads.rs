@@ -1,5 +1,4 @@
 //! Reading records that are only in the bucket, which is a directory here.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
 
 use std::fmt;
 use std::path::PathBuf;

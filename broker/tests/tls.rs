@@ -1,5 +1,4 @@
 //! Listeners with TLS: who gets in, large requests, bad input, and the change of certificates.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has files and sockets")]
 
 use std::fs;
 use std::io::{Read, Write};

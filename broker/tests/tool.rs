@@ -1,5 +1,4 @@
 //! Runs the `ringlog` binary as users do, to test `ringlog topic`, log lines and the HTTP address.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
 use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;

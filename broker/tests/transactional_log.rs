@@ -3,7 +3,6 @@
 //!
 //! Most tests bypass the coordinator by disabling `transaction.partition.verification.enable`. They
 //! send markers with WriteTxnMarkers, as `kafka-transactions abort` does.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,6 @@
 //! With `io = auto`, small writes use the page cache and large writes use direct I/O on the same
 //! file, and the data must read back unchanged. With `io = direct`, more logs write at the same
 //! time than the disk scheduler admits.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and files")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! The roads around a check that Kafka or its relatives have had open.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has sockets")]
 
 use std::io::Write as _;
 

@@ -142,7 +142,6 @@ fn every_version_of_every_api_has_a_case() {
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "the test reads and writes the recorded answers")]
 fn every_api_refuses_and_allows_as_kafka_does() {
     if let Ok(address) = std::env::var("RINGLOG_ORACLE") {
         let broker: SocketAddr = address.parse().expect("an address");

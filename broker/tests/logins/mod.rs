@@ -1,5 +1,4 @@
 //! SASL logins, SCRAM users and delegation tokens. This file has what the tests share.
-#![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
 mod machine;
 mod processes;
