@@ -1,6 +1,4 @@
 //! The wall clock is wrong when the broker starts, and is corrected later.
-//!
-//! These tests need libfaketime. Without it they print a notice and pass.
 
 use std::path::PathBuf;
 use std::thread::sleep;
@@ -32,13 +30,10 @@ struct WallClock(Dir);
 
 impl WallClock {
     /// Starts a broker whose clock is off by `offset`, such as `-10d`.
-    fn start(offset: &str) -> Option<(WallClock, Process)> {
+    fn start(offset: &str) -> (WallClock, Process) {
         let arch = std::env::consts::ARCH;
         let library = format!("/usr/lib/{arch}-linux-gnu/faketime/libfaketimeMT.so.1");
-        if !PathBuf::from(&library).exists() {
-            println!("skipped: no {library}");
-            return None;
-        }
+        assert!(PathBuf::from(&library).exists(), "{library} is missing");
         let clock = WallClock(Dir::fresh());
         std::fs::create_dir_all(clock.0.path()).expect("a directory");
         clock.set(offset);
@@ -48,7 +43,7 @@ impl WallClock {
             ("FAKETIME_NO_CACHE", "1".into()),
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
         ];
-        Some((clock, Launch { flags: FLAGS, environment, ..Launch::default() }.start()))
+        (clock, Launch { flags: FLAGS, environment, ..Launch::default() }.start())
     }
 
     fn set(&self, offset: &str) {
@@ -67,8 +62,9 @@ fn has_offsets(broker: &Process) -> bool {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn offsets_committed_after_a_slow_clock_was_set_right_survive_a_restart() {
-    let Some((clock, mut broker)) = WallClock::start("-10d") else { return };
+    let (clock, mut broker) = WallClock::start("-10d");
     let topic = broker.client().create("read", 1);
     clock.set("+0");
     commit_offset(&mut broker.client(), &topic);
@@ -78,8 +74,9 @@ fn offsets_committed_after_a_slow_clock_was_set_right_survive_a_restart() {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn offsets_loaded_under_a_fast_clock_stay_once_it_is_set_right() {
-    let Some((clock, mut broker)) = WallClock::start("+0") else { return };
+    let (clock, mut broker) = WallClock::start("+0");
     let topic = broker.client().create("read", 1);
     commit_offset(&mut broker.client(), &topic);
     clock.set("+10d");
@@ -91,8 +88,9 @@ fn offsets_loaded_under_a_fast_clock_stay_once_it_is_set_right() {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn a_transaction_begun_under_a_fast_clock_times_out() {
-    let Some((clock, mut broker)) = WallClock::start("+1d") else { return };
+    let (clock, mut broker) = WallClock::start("+1d");
     let mut client = broker.client();
     let topic = client.create("written", 1);
     let id = || "open".to_string();

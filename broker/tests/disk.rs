@@ -3,8 +3,7 @@
 //! partition goes offline, and later serves only what is on disk. While the disk stalls, pending
 //! writes hold a bounded share of memory.
 //!
-//! These tests need root and a loop device to create their own small file systems. Without those
-//! they print a notice and pass.
+//! These tests need root and a loop device to create their own small file systems.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -49,24 +48,21 @@ pub fn run(program: &str, args: &[&str]) -> Result<(), String> {
 }
 
 impl Mount {
-    /// Creates and mounts an ext4 file system of `mebibytes` MiB, backed by a sparse file in
-    /// `folder`. `more` holds extra options for `mkfs.ext4`.
-    pub fn make(
-        name: &str,
-        folder: &Path,
-        mebibytes: usize,
-        more: &[&str],
-    ) -> Result<Mount, String> {
-        let name = format!("ringlog-{name}-{}", std::process::id());
-        let at = std::env::temp_dir().join(&name);
-        let image = folder.join(format!("{name}.img"));
-        std::fs::create_dir_all(&at).map_err(|error| error.to_string())?;
-        let mount = Mount { image, at };
+    /// Creates and mounts an ext4 file system. `options` are further options of `mkfs.ext4`.
+    pub fn new(mebibytes: u64, options: &[&str]) -> Mount {
+        let image = Dir::fresh().path().into();
+        Mount::backed_by(image, mebibytes, options)
+    }
+
+    /// Like [`Mount::new`], with the sparse file of the loop device at `image`.
+    fn backed_by(image: PathBuf, mebibytes: u64, options: &[&str]) -> Mount {
+        let mount = Mount { image, at: Dir::fresh().path().into() };
+        std::fs::create_dir(&mount.at).unwrap();
+        std::fs::File::create(&mount.image).unwrap().set_len(mebibytes << 20).unwrap();
         let (image, at) = (mount.image.display().to_string(), mount.at.display().to_string());
-        run("truncate", &["-s", &format!("{mebibytes}M"), &image])?;
-        run("mkfs.ext4", &[&["-q", "-F", "-m", "0"], more, &[&image]].concat())?;
-        run("mount", &["-o", "loop", &image, &at])?;
-        Ok(mount)
+        run("mkfs.ext4", &[&["-q", "-F", "-m", "0"], options, &[&image]].concat()).unwrap();
+        run("mount", &["-o", "loop", &image, &at]).expect("root and a loop device");
+        mount
     }
 
     pub fn remount(&self) {
@@ -178,11 +174,9 @@ fn create(client: &mut Client, name: &str) -> Option<Topic> {
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn a_full_disk_stops_producers_and_nothing_else() {
-    let mount = match Mount::make("disk", &std::env::temp_dir(), 192, &[]) {
-        Ok(mount) => mount,
-        Err(why) => return println!("skipped: no file system of our own: {why}"),
-    };
+    let mount = Mount::new(192, &[]);
     let filler = mount.at.join("filler");
     let options = Options { set: vec!["log.segment.bytes=4194304", KEEP], ..Options::default() };
     let broker = Broker::start_on(Dir::at(mount.at.join("data")), options);
@@ -229,11 +223,9 @@ fn a_full_disk_stops_producers_and_nothing_else() {
 /// With `durability=memory`, consumers can read records that are not written yet and may be lost. A
 /// record that reuses a lost record's offset must have a different leader epoch.
 #[test]
+#[ignore = "needs root and a loop device"]
 fn a_full_disk_under_memory_gives_no_offset_out_twice_in_one_epoch() {
-    let mount = match Mount::make("memory", &std::env::temp_dir(), 192, &[]) {
-        Ok(mount) => mount,
-        Err(why) => return println!("skipped: no file system of our own: {why}"),
-    };
+    let mount = Mount::new(192, &[]);
     let filler = mount.at.join("filler");
     let set = vec!["log.segment.bytes=4194304", "ringlog.durability=memory", KEEP];
     let broker =
@@ -335,16 +327,13 @@ fn check_prefix(client: &mut Client, topic: &Topic) -> i64 {
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn a_disk_that_fails_late_stops_the_partition_and_nobody_believes_the_page_cache() {
     // The inner file system claims 400 MiB but lives on one of 64 MiB, so writes fail only at
     // write-back. The options make mkfs write the file system's own metadata up front.
     let bare = ["-O", "^has_journal", "-E", "lazy_itable_init=0"];
-    let thin = Mount::make("outer", &std::env::temp_dir(), 64, &bare)
-        .and_then(|outer| Ok((Mount::make("inner", &outer.at, 400, &bare)?, outer)));
-    let (inner, outer) = match thin {
-        Ok(mounts) => mounts,
-        Err(why) => return println!("skipped: no file system of our own: {why}"),
-    };
+    let outer = Mount::new(64, &bare);
+    let inner = Mount::backed_by(outer.at.join("image"), 400, &bare);
     let filler = outer.at.join("filler");
     fill(&filler, 16 << 20);
     let broker = Broker::start_on(Dir::at(inner.at.join("data")), Options::default());
@@ -408,11 +397,9 @@ pub fn commit_offset(client: &mut Client, topic: &Topic) {
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn offsets_that_wait_for_the_disk_hold_a_bounded_share_of_memory() {
-    let mount = match Mount::make("frozen", &std::env::temp_dir(), 192, &[]) {
-        Ok(mount) => mount,
-        Err(why) => return println!("skipped: no file system of our own: {why}"),
-    };
+    let mount = Mount::new(192, &[]);
     // With `io = auto`, a write to the frozen file system could block the shard's own thread.
     let options = Options { http: "127.0.0.1:0", io: Io::Direct, ..Options::default() };
     let broker = Broker::start_on(Dir::at(mount.at.join("data")), options);
@@ -455,11 +442,9 @@ fn offsets_that_wait_for_the_disk_hold_a_bounded_share_of_memory() {
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn the_operator_is_told_of_a_full_disk_once_and_of_a_slow_one() {
-    let mount = match Mount::make("health", &std::env::temp_dir(), 64, &[]) {
-        Ok(mount) => mount,
-        Err(why) => return println!("skipped: no file system of our own: {why}"),
-    };
+    let mount = Mount::new(64, &[]);
     let (flags, data) =
         ("--shards 1 --memory 64M --set log.retention.ms=-1", Some(mount.at.join("data")));
     let broker = Launch { flags, data, ..Launch::default() }.start();
@@ -493,13 +478,11 @@ fn the_operator_is_told_of_a_full_disk_once_and_of_a_slow_one() {
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn producers_wait_for_the_memory_of_another_shard() {
     // Together these requests need more memory than one shard has.
     const REQUESTS: usize = 45;
-    let mount = match Mount::make("forwarded", &std::env::temp_dir(), 256, &[]) {
-        Ok(mount) => mount,
-        Err(why) => return println!("skipped: no file system of our own: {why}"),
-    };
+    let mount = Mount::new(256, &[]);
     let (flags, data) = ("--shards 2 --memory 64M --io direct", Some(mount.at.join("data")));
     let broker = Launch { flags, data, ..Launch::default() }.start();
     let mut client = broker.client();
@@ -524,11 +507,9 @@ fn producers_wait_for_the_memory_of_another_shard() {
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn a_first_batch_that_the_disk_refused_is_not_overtaken_by_the_second() {
-    let mount = match Mount::make("overtaken", &std::env::temp_dir(), 64, &[]) {
-        Ok(mount) => mount,
-        Err(why) => return println!("skipped: no file system of our own: {why}"),
-    };
+    let mount = Mount::new(64, &[]);
     let (flags, data) =
         ("--shards 1 --memory 64M --set log.retention.ms=-1", Some(mount.at.join("data")));
     let broker = Launch { flags, data, ..Launch::default() }.start();

@@ -1,7 +1,6 @@
 //! Runs a broker process on a real file system that fills up, turns read-only or corrupts data.
 //!
-//! Like `disk.rs`, these tests need root and a loop device. Without those they print a notice and
-//! pass.
+//! Like `disk.rs`, most of these tests need root and a loop device.
 
 use std::fs;
 use std::path::Path;
@@ -33,13 +32,10 @@ const FLAGS: &str = "--shards 2 --memory 128M --set log.retention.ms=-1 \
                      --set log.cleaner.backoff.ms=100 --set offsets.topic.num.partitions=2";
 
 /// Starts a broker whose data directory is the root of a new file system, including `lost+found`.
-fn start(name: &str, mebibytes: usize) -> Option<(Mount, Process)> {
-    let options = ["-b", "4096", "-e", "remount-ro"];
-    let mount = Mount::make(name, &std::env::temp_dir(), mebibytes, &options);
-    let mount =
-        mount.inspect_err(|why| println!("skipped: no file system of our own: {why}")).ok()?;
+fn start(mebibytes: u64) -> (Mount, Process) {
+    let mount = Mount::new(mebibytes, &["-b", "4096", "-e", "remount-ro"]);
     let broker = start_in(&mount.at);
-    Some((mount, broker))
+    (mount, broker)
 }
 
 fn start_in(dir: &Path) -> Process {
@@ -140,8 +136,8 @@ impl Load {
     }
 }
 
-fn fill_under_load(name: &str, is_killed: bool) {
-    let Some((mount, mut broker)) = start(name, 256) else { return };
+fn fill_under_load(is_killed: bool) {
+    let (mount, mut broker) = start(256);
     let mut client = broker.client();
     let rolling = [("segment.bytes", "8388608")];
     let mut loads = [
@@ -198,18 +194,21 @@ fn fill_under_load(name: &str, is_killed: bool) {
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn a_disk_filled_under_load_loses_nothing_and_needs_no_restart() {
-    fill_under_load("brim", false);
+    fill_under_load(false);
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn a_broker_that_is_killed_on_a_full_disk_starts_on_it() {
-    fill_under_load("killed", true);
+    fill_under_load(true);
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn metadata_changes_go_on_when_a_disk_without_any_reserve_has_space_again() {
-    let Some((mount, broker)) = start("metadata", 64) else { return };
+    let (mount, broker) = start(64);
     let (mut client, filler) = (broker.client(), mount.at.join("filler"));
     client.create("t", 1);
     // Each of these changes needs a new block of the disk.
@@ -233,8 +232,9 @@ fn metadata_changes_go_on_when_a_disk_without_any_reserve_has_space_again() {
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn retention_frees_a_full_disk_without_its_usual_delays() {
-    let Some((_mount, broker)) = start("retention", 64) else { return };
+    let (_mount, broker) = start(64);
     let mut client = broker.client();
     let configs = [("segment.bytes", "8388608"), ("retention.bytes", "8388608")];
     let mut load = Load::new(&mut client, "retained", &configs);
@@ -243,8 +243,9 @@ fn retention_frees_a_full_disk_without_its_usual_delays() {
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn compaction_frees_a_full_disk() {
-    let Some((mount, mut broker)) = start("compaction", 64) else { return };
+    let (mount, mut broker) = start(64);
     let mut client = broker.client();
     // The compaction lag lets the disk fill before the cleaner starts.
     let configs = [
@@ -271,8 +272,9 @@ fn compaction_frees_a_full_disk() {
 
 /// The cleaner's copies need the space that the original segments still occupy as `.deleted` files.
 #[test]
+#[ignore = "needs root and a loop device"]
 fn compaction_copies_more_live_records_than_the_disk_has_room_for() {
-    let Some((_mount, broker)) = start("copies", 64) else { return };
+    let (_mount, broker) = start(64);
     let mut client = broker.client();
     let topic = create_with(&mut client, "mixed", &[("segment.bytes", "1048576")]);
     let mut update = |key: i32| {
@@ -293,8 +295,9 @@ fn compaction_copies_more_live_records_than_the_disk_has_room_for() {
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn a_cleaned_segment_that_does_not_fit_leaves_room_for_offsets() {
-    let Some((_mount, broker)) = start("cleaned", 64) else { return };
+    let (_mount, broker) = start(64);
     let mut client = broker.client();
     let load = Load::new(&mut client, "live", &[("segment.bytes", "16777216")]);
     commit_offset(&mut client, &load.topic);
@@ -313,8 +316,9 @@ fn a_cleaned_segment_that_does_not_fit_leaves_room_for_offsets() {
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn a_full_disk_allows_metadata_changes_and_a_clean_stop_and_keeps_producers_in_order() {
-    let Some((mount, mut broker)) = start("metadata", 96) else { return };
+    let (mount, mut broker) = start(96);
     let (mut client, filler) = (broker.client(), mount.at.join("filler"));
     let topic = client.create("kept", 1);
     client.create("deleted", 1);
@@ -344,8 +348,9 @@ fn names_with(dir: &Path, prefix: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn a_deleted_directory_that_could_not_be_renamed_goes_later_or_at_the_next_start() {
-    let Some((mount, mut broker)) = start("rename", 64) else { return };
+    let (mount, mut broker) = start(64);
     let chattr =
         |flag, dir: &str| run("chattr", &[flag, mount.at.join(dir).to_str().unwrap()]).unwrap();
     let mut client = broker.client();
@@ -363,8 +368,9 @@ fn a_deleted_directory_that_could_not_be_renamed_goes_later_or_at_the_next_start
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn a_file_system_that_turns_read_only_is_reported_and_still_read() {
-    let Some((mount, mut broker)) = start("read-only", 64) else { return };
+    let (mount, mut broker) = start(64);
     let (mut client, at) = (broker.client(), mount.at.to_str().unwrap());
     let mut loads = ["idle", "busy"].map(|name| Load::new(&mut client, name, &[]));
     loads.iter_mut().for_each(|load| load.produce(&mut client).expect("a sound disk"));
@@ -372,9 +378,7 @@ fn a_file_system_that_turns_read_only_is_reported_and_still_read() {
     // Inject an error, which ext4 handles like a device error: it remounts read-only.
     let source = Command::new("findmnt").args(["-no", "SOURCE", at]).output().unwrap().stdout;
     let device = String::from_utf8(source).unwrap().trim().replace("/dev/", "");
-    if let Err(why) = fs::write(format!("/sys/fs/ext4/{device}/trigger_fs_error"), "test") {
-        return println!("skipped: no error can be injected: {why}");
-    }
+    fs::write(format!("/sys/fs/ext4/{device}/trigger_fs_error"), "test").expect("a writable /sys");
     let [idle, busy] = &mut loads;
     assert_eq!(busy.produce(&mut client), Err(ErrorCode::KafkaStorageError));
     // Poll, because the HTTP server briefly caches the state from the earlier readiness check.
@@ -430,8 +434,9 @@ fn a_rotten_batch_is_refused_to_its_reader_and_logged_once() {
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn the_status_of_the_cluster_names_a_full_broker() {
-    let Some((mount, broker)) = start("status", 64) else { return };
+    let (mount, broker) = start(64);
     let mut admin = Admin::connect(&Bootstrap::new(&broker.address.to_string())).unwrap();
     let mut problem = || admin.confirmed_cluster_status().unwrap().problems.pop();
     fill_up(&mount.at.join("filler"));

@@ -225,11 +225,9 @@ fn rule_32_a_newer_producer_fences_the_older_and_aborts_its_transaction() {
 }
 
 #[test]
+#[ignore = "needs root and a loop device"]
 fn a_transaction_is_committed_on_a_full_disk() {
-    let mount = match Mount::make("transaction", &std::env::temp_dir(), 256, &[]) {
-        Ok(mount) => mount,
-        Err(why) => return println!("skipped: no file system of our own: {why}"),
-    };
+    let mount = Mount::new(256, &[]);
     let broker =
         Broker::start_on(crate::common::Dir::at(mount.at.join("data")), Options::default());
     let (topic, probe) = (broker.client().create("t", 1), broker.client().create("probe", 1));

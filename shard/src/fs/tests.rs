@@ -84,6 +84,7 @@ fn direct_files_open_and_grow() {
 }
 
 #[test]
+#[ignore = "needs python3"]
 fn a_lock_is_refused_to_another_process() {
     let dir = scratch("lock");
     let lock = dir.lock(".lock").unwrap();
@@ -93,9 +94,7 @@ fn a_lock_is_refused_to_another_process() {
         try:\n fcntl.lockf(f,fcntl.LOCK_EX|fcntl.LOCK_NB)\nexcept OSError:\n sys.exit(7)";
     let path = dir.path(".lock");
     let ask = std::process::Command::new("python3").arg("-c").arg(script).arg(path).status();
-    if let Ok(status) = ask {
-        assert_eq!(status.code(), Some(7));
-    }
+    assert_eq!(ask.expect("python3 runs").code(), Some(7));
     std::fs::remove_dir_all(dir.root()).unwrap();
 }
 
