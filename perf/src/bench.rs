@@ -57,15 +57,10 @@ const QUICK_WINDOW: Pace = Pace { warmup: 1.0, seconds: 2.0 };
 const QUICK_ROUNDS: u32 = 2;
 const QUICK_WARMUP: f64 = 1.0;
 const QUICK_SECONDS: f64 = 1.5;
-/// After this time, which includes the build, `cargo perf quick` starts no optional runs. This
-/// makes it finish within 3 minutes.
+/// This long after the build, `cargo perf quick` starts no optional runs.
 const QUICK_TIME_MAX: Duration = Duration::from_secs(155);
 /// The length of Apache Kafka's single warm-up run in `cargo perf quick`, for its JIT compiler.
 const KAFKA_WARM: Duration = Duration::from_secs(60);
-/// The shortest warm-up, if the build left little time. A shortened one is Kafka's first round.
-const KAFKA_WARM_MIN: Duration = Duration::from_secs(6);
-/// The time reserved for the rounds of the first workload.
-const QUICK_ROUNDS_TIME: Duration = Duration::from_secs(32);
 
 /// The options that all benchmark commands share.
 #[derive(clap::Args, Clone, Debug, Default)]
@@ -207,7 +202,7 @@ pub fn run_quick(place: &Place, options: &Options) -> Result<(), Failure> {
         // Download Kafka during the build: the download needs the network, the build the CPU.
         let (fetched, built) = std::thread::scope(|scope| {
             let fetching = scope.spawn(fetch);
-            let built = place.build(&PROGRAMS).map(drop);
+            let built = place.build(&PROGRAMS);
             (fetching.join().expect("the download does not panic"), built)
         });
         built?;
@@ -216,7 +211,9 @@ pub fn run_quick(place: &Place, options: &Options) -> Result<(), Failure> {
             options.without_kafka = true;
         }
     }
-    run_named(place, QUICK, &options)
+    run_named(place, QUICK, &options)?;
+    eprintln!("The runs were short. For a more precise result, run `cargo perf first`.");
+    Ok(())
 }
 
 /// Regenerates the reports of a results folder.
@@ -286,12 +283,12 @@ fn carry_out(place: &Place, experiment: Experiment, options: &Options) -> Result
         println!("{}", toml::to_string(&experiment)?);
         return Ok(());
     }
-    let Measured { folder, results, outcome, caveat } = measure(place, experiment, options, false)?;
+    let Measured { folder, results, outcome } = measure(place, experiment, options, false)?;
     if results.rows.is_empty() {
         return outcome;
     }
     report::write(&folder, &results)?;
-    report::headline(&results).into_iter().chain(caveat).for_each(|line| println!("{line}"));
+    report::headline(&results).into_iter().for_each(|line| println!("{line}"));
     println!("\n{}\n{}", report::summary(&results), folder.join("README.md").display());
     outcome
 }
@@ -302,8 +299,6 @@ struct Measured {
     results: Results,
     /// The workloads that failed. The results have the rows of the others.
     outcome: Result<(), Failure>,
-    /// Why the results are imprecise, if they are.
-    caveat: Option<String>,
 }
 
 /// Builds the programs, runs an experiment and saves its rows. With `keeps_logs`, it also saves an
@@ -326,9 +321,6 @@ fn measure(
     if has(Kind::Ceiling) {
         programs.push("ceiling");
     }
-    if !place.is_built() {
-        eprintln!("Building the programs. The first build takes several minutes.");
-    }
     place.build(&programs)?;
     let kafka = if has(Kind::Kafka) { Kafka::fetch(place)? } else { Kafka::absent() };
     let folder = match &options.into {
@@ -344,16 +336,13 @@ fn measure(
         experiment,
     };
     let is_short = options.quick && head.experiment.name == QUICK;
-    let left = QUICK_TIME_MAX.saturating_sub(process::age()?);
-    let warm = left.saturating_sub(QUICK_ROUNDS_TIME).clamp(KAFKA_WARM_MIN, KAFKA_WARM);
     let run_policy = RunPolicy {
-        first_window: is_short.then_some(Pace { warmup: warm.as_secs_f64(), ..QUICK_WINDOW }),
-        first_window_counts: is_short && warm < KAFKA_WARM,
+        first_window: is_short.then_some(Pace { warmup: KAFKA_WARM.as_secs_f64(), ..QUICK_WINDOW }),
         windows_max: if options.quick { QUICK_WINDOWS_MAX } else { WINDOWS_MAX },
         window: if options.quick { QUICK_WINDOW } else { WINDOW },
         counts_syscalls: !options.without_syscalls,
         keeps_logs,
-        time_max: is_short.then_some(left),
+        time_max: is_short.then_some(QUICK_TIME_MAX),
     };
     let _fair = WithoutAutogroups::begin();
     let fleet = Fleet::new(place, &kafka)?;
@@ -362,21 +351,7 @@ fn measure(
     let mut runner = Runner::new(fleet, clients, run_policy, &folder, results);
     let outcome = runner.run();
     let results = runner.results;
-    let is_cold = warm < KAFKA_WARM && kafka.is_there();
-    let caveat = (is_short && !place.is_built()).then(|| quick_caveat(is_cold.then_some(warm)));
-    Ok(Measured { folder, results, outcome, caveat })
-}
-
-/// Explains why the result of `cargo perf quick` is imprecise. `kafka_warm` is the length of Apache
-/// Kafka's warm-up, if that was too short.
-fn quick_caveat(kafka_warm: Option<Duration>) -> String {
-    let mut text = "To save time, Ringlog was built mostly without optimisation.".to_string();
-    if let Some(warm) = kafka_warm {
-        let (had, needs) = (warm.as_secs(), KAFKA_WARM.as_secs());
-        text += &format!(" Apache Kafka warmed up for only {had} s instead of {needs} s, ");
-        text += "which makes Ringlog's lead look larger than it is.";
-    }
-    text + " For a more precise result, run `cargo perf first`."
+    Ok(Measured { folder, results, outcome })
 }
 
 #[cfg(test)]

@@ -36,8 +36,6 @@ const REST_WAIT: Duration = Duration::from_secs(5);
 pub struct RunPolicy {
     /// If set, Kafka's warm-up for the first workload is this single window.
     pub first_window: Option<Pace>,
-    /// Whether that window also counts as Kafka's first round, because there is no time for both.
-    pub first_window_counts: bool,
     /// The maximum number of Kafka's warm-up windows per workload.
     pub windows_max: u32,
     /// The length of a warm-up window.
@@ -173,11 +171,8 @@ impl<'a> Runner<'a> {
         let windows_min = if self.fleet.is_kept(broker) { 0 } else { FRESH_WINDOWS_MIN };
         for window in 1..=windows_max {
             let plain = workload.alone();
-            let (figures, outcome) = self.sample(&plain, broker, pace, Purpose::WarmUp)?;
+            let (figures, _) = self.sample(&plain, broker, pace, Purpose::WarmUp)?;
             eprintln!("  {} warms up: {}", broker.title, line(&figures));
-            if std::mem::take(&mut self.run_policy.first_window_counts) {
-                return self.keep(workload, broker, 1, figures, outcome);
-            }
             let is_warm =
                 warm_up_state.is_there(score(workload, &figures)) && window >= windows_min;
             if is_warm || self.is_out_of_time() {

@@ -61,8 +61,7 @@ impl<'a> Brokers<'a> {
     /// Builds `ringlog` if `kinds` includes it.
     pub fn build(place: &'a Place, kafka: &'a Kafka, kinds: &[Kind]) -> Result<Self, Failure> {
         let is_ours = |kind: &Kind| matches!(kind, Kind::Ringlog { .. });
-        let binaries =
-            if kinds.iter().any(is_ours) { place.build(&["ringlog"])? } else { place.binaries() };
+        let binaries = if kinds.iter().any(is_ours) { place.binaries() } else { place.binaries() };
         Ok(Self { kafka, binaries })
     }
 

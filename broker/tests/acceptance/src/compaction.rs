@@ -67,7 +67,6 @@ struct Pair {
 /// Runs the experiment. Returns an error if a check failed.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let machine = Machine::read(place)?;
-    place.build(&["ringlog-loadgen", "ringlog"])?;
     process::pin_to(LOAD_CPU)?;
     let _fair = WithoutAutogroups::begin();
     let (started, mut pairs) = (Instant::now(), Vec::<Pair>::new());

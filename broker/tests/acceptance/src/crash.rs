@@ -84,7 +84,6 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     };
     let kafka = if arguments.kafka { Kafka::fetch(place)? } else { Kafka::absent() };
     let brokers = Brokers::build(place, &kafka, std::slice::from_ref(&kind))?;
-    place.build(&["ringlog-loadgen"])?;
     let folder = TemporaryFolder::new(place.work(), "crash")?;
     let producer = |index: usize| Producer {
         running: None,

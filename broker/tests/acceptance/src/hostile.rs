@@ -68,7 +68,6 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     }
     socket::allow_many()?;
     process::pin_to(LOAD_CPU)?;
-    place.build(&["ringlog-loadgen", "ringlog"])?;
     let _fair = WithoutAutogroups::begin();
     let kafka = Kafka::absent();
     let mut harness = Harness {

@@ -49,6 +49,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use ringlog_testkit::Failure;
 use ringlog_testkit::place::Place;
 
 /// Acceptance suites for Ringlog.
@@ -58,7 +59,7 @@ struct Arguments {
     /// Folder for data directories [default: target/perf]
     #[arg(long, global = true)]
     work: Option<PathBuf>,
-    /// Folder with prebuilt `ringlog` and helper programs [default: build them]
+    /// Folder with prebuilt `ringlog` and helper programs [default: a release build]
     #[arg(long, global = true)]
     binaries: Option<PathBuf>,
     #[command(subcommand)]
@@ -96,11 +97,12 @@ enum Suite {
     Record(record::Arguments),
 }
 
-fn main() -> ExitCode {
-    ringlog_loadgen::abort_on_panic();
-    let arguments = Arguments::parse();
-    let place = Place::find(arguments.work, arguments.binaries, false);
-    let outcome = place.and_then(|place| match arguments.suite {
+fn run(arguments: Arguments) -> Result<(), Failure> {
+    let place = Place::find(arguments.work, arguments.binaries)?;
+    if !matches!(arguments.suite, Suite::Documents | Suite::Record(_)) {
+        place.build(&["ringlog", "ringlog-loadgen"])?;
+    }
+    match arguments.suite {
         Suite::Crash(arguments) => crash::run(&place, &arguments),
         Suite::Clients(arguments) => clients::run(&place, &arguments),
         Suite::Cluster(experiment) => cluster::run(&place, &experiment),
@@ -114,8 +116,12 @@ fn main() -> ExitCode {
         Suite::Documents => documents::run(&place),
         Suite::Soak(arguments) => soak::run(&place, &arguments),
         Suite::Record(arguments) => record::run(&arguments),
-    });
-    match outcome {
+    }
+}
+
+fn main() -> ExitCode {
+    ringlog_loadgen::abort_on_panic();
+    match run(Arguments::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             eprintln!("acceptance: {failure}");

@@ -123,7 +123,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let scale =
         if arguments.quick { QUICK } else { Scale { seconds: arguments.minutes * 60, ..FULL } };
     let machine = Machine::read(place)?;
-    let binaries = place.build(&["ringlog-loadgen", "ringlog"])?;
+    let binaries = place.binaries();
     process::pin_to(LOAD_CPU)?;
     let _fair = WithoutAutogroups::begin();
     let folder = TemporaryFolder::new(place.work(), "soak")?;

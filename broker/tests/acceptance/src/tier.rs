@@ -76,7 +76,6 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let has = |part| arguments.parts.contains(&part);
     let is_large = has(Part::Volume) || has(Part::CatchUp) || has(Part::Replica);
     // The sandbox has no network, so everything is downloaded first.
-    place.build(&["ringlog", "ringlog-loadgen"])?;
     s3::install(place)?;
     install::programs(place, &Kafka::fetch(place)?, &[install::KAFKA_CLI.into()])?;
     if has(Part::Oracle) {

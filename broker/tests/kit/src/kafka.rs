@@ -54,11 +54,6 @@ impl Kafka {
         Self { libraries: PathBuf::new(), is_measured: true }
     }
 
-    /// Whether Kafka's jars are available.
-    pub fn is_there(&self) -> bool {
-        !self.libraries.as_os_str().is_empty()
-    }
-
     /// Finds the jars in `perf/cache`, and downloads them with Maven if they are missing.
     pub fn fetch(place: &Place) -> Result<Self, Failure> {
         let libraries = place.cache().join(format!("kafka-{VERSION}"));

@@ -5,11 +5,6 @@ use std::process::Command;
 
 use crate::{Failure, process};
 
-/// Cargo profiles, which are also folder names in `target`. `cargo perf` itself is built with
-/// `quick`, and the programs that it measures normally with `release`.
-const QUICK: &str = "quick";
-const RELEASE: &str = "release";
-
 /// The repository this program was built from, and the folder it was built into.
 pub struct Place {
     root: PathBuf,
@@ -21,23 +16,15 @@ pub struct Place {
 impl Place {
     /// Finds the folders. `work` holds the data directories and defaults to `target/perf`. `built`
     /// is a folder of prebuilt programs. Without it, the programs are built from source, with the
-    /// release profile unless `is_quick` is set.
-    pub fn find(
-        work: Option<PathBuf>,
-        built: Option<PathBuf>,
-        is_quick: bool,
-    ) -> Result<Self, Failure> {
+    /// release profile.
+    pub fn find(work: Option<PathBuf>, built: Option<PathBuf>) -> Result<Self, Failure> {
         let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
         let root =
             manifest.ancestors().nth(3).ok_or("the test kit is not in a repository")?.to_path_buf();
         let executable = std::env::current_exe()?;
-        let mut beside = executable.parent().ok_or("perf's path has no parent")?.to_path_buf();
-        if beside.ends_with(QUICK) && !is_quick {
-            beside.set_file_name(RELEASE);
-            std::fs::create_dir_all(&beside)?;
-        }
+        let target = executable.ancestors().nth(2).ok_or("cannot find Cargo's target folder")?;
         let is_built = built.is_some();
-        let binaries = built.unwrap_or(beside).canonicalize()?;
+        let binaries = built.map_or(Ok(target.join("release")), |it| it.canonicalize())?;
         let work = work.unwrap_or_else(|| root.join("target/perf"));
         std::fs::create_dir_all(&work)?;
         let work = work.canonicalize()?;
@@ -69,31 +56,18 @@ impl Place {
         &self.work
     }
 
-    /// Builds programs of this workspace, and returns the folder that holds them. The build uses
-    /// `--workspace`: for a single package, Cargo would select other features of the shared
-    /// dependencies and rebuild most of them.
-    pub fn build(&self, programs: &[&str]) -> Result<&Path, Failure> {
+    /// Builds programs of this workspace into [`Place::binaries`], unless they are prebuilt.
+    pub fn build(&self, programs: &[&str]) -> Result<(), Failure> {
         if self.is_built {
-            return Ok(&self.binaries);
+            return Ok(());
         }
-        let profile = match self.binaries.file_name().and_then(|name| name.to_str()) {
-            Some("debug") | None => "dev",
-            Some(name) => name,
-        };
-        let target = self.binaries.parent().ok_or("cannot find Cargo's target folder")?;
-        let mut command = cargo();
-        command.current_dir(&self.root).args(["build", "--quiet", "--profile", profile]);
-        command.arg("--target-dir").arg(target);
-        command.arg("--workspace");
-        if profile == QUICK {
-            // Use the same features as the alias `cargo perf`, to avoid rebuilding dependencies.
-            command.arg("--no-default-features");
-        }
-        for program in programs {
-            command.args(["--bin", program]);
-        }
-        process::output_of(&mut command)?;
-        Ok(&self.binaries)
+        eprintln!("Building the programs. The first build takes several minutes.");
+        let mut command = cargo(&self.root);
+        command
+            .args(["build", "--quiet", "--release", "--target-dir"])
+            .args(self.binaries.parent());
+        command.args(programs.iter().flat_map(|program| ["--bin", program]));
+        process::output_of(&mut command).map(drop)
     }
 
     /// Builds `ringlog` as it was at a commit or tag of this repository, and returns its path. The
@@ -109,8 +83,8 @@ impl Place {
         let source = self.root.display().to_string();
         git(&clone, &["fetch", "--quiet", "--depth", "1", &source, hash.trim()])?;
         git(&clone, &["checkout", "--quiet", "--force", "--detach", hash.trim()])?;
-        let mut command = cargo();
-        command.current_dir(&clone).args(["build", "--quiet", "--release", "--locked"]);
+        let mut command = cargo(&clone);
+        command.args(["build", "--quiet", "--release", "--locked"]);
         process::output_of(command.args(["--target-dir", "target", "--bin", "ringlog"]))?;
         Ok(clone.join("target/release/ringlog"))
     }
@@ -119,14 +93,17 @@ impl Place {
     pub fn build_rdkafka_client(&self) -> Result<PathBuf, Failure> {
         let folder = self.root.join("broker/tests/clients/rdkafka");
         let target = folder.join("target");
-        let mut command = cargo();
-        command.current_dir(&folder).args(["build", "--quiet", "--release", "--locked"]);
+        let mut command = cargo(&folder);
+        command.args(["build", "--quiet", "--release", "--locked"]);
         command.arg("--target-dir").arg(&target);
         process::output_of(&mut command)?;
         Ok(target.join("release/client-rdkafka"))
     }
 }
 
-fn cargo() -> Command {
-    Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
+/// A command that runs Cargo in `folder`.
+pub fn cargo(folder: &Path) -> Command {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.current_dir(folder);
+    command
 }

@@ -217,24 +217,6 @@ fn ticks_of(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
-/// How long this process has been running. This includes the build, because `cargo run` execs the
-/// program that it has built.
-pub fn age() -> Result<Duration, Failure> {
-    let stat = fs::read_to_string("/proc/self/stat")?;
-    let uptime = fs::read_to_string("/proc/uptime")?;
-    let uptime = uptime.split(' ').next().and_then(|word| word.parse::<f64>().ok());
-    let age = uptime.zip(start_of(&stat)).map(|(now, start)| now - start as f64 / TICKS_PER_SECOND);
-    Ok(Duration::from_secs_f64(
-        age.ok_or("/proc/self/stat or /proc/uptime is unreadable")?.max(0.0),
-    ))
-}
-
-/// The process's start time in ticks since boot: field 22 of `/proc/PID/stat`.
-fn start_of(stat: &str) -> Option<u64> {
-    let (_, rest) = stat.rsplit_once(") ")?;
-    rest.split(' ').nth(19)?.parse().ok()
-}
-
 /// Runs a command and returns its standard output. If the command fails, the error contains the end
 /// of its output.
 pub fn run<S: AsRef<OsStr>>(
@@ -383,7 +365,6 @@ mod tests {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194304 9 0 0 0 250 50 0 0 20 0 3 0 100 1 2";
         assert_eq!(ticks_of(stat), Some(300));
         assert_eq!(ticks_of("7 (a"), None);
-        assert_eq!((start_of(stat), start_of("7 (a")), (Some(100), None));
     }
 
     #[test]

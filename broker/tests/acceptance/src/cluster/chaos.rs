@@ -158,7 +158,6 @@ type Stalls = BTreeMap<Fault, Vec<f64>>;
 /// Runs the experiment.
 pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "chaos";
-    place.build(&["ringlog", "ringlog-loadgen"])?;
     Kafka::fetch(place)?;
     install::exactly_once(place, install::Python::CLUSTER)?;
     if arguments.tiered {

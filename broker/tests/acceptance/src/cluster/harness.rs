@@ -184,7 +184,7 @@ impl<'a> Cluster<'a> {
             return Err("--brokers: too many".into());
         }
         let kafka = Kafka::fetch(place)?;
-        let loadgen = Loadgen::new(place.build(&["ringlog", "ringlog-loadgen"])?, None);
+        let loadgen = Loadgen::new(place.binaries(), None);
         let folder = TemporaryFolder::new(&std::path::absolute(place.work())?, "cluster")?;
         let controller_ids = match topology.quorum.is_combined() {
             true => (1..).take(topology.brokers.len()),

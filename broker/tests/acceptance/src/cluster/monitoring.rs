@@ -46,7 +46,6 @@ pub struct Arguments {
 /// Runs the experiment.
 pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "lag";
-    place.build(&["ringlog", "ringlog-loadgen"])?;
     install::programs(place, &Kafka::fetch(place)?, &[install::KAFKA_CLI.into()])?;
     s3::install(place)?;
     sandbox::enter(secured::environment(place)?)?;

@@ -35,7 +35,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
         None => place.build_commit(&arguments.from)?,
     };
     let old = old.canonicalize().map_err(|error| format!("{}: {error}", old.display()))?;
-    let new = place.build(&["ringlog", "ringlog-loadgen"])?.join("ringlog").canonicalize()?;
+    let new = place.binaries().join("ringlog").canonicalize()?;
     require(old != new, "the old program is the new one")?;
     for (name, program) in [("old version", &old), ("new version", &new)] {
         promises.note(name, ringlog(program, &["--version"])?.trim().into());

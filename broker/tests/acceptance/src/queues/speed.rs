@@ -78,8 +78,7 @@ struct Consumers<'a> {
 /// Runs the part.
 pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
     let kafka = Kafka::fetch(place)?;
-    let brokers =
-        Brokers { kafka: &kafka, binaries: place.build(&["ringlog", "ringlog-loadgen"])? };
+    let brokers = Brokers { kafka: &kafka, binaries: place.binaries() };
     let mut sides = [
         Side::start(place, &brokers, Kind::Ringlog { shards: 1 })?,
         Side::start(place, &brokers, Kind::Kafka)?,
