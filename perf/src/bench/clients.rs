@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Command as Process, Stdio};
+use std::process::Command as Process;
 
 use ringlog_testkit::load::Running;
 use ringlog_testkit::place::Place;
@@ -143,15 +143,10 @@ fn for_kind(mut words: Vec<String>, broker: &Broker) -> Vec<String> {
 
 /// A command prefix that applies `cpus` and idle priority, and kills the client when `perf` exits.
 fn pinned(cpus: &str, is_idle: bool) -> Process {
-    let mut words = vec!["--pdeathsig", "KILL"];
-    if !cpus.is_empty() {
-        words.extend(["taskset", "-c", cpus]);
-    }
+    let mut command = process::tethered(cpus);
     if is_idle {
-        words.extend(["chrt", "--idle", "0"]);
+        command.args(["chrt", "--idle", "0"]);
     }
-    let mut command = Process::new("setpriv");
-    command.args(words).stdin(Stdio::null());
     command
 }
 

@@ -2,10 +2,11 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use ringlog_testkit::process::Server;
+use ringlog_testkit::process::{Child, Server, Signal};
+use ringlog_testkit::procfs::number_after;
 use ringlog_testkit::{Failure, process};
 
 use super::figures::{Figures, Moved};
@@ -28,13 +29,13 @@ pub struct Counters {
 impl Counters {
     /// Reads a server's current counters.
     pub fn read(server: &Server) -> Result<Self, Failure> {
-        let io = fs::read_to_string(format!("/proc/{}/io", server.id()));
+        let task = server.task();
         Ok(Self {
             at: Instant::now(),
-            cpu: server.cpu_time()?,
-            switches: switches(server.id())?,
-            read_bytes: io.as_ref().ok().and_then(|text| number_behind(text, "read_bytes:")),
-            disk_bytes: io.ok().and_then(|text| number_behind(&text, "write_bytes:")),
+            cpu: task.cpu_time()?,
+            switches: task.threads()?.iter().map(|it| switches_of(&it.read("status"))).sum(),
+            read_bytes: task.number("io", "read_bytes:").ok(),
+            disk_bytes: task.number("io", "write_bytes:").ok(),
             stolen: stolen_of(&fs::read_to_string("/proc/stat")?),
         })
     }
@@ -72,29 +73,15 @@ impl Counters {
 
 /// Resident memory now, in MiB.
 pub fn resident_mib(server: &Server) -> Result<f64, Failure> {
-    Ok(server.resident_bytes()? as f64 / MIB)
+    Ok(server.task().resident_bytes()? as f64 / MIB)
 }
 
-/// The voluntary and involuntary context switches of all live threads.
-fn switches(process: u32) -> Result<u64, Failure> {
-    let mut sum = 0;
-    for thread in fs::read_dir(format!("/proc/{process}/task"))? {
-        // A thread may end while we look.
-        let text = fs::read_to_string(thread?.path().join("status")).unwrap_or_default();
-        sum += switches_of(&text);
-    }
-    Ok(sum)
-}
-
+/// The voluntary and involuntary context switches of a thread.
 fn switches_of(status: &str) -> u64 {
     ["voluntary_ctxt_switches:", "nonvoluntary_ctxt_switches:"]
         .iter()
-        .filter_map(|name| number_behind(status, name))
+        .filter_map(|name| number_after(status, name))
         .sum()
-}
-
-fn number_behind(text: &str, name: &str) -> Option<u64> {
-    text.lines().find_map(|line| line.strip_prefix(name)).and_then(|rest| rest.trim().parse().ok())
 }
 
 /// The steal time of all cores since boot, from `/proc/stat`. It is the CPU time that the
@@ -123,8 +110,7 @@ impl SyscallCount {
             output.display(),
             server.id()
         );
-        let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL"]);
+        let mut command = process::tethered("");
         if fs::exists(TRACEPOINTS).unwrap_or(false) {
             command.args(["sh", "-c", &perf]);
         } else {
@@ -136,23 +122,16 @@ impl SyscallCount {
         let mut child = command.spawn().ok()?;
         std::thread::sleep(Duration::from_millis(300));
         match child.try_wait() {
-            Ok(None) => Some(Self { child, output }),
+            Ok(None) => Some(Self { child: Child(child), output }),
             _ => None,
         }
     }
 
     /// Stops counting and returns the count, if there is one.
     pub fn finish(mut self) -> Option<f64> {
-        process::run("kill", ["-INT", &self.child.id().to_string()]).ok()?;
-        self.child.wait().ok()?;
+        self.child.signal(Signal::INT).ok()?;
+        self.child.0.wait().ok()?;
         count_of(&fs::read_to_string(&self.output).ok()?)
-    }
-}
-
-impl Drop for SyscallCount {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

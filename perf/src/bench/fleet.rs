@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::{Plan, Server, TemporaryFolder};
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::process::{Plan, Server, Signal};
+use ringlog_testkit::{Failure, TemporaryFolder, free_ports, process};
 
 use super::spec::{Broker, Kind};
 
@@ -32,7 +32,7 @@ const KAFKA_DELETE_WAIT: Duration = Duration::from_millis(1500);
 /// The pause between runs, in which the disk's queue drains and a JVM finishes garbage collection.
 const PEACE: Duration = Duration::from_millis(500);
 /// The ports that are kept free for one broker and for a Kafka controller beside it.
-const PORTS: u16 = 10;
+const PORTS: usize = 10;
 
 /// A running broker.
 pub struct Served {
@@ -75,7 +75,7 @@ impl<'a> Fleet<'a> {
         if let Some(mut served) = self.kept.remove(&process_of(broker)) {
             if let Some(server) = &mut served.server {
                 server.check_alive()?;
-                signal(server, "-CONT")?;
+                server.signal(Signal::CONT)?;
                 sleep(KAFKA_WAKES);
             }
             return Ok(served);
@@ -85,9 +85,7 @@ impl<'a> Fleet<'a> {
             fs::remove_dir_all(&folder)?;
         }
         fs::create_dir_all(folder.join("data"))?;
-        let port = process::free_ports(PORTS)?;
-        let address = ([127, 0, 0, 1], port).into();
-        self.start(broker, folder, address)
+        self.start(broker, folder, free_ports(PORTS))
     }
 
     /// Stops a broker cleanly and restarts it on the same data.
@@ -95,14 +93,7 @@ impl<'a> Fleet<'a> {
         let Some(server) = served.server else {
             return Err(format!("{}: an external broker cannot be restarted", broker.name).into());
         };
-        let log = server.log.clone();
-        let status = server.stop()?;
-        // Only Ringlog's exit status is checked. A JVM's status reports the SIGTERM.
-        if broker.kind == Kind::Ringlog && !status.success() {
-            let text = fs::read_to_string(&log).unwrap_or_default();
-            let end = process::tail(&text);
-            return Err(format!("a clean stop ended with {status}; its log:\n{end}").into());
-        }
+        server.stop()?;
         self.start(broker, served.folder, served.address)
     }
 
@@ -177,7 +168,7 @@ impl<'a> Fleet<'a> {
                 sleep(KAFKA_DELETE_WAIT);
                 settle()?;
                 if let Some(server) = &served.server {
-                    signal(server, "-STOP")?;
+                    server.signal(Signal::STOP)?;
                 }
                 self.kept.insert(process_of(broker), served);
                 return Ok(());
@@ -240,10 +231,6 @@ impl<'a> Fleet<'a> {
 /// The key under which a broker's process is kept. Brokers that differ only in their load share it.
 fn process_of(broker: &Broker) -> String {
     format!("{:?} {:?} {:?}", broker.kind, broker.cpus, broker.settings)
-}
-
-fn signal(server: &Server, name: &str) -> Result<(), Failure> {
-    process::run("kill", [name, &server.id().to_string()]).map(|_| ())
 }
 
 /// Flushes all dirty pages, so that one run's writes do not slow down the next run.

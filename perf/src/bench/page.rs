@@ -189,7 +189,7 @@ mod tests {
 
     use ringlog_loadgen::hdr_log::HdrLog;
     use ringlog_loadgen::meter::{WallClock, histogram};
-    use ringlog_testkit::process::TemporaryFolder;
+    use ringlog_testkit::TemporaryFolder;
 
     use super::*;
 
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn logs_with_one_label_are_merged_and_the_page_opens_with_the_pictures() {
-        let folder = TemporaryFolder::new(&std::env::temp_dir(), "perf-page").unwrap();
+        let folder = TemporaryFolder::empty();
         let logs = [("<a>", "1", 2), ("b", "2", 5), ("<a>", "3", 20)];
         let logs =
             logs.map(|(label, name, millis)| format!("{label}={}", log(&folder, name, millis)));
@@ -223,7 +223,7 @@ mod tests {
 
     #[test]
     fn a_file_that_is_no_log_is_named() {
-        let folder = TemporaryFolder::new(&std::env::temp_dir(), "perf-no-log").unwrap();
+        let folder = TemporaryFolder::empty();
         let path = folder.path().join("notes");
         for (text, expected) in
             [("", "has no latencies"), ("hello\n", "entry 1 is not an interval")]

@@ -1,6 +1,6 @@
 //! Tests of the report of a folder of results.
 
-use ringlog_testkit::process::TemporaryFolder;
+use ringlog_testkit::TemporaryFolder;
 
 use super::*;
 use crate::bench::results::tests::{TWO, results};
@@ -36,7 +36,7 @@ fn the_first_line_answers_the_question() {
 
 #[test]
 fn a_report_has_its_table_and_the_charts_that_it_shows() {
-    let folder = TemporaryFolder::new(&std::env::temp_dir(), "perf-report").unwrap();
+    let folder = TemporaryFolder::empty();
     let made = made();
     write(folder.path(), &made).unwrap();
     let text = fs::read_to_string(folder.path().join("README.md")).unwrap();

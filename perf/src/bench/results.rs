@@ -178,7 +178,7 @@ pub fn check_unused(folder: &Path) -> Result<(), Failure> {
 
 #[cfg(test)]
 pub mod tests {
-    use ringlog_testkit::process::TemporaryFolder;
+    use ringlog_testkit::TemporaryFolder;
 
     use super::*;
 
@@ -226,7 +226,7 @@ pub mod tests {
 
     #[test]
     fn what_is_written_is_read() {
-        let folder = TemporaryFolder::new(&std::env::temp_dir(), "perf-results").unwrap();
+        let folder = TemporaryFolder::empty();
         let values: [(&str, &[f64]); 2] = [("ringlog", &[30.0, 10.0, 20.0]), ("kafka", &[4.0])];
         let made = results(TWO, "messages_per_second", &values);
         let mut written = Results { rows: Vec::new(), ..made.clone() };
@@ -266,7 +266,7 @@ pub mod tests {
 
     #[test]
     fn a_folder_that_is_none_of_ours_is_refused() {
-        let folder = TemporaryFolder::new(&std::env::temp_dir(), "perf-no-results").unwrap();
+        let folder = TemporaryFolder::empty();
         let text = Results::read(folder.path()).err().unwrap().to_string();
         assert!(text.contains("experiment.json"), "{text}");
         fs::write(folder.path().join("experiment.json"), "{}").unwrap();

@@ -324,9 +324,9 @@ impl<'a> Runner<'a> {
         served = self.fleet.restart(broker, served)?;
         let Some(server) = &served.server else { return Err("the broker is external".into()) };
         thread::sleep(REST_WAIT);
-        let before = server.running_time()?;
+        let before = server.task().running_time()?;
         thread::sleep(Duration::from_secs_f64(pace.seconds));
-        let used = server.running_time()?.saturating_sub(before).as_secs_f64();
+        let used = server.task().running_time()?.saturating_sub(before).as_secs_f64();
         let figures = Figures::from([
             ("start_ms".to_string(), server.start_time.as_secs_f64() * 1e3),
             ("idle_percent".to_string(), used / pace.seconds * 100.0),

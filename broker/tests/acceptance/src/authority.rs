@@ -4,8 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use ringlog_testkit::process::TemporaryFolder;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, TemporaryFolder, process};
 
 const NEW_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 /// For how many days certificates are valid: so long that no alert warns of their end.

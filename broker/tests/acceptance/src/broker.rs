@@ -7,10 +7,13 @@ use std::path::{Path, PathBuf};
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{Plan, Server};
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, free_ports};
+
+/// How many consecutive ports a broker gets for its listeners.
+const PORTS: usize = 5;
 
 /// Which broker to run.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Apache Kafka on its defaults.
     Kafka,
@@ -35,6 +38,8 @@ impl fmt::Display for Kind {
 
 /// How to start a broker. Starting twice with the same setup restarts it on the same data.
 pub struct Setup<'a> {
+    /// Where the programs are.
+    pub place: &'a Place,
     /// Which broker.
     pub kind: Kind,
     /// Its folder: configuration, log file and `data`.
@@ -47,34 +52,36 @@ pub struct Setup<'a> {
     pub settings: &'a [&'a str],
     /// Further arguments of `ringlog`.
     pub arguments: &'a [&'a str],
+    /// Whether Apache Kafka is tuned for speed, and not for a quick start.
+    pub is_measured: bool,
 }
 
-/// What is needed to start brokers: Kafka's jars and the built `ringlog`.
-pub struct Brokers<'a> {
-    /// Kafka's jars and tools.
-    pub kafka: &'a Kafka,
-    /// The folder with our own programs.
-    pub binaries: &'a Path,
-}
-
-impl<'a> Brokers<'a> {
-    /// Builds `ringlog` if `kinds` includes it.
-    pub fn build(place: &'a Place, kafka: &'a Kafka, kinds: &[Kind]) -> Result<Self, Failure> {
-        let is_ours = |kind: &Kind| matches!(kind, Kind::Ringlog { .. });
-        let binaries = if kinds.iter().any(is_ours) { place.binaries() } else { place.binaries() };
-        Ok(Self { kafka, binaries })
-    }
-
-    /// Starts a broker; returns when it accepts connections.
-    pub fn start(&self, setup: &Setup<'_>) -> Result<Server, Failure> {
-        match &setup.kind {
-            Kind::Kafka => self.kafka.start(setup.folder, setup.port, setup.cpus, setup.settings),
-            Kind::Ringlog { shards } => start_ringlog(self.binaries, setup, *shards),
+impl<'a> Setup<'a> {
+    /// A broker with its default settings on free ports.
+    pub fn new(place: &'a Place, kind: Kind, folder: &'a Path) -> Self {
+        let port = free_ports(PORTS).port();
+        Self {
+            place,
+            kind,
+            folder,
+            port,
+            cpus: "",
+            settings: &[],
+            arguments: &[],
+            is_measured: true,
         }
     }
-}
 
-impl Setup<'_> {
+    /// Starts the broker, and returns when it accepts connections.
+    pub fn start(&self) -> Result<Server, Failure> {
+        let kafka = match self.kind {
+            Kind::Ringlog { shards } => return start_ringlog(self, shards),
+            Kind::Kafka if self.is_measured => Kafka::fetch(self.place)?,
+            Kind::Kafka => Kafka::fetch(self.place)?.unmeasured(),
+        };
+        kafka.start(self.folder, self.port, self.cpus, self.settings)
+    }
+
     /// The data directory.
     pub fn data(&self) -> PathBuf {
         self.folder.join("data")
@@ -84,22 +91,10 @@ impl Setup<'_> {
     pub fn address(&self) -> SocketAddr {
         ([127, 0, 0, 1], self.port).into()
     }
-
-    /// Stops the broker cleanly. Ringlog must exit with status 0; a JVM's status is not checked.
-    pub fn stop(&self, server: Server) -> Result<(), Failure> {
-        let log = server.log.clone();
-        let status = server.stop()?;
-        if matches!(self.kind, Kind::Ringlog { .. }) && !status.success() {
-            let text = std::fs::read_to_string(&log).unwrap_or_default();
-            let end = process::tail(&text);
-            return Err(format!("a clean stop ended with {status}; its log:\n{end}").into());
-        }
-        Ok(())
-    }
 }
 
-fn start_ringlog(binaries: &Path, setup: &Setup<'_>, shards: u16) -> Result<Server, Failure> {
-    let mut command = vec![binaries.join("ringlog").display().to_string()];
+fn start_ringlog(setup: &Setup<'_>, shards: u16) -> Result<Server, Failure> {
+    let mut command = vec![setup.place.binaries().join("ringlog").display().to_string()];
     let options =
         [("--data-dir", setup.data().display().to_string()), ("--shards", shards.to_string())];
     for (flag, value) in options {

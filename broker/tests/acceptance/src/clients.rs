@@ -28,10 +28,9 @@ use program::{CheckResults, Line, Outcome, Program, Suite, Visit};
 use report::Results;
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::TemporaryFolder;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, TemporaryFolder, process};
 
-use crate::broker::{Brokers, Kind, Setup};
+use crate::broker::{Kind, Setup};
 use crate::dump;
 use crate::kcat::{CODECS, MESSAGES};
 
@@ -49,8 +48,6 @@ const PACE: [&str; 4] = [
 ];
 /// How many client programs run against one broker at the same time.
 const PROGRAMS_AT_ONCE: usize = 2;
-/// The number of ports reserved for each broker.
-const PORTS: u16 = 8;
 /// Prefixes of the partition directories for which the expected number of records is known.
 const COUNTED: [&str; 2] = ["kcat-codec-", "perf-"];
 
@@ -104,7 +101,6 @@ struct Shown {
 struct Clients<'a> {
     place: &'a Place,
     kafka: &'a Kafka,
-    brokers: Brokers<'a>,
     programs: Vec<Program>,
     suite: Suite,
     only: Vec<String>,
@@ -114,8 +110,8 @@ struct Clients<'a> {
 struct Combination<'a> {
     clients: &'a Clients<'a>,
     kind: &'a Kind,
-    /// The first of the broker's [`PORTS`] ports.
-    port: u16,
+    /// The position among the combinations, which names the broker's folder.
+    index: usize,
 }
 
 /// Runs all clients against all configurations. Returns an error if anything failed.
@@ -126,13 +122,11 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     }
     let kinds = kinds_of(arguments);
     let kafka = Kafka::fetch(place)?;
-    let kafka = if arguments.secure { kafka.unmeasured() } else { kafka };
-    let brokers = Brokers::build(place, &kafka, &kinds)?;
     let programs = install::programs(place, &kafka, &arguments.client)?;
-    let clients = Clients { place, kafka: &kafka, brokers, programs, suite, only };
+    let clients = Clients { place, kafka: &kafka, programs, suite, only };
     let mut problems = Vec::new();
     let mut runs = Vec::new();
-    for (kind, shown) in kinds.iter().zip(clients.all_combinations(&kinds)?) {
+    for (kind, shown) in kinds.iter().zip(clients.all_combinations(&kinds)) {
         let shown = shown.map_err(|failure| format!("{kind}: {failure}"))?;
         let of_kind = |text: &String| format!("{kind}: {text}");
         problems.extend(shown.problems.iter().map(of_kind));
@@ -195,20 +189,19 @@ fn compared(
 }
 
 impl Clients<'_> {
-    fn all_combinations(&self, kinds: &[Kind]) -> Result<Vec<Result<Shown, String>>, Failure> {
-        let ports = (process::free_ports(PORTS * kinds.len() as u16)?..).step_by(PORTS.into());
-        Ok(std::thread::scope(|scope| {
-            let begin = |(kind, port)| {
-                let combination = Combination { clients: self, kind, port };
+    fn all_combinations(&self, kinds: &[Kind]) -> Vec<Result<Shown, String>> {
+        std::thread::scope(|scope| {
+            let begin = |(index, kind)| {
+                let combination = Combination { clients: self, kind, index };
                 let run = move || match self.suite {
                     Suite::Open => combination.run(),
                     Suite::Secure => combination.run_secure(),
                 };
                 scope.spawn(move || run().map_err(|failure| failure.to_string()))
             };
-            let begun: Vec<_> = kinds.iter().zip(ports).map(begin).collect();
+            let begun: Vec<_> = kinds.iter().enumerate().map(begin).collect();
             begun.into_iter().map(|thread| thread.join().expect("no thread panicked")).collect()
-        }))
+        })
     }
 }
 
@@ -218,28 +211,23 @@ impl Combination<'_> {
     }
 
     fn folder(&self) -> Result<TemporaryFolder, Failure> {
-        TemporaryFolder::new(self.clients.place.work(), &format!("clients-{}", self.port))
-    }
-
-    fn setup<'s>(&self, folder: &'s TemporaryFolder, settings: &'s [&'s str]) -> Setup<'s> {
-        let (kind, folder) = (self.kind.clone(), folder.path());
-        Setup { kind, folder, port: self.port, cpus: "", settings, arguments: &[] }
+        TemporaryFolder::new(self.clients.place.work(), &format!("clients-{}", self.index))
     }
 
     /// Like [`Combination::run`], for the checks of [`secure`].
     fn run_secure(&self) -> Result<Shown, Failure> {
         let (place, folder) = (self.clients.place, self.folder()?);
-        let site = secure::Site::new(place, self.kind, self.port)?;
+        let setup = Setup::new(place, *self.kind, folder.path());
+        let site = secure::Site::new(place, self.kind, setup.port)?;
         let settings = site.settings();
         let settings: Vec<&str> = settings.iter().map(String::as_str).collect();
-        let setup = self.setup(&folder, &settings);
-        let mut server = self.clients.brokers.start(&setup)?;
+        let setup = Setup { settings: &settings, is_measured: false, ..setup };
+        let server = setup.start()?;
         site.admit_user()?;
         let visit =
             Visit { address: setup.address(), folder: folder.path(), only: &self.clients.only };
         let reported = self.run_programs(|program| secure::run(place, &site, program, &visit));
-        server.check_alive()?;
-        setup.stop(server)?;
+        server.stop()?;
         Ok(Shown { reported, problems: Vec::new() })
     }
 
@@ -247,8 +235,9 @@ impl Combination<'_> {
     /// dies. Failed checks are part of the result.
     fn run(&self) -> Result<Shown, Failure> {
         let (folder, settings) = (self.folder()?, settings());
-        let setup = self.setup(&folder, &settings);
-        let mut server = self.clients.brokers.start(&setup)?;
+        let setup = Setup::new(self.clients.place, *self.kind, folder.path());
+        let setup = Setup { settings: &settings, ..setup };
+        let mut server = setup.start()?;
         let mut problems = Vec::new();
         let mut note = |name: &str, result: Result<String, Failure>| match result {
             Ok(detail) => self.print(&format!("pass  {name}: {detail}")),
@@ -273,7 +262,7 @@ impl Combination<'_> {
         }
         server.check_alive()?;
         let log = server.log.clone();
-        note("clean stop", setup.stop(server).map(|()| "done".to_string()));
+        note("clean stop", server.stop().map(|()| "done".to_string()));
         if let Some(tools) = self.tools_of(&mut reported) {
             for name in dump::CHECK_NAMES {
                 let expected = (name == "log").then_some(sent);

@@ -6,16 +6,16 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::machine::Machine;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::{TemporaryFolder, wait_until};
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::process::Child;
+use ringlog_testkit::{Failure, TemporaryFolder, eventually, process, wait_until};
 use serde_json::Value;
 
-use crate::broker::{Brokers, Kind, Setup};
+use crate::broker::{Kind, Setup};
 use crate::kcat::CODECS;
 use crate::promises::Promises;
 
@@ -28,25 +28,25 @@ const GROUPS: &str = "consumer.group.ConsumerGroupCommand";
 
 /// Runs the experiment. Returns an error if a fact differs.
 pub fn run(place: &Place) -> Result<(), Failure> {
-    let (machine, kafka) = (Machine::read(place)?, Kafka::fetch(place)?.unmeasured());
+    let (machine, kafka) = (Machine::read(place)?, Kafka::fetch(place)?);
     let kinds = [Kind::Ringlog { shards: 2 }, Kind::Kafka];
-    let brokers = Brokers::build(place, &kafka, &kinds)?;
     let mut promises = Promises::default();
     for (kind, name) in kinds.into_iter().zip(["on Ringlog", "on Apache Kafka"]) {
         println!("{name}");
         promises.part = name;
         let temporary = TemporaryFolder::new(place.work(), "commands")?;
-        let (folder, port) = (temporary.path(), process::free_ports(2)?);
+        let folder = temporary.path();
         let arguments = &["--http-listen", "none", "--memory", "256M"];
-        let setup = Setup { kind, folder, port, cpus: "", settings: &SETTINGS, arguments };
-        let server = brokers.start(&setup)?;
-        let (ringlog, address) = (brokers.binaries.join("ringlog"), setup.address().to_string());
+        let setup = Setup::new(place, kind, folder);
+        let setup = Setup { settings: &SETTINGS, arguments, is_measured: false, ..setup };
+        let server = setup.start()?;
+        let (ringlog, address) = (place.binaries().join("ringlog"), setup.address().to_string());
         let mut suite = Suite { kafka: &kafka, ringlog, address, folder, promises: &mut promises };
         let time = suite.messages()?;
         suite.topics(time)?;
         suite.groups()?;
         suite.resets(time)?;
-        setup.stop(server)?;
+        server.stop()?;
     }
     promises.report(place, &machine, "commands")
 }
@@ -57,15 +57,6 @@ struct Suite<'a> {
     address: String,
     folder: &'a Path,
     promises: &'a mut Promises,
-}
-
-/// A consumer that runs until this is dropped.
-struct Member(Child);
-
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
 }
 
 /// A JSON value as Kafka's tools print it.
@@ -156,7 +147,7 @@ impl Suite<'_> {
     fn messages(&mut self) -> Result<i64, Failure> {
         for topic in ["ours", "theirs"] {
             let create = format!("topic create --topic {topic} --partitions 5 --if-not-exists");
-            process::eventually(|| self.ours(&format!("{create} --config retention.ms=7200000")))?;
+            eventually(|| self.ours(&format!("{create} --config retention.ms=7200000")))?;
         }
         let mut for_theirs = String::new();
         for codec in CODECS {
@@ -259,7 +250,7 @@ impl Suite<'_> {
                  group.protocol={protocol} --command-property auto.commit.interval.ms=200"
             );
             let mut command = self.their_command(CONSUMER, &flags);
-            members.push(Member(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?));
+            members.push(Child(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?));
             wait_until(&format!("the group {protocol} has read everything"), || {
                 let group = &self.ours(&format!("group describe --group {protocol}"))?[0];
                 Ok(items(&group["partitions"]).filter(|it| it["lag"] == 0).count() == 5)

@@ -9,16 +9,15 @@ use std::os::unix::fs::MetadataExt;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::load::{Latency, Loadgen, Running};
 use ringlog_testkit::machine::{Machine, WithoutAutogroups};
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU, Server, TemporaryFolder, wait_until};
+use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU, Server};
 use ringlog_testkit::table::Spread;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, TemporaryFolder, now_ms, process, wait_until};
 
-use crate::broker::{Brokers, Kind, Setup};
-use crate::connection::{Connection, now_ms};
+use crate::broker::{Kind, Setup};
+use crate::connection::Connection;
 use crate::data_dir::DataDir;
 use crate::promises::Promises;
 use crate::updates::{Checked, TOPIC, Updates};
@@ -113,14 +112,12 @@ fn measure_pair(
 ) -> Result<Pair, Failure> {
     let folder = TemporaryFolder::new(place.work(), "compaction")?;
     let setup = Setup {
-        kind: Kind::Ringlog { shards: 1 },
-        folder: folder.path(),
-        port: process::free_ports(2)?,
         cpus: SERVER_CPU,
         settings: &["log.cleaner.backoff.ms=100", "log.segment.delete.delay.ms=0"],
         arguments: &arguments.broker.iter().map(String::as_str).collect::<Vec<_>>(),
+        ..Setup::new(place, Kind::Ringlog { shards: 1 }, folder.path())
     };
-    let server = Brokers { kafka: &Kafka::absent(), binaries: place.binaries() }.start(&setup)?;
+    let server = setup.start()?;
     let mut connection = Connection::open(server.address)?;
     connection.create(TOPIC, 1, &format!("segment.bytes={} segment.ms={SEGMENT_MS}", 64 << 20))?;
     let mut updates = Updates::new(seed, arguments.keys);
@@ -141,16 +138,18 @@ fn measure_pair(
     let producer = Producer { loadgen, server: &server, data: &data, rate: arguments.rate };
     let alone = alone_first.map(|time| producer.run_alone(time)).transpose()?;
     producer.warm_up()?;
-    let (bytes_read, dirty_inode) = (server.bytes_read()?, inode());
+    let (bytes_read, dirty_inode) = (server.task().bytes_read()?, inode());
     connection.alter(&[(TOPIC, "cleanup.policy=compact".into())])?;
-    wait_until("the cleaner reads", || Ok(server.bytes_read()? > bytes_read + STARTED_BYTES))?;
+    wait_until("the cleaner reads", || {
+        Ok(server.task().bytes_read()? > bytes_read + STARTED_BYTES)
+    })?;
     let started = Instant::now();
     let compacting = producer.run_until(|| inode() != dirty_inode)?;
     let time = started.elapsed();
     wait_until("the log is clean", || Ok(data.cleaned_offset(TOPIC) == end))?;
     let alone = alone.map_or_else(|| producer.run_alone(time), Ok)?;
     let checked = updates.check(&mut connection, end)?;
-    setup.stop(server)?;
+    server.stop()?;
     Ok(Pair { alone, compacting, time, checked })
 }
 

@@ -7,12 +7,10 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-pub use ringlog_client::wall_ms as now_ms;
 use ringlog_client::{Bootstrap, Client, requests};
 use ringlog_loadgen::control::check;
 use ringlog_loadgen::options::Isolation;
-use ringlog_testkit::Failure;
-use ringlog_testkit::process::eventually;
+use ringlog_testkit::{Failure, eventually, now_ms};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::describe_configs::RESOURCE_TOPIC;
 use ringlog_wire::api::{

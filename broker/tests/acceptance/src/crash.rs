@@ -15,15 +15,15 @@ use clap::Parser;
 use fastrand::Rng;
 use ringlog_loadgen::cluster::Cluster;
 use ringlog_loadgen::options::Common;
-use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::load::{Loadgen, Report, Running};
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::{Server, TemporaryFolder};
+use ringlog_testkit::process::Server;
 use ringlog_testkit::table::{Spread, Table};
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, TemporaryFolder, process};
 use serde_json::Value;
 
-use crate::broker::{Brokers, Kind, Setup};
+use crate::broker::{Kind, Setup};
+use crate::cluster::harness::words;
 
 const PRODUCERS: usize = 3;
 const TOPIC: &str = "crash";
@@ -32,7 +32,6 @@ const PRODUCER_SECONDS: u64 = 10;
 /// The range of the time between the broker serving again and the next kill.
 const UPTIME_MS_MIN: u64 = 50;
 const UPTIME_MS_MAX: u64 = 900;
-const SERVE_WAIT_MAX: Duration = Duration::from_secs(60);
 const ASK_INTERVAL: Duration = Duration::from_millis(2);
 /// `ListOffsets` understands this as the end of the log.
 const LATEST: i64 = -1;
@@ -68,7 +67,6 @@ struct Producer {
 }
 
 struct Crash<'a> {
-    brokers: &'a Brokers<'a>,
     setup: Setup<'a>,
     loadgen: Loadgen,
     partitions: u32,
@@ -82,8 +80,6 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         true => Kind::Kafka,
         false => Kind::Ringlog { shards: arguments.shards },
     };
-    let kafka = if arguments.kafka { Kafka::fetch(place)? } else { Kafka::absent() };
-    let brokers = Brokers::build(place, &kafka, std::slice::from_ref(&kind))?;
     let folder = TemporaryFolder::new(place.work(), "crash")?;
     let producer = |index: usize| Producer {
         running: None,
@@ -91,14 +87,9 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         reports: Vec::new(),
     };
     let mut crash = Crash {
-        brokers: &brokers,
         setup: Setup {
-            kind,
-            folder: folder.path(),
-            port: process::free_ports(8)?,
-            cpus: "",
-            settings: &[],
             arguments: &["--io", &arguments.io],
+            ..Setup::new(place, kind, folder.path())
         },
         loadgen: Loadgen::new(place.binaries(), None),
         partitions: arguments.partitions,
@@ -111,7 +102,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
 impl Crash<'_> {
     fn kill_and_restart(&mut self, arguments: &Arguments) -> Result<(), Failure> {
         let mut random = Rng::with_seed(arguments.seed);
-        let mut server = self.brokers.start(&self.setup)?;
+        let mut server = self.setup.start()?;
         self.await_serving(&mut server)?;
         for kill in 1..=arguments.kills {
             let uptime = UPTIME_MS_MIN + random.u64(..UPTIME_MS_MAX - UPTIME_MS_MIN);
@@ -119,7 +110,7 @@ impl Crash<'_> {
             server.check_alive()?;
             server.kill()?;
             let started = Instant::now();
-            server = self.brokers.start(&self.setup)?;
+            server = self.setup.start()?;
             self.await_serving(&mut server)?;
             self.serving.push(started.elapsed());
             println!("kill {kill}: up {uptime} ms, serving after {:.0?}", started.elapsed());
@@ -132,12 +123,19 @@ impl Crash<'_> {
         server.check_alive()?;
         let (is_clean, read) = self.check()?;
         let log = server.log.clone();
-        self.setup.stop(server)?;
+        server.stop()?;
         self.report(is_clean, &read, &log)
     }
 
     /// Waits for `time`, and meanwhile replaces every producer process that has exited.
     fn keep_producing(&mut self, time: Duration) -> Result<(), Failure> {
+        let load = format!(
+            "--topic {TOPIC} --partitions {} --partitions-per-request {} --connections 2 \
+             --inflight 5 --message-bytes 200 --batch-messages 5 --acks all --idempotent --verify \
+             --duration {PRODUCER_SECONDS} --rate 20000",
+            self.partitions,
+            self.partitions / 3
+        );
         let until = Instant::now() + time;
         loop {
             for producer in &mut self.producers {
@@ -148,40 +146,9 @@ impl Crash<'_> {
                 if let Some(running) = producer.running.take() {
                     producer.reports.extend(running.finish()?);
                 }
-                let log = producer.log.display().to_string();
-                let [seconds, partitions, at_once] =
-                    [PRODUCER_SECONDS, self.partitions.into(), (self.partitions / 3).into()]
-                        .map(|number: u64| number.to_string());
-                let mut command = self.loadgen.command(
-                    "produce",
-                    self.setup.address(),
-                    &[
-                        "--topic",
-                        TOPIC,
-                        "--partitions",
-                        &partitions,
-                        "--connections",
-                        "2",
-                        "--inflight",
-                        "5",
-                        "--message-bytes",
-                        "200",
-                        "--batch-messages",
-                        "5",
-                        "--partitions-per-request",
-                        &at_once,
-                        "--acks",
-                        "all",
-                        "--idempotent",
-                        "--verify",
-                        "--ack-log",
-                        &log,
-                        "--duration",
-                        &seconds,
-                        "--rate",
-                        "20000",
-                    ],
-                );
+                let mut command =
+                    self.loadgen.command("produce", self.setup.address(), &words(&load));
+                command.arg("--ack-log").arg(&producer.log);
                 producer.running = Some(Running::start(&mut command)?);
             }
             let left = until.saturating_duration_since(Instant::now());
@@ -195,16 +162,7 @@ impl Crash<'_> {
     /// Waits until the leader of every partition answers a ListOffsets request.
     fn await_serving(&self, server: &mut Server) -> Result<(), Failure> {
         let common = common_options(&self.setup.address().to_string(), self.partitions)?;
-        let started = Instant::now();
-        loop {
-            let Err(why) = ask_all(&common) else { return Ok(()) };
-            server.check_alive()?;
-            if started.elapsed() > SERVE_WAIT_MAX {
-                let what = format!("does not serve after {SERVE_WAIT_MAX:?}: {why}");
-                return Err(server.failure(&what));
-            }
-            sleep(ASK_INTERVAL);
-        }
+        server.wait_for(ASK_INTERVAL, || ask_all(&common))
     }
 
     /// Reads all records and checks them against the three acknowledgement logs.

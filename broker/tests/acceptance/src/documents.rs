@@ -23,8 +23,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::TemporaryFolder;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, TemporaryFolder, process};
 
 const PAGES: [&str; 3] = ["README.md", "broker/docs/getting-started.md", "broker/docs/security.md"];
 /// The commands that run in the foreground until Ctrl-C, beside `ringlog local`.

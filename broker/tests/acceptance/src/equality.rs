@@ -14,16 +14,15 @@ use std::fs;
 
 use history::{Contents, History, JUMP_MS, ROLLS, SEGMENT_MS, Step};
 use ringlog_loadgen::options::Isolation;
-use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::machine::Machine;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::{Server, TemporaryFolder, eventually, wait_until};
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::process::Server;
+use ringlog_testkit::{Failure, TemporaryFolder, eventually, now_ms, wait_until};
 use swap::Stage;
 use view::{ReadBatch, View};
 
-use crate::broker::{Brokers, Kind, Setup};
-use crate::connection::{Connection, now_ms};
+use crate::broker::{Kind, Setup};
+use crate::connection::Connection;
 use crate::data_dir::DataDir;
 use crate::promises::Promises;
 
@@ -79,7 +78,8 @@ struct Side {
 }
 
 impl Side {
-    fn of(server: Server, setup: &Setup<'_>) -> Result<Self, Failure> {
+    fn start(setup: &Setup<'_>) -> Result<Self, Failure> {
+        let server = setup.start()?;
         let connection = Connection::open(server.address)?;
         Ok(Self { server, connection, data: DataDir(setup.data()) })
     }
@@ -119,29 +119,24 @@ struct Equality {
 
 /// Runs the experiment. Returns an error if the brokers differ.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
-    let (machine, kafka) = (Machine::read(place)?, Kafka::fetch(place)?.unmeasured());
+    let machine = Machine::read(place)?;
     let ringlog = Kind::Ringlog { shards: 2 };
-    let brokers = Brokers::build(place, &kafka, std::slice::from_ref(&ringlog))?;
     let folder = TemporaryFolder::new(place.work(), "equality")?;
     let folders = ["kafka", "ringlog"].map(|name| folder.path().join(name));
-    let port = process::free_ports(8)?;
     let setup = |index: usize, kind| Setup {
-        kind,
-        folder: &folders[index],
-        port: port + 4 * index as u16,
-        cpus: "",
         settings: &SETTINGS,
-        arguments: &[],
+        is_measured: false,
+        ..Setup::new(place, kind, &folders[index])
     };
-    let tested = if arguments.kafka { Kind::Kafka } else { ringlog.clone() };
+    let tested = if arguments.kafka { Kind::Kafka } else { ringlog };
     let setups = [setup(0, Kind::Kafka), setup(1, tested)];
     let mut sides = Vec::new();
     for setup in &setups {
         // Ringlog formats both directories, because it refuses one that Kafka has formatted.
         fs::create_dir(setup.folder)?;
-        let format = Setup { kind: ringlog.clone(), settings: &[], ..*setup };
-        format.stop(Side::of(brokers.start(&format)?, &format)?.server)?;
-        sides.push(Side::of(brokers.start(setup)?, setup)?);
+        let format = Setup { kind: ringlog, settings: &[], ..*setup };
+        Side::start(&format)?.server.stop()?;
+        sides.push(Side::start(setup)?);
     }
     let mut equality = Equality {
         sides,
@@ -160,7 +155,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     println!("retention");
     equality.compare_retention(&expiring)?;
     println!("hand-over");
-    equality.hand_over(&brokers, &setups)?;
+    equality.hand_over(&setups)?;
     equality.compare_retention(&expiring)?;
     println!("round after the hand-over");
     equality.round()?;
@@ -347,10 +342,10 @@ impl Equality {
     }
 
     /// Restarts each broker on the other's directory, rewound to a crash during a segment swap.
-    fn hand_over(&mut self, brokers: &Brokers<'_>, setups: &[Setup<'_>; 2]) -> Result<(), Failure> {
+    fn hand_over(&mut self, setups: &[Setup<'_>; 2]) -> Result<(), Failure> {
         let topics = std::mem::take(&mut self.topics);
         for (side, setup) in std::mem::take(&mut self.sides).into_iter().zip(setups) {
-            setup.stop(side.server)?;
+            side.server.stop()?;
             fs::remove_file(setup.data().join(".kafka_cleanshutdown"))?;
             for Topic { name, stage, .. } in &topics {
                 let what = format!("logs left at stage {stage:?} by {}", name_of(setup));
@@ -360,7 +355,7 @@ impl Equality {
         }
         for (setup, other) in setups.iter().zip(setups.iter().rev()) {
             fs::rename(other.folder.join("stopped"), setup.data())?;
-            self.sides.push(Side::of(brokers.start(setup)?, setup)?);
+            self.sides.push(Side::start(setup)?);
         }
         for topic in topics {
             let Topic { name, stage, recovered, .. } = &topic;

@@ -13,7 +13,6 @@
 //! Apache Kafka under the same kills validates the experiment. Any failed check fails the run.
 
 mod broker;
-pub mod client;
 mod connect;
 mod connectors;
 pub mod follower;
@@ -21,7 +20,6 @@ mod harness;
 pub mod ledger;
 pub mod programs;
 mod rebalance;
-mod rest;
 mod streams;
 mod transfer;
 pub mod words;
@@ -31,11 +29,10 @@ use fastrand::Rng;
 use harness::{Harness, Pace};
 use programs::Programs;
 use ringlog_testkit::Failure;
-use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::machine::Machine;
 use ringlog_testkit::place::Place;
 
-use crate::broker::{Brokers, Kind};
+use crate::broker::Kind;
 use crate::clients::install::Python;
 use crate::promises::Promises;
 
@@ -84,14 +81,9 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         ServerName::Kafka => Kind::Kafka,
         ServerName::Ringlog => Kind::Ringlog { shards: arguments.shards },
     };
-    let is_compared = arguments.parts.iter().any(|part| part == "rebalance");
-    let is_kafka_needed = kind == Kind::Kafka || is_compared;
-    let kafka = if is_kafka_needed { Kafka::fetch(place)? } else { Kafka::absent() };
-    let brokers = Brokers::build(place, &kafka, std::slice::from_ref(&kind))?;
     let pace = pace(arguments);
     let mut harness = Harness {
         place,
-        brokers: &brokers,
         kind,
         programs: Programs::install(place, Python::CURRENT)?,
         pace,

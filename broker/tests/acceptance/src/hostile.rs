@@ -19,14 +19,12 @@ mod slow;
 mod socket;
 
 use harness::{Harness, Pace};
-use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::load::Loadgen;
 use ringlog_testkit::machine::{Machine, WithoutAutogroups};
 use ringlog_testkit::place::Place;
 use ringlog_testkit::process::LOAD_CPU;
 use ringlog_testkit::{Failure, process};
 
-use crate::broker::Brokers;
 use crate::promises::Promises;
 
 /// The options of `cargo acceptance hostile`.
@@ -69,10 +67,8 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     socket::allow_many()?;
     process::pin_to(LOAD_CPU)?;
     let _fair = WithoutAutogroups::begin();
-    let kafka = Kafka::absent();
     let mut harness = Harness {
         place,
-        brokers: Brokers { kafka: &kafka, binaries: place.binaries() },
         loadgen: Loadgen::new(place.binaries(), Some(LOAD_CPU)),
         pace,
         seed: arguments.seed,

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::{Plan, Server, TemporaryFolder};
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::process::{Plan, Server};
+use ringlog_testkit::{Failure, TemporaryFolder, eventually, free_ports, process};
 
 use crate::promises::Promises;
 
@@ -63,8 +63,7 @@ impl S3 {
     /// because the server then listens on all addresses. Use that only in a sandbox.
     pub fn start(place: &Place, host: Ipv4Addr) -> Result<Self, Failure> {
         let (program, folder) = (install(place)?, TemporaryFolder::new(place.work(), "s3")?);
-        // The other servers of a run search for their ports from the same number upwards.
-        let endpoint = (host, process::free_ports(10)? + 9).into();
+        let endpoint = (host, free_ports(1).port()).into();
         let mut s3 = Self { server: None, folder, program, endpoint };
         fs::create_dir_all(s3.files())?;
         s3.restart()?;
@@ -93,10 +92,8 @@ impl S3 {
         ];
         let log = folder.join("minio.log");
         let server = Server::start(Plan { name: "MinIO", command, cpus: "", address, log })?;
-        process::eventually(|| {
-            process::output_of(curl().arg(format!("http://{address}/{BUCKET}")))
-        })
-        .map_err(|failure| server.failure(&format!("does not serve: {failure}")))?;
+        eventually(|| process::output_of(curl().arg(format!("http://{address}/{BUCKET}"))))
+            .map_err(|failure| server.failure(&format!("does not serve: {failure}")))?;
         self.server = Some(server);
         Ok(())
     }
@@ -106,9 +103,9 @@ impl S3 {
         self.server.take().expect("the server runs").kill()
     }
 
-    /// The running server's process id.
-    pub fn id(&self) -> String {
-        self.server.as_ref().expect("the server runs").id().to_string()
+    /// The running server.
+    pub fn server(&self) -> &Server {
+        self.server.as_ref().expect("the server runs")
     }
 
     /// The folder in which each object of the bucket is a folder with the object's key.

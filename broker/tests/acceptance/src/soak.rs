@@ -10,16 +10,15 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use ringlog_loadgen::options::Isolation;
-use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::load::{Loadgen, Report};
 use ringlog_testkit::machine::{Machine, WithoutAutogroups};
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU, Server, TemporaryFolder};
+use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU, Server};
 use ringlog_testkit::table::{Spread, median};
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, TemporaryFolder, eventually, now_ms, process};
 
-use crate::broker::{Brokers, Kind, Setup};
-use crate::connection::{Connection, now_ms};
+use crate::broker::{Kind, Setup};
+use crate::connection::Connection;
 use crate::data_dir::{DataDir, used_bytes};
 use crate::promises::Promises;
 use crate::updates;
@@ -123,22 +122,18 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let scale =
         if arguments.quick { QUICK } else { Scale { seconds: arguments.minutes * 60, ..FULL } };
     let machine = Machine::read(place)?;
-    let binaries = place.binaries();
     process::pin_to(LOAD_CPU)?;
     let _fair = WithoutAutogroups::begin();
     let folder = TemporaryFolder::new(place.work(), "soak")?;
     let mut flags = vec!["--memory", scale.memory];
     flags.extend(arguments.broker.iter().map(String::as_str));
     let setup = Setup {
-        kind: Kind::Ringlog { shards: 1 },
-        folder: folder.path(),
-        port: process::free_ports(2)?,
         cpus: SERVER_CPU,
         settings: &SETTINGS,
         arguments: &flags,
+        ..Setup::new(place, Kind::Ringlog { shards: 1 }, folder.path())
     };
-    let brokers = Brokers { kafka: &Kafka::absent(), binaries };
-    let mut soak = Soak::start(&brokers, &setup, &scale)?;
+    let mut soak = Soak::start(&setup, &scale)?;
     let mut promises = Promises::default();
     promises.part = "load";
     let rate = match arguments.rate {
@@ -154,7 +149,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     promises.part = "verdict";
     promises.note("messages checked by the consumer", soak.verified.to_string());
     let drift = judge_drift(&intervals, rate, arguments.quick, &mut promises);
-    for outcome in [drift, soak.finish(&brokers, &setup, &mut promises)] {
+    for outcome in [drift, soak.finish(&setup, &mut promises)] {
         if let Err(failure) = outcome {
             promises.row("final checks", failure.to_string(), "no failure".into(), false);
         }
@@ -163,8 +158,8 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
 }
 
 impl Soak {
-    fn start(brokers: &Brokers<'_>, setup: &Setup<'_>, scale: &Scale) -> Result<Self, Failure> {
-        let server = brokers.start(setup)?;
+    fn start(setup: &Setup<'_>, scale: &Scale) -> Result<Self, Failure> {
+        let server = setup.start()?;
         let mut connection = Connection::open(server.address)?;
         let bytes = scale.segment_bytes;
         let retained = format!("segment.bytes={bytes} retention.bytes={}", 4 * bytes);
@@ -175,7 +170,7 @@ impl Soak {
         Ok(Self {
             server,
             data: DataDir(setup.data()),
-            loadgen: Loadgen::new(brokers.binaries, Some(LOAD_CPU)),
+            loadgen: Loadgen::new(setup.place.binaries(), Some(LOAD_CPU)),
             connection,
             updates: Updates::new(1, scale.keys),
             committed: -1,
@@ -227,7 +222,7 @@ impl Soak {
             loadgen.run_checked("mix", address, &words).map_err(|failure| failure.to_string())
         };
         let (mut resident, mut descriptors, mut disk_bytes) =
-            (Vec::new(), self.server.descriptors()?, 0);
+            (Vec::new(), self.server.task().descriptors()?, 0);
         let (is_clean, report) = thread::scope(|scope| -> Result<(bool, Report), Failure> {
             let load = scope.spawn(load);
             for turn in (0u64..).take_while(|_| !load.is_finished()) {
@@ -237,8 +232,8 @@ impl Soak {
                 sleep(UPDATE_PAUSE);
                 // About twenty samples, however long the interval is.
                 if turn.is_multiple_of(seconds) {
-                    resident.push(self.server.resident_bytes()? as f64 / MIB);
-                    descriptors = descriptors.min(self.server.descriptors()?);
+                    resident.push(self.server.task().resident_bytes()? as f64 / MIB);
+                    descriptors = descriptors.min(self.server.task().descriptors()?);
                     disk_bytes = disk_bytes.max(used_bytes(&self.data.0));
                 }
             }
@@ -256,7 +251,7 @@ impl Soak {
         Ok(Interval {
             rate: report.messages_per_second,
             resident_mib: median(&resident).ok_or("no sample")?,
-            descriptors: descriptors.min(self.server.descriptors()?) as f64,
+            descriptors: descriptors.min(self.server.task().descriptors()?) as f64,
             disk_mib: disk_bytes as f64 / MIB,
             p99_us: latency.p99_us,
             p999_us: latency.p999_us,
@@ -278,12 +273,7 @@ impl Soak {
     }
 
     /// Checks that retention and the cleaner kept up, and that a restart finds the same state.
-    fn finish(
-        mut self,
-        brokers: &Brokers<'_>,
-        setup: &Setup<'_>,
-        promises: &mut Promises,
-    ) -> Result<(), Failure> {
+    fn finish(mut self, setup: &Setup<'_>, promises: &mut Promises) -> Result<(), Failure> {
         self.server.check_alive()?;
         let offsets = "__consumer_offsets";
         for (what, topic, offset) in [
@@ -295,14 +285,14 @@ impl Soak {
             let percent = 100.0 * offset as f64 / end as f64;
             promises.at_least(&format!("{what} of {topic}"), percent, 30.0, "%");
         }
-        setup.stop(self.server)?;
-        self.server = brokers.start(setup)?;
+        self.server.stop()?;
+        self.server = setup.start()?;
         self.connection = Connection::open(self.server.address)?;
         self.connection.await_coordinator(GROUP, updates::TOPIC)?;
-        process::eventually(|| self.connection.start_offset(updates::TOPIC))?;
+        eventually(|| self.connection.start_offset(updates::TOPIC))?;
         self.read_back()?;
         promises.note("latest values and committed offset after a restart", "the same".into());
-        setup.stop(self.server)
+        self.server.stop()
     }
 }
 

@@ -10,9 +10,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::Failure;
 use crate::place::Place;
-use crate::process::{self, Plan, Server, TemporaryFolder};
+use crate::process::{self, Plan, Server};
+use crate::{Failure, TemporaryFolder};
 
 /// The newest version for which all needed artifacts are in Maven Central.
 pub const VERSION: &str = "4.3.1";
@@ -65,9 +65,8 @@ impl Kafka {
             eprintln!("fetching Apache Kafka {VERSION} with Maven ...");
             let unfinished = place.cache().join(format!("kafka-{VERSION}.unfinished"));
             fs::create_dir_all(&unfinished)?;
-            let folder = TemporaryFolder::new(&std::env::temp_dir(), "perf-maven")?;
-            let pom = folder.path().join("pom.xml");
-            process::write_file(&pom, pom_text().as_bytes())?;
+            let folder = TemporaryFolder::empty();
+            folder.write("pom.xml", pom_text());
             let mut command = Command::new("mvn");
             command.env("MAVEN_OPTS", maven_options()).current_dir(folder.path()).args([
                 "--batch-mode",

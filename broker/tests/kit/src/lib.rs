@@ -4,13 +4,22 @@
 #![allow(clippy::disallowed_methods)]
 
 mod failure;
+mod folder;
+pub mod http;
 pub mod kafka;
 pub mod load;
 pub mod machine;
+pub mod metrics;
 pub mod place;
+mod ports;
 pub mod process;
+pub mod procfs;
 pub mod results_folder;
 pub mod table;
+mod time;
 pub mod warm_up;
 
 pub use failure::Failure;
+pub use folder::TemporaryFolder;
+pub use ports::free_ports;
+pub use time::{eventually, now_ms, retry, wait_until};

@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::Failure;
-use crate::process;
+use crate::process::{self, Child, Signal};
 
 /// Percentiles in microseconds.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
@@ -74,8 +74,8 @@ impl Loadgen {
 
     /// The command that runs the subcommand `workload` with the common options and `arguments`.
     pub fn command(&self, workload: &str, bootstrap: impl ToString, arguments: &[&str]) -> Command {
-        let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL"]).arg(&self.program).arg(workload);
+        let mut command = process::tethered("");
+        command.arg(&self.program).arg(workload);
         command.args(["--bootstrap", &bootstrap.to_string(), "--json"]);
         if let Some(cpu) = self.cpu {
             command.args(["--cpu", &cpu.to_string()]);
@@ -119,17 +119,17 @@ impl Running {
     /// Starts the process. Call this from the main thread only; see [`process`].
     pub fn start(command: &mut Command) -> Result<Self, Failure> {
         let command = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        Ok(Self { child: command.spawn()? })
+        Ok(Self { child: Child(command.spawn()?) })
     }
 
     /// Whether the process has exited.
     pub fn is_over(&mut self) -> Result<bool, Failure> {
-        Ok(self.child.try_wait()?.is_some())
+        Ok(self.child.0.try_wait()?.is_some())
     }
 
     /// Ends the workload early, as Ctrl-C does; it still reports.
     pub fn interrupt(&self) -> Result<(), Failure> {
-        process::run("kill", ["-INT", &self.child.id().to_string()]).map(drop)
+        self.child.signal(Signal::INT)
     }
 
     /// Interrupts the workload, and reads the report as [`Running::finish`] does.
@@ -144,13 +144,13 @@ impl Running {
         use std::io::Read as _;
         let mut text = String::new();
         let mut reported = String::new();
-        if let Some(stdout) = &mut self.child.stdout {
+        if let Some(stdout) = &mut self.child.0.stdout {
             stdout.read_to_string(&mut text)?;
         }
-        if let Some(stderr) = &mut self.child.stderr {
+        if let Some(stderr) = &mut self.child.0.stderr {
             stderr.read_to_string(&mut reported)?;
         }
-        let status = self.child.wait()?;
+        let status = self.child.0.wait()?;
         if !status.success() && text.is_empty() {
             return Ok(None);
         }
@@ -159,12 +159,5 @@ impl Running {
             return Err(format!("a producer ended with {status}:\n{text}{reported}").into());
         }
         Report::parse(&text).map(Some)
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

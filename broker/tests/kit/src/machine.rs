@@ -6,9 +6,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use chrono::DateTime;
 use serde::{Deserialize, Serialize};
 
-use crate::Failure;
 use crate::place::Place;
-use crate::process;
+use crate::procfs::number_after;
+use crate::{Failure, process};
 
 const AUTOGROUPS: &str = "/proc/sys/kernel/sched_autogroup_enabled";
 
@@ -92,9 +92,7 @@ impl Drop for WithoutAutogroups {
 
 /// Main memory of the machine.
 pub fn memory_bytes() -> Result<u64, Failure> {
-    let text = fs::read_to_string("/proc/meminfo")?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let kib = line.and_then(|text| text.trim().trim_end_matches(" kB").parse::<u64>().ok());
+    let kib = number_after(&fs::read_to_string("/proc/meminfo")?, "MemTotal:");
     kib.map(|kib| kib * 1024).ok_or_else(|| "/proc/meminfo has no MemTotal".into())
 }
 

@@ -1,38 +1,204 @@
-//! Starts, measures and stops servers as child processes.
+//! Starts and stops child processes.
 //!
-//! Invariant: no server outlives the experiment. `Drop` kills the server, and if this program
-//! crashes, `setpriv --pdeathsig KILL` does. That signal fires when the *thread* that spawned the
-//! child ends, so servers are started from the main thread only. `taskset` and `setpriv` exec the
-//! server, so the child's process id is the server's.
+//! Invariant: no child outlives its test, because `Drop` kills it. A command from [`tethered`] also
+//! ends if this program crashes. That signal fires when the *thread* that spawned the child ends,
+//! so the thread must outlive the child.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread::sleep;
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::Failure;
+pub use rustix::process::Signal;
+use rustix::process::{Pid, kill_process};
+
+use crate::procfs::Task;
+use crate::time::WAIT_MAX;
+use crate::{Failure, retry};
 
 /// The broker's core, in experiments that measure latency.
 pub const SERVER_CPU: &str = "0";
 /// The core of the load and of the experiment itself.
 pub const LOAD_CPU: usize = 1;
 
-/// How long a server may take to start listening. A JVM on a busy core needs seconds, and after a
-/// kill, Kafka waits for its previous session to expire.
-const START_WAIT_MAX: Duration = Duration::from_secs(120);
 /// How long a clean stop may take.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
 /// How often a starting server is polled. This is also the resolution of start-up times.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// How often a process is polled for its exit.
+const EXIT_INTERVAL: Duration = Duration::from_millis(10);
 const CONNECT_WAIT_MAX: Duration = Duration::from_millis(200);
-/// Linux reports process times to user space in hundredths of a second on every architecture.
-const TICKS_PER_SECOND: f64 = 100.0;
-const PORTS_FIRST: u16 = 19_092;
-const PORTS_LAST: u16 = 31_000;
+/// How many lines of its log a process shows when a test fails.
+const FAILURE_LINES: usize = 30;
+
+/// A wrapper to which the caller adds a program and its arguments. The program is killed if this
+/// one crashes. It runs on `cpus`, as `taskset -c` takes them, or on all cores if that is empty.
+/// The wrapper execs the program, so the child's process id is the program's.
+pub fn tethered(cpus: &str) -> Command {
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL"]).stdin(Stdio::null());
+    if !cpus.is_empty() {
+        command.args(["taskset", "-c", cpus]);
+    }
+    command
+}
+
+/// A child process that is killed when this is dropped.
+pub struct Child(pub std::process::Child);
+
+impl Child {
+    /// Sends a signal to the process.
+    pub fn signal(&self, signal: Signal) -> Result<(), Failure> {
+        Ok(kill_process(Pid::from_child(&self.0), signal)?)
+    }
+}
+
+impl Drop for Child {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+/// A [`Child`] whose output goes to files. Its errors and failed tests show the end of its log.
+pub struct Subprocess {
+    name: String,
+    child: Child,
+    output: PathBuf,
+    /// The file to which the process's stderr is appended.
+    pub log: PathBuf,
+}
+
+impl Subprocess {
+    /// Starts a command, and appends its stdout to `output` and its stderr to `log`.
+    pub fn spawn(
+        name: &str,
+        command: &mut Command,
+        output: &Path,
+        log: &Path,
+    ) -> Result<Self, Failure> {
+        let open = |path| File::options().create(true).append(true).open(path);
+        command.stdin(Stdio::null()).stdout(open(output)?).stderr(open(log)?);
+        let child = Child(command.spawn().map_err(|error| named(command, error))?);
+        Ok(Self { name: name.into(), child, output: output.into(), log: log.into() })
+    }
+
+    /// Starts a [`tethered`] program. `folder` gets the files `NAME.out` and `NAME.log`. A restart
+    /// with the same name empties the first, and appends to the second.
+    pub fn start(name: &str, words: &[impl AsRef<OsStr>], folder: &Path) -> Result<Self, Failure> {
+        let [output, log] = ["out", "log"].map(|ending| folder.join(format!("{name}.{ending}")));
+        File::create(&output)?;
+        Self::spawn(name, tethered("").args(words), &output, &log)
+    }
+
+    /// The process id.
+    pub fn id(&self) -> u32 {
+        self.child.0.id()
+    }
+
+    /// The process in `/proc`.
+    pub fn task(&self) -> Task {
+        Task::of(self.id())
+    }
+
+    /// Sends a signal to the process.
+    pub fn signal(&self, signal: Signal) -> Result<(), Failure> {
+        self.child.signal(signal)
+    }
+
+    /// The file that receives the process's stdout.
+    pub fn output(&self) -> &Path {
+        &self.output
+    }
+
+    /// What the process has logged so far.
+    pub fn log_text(&self) -> String {
+        String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
+    }
+
+    /// The exit status, or `None` while the process is running.
+    pub fn exit_status(&mut self) -> Result<Option<ExitStatus>, Failure> {
+        Ok(self.child.0.try_wait()?)
+    }
+
+    /// Fails if the process has exited.
+    pub fn check_alive(&mut self) -> Result<(), Failure> {
+        match self.exit_status()? {
+            None => Ok(()),
+            Some(status) => Err(self.failure(&format!("has ended ({status})"))),
+        }
+    }
+
+    /// Fails if the log shows a panic. Ringlog survives a panic in a coordinator.
+    pub fn check_no_panic(&self) -> Result<(), Failure> {
+        let log = self.log_text();
+        let from_panic = log.lines().skip_while(|line| !line.contains("panicked at"));
+        match &from_panic.take(FAILURE_LINES).collect::<Vec<_>>()[..] {
+            [] => Ok(()),
+            lines => Err(format!("{} has panicked:\n{}", self.name, lines.join("\n")).into()),
+        }
+    }
+
+    /// Repeats `attempt` with pauses of `interval` until it succeeds. Fails after two minutes, or
+    /// at once when the process exits.
+    pub fn wait_for<T>(
+        &mut self,
+        interval: Duration,
+        mut attempt: impl FnMut() -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let outcome = retry(WAIT_MAX, interval, || match self.check_alive() {
+            Ok(()) => attempt().map(Ok),
+            Err(ended) => Ok(Err(ended)),
+        });
+        outcome.map_err(|why| self.failure(&format!("is not ready after {WAIT_MAX:?}: {why}")))?
+    }
+
+    /// Waits for the process to exit.
+    pub fn await_exit(&mut self, timeout: Duration) -> Result<ExitStatus, Failure> {
+        let exit = || self.exit_status().transpose().ok_or(());
+        let status = retry(timeout, EXIT_INTERVAL, exit);
+        status.map_err(|()| self.failure(&format!("has not ended after {timeout:?}")))?
+    }
+
+    /// Waits for the process to exit successfully, and returns its output.
+    pub fn finish(mut self, timeout: Duration) -> Result<String, Failure> {
+        match self.await_exit(timeout)? {
+            status if status.success() => Ok(fs::read_to_string(&self.output)?),
+            status => Err(self.failure(&format!("has ended ({status})"))),
+        }
+    }
+
+    /// Sends SIGTERM, and waits for the process to exit.
+    pub fn terminate(&mut self) -> Result<ExitStatus, Failure> {
+        self.check_alive()?;
+        self.signal(Signal::TERM)?;
+        self.await_exit(STOP_WAIT_MAX)
+    }
+
+    /// Kills the process with `kill -9`. Fails if it has panicked before.
+    pub fn kill(mut self) -> Result<(), Failure> {
+        self.child.0.kill()?;
+        self.child.0.wait()?;
+        self.check_no_panic()
+    }
+
+    /// An error that names the process and shows the end of its log.
+    pub fn failure(&self, what: &str) -> Failure {
+        let end = last_lines(&self.log_text(), FAILURE_LINES);
+        format!("{} {what}; the end of {}:\n{end}", self.name, self.log.display()).into()
+    }
+}
+
+impl Drop for Subprocess {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            println!("{}", self.failure("was part of a failed test"));
+        }
+    }
+}
 
 /// What to run and where.
 pub struct Plan<'a> {
@@ -48,173 +214,62 @@ pub struct Plan<'a> {
     pub log: PathBuf,
 }
 
-/// A running server.
+/// A [`Subprocess`] that listens on a port.
 pub struct Server {
-    name: String,
-    child: Child,
+    process: Subprocess,
+    is_java: bool,
     /// Where it listens.
     pub address: SocketAddr,
     /// From the spawn to the first accepted connection.
     pub start_time: Duration,
-    /// The file that receives the server's output.
-    pub log: PathBuf,
 }
 
 impl Server {
     /// Starts a server and returns once it accepts connections.
     pub fn start(plan: Plan<'_>) -> Result<Self, Failure> {
-        let started = Instant::now();
+        let (started, address) = (Instant::now(), plan.address);
         let mut server = Self::spawn(plan)?;
-        server.await_listening(started)?;
+        let connect = || Ok(TcpStream::connect_timeout(&address, CONNECT_WAIT_MAX)?);
+        server.wait_for(POLL_INTERVAL, connect)?;
+        server.start_time = started.elapsed();
         Ok(server)
     }
 
     /// Starts a server without waiting for it.
     pub fn spawn(plan: Plan<'_>) -> Result<Self, Failure> {
-        let log = fs::OpenOptions::new().create(true).append(true).open(&plan.log)?;
-        let mut wrapped = vec!["setpriv".to_string(), "--pdeathsig".into(), "KILL".into()];
-        if !plan.cpus.is_empty() {
-            wrapped.extend(["taskset".into(), "-c".into(), plan.cpus.into()]);
-        }
-        wrapped.extend(plan.command);
-        let child = Command::new(&wrapped[0])
-            .args(&wrapped[1..])
-            .stdin(Stdio::null())
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()?;
-        let name = plan.name.to_string();
-        let start_time = Duration::ZERO;
-        Ok(Self { name, child, address: plan.address, start_time, log: plan.log })
-    }
-
-    fn await_listening(&mut self, started: Instant) -> Result<(), Failure> {
-        loop {
-            if TcpStream::connect_timeout(&self.address, CONNECT_WAIT_MAX).is_ok() {
-                self.start_time = started.elapsed();
-                return Ok(());
-            }
-            if let Some(status) = self.child.try_wait()? {
-                return Err(self.failure(&format!("ended while starting ({status})")));
-            }
-            if started.elapsed() > START_WAIT_MAX {
-                return Err(self.failure(&format!("does not listen after {START_WAIT_MAX:?}")));
-            }
-            sleep(POLL_INTERVAL);
-        }
-    }
-
-    /// The server's process id.
-    pub fn id(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// Fails with the end of the log when the server is no longer alive.
-    pub fn check_alive(&mut self) -> Result<(), Failure> {
-        match self.child.try_wait()? {
-            None => Ok(()),
-            Some(status) => Err(self.failure(&format!("died ({status})"))),
-        }
-    }
-
-    /// The server's exit status, or `None` while it is running.
-    pub fn exit_status(&mut self) -> Result<Option<ExitStatus>, Failure> {
-        Ok(self.child.try_wait()?)
-    }
-
-    /// User plus system time of the process so far, all threads, kernel workers included.
-    pub fn cpu_time(&self) -> Result<Duration, Failure> {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.id()))?;
-        let ticks = ticks_of(&stat).ok_or_else(|| self.failure("/proc/PID/stat is unreadable"))?;
-        Ok(Duration::from_secs_f64(ticks as f64 / TICKS_PER_SECOND))
-    }
-
-    /// CPU time of the live threads, at the scheduler's nanosecond resolution. Use it for short
-    /// intervals in which no thread exits.
-    pub fn running_time(&self) -> Result<Duration, Failure> {
-        let mut nanoseconds = 0;
-        for thread in fs::read_dir(format!("/proc/{}/task", self.id()))? {
-            let text = fs::read_to_string(thread?.path().join("schedstat")).unwrap_or_default();
-            nanoseconds +=
-                text.split(' ').next().and_then(|word| word.parse().ok()).unwrap_or(0u64);
-        }
-        Ok(Duration::from_nanos(nanoseconds))
-    }
-
-    /// Resident memory now.
-    pub fn resident_bytes(&self) -> Result<u64, Failure> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.id()))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let kib = line.and_then(|text| text.trim().trim_end_matches(" kB").parse::<u64>().ok());
-        kib.map(|kib| kib * 1024).ok_or_else(|| self.failure("/proc/PID/status has no VmRSS"))
-    }
-
-    /// How many file descriptors are open now.
-    pub fn descriptors(&self) -> Result<usize, Failure> {
-        Ok(fs::read_dir(format!("/proc/{}/fd", self.id()))?.count())
-    }
-
-    /// Bytes returned by `read` system calls so far. Reads through io_uring do not count.
-    pub fn bytes_read(&self) -> Result<u64, Failure> {
-        let text = fs::read_to_string(format!("/proc/{}/io", self.id()))?;
-        let bytes = text.lines().find_map(|line| line.strip_prefix("rchar: ")?.parse().ok());
-        bytes.ok_or_else(|| self.failure("/proc/PID/io has no rchar"))
+        let Plan { name, command, cpus, address, log } = plan;
+        let process = Subprocess::spawn(name, tethered(cpus).args(&command), &log, &log)?;
+        let is_java = command.iter().any(|word| word == "java");
+        Ok(Self { process, is_java, address, start_time: Duration::ZERO })
     }
 
     /// Kills the server with `kill -9`.
-    pub fn kill(mut self) -> Result<(), Failure> {
-        self.child.kill()?;
-        self.child.wait()?;
-        self.check_no_panic()
+    pub fn kill(self) -> Result<(), Failure> {
+        self.process.kill()
     }
 
-    /// Ringlog survives a panic in a coordinator, so only its log shows one.
-    fn check_no_panic(&self) -> Result<(), Failure> {
-        let log = fs::read_to_string(&self.log).unwrap_or_default();
-        match log.lines().find(|line| line.contains("panicked at")) {
-            Some(line) => Err(self.failure(&format!("has panicked ({line})"))),
-            None => Ok(()),
+    /// Stops a server that must still be running. It must exit with status 0, unless it is a JVM,
+    /// whose status reports the signal.
+    pub fn stop(mut self) -> Result<(), Failure> {
+        match self.terminate()? {
+            status if status.success() || self.is_java => self.check_no_panic(),
+            status => Err(self.failure(&format!("did not stop cleanly ({status})"))),
         }
-    }
-
-    /// Sends SIGTERM and waits for the server to exit.
-    pub fn stop(mut self) -> Result<ExitStatus, Failure> {
-        run("kill", ["-TERM", &self.id().to_string()])?;
-        let started = Instant::now();
-        loop {
-            if let Some(status) = self.child.try_wait()? {
-                return self.check_no_panic().map(|()| status);
-            }
-            if started.elapsed() > STOP_WAIT_MAX {
-                return Err(self.failure(&format!("still runs {STOP_WAIT_MAX:?} after SIGTERM")));
-            }
-            sleep(POLL_INTERVAL);
-        }
-    }
-
-    /// An error that names the server and shows the end of its log.
-    pub fn failure(&self, what: &str) -> Failure {
-        let text = fs::read_to_string(&self.log).unwrap_or_default();
-        let lines: Vec<&str> = text.lines().collect();
-        let end = lines[lines.len().saturating_sub(15)..].join("\n  ");
-        format!("{} {what}; the end of {}:\n  {end}", self.name, self.log.display()).into()
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+impl Deref for Server {
+    type Target = Subprocess;
+
+    fn deref(&self) -> &Subprocess {
+        &self.process
     }
 }
 
-/// The sum of utime and stime, fields 14 and 15. Skips the command name, which may contain spaces.
-fn ticks_of(stat: &str) -> Option<u64> {
-    let (_, rest) = stat.rsplit_once(") ")?;
-    let mut fields = rest.split(' ').skip(11);
-    let user: u64 = fields.next()?.parse().ok()?;
-    let system: u64 = fields.next()?.parse().ok()?;
-    Some(user + system)
+impl DerefMut for Server {
+    fn deref_mut(&mut self) -> &mut Subprocess {
+        &mut self.process
+    }
 }
 
 /// Runs a command and returns its standard output. If the command fails, the error contains the end
@@ -270,90 +325,19 @@ fn named(command: &Command, error: io::Error) -> Failure {
     format!("cannot run {:?}: {error}", command.get_program()).into()
 }
 
-/// Repeats `attempt` until it succeeds. After two minutes, returns its last error.
-pub fn eventually<T>(mut attempt: impl FnMut() -> Result<T, Failure>) -> Result<T, Failure> {
-    let started = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if started.elapsed() < START_WAIT_MAX => sleep(Duration::from_millis(20)),
-            outcome => return outcome,
-        }
-    }
-}
-
-/// Waits until `condition` holds, as long as [`eventually`] does.
-pub fn wait_until(
-    what: &str,
-    mut condition: impl FnMut() -> Result<bool, Failure>,
-) -> Result<(), Failure> {
-    eventually(|| match condition()? {
-        true => Ok(()),
-        false => Err(format!("timed out waiting until {what}").into()),
-    })
-}
-
 /// The last lines of a text: enough for an error message.
 pub fn tail(text: &str) -> String {
+    last_lines(text, 12)
+}
+
+fn last_lines(text: &str, count: usize) -> String {
     let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(12)..].iter().map(|line| format!("  {line}\n")).collect()
-}
-
-/// The first of `count` consecutive ports that nothing listens on. They lie below the range from
-/// which the kernel takes the local ports of outgoing connections.
-pub fn free_ports(count: u16) -> Result<u16, Failure> {
-    let is_free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let step = count.max(10);
-    // Start at a port that depends on the process id, so that parallel experiments rarely collide.
-    let offset = (std::process::id() % 1000) as u16 * 10;
-    let mut base = PORTS_FIRST + offset % (PORTS_LAST - PORTS_FIRST);
-    while base + count < PORTS_LAST {
-        if (base..base + count).all(is_free) {
-            return Ok(base);
-        }
-        base += step;
-    }
-    Err("no free ports".into())
-}
-
-/// A folder that is removed with its contents when the experiment ends.
-pub struct TemporaryFolder(PathBuf);
-
-impl TemporaryFolder {
-    /// Creates `parent/name-PID`, empty.
-    pub fn new(parent: &Path, name: &str) -> Result<Self, Failure> {
-        let path = Self::path_in(parent, name);
-        if path.exists() {
-            fs::remove_dir_all(&path)?;
-        }
-        fs::create_dir_all(&path)?;
-        Ok(Self(path))
-    }
-
-    /// The path of the folder that [`TemporaryFolder::new`] creates.
-    pub fn path_in(parent: &Path, name: &str) -> PathBuf {
-        parent.join(format!("{name}-{}", std::process::id()))
-    }
-
-    /// The folder's path.
-    pub fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for TemporaryFolder {
-    fn drop(&mut self) {
-        if std::env::var_os("PERF_KEEP").is_none() {
-            let _ = fs::remove_dir_all(&self.0);
-        }
-    }
+    lines[lines.len().saturating_sub(count)..].iter().map(|line| format!("  {line}\n")).collect()
 }
 
 /// Creates or replaces a file with these bytes.
 pub fn write_file(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    use io::Write;
-    let mut file = File::create(path).map_err(|error| format!("{}: {error}", path.display()))?;
-    file.write_all(bytes)?;
-    Ok(())
+    Ok(fs::write(path, bytes).map_err(|error| format!("{}: {error}", path.display()))?)
 }
 
 #[cfg(test)]
@@ -361,24 +345,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_times_behind_a_hostile_name() {
-        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 9 0 0 0 250 50 0 0 20 0 3 0 100 1 2";
-        assert_eq!(ticks_of(stat), Some(300));
-        assert_eq!(ticks_of("7 (a"), None);
-    }
-
-    #[test]
     fn a_server_that_ends_is_reported_with_its_last_words() {
-        let folder = TemporaryFolder::new(&std::env::temp_dir(), "perf-process").unwrap();
-        let port = free_ports(1).unwrap();
-        let result = Server::start(Plan {
-            name: "talker",
-            command: vec!["sh".into(), "-c".into(), "echo goodbye; exit 3".into()],
-            cpus: "0",
-            address: ([127, 0, 0, 1], port).into(),
-            log: folder.path().join("log"),
-        });
-        let text = result.err().unwrap().to_string();
+        let folder = crate::TemporaryFolder::empty();
+        let (mut command, log) = (Command::new("sh"), folder.path().join("log"));
+        command.args(["-c", "echo goodbye; exit 3"]);
+        let mut talker = Subprocess::spawn("talker", &mut command, &log, &log).unwrap();
+        let result = talker.wait_for::<()>(POLL_INTERVAL, || Err("it does not listen".into()));
+        let text = result.unwrap_err().to_string();
         assert!(text.contains("goodbye"), "{text}");
     }
 }

@@ -5,14 +5,14 @@
 //! records are read, and that a fresh member reads only new records.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::process::Subprocess;
+use ringlog_testkit::{Failure, process, retry};
 
 /// Partitions of the topic.
 pub const PARTITIONS: usize = 6;
@@ -37,24 +37,12 @@ pub struct Flow<'a> {
 /// The consumed records, as pairs of partition and offset.
 type Taken = BTreeSet<(usize, usize)>;
 
-struct Member {
-    child: Child,
-    printed: PathBuf,
-    told: PathBuf,
-}
-
-/// Kills the process, so that a failed check leaves nothing running.
-impl Drop for Member {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
+struct Member(Subprocess);
 
 impl Member {
     /// The partitions in the member's latest assignment.
     fn assigned(&self) -> Result<Vec<usize>, Failure> {
-        let told = fs::read_to_string(&self.told)?;
+        let told = self.0.log_text();
         let rebalance = told.lines().rfind(|line| line.contains(" rebalanced "));
         let Some((_, assigned)) = rebalance.and_then(|line| line.split_once(": assigned: ")) else {
             return Ok(Vec::new());
@@ -64,7 +52,7 @@ impl Member {
     }
 
     fn taken(&self) -> Result<Taken, Failure> {
-        let text = fs::read_to_string(&self.printed)?;
+        let text = fs::read_to_string(self.0.output())?;
         let pair = |line: &str| {
             let (partition, offset) = line.split_once(' ')?;
             Some((partition.parse().ok()?, offset.parse().ok()?))
@@ -74,8 +62,7 @@ impl Member {
 
     /// Makes the member commit and leave, waits for its exit, and returns the records it read.
     fn leave(mut self) -> Result<Taken, Failure> {
-        process::run("kill", ["-TERM", &self.child.id().to_string()])?;
-        self.child.wait()?;
+        self.0.terminate()?;
         self.taken()
     }
 }
@@ -148,9 +135,8 @@ impl<'a> Flow<'a> {
         let mut command = kcat(self.address);
         command.args(["-u", "-f", "%p %o\\n"]);
         command.args(SETTINGS.iter().flat_map(|setting| ["-X", setting]));
-        command.args(["-G", &format!("{}-group", self.topic), self.topic]).stdin(Stdio::null());
-        command.stdout(File::create(&printed)?).stderr(File::create(&told)?);
-        Ok(Member { child: command.spawn()?, printed, told })
+        command.args(["-G", &format!("{}-group", self.topic), self.topic]);
+        Subprocess::spawn("kcat", &mut command, &printed, &told).map(Member)
     }
 
     /// Produces until the members own `shares` partitions each, and no partition has two owners.
@@ -168,8 +154,8 @@ impl<'a> Flow<'a> {
 
 /// A kcat command whose process is killed when the harness exits.
 fn kcat(address: &str) -> Command {
-    let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL", "kcat", "-b", address]);
+    let mut command = process::tethered("");
+    command.args(["kcat", "-b", address]);
     command
 }
 
@@ -178,12 +164,8 @@ fn everything(offsets: std::ops::Range<usize>) -> Taken {
 }
 
 fn until(what: &str, mut is_so: impl FnMut() -> Result<bool, Failure>) -> Result<(), Failure> {
-    let started = Instant::now();
-    while !is_so()? {
-        if started.elapsed() > WAIT_MAX {
-            return Err(format!("no {what} within {WAIT_MAX:?}").into());
-        }
-        sleep(POLL_INTERVAL);
-    }
-    Ok(())
+    retry(WAIT_MAX, POLL_INTERVAL, || match is_so()? {
+        true => Ok(()),
+        false => Err(format!("no {what} within {WAIT_MAX:?}").into()),
+    })
 }

@@ -13,18 +13,17 @@ use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, ExitStatus, Stdio};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use ringlog_testkit::process::{Signal, Subprocess};
 use ringlog_testkit::{Failure, process};
+use rustix::process::{Pid, kill_process_group};
 use serde::{Deserialize, Serialize};
 
 use super::secure;
 
 /// A program that runs longer than this is considered stuck and is killed.
 const TIME_MAX: Duration = Duration::from_secs(240);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The mandatory checks, in report order. The part of a name before the slash is its family.
 pub const CHECKS: [&str; 33] = [
@@ -263,49 +262,27 @@ pub fn output_of(
     words: &[String],
     folder: &Path,
 ) -> Result<(String, Result<(), Failure>), Failure> {
-    let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL"]).args(words);
     let [output, errors] = ["out", "err"].map(|ending| folder.join(format!("{name}.{ending}")));
-    let status = await_end(&mut command, &output, &errors)?;
-    let problems = process::tail(&fs::read_to_string(&errors)?);
-    let ended = match status {
-        Some(status) if status.success() => Ok(()),
-        Some(status) => Err(format!("ended with {status}: {problems}").into()),
-        None => Err(format!("not done after {TIME_MAX:?}: {problems}").into()),
-    };
-    Ok((fs::read_to_string(&output)?, ended))
-}
-
-/// Runs a command and waits for it. On timeout, kills its process group and returns `None`.
-fn await_end(
-    command: &mut Command,
-    output: &Path,
-    errors: &Path,
-) -> Result<Option<ExitStatus>, Failure> {
-    command.stdin(Stdio::null()).stdout(File::create(output)?).stderr(File::create(errors)?);
-    let mut child = command.process_group(0).spawn()?;
-    let started = Instant::now();
-    loop {
-        if let Some(status) = child.try_wait()? {
-            return Ok(Some(status));
-        }
-        if started.elapsed() > TIME_MAX {
-            process::run("kill", ["-KILL", "--", &format!("-{}", child.id())])?;
-            child.wait()?;
-            return Ok(None);
-        }
-        sleep(POLL_INTERVAL);
+    File::create(&output).and(File::create(&errors))?;
+    let mut command = process::tethered("");
+    let client = Subprocess::spawn(name, command.args(words).process_group(0), &output, &errors)?;
+    let group = Pid::from_raw(client.id() as i32).expect("a process id is positive");
+    let ended = client.finish(TIME_MAX).map(drop);
+    if ended.is_err() {
+        // The client may have left processes of its own.
+        let _ = kill_process_group(group, Signal::KILL);
     }
+    Ok((fs::read_to_string(&output)?, ended))
 }
 
 #[cfg(test)]
 mod tests {
-    use ringlog_testkit::process::TemporaryFolder;
+    use ringlog_testkit::TemporaryFolder;
 
     use super::*;
 
     fn results_of(name: &'static str, script: &str) -> CheckResults {
-        let folder = TemporaryFolder::new(&std::env::temp_dir(), name).unwrap();
+        let folder = TemporaryFolder::empty();
         let command = ["sh", "-c", script, "sh"].map(String::from).to_vec();
         let (version, has_scenario, is_alone) = (String::new(), true, false);
         let program = Program { name, version, command, has_scenario, is_alone };

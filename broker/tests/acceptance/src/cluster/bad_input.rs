@@ -8,12 +8,13 @@ use std::time::Duration;
 use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::kafka::CLUSTER_ID;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::process::Signal;
+use ringlog_testkit::{Failure, eventually, now_ms, process};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
 use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Topology, require, words};
 use super::{replicas, takeover, tools};
-use crate::connection::{Connection, now_ms};
+use crate::connection::Connection;
 use crate::promises::Promises;
 
 const OTHER_CLUSTER_ID: &str = "b3RoZXItY2x1c3Rlci0wMQ";
@@ -115,7 +116,7 @@ fn expect_refusal(
         require(server.exit_status()?.is_some(), server.failure("still runs"))
     })?;
     let has_failed = server.exit_status()?.and_then(|it| it.code()).is_some_and(|code| code != 0);
-    let log = fs::read_to_string(&server.log)?;
+    let log = server.log_text();
     let last = log.lines().last().unwrap_or_default();
     let promise = format!("exits and says {:?}", mistake.message);
     promises.row(mistake.name, last.into(), promise, has_failed && last.contains(mistake.message));
@@ -144,7 +145,7 @@ fn damaged_leader(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<
     cluster.start_broker(1, Kind::Ringlog)?;
     cluster.elect_preferred()?;
     let mut leader = Connection::open(cluster.address(1))?;
-    let end = process::eventually(|| leader.end_offset("damaged", Isolation::ReadUncommitted))?;
+    let end = eventually(|| leader.end_offset("damaged", Isolation::ReadUncommitted))?;
     promises.exactly("records after damage to the leader's", end as u64, RECORDS);
     Ok(())
 }
@@ -191,20 +192,20 @@ fn unreachable_controller(
     cluster: &mut Cluster<'_>,
     promises: &mut Promises,
 ) -> Result<(), Failure> {
-    cluster.signal(FIRST_CONTROLLER, "-STOP")?;
+    cluster.server(FIRST_CONTROLLER).signal(Signal::STOP)?;
     let mut server = cluster.spawn(NEWCOMER, cluster.ringlog_command(NEWCOMER))?;
     let (address, mut warning) = (cluster.controller_addresses(), String::new());
     cluster.wait_until("a broker warns of its controller", |_| {
-        let log = fs::read_to_string(&server.log)?;
+        let log = server.log_text();
         let line = log.lines().find(|line| line.contains("WARN") && line.contains(&address));
         warning = line.ok_or_else(|| server.failure("does not"))?.into();
         Ok(())
     })?;
     server.check_alive()?;
     let was_ready = cluster.is_ready(NEWCOMER);
-    cluster.signal(FIRST_CONTROLLER, "-CONT")?;
+    cluster.server(FIRST_CONTROLLER).signal(Signal::CONT)?;
     cluster
         .wait_until("the broker joins", |it| require(it.is_ready(NEWCOMER), "/ready says no"))?;
     promises.row("unreachable controller", warning, "not ready; joins later".into(), !was_ready);
-    require(server.stop()?.success(), "the broker did not stop cleanly")
+    server.stop()
 }

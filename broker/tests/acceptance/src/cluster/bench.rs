@@ -216,7 +216,7 @@ fn measure(cluster: &mut Cluster<'_>, ids: [u8; 3], arguments: &Arguments) -> Re
     );
     load.extend(arguments.rate.map(|rate| format!(" --rate {rate}")));
     let cpu_time =
-        || ids.iter().map(|id| cluster.server(*id).cpu_time()).sum::<Result<Duration, _>>();
+        || ids.iter().map(|id| cluster.server(*id).task().cpu_time()).sum::<Result<Duration, _>>();
     let before = cpu_time()?;
     let report = cluster.loadgen.run("produce", cluster.address(ids[0]), &words(&load))?;
     let messages_per_second = report.messages_per_second;

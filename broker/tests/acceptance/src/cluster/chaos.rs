@@ -7,13 +7,14 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::thread::sleep;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::place::Place;
+use ringlog_testkit::process::Signal;
 use ringlog_testkit::table::Spread;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, now_ms};
 
 use super::harness::{Cluster, FIRST_CONTROLLER, Kind, Options, Quorum, Topology, require};
 use super::sandbox::{self, host};
@@ -259,18 +260,17 @@ fn play(
         cluster.tool(tools::CONFIGS, &format!("--alter --topic {topic} --add-config {TIERING}"))?;
     }
     let mut stalls = Stalls::new();
-    let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).map(|it| it.as_millis() as u64);
     let busy_loops = BusyLoops::start(arguments.busy_loops);
     for step in steps {
         let Step { fault, victim, duration } = step;
         println!("  {fault:?}, {:?} {victim}, {duration:.1?}", cluster.kind(victim));
-        let began = now_ms()?;
+        let began = now_ms() as u64;
         inject(&mut cluster, &mut workload, s3.as_mut(), &step)?;
         let healed = Instant::now();
         cluster.elect_preferred()?;
         let recovery = healed.elapsed();
         workload.await_progress(&mut cluster)?;
-        let stall = workload.history.longest_stall_ms(began..now_ms()?) as f64 / 1000.0;
+        let stall = workload.history.longest_stall_ms(began..now_ms() as u64) as f64 / 1000.0;
         println!("    writes stood still for {stall:.1} s; in sync {recovery:.1?} after its end");
         stalls.entry(fault).or_default().push(stall);
         if let Some(secrets) = &secrets {
@@ -332,9 +332,9 @@ fn inject(
             cluster.start_broker(victim, kind).map(drop)
         }
         Fault::Pause => {
-            cluster.signal(victim, "-STOP")?;
+            cluster.server(victim).signal(Signal::STOP)?;
             sleep(duration);
-            cluster.signal(victim, "-CONT")
+            cluster.server(victim).signal(Signal::CONT)
         }
         Fault::Cut => drop_packets(&[from, to]),
         Fault::OneWayCut => drop_packets(&[format!("{from} ip daddr {}", addresses(next))]),
@@ -417,9 +417,9 @@ fn swap_addresses(cluster: &mut Cluster<'_>, ids: [u8; 2]) -> Result<(), Failure
 
 fn inject_into_s3(cluster: &mut Cluster<'_>, s3: &mut S3, step: &Step) -> Result<(), Failure> {
     if step.fault == Fault::PauseS3 {
-        process::run("kill", ["-STOP", &s3.id()])?;
+        s3.server().signal(Signal::STOP)?;
         sleep(step.duration);
-        return process::run("kill", ["-CONT", &s3.id()]).map(drop);
+        return s3.server().signal(Signal::CONT);
     }
     s3.kill()?;
     if step.fault == Fault::KillS3AndBroker {

@@ -9,15 +9,15 @@ use std::fs;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use ringlog_testkit::Failure;
 use ringlog_testkit::place::Place;
+use ringlog_testkit::process::{Signal, Subprocess};
 use ringlog_testkit::table::Spread;
+use ringlog_testkit::{Failure, now_ms};
 
 use super::harness::{Cluster, Kind, Options, Quorum, Topology, require};
 use super::replicas;
 use crate::clients::install::Python;
-use crate::connection::{Connection, now_ms};
-use crate::exactly_once::client::Client;
+use crate::connection::Connection;
 use crate::exactly_once::programs::Programs;
 use crate::promises::Promises;
 
@@ -67,7 +67,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     // Node N leads partition N - 1.
     cluster.create_topic(TOPIC, "--replica-assignment 1:2:3,2:3:1,3:1:2")?;
     let command = programs.python("tick", cluster.bootstrap(), &["--topic", TOPIC]);
-    let mut producer = Client::start("tick", &command, cluster.folder())?;
+    let mut producer = Subprocess::start("tick", &command, cluster.folder())?;
     let mut times: BTreeMap<String, Vec<f64>> = BTreeMap::new();
     for round in 0..2 * (arguments.kills + arguments.pauses) {
         cluster.elect_preferred()?;
@@ -87,9 +87,9 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
             cluster.start_broker(victim, arguments.nodes)?;
             (format!("librdkafka is acknowledged after kill -9 of {who}"), took as f64)
         } else {
-            cluster.signal(victim, "-STOP")?;
+            cluster.server(victim).signal(Signal::STOP)?;
             let took = write_without(&cluster, Some(victim), vec![i32::from(victim) - 1])?;
-            cluster.signal(victim, "-CONT")?;
+            cluster.server(victim).signal(Signal::CONT)?;
             (format!("a new leader takes writes after a pause of {who}"), took.as_millis() as f64)
         };
         times.entry(what).or_default().push(took);
@@ -106,7 +106,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
 /// Returns the time of that acknowledgement.
 fn await_ack(
     cluster: &mut Cluster<'_>,
-    producer: &mut Client,
+    producer: &mut Subprocess,
     node: u8,
     since_ms: i64,
 ) -> Result<i64, Failure> {
@@ -176,7 +176,7 @@ pub fn scale(
     let (all, before) = (cluster.await_full_isrs()?, cluster.await_quorum()?);
     sleep(IDLE_SPAN);
     let cpu_time = |cluster: &Cluster<'_>| {
-        (1..=3).map(|id| cluster.server(id).cpu_time()).sum::<Result<Duration, _>>()
+        (1..=3).map(|id| cluster.server(id).task().cpu_time()).sum::<Result<Duration, _>>()
     };
     let idle_from = cpu_time(&cluster)?;
     sleep(IDLE_SPAN);
@@ -184,7 +184,7 @@ pub fn scale(
     promises.note("idle CPU of a node", format!("{:.1} % of a core", 100.0 * share));
     promises.note(
         "resident memory of a node",
-        format!("{} MiB", cluster.server(1).resident_bytes()? >> 20),
+        format!("{} MiB", cluster.server(1).task().resident_bytes()? >> 20),
     );
 
     let (victim, epoch) = before;

@@ -4,8 +4,6 @@
 //! Broker ids start at 1 and controller ids at 101. Set `PERF_KEEP=1` to keep the nodes' files.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -15,8 +13,8 @@ use std::time::{Duration, Instant};
 use ringlog_testkit::kafka::{CLUSTER_ID, Kafka};
 use ringlog_testkit::load::Loadgen;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::{Plan, Server, TemporaryFolder};
-use ringlog_testkit::{Failure, kafka, process};
+use ringlog_testkit::process::{Plan, Server};
+use ringlog_testkit::{Failure, TemporaryFolder, http, kafka, process};
 use ringlog_wire::Uuid;
 use serde_json::{Value, json};
 
@@ -36,7 +34,7 @@ const COMBINED_PORT: u16 = 9093;
 const PEERS_PORT: u16 = 9094;
 const RELAY_PORT: u16 = 9095;
 /// The port of `/metrics`, `/health` and `/ready`.
-pub const HTTP_PORT: u16 = 9644;
+const HTTP_PORT: u16 = 9644;
 /// How long any awaited condition may take, on a machine that is busy with other runs.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -277,10 +275,9 @@ impl<'a> Cluster<'a> {
 
     /// The command line of a Ringlog node. Even ids get two shards, except in benchmarks.
     pub fn ringlog_command(&self, id: u8) -> Vec<String> {
-        let address = self.address(id);
         let (shards, memory) =
             if self.options.is_benchmark { (1, "2G") } else { (2 - id % 2, "512M") };
-        let mut flags = format!("--node-id {id} --http-listen {}:{HTTP_PORT}", address.ip());
+        let mut flags = format!("--node-id {id} --http-listen {}", self.http_address(id));
         if self.controller_ids.contains(&id) {
             let mut listen = self.controller_address(id);
             if self.options.uses_names {
@@ -418,13 +415,8 @@ impl<'a> Cluster<'a> {
     /// Shuts a broker down cleanly and returns how long that took. Ringlog must exit with status 0.
     pub fn stop_broker(&mut self, id: u8) -> Result<Duration, Failure> {
         self.check_alive()?;
-        let (kind, server) = self.brokers.remove(&id).expect("the broker runs");
-        let (began, log) = (Instant::now(), server.log.clone());
-        let status = server.stop()?;
-        if kind == Kind::Ringlog && !status.success() {
-            let end = process::tail(&fs::read_to_string(log)?);
-            return Err(format!("broker {id} stopped with {status}:\n{end}").into());
-        }
+        let began = Instant::now();
+        self.brokers.remove(&id).expect("the broker runs").1.stop()?;
         Ok(began.elapsed())
     }
 
@@ -437,7 +429,7 @@ impl<'a> Cluster<'a> {
     /// Fails if a node has exited unexpectedly.
     pub fn check_alive(&mut self) -> Result<(), Failure> {
         let brokers = self.brokers.values_mut().map(|(_, server)| server);
-        brokers.chain(&mut self.controllers).try_for_each(Server::check_alive)
+        brokers.chain(&mut self.controllers).try_for_each(|server| server.check_alive())
     }
 
     /// Repeats `check` until it succeeds, and returns how long that took. Fails with its last error
@@ -479,11 +471,6 @@ impl Cluster<'_> {
             Some(index) => &self.controllers[usize::from(index)],
             None => &self.brokers[&id].1,
         }
-    }
-
-    /// Sends a signal, such as `-STOP`, to a node.
-    pub fn signal(&self, id: u8, signal: &str) -> Result<(), Failure> {
-        process::run("kill", [signal, &self.server(id).id().to_string()]).map(drop)
     }
 
     /// Where a node listens.
@@ -602,18 +589,12 @@ impl Cluster<'_> {
 
     /// Whether a Ringlog broker answers `/ready` with 200.
     pub fn is_ready(&self, id: u8) -> bool {
-        self.http_get(id, "/ready").is_ok_and(|response| response.starts_with("HTTP/1.1 200"))
+        matches!(http::get(self.http_address(id), "/ready"), Ok((200, _)))
     }
 
-    /// A Ringlog broker's whole response to a request for `path`.
-    pub fn http_get(&self, id: u8, path: &str) -> Result<String, Failure> {
-        let mut socket = TcpStream::connect((self.address(id).ip(), HTTP_PORT))?;
-        socket.set_read_timeout(Some(Duration::from_secs(2)))?;
-        let request = format!("GET {path} HTTP/1.1\r\nHost: ringlog\r\nConnection: close\r\n\r\n");
-        socket.write_all(request.as_bytes())?;
-        let mut response = String::new();
-        socket.read_to_string(&mut response)?;
-        Ok(response)
+    /// Where a Ringlog node serves HTTP.
+    pub fn http_address(&self, id: u8) -> SocketAddr {
+        (self.address(id).ip(), HTTP_PORT).into()
     }
 
     fn metadata(&self, id: u8) -> Result<Value, Failure> {

@@ -14,12 +14,12 @@ use std::rc::Rc;
 use ringlog_testkit::Failure;
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::{Plan, Server};
+use ringlog_testkit::process::Subprocess;
 use serde_json::Value;
 
 use self::faults::Trial;
 use self::prometheus::{JOB, Prometheus, items};
-use super::harness::{Cluster, HTTP_PORT, Kind, Options, Quorum, Topology, require, words};
+use super::harness::{Cluster, Kind, Options, Quorum, Topology, require, words};
 use super::secured::{self, Secrets};
 use super::{replicas, sandbox, tools};
 use crate::clients::install;
@@ -96,7 +96,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
 
 /// The label `instance` of a node's series.
 fn instance(cluster: &Cluster<'_>, id: u8) -> String {
-    format!("{}:{HTTP_PORT}", cluster.address(id).ip())
+    cluster.http_address(id).to_string()
 }
 
 /// Writes to all partitions of a topic. `amount` holds options of the load generator.
@@ -111,12 +111,10 @@ fn commit(cluster: &mut Cluster<'_>, group: &str, topic: &str, at: usize) -> Res
     cluster.tool(tools::GROUPS, &format!("{reset} --to-offset {at}")).map(drop)
 }
 
-fn start_consumer(cluster: &Cluster<'_>) -> Result<Server, Failure> {
+fn start_consumer(cluster: &Cluster<'_>) -> Result<Subprocess, Failure> {
     let options = "-q -f %p -X auto.offset.reset=earliest -X auto.commit.interval.ms=1000";
     let line = format!("kcat -b {} {options} -E -G billing {ORDERS}", cluster.bootstrap());
-    let command = words(&line).into_iter().map(String::from).collect();
-    let (address, log) = (cluster.any_address(), cluster.folder().join("consumer.log"));
-    Server::spawn(Plan { name: "the consumer", command, cpus: "", address, log })
+    Subprocess::start("consumer", &words(&line), cluster.folder())
 }
 
 /// Each group must have the lag that Kafka's tool shows, and only its coordinator may report it.

@@ -4,6 +4,7 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 
+use ringlog_testkit::metrics::Page;
 use ringlog_testkit::place::Place;
 use ringlog_testkit::{Failure, process};
 
@@ -46,8 +47,8 @@ pub fn run(place: &Place, topology: &Topology, promises: &mut Promises) -> Resul
     replicas::compare(&mut cluster, replicas::Until::LogEnd, promises)?;
     for id in ringlogs {
         cluster.wait_until(&format!("broker {id} counts one repair"), |cluster| {
-            let is_counted =
-                cluster.http_get(id, "/metrics")?.contains("ringlog_repairs_total 1\n");
+            let page = Page::scrape(cluster.http_address(id))?;
+            let is_counted = page.get("ringlog_repairs_total", &[]) == Some(1.0);
             super::harness::require(is_counted, "it does not")
         })?;
     }

@@ -154,13 +154,13 @@ impl Batches {
 
 #[cfg(test)]
 mod tests {
-    use ringlog_testkit::process::TemporaryFolder;
+    use ringlog_testkit::TemporaryFolder;
 
     use super::*;
 
     /// Each letter is a batch of one record, and `|` begins a new segment.
     fn are_equal(logs: [&str; 2], committed: Range<i64>, until: Until) -> bool {
-        let root = TemporaryFolder::new(&std::env::temp_dir(), "perf-replicas").unwrap();
+        let root = TemporaryFolder::empty();
         let folders = ["one", "other"].map(|name| root.path().join(name));
         for (log, folder) in logs.iter().zip(&folders) {
             fs::create_dir(folder).unwrap();

@@ -107,7 +107,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     promises.exactly("elections", (cluster.await_quorum()?.1 - epoch).into(), 0);
     let mut fencings = 0;
     for id in cluster.ids() {
-        fencings += fs::read_to_string(&cluster.server(id).log)?.matches("fenced a broker").count();
+        fencings += cluster.server(id).log_text().matches("fenced a broker").count();
     }
     promises.exactly("brokers fenced", fencings as u64, 0);
     replicas::finish(cluster, promises)

@@ -7,9 +7,8 @@
 
 use std::path::PathBuf;
 
-use ringlog_testkit::Failure;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::TemporaryFolder;
+use ringlog_testkit::{Failure, TemporaryFolder};
 
 use super::harness::{Cluster, FIRST_CONTROLLER, require};
 use super::sandbox::host;

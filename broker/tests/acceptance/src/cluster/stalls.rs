@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_testkit::load::Running;
 use ringlog_testkit::place::Place;
+use ringlog_testkit::process::Signal;
 use ringlog_testkit::{Failure, process};
 
 use super::harness::{Cluster, Options, Partition, Topology, comma_separated, require, words};
@@ -75,11 +76,11 @@ fn wide_request(
 ) -> Result<(), Failure> {
     let mut connection = Connection::open(cluster.address(1))?;
     sleep(FETCH_IS_ANSWERED);
-    let before = cluster.server(1).cpu_time()?;
+    let before = cluster.server(1).task().cpu_time()?;
     let failed = connection.write_to_each("wide", partitions, -1)?;
     require(failed.is_empty(), "a write has failed")?;
     sleep(FETCH_IS_ANSWERED);
-    let cpu = cluster.server(1).cpu_time()? - before;
+    let cpu = cluster.server(1).task().cpu_time()? - before;
     let what = format!("leader's CPU for one request to {} partitions", partitions.len());
     promises.note(&what, format!("{cpu:.2?}"));
     Ok(())
@@ -91,13 +92,13 @@ fn dead_leader(
     partitions: &[i32],
     promises: &mut Promises,
 ) -> Result<(), Failure> {
-    cluster.signal(2, "-STOP")?;
+    cluster.server(2).signal(Signal::STOP)?;
     sleep(FETCH_IS_ANSWERED);
     Connection::open(cluster.address(1))?.write_to_each("wide", partitions, 1)?;
     sleep(2 * FETCH_IS_ANSWERED);
     let kind = cluster.kind(1);
     cluster.kill_broker(1)?;
-    cluster.signal(2, "-CONT")?;
+    cluster.server(2).signal(Signal::CONT)?;
     let is_wide = |it: &&Partition| it.topic == "wide";
     cluster.wait_until("broker 2 leads", |cluster| {
         let all = cluster.partitions_at(2)?;

@@ -5,7 +5,7 @@
 use std::process::Command;
 
 use ringlog_testkit::place::Place;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, http, process};
 
 use super::harness::{Cluster, Kind, Options, RETENTION, Topology, require};
 use crate::promises::Promises;
@@ -32,11 +32,11 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     let command = without_retention(cluster.ringlog_command(RINGLOG_ID));
     let server = cluster.spawn(RINGLOG_ID, command)?;
     let took = cluster.wait_until("/health tells of the longer retention", |it| {
-        let page = it.http_get(RINGLOG_ID, "/health")?;
+        let (_, page) = http::get(it.http_address(RINGLOG_ID), "/health")?;
         require(page.contains(LONGER_RETENTION), page)
     })?;
     promises.note("/health tells of the longer retention after", format!("{took:.1?}"));
-    require(server.stop()?.success(), "the broker did not stop cleanly")
+    server.stop()
 }
 
 fn without_retention(mut command: Vec<String>) -> Vec<String> {

@@ -1,11 +1,12 @@
 //! Kafka's command line tools, all called in one JVM that stays running.
 
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{ChildStdin, ChildStdout, Stdio};
 
-use ringlog_testkit::Failure;
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::place::Place;
+use ringlog_testkit::process::Child;
+use ringlog_testkit::{Failure, process};
 
 use crate::clients::install;
 
@@ -29,7 +30,7 @@ pub const TOPICS: &str = "org.apache.kafka.tools.TopicCommand";
 
 /// The JVM process, which runs `KafkaCli --serve`.
 pub struct Tools {
-    child: Child,
+    _child: Child,
     requests: ChildStdin,
     responses: BufReader<ChildStdout>,
 }
@@ -38,13 +39,13 @@ impl Tools {
     /// Starts the JVM with `folder` as its working directory.
     pub fn start(place: &Place, kafka: &Kafka, folder: &std::path::Path) -> Result<Self, Failure> {
         let program = install::programs(place, kafka, &[install::KAFKA_CLI.into()])?.remove(0);
-        let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL"]).args(program.command).arg("--serve");
+        let mut command = process::tethered("");
+        command.args(program.command).arg("--serve");
         command.current_dir(folder).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn()?;
         let requests = child.stdin.take().expect("it is piped");
         let responses = BufReader::new(child.stdout.take().expect("it is piped"));
-        Ok(Self { child, requests, responses })
+        Ok(Self { _child: Child(child), requests, responses })
     }
 
     /// Calls a tool with arguments that are separated by spaces, and returns its output. An exit
@@ -60,12 +61,5 @@ impl Tools {
             }
             Err(error) => Err(format!("{class} {arguments}: {error} in {line:?}").into()),
         }
-    }
-}
-
-impl Drop for Tools {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }

@@ -1,11 +1,11 @@
 //! A word count in Kafka Streams, with exactly-once processing, that runs while a cluster changes.
 
 use fastrand::Rng;
+use ringlog_testkit::process::Subprocess;
 use ringlog_testkit::{Failure, process};
 
 use super::harness::{Cluster, words};
 use crate::clients::install::Python;
-use crate::exactly_once::client::Client;
 use crate::exactly_once::follower::{Follower, values};
 use crate::exactly_once::programs::Programs;
 use crate::exactly_once::words::{WORDS_PER_LINE, check, lines};
@@ -17,8 +17,8 @@ const LINES_PER_SECOND: u64 = 5;
 pub struct WordCount {
     programs: Programs,
     input: String,
-    streams: Client,
-    producer: Client,
+    streams: Subprocess,
+    producer: Subprocess,
     counts: Follower,
 }
 
@@ -38,7 +38,7 @@ impl WordCount {
         let state = folder.join("state").display().to_string();
         command.extend(["--protocol", protocol, "--state", &state].map(String::from));
         let mut running = Self {
-            streams: Client::start("streams", &command, folder)?,
+            streams: Subprocess::start("streams", &command, folder)?,
             producer: programs.produce(address, folder, "words-in", &file, LINES_PER_SECOND)?,
             counts: programs.follow(address, folder, "words-out")?,
             programs,

@@ -9,12 +9,12 @@ use std::io::{BufRead, BufReader};
 
 use fastrand::Rng;
 use ringlog_testkit::load::Running;
+use ringlog_testkit::process::Subprocess;
 use ringlog_testkit::{Failure, process};
 
 use super::harness::{Cluster, comma_separated, require, words};
 use super::history::History;
 use crate::clients::install::Python;
-use crate::exactly_once::client::Client;
 use crate::exactly_once::follower::{Follower, values};
 use crate::exactly_once::ledger;
 use crate::exactly_once::programs::Programs;
@@ -54,14 +54,14 @@ pub struct Workload {
     programs: Programs,
     protocols: &'static [&'static str],
     /// `Sequences.java` and the processors.
-    clients: Vec<Client>,
+    clients: Vec<Subprocess>,
     events: BufReader<File>,
     /// The beginning of an event that is still being written.
     partial_event: String,
     pub history: History,
     bulk: Running,
     transfers: String,
-    transfer_producer: Client,
+    transfer_producer: Subprocess,
     movements: Follower,
 }
 
@@ -80,13 +80,13 @@ impl Workload {
         let (until, names) = (folder.join("stop").display().to_string(), protocols.join(","));
         let arguments = ["--topic", "sequences", "--until", &until, "--protocols", &names];
         let command = programs.ours(HEAP_MIB, folder, "sequences", &bootstrap, &arguments);
-        let mut clients = vec![Client::start("sequences", &command, folder)?];
+        let mut clients = vec![Subprocess::start("sequences", &command, folder)?];
         let arguments = words(PROCESSOR);
         let java = programs.ours(HEAP_MIB, folder, "transfer", &bootstrap, &arguments);
         let librdkafka = programs.python("transfer", &bootstrap, &arguments);
         for (name, mut command) in PROCESSORS.into_iter().zip([java, librdkafka]) {
             command.extend(["--transactional-id".into(), name.into()]);
-            clients.push(Client::start(name, &command, folder)?);
+            clients.push(Subprocess::start(name, &command, folder)?);
         }
         let transfers = ledger::transfers(&mut Rng::with_seed(1), TRANSFERS);
         let file = folder.join("transfers.txt");
@@ -119,7 +119,7 @@ impl Workload {
     }
 
     fn read_events(&mut self) -> Result<(), Failure> {
-        self.clients.iter_mut().try_for_each(Client::check_alive)?;
+        self.clients.iter_mut().try_for_each(Subprocess::check_alive)?;
         while self.events.read_line(&mut self.partial_event)? > 0 {
             if let Some(line) = self.partial_event.strip_suffix('\n') {
                 self.history.push(line)?;
@@ -219,7 +219,7 @@ impl Workload {
             })
         })?;
         let command = self.programs.python("read", cluster.bootstrap(), &["--topic", "sequences"]);
-        let reader = Client::start("read-sequences", &command, cluster.folder())?;
+        let reader = Subprocess::start("read-sequences", &command, cluster.folder())?;
         let stored = reader.finish(std::time::Duration::from_secs(90))?;
         for line in stored.lines() {
             // The key, between the offset and the value, is empty.

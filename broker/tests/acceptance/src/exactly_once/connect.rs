@@ -35,7 +35,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = folder.path();
     let (source, sink) = (folder.join("source.txt"), folder.join("sink.txt"));
     process::write_file(&source, b"")?;
-    let mut broker = Broker::start(harness, harness.kind.clone(), folder)?;
+    let mut broker = Broker::start(harness, harness.kind, folder)?;
     let address = broker.setup.address();
     harness.programs.create(address, folder, &["lines:3"])?;
     let mut follower = harness.programs.follow(address, folder, TOPIC)?;

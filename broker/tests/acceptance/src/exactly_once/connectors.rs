@@ -2,23 +2,19 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringlog_testkit::process::{Plan, Server};
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, free_ports, http, process};
 use serde_json::{Value, json};
 
 use super::broker::Broker;
 use super::harness::Harness;
-use super::rest;
 
 /// The maximum number of lines that the source connector reads for one transaction.
 pub const BATCH_LINES: u64 = 500;
 const HEAP_MIB: u32 = 384;
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
-/// How long a rebalancing Connect cluster may take to accept a new connector.
-const CREATE_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// A worker of the cluster.
 pub struct Worker {
@@ -30,8 +26,16 @@ pub struct Worker {
 impl Worker {
     /// Starts a worker, and returns when its REST interface is listening.
     pub fn start(harness: &Harness<'_>, broker: &Broker<'_>, index: u16) -> Result<Self, Failure> {
+        Self::start_at(harness, broker, index, free_ports(1))
+    }
+
+    fn start_at(
+        harness: &Harness<'_>,
+        broker: &Broker<'_>,
+        index: u16,
+        address: SocketAddr,
+    ) -> Result<Self, Failure> {
         let folder = broker.setup.folder;
-        let address: SocketAddr = ([127, 0, 0, 1], broker.spare_port(index)).into();
         let settings = folder.join(format!("worker-{index}.properties"));
         let text = settings_text(broker.setup.address(), address);
         process::write_file(&settings, text.as_bytes())?;
@@ -49,14 +53,16 @@ impl Worker {
 
     /// Kills the worker with `kill -9` and starts a replacement.
     pub fn kill(self, harness: &Harness<'_>, broker: &Broker<'_>) -> Result<Self, Failure> {
+        let address = self.server.address;
         self.server.kill()?;
-        Self::start(harness, broker, self.index)
+        Self::start_at(harness, broker, self.index, address)
     }
 
     /// Whether this worker reports that it runs the source connector's task.
     pub fn has_source(&self) -> bool {
-        let status = rest::call(self.server.address, "GET", "/connectors/source/status", None);
+        let status = http::get(self.server.address, "/connectors/source/status");
         let Ok((200, status)) = status else { return false };
+        let status: Value = serde_json::from_str(&status).unwrap_or_default();
         status["tasks"][0]["worker_id"] == self.server.address.to_string()
     }
 }
@@ -114,19 +120,11 @@ pub fn create(worker: &mut Worker, topic: &str, source: &Path, sink: &Path) -> R
 
 /// Creates a connector. Retries while the Connect cluster is starting or rebalancing.
 fn put(worker: &mut Worker, name: &str, settings: &Value) -> Result<(), Failure> {
-    let started = Instant::now();
-    let path = format!("/connectors/{name}/config");
-    loop {
-        worker.server.check_alive()?;
-        let answer = rest::call(worker.server.address, "PUT", &path, Some(settings));
-        let why = match answer {
-            Ok((200 | 201, _)) => return Ok(()),
-            Ok((status, reported)) => format!("{status} {reported}"),
-            Err(failure) => failure.to_string(),
-        };
-        if started.elapsed() > CREATE_WAIT_MAX {
-            return Err(worker.server.failure(&format!("rejects the connector: {why}")));
+    let (address, path) = (worker.server.address, format!("/connectors/{name}/config"));
+    worker.server.wait_for(ASK_INTERVAL, || {
+        match http::put(address, &path, &settings.to_string())? {
+            (200 | 201, _) => Ok(()),
+            (status, text) => Err(format!("it rejects the connector: {status} {text}").into()),
         }
-        sleep(ASK_INTERVAL);
-    }
+    })
 }

@@ -10,8 +10,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ringlog_testkit::Failure;
-
-use super::client::Client;
+use ringlog_testkit::process::Subprocess;
 
 /// A run without progress for this long is hung: twice a JVM client's default timeout, plus the
 /// restart of a JVM broker.
@@ -22,14 +21,14 @@ const SURPLUS_WAIT: Duration = Duration::from_secs(2);
 
 /// The consumer process, and how much of its output has been counted.
 pub struct Follower {
-    client: Client,
+    client: Subprocess,
     bytes: u64,
     lines: u64,
 }
 
 impl Follower {
     /// Counts a client's lines from the beginning.
-    pub fn new(client: Client) -> Self {
+    pub fn new(client: Subprocess) -> Self {
         Self { client, bytes: 0, lines: 0 }
     }
 

@@ -1,12 +1,11 @@
 //! What the parts of `cargo acceptance exactly-once` share.
 
 use fastrand::Rng;
-use ringlog_testkit::Failure;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::TemporaryFolder;
+use ringlog_testkit::{Failure, TemporaryFolder};
 
 use super::programs::Programs;
-use crate::broker::{Brokers, Kind};
+use crate::broker::Kind;
 use crate::promises::Promises;
 
 /// The sizes of a run, which differ between quick and full runs.
@@ -25,7 +24,6 @@ pub struct Pace {
 /// What the parts share.
 pub struct Harness<'a> {
     pub place: &'a Place,
-    pub brokers: &'a Brokers<'a>,
     pub kind: Kind,
     pub programs: Programs,
     pub pace: Pace,

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use ringlog_testkit::Failure;
 use ringlog_testkit::place::Place;
+use ringlog_testkit::process::{Signal, Subprocess};
 
-use super::client::Client;
 use super::follower::{self, Follower};
 use crate::clients::install;
 use crate::clients::install::ExactlyOnce;
@@ -80,7 +80,7 @@ impl Programs {
     ) -> Result<(), Failure> {
         let arguments = [&["--topic"], topics].concat();
         let command = self.python("create", bootstrap, &arguments);
-        Client::start("create", &command, folder)?.finish(END_WAIT_MAX).map(drop)
+        Subprocess::start("create", &command, folder)?.finish(END_WAIT_MAX).map(drop)
     }
 
     /// Starts a librdkafka consumer that reads the committed records of a topic.
@@ -91,7 +91,7 @@ impl Programs {
         topic: &str,
     ) -> Result<Follower, Failure> {
         let command = self.python("follow", bootstrap, &["--topic", topic]);
-        Ok(Follower::new(Client::start("follow", &command, folder)?))
+        Ok(Follower::new(Subprocess::start("follow", &command, folder)?))
     }
 
     /// Starts a producer that sends the lines of a file at a fixed rate.
@@ -102,15 +102,16 @@ impl Programs {
         topic: &str,
         file: &Path,
         lines_per_second: u64,
-    ) -> Result<Client, Failure> {
+    ) -> Result<Subprocess, Failure> {
         let (file, rate) = (file.display().to_string(), lines_per_second.to_string());
         let arguments = ["--topic", topic, "--file", &file, "--rate", &rate];
-        Client::start("produce", &self.python("produce", bootstrap, &arguments), folder)
+        Subprocess::start("produce", &self.python("produce", bootstrap, &arguments), folder)
     }
 
     /// Stops a producer from [`Programs::produce`] and returns the number of acknowledged lines.
-    pub fn stop_producing(&self, producer: Client) -> Result<u64, Failure> {
-        let text = producer.stop(END_WAIT_MAX)?;
+    pub fn stop_producing(&self, producer: Subprocess) -> Result<u64, Failure> {
+        producer.signal(Signal::TERM)?;
+        let text = producer.finish(END_WAIT_MAX)?;
         Ok(text.trim().parse().map_err(|_| format!("bad producer output: {text:?}"))?)
     }
 
@@ -126,10 +127,10 @@ impl Programs {
     ) -> Result<String, Failure> {
         let arguments = ["--topic", topic];
         let librdkafka = self.python("read", bootstrap, &arguments);
-        let librdkafka = Client::start("read-rdkafka", &librdkafka, folder)?;
+        let librdkafka = Subprocess::start("read-rdkafka", &librdkafka, folder)?;
         let librdkafka = librdkafka.finish(END_WAIT_MAX)?;
         let java = self.ours(256, folder, "read", bootstrap, &arguments);
-        let java = Client::start("read-java", &java, folder)?.finish(END_WAIT_MAX)?;
+        let java = Subprocess::start("read-java", &java, folder)?.finish(END_WAIT_MAX)?;
         for (reader, text) in [("librdkafka", &librdkafka), ("Java", &java)] {
             promises.row(
                 &format!("read again by {reader}"),

@@ -5,12 +5,13 @@
 use std::time::Duration;
 
 use ringlog_testkit::Failure;
+use ringlog_testkit::process::Subprocess;
 use serde::Deserialize;
 
 use super::broker::Broker;
-use super::client::Client;
 use super::harness::Harness;
 use crate::broker::Kind;
+use crate::cluster::harness::words;
 
 const PROTOCOLS: [(&str, &str); 3] = [
     ("eager", "classic, eager"),
@@ -34,7 +35,7 @@ struct Change {
 }
 
 pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
-    let mut kinds = vec![harness.kind.clone()];
+    let mut kinds = vec![harness.kind];
     if harness.kind != Kind::Kafka {
         kinds.push(Kind::Kafka);
     }
@@ -47,7 +48,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
 fn run_on(harness: &mut Harness<'_>, kind: &Kind) -> Result<(), Failure> {
     let folder = harness.folder()?;
     let folder = folder.path();
-    let mut broker = Broker::start(harness, kind.clone(), folder)?;
+    let mut broker = Broker::start(harness, *kind, folder)?;
     let address = broker.setup.address();
     let (members, partitions) = (harness.pace.members, harness.pace.partitions);
     let name = if *kind == Kind::Kafka { kind.to_string() } else { "Ringlog".to_string() };
@@ -58,21 +59,13 @@ fn run_on(harness: &mut Harness<'_>, kind: &Kind) -> Result<(), Failure> {
     for (protocol, title) in PROTOCOLS {
         let topic = format!("wide-{protocol}");
         harness.programs.create(address, folder, &[&format!("{topic}:{partitions}")])?;
-        let (members, partitions) = (members.to_string(), partitions.to_string());
-        let arguments = [
-            "--group",
-            protocol,
-            "--protocol",
-            protocol,
-            "--topic",
-            &topic,
-            "--members",
-            &members,
-            "--partitions",
-            &partitions,
-        ];
+        let line = format!(
+            "--group {protocol} --protocol {protocol} --topic {topic} --members {members} \
+             --partitions {partitions}"
+        );
+        let arguments = words(&line);
         let command = harness.programs.ours(HEAP_MIB, folder, "rebalance", address, &arguments);
-        let text = Client::start(protocol, &command, folder)?.finish(END_WAIT_MAX)?;
+        let text = Subprocess::start(protocol, &command, folder)?.finish(END_WAIT_MAX)?;
         broker.check_alive()?;
         let mut shared = 0;
         for line in text.lines() {

@@ -5,10 +5,10 @@ use std::fs;
 use std::path::Path;
 use std::thread::sleep;
 
+use ringlog_testkit::process::Subprocess;
 use ringlog_testkit::{Failure, process};
 
 use super::broker::Broker;
-use super::client::Client;
 use super::follower::values;
 use super::harness::Harness;
 use super::words::{self, WORDS_PER_LINE};
@@ -28,7 +28,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let lines = words::lines(&mut harness.random, LINES);
     let file = folder.join("lines.txt");
     process::write_file(&file, lines.as_bytes())?;
-    let mut broker = Broker::start(harness, harness.kind.clone(), folder)?;
+    let mut broker = Broker::start(harness, harness.kind, folder)?;
     let address = broker.setup.address();
     harness.programs.create(address, folder, &["lines:4", "counts:4"])?;
     let mut producer =
@@ -87,7 +87,7 @@ fn instance(
     broker: &Broker<'_>,
     folder: &Path,
     index: usize,
-) -> Result<Client, Failure> {
+) -> Result<Subprocess, Failure> {
     let name = format!("streams-{index}");
     let state = folder.join(format!("{name}-state"));
     // Each killed JVM leaves a copy of RocksDB's library in this folder, so empty it.
@@ -101,7 +101,7 @@ fn instance(
         ["--application", "words", "--source", "lines", "--target", "counts", "--state", &state];
     let address = broker.setup.address();
     let command = harness.programs.ours(HEAP_MIB, &temporary, "count", address, &arguments);
-    Client::start(&name, &command, folder)
+    Subprocess::start(&name, &command, folder)
 }
 
 /// Restarts the instances that have exited unexpectedly.
@@ -109,11 +109,11 @@ fn revive(
     harness: &Harness<'_>,
     broker: &Broker<'_>,
     folder: &Path,
-    instances: &mut [Client],
+    instances: &mut [Subprocess],
     unplanned_exits: &mut u64,
 ) -> Result<(), Failure> {
     for (index, running) in instances.iter_mut().enumerate() {
-        if !running.is_alive()? {
+        if running.exit_status()?.is_some() {
             *unplanned_exits += 1;
             *running = instance(harness, broker, folder, index)?;
         }

@@ -9,13 +9,14 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
+use ringlog_testkit::process::Subprocess;
 use ringlog_testkit::{Failure, process};
 
 use super::broker::Broker;
-use super::client::Client;
 use super::follower::values;
 use super::harness::Harness;
 use super::ledger::{self, ACCOUNTS};
+use crate::cluster::harness::words;
 
 /// The name of each processor, and whether it uses the Java client rather than librdkafka.
 const PROCESSORS: [(&str, bool); 3] =
@@ -33,7 +34,7 @@ struct Processors<'g, 'a> {
     harness: &'g Harness<'a>,
     address: std::net::SocketAddr,
     folder: &'g Path,
-    running: Vec<Client>,
+    running: Vec<Subprocess>,
     /// The number of processors that exited without being killed.
     unplanned_exits: u64,
     kills: u64,
@@ -45,7 +46,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let transfers = ledger::transfers(&mut harness.random, TRANSFERS);
     let file = folder.join("transfers.txt");
     process::write_file(&file, transfers.as_bytes())?;
-    let mut broker = Broker::start(harness, harness.kind.clone(), folder)?;
+    let mut broker = Broker::start(harness, harness.kind, folder)?;
     let address = broker.setup.address();
     harness.programs.create(address, folder, &["transfers:6", "movements:4"])?;
     let programs = &harness.programs;
@@ -116,31 +117,23 @@ impl<'g, 'a> Processors<'g, 'a> {
     }
 
     /// A processor keeps its transactional id when it is started again: that fences the old one.
-    fn processor(&self, index: usize) -> Result<Client, Failure> {
+    fn processor(&self, index: usize) -> Result<Subprocess, Failure> {
         let (name, is_java) = PROCESSORS[index];
-        let arguments = [
-            "--source",
-            "transfers",
-            "--target",
-            "movements",
-            "--group",
-            "transfers",
-            "--transactional-id",
-            name,
-        ];
+        let line = "--source transfers --target movements --group transfers --transactional-id";
+        let arguments = [words(line), vec![name]].concat();
         let programs = &self.harness.programs;
         let command = if is_java {
             programs.ours(HEAP_MIB, self.folder, "transfer", self.address, &arguments)
         } else {
             programs.python("transfer", self.address, &arguments)
         };
-        Client::start(name, &command, self.folder)
+        Subprocess::start(name, &command, self.folder)
     }
 
     /// Restarts the processors that have exited unexpectedly.
     fn revive(&mut self) -> Result<(), Failure> {
         for index in 0..self.running.len() {
-            if !self.running[index].is_alive()? {
+            if self.running[index].exit_status()?.is_some() {
                 self.unplanned_exits += 1;
                 self.running[index] = self.processor(index)?;
             }

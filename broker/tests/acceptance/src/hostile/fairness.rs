@@ -6,6 +6,7 @@ use ringlog_testkit::{Failure, process};
 
 use super::harness::Harness;
 use crate::broker::Setup;
+use crate::cluster::harness::words;
 
 /// The maximum ratio between the request counts of the best and the worst served connection.
 const RATIO_MAX: f64 = 2.0;
@@ -16,9 +17,9 @@ const SHARE_MIN: f64 = 0.5;
 /// because a shared machine is noisy.
 const ROUNDS: usize = 3;
 /// The name and the load generator arguments of each kind of greedy client.
-const GREEDY: [(&str, [&str; 4]); 2] = [
-    ("beside 64 small requests in flight", ["--message-bytes", "100", "--batch-messages", "1"]),
-    ("beside 64 large requests in flight", ["--message-bytes", "1000", "--batch-messages", "900"]),
+const GREEDY: [(&str, &str); 2] = [
+    ("beside 64 small requests in flight", "--message-bytes 100 --batch-messages 1"),
+    ("beside 64 large requests in flight", "--message-bytes 1000 --batch-messages 900"),
 ];
 
 /// The measurements with one kind of greedy client, one value per round.
@@ -31,8 +32,8 @@ struct Seen {
 
 pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
-    let setup = harness.setup(&folder, &["--memory", "512M"], &[])?;
-    let mut server = harness.brokers.start(&setup)?;
+    let setup = harness.setup(&folder, &["--memory", "512M"], &[]);
+    let server = setup.start()?;
     let mut seen: [Seen; GREEDY.len()] = Default::default();
     for _ in 0..ROUNDS {
         let alone = busy(harness, &setup)?;
@@ -53,31 +54,19 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
             promises.at_least(&what, greed, 1.0, "times as much as each of them");
         });
     }
-    server.check_alive()?;
-    setup.stop(server)
+    server.stop()
 }
 
 /// Runs the busy connections together with a greedy client. Returns the reports in that order.
 fn beside(
     harness: &Harness<'_>,
     setup: &Setup<'_>,
-    arguments: &[&str],
+    arguments: &str,
 ) -> Result<(Report, Report), Failure> {
-    let seconds = (harness.pace.seconds + 4.0).to_string();
-    let common = [
-        "--topic",
-        "greedy",
-        "--partitions",
-        "1",
-        "--connections",
-        "1",
-        "--inflight",
-        "64",
-        "--duration",
-        &seconds,
-    ];
-    let arguments = [&common[..], arguments].concat();
-    let command = harness.loadgen.command("produce", setup.address(), &arguments);
+    let seconds = harness.pace.seconds + 4.0;
+    let common = "--topic greedy --partitions 1 --connections 1 --inflight 64";
+    let arguments = format!("{common} --duration {seconds} {arguments}");
+    let command = harness.loadgen.command("produce", setup.address(), &words(&arguments));
     let greedy = Running::start(&mut process::at_idle_priority(&command))?;
     let beside = busy(harness, setup)?;
     let greedy = greedy.finish()?.ok_or("the greedy client failed")?;
@@ -86,27 +75,12 @@ fn beside(
 
 /// Runs many connections, each with one small request in flight.
 fn busy(harness: &Harness<'_>, setup: &Setup<'_>) -> Result<Report, Failure> {
-    let (connections, seconds) =
-        (harness.pace.active_connections.to_string(), harness.pace.seconds.to_string());
-    let arguments = [
-        "--topic",
-        "busy",
-        "--partitions",
-        "4",
-        "--connections",
-        &connections,
-        "--inflight",
-        "1",
-        "--message-bytes",
-        "100",
-        "--batch-messages",
-        "1",
-        "--warmup",
-        "1",
-        "--duration",
-        &seconds,
-    ];
-    harness.loadgen.run("produce", setup.address(), &arguments)
+    let arguments = format!(
+        "--topic busy --partitions 4 --connections {} --inflight 1 --message-bytes 100 \
+         --batch-messages 1 --warmup 1 --duration {}",
+        harness.pace.active_connections, harness.pace.seconds
+    );
+    harness.loadgen.run("produce", setup.address(), &words(&arguments))
 }
 
 fn told(harness: &mut Harness<'_>, name: &str, report: &Report) -> Result<(), Failure> {

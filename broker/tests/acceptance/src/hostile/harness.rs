@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use ringlog_testkit::load::Loadgen;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::{SERVER_CPU, Server, TemporaryFolder};
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::process::{SERVER_CPU, Server};
+use ringlog_testkit::{Failure, TemporaryFolder};
 
 use super::probe::{self, Overdue};
-use crate::broker::{Brokers, Kind, Setup};
+use crate::broker::{Kind, Setup};
 use crate::promises::Promises;
 
 pub const MIB: f64 = 1024.0 * 1024.0;
@@ -37,7 +37,6 @@ pub struct Pace {
 /// What the parts share.
 pub struct Harness<'a> {
     pub place: &'a Place,
-    pub brokers: Brokers<'a>,
     pub loadgen: Loadgen,
     pub pace: Pace,
     pub seed: u64,
@@ -80,15 +79,16 @@ impl<'a> Harness<'a> {
         folder: &'s TemporaryFolder,
         arguments: &'s [&'s str],
         settings: &'s [&'s str],
-    ) -> Result<Setup<'s>, Failure> {
-        Ok(Setup {
-            kind: Kind::Ringlog { shards: 1 },
-            folder: folder.path(),
-            port: process::free_ports(2)?,
+    ) -> Setup<'s>
+    where
+        'a: 's,
+    {
+        Setup {
             cpus: SERVER_CPU,
             settings,
             arguments,
-        })
+            ..Setup::new(self.place, Kind::Ringlog { shards: 1 }, folder.path())
+        }
     }
 
     pub fn create_probe_topic(&self, setup: &Setup<'_>) -> Result<(), Failure> {
@@ -133,5 +133,5 @@ impl<'a> Harness<'a> {
 /// The broker's resident memory in bytes, after a pause in which it can free closed connections.
 pub fn settled_resident(server: &Server) -> Result<f64, Failure> {
     sleep(Duration::from_millis(500));
-    Ok(server.resident_bytes()? as f64)
+    Ok(server.task().resident_bytes()? as f64)
 }

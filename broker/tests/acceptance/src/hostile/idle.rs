@@ -10,8 +10,8 @@ const CONNECTION_BYTES_MAX: f64 = 10.0 * 1024.0;
 
 pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
-    let setup = harness.setup(&folder, &["--memory", "128M", "--durability", "memory"], &[])?;
-    let mut server = harness.brokers.start(&setup)?;
+    let setup = harness.setup(&folder, &["--memory", "128M", "--durability", "memory"], &[]);
+    let server = setup.start()?;
     let alone = harness.good_client(&setup)?;
     let before = settled_resident(&server)?;
     let started = std::time::Instant::now();
@@ -27,13 +27,12 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     for stream in connections.iter_mut().step_by(97) {
         socket::ask(stream, &crate::raw::api_versions(2))?;
     }
-    let used = server.running_time()?;
+    let used = server.task().running_time()?;
     std::thread::sleep(std::time::Duration::from_secs(2));
-    let used = (server.running_time()? - used).as_secs_f64() / 2.0;
+    let used = (server.task().running_time()? - used).as_secs_f64() / 2.0;
     drop(connections);
     let gone = settled_resident(&server)?;
-    server.check_alive()?;
-    setup.stop(server)?;
+    server.stop()?;
     harness.promises.note("idle connections", count.to_string());
     harness.promises.note("accepted and answered", format!("{per_second:.0} a second"));
     let each = (after - before) / count as f64;

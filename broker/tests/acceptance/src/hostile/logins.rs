@@ -34,14 +34,14 @@ const SETTINGS: [&str; 3] = [
 
 pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
-    let setup = harness.setup(&folder, &["--memory", "128M"], &SETTINGS)?;
-    let mut server = harness.brokers.start(&setup)?;
+    let setup = harness.setup(&folder, &["--memory", "128M"], &SETTINGS);
+    let server = setup.start()?;
     let log = server.log.clone();
     let lines = || fs::read_to_string(&log).map(|text| text.lines().count() as f64);
     for round in 0..WARM_UP_ROUNDS {
         fail_round(setup.address(), round)?;
     }
-    let (memory, descriptors) = (settled_resident(&server)?, server.descriptors()?);
+    let (memory, descriptors) = (settled_resident(&server)?, server.task().descriptors()?);
     let (lines_before, begun, mut refused) = (lines()?, Instant::now(), 0);
     let rounds = harness.pace.failed_logins.div_ceil(AT_ONCE);
     for round in 0..rounds {
@@ -57,10 +57,9 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     promises.note("log lines before and after", format!("{lines_before}, {lines_after}"));
     let lines_max = LINES_PER_SECOND_MAX * (seconds + 2.0);
     promises.at_most("new log lines", lines_after - lines_before, lines_max, "lines");
-    let left = server.descriptors()?.saturating_sub(descriptors) as f64;
+    let left = server.task().descriptors()?.saturating_sub(descriptors) as f64;
     promises.of_speed(|it| it.at_most("descriptors left behind", left, 0.0, ""));
-    server.check_alive()?;
-    setup.stop(server)
+    server.stop()
 }
 
 /// Makes [`AT_ONCE`] logins, each under a new name. Returns how many were refused as they must be.

@@ -42,8 +42,8 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let settings = ["auto.create.topics.enable=false"];
     // With a small node id, a mutation would soon be a valid request to unregister this broker.
     let arguments = ["--memory", "64M", "--durability", "memory", "--node-id", "710876695"];
-    let setup = harness.setup(&folder, &arguments, &settings)?;
-    let mut server = harness.brokers.start(&setup)?;
+    let setup = harness.setup(&folder, &arguments, &settings);
+    let mut server = setup.start()?;
     let outcomes = Outcomes::default();
     // Warm up before measuring memory: produce enough to fill the broker's record cache, and send
     // every API, so that all one-time allocations have happened.
@@ -58,8 +58,8 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     })?;
     let after = settled_resident(&server)?;
     server.check_alive()?;
-    let log = std::fs::read_to_string(&server.log)?;
-    setup.stop(server)?;
+    let log = server.log_text();
+    server.stop()?;
     let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let sent = count(&outcomes.answered) + count(&outcomes.refused) + count(&outcomes.silent);
     harness.promises.note("APIs", seeds.len().to_string());

@@ -54,9 +54,9 @@ fn compare(
 /// A producer that would write as fast as it can has a quota, on a broker with two shards.
 pub fn throttled(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
-    let setup = harness.setup(&folder, &BROKER, &[])?;
+    let setup = harness.setup(&folder, &BROKER, &[]);
     let setup = Setup { kind: Kind::Ringlog { shards: 2 }, cpus: "0,1", ..setup };
-    let mut server = harness.brokers.start(&setup)?;
+    let server = setup.start()?;
     let mut quota = Command::new(harness.place.binaries().join("ringlog"));
     quota.args(["quota", "set", "--bootstrap-server", &setup.address().to_string()]);
     quota.args(["--client", ringlog_loadgen::control::CLIENT_ID]);
@@ -76,20 +76,19 @@ pub fn throttled(harness: &mut Harness<'_>) -> Result<(), Failure> {
         promises.at_least("the producer's rate", rate, 0.9 * QUOTA_MB, "MB/s");
         promises.at_most("the producer's rate", rate, 1.1 * QUOTA_MB, "MB/s");
     });
-    server.check_alive()?;
-    setup.stop(server)
+    server.stop()
 }
 
 /// Strangers make handshakes on a second listener. The broker's helper shares the shard's core.
 pub fn handshakes(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let (folder, authority) = (harness.folder()?, Authority::new(harness.place.work(), "secrets")?);
     authority.issue("node", "IP:127.0.0.1")?;
-    let setup = harness.setup(&folder, &BROKER, &[])?;
+    let setup = harness.setup(&folder, &BROKER, &[]);
     let secured = SocketAddr::new(setup.address().ip(), setup.port + 1);
     let listeners = format!("listeners=PLAINTEXT://{},SSL://{secured}", setup.address());
     let store = format!("ssl.keystore.location={}", authority.file("node.pem"));
     let setup = Setup { settings: &[&listeners, &store], ..setup };
-    let mut server = harness.brokers.start(&setup)?;
+    let server = setup.start()?;
     let client =
         format!("security.protocol=SSL\nssl.truststore.location={}", authority.file("ca.pem"));
     let tls = read_security(&authority.write("client", &client)?)?.tls.ok_or("no TLS")?;
@@ -111,8 +110,7 @@ pub fn handshakes(harness: &mut Harness<'_>) -> Result<(), Failure> {
         let rate = compare(harness, &setup, what, |it| flooded(attack, || it.good_run(&setup)))?;
         harness.promises.note(&format!("{what}: rate"), format!("{rate:.0} a second"));
     }
-    server.check_alive()?;
-    setup.stop(server)
+    server.stop()
 }
 
 type Attack<'a> = dyn Fn() -> Result<(), Failure> + Sync + 'a;

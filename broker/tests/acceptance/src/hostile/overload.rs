@@ -16,6 +16,7 @@ use ringlog_testkit::process::Server;
 use super::harness::{Harness, MIB, settled_resident};
 use super::probe::{self, Overdue, Sample, p99_us};
 use crate::broker::Setup;
+use crate::cluster::harness::words;
 
 mod group;
 
@@ -34,7 +35,7 @@ const LARGE: [&str; 4] = ["--message-bytes", "1000", "--batch-messages", "500"];
 
 pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
-    let setup = harness.setup(&folder, &[], &[])?;
+    let setup = harness.setup(&folder, &[], &[]);
     let group = Group::create(LIMIT_BYTES);
     if let Err(why) = &group {
         harness.promises.note("the limit is not enforced", why.to_string());
@@ -44,7 +45,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
         Some(_) => setup,
         None => Setup { arguments: &["--memory", "128M"], ..setup },
     };
-    let start = || harness.brokers.start(&setup);
+    let start = || setup.start();
     let mut server = match &group {
         Some(group) => group.within(start)?,
         None => start()?,
@@ -70,8 +71,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     for topic in ["small", "large"] {
         check(harness, &setup, topic)?;
     }
-    server.check_alive()?;
-    setup.stop(server)
+    server.stop()
 }
 
 /// Measures the broker's maximum messages per second, with a closed loop of small requests.
@@ -97,26 +97,12 @@ fn storm(harness: &mut Harness<'_>, setup: &Setup<'_>, capacity: f64) -> Result<
     for (topic, connections, inflight, sizes) in
         [("small", "256", "64", SMALL), ("large", "32", "8", LARGE)]
     {
-        let log = ack_log(setup.folder, topic);
-        let common = [
-            "--topic",
-            topic,
-            "--connections",
-            connections,
-            "--inflight",
-            inflight,
-            "--rate",
-            &rate,
-            "--duration",
-            &seconds,
-            "--verify",
-            "--ack-log",
-            &log,
-            "--acks",
-            "all",
-        ];
-        let mut command =
-            harness.loadgen.command("produce", setup.address(), &[&common[..], &sizes].concat());
+        let load = format!(
+            "--topic {topic} --connections {connections} --inflight {inflight} --rate {rate} \
+             --duration {seconds} --verify --acks all"
+        );
+        let mut command = harness.loadgen.command("produce", setup.address(), &words(&load));
+        command.args(sizes).args(["--ack-log", &ack_log(setup.folder, topic)]);
         producers.push(Running::start(&mut command)?);
     }
     // Add consumers that read old records, which are no longer in memory.

@@ -10,6 +10,7 @@ use ringlog_testkit::{Failure, process};
 
 use super::harness::{Harness, MIB, P99s, settled_resident};
 use super::socket;
+use crate::cluster::harness::words;
 use crate::raw;
 
 const MEMORY: &str = "128M";
@@ -26,21 +27,11 @@ const CHURN_THREADS: usize = 4;
 
 pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
-    let setup = harness.setup(&folder, &["--memory", MEMORY, "--durability", "memory"], &[])?;
-    let mut server = harness.brokers.start(&setup)?;
-    let fill = [
-        "--topic",
-        TOPIC,
-        "--partitions",
-        "4",
-        "--messages",
-        TOPIC_MESSAGES,
-        "--message-bytes",
-        "100",
-        "--batch-messages",
-        "500",
-    ];
-    harness.loadgen.run("produce", setup.address(), &fill)?;
+    let setup = harness.setup(&folder, &["--memory", MEMORY, "--durability", "memory"], &[]);
+    let server = setup.start()?;
+    let sizes = "--partitions 4 --message-bytes 100 --batch-messages 500";
+    let fill = format!("--topic {TOPIC} --messages {TOPIC_MESSAGES} {sizes}");
+    harness.loadgen.run("produce", setup.address(), &words(&fill))?;
     let alone = harness.good_client(&setup)?;
 
     let readers = slow_readers(harness, setup.address())?;
@@ -68,8 +59,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     harness.promises.note("connections that came and went", connects.to_string());
     harness.promises.at_most("memory after them", resident, MEMORY_MIB + BESIDES_MIB, "MiB");
     harness.compare_p99("good client's p99 beside comers and goers", &alone, &beside);
-    server.check_alive()?;
-    setup.stop(server)
+    server.stop()
 }
 
 /// Opens connections that send large fetches and never read the responses.

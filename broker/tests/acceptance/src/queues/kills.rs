@@ -5,14 +5,13 @@
 use std::time::Instant;
 
 use fastrand::Rng;
-use ringlog_testkit::Failure;
 use ringlog_testkit::place::Place;
+use ringlog_testkit::{Failure, now_ms};
 
 use super::Arguments;
 use super::workers::{self, Workers};
 use crate::cluster::harness::{Cluster, Kind, Options, Quorum, Topology};
 use crate::cluster::replicas;
-use crate::connection::now_ms;
 use crate::promises::Promises;
 
 /// The controller misses a killed broker soon, so that many kills fit into a few minutes.

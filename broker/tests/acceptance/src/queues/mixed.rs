@@ -1,15 +1,14 @@
 //! Two Ringlog brokers join a cluster that Apache Kafka has formatted with its default features.
 //! A queue and a Kafka Streams application keep working while three roles move between the brokers.
 
-use ringlog_testkit::Failure;
 use ringlog_testkit::place::Place;
+use ringlog_testkit::{Failure, now_ms};
 
 use super::Arguments;
 use super::workers::{self, Workers};
 use crate::cluster::harness::{Cluster, Kind, Options, Topology, require};
 use crate::cluster::word_count::WordCount;
 use crate::cluster::{replicas, tools};
-use crate::connection::now_ms;
 use crate::promises::Promises;
 
 const APACHE: u8 = 1;

@@ -9,17 +9,16 @@ use std::time::Duration;
 
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::TemporaryFolder;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::process::Subprocess;
+use ringlog_testkit::{Failure, TemporaryFolder, process};
 
 use super::Arguments;
 use super::workers::Queue;
-use crate::broker::{Brokers, Kind, Setup};
+use crate::broker::{Kind, Setup};
 use crate::clients::install;
 use crate::clients::install::Python;
 use crate::cluster::tools;
 use crate::cluster::tools::Tools;
-use crate::exactly_once::client::Client;
 use crate::exactly_once::programs::Programs;
 use crate::promises::Promises;
 
@@ -97,7 +96,7 @@ pub fn clients(place: &Place, arguments: &Arguments, found: &mut Promises) -> Re
         ];
         let mut transcript = String::new();
         for (name, command) in commands {
-            transcript += &Client::start(name, &command, folder)?.finish(PROGRAM_WAIT_MAX)?;
+            transcript += &Subprocess::start(name, &command, folder)?.finish(PROGRAM_WAIT_MAX)?;
         }
         Ok(transcript + &ask_tools(&mut Tools::start(place, &kafka, folder)?, address))
     })
@@ -110,7 +109,7 @@ pub fn streams(place: &Place, arguments: &Arguments, found: &mut Promises) -> Re
         let state = folder.join("state").display().to_string();
         let options = ["--application", "shop", "--state", &state];
         let command = programs.ours(512, folder, "protocols", address, &options);
-        Client::start("protocols", &command, folder)?.finish(PROGRAM_WAIT_MAX)
+        Subprocess::start("protocols", &command, folder)?.finish(PROGRAM_WAIT_MAX)
     })
 }
 
@@ -144,18 +143,16 @@ fn compare(
     promises: &mut Promises,
     ask: impl Fn(SocketAddr, &Path) -> Result<String, Failure>,
 ) -> Result<(), Failure> {
-    let (kafka, ringlog) = (Kafka::fetch(place)?.unmeasured(), Kind::Ringlog { shards: 2 });
-    let brokers = Brokers::build(place, &kafka, std::slice::from_ref(&ringlog))?;
+    let ringlog = Kind::Ringlog { shards: 2 };
     let transcript_of = |kind: Kind, name: &str| -> Result<String, Failure> {
         println!("    {name}");
         let folder = TemporaryFolder::new(place.work(), &format!("{}-{name}", promises.part))?;
-        let (folder, port) = (folder.path(), process::free_ports(2)?);
+        let setup = Setup::new(place, kind, folder.path());
         let flags = &["--http-listen", "none", "--cpus", "none", "--spin-micros", "0"];
-        let setup = Setup { kind, folder, port, cpus: "", settings: &SETTINGS, arguments: flags };
-        let mut server = brokers.start(&setup)?;
-        let transcript = ask(setup.address(), folder);
-        server.check_alive()?;
-        setup.stop(server)?;
+        let setup = Setup { settings: &SETTINGS, arguments: flags, is_measured: false, ..setup };
+        let server = setup.start()?;
+        let transcript = ask(setup.address(), setup.folder);
+        server.stop()?;
         transcript
     };
     let saved = place.root().join("broker/tests/clients/queues").join(file);

@@ -5,21 +5,20 @@
 //! measurement covers their delivery and their acknowledgement.
 
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::load::Loadgen;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU, Server, TemporaryFolder};
+use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU, Server};
 use ringlog_testkit::table::{Spread, significant};
 use ringlog_testkit::warm_up::WarmUp;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, TemporaryFolder, process};
 
 use super::Arguments;
 use super::workers::{JOBS, Queue};
-use crate::broker::{Brokers, Kind, Setup};
+use crate::broker::{Kind, Setup};
 use crate::cluster::harness::{require, words};
 use crate::connection::Connection;
 use crate::promises::Promises;
@@ -77,12 +76,8 @@ struct Consumers<'a> {
 
 /// Runs the part.
 pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
-    let kafka = Kafka::fetch(place)?;
-    let brokers = Brokers { kafka: &kafka, binaries: place.binaries() };
-    let mut sides = [
-        Side::start(place, &brokers, Kind::Ringlog { shards: 1 })?,
-        Side::start(place, &brokers, Kind::Kafka)?,
-    ];
+    let mut sides =
+        [Side::start(place, Kind::Ringlog { shards: 1 })?, Side::start(place, Kind::Kafka)?];
     let (records, pairs) = (arguments.records, arguments.pairs.unwrap_or(arguments.size(1, 5)));
     let shape = format!("{PARTITIONS} partitions, jobs of 100 bytes in batches of 100");
     promises.note("the queue", format!("{shape}, {records} jobs per fetch, {pairs} pairs"));
@@ -124,33 +119,31 @@ fn report(count: u32, sides: &[Side; 2], rounds: &[Vec<Round>; 2], promises: &mu
 }
 
 impl Side {
-    fn start(place: &Place, brokers: &Brokers<'_>, kind: Kind) -> Result<Self, Failure> {
+    fn start(place: &Place, kind: Kind) -> Result<Self, Failure> {
         let (name, warm_up_min) = match kind {
             Kind::Kafka => ("Kafka", KAFKA_WARM_UP),
             Kind::Ringlog { .. } => ("Ringlog", Duration::ZERO),
         };
         let folder = TemporaryFolder::new(place.work(), &format!("speed-{name}"))?;
-        let server = brokers.start(&Setup {
-            kind,
-            folder: folder.path(),
-            port: process::free_ports(2)?,
+        let setup = Setup {
             cpus: SERVER_CPU,
-            settings: &[],
+
             arguments: &["--http-listen", "none"],
-        })?;
+            ..Setup::new(place, kind, folder.path())
+        };
+        let server = setup.start()?;
         // Apache Kafka accepts connections before it serves them.
         Connection::open(server.address)?;
         let queue = Queue::new(place, server.address, JOBS)?;
         queue.run(&format!("create --partitions {PARTITIONS}"))?;
-        let loadgen = Loadgen::new(brokers.binaries, Some(LOAD_CPU));
+        let loadgen = Loadgen::new(place.binaries(), Some(LOAD_CPU));
         Ok(Self { name, server, queue, loadgen, warm_up_min, _folder: folder })
     }
 }
 
 impl<'a> Consumers<'a> {
     fn start(side: &'a Side, count: u32, records: u32) -> Result<Self, Failure> {
-        let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL", "taskset", "-c", &LOAD_CPU.to_string()]);
+        let mut command = process::tethered(&LOAD_CPU.to_string());
         command.args(side.queue.command(&format!("drain --consumers {count} --records {records}")));
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let results = BufReader::new(child.stdout.take().expect("it is piped"));
@@ -178,10 +171,10 @@ impl<'a> Consumers<'a> {
         let Side { name, server, loadgen, .. } = self.side;
         let fill = format!("{FILL} {}", self.round_jobs);
         let jobs = loadgen.run("produce", server.address, &words(&fill))?.messages_total;
-        let (before, mut line) = (server.cpu_time()?, String::new());
+        let (before, mut line) = (server.task().cpu_time()?, String::new());
         writeln!(self.child.stdin.as_ref().expect("it is piped"), "{jobs}")?;
         self.results.read_line(&mut line)?;
-        let cpu = server.cpu_time()? - before;
+        let cpu = server.task().cpu_time()? - before;
         let [seconds, busy, "0"] = words(line.trim())[..] else {
             return Err(server.failure(&format!("gave errors or repeated jobs ({line:?})")));
         };

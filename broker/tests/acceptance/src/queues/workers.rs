@@ -7,14 +7,13 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use ringlog_testkit::place::Place;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::process::Subprocess;
+use ringlog_testkit::{Failure, now_ms, process};
 
 use super::ledger::Ledger;
 use crate::clients::install;
 use crate::cluster::harness::{Cluster, require};
 use crate::cluster::tools;
-use crate::connection::now_ms;
-use crate::exactly_once::client::Client;
 use crate::promises::Promises;
 
 /// The topic and the share group.
@@ -69,7 +68,7 @@ impl Queue {
 struct Worker {
     /// Each process has a number of its own.
     number: usize,
-    client: Client,
+    client: Subprocess,
     output: BufReader<File>,
     /// The beginning of a line that is still being written.
     partial: String,
@@ -81,7 +80,7 @@ pub struct Workers {
     /// The command line of a worker.
     command: Vec<String>,
     running: Vec<Worker>,
-    producer: Option<Client>,
+    producer: Option<Subprocess>,
     started: usize,
     outages: Vec<RangeInclusive<i64>>,
     pub ledger: Ledger,
@@ -102,7 +101,8 @@ impl Workers {
     fn start_worker(&mut self, cluster: &Cluster<'_>) -> Result<(), Failure> {
         self.started += 1;
         let number = self.started;
-        let client = Client::start(&format!("worker-{number}"), &self.command, cluster.folder())?;
+        let client =
+            Subprocess::start(&format!("worker-{number}"), &self.command, cluster.folder())?;
         let output = BufReader::new(File::open(client.output())?);
         self.running.push(Worker { number, client, output, partial: String::new() });
         Ok(())
@@ -123,7 +123,7 @@ impl Workers {
         self.producer.take().map(|it| it.finish(PROGRESS_WAIT_MAX)).transpose()?;
         let first = self.ledger.add_jobs(jobs);
         let command = self.queue.command(&format!("fill --first {first} --jobs {jobs}"));
-        self.producer = Some(Client::start("fill", &command, cluster.folder())?);
+        self.producer = Some(Subprocess::start("fill", &command, cluster.folder())?);
         Ok(())
     }
 

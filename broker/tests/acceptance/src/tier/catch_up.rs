@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_testkit::load::Running;
 use ringlog_testkit::table::Spread;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, free_ports, process};
 
 use super::large::{Large, TOPIC, create_on};
 use crate::cluster::harness::{Kind, words};
@@ -103,9 +103,12 @@ pub fn run(large: &mut Large<'_>, plan: Plan, promises: &mut Promises) -> Result
 
 /// Returns the address at which the S3 server answers late.
 fn start_relay(s3: &S3, plan: Plan, is_judged: bool) -> Result<SocketAddr, Failure> {
-    let (from, to) = (SocketAddr::new(s3.endpoint.ip(), process::free_ports(1)?), s3.endpoint);
+    let (from, to) = (SocketAddr::new(s3.endpoint.ip(), free_ports(1).port()), s3.endpoint);
     if is_judged {
-        process::run("chrt", ["--idle", "--all-tasks", "--pid", "0", &s3.id()])?;
+        process::run(
+            "chrt",
+            ["--idle", "--all-tasks", "--pid", "0", &s3.server().id().to_string()],
+        )?;
     }
     // The relay's threads inherit the priority of the thread that starts them.
     let starter = thread::spawn(move || {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::Failure;
+use ringlog_testkit::metrics::Page;
 use ringlog_testkit::place::Place;
 use ringlog_wire::api::list_offsets::{EARLIEST_LOCAL, LATEST_TIERED};
 
@@ -119,10 +120,9 @@ impl<'a> Large<'a> {
     fn requests(&self, kind: &str) -> Result<f64, Failure> {
         // The broker updates these counters once a second.
         std::thread::sleep(Duration::from_millis(1200));
-        let name = format!("ringlog_bucket_requests_total{{kind=\"{kind}\"}} ");
-        let page = self.cluster.http_get(1, "/metrics")?;
-        let count = page.lines().find_map(|line| line.strip_prefix(&name));
-        Ok(count.ok_or_else(|| format!("/metrics has no {name}"))?.parse()?)
+        let page = Page::scrape(self.cluster.http_address(1))?;
+        let count = page.get("ringlog_bucket_requests_total", &[("kind", kind)]);
+        Ok(count.ok_or("/metrics does not count the requests to the bucket")?)
     }
 
     /// Restarts the broker, so that it has nothing in its memory, and checks all that it serves.

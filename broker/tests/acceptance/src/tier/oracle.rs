@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 
 use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, TemporaryFolder, free_ports};
 use script::{Script, TRY_AGAIN};
 
 use super::stream;
@@ -59,7 +59,7 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
 }
 
 fn ask_kafka(place: &Place) -> Result<Vec<(String, String)>, Failure> {
-    let folder = process::TemporaryFolder::new(place.work(), "tier-kafka")?;
+    let folder = TemporaryFolder::new(place.work(), "tier-kafka")?;
     let (folder, plugin) = (folder.path(), Kafka::fetch_test_plugin(place)?);
     let store = folder.join("store");
     let paths = [
@@ -69,7 +69,7 @@ fn ask_kafka(place: &Place) -> Result<Vec<(String, String)>, Failure> {
     let paths = paths.each_ref().map(String::as_str);
     let settings = [&SETTINGS[..], &KAFKA_SETTINGS, &paths].concat();
     let kafka = Kafka::fetch(place)?.unmeasured();
-    let server = kafka.start(folder, process::free_ports(2)?, "", &settings)?;
+    let server = kafka.start(folder, free_ports(2).port(), "", &settings)?;
     let script = Script::new(place, server.address, folder.join("data"), store.clone())?;
     script.run(|| Ok(fs::rename(&store, folder.join("gone"))?))
 }

@@ -6,7 +6,7 @@
 use std::time::Instant;
 
 use ringlog_loadgen::options::Isolation;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, process, wait_until};
 
 use super::large::{Large, TOPIC};
 use crate::data_dir::used_bytes;
@@ -38,7 +38,7 @@ fn add_replica(large: &Large<'_>, what: &str, promises: &mut Promises) -> Result
     process::run("sync", ["-f".as_ref(), data.as_os_str()])?;
     let (mut connection, began) = (large.connect(1)?, Instant::now());
     connection.reassign(TOPIC, &[1, 2])?;
-    process::wait_until("the new replica is in sync", || Ok(connection.isr(TOPIC)?.contains(&2)))?;
+    wait_until("the new replica is in sync", || Ok(connection.isr(TOPIC)?.contains(&2)))?;
     let seconds = began.elapsed().as_secs_f64();
     let megabytes = used_bytes(&data.join(format!("{TOPIC}-0"))) / 1_000_000;
     let found = format!("{seconds:.2} s, with {megabytes} MB on its disk");

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::process::Command;
 use std::time::SystemTime;
 
+use ringlog_testkit::metrics::Page;
 use ringlog_testkit::place::Place;
 use ringlog_testkit::{Failure, process};
 
@@ -101,9 +102,8 @@ fn describe(cluster: &mut Cluster<'_>) -> Result<String, Failure> {
 /// Fails unless all that this node backs up was in the bucket at some time after `since`.
 fn has_backups_since(cluster: &Cluster<'_>, id: u8, since: SystemTime) -> Result<(), Failure> {
     let age_max = since.elapsed()?.as_secs_f64() - 2.0;
-    let page = cluster.http_get(id, "/metrics")?;
-    let mut ages = page.lines().filter(|line| line.starts_with("ringlog_backup_age_seconds{"));
-    ages.try_for_each(|line| {
-        require(line.rsplit(' ').next().unwrap_or_default().parse::<f64>()? < age_max, line)
-    })
+    let page = Page::scrape(cluster.http_address(id))?;
+    let mut ages =
+        page.samples.iter().filter(|((name, _), _)| name == "ringlog_backup_age_seconds");
+    ages.try_for_each(|(series, age)| require(*age < age_max, format!("{series:?} is {age}")))
 }

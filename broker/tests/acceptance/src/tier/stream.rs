@@ -7,10 +7,10 @@ use std::ops::Range;
 
 use fastrand::Rng;
 use ringlog_loadgen::options::Isolation;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, eventually, now_ms};
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchHeader, BatchOptions};
 
-use crate::connection::{Connection, keep_committed, now_ms};
+use crate::connection::{Connection, keep_committed};
 
 /// The broker setting that a stream needs, because its transactions have no coordinator.
 pub const SETTING: &str = "transaction.partition.verification.enable=false";
@@ -97,7 +97,7 @@ impl Stream {
         }
         let batch = batch.finish();
         // A full disk refuses the batch until uploads have made room, and clients then retry.
-        let base = process::eventually(|| {
+        let base = eventually(|| {
             connection.append(self.topic, batch.clone()).inspect_err(|_| self.refusals += 1)
         })?;
         if let Some(producer) = producer.map(|at| &mut self.producers[at]) {

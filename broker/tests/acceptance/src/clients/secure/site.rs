@@ -15,9 +15,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ringlog_client::{Bootstrap, Client};
 use ringlog_loadgen::control::check;
-use ringlog_testkit::Failure;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::eventually;
+use ringlog_testkit::{Failure, eventually, now_ms};
 use ringlog_wire::api::{alter_user_scram_credentials as users, create_acls as acls};
 use ringlog_wire::message::Message;
 use ringlog_wire::sasl::scram::Hash;
@@ -25,7 +24,6 @@ use serde_json::json;
 
 use crate::authority::Authority;
 use crate::broker::Kind;
-use crate::connection::now_ms;
 
 pub const USER: &str = "alice";
 pub const PASSWORD: &str = "alice-secret";
@@ -81,7 +79,7 @@ impl Site {
         for name in ["node", USER] {
             authority.issue(name, "IP:127.0.0.1")?;
         }
-        let site = Site { kind: kind.clone(), port, authority };
+        let site = Site { kind: *kind, port, authority };
         site.issue_tokens()?;
         Ok(site)
     }

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::process::Command;
 
 use ringlog_testkit::load::Running;
-use ringlog_testkit::process::{Plan, Server};
+use ringlog_testkit::process::{Plan, Server, Subprocess};
 use ringlog_testkit::{Failure, process};
 
 use super::prometheus::Prometheus;
@@ -40,7 +40,12 @@ pub struct Trial<'a, 'p> {
 
 impl Trial<'_, '_> {
     /// Causes and repairs every fault. `consumer` reads [`ORDERS`] in a group.
-    pub fn run(&mut self, consumer: Server, secrets: &Secrets, s3: &mut S3) -> Result<(), Failure> {
+    pub fn run(
+        &mut self,
+        consumer: Subprocess,
+        secrets: &Secrets,
+        s3: &mut S3,
+    ) -> Result<(), Failure> {
         self.broken_files()?;
         let _consumer = self.stopped_consumer(consumer)?;
         self.full_disk()?;
@@ -117,9 +122,9 @@ impl Trial<'_, '_> {
     }
 
     /// The group's only consumer stops. Returns the one that replaces it.
-    fn stopped_consumer(&mut self, consumer: Server) -> Result<Server, Failure> {
+    fn stopped_consumer(&mut self, mut consumer: Subprocess) -> Result<Subprocess, Failure> {
         self.expect(&["RinglogConsumerLag"], |cluster| {
-            consumer.stop()?;
+            consumer.terminate()?;
             write(cluster, ORDERS, &format!("--messages {BACKLOG}"))
         })?;
         start_consumer(self.cluster)

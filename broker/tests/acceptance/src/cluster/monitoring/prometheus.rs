@@ -2,15 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use ringlog_testkit::process::{Plan, Server};
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, eventually, free_ports, http, now_ms};
 use serde_json::{Value, json};
-
-use crate::connection::now_ms;
 
 /// The name of the scrape job.
 pub const JOB: &str = "ringlog";
@@ -37,7 +34,7 @@ impl Prometheus {
             "scrape_configs": [{"job_name": JOB, "static_configs": [{"targets": targets}]}],
         });
         fs::write(folder.join("prometheus.yml"), config.to_string())?;
-        let address = SocketAddr::from(([127, 0, 0, 1], process::free_ports(1)?));
+        let address = free_ports(1);
         let command = vec![
             "prometheus".into(),
             format!("--config.file={}/prometheus.yml", folder.display()),
@@ -47,16 +44,13 @@ impl Prometheus {
         let log = folder.join("prometheus.log");
         let server = Server::start(Plan { name: "Prometheus", command, cpus: "", address, log })?;
         let prometheus = Prometheus { server, started_ms: now_ms() };
-        process::eventually(|| prometheus.query("up"))?;
+        eventually(|| prometheus.query("up"))?;
         Ok(prometheus)
     }
 
     /// Calls the HTTP API and returns the `data` of its answer.
-    fn call(&self, path: &str, parameters: &[String]) -> Result<Value, Failure> {
-        let url = format!("http://{}/api/v1/{path}", self.server.address);
-        let options = ["--silent", "--show-error", "--noproxy", "*", "--get", &url];
-        let parameters = parameters.iter().flat_map(|it| ["--data-urlencode", it]);
-        let text = process::run("curl", options.into_iter().chain(parameters))?;
+    fn call(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Value, Failure> {
+        let (_, text) = http::query(self.server.address, &format!("/api/v1/{path}"), parameters)?;
         let mut answer: Value = serde_json::from_str(&text).unwrap_or_default();
         if answer["status"] != "success" {
             return Err(format!("Prometheus answers {text}").into());
@@ -66,7 +60,7 @@ impl Prometheus {
 
     /// The present values of an expression.
     pub fn query(&self, expression: &str) -> Result<Vec<(Labels, f64)>, Failure> {
-        let data = self.call("query", &[format!("query={expression}")])?;
+        let data = self.call("query", &[("query", expression)])?;
         let sample = |series: &Value| -> Result<_, Failure> {
             let value = series["value"][1].as_str().ok_or("a sample has no value")?.parse()?;
             Ok((serde_json::from_value(series["metric"].clone())?, value))
@@ -76,10 +70,9 @@ impl Prometheus {
 
     /// The labels of the series in which an expression has had a number since the start.
     pub fn series_with_data(&self, expression: &str) -> Result<Vec<Labels>, Failure> {
-        let (start, end) = (self.started_ms / 1000, now_ms() / 1000);
-        let range = [format!("start={start}"), format!("end={end}"), "step=2".into()];
-        let data =
-            self.call("query_range", &[&range[..], &[format!("query={expression}")]].concat())?;
+        let [start, end] = [self.started_ms, now_ms()].map(|ms| (ms / 1000).to_string());
+        let range = [("query", expression), ("start", &start), ("end", &end), ("step", "2")];
+        let data = self.call("query_range", &range)?;
         let has_number = |series: &&Value| items(&series["values"]).any(|it| it[1] != "NaN");
         let labels = |series: &Value| Ok(serde_json::from_value(series["metric"].clone())?);
         items(&data["result"]).filter(has_number).map(labels).collect()

@@ -10,15 +10,14 @@ use std::time::Duration;
 use ringlog_loadgen::is_retriable;
 use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::wait_until;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, now_ms, process, wait_until};
 use ringlog_wire::api::list_offsets::{
     EARLIEST, EARLIEST_LOCAL, EARLIEST_PENDING_UPLOAD, LATEST, LATEST_TIERED, MAX_TIMESTAMP,
 };
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 use serde_json::Value;
 
-use crate::connection::{Connection, now_ms};
+use crate::connection::Connection;
 use crate::data_dir::DataDir;
 use crate::s3::record_objects;
 use crate::tier::stream::Stream;

@@ -1,0 +1,40 @@
+//! A client of plain HTTP.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use ureq::http::Response;
+use ureq::{Agent, Body};
+
+use crate::Failure;
+
+/// How long a request may take. A worker of Kafka Connect may wait 90 s for the other workers.
+const TIMEOUT: Duration = Duration::from_secs(95);
+
+/// Sends a GET request, and returns the status code and the body.
+pub fn get(to: SocketAddr, path: &str) -> Result<(u16, String), Failure> {
+    query(to, path, &[])
+}
+
+/// Like [`get`], with parameters in the URL.
+pub fn query(
+    to: SocketAddr,
+    path: &str,
+    parameters: &[(&str, &str)],
+) -> Result<(u16, String), Failure> {
+    read(agent().get(format!("http://{to}{path}")).query_pairs(parameters.to_vec()).call()?)
+}
+
+/// Sends JSON in a PUT request, and returns the status code and the body.
+pub fn put(to: SocketAddr, path: &str, json: &str) -> Result<(u16, String), Failure> {
+    read(agent().put(format!("http://{to}{path}")).content_type("application/json").send(json)?)
+}
+
+fn agent() -> Agent {
+    let config = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
+    config.timeout_global(Some(TIMEOUT)).build().new_agent()
+}
+
+fn read(response: Response<Body>) -> Result<(u16, String), Failure> {
+    Ok((response.status().as_u16(), std::io::read_to_string(response.into_body().into_reader())?))
+}
