@@ -1,13 +1,14 @@
 //! The choice between io_uring and epoll. A real seccomp filter takes io_uring away from the
 //! processes that these tests start. The program `without-io-uring` does that for all tests.
 
-use std::process::Command;
+use ringlog_testkit::process::everything_of;
 
 use rustix::io::Errno;
 
 use crate::common::Dir;
+use crate::common::cli::ringlog;
 use crate::common::client::{Client, Topic};
-use crate::common::process::{Launch, Process};
+use crate::common::process::{Launch, Process, Signal};
 use crate::common::records::{self, batch};
 
 /// Runs `test` on a thread whose child processes get `errno` from io_uring.
@@ -33,16 +34,10 @@ fn assert_runs_on(broker: &Process, backend: &str) -> Vec<String> {
 }
 
 /// Runs `ringlog` to its end. Returns whether it succeeded, and what it printed.
-fn ringlog(arguments: &str) -> (bool, String) {
+fn run(arguments: &str) -> (bool, String) {
     let dir = Dir::fresh();
-    let output = Command::new(env!("CARGO_BIN_EXE_ringlog"))
-        .args(arguments.split(' '))
-        .args(["--shards", "1", "--http-listen", "none", "--data-dir"])
-        .arg(dir.path())
-        .output()
-        .expect("it runs");
-    let text = [output.stdout, output.stderr].concat();
-    (output.status.success(), String::from_utf8_lossy(&text).into_owned())
+    let flags = format!("{arguments} --shards 1 --http-listen none --data-dir");
+    everything_of(ringlog(&flags).arg(dir.path())).unwrap()
 }
 
 /// Record `n` of a partition. Large records, which are received and written directly, alternate
@@ -73,9 +68,9 @@ fn acknowledged_records_survive_a_kill_on_epoll() {
         for (n, partition) in (0..6).flat_map(|n| [(n, 0), (n, 1)]) {
             assert_eq!(client.append(&topic, partition, batch(&[&value(partition, n)])), n);
         }
-        broker.restart("KILL");
+        broker.restart(Signal::KILL);
         (0..2).for_each(|partition| assert_has_records(&mut broker.client(), &topic, partition, 6));
-        broker.stop("TERM");
+        broker.stop(Signal::TERM);
         assert_eq!(broker.lines_with("stopped cleanly").len(), 1, "{flags}");
     }
 }
@@ -101,7 +96,7 @@ fn a_broker_without_io_uring_warns_once_and_serves() {
 fn a_broker_that_must_use_io_uring_does_not_start_without_it() {
     without_io_uring(Errno::NOSYS, || {
         for arguments in ["--io-backend io_uring", "check --io-backend io_uring"] {
-            let (has_succeeded, text) = ringlog(arguments);
+            let (has_succeeded, text) = run(arguments);
             assert!(!has_succeeded && text.contains("a seccomp profile that allows"), "{text}");
         }
     });
@@ -114,7 +109,7 @@ fn check_names_the_backend() {
             ("check", "slow  I/O backend: found epoll, expected io_uring"),
             ("check --io-backend epoll", "ok    I/O backend: found epoll"),
         ] {
-            let (has_succeeded, text) = ringlog(arguments);
+            let (has_succeeded, text) = run(arguments);
             assert!(has_succeeded && text.contains(line), "{text}");
         }
     });
@@ -124,5 +119,5 @@ fn check_names_the_backend() {
 #[ignore = "needs io_uring"]
 fn io_uring_is_the_default_where_it_works() {
     assert_eq!(assert_runs_on(&launch("--shards 1 --memory 64M"), "io_uring"), [""; 0]);
-    assert!(ringlog("check").1.contains("ok    I/O backend: found io_uring"));
+    assert!(run("check").1.contains("ok    I/O backend: found io_uring"));
 }

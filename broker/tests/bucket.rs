@@ -11,6 +11,7 @@ use ringlog_partition::tier::manifest;
 use ringlog_partition::tier::owner::{OWNER_KEY, Owner};
 use ringlog_wire::ErrorCode;
 
+use crate::common::cli::{outputs, ringlog};
 use crate::common::client::Topic;
 use crate::common::process::{Launch, Process};
 use crate::common::records::batch_at;
@@ -19,12 +20,6 @@ use crate::configs::{alter, set};
 use crate::deleting::create_with;
 
 const TOPIC: i8 = 2;
-
-fn new_bucket() -> Dir {
-    let dir = Dir::fresh();
-    fs::create_dir_all(dir.path()).unwrap();
-    dir
-}
 
 fn url(dir: &Dir) -> String {
     format!("file://{}", dir.path().display())
@@ -46,7 +41,7 @@ fn put_if(key: &str, text: &str, condition: Condition) -> Request {
 
 #[test]
 fn a_directory_behaves_as_a_bucket() {
-    let dir = new_bucket();
+    let dir = Dir::empty();
     let store = &*open(&dir);
     fs::create_dir_all(dir.path().join(".ringlog/temp").join("0f".repeat(16))).unwrap();
     fs::create_dir_all(dir.path().join("empty/too")).unwrap();
@@ -81,7 +76,7 @@ fn a_directory_behaves_as_a_bucket() {
 
 #[test]
 fn a_directory_is_closed_to_other_users_and_follows_no_link_to_a_folder() {
-    let (dir, outside) = (new_bucket(), new_bucket());
+    let (dir, outside) = (Dir::empty(), Dir::empty());
     let (store, temp) = (&*open(&dir), dir.path().join(".ringlog/temp"));
     fs::create_dir_all(&temp).unwrap();
     fs::write(temp.join("not-ours"), "").unwrap();
@@ -109,7 +104,7 @@ fn a_directory_is_closed_to_other_users_and_follows_no_link_to_a_folder() {
 
 #[test]
 fn racing_conditional_puts_to_a_directory_lose_no_update() {
-    let dir = new_bucket();
+    let dir = Dir::empty();
     ask(&*open(&dir), put_if("n", "", Condition::Absent)).unwrap();
     let append = |store: &dyn Store| loop {
         let Ok(Response::Object(bytes, version)) = ask(store, Request::get("n".into())) else {
@@ -160,7 +155,7 @@ fn await_entries(store: &dyn Store, topic: &Topic, count: usize) {
 
 #[test]
 fn the_objects_of_deleted_and_untiered_topics_are_removed() {
-    let dir = new_bucket();
+    let dir = Dir::empty();
     let (broker, store) = (start(&dir), &*open(&dir));
     let client = &mut broker.client();
     let topics = ["deleted", "untiered", "kept"].map(|name| fill(client, name));
@@ -189,9 +184,8 @@ fn the_objects_of_deleted_and_untiered_topics_are_removed() {
 
 fn check(bucket: &Dir) -> String {
     let data = Dir::fresh();
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ringlog"));
-    command.args(["check", "--remote-storage", &url(bucket), "--data-dir"]).arg(data.path());
-    let output = String::from_utf8(command.output().unwrap().stdout).unwrap();
+    let mut command = ringlog("check --remote-storage");
+    let (_, output, _) = outputs(command.args([&url(bucket), "--data-dir"]).arg(data.path()));
     output.lines().find(|line| line.contains(" bucket: ")).expect("a line").to_string()
 }
 
@@ -205,7 +199,7 @@ fn a_broker_waits_for_its_bucket_and_leaves_that_of_another_cluster_alone() {
     fs::create_dir_all(dir.path()).unwrap();
     await_entries(store, &topic, 4);
     assert!(check(&dir).contains("belongs to the cluster 4L6g3nShT-eMCtK--X86sw"));
-    assert!(check(&new_bucket()).starts_with("ok "));
+    assert!(check(&Dir::empty()).starts_with("ok "));
 
     // This cluster has the same id and none of the topics.
     await_health(&start(&dir), "belongs to an earlier cluster with the same id");

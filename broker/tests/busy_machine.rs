@@ -1,8 +1,6 @@
 //! A broker on a machine whose cores are taken by other programs.
 
-use std::fs;
-
-use crate::common::process::Launch;
+use crate::common::process::{Launch, Signal};
 use crate::common::records::batch;
 
 /// Each thread loses 120 ms after each of its first 40 calls of io_uring. Unlike SIGSTOP, this
@@ -20,7 +18,7 @@ fn a_shard_that_loses_its_core_starts_serves_and_stops() {
     for offset in 0..100 {
         assert_eq!(client.append(&topic, 0, batch(&[b"order"])), offset);
     }
-    process.stop("TERM");
+    process.stop(Signal::TERM);
 }
 
 /// A killed process keeps its ports and its lock until each of its threads has run once more.
@@ -30,10 +28,10 @@ fn no_thread_waits_for_an_idle_core() {
     const IDLE_POLICY: &str = "5";
     const POLICY_AT: usize = 38;
     let process = Launch { flags: "--shards 2 --memory 64M", ..Launch::default() }.start();
-    for thread in fs::read_dir(format!("/proc/{}/task", process.id())).unwrap() {
+    for thread in process.task().threads().unwrap() {
+        let stat = thread.read("stat");
         // A helper thread may have ended meanwhile.
-        let Ok(stat) = fs::read_to_string(thread.unwrap().path().join("stat")) else { continue };
-        let (name, fields) = stat.rsplit_once(") ").unwrap();
+        let Some((name, fields)) = stat.rsplit_once(") ") else { continue };
         assert_ne!(fields.split(' ').nth(POLICY_AT).unwrap(), IDLE_POLICY, "{name}");
     }
 }

@@ -15,7 +15,7 @@ use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::BatchOptions;
 
 use crate::common::client::produce_request;
-use crate::common::process::{Launch, Process};
+use crate::common::process::{Launch, Process, Signal};
 use crate::common::{Dir, eventually, now_ms, records};
 use crate::disk::{GROUP, commit_offset};
 
@@ -35,7 +35,6 @@ impl WallClock {
         let library = format!("/usr/lib/{arch}-linux-gnu/faketime/libfaketimeMT.so.1");
         assert!(PathBuf::from(&library).exists(), "{library} is missing");
         let clock = WallClock(Dir::fresh());
-        std::fs::create_dir_all(clock.0.path()).expect("a directory");
         clock.set(offset);
         let environment = vec![
             ("LD_PRELOAD", library),
@@ -47,8 +46,7 @@ impl WallClock {
     }
 
     fn set(&self, offset: &str) {
-        let next = self.0.path().join("next");
-        std::fs::write(&next, offset).expect("written");
+        let next = self.0.write("next", offset);
         std::fs::rename(next, self.0.path().join("offset")).expect("renamed");
     }
 }
@@ -68,7 +66,7 @@ fn offsets_committed_after_a_slow_clock_was_set_right_survive_a_restart() {
     let topic = broker.client().create("read", 1);
     clock.set("+0");
     commit_offset(&mut broker.client(), &topic);
-    broker.restart("TERM");
+    broker.restart(Signal::TERM);
     sleep(RETENTION_CHECK);
     assert!(has_offsets(&broker));
 }
@@ -80,7 +78,7 @@ fn offsets_loaded_under_a_fast_clock_stay_once_it_is_set_right() {
     let topic = broker.client().create("read", 1);
     commit_offset(&mut broker.client(), &topic);
     clock.set("+10d");
-    broker.restart("TERM");
+    broker.restart(Signal::TERM);
     assert!(has_offsets(&broker));
     clock.set("+0");
     sleep(RETENTION_CHECK);
@@ -108,7 +106,7 @@ fn a_transaction_begun_under_a_fast_clock_times_out() {
     let response: ProduceResponse = client.call(&produce::API, 12, &request);
     assert!(response.responses[0].partition_responses[0].error_code.is_none());
     clock.set("+0");
-    broker.restart("TERM");
+    broker.restart(Signal::TERM);
     let describe = DescribeTransactionsRequest { transactional_ids: vec![id()] };
     eventually("the abort", || {
         let response: DescribeTransactionsResponse =

@@ -2,12 +2,9 @@
 //! faults and the speed of a failover are tested in the simulation (`sim`).
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
-use std::net::{SocketAddr, TcpStream};
-use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::net::TcpStream;
 
 use ringlog_client::requests;
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
@@ -19,178 +16,26 @@ use ringlog_wire::api::describe_configs::{self, DescribeConfigsResponse};
 use ringlog_wire::api::quorum::StatusResponse;
 use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
 use ringlog_wire::header::RequestHeader;
-use serde_json::Value;
 
+use crate::common::cli::{Cli, outputs, printed};
 use crate::common::client::Topic;
-use crate::common::exposition::{Page, exchange};
+use crate::common::cluster::Cluster;
+use crate::common::exposition::Page;
+use crate::common::process::spawn;
 use crate::common::records::{batch, values};
 use crate::common::tls::Authority;
-use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports};
+use crate::common::{Client, TIMEOUT, eventually, free_ports};
 use crate::configs::alter;
 use crate::monitoring::commit_all;
 
-const RINGLOG: &str = env!("CARGO_BIN_EXE_ringlog");
-const NODES_MAX: u16 = 4;
 const PARTITIONS: i32 = 3;
 
-/// Up to four nodes, which are killed when this is dropped.
-struct Cluster {
-    running: BTreeMap<u16, Child>,
-    dir: Dir,
-    first_port: u16,
-    /// The session of brokers. It is long, so that a slow machine gets no healthy node fenced.
-    session_ms: u32,
-    /// The next node's `--listen`, if it has more than its usual listener.
-    listen: Option<String>,
-    /// Further settings of the next node, as `name=value`.
-    settings: Vec<String>,
-    /// Whether the next node serves HTTP.
-    has_http: bool,
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        (1..=NODES_MAX).for_each(|id| self.kill(id));
-        if std::thread::panicking() {
-            (1..=NODES_MAX).for_each(|id| eprintln!("node {id}:\n{}", self.log(id)));
-        }
-    }
-}
-
+/// What these tests do with a topic of [`PARTITIONS`] partitions.
 impl Cluster {
-    fn new() -> Cluster {
-        let (dir, first_port) = (Dir::fresh(), free_ports(4 * NODES_MAX as usize).port());
-        fs::create_dir_all(dir.path()).unwrap();
-        Cluster {
-            running: BTreeMap::new(),
-            dir,
-            first_port,
-            session_ms: 15_000,
-            listen: None,
-            settings: Vec::new(),
-            has_http: false,
-        }
-    }
-
-    fn of_three() -> Cluster {
-        let mut cluster = Cluster::new();
-        (1..=3).for_each(|id| cluster.start(id, &[1, 2, 3]));
-        cluster.await_healthy(3);
-        cluster
-    }
-
-    fn address(&self, id: u16) -> SocketAddr {
-        ([127, 0, 0, 1], self.first_port + id - 1).into()
-    }
-
-    fn controller_address(&self, id: u16) -> SocketAddr {
-        self.address(id + NODES_MAX)
-    }
-
-    fn http_address(&self, id: u16) -> SocketAddr {
-        self.address(id + 3 * NODES_MAX)
-    }
-
-    fn data(&self, id: u16) -> PathBuf {
-        self.dir.path().join(id.to_string())
-    }
-
-    fn log(&self, id: u16) -> String {
-        fs::read_to_string(self.data(id).with_extension("log")).unwrap_or_default()
-    }
-
-    /// `ringlog` with these first words and a node's options. Without voters, it is a single node.
-    fn command(&self, words: &str, id: u16, voters: &[u16]) -> Command {
-        let mut command = Command::new(RINGLOG);
-        let flags = format!(
-            "{words} --node-id {id} --listen {} --http-listen {} --shards {} --cpus none \
-             --memory 128M --spin-micros 0 --set log.retention.ms=-1",
-            self.listen.clone().unwrap_or(self.address(id).to_string()),
-            if self.has_http { self.http_address(id).to_string() } else { "none".into() },
-            1 + id % 2
-        );
-        command.args(flags.split_whitespace()).arg("--data-dir").arg(self.data(id));
-        command.args(self.settings.iter().map(|setting| format!("--set={setting}")));
-        let listed: Vec<_> =
-            voters.iter().map(|id| format!("{id}@{}", self.controller_address(*id))).collect();
-        if !listed.is_empty() {
-            command.args(["--voters", &listed.join(",")]);
-            command.arg(format!("--set=broker.session.timeout.ms={}", self.session_ms));
-        }
-        command
-    }
-
-    fn start(&mut self, id: u16, voters: &[u16]) {
-        let log = fs::File::create(self.data(id).with_extension("log")).unwrap();
-        self.running.insert(id, self.command("", id, voters).stderr(log).spawn().unwrap());
-    }
-
-    /// Starts a node that is only a broker, and waits until the cluster has `id` brokers.
-    fn start_broker(&mut self, id: u16) {
-        let log = fs::File::create(self.data(id).with_extension("log")).unwrap();
-        let child = self.command("--roles broker", id, &[1]).stderr(log).spawn().unwrap();
-        self.running.insert(id, child);
-        self.expect(&format!("status --brokers {id} --wait {}", TIMEOUT.as_secs()), "is healthy");
-    }
-
-    fn pause(&self, id: u16) {
-        let pid = self.running[&id].id().to_string();
-        assert!(Command::new("kill").args(["-STOP", &pid]).status().unwrap().success());
-    }
-
-    fn kill(&mut self, id: u16) {
-        if let Some(mut child) = self.running.remove(&id) {
-            let _ = child.kill().and_then(|()| child.wait());
-            // The kernel closes an io_uring's sockets some time after its process has ended.
-            let is_open = |address| TcpStream::connect(address).is_ok();
-            eventually("the end", || {
-                (![self.address(id), self.controller_address(id)].into_iter().any(is_open))
-                    .then_some(())
-            });
-        }
-    }
-
-    /// Runs `ringlog cluster …`. Returns whether it has succeeded, and what it has printed.
-    fn tool(&self, words: &str) -> (bool, String) {
-        let all: Vec<_> = self.running.keys().map(|id| self.address(*id).to_string()).collect();
-        let mut command = Command::new(RINGLOG);
-        command.arg("cluster").args(words.split(' ')).args(["--bootstrap-server", &all.join(",")]);
-        let output = command.output().unwrap();
-        (
-            output.status.success(),
-            String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
-        )
-    }
-
-    #[track_caller]
-    fn expect(&self, words: &str, expected: &str) {
-        let (is_success, text) = self.tool(words);
-        assert!(is_success && text.contains(expected), "{words}: {text}");
-    }
-
-    fn await_status(&self, what: &str, check: impl Fn(&Value) -> bool) {
-        eventually(what, || {
-            serde_json::from_str(&self.tool("status --json").1).ok().filter(&check).map(drop)
-        });
-    }
-
-    /// Waits until the cluster is healthy, with this many brokers and as many voters.
-    fn await_healthy(&self, nodes: usize) {
-        self.expect(
-            &format!("status --brokers {nodes} --wait {}", TIMEOUT.as_secs()),
-            "is healthy",
-        );
-        self.await_status("a whole quorum", |it| {
-            it["is_healthy"] == true
-                && it["quorum"]["voters"].as_array().is_some_and(|all| all.len() == nodes)
-        });
-    }
-
     /// Tries `attempt` for each partition on every node, until it has succeeded on one.
     fn on_leaders(&self, what: &str, attempt: impl Fn(&mut Client, i32) -> Option<()>) {
         for index in 0..PARTITIONS {
-            let on = |id: &u16| attempt(&mut Client::connect(self.address(*id)), index);
-            eventually(what, || self.running.keys().find_map(on));
+            self.on_any(what, |client| attempt(client, index));
         }
     }
 
@@ -204,15 +49,9 @@ impl Cluster {
         });
     }
 
-    fn scrape(&self, id: u16) -> Option<Page> {
-        let request = b"GET /metrics HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n";
-        let (head, body) = exchange(self.http_address(id), request);
-        head.starts_with("HTTP/1.1 200").then(|| Page::read(&body))
-    }
-
     /// Waits until the nodes together report this lag for all groups, and know all ends.
     fn await_lag(&self, lag: i32) {
-        let scrape = |id: &u16| self.scrape(*id);
+        let scrape = |id: &u16| Page::scrape(self.http_address(*id)).ok();
         eventually("the lag", || {
             let pages: Vec<_> = self.running.keys().map(scrape).collect::<Option<_>>()?;
             let sum = |name| pages.iter().map(|page| page.sum(name, &[])).sum::<f64>();
@@ -225,7 +64,7 @@ impl Cluster {
     fn is_throttled(&self, id: u16, resource_type: i8, name: &str) -> bool {
         let request = requests::describe_configs(resource_type, &[name], None);
         let told: DescribeConfigsResponse =
-            Client::connect(self.address(id)).call(&describe_configs::API, 4, &request);
+            self.client(id).call(&describe_configs::API, 4, &request);
         let mut set = told.results[0].configs.iter().filter(|it| it.config_source <= 2);
         set.any(|it| it.name.contains("throttled"))
     }
@@ -253,15 +92,14 @@ impl Cluster {
 #[test]
 fn two_brokers_of_two_shards_lead_on_all_four_shards() {
     let mut cluster = Cluster::new();
-    cluster.has_http = true;
     // Nodes with odd ids have two shards.
     let ids = [1, 3];
     ids.iter().for_each(|id| cluster.start(*id, &ids));
     cluster.await_healthy(2);
-    Client::connect(cluster.address(1)).create("orders", 48);
+    cluster.client(1).create("orders", 48);
     for id in ids {
         let leaders = eventually("24 leaders", || {
-            let page = cluster.scrape(id)?;
+            let page = Page::scrape(cluster.http_address(id)).ok()?;
             let led_by = |shard| page.sum("ringlog_shard_leaders", &[("shard", shard)]);
             Some(["0", "1"].map(led_by)).filter(|[first, second]| first + second == 24.0)
         });
@@ -274,7 +112,7 @@ fn a_single_node_grows_to_three_and_is_then_replaced_by_a_fourth() {
     let mut cluster = Cluster::new();
     cluster.start(1, &[]);
     cluster.await_healthy(1);
-    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    let topic = cluster.client(1).create("orders", PARTITIONS);
     cluster.write(&topic, "alone");
     cluster.kill(1);
 
@@ -303,8 +141,8 @@ fn a_single_node_grows_to_three_and_is_then_replaced_by_a_fourth() {
     let metadata_dir = cluster.data(2).join("__cluster_metadata-0");
     fs::remove_file(metadata_dir.join("quorum-state")).unwrap();
     for _ in 0..2 {
-        let output = cluster.command("", 2, &[2, 3, 4]).output().unwrap();
-        assert!(String::from_utf8(output.stderr).unwrap().contains("could vote twice"));
+        let (_, _, error) = outputs(&mut cluster.command("", 2, &[2, 3, 4]));
+        assert!(error.contains("could vote twice"));
         let _ = fs::remove_dir_all(&metadata_dir);
     }
 }
@@ -312,13 +150,10 @@ fn a_single_node_grows_to_three_and_is_then_replaced_by_a_fourth() {
 #[test]
 fn one_survivor_brings_the_cluster_back_after_the_majority_is_lost() {
     let mut cluster = Cluster::of_three();
-    let topic = Client::connect(cluster.address(3)).create("orders", PARTITIONS);
+    let topic = cluster.client(3).create("orders", PARTITIONS);
     cluster.write(&topic, "before");
     cluster.await_healthy(3);
-    let force = |cluster: &Cluster, words| {
-        let output = cluster.command(words, 3, &[1, 2, 3]).output().unwrap();
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
-    };
+    let force = |cluster: &Cluster, words| printed(&mut cluster.command(words, 3, &[1, 2, 3])).1;
     assert!(force(&cluster, "force-quorum --yes").contains("another broker has it locked"));
     (1..=3).for_each(|id| cluster.kill(id));
     [1, 2].into_iter().for_each(|id| fs::remove_dir_all(cluster.data(id)).unwrap());
@@ -345,7 +180,7 @@ fn one_survivor_brings_the_cluster_back_after_the_majority_is_lost() {
 #[test]
 fn a_forced_election_chooses_the_replica_with_the_most_records() {
     let mut cluster = Cluster::of_three();
-    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    let topic = cluster.client(1).create("orders", PARTITIONS);
     cluster.write(&topic, "before");
     cluster.kill(1);
     cluster.write(&topic, "not on node 1");
@@ -364,7 +199,7 @@ fn a_forced_election_chooses_the_replica_with_the_most_records() {
 #[test]
 fn a_damaged_last_leader_costs_no_records_after_a_crash_of_all_nodes() {
     let mut cluster = Cluster::of_three();
-    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    let topic = cluster.client(1).create("orders", PARTITIONS);
     let written = ["first", "second", "third"];
     written.iter().for_each(|value| cluster.write(&topic, value));
     // The pauses keep the ISRs whole: without a majority, nobody can change them.
@@ -388,10 +223,11 @@ fn a_damaged_last_leader_costs_no_records_after_a_crash_of_all_nodes() {
 #[test]
 fn a_cluster_starts_after_all_of_its_addresses_have_changed() {
     let mut cluster = Cluster::of_three();
-    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    let topic = cluster.client(1).create("orders", PARTITIONS);
     cluster.write(&topic, "before");
     (1..=3).for_each(|id| cluster.kill(id));
-    (cluster.first_port, cluster.session_ms) = (free_ports(2 * NODES_MAX as usize).port(), 3000);
+    cluster.change_ports();
+    cluster.session_ms = 3000;
     (1..=3).for_each(|id| cluster.start(id, &[1, 2, 3]));
     cluster.await_healthy(3);
     cluster.write(&topic, "after");
@@ -401,7 +237,7 @@ fn a_cluster_starts_after_all_of_its_addresses_have_changed() {
 #[test]
 fn a_cluster_is_healthy_again_only_when_a_new_disk_has_its_vote() {
     let mut cluster = Cluster::of_three();
-    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    let topic = cluster.client(1).create("orders", PARTITIONS);
     cluster.write(&topic, "before");
     cluster.kill(3);
     fs::remove_dir_all(cluster.data(3)).unwrap();
@@ -421,12 +257,12 @@ fn a_broker_without_a_bucket_gets_no_replica_of_a_tiered_topic() {
     cluster.settings = vec![format!("ringlog.remote.storage=file://{}", bucket.display())];
     cluster.start(1, &[1]);
     cluster.await_healthy(1);
-    let cli = crate::commands::Cli(cluster.address(1).to_string());
+    let cli = cluster.cli(1);
     cli.out(&format!("topic create --topic tiered --partitions 1 --config {TIERED}"));
     cluster.settings = vec!["remote.log.storage.system.enable=true".into()];
     cluster.start_broker(2);
 
-    let client = &mut Client::connect(cluster.address(1));
+    let client = &mut cluster.client(1);
     let topic = client.create("orders", PARTITIONS);
     let assert_refused = |text: String| assert!(text.contains("Broker 2 cannot have"), "{text}");
     assert_refused(alter(client, RESOURCE_TOPIC, "orders", &[TIERED]).1.unwrap_or_default());
@@ -440,19 +276,18 @@ fn a_broker_without_a_bucket_gets_no_replica_of_a_tiered_topic() {
 #[test]
 fn a_voter_restarts_as_a_broker_only_after_it_was_removed() {
     let mut cluster = Cluster::of_three();
-    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    let topic = cluster.client(1).create("orders", PARTITIONS);
     cluster.write(&topic, "before");
     cluster.kill(3);
-    let output = cluster.command("--roles broker", 3, &[1, 2]).output().unwrap();
-    assert!(String::from_utf8(output.stderr).unwrap().contains("is also a controller"));
+    let (_, _, error) = outputs(&mut cluster.command("--roles broker", 3, &[1, 2]));
+    assert!(error.contains("is also a controller"));
 
     let meta = fs::read_to_string(cluster.data(3).join("meta.properties")).unwrap();
     let directory = meta.lines().find_map(|line| line.strip_prefix("directory.id=")).unwrap();
     let voter_directory_id = directory.parse().unwrap();
     let request = RemoveRaftVoterRequest { cluster_id: None, voter_id: 3, voter_directory_id };
     cluster.await_status("the removal", |it| {
-        let _: StatusResponse =
-            Client::connect(cluster.address(1)).call(&remove_raft_voter::API, 0, &request);
+        let _: StatusResponse = cluster.client(1).call(&remove_raft_voter::API, 0, &request);
         it["quorum"]["voters"].as_array().is_some_and(|all| all.len() == 2)
     });
     cluster.start_broker(3);
@@ -465,23 +300,18 @@ fn balance_removes_all_throttles_although_the_broker_that_it_asks_has_died() {
     let mut cluster = Cluster::new();
     cluster.start(1, &[1]);
     cluster.await_healthy(1);
-    let client = &mut Client::connect(cluster.address(1));
+    let client = &mut cluster.client(1);
     let topic = client.create("orders", 1);
     // At one byte a second, these records keep the move from ending.
     (0..30).for_each(|_| _ = client.append(&topic, 0, batch(&[&vec![0; 1_000_000]])));
     (2..=3).for_each(|id| cluster.start_broker(id));
     let wait = format!("cluster status --brokers 3 --wait {}", TIMEOUT.as_secs());
-    assert_eq!(crate::commands::Cli(cluster.address(2).to_string()).run(&wait, b"").0, 0);
-    let words = "cluster balance --replication-factor 3 --throttle 1 --yes --bootstrap-server";
-    let mut command = Command::new(RINGLOG);
-    command.args(words.split(' ')).arg(cluster.address(2).to_string());
-    // It takes the place of node 4, so that a failed test kills it.
-    cluster.running.insert(4, command.spawn().unwrap());
+    assert_eq!(cluster.cli(2).run(&wait, b"").0, 0);
+    let words = "cluster balance --replication-factor 3 --throttle 1 --yes";
+    let mut balance = spawn(&mut cluster.cli(2).command(words), &cluster.dir.path().join("log"));
     eventually("the throttle", || cluster.is_throttled(3, RESOURCE_BROKER, "3").then_some(()));
     cluster.kill(2);
-    let mut balance = cluster.running.remove(&4).unwrap();
-    assert!(Command::new("kill").arg(balance.id().to_string()).status().unwrap().success());
-    assert!(!balance.wait().unwrap().success());
+    assert!(!balance.terminate().unwrap().success());
 
     eventually("the end of the throttles", || {
         let of_topic = cluster.is_throttled(1, RESOURCE_TOPIC, "orders");
@@ -508,8 +338,7 @@ fn a_broker_with_more_topics_than_one_request_may_change_is_decommissioned() {
     for numbers in [0..2500, 2500..5001] {
         let request =
             CreateTopicsRequest { topics: numbers.map(topic).collect(), ..Default::default() };
-        let told: CreateTopicsResponse =
-            Client::connect(cluster.address(1)).call(&create_topics::API, 7, &request);
+        let told: CreateTopicsResponse = cluster.client(1).call(&create_topics::API, 7, &request);
         assert!(told.topics.iter().all(|it| it.error_code.is_none()));
     }
     cluster.expect("decommission 2 --yes", "Broker 2 has no replicas");
@@ -567,7 +396,7 @@ fn garbage_on_the_controller_listener_harms_nobody() {
         }
     }
     // The controller refuses a topic for as long as the only broker is fenced.
-    let mut client = Client::connect(cluster.address(1));
+    let mut client = cluster.client(1);
     let topic = eventually("a topic", || client.try_create("orders", PARTITIONS).ok());
     cluster.write(&topic, "still there");
     assert!(cluster.log(1).lines().count() < 100, "the lines about bad requests are limited");
@@ -576,12 +405,9 @@ fn garbage_on_the_controller_listener_harms_nobody() {
 #[test]
 fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_stays_out() {
     let (mut cluster, authority) = (Cluster::new(), Authority::new("ca"));
-    let [keys, trusted] = ["node.pem", "ca.pem"].map(|name| cluster.dir.path().join(name));
-    fs::write(&keys, authority.issue("node", 2100)).unwrap();
-    fs::write(&trusted, authority.pem()).unwrap();
-    let peers =
-        |id| SocketAddr::from(([127, 0, 0, 1], cluster.first_port + 2 * NODES_MAX + id - 1));
-    let peers = [1, 2, 3].map(peers);
+    let keys = cluster.dir.write("node.pem", authority.issue("node", 2100));
+    let trusted = cluster.dir.write("ca.pem", authority.pem());
+    let peers = [(); 3].map(|()| free_ports(1));
     let start = |cluster: &mut Cluster, id: u16, password: &str| {
         let login = format!(
             "plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule \
@@ -604,13 +430,12 @@ fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_
         ];
         cluster.start(id, &[1, 2, 3]);
     };
-    cluster.has_http = true;
     (1..=3).for_each(|id| start(&mut cluster, id, "right"));
     cluster.await_healthy(3);
-    let topic = Client::connect(cluster.address(1)).create("orders", PARTITIONS);
+    let topic = cluster.client(1).create("orders", PARTITIONS);
     cluster.write(&topic, "first");
     // The group's coordinator has to ask the other nodes for the ends of their partitions.
-    let commit = |id| commit_all(&mut Client::connect(cluster.address(id)), "g", "orders", 3, 0);
+    let commit = |id| commit_all(&mut cluster.client(id), "g", "orders", 3, 0);
     eventually("a commit", || (1..=3).any(commit).then_some(()));
     cluster.await_lag(cluster.records(&topic));
     let nodes = [1, 2, 3].map(|id| cluster.address(id));
@@ -633,7 +458,7 @@ fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_
 #[test]
 fn the_commands_follow_leaders_and_coordinators_and_say_what_is_wrong() {
     let mut cluster = Cluster::of_three();
-    let cli = crate::commands::Cli(format!("{},{}", cluster.address(1), cluster.address(2)));
+    let cli = Cli(format!("{},{}", cluster.address(1), cluster.address(2)));
     cli.out("topic create --topic t --partitions 3 --config min.insync.replicas=2");
     cli.out("topic create --topic single --partitions 3 --replication-factor 1");
     let write = |value: &str| {

@@ -1,12 +1,12 @@
 //! Runs `ringlog produce`, `consume` and `group` as users do, and `ringlog-client` below them.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ringlog_client::{Admin, Bootstrap, NewMessage, ReadOptions, SettingSource};
+use ringlog_testkit::procfs::Task;
 use ringlog_tools::{output, time};
 use ringlog_wire::api::consumer_group_heartbeat::{
     self, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
@@ -20,86 +20,10 @@ use ringlog_wire::batch::Compression;
 use ringlog_wire::consumer_protocol::{ConsumerProtocolAssignment, TopicPartition};
 use serde_json::{Value, json};
 
+use crate::common::cli::Cli;
 use crate::common::records::{batch, batch_at, batch_of_size, compressed, rebodied};
 use crate::common::{Broker, Dir, Options, eventually, free_ports, now_ms};
 use crate::groups::{coordinator, join_new};
-
-/// The `ringlog` program, aimed at a cluster.
-pub struct Cli(pub String);
-
-impl Cli {
-    pub fn of(broker: &Broker) -> Cli {
-        Cli(broker.address().to_string())
-    }
-
-    fn spawn(&self, words: &str) -> Child {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog"));
-        command.args(words.split(' ')).args(["--bootstrap-server", &self.0]);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        command.spawn().expect("it runs")
-    }
-
-    /// Runs a command with this input. Returns the exit code, stdout and stderr.
-    pub fn run(&self, words: &str, input: &[u8]) -> (i32, String, String) {
-        let mut child = self.spawn(words);
-        let mut stdin = child.stdin.take().expect("a pipe");
-        let output = std::thread::scope(|scope| {
-            scope.spawn(move || stdin.write_all(input));
-            child.wait_with_output().expect("it ends")
-        });
-        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        (output.status.code().expect("no signal"), text(&output.stdout), text(&output.stderr))
-    }
-
-    #[track_caller]
-    pub fn feed(&self, words: &str, input: &[u8]) -> String {
-        let (code, out, err) = self.run(words, input);
-        assert_eq!((code, &*err), (0, ""), "{words}");
-        out
-    }
-
-    #[track_caller]
-    pub fn out(&self, words: &str) -> String {
-        self.feed(words, b"")
-    }
-
-    #[track_caller]
-    pub fn json(&self, words: &str) -> Value {
-        serde_json::from_str(&self.out(&format!("{words} --json"))).expect("JSON")
-    }
-
-    #[track_caller]
-    pub fn fails(&self, words: &str, expected: i32, advice: &str) {
-        let (code, _, err) = self.run(words, b"x\n");
-        assert!(code == expected && err.contains(advice), "{words}: {code}: {err}");
-    }
-
-    /// Starts a command that goes on running.
-    pub fn follow(&self, words: &str) -> Follower {
-        let mut child = self.spawn(words);
-        Follower { out: child.stdout.take().map(BufReader::new), child }
-    }
-}
-
-/// A running command, which is killed when this is dropped.
-pub struct Follower {
-    child: Child,
-    out: Option<BufReader<std::process::ChildStdout>>,
-}
-
-impl Follower {
-    pub fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.out.as_mut().expect("it is open").read_line(&mut line).expect("text");
-        line.trim_end().into()
-    }
-}
-
-impl Drop for Follower {
-    fn drop(&mut self) {
-        let _ = self.child.kill().and_then(|()| self.child.wait());
-    }
-}
 
 fn start(set: &[&'static str]) -> (Broker, Cli) {
     let set = [set, &["offsets.topic.num.partitions=2", "group.initial.rebalance.delay.ms=0"]];
@@ -200,8 +124,8 @@ fn a_follower_sees_new_messages_and_partitions_and_ends_quietly_when_its_pipe_cl
     cli.feed("produce --topic t --partition 1", b"added\n");
     assert_eq!(follower.line(), "added");
     follower.out = None;
-    let status = eventually("the end", || follower.child.try_wait().expect("our child"));
-    let err = std::io::read_to_string(follower.child.stderr.take().expect("a pipe"));
+    let status = eventually("the end", || follower.child.0.try_wait().expect("our child"));
+    let err = std::io::read_to_string(follower.child.0.stderr.take().expect("a pipe"));
     assert_eq!((status.code(), &*err.expect("text")), (Some(0), ""));
 }
 
@@ -218,10 +142,8 @@ fn a_huge_message_and_a_compression_bomb_take_little_memory() {
     }
     let mut follower = cli.follow("consume --topic t --follow --max-bytes 4");
     assert_eq!([follower.line(), follower.line(), follower.line()], ["xxxx", "xxxx", "end"]);
-    let status = std::fs::read_to_string(format!("/proc/{}/status", follower.child.id())).unwrap();
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("the peak");
-    let peak_kib: usize = peak.trim_end_matches("kB").trim().parse().expect("a number");
-    assert!(peak_kib << 10 < BYTES / 2, "{peak}");
+    let peak = Task::of(follower.child.0.id()).peak_bytes().unwrap();
+    assert!(peak < BYTES as u64 / 2, "{peak}");
 }
 
 #[test]
@@ -293,8 +215,7 @@ fn each_kind_of_failure_has_its_exit_code_and_reading_creates_nothing() {
     assert_eq!(cli.out("topic list"), "t\n");
     Cli(free_ports(1).to_string()).fails("group list", 3, "--bootstrap-server");
 
-    let dir = Dir::fresh();
-    std::fs::create_dir_all(dir.path()).expect("a directory");
+    let dir = Dir::empty();
     let file = dir.path().join("client.properties");
     let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n\
                  sasl.jaas.config=A required username=\"ann\" password=\"x\";";

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::time::Duration;
 
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 
 use crate::common::client::{Client, Topic};
 use crate::common::exposition::scrape;
-use crate::common::{Broker, Options, now_ms, records};
+use crate::common::{Broker, Options, now_ms, records, wait_until};
 use crate::configs::set;
 use crate::deleting::{create_with, delete};
 
@@ -23,15 +22,6 @@ fn start(settings: &[&'static str]) -> Broker {
     let eager = ["log.cleaner.backoff.ms=0", "log.cleaner.min.cleanable.ratio=0"];
     let set = [&eager, settings].concat();
     Broker::start_with(Options { set, http: "127.0.0.1:0", ..Options::two_shards() })
-}
-
-/// Polls `is_done` for at least 60 s, because the cleaner gets little CPU while other tests run.
-fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let done = (0..3000).any(|_| {
-        std::thread::sleep(Duration::from_millis(20));
-        is_done()
-    });
-    assert!(done, "{what} did not happen");
 }
 
 fn checkpoint(broker: &Broker) -> String {

@@ -23,7 +23,7 @@ use ringlog_wire::api::list_config_resources::{
 use ringlog_wire::message::Message as _;
 
 use crate::common::client::Topic;
-use crate::common::process::Launch;
+use crate::common::process::{Launch, Signal};
 use crate::common::records::{batch, batch_of_size, read};
 use crate::common::{Broker, Client, Options, eventually};
 
@@ -178,7 +178,7 @@ fn the_level_of_a_logger_changes_what_is_logged() {
     set(&mut client, BROKER_LOGGER, "1", &["-ringlog_broker"]);
     assert_eq!(value(&mut client, BROKER_LOGGER, "1", SERVE).0, "ERROR");
     set(&mut client, BROKER_LOGGER, "1", &[&format!("{SERVE}=INFO")]);
-    broker.stop("TERM");
+    broker.stop(Signal::TERM);
     assert_eq!(broker.lines_with("stopped cleanly").len(), 1);
     assert_eq!(broker.lines_with("stopping"), Vec::<String>::new(), "that line is root's");
 }
@@ -188,7 +188,7 @@ fn loggers_select_the_lines_of_all_crates_and_name_them_in_json() {
     let flags = "--shards 1 --memory 64M --log-format json \
                  --log ringlog=info,ringlog_broker::node=off,ringlog_broker::node::cluster=info";
     let mut broker = Launch { flags, ..Launch::default() }.start();
-    broker.stop("TERM");
+    broker.stop(Signal::TERM);
     let count = |name| broker.lines_with(&format!(r#""target":"ringlog_broker::{name}"#)).len();
     assert!(count("control") > 0 && count("node::cluster") > 0);
     assert_eq!(count("node"), count("node::cluster"));

@@ -4,19 +4,17 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::time::Instant;
 
-use ringlog_broker::serve::{self, Clocks, Server};
 use ringlog_config::{Config, ConsoleAccess, ConsoleFlag, Flags, ListenerId, Machine};
 use ringlog_shard::Stream;
 use ringlog_shard::tls::ClientTls;
 use serde_json::{Value, json};
 
-use crate::commands::Cli;
+use crate::common::cli::Cli;
 use crate::common::process::Launch;
 use crate::common::records::batch;
 use crate::common::tls::Authority;
-use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports, now_ms};
+use crate::common::{Client, Dir, Embedded, TIMEOUT, eventually, free_ports};
 
 const OWN: &str = "Host: localhost\r\nX-Ringlog-Console: user";
 /// PLAIN with the super user `root`, and `bob`, who has no rights.
@@ -44,7 +42,7 @@ fn settings(lines: &[&str]) -> Flags {
 /// A broker whose one listener is named `IN`.
 struct Node {
     /// Absent if the broker is another process.
-    server: Option<Server>,
+    _server: Option<Embedded>,
     /// The HTTP port.
     port: u16,
     kafka: SocketAddr,
@@ -65,21 +63,12 @@ impl Node {
         flags.set.insert(0, "listener.security.protocol.map=IN:PLAINTEXT".into());
         flags.http_listen.get_or_insert("127.0.0.1:0".into());
         flags.data_dir = Some(dir.path().into());
-        for _ in 0..20 {
-            let kafka = free_ports(1);
-            let config =
-                configure(Flags { listen: Some(format!("IN://{kafka}")), ..flags.clone() });
-            match serve::start(config.unwrap(), Clocks { wall_ms: now_ms, now: Instant::now }) {
-                Ok(server) => {
-                    eventually("the unfencing", || server.has_served().then_some(()));
-                    let port = server.http_address().unwrap().port();
-                    return Node { server: Some(server), port, kafka, tls: None, _dir: dir };
-                }
-                // Another test took the port after it was chosen.
-                Err(why) => assert!(why.contains("cannot listen"), "{why}"),
-            }
-        }
-        panic!("no free ports");
+        let (server, config) = Embedded::start(|| {
+            let listen = Some(format!("IN://{}", free_ports(1)));
+            configure(Flags { listen, ..flags.clone() }).unwrap()
+        });
+        let (port, kafka) = (server.http().port(), config.listeners[0].address);
+        Node { _server: Some(server), port, kafka, tls: None, _dir: dir }
     }
 
     fn connect(&self) -> TcpStream {
@@ -123,14 +112,6 @@ impl Node {
         assert_eq!(attributes, format!("HttpOnly; SameSite=Strict{secure}"));
         let key = response.json["key"].as_str().expect("a key");
         format!("{OWN}\r\nCookie: other=1; {cookie}\r\nX-Ringlog-Key: {key}")
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let Some(server) = self.server.take() else { return };
-        server.stop();
-        assert!(server.wait().is_ok() || std::thread::panicking());
     }
 }
 
@@ -266,11 +247,7 @@ fn guessing_passwords_is_stopped_and_sessions_go_on() {
 #[test]
 fn with_tls_the_console_logs_in_but_never_shows_the_nodes_certificate() {
     let (authority, stores) = (Authority::new("test"), Dir::fresh());
-    std::fs::create_dir_all(stores.path()).unwrap();
-    let store = |name: &str, text: String| {
-        std::fs::write(stores.path().join(name), text).unwrap();
-        format!("ssl.{name}.location={}", stores.path().join(name).display())
-    };
+    let store = |name, text| format!("ssl.{name}.location={}", stores.write(name, text).display());
     let key = store("keystore", authority.issue("node", 3000));
     let lines = [&SASL[..4], &["listener.security.protocol.map=IN:SASL_SSL", &key]].concat();
     let https = Some("https://127.0.0.1:0".into());
@@ -402,8 +379,7 @@ fn by_itself_the_console_opens_no_way_around_acls_or_a_firewall() {
 
 #[test]
 fn an_acl_with_a_host_closes_the_console_unless_the_operator_has_chosen_it() {
-    let dir = Dir::fresh();
-    std::fs::create_dir_all(dir.path()).unwrap();
+    let dir = Dir::empty();
     let file = dir.path().join("root.properties");
     let properties = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
         org.apache.kafka.common.security.plain.PlainLoginModule required username=\"root\" \
@@ -491,7 +467,7 @@ fn a_failed_login_is_logged_with_the_address_and_without_the_name_also_after_man
     let node =
         Launch { flags: "--shards 1 --memory 64M", environment, ..Launch::default() }.start();
     let (kafka, port) = (node.address, node.address.port() + 1);
-    let browser = Node { server: None, port, kafka, tls: None, _dir: Dir::fresh() };
+    let browser = Node { _server: None, port, kafka, tls: None, _dir: Dir::fresh() };
     let bob = browser.log_in("bob");
     for _ in 0..30 {
         assert_eq!(browser.get(&bob, "overview?minutes=5").status, 403);

@@ -7,7 +7,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::delete_topics::{self, DeleteTopicsRequest};
 
 use crate::common::eventually;
-use crate::common::process::Launch;
+use crate::common::process::{Launch, Signal};
 use crate::common::records::{self, batch, batch_of_size};
 
 #[test]
@@ -47,14 +47,15 @@ fn a_consumer_of_many_segments_leaves_descriptors_to_others() {
     for segment in 0..SEGMENTS {
         client.append_to_all(&topic, 0..PARTITIONS, &records::batch_at(segment * 10, &[b"old"]));
     }
-    broker.restart("TERM");
+    broker.restart(Signal::TERM);
     let mut client = broker.client();
     for (index, offset) in (0..PARTITIONS).flat_map(|p| (0..SEGMENTS).map(move |o| (p, o))) {
         let data = client.fetch(&topic, index, offset);
         assert_eq!(data.error_code, ErrorCode::None);
         assert_eq!(records::values(&data.records.unwrap()), [b"old"], "one in each segment");
     }
-    assert!(broker.open_descriptors() < 70, "{} are open", broker.open_descriptors());
+    let open = broker.task().descriptors().unwrap();
+    assert!(open < 70, "{open} are open");
     client.append_to_all(&topic, 0..PARTITIONS, &batch(&[b"new"]));
 }
 
@@ -69,7 +70,7 @@ fn more_partitions_than_descriptors_take_records() {
             client.append_to_all(&topic, 0..PARTITIONS, &batch(&[value]));
         }
         assert_eq!(broker.lines_with("ERROR"), [""; 0]);
-        broker.restart("KILL");
+        broker.restart(Signal::KILL);
         let mut client = broker.client();
         for index in 0..PARTITIONS {
             let data = client.fetch(&topic, index, 0);
@@ -88,7 +89,7 @@ fn a_stop_does_not_wait_for_a_deletion_that_has_no_descriptors() {
     let request = DeleteTopicsRequest { topic_names: vec![topic.name], ..Default::default() };
     client.send(&delete_topics::API, 5, &request);
     eventually("the failure", || broker.lines_with("checkpoint files cannot be written").pop());
-    broker.restart("TERM");
+    broker.restart(Signal::TERM);
     let topic = broker.client().create("deleted", 1);
     assert_eq!(broker.client().append(&topic, 0, batch(&[b"new"])), 0);
 }

@@ -2,9 +2,7 @@
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
-use std::collections::BTreeMap;
-use std::process::Command;
-
+use crate::common::cli::{outputs, ringlog};
 use crate::common::client::fetch_request;
 use crate::common::records::{self, batch, idempotent};
 use crate::common::{Broker, Dir, Options};
@@ -13,24 +11,14 @@ use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 use ringlog_wire::batch::{Batch, Compression};
 use ringlog_wire::{ErrorCode, Uuid};
 
-/// The contents of every file, by path.
-fn contents(dir: &Dir) -> BTreeMap<String, Vec<u8>> {
-    let read = |name: &String| std::fs::read(dir.path().join(name)).expect("a file");
-    dir.files().iter().map(|(name, _)| (name.clone(), read(name))).collect()
-}
-
 #[test]
 fn a_second_broker_is_refused() {
     let broker = Broker::start();
     let path = broker.dir().path().display().to_string();
     // The second broker must be a separate process, because Kafka's lock file is held per process.
-    let second = Command::new(env!("CARGO_BIN_EXE_ringlog"))
-        .args(["--data-dir", &path, "--listen", "127.0.0.1:0", "--shards", "1"])
-        .args(["--memory", "64M"])
-        .output()
-        .expect("it runs, and ends by itself");
-    assert!(!second.status.success());
-    let why = String::from_utf8(second.stderr).unwrap();
+    let flags = "--listen 127.0.0.1:0 --shards 1 --memory 64M --data-dir";
+    let (code, _, why) = outputs(ringlog(flags).arg(&path));
+    assert_ne!(code, 0);
     assert!(why.contains("another broker") && why.contains(&path), "{why}");
     // The first broker still works.
     let mut client = broker.client();
@@ -58,16 +46,14 @@ fn directories_of_others_are_refused_untouched() {
     for (files, words) in cases {
         let dir = Dir::fresh();
         for (name, content) in files {
-            let path = dir.path().join(name);
-            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-            std::fs::write(path, content).unwrap();
+            dir.write(name, content);
         }
-        let before = contents(&dir);
+        let before = dir.contents();
         let why = Broker::refusal(dir.path());
         for word in words {
             assert!(why.contains(word), "{files:?}: expected {word:?} in {why:?}");
         }
-        assert_eq!(contents(&dir), before, "{files:?}");
+        assert_eq!(dir.contents(), before, "{files:?}");
     }
 }
 

@@ -7,11 +7,11 @@
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use ringlog_client::requests;
 use ringlog_config::Io;
+use ringlog_testkit::process::run;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::find_coordinator::{self, FindCoordinatorResponse, KEY_GROUP};
 use ringlog_wire::api::offset_commit::{self, OffsetCommitRequest, OffsetCommitResponse};
@@ -38,15 +38,6 @@ pub struct Mount {
     pub at: PathBuf,
 }
 
-pub fn run(program: &str, args: &[&str]) -> Result<(), String> {
-    let output =
-        Command::new(program).args(args).output().map_err(|e| format!("{program}: {e}"))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(format!("{program}: {}", String::from_utf8_lossy(&output.stderr))),
-    }
-}
-
 impl Mount {
     /// Creates and mounts an ext4 file system. `options` are further options of `mkfs.ext4`.
     pub fn new(mebibytes: u64, options: &[&str]) -> Mount {
@@ -60,15 +51,15 @@ impl Mount {
         std::fs::create_dir(&mount.at).unwrap();
         std::fs::File::create(&mount.image).unwrap().set_len(mebibytes << 20).unwrap();
         let (image, at) = (mount.image.display().to_string(), mount.at.display().to_string());
-        run("mkfs.ext4", &[&["-q", "-F", "-m", "0"], options, &[&image]].concat()).unwrap();
-        run("mount", &["-o", "loop", &image, &at]).expect("root and a loop device");
+        run("mkfs.ext4", [&["-q", "-F", "-m", "0"], options, &[&image]].concat()).unwrap();
+        run("mount", ["-o", "loop", &image, &at]).expect("root and a loop device");
         mount
     }
 
     pub fn remount(&self) {
         let (image, at) = (self.image.display().to_string(), self.at.display().to_string());
-        eventually("the last file's end", || run("umount", &[&at]).ok());
-        run("mount", &["-o", "loop", &image, &at]).expect("it was mounted before");
+        eventually("the last file's end", || run("umount", [&at]).ok());
+        run("mount", ["-o", "loop", &image, &at]).expect("it was mounted before");
     }
 }
 
@@ -77,21 +68,21 @@ struct Frozen<'a>(&'a Mount);
 
 impl Frozen<'_> {
     fn new(mount: &Mount) -> Frozen<'_> {
-        run("fsfreeze", &["-f", &mount.at.display().to_string()]).expect("it is ours");
+        run("fsfreeze", ["-f", &mount.at.display().to_string()]).expect("it is ours");
         Frozen(mount)
     }
 }
 
 impl Drop for Frozen<'_> {
     fn drop(&mut self) {
-        run("fsfreeze", &["-u", &self.0.at.display().to_string()]).expect("it was frozen");
+        run("fsfreeze", ["-u", &self.0.at.display().to_string()]).expect("it was frozen");
     }
 }
 
 impl Drop for Mount {
     fn drop(&mut self) {
         // Unmount lazily: the kernel holds a killed broker's files until its io_uring is torn down.
-        let _ = run("umount", &["--lazy", &self.at.display().to_string()]);
+        let _ = run("umount", ["--lazy", &self.at.display().to_string()]);
         let _ = std::fs::remove_dir(&self.at);
         let _ = std::fs::remove_file(&self.image);
     }
@@ -102,12 +93,12 @@ fn fill(path: &Path, left: u64) {
     let target = path.display().to_string();
     let mut bytes = 256 << 20;
     // fallocate fails if the whole size does not fit, so reduce the size until it does.
-    while run("fallocate", &["-l", &bytes.to_string(), &target]).is_err() {
+    while run("fallocate", ["-l", &bytes.to_string(), &target]).is_err() {
         let _ = std::fs::remove_file(path);
         bytes -= 1 << 20;
     }
     std::fs::remove_file(path).expect("it was made");
-    run("fallocate", &["-l", &(bytes - left).to_string(), &target]).expect("it fitted before");
+    run("fallocate", ["-l", &(bytes - left).to_string(), &target]).expect("it fitted before");
 }
 
 /// Appends to `path` until the disk has no free block left.

@@ -4,24 +4,25 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use ringlog_client::requests;
 use ringlog_client::{Admin, Bootstrap};
+use ringlog_testkit::process::run;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::offset_commit;
 use ringlog_wire::api::offset_fetch::{self, OffsetFetchResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::{BatchBuilder, BatchOptions};
 
+use crate::common::cli::Cli;
 use crate::common::client::{Client, Topic, produce_request};
-use crate::common::process::{Launch, Process};
+use crate::common::process::{Launch, Process, Signal};
 use crate::common::records::{self, batch};
 use crate::common::{Dir, TIMEOUT, eventually, eventually_within, now_ms};
 use crate::deleting::{create_with, delete};
 use crate::disk::{
-    COMMIT_VERSION, GROUP, Mount, commit_offset, commit_request, committed, fill_up, run,
+    COMMIT_VERSION, GROUP, Mount, commit_offset, commit_request, committed, fill_up,
 };
 use crate::log_tool::assert_sound;
 
@@ -166,7 +167,7 @@ fn fill_under_load(is_killed: bool) {
         (is_measured && page.sum("ringlog_disk_full", &[]) == 1.0).then_some(())
     });
     if is_killed {
-        broker.stop("KILL");
+        broker.stop(Signal::KILL);
         assert_sound(&mount.at);
         fill_up(&filler);
         broker.start_again();
@@ -266,7 +267,7 @@ fn compaction_frees_a_full_disk() {
         assert!(Instant::now() < deadline, "compaction frees nothing");
         std::thread::sleep(Duration::from_millis(200));
     }
-    broker.stop("TERM");
+    broker.stop(Signal::TERM);
     assert_sound(&mount.at);
 }
 
@@ -323,11 +324,11 @@ fn a_full_disk_allows_metadata_changes_and_a_clean_stop_and_keeps_producers_in_o
     let topic = client.create("kept", 1);
     client.create("deleted", 1);
     // After a restart, the metadata log has no preallocated space.
-    broker.restart("TERM");
+    broker.restart(Signal::TERM);
     fill_up(&filler);
     broker.client().delete("deleted");
     fill_up(&filler);
-    broker.stop("TERM");
+    broker.stop(Signal::TERM);
     assert_eq!(broker.lines_with("stopped cleanly").len(), 1);
     broker.start_again();
 
@@ -352,7 +353,7 @@ fn names_with(dir: &Path, prefix: &str) -> Vec<String> {
 fn a_deleted_directory_that_could_not_be_renamed_goes_later_or_at_the_next_start() {
     let (mount, mut broker) = start(64);
     let chattr =
-        |flag, dir: &str| run("chattr", &[flag, mount.at.join(dir).to_str().unwrap()]).unwrap();
+        |flag, dir: &str| run("chattr", [flag, mount.at.join(dir).to_str().unwrap()]).unwrap();
     let mut client = broker.client();
     for name in ["retried", "restarted"] {
         client.create(name, 1);
@@ -361,7 +362,7 @@ fn a_deleted_directory_that_could_not_be_renamed_goes_later_or_at_the_next_start
     }
     chattr("-i", "retried-0");
     eventually("the retry", || names_with(&mount.at, "retried").is_empty().then_some(()));
-    broker.stop("KILL");
+    broker.stop(Signal::KILL);
     chattr("-i", "restarted-0");
     broker.start_again();
     eventually("the removal", || names_with(&mount.at, "restarted").is_empty().then_some(()));
@@ -374,10 +375,9 @@ fn a_file_system_that_turns_read_only_is_reported_and_still_read() {
     let (mut client, at) = (broker.client(), mount.at.to_str().unwrap());
     let mut loads = ["idle", "busy"].map(|name| Load::new(&mut client, name, &[]));
     loads.iter_mut().for_each(|load| load.produce(&mut client).expect("a sound disk"));
-    run("sync", &["-f", at]).unwrap();
+    run("sync", ["-f", at]).unwrap();
     // Inject an error, which ext4 handles like a device error: it remounts read-only.
-    let source = Command::new("findmnt").args(["-no", "SOURCE", at]).output().unwrap().stdout;
-    let device = String::from_utf8(source).unwrap().trim().replace("/dev/", "");
+    let device = run("findmnt", ["-no", "SOURCE", at]).unwrap().trim().replace("/dev/", "");
     fs::write(format!("/sys/fs/ext4/{device}/trigger_fs_error"), "test").expect("a writable /sys");
     let [idle, busy] = &mut loads;
     assert_eq!(busy.produce(&mut client), Err(ErrorCode::KafkaStorageError));
@@ -385,13 +385,11 @@ fn a_file_system_that_turns_read_only_is_reported_and_still_read() {
     let unhealthy = || Some(broker.get("/health")).filter(|(status, _)| *status == 503);
     let (_, body) = eventually("bad health", unhealthy);
     assert!(body.contains("busy-0"), "{body}");
-    let mut describe = Command::new(env!("CARGO_BIN_EXE_ringlog"));
-    describe.args(["topic", "describe", "--bootstrap-server", &broker.address.to_string()]);
-    let described = String::from_utf8(describe.output().unwrap().stdout).unwrap();
+    let (_, described, _) = Cli(broker.address.to_string()).run("topic describe", b"");
     assert!(described.contains("1 offline"), "{described}");
     idle.consume(&mut client);
 
-    broker.stop("TERM");
+    broker.stop(Signal::TERM);
     assert!(broker.lines_with("panicked").is_empty());
     mount.remount();
     broker.start_again();
@@ -408,7 +406,7 @@ fn a_rotten_batch_is_refused_to_its_reader_and_logged_once() {
     for _ in 0..10 {
         client.append(&topic, 0, records.clone());
     }
-    broker.restart("TERM");
+    broker.restart(Signal::TERM);
     let path = dir.path().join("rotten-0/00000000000000000000.log");
     let (mut bytes, third) = (fs::read(&path).unwrap(), 2 * records.len()..3 * records.len());
     bytes[third.start + 1000] ^= 1;

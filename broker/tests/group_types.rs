@@ -7,7 +7,7 @@ use ringlog_wire::api::share_group_heartbeat::{
 };
 use serde_json::json;
 
-use crate::commands::Cli;
+use crate::common::cli::Cli;
 use crate::common::records::batch;
 use crate::common::{Broker, Options, eventually};
 use crate::groups::coordinator;

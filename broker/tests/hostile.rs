@@ -19,6 +19,7 @@ use common::records::{self, batch, batch_of_size, idempotent};
 use common::{Broker, Options, TIMEOUT, eventually};
 use fastrand::Rng;
 use ringlog_client::requests;
+use ringlog_testkit::procfs::Task;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::api_versions::ApiVersionsRequest;
 use ringlog_wire::api::fetch::FetchResponse;
@@ -34,18 +35,14 @@ const PREFAULTED_BYTES: u64 = 16 << 20;
 
 /// The resident memory of this process, in bytes.
 fn resident_bytes() -> u64 {
-    let statm = std::fs::read_to_string("/proc/self/statm").expect("Linux");
-    let pages: u64 = statm.split(' ').nth(1).expect("a second field").parse().expect("pages");
-    pages * 4096
+    Task::own().resident_bytes().unwrap()
 }
 
 /// The brokers' permanent threads. Pools of helpers are left out, because their size varies.
-fn threads() -> Vec<std::path::PathBuf> {
-    let tasks = std::fs::read_dir("/proc/self/task").expect("Linux").flatten().map(|it| it.path());
-    let name = |task: &std::path::Path| std::fs::read_to_string(task.join("comm"));
+fn threads() -> Vec<Task> {
     let permanent = ["ringlog-shard", "ringlog-memory", "ringlog-http", "ringlog-metrics"];
     let counts = |name: String| permanent.iter().any(|it| name.starts_with(it));
-    tasks.filter(|task| name(task).is_ok_and(counts)).collect()
+    Task::own().threads().unwrap().into_iter().filter(|task| counts(task.read("comm"))).collect()
 }
 
 /// Makes the tests in this file run one at a time, because they measure the process's memory.
@@ -65,89 +62,10 @@ fn frame_of<Q: Message>(api: &Api, version: i16, request: &Q) -> Vec<u8> {
     encode_request(api, version, 1, Some("hostile"), |out| request.write(version, out))
 }
 
-macro_rules! empty_requests {
-    ($($module:ident $request:ident)*) => {
-        /// Encodes a request with default values, for an API that [`good_frames`] has no example
-        /// of.
-        fn empty_frame(api: &Api, version: i16) -> Vec<u8> {
-            match api.key {
-                $(key if key == api::$module::API.key => {
-                    frame_of(api, version, &api::$module::$request::default())
-                })*
-                key => panic!("API {key} wants a case here"),
-            }
-        }
-    };
-}
-
-empty_requests! {
-    find_coordinator FindCoordinatorRequest
-    delete_records DeleteRecordsRequest
-    offset_for_leader_epoch OffsetForLeaderEpochRequest
-    describe_configs DescribeConfigsRequest
-    alter_configs AlterConfigsRequest
-    alter_replica_log_dirs AlterReplicaLogDirsRequest
-    describe_log_dirs DescribeLogDirsRequest
-    create_partitions CreatePartitionsRequest
-    elect_leaders ElectLeadersRequest
-    incremental_alter_configs IncrementalAlterConfigsRequest
-    alter_partition_reassignments AlterPartitionReassignmentsRequest
-    list_partition_reassignments ListPartitionReassignmentsRequest
-    describe_quorum DescribeQuorumRequest
-    update_features UpdateFeaturesRequest
-    unregister_broker UnregisterBrokerRequest
-    add_raft_voter AddRaftVoterRequest
-    remove_raft_voter RemoveRaftVoterRequest
-    sasl_handshake SaslHandshakeRequest
-    sasl_authenticate SaslAuthenticateRequest
-    describe_acls DescribeAclsRequest
-    create_acls CreateAclsRequest
-    delete_acls DeleteAclsRequest
-    create_delegation_token CreateDelegationTokenRequest
-    renew_delegation_token RenewDelegationTokenRequest
-    expire_delegation_token ExpireDelegationTokenRequest
-    describe_delegation_token DescribeDelegationTokenRequest
-    describe_client_quotas DescribeClientQuotasRequest
-    alter_client_quotas AlterClientQuotasRequest
-    describe_user_scram_credentials DescribeUserScramCredentialsRequest
-    alter_user_scram_credentials AlterUserScramCredentialsRequest
-    describe_cluster DescribeClusterRequest
-    describe_producers DescribeProducersRequest
-    list_config_resources ListConfigResourcesRequest
-    describe_topic_partitions DescribeTopicPartitionsRequest
-    offset_commit OffsetCommitRequest
-    offset_fetch OffsetFetchRequest
-    join_group JoinGroupRequest
-    heartbeat HeartbeatRequest
-    leave_group LeaveGroupRequest
-    sync_group SyncGroupRequest
-    describe_groups DescribeGroupsRequest
-    list_groups ListGroupsRequest
-    add_partitions_to_txn AddPartitionsToTxnRequest
-    add_offsets_to_txn AddOffsetsToTxnRequest
-    end_txn EndTxnRequest
-    write_txn_markers WriteTxnMarkersRequest
-    txn_offset_commit TxnOffsetCommitRequest
-    delete_groups DeleteGroupsRequest
-    offset_delete OffsetDeleteRequest
-    describe_transactions DescribeTransactionsRequest
-    list_transactions ListTransactionsRequest
-    consumer_group_heartbeat ConsumerGroupHeartbeatRequest
-    consumer_group_describe ConsumerGroupDescribeRequest
-    share_group_heartbeat ShareGroupHeartbeatRequest
-    share_group_describe ShareGroupDescribeRequest
-    share_fetch ShareFetchRequest
-    share_acknowledge ShareAcknowledgeRequest
-    initialize_share_group_state InitializeShareGroupStateRequest
-    read_share_group_state ReadShareGroupStateRequest
-    write_share_group_state WriteShareGroupStateRequest
-    delete_share_group_state DeleteShareGroupStateRequest
-    read_share_group_state_summary ReadShareGroupStateSummaryRequest
-    streams_group_heartbeat StreamsGroupHeartbeatRequest
-    streams_group_describe StreamsGroupDescribeRequest
-    describe_share_group_offsets DescribeShareGroupOffsetsRequest
-    alter_share_group_offsets AlterShareGroupOffsetsRequest
-    delete_share_group_offsets DeleteShareGroupOffsetsRequest
+/// Encodes a request with default values, for an API that [`good_frames`] has no example of.
+fn empty_frame(api: &Api, version: i16) -> Vec<u8> {
+    let body = (common::schema::of(api).request)(version, &mut |_, _| {});
+    encode_request(api, version, 1, Some("hostile"), |out| out.extend_from_slice(&body))
 }
 
 /// Valid requests for every API and version. None of them creates or deletes a topic.

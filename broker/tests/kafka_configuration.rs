@@ -4,14 +4,16 @@
 use std::fs;
 use std::io::Read;
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::{Child, Command};
 
 use ringlog_client::requests;
+use ringlog_testkit::process::Subprocess;
 use ringlog_wire::api::describe_cluster::{self, DescribeClusterRequest, DescribeClusterResponse};
 use ringlog_wire::api::describe_configs::{self, DescribeConfigsResponse};
 use ringlog_wire::api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 
+use crate::common::cli::ringlog;
+use crate::common::process::{await_logged, spawn};
 use crate::common::records::batch;
 use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports};
 use crate::configs::{BROKER, alter};
@@ -47,66 +49,42 @@ struct Place {
     controller: u16,
 }
 
-/// A `ringlog` that is killed when this is dropped.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 impl Place {
     fn new() -> Place {
-        let (dir, one) = (Dir::fresh(), free_ports(3).port());
-        fs::create_dir_all(dir.path()).unwrap();
+        let (dir, one) = (Dir::empty(), free_ports(3).port());
         Place { dir, one, two: one + 1, controller: one + 2 }
     }
 
     /// Runs `ringlog` with a `server.properties` (if not empty), variables and arguments.
-    fn run(&self, file: &str, variables: &str, arguments: &[&str]) -> Running {
+    fn run(&self, file: &str, variables: &str, arguments: &[&str]) -> Subprocess {
         let ports = [("$ONE", self.one), ("$TWO", self.two), ("$CONTROLLER", self.controller)];
         let fill = |text: &str| {
             ports
                 .iter()
                 .fold(text.to_string(), |text, (name, port)| text.replace(name, &port.to_string()))
         };
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog"));
+        let mut command = ringlog("");
         command.current_dir(self.dir.path()).args(arguments.iter().map(|it| fill(it)));
-        command.args([
-            "--shards",
-            "2",
-            "--cpus",
-            "none",
-            "--memory",
-            "128Mi",
-            "--http-listen",
-            "none",
-        ]);
+        command.args("--shards 2 --cpus none --memory 128Mi --http-listen none".split(' '));
         if !file.is_empty() {
             fs::write(self.dir.path().join("server.properties"), fill(file)).unwrap();
             command.args(["--config", "server.properties"]);
         }
         command.envs(fill(variables).split_whitespace().map(|it| it.split_once('=').unwrap()));
-        command.stderr(fs::File::create(self.dir.path().join("log")).unwrap());
-        Running(command.spawn().unwrap())
+        spawn(&mut command, &self.dir.path().join("log"))
     }
 
     /// Like [`Place::run`], and waits until the broker serves.
-    fn serve(&self, file: &str, variables: &str, arguments: &[&str]) -> Running {
+    fn serve(&self, file: &str, variables: &str, arguments: &[&str]) -> Subprocess {
         let mut running = self.run(file, variables, arguments);
-        eventually("the start", || {
-            assert_eq!(running.0.try_wait().unwrap(), None, "{}", self.log());
-            self.log().contains("serving").then_some(())
-        });
+        await_logged(&mut running, "serving");
         running
     }
 
     /// Like [`Place::run`], and returns what the program prints before it fails.
     fn refusal(&self, file: &str, variables: &str, arguments: &[&str]) -> String {
         let mut running = self.run(file, variables, arguments);
-        assert_eq!(eventually("the exit", || running.0.try_wait().unwrap()).code(), Some(1));
+        assert_eq!(running.await_exit(TIMEOUT).unwrap().code(), Some(1));
         self.log()
     }
 

@@ -9,14 +9,16 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use ringlog_simulation::Random;
+use ringlog_testkit::process::run;
 use ringlog_wire::batch::{Batch, BatchHeader};
 use ringlog_wire::records::GroupRecord;
 use serde_json::{Value, json};
 
 use crate::common::Dir;
-use crate::common::process::Launch;
+use crate::common::cli::{outputs, ringlog};
+use crate::common::process::{Launch, Signal};
 use crate::common::records::{batch, batch_of_size, seal};
-use crate::disk::{commit_offset, run};
+use crate::disk::commit_offset;
 
 const KAFKA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/kafka-4.3.1");
 const SEGMENT: &str = "compact-0/00000000000000000473.log";
@@ -27,18 +29,17 @@ const PRODUCERS: &str = "compact-0/00000000000000000473.snapshot";
 const METADATA: &str = "__cluster_metadata-0/00000000000000000117-0000000002.checkpoint";
 
 fn command(words: &str, path: impl AsRef<Path>) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog"));
-    command.arg("log").args(words.split(' ')).arg(path.as_ref());
+    let mut command = ringlog("log");
+    command.args(words.split(' ')).arg(path.as_ref());
     command
 }
 
 /// Runs the tool with `--json`. Returns the exit code and the parsed output lines.
 pub fn tool(words: &str, path: impl AsRef<Path>) -> (i32, Vec<Value>) {
-    let output = command(words, path).arg("--json").output().expect("it runs");
-    let text = String::from_utf8(output.stdout).expect("UTF-8");
+    let (code, text, errors) = outputs(command(words, path).arg("--json"));
     let lines = text.lines().map(|line| serde_json::from_str(line).expect("JSON"));
-    eprint!("{}", String::from_utf8_lossy(&output.stderr));
-    (output.status.code().expect("no signal"), lines.collect())
+    eprint!("{errors}");
+    (code, lines.collect())
 }
 
 pub fn assert_sound(path: impl AsRef<Path>) {
@@ -48,7 +49,7 @@ pub fn assert_sound(path: impl AsRef<Path>) {
 
 fn copy_of_kafka() -> Dir {
     let dir = Dir::fresh();
-    run("cp", &["-rT", KAFKA, dir.path().to_str().unwrap()]).expect("a copy");
+    run("cp", ["-rT", KAFKA, dir.path().to_str().unwrap()]).expect("a copy");
     dir
 }
 
@@ -177,7 +178,7 @@ fn what_a_crash_leaves_is_no_damage_but_a_flipped_bit_in_it_is() {
         client.append(&rolled, 0, batch_of_size(100_000));
     }
     client.append(&short, 0, batch(&[&[0xff; 600]]));
-    broker.stop("KILL");
+    broker.stop(Signal::KILL);
     assert_sound(dir.path());
 
     let metadata = dir.path().join("__cluster_metadata-0/00000000000000000000.log");
@@ -197,7 +198,7 @@ fn what_a_crash_leaves_is_no_damage_but_a_flipped_bit_in_it_is() {
     assert_eq!((code, &lines[0]["kind"]), (0, &json!("note")), "a torn write");
 
     broker.start_again();
-    broker.stop("TERM");
+    broker.stop(Signal::TERM);
     assert_sound(dir.path());
 }
 

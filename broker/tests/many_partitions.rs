@@ -17,6 +17,7 @@ use common::client::{Client, Topic, fetch_request, offsets_request, produce_requ
 use common::records::{self, batch};
 use common::{Broker, Dir, Options};
 use ringlog_client::requests;
+use ringlog_testkit::procfs::Task;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::create_partitions::{self, CreatePartitionsResponse};
 use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
@@ -348,9 +349,7 @@ fn dir(name: &str) -> Dir {
 }
 
 fn resident_bytes() -> u64 {
-    let statm = std::fs::read_to_string("/proc/self/statm").expect("Linux");
-    let pages: u64 = statm.split(' ').nth(1).expect("a second field").parse().expect("pages");
-    pages * 4096
+    Task::own().resident_bytes().unwrap()
 }
 
 #[test]

@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use crate::common::client::Client;
-use crate::common::exposition::{Page, exchange, get, scrape, scrape_fresh};
-use crate::common::process::Launch;
+use crate::common::exposition::{Page, get, scrape, scrape_fresh};
+use crate::common::process::{Launch, Signal};
 use crate::common::records::{batch, batch_of_size};
 use crate::common::{Broker, Options, TIMEOUT, eventually};
 use ringlog_client::requests;
@@ -161,6 +161,17 @@ fn health_and_readiness_answer_with_a_line_of_json() {
     assert_eq!(get(&broker, "/metrics/../etc").0, 404);
 }
 
+/// Sends bytes that need not be HTTP. Returns the response's head and its body.
+fn exchange(to: SocketAddr, request: &[u8]) -> (String, String) {
+    let mut stream = TcpStream::connect(to).expect("the HTTP thread listens");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    stream.write_all(request).expect("it reads");
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).expect("an answer, then an end");
+    let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
+    (head.to_string(), body.to_string())
+}
+
 #[test]
 fn bad_http_hurts_nobody() {
     let broker = Broker::start_with(options(1));
@@ -174,7 +185,8 @@ fn bad_http_hurts_nobody() {
         (&[b'G'; 20_000], "431"),
     ];
     for (request, status) in cases {
-        let (head, _) = exchange(broker.http(), request);
+        let (head, body) = exchange(broker.http(), request);
+        assert!(head.to_lowercase().contains(&format!("content-length: {}", body.len())), "{head}");
         assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{head}");
     }
     // Connections with no request or a partial one are closed to make room for a new one.
@@ -287,12 +299,12 @@ fn a_recovery_is_logged_only_after_a_crash() {
     let mut broker = Launch { flags, ..Launch::default() }.start();
     broker.client().create("orders", 3);
     assert_eq!(broker.lines_with("recover"), Vec::<String>::new());
-    broker.restart("KILL");
+    broker.restart(Signal::KILL);
     assert!(broker.lines_with("recovering the logs")[0].contains("logs=3"));
     assert!(broker.lines_with("the recovery has ended")[0].contains("logs=3"));
     let remaining = "kafka_log_logmanager_remaininglogstorecover";
     assert_eq!(broker.metrics().sum(remaining, &[]), 0.0);
-    broker.restart("TERM");
+    broker.restart(Signal::TERM);
     assert_eq!(broker.lines_with("recover"), Vec::<String>::new());
 }
 

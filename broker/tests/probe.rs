@@ -1,30 +1,23 @@
 //! `ringlog probe`, which is the health check of the container image.
 
-use std::process::Command;
-
-use crate::common::process::{Launch, Process};
+use crate::common::cli::{printed, ringlog};
+use crate::common::process::Launch;
 use crate::common::{eventually, free_ports};
 
 /// Runs the probe with this value of the broker's variable. Returns the exit code and all output.
 fn probe(http_listen: &str, arguments: &[&str]) -> (i32, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog"));
-    command.arg("probe").args(arguments).env("RINGLOG_HTTP_LISTEN", http_listen);
+    let mut command = ringlog("probe");
+    command.args(arguments).env("RINGLOG_HTTP_LISTEN", http_listen);
     // A container often inherits a proxy, which cannot reach the container's loopback.
     command.env("http_proxy", "http://127.0.0.1:1").env_remove("no_proxy").env_remove("NO_PROXY");
-    let output = command.output().expect("it runs");
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
-    (output.status.code().expect("no signal"), text)
-}
-
-fn http_port(process: &Process) -> u16 {
-    process.address.port() + 1
+    printed(&mut command)
 }
 
 #[test]
 fn a_serving_broker_passes_the_probe_at_every_form_of_its_address() {
     let broker = Launch { flags: "--shards 1", ..Launch::default() }.start();
     for host in ["", "0.0.0.0", "127.0.0.1", "localhost"] {
-        let address = format!("{host}:{}", http_port(&broker));
+        let address = format!("{host}:{}", broker.http().port());
         eventually("a passed probe", || {
             let (code, text) = probe(&address, &[]);
             (code == 0 && text.contains(r#""status":"ready""#)).then_some(())
@@ -36,7 +29,7 @@ fn a_serving_broker_passes_the_probe_at_every_form_of_its_address() {
 fn a_broker_that_waits_for_its_controller_fails_the_probe() {
     let flags = format!("--shards 1 --node-id 2 --join {}", free_ports(1)).leak();
     let broker = Launch { flags, ..Launch::default() }.start_unready();
-    let address = format!(":{}", http_port(&broker));
+    let address = format!(":{}", broker.http().port());
     for (question, words) in [("ready", "is not ready"), ("health", "is not healthy")] {
         // The first moments of a start count as healthy.
         let failed = || Some(probe(&address, &[question])).filter(|(code, _)| *code != 0);

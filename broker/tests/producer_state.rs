@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::common::eventually;
-use crate::common::process::Launch;
+use crate::common::process::{Launch, Signal};
 use crate::common::records::{batch, batch_of_size, idempotent};
 
 #[test]
@@ -18,8 +18,8 @@ fn a_clean_restart_knows_five_batches_without_reading_the_log() {
         }
         offsets.push(client.append(&topic, 0, idempotent(7, 0, sequence, 1)));
     }
-    broker.restart("TERM");
-    let read = broker.proc_number("io", "rchar:");
+    broker.restart(Signal::TERM);
+    let read = broker.task().bytes_read().unwrap();
     assert!(read < 4_000_000, "{read} bytes of 20 MB were read");
     let mut client = broker.client();
     let retried = (0..5).map(|sequence| client.append(&topic, 0, idempotent(7, 0, sequence, 1)));
@@ -70,9 +70,9 @@ fn five_thousand_partitions_restart_quickly_and_checkpoint_without_a_pause() {
         std::thread::sleep(Duration::from_millis(2));
     }
     waits.sort_unstable_by(|a, b| b.cmp(a));
-    let resident_mib = broker.proc_number("status", "VmHWM:") >> 10;
+    let resident_mib = broker.task().peak_bytes().unwrap() >> 20;
     assert_eq!(broker.lines_with("ERROR"), [""; 0]);
-    let restart = broker.restart("TERM");
+    let restart = broker.restart(Signal::TERM);
     println!("longest writes {:?}, {resident_mib} MiB, restart {restart:?}", &waits[..5]);
     assert_eq!(broker.client().append(&topic, 0, idempotent(0, 0, 0, 1)), 1, "a retry");
     assert!(waits[0] < Duration::from_millis(50));

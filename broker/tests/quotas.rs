@@ -1,7 +1,6 @@
 //! Quotas, on a broker with 2 shards. A test that needs a client to stay throttled gives it a
 //! throttle time of hours, and releases it by changing the quota.
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use ringlog_client::requests;
@@ -13,6 +12,7 @@ use ringlog_wire::api::produce::ProduceResponse;
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::message::Message;
 
+use crate::common::cli::Cli;
 use crate::common::client::{Topic, fetch_request, produce_request};
 use crate::common::exposition::scrape_fresh;
 use crate::common::records::{batch_of_size, read};
@@ -29,11 +29,7 @@ fn start(set: &[&'static str]) -> (Broker, Topic) {
 
 /// Runs `ringlog quota` with the words of `line`. Returns its output or its error message.
 fn try_quota(broker: &Broker, line: &str) -> Result<String, String> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog"));
-    command.args(["quota", "--bootstrap-server", &broker.address().to_string()]);
-    let output = command.args(line.split(' ')).output().expect("it runs");
-    let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    Cli::of(broker).attempt(&format!("quota {line}"))
 }
 
 #[track_caller]

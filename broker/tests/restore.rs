@@ -3,26 +3,25 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::process::Command;
 
 use ringlog_client::requests;
 use ringlog_partition::tier::backup::{Backup, METADATA_KEY};
 use ringlog_partition::tier::manifest;
 use ringlog_partition::tier::manifest::Manifest;
+use ringlog_testkit::http;
 use ringlog_wire::api::init_producer_id::{self, InitProducerIdRequest, InitProducerIdResponse};
 use ringlog_wire::api::offset_fetch::{self, OffsetFetchResponse};
 
-use crate::commands::Cli;
+use crate::common::cli::{Cli, printed, ringlog};
 use crate::common::client::Topic;
-use crate::common::exposition::exchange;
+use crate::common::cluster::Cluster;
 use crate::common::records::{batch_at, read};
-use crate::common::{Client, Dir, TIMEOUT, eventually, free_ports, now_ms};
+use crate::common::{Dir, TIMEOUT, eventually, now_ms};
 use crate::configs::{BROKER, set};
 use crate::monitoring::commit_all;
 
-const RINGLOG: &str = env!("CARGO_BIN_EXE_ringlog");
 /// Each segment holds one record, so the bucket gets all records of a partition but the last.
 const TIERED: &str = "--config remote.storage.enable=true --config internal.segment.bytes=4096";
 const VALUE_BYTES: usize = 3000;
@@ -32,9 +31,7 @@ struct Bucket(Dir);
 
 impl Bucket {
     fn new() -> Bucket {
-        let dir = Dir::fresh();
-        fs::create_dir_all(dir.path()).unwrap();
-        Bucket(dir)
+        Bucket(Dir::empty())
     }
 
     fn url(&self) -> String {
@@ -75,15 +72,8 @@ impl Bucket {
     }
 
     fn verify(&self) -> (i32, String) {
-        told(Command::new(RINGLOG).args(["log", "verify", &self.url()]))
+        printed(ringlog("log verify").arg(self.url()))
     }
-}
-
-/// The exit code of a command, and all that it has printed.
-fn told(command: &mut Command) -> (i32, String) {
-    let output = command.output().unwrap();
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    (output.status.code().expect("no signal"), text)
 }
 
 #[track_caller]
@@ -94,96 +84,53 @@ fn assert_told((code, text): (i32, String), expected_code: i32, expected: &[&str
 /// The nodes of one cluster. Dropping them kills them and deletes their data directories.
 struct Nodes {
     ids: Vec<u16>,
-    running: Vec<Child>,
-    dir: Dir,
-    first_port: u16,
-    url: String,
-    /// The flags that set the retention.
-    retention: &'static str,
-}
-
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        for child in &mut self.running {
-            let _ = child.kill().and_then(|()| child.wait());
-        }
-        for id in self.ids.iter().filter(|_| std::thread::panicking()) {
-            let log = fs::read_to_string(self.data(*id).with_extension("log"));
-            eprintln!("node {id}:\n{}", log.unwrap_or_default());
-        }
-    }
+    cluster: Cluster,
 }
 
 impl Nodes {
     fn new(bucket: &Bucket, ids: &[u16]) -> Nodes {
-        let (dir, first_port) = (Dir::fresh(), free_ports(3 * ids.len()).port());
-        fs::create_dir_all(dir.path()).unwrap();
-        let (url, retention) = (bucket.url(), "--set log.retention.hours=-1");
-        Nodes { ids: ids.to_vec(), running: Vec::new(), dir, first_port, url, retention }
+        let mut cluster = Cluster::new();
+        cluster.retention = "--set log.retention.hours=-1";
+        cluster.settings = vec![
+            format!("ringlog.remote.storage={}", bucket.url()),
+            "remote.log.manager.task.interval.ms=100".into(),
+            "offsets.topic.num.partitions=2".into(),
+            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer".into(),
+            "super.users=User:ANONYMOUS".into(),
+        ];
+        Nodes { ids: ids.to_vec(), cluster }
     }
 
-    /// The addresses of a node for clients, for controllers and for HTTP.
-    fn addresses(&self, id: u16) -> [SocketAddr; 3] {
-        let at = self.ids.iter().position(|it| *it == id).unwrap() as u16;
-        [0, 1, 2].map(|kind| ([127, 0, 0, 1], self.first_port + 3 * at + kind).into())
-    }
-
-    fn data(&self, id: u16) -> PathBuf {
-        self.dir.path().join(id.to_string())
+    /// The ids for `--voters`, which a single node does not have.
+    fn voters(&self) -> Vec<u16> {
+        if self.ids.len() > 1 { self.ids.clone() } else { Vec::new() }
     }
 
     /// `ringlog` with these first words and a node's options.
     fn command(&self, words: &str, id: u16) -> Command {
-        let ([clients, _, http], mut command) = (self.addresses(id), Command::new(RINGLOG));
-        let flags = format!(
-            "{words} --node-id {id} --listen {clients} --http-listen {http} --shards {} \
-             --cpus none --memory 128M --spin-micros 0 --remote-storage {} {} \
-             --set remote.log.manager.task.interval.ms=100 --set offsets.topic.num.partitions=2 \
-             --set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer \
-             --set super.users=User:ANONYMOUS",
-            1 + id % 2,
-            self.url,
-            self.retention
-        );
-        command.args(flags.split_whitespace()).arg("--data-dir").arg(self.data(id));
-        if self.ids.len() > 1 {
-            let voter = |id: &u16| format!("{id}@{}", self.addresses(*id)[1]);
-            command.args(["--voters", &Vec::from_iter(self.ids.iter().map(voter)).join(",")]);
-            command.arg("--set=broker.session.timeout.ms=15000");
-        }
-        command
+        self.cluster.command(words, id, &self.voters())
     }
 
     fn restore(&self, flags: &str) -> (i32, String) {
-        told(&mut self.command(&format!("restore {flags}"), self.ids[0]))
+        printed(&mut self.command(&format!("restore {flags}"), self.ids[0]))
     }
 
     /// Starts the nodes, the first of them last, and waits until their cluster is healthy.
     fn start(mut self) -> Nodes {
         for &id in self.ids.iter().rev() {
-            let log = fs::File::create(self.data(id).with_extension("log")).unwrap();
-            self.running.push(self.command("", id).stderr(log).spawn().unwrap());
+            self.cluster.start(id, &self.voters());
         }
         let (brokers, seconds) = (self.ids.len(), TIMEOUT.as_secs());
-        let wait = format!("cluster status --brokers {brokers} --wait {seconds}");
-        let (code, out, err) = self.cli().run(&wait, b"");
-        assert_told((code, out + &err), 0, &["is healthy"]);
+        self.cluster.expect(&format!("status --brokers {brokers} --wait {seconds}"), "is healthy");
         self
     }
 
     fn cli(&self) -> Cli {
-        Cli(self.addresses(self.ids[0])[0].to_string())
+        self.cluster.cli(self.ids[0])
     }
 
     fn get(&self, path: &str) -> String {
-        let request = format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n");
-        exchange(self.addresses(self.ids[0])[2], request.as_bytes()).1
-    }
-
-    /// Tries `attempt` on every node, until it has succeeded on one.
-    fn on_any<T>(&self, what: &str, attempt: impl Fn(&mut Client) -> Option<T>) -> T {
-        let on = |id: &u16| attempt(&mut Client::connect(self.addresses(*id)[0]));
-        eventually(what, || self.ids.iter().find_map(on))
+        http::get(self.cluster.http_address(self.ids[0]), path).unwrap().1
     }
 
     fn create(&self, name: &str, flags: &str) -> Topic {
@@ -196,7 +143,7 @@ impl Nodes {
     /// Writes one large record for each letter. Returns the offset of the last.
     fn write(&self, topic: &Topic, index: i32, letters: &str) -> i64 {
         let write = |letter| {
-            self.on_any("a write", |client| {
+            self.cluster.on_any("a write", |client| {
                 let records = batch_at(now_ms(), &[&[letter; VALUE_BYTES]]);
                 let response = client.produce(topic, index, records);
                 response.error_code.is_none().then_some(response.base_offset)
@@ -210,7 +157,7 @@ impl Nodes {
         let mut letters = String::new();
         loop {
             let offset = letters.len() as i64;
-            let records = self.on_any("a fetch", |client| {
+            let records = self.cluster.on_any("a fetch", |client| {
                 let fetched = client.fetch(topic, index, offset);
                 let records = read(&fetched.records.unwrap_or_default());
                 let is_final = !records.is_empty() || fetched.high_watermark == offset;
@@ -224,7 +171,7 @@ impl Nodes {
     }
 
     fn commit(&self, group: &str, topic: &str, partitions: i32, offset: i64) {
-        self.on_any("a commit", |it| {
+        self.cluster.on_any("a commit", |it| {
             commit_all(it, group, topic, partitions, offset).then_some(())
         });
     }
@@ -232,7 +179,7 @@ impl Nodes {
     /// The offsets of a group in the first answer that is no error, by topic and partition.
     fn committed(&self, group: &str) -> Vec<i64> {
         let request = requests::offset_fetch(group, None);
-        self.on_any("the committed offsets", |client| {
+        self.cluster.on_any("the committed offsets", |client| {
             let told: OffsetFetchResponse = client.call(&offset_fetch::API, 5, &request);
             let partitions = told.topics.iter().flat_map(|topic| &topic.partitions);
             told.error_code.is_none().then(|| partitions.map(|it| it.committed_offset).collect())
@@ -241,7 +188,7 @@ impl Nodes {
 
     fn new_producer_id(&self) -> i64 {
         let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
-        self.on_any("a producer id", |client| {
+        self.cluster.on_any("a producer id", |client| {
             let told: InitProducerIdResponse = client.call(&init_producer_id::API, 1, &request);
             told.error_code.is_none().then_some(told.producer_id)
         })
@@ -317,9 +264,9 @@ fn a_node_is_restored_beside_its_running_predecessor_and_then_once_more() {
     // A restore that was interrupted just before its last step has to be repeated.
     let third = Nodes::new(&bucket, &[1]);
     assert_told(third.restore("--yes"), 0, &[]);
-    let mark = third.data(1).join("ringlog.properties");
+    let mark = third.cluster.data(1).join("ringlog.properties");
     fs::write(&mark, fs::read_to_string(&mark).unwrap().replace("ready", "restoring")).unwrap();
-    assert_told(told(&mut third.command("", 1)), 1, &["run `ringlog restore` again"]);
+    assert_told(printed(&mut third.command("", 1)), 1, &["run `ringlog restore` again"]);
     assert_told(third.restore("--yes"), 0, &[]);
     let third = third.start();
     assert_eq!(third.committed("billing"), [0, 4, 1]);
@@ -340,7 +287,7 @@ fn three_nodes_lose_their_disks_and_a_group_continues_where_it_had_committed() {
     drop(old);
 
     let new = Nodes::new(&bucket, &[4, 5, 6]);
-    assert_told(told(&mut new.command("restore --yes", 5)), 1, &["only on node 4"]);
+    assert_told(printed(&mut new.command("restore --yes", 5)), 1, &["only on node 4"]);
     assert_told(new.restore("--yes"), 0, &["replicas: 4,5,6", "the others with empty directories"]);
     let new = new.start();
     assert_eq!(new.committed("billing"), [2, 2, 2]);
@@ -449,7 +396,7 @@ fn a_restored_node_keeps_old_records_without_the_lost_nodes_settings() {
     let month_ago_ms = now_ms() - 30 * 86_400_000;
     for letter in *b"abc" {
         let records = batch_at(month_ago_ms, &[&[letter; VALUE_BYTES]]);
-        Client::connect(old.addresses(1)[0]).append(&orders, 0, records);
+        old.cluster.client(1).append(&orders, 0, records);
     }
     old.commit("billing", "orders", 1, 1);
     bucket.await_end(&orders, 0, 2);
@@ -457,7 +404,8 @@ fn a_restored_node_keeps_old_records_without_the_lost_nodes_settings() {
     drop(old);
 
     let mut new = Nodes::new(&bucket, &[2]);
-    new.retention = "--set log.initial.task.delay.ms=0 --set log.retention.check.interval.ms=100";
+    new.cluster.retention =
+        "--set log.initial.task.delay.ms=0 --set log.retention.check.interval.ms=100";
     let report = new.restore("--yes");
     let new = new.start();
     // The records of this topic show when retention has run.
@@ -474,7 +422,7 @@ fn a_dynamic_key_does_not_reach_the_bucket() {
     const KEY: &str = "listener.name.outside.ssl.keystore.key";
     let bucket = Bucket::new();
     let old = Nodes::new(&bucket, &[1]).start();
-    set(&mut Client::connect(old.addresses(1)[0]), BROKER, "1", &[&format!("{KEY}=very-secret")]);
+    set(&mut old.cluster.client(1), BROKER, "1", &[&format!("{KEY}=very-secret")]);
     old.create("orders", TIERED);
     old.commit("billing", "orders", 1, 0);
     bucket.await_backups("orders", 1, 0);

@@ -5,7 +5,7 @@ use ringlog_wire::api::list_offsets::EARLIEST;
 
 use crate::common::client::{Client, Topic};
 use crate::common::exposition::scrape_fresh;
-use crate::common::process::Launch;
+use crate::common::process::{Launch, Signal};
 use crate::common::records::{batch, batch_at, idempotent};
 use crate::common::{Broker, Options, eventually, now_ms};
 use crate::deleting::{bases, create_with, delete};
@@ -114,7 +114,7 @@ fn a_kill_does_not_undo_an_acknowledged_delete_records() {
         client.append(&topic, index, batch(&[b"a", b"b", b"c"]));
         assert_eq!(delete(&mut client, &topic, index, 2), (2, ErrorCode::None));
     }
-    process.restart("KILL");
+    process.restart(Signal::KILL);
     for index in 0..2 {
         assert_eq!(process.client().offset_as(4, &topic, index, EARLIEST).offset, 2);
     }

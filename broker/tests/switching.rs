@@ -1,10 +1,12 @@
 //! Apache Kafka data directories that a broker must refuse. The broker and `ringlog check` run as
 //! processes, and must give the same verdict without changing anything.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
 
+use ringlog_testkit::process::everything_of;
+
+use crate::common::cli::program;
 use crate::common::{Broker, Dir};
 
 const META: (&str, &str) = (
@@ -20,35 +22,26 @@ const JOIN_WITH_RETENTION: &str = "--join 127.0.0.1:1 --set log.retention.ms=-1"
 
 fn write(dir: &Dir, files: &[(&str, &str)]) {
     for (name, content) in files {
-        let path = dir.path().join(name);
-        fs::create_dir_all(path.parent().expect("it is in a directory")).expect("a directory");
-        fs::write(path, content).expect("a file");
+        dir.write(name, content);
     }
-}
-
-fn contents(dir: &Dir) -> BTreeMap<String, Vec<u8>> {
-    let read = |name: &String| fs::read(dir.path().join(name)).expect("a file");
-    dir.files().iter().map(|(name, _)| (name.clone(), read(name))).collect()
 }
 
 /// Runs `ringlog`. Returns whether it succeeded, and its standard output and standard error.
 fn run(command: Option<&str>, dir: &Dir, flags: &str) -> (bool, String) {
     let mut ringlog = Command::new("timeout");
-    ringlog.args(["60", env!("CARGO_BIN_EXE_ringlog")]).args(command);
+    ringlog.args(["60", &program()]).args(command);
     ringlog.arg("--data-dir").arg(dir.path());
     ringlog.args("--listen 127.0.0.1:0 --http-listen none --shards 1 --memory 64M".split(' '));
-    let output = ringlog.args(flags.split_whitespace()).output().expect("it runs");
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
-    (output.status.success(), text)
+    everything_of(ringlog.args(flags.split_whitespace())).unwrap()
 }
 
 #[track_caller]
 fn assert_refused_untouched(dir: &Dir, flags: &str, words: &str) {
-    let before = contents(dir);
+    let before = dir.contents();
     for command in [Some("check"), None] {
         let (has_succeeded, text) = run(command, dir, flags);
         assert!(!has_succeeded && text.contains(words), "{command:?}: {words:?} is not in {text}");
-        assert!(contents(dir) == before, "{command:?} has changed the directory ({words})");
+        assert!(dir.contents() == before, "{command:?} has changed the directory ({words})");
     }
 }
 
@@ -96,9 +89,9 @@ fn check_reads_a_single_nodes_metadata_without_changing_it() {
     assert!(!has_succeeded && text.contains("another broker has it locked"), "{text}");
 
     let dir = broker.stop();
-    let before = contents(&dir);
+    let before = dir.contents();
     let (has_succeeded, text) = run(Some("check"), &dir, "");
-    assert!(has_succeeded && contents(&dir) == before, "{text}");
+    assert!(has_succeeded && dir.contents() == before, "{text}");
 
     let log = "__cluster_metadata-0/00000000000000000000.log";
     let mut damaged = before[log].clone();

@@ -20,7 +20,7 @@ use ringlog_wire::api::offset_for_leader_epoch::{
 };
 use ringlog_wire::batch::Compression;
 
-use crate::commands::Cli;
+use crate::common::cli::Cli;
 use crate::common::client::{Client, Topic, fetch_request};
 use crate::common::exposition::{get, scrape_fresh};
 use crate::common::records::{self, batch_at, compressed};
@@ -65,8 +65,7 @@ impl Store for Bucket {
 
 impl Bucket {
     fn new() -> Arc<Bucket> {
-        let dir = Dir::fresh();
-        std::fs::create_dir_all(dir.path()).unwrap();
+        let dir = Dir::empty();
         let url = format!("file://{}", dir.path().display());
         let store = ringlog_bucket::open(&url, &Default::default()).unwrap();
         Arc::new(Bucket { dir, store, weather: Mutex::default() })

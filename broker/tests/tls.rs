@@ -3,7 +3,6 @@
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::process::Command;
 
 use ringlog_client::Bootstrap;
 use ringlog_client::requests;
@@ -14,8 +13,9 @@ use ringlog_wire::api::describe_configs::{self, DescribeConfigsResponse};
 use ringlog_wire::api::fetch::{self, FetchResponse};
 use ringlog_wire::client::encode_request;
 
+use crate::common::cli::{outputs, ringlog};
 use crate::common::client::fetch_request;
-use crate::common::process::{Launch, Process};
+use crate::common::process::{Launch, Process, Signal};
 use crate::common::records::{batch, values};
 use crate::common::tls::{Authority, connect, handshake, version_1_and_its_offspring};
 use crate::common::{Client, Dir, eventually, free_ports};
@@ -33,7 +33,6 @@ struct Site {
 impl Site {
     fn new() -> Site {
         let site = Site { authority: Authority::new("test"), dir: Dir::fresh() };
-        fs::create_dir_all(site.dir.path()).unwrap();
         site.write("key", &site.authority.issue("broker", 3000));
         site.write("trust", &site.authority.pem());
         site
@@ -45,8 +44,7 @@ impl Site {
 
     /// Replaces a file in one step, and returns its path.
     fn write(&self, name: &str, text: &str) -> String {
-        fs::write(self.path("next"), text).unwrap();
-        fs::rename(self.path("next"), self.path(name)).unwrap();
+        fs::rename(self.dir.write("next", text), self.path(name)).unwrap();
         self.path(name)
     }
 
@@ -267,7 +265,7 @@ fn a_request_changes_the_store_and_resolves_no_placeholder_and_shows_no_secret()
     let told = format!("{told:?} {} {:?}", broker.get("/metrics").1, broker.lines_with(""));
     assert!(told.contains("key-2") && !told.contains("hunter"));
 
-    broker.restart("TERM");
+    broker.restart(Signal::TERM);
     assert!(site.shown(broker.address) == second, "the setting holds from the first connection on");
 }
 
@@ -280,7 +278,7 @@ fn a_broker_does_not_start_without_the_store_that_a_request_has_given_it() {
     let change = format!("{KEY_STORE}={}", site.write("key-2", &store));
     let mut admin = connect(broker.address, &site.user("a"));
     assert_eq!(alter(&mut admin, BROKER, "1", &[&change]).0, ErrorCode::None);
-    broker.stop("TERM");
+    broker.stop(Signal::TERM);
     site.write("key-2", "garbage");
     let log = launch.refusal();
     assert!(log.contains("cannot use the TLS settings that were given to this broker"), "{log}");
@@ -391,9 +389,8 @@ fn a_check_warns_of_open_listeners_and_of_old_certificates() {
             site.path("key"),
             site.path("trust")
         );
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog"));
-        command.args(["check", "--shards", "1", "--config", &site.write("s.properties", &file)]);
-        let out = String::from_utf8(command.output().unwrap().stdout).unwrap();
+        let file = site.write("s.properties", &file);
+        let (_, out, _) = outputs(ringlog("check --shards 1 --config").arg(file));
         assert!(out.contains("would run"), "{out}");
         out.lines().filter(|line| line.starts_with("warn")).collect::<Vec<_>>().join("\n")
     };

@@ -1,23 +1,18 @@
 //! Runs the `ringlog` binary as users do, to test `ringlog topic`, log lines and the HTTP address.
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::Read;
 use std::net::TcpListener;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::Command;
 
-use crate::common::{Broker, Dir, Options, eventually, free_ports};
+use ringlog_testkit::process::Subprocess;
 
-const RINGLOG: &str = env!("CARGO_BIN_EXE_ringlog");
+use crate::common::cli::{Cli, outputs, ringlog};
+use crate::common::process::{Signal, await_logged};
+use crate::common::{Broker, Dir, Options, free_ports};
 
 /// Runs `ringlog topic …` against a broker. Returns the exit code, stdout and stderr.
 fn topic(broker: &Broker, args: &[&str]) -> (i32, String, String) {
-    let bootstrap = broker.address().to_string();
-    told(Command::new(RINGLOG).arg("topic").args(args).args(["--bootstrap-server", &bootstrap]))
-}
-
-fn told(command: &mut Command) -> (i32, String, String) {
-    let Output { status, stdout, stderr } = command.output().expect("it runs");
-    let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
-    (status.code().expect("no signal"), text(stdout), text(stderr))
+    outputs(Cli::of(broker).command("topic").args(args))
 }
 
 #[test]
@@ -85,79 +80,34 @@ fn a_broker_that_is_not_there_is_told_with_what_to_do() {
     let free = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound");
     let server = free.to_string();
     let args = ["topic", "list", "--bootstrap-server", &server];
-    let (code, out, err) = told(Command::new(RINGLOG).args(args));
+    let (code, out, err) = outputs(ringlog("").args(args));
     assert_eq!((code, &*out), (3, ""));
     assert!(err.contains(&server) && err.contains("--bootstrap-server"), "{err}");
-    let (code, ..) = told(Command::new(RINGLOG).args(["topic", "destroy"]));
+    let (code, ..) = outputs(ringlog("").args(["topic", "destroy"]));
     assert_eq!(code, 2, "a command that is none");
 }
 
-/// A `ringlog` that serves until it is dropped.
-struct Program {
-    child: Child,
-    errors: BufReader<std::process::ChildStderr>,
-    _dir: Dir,
+/// Runs a broker on a new directory, calls `meanwhile`, and stops the broker cleanly.
+/// Returns what it has written to stderr.
+fn log_of(command: &mut Command, meanwhile: impl FnOnce(&mut Subprocess)) -> String {
+    let dir = Dir::empty();
+    let [data, output, log] = ["data", "output", "log"].map(|name| dir.path().join(name));
+    command.args(["--cpus", "none", "--memory", "64M", "--data-dir"]).arg(data);
+    let mut broker = Subprocess::spawn("ringlog", command, &output, &log).unwrap();
+    await_logged(&mut broker, "serving");
+    meanwhile(&mut broker);
+    assert!(broker.terminate().unwrap().success());
+    broker.log_text()
 }
 
-impl Program {
-    /// Starts `ringlog` with these arguments, on ports that the system picks.
-    fn start(args: &[&str]) -> Program {
-        Program::start_on("127.0.0.1:0", "1", args)
-    }
-
-    fn start_on(listen: &str, shards: &str, args: &[&str]) -> Program {
-        let dir = Dir::fresh();
-        let mut command = Command::new(RINGLOG);
-        command.args(["--listen", listen, "--shards", shards]);
-        command.args(["--cpus", "none", "--memory", "64M", "--data-dir"]).arg(dir.path());
-        command.args(args).stderr(Stdio::piped());
-        let mut child = command.spawn().expect("it runs");
-        let errors = BufReader::new(child.stderr.take().expect("piped"));
-        Program { child, errors, _dir: dir }
-    }
-
-    /// Reads log lines up to and including the first one that contains `word`.
-    fn lines_until(&mut self, word: &str) -> Vec<String> {
-        let mut lines = Vec::new();
-        loop {
-            let mut line = String::new();
-            let count = self.errors.read_line(&mut line).expect("UTF-8");
-            assert!(count > 0, "it ended without {word:?}: {lines:?}");
-            lines.push(line);
-            if lines[lines.len() - 1].contains(word) {
-                return lines;
-            }
-        }
-    }
-
-    fn signal(&self, name: &str) {
-        let id = self.child.id().to_string();
-        assert!(Command::new("kill").args([name, &id]).status().expect("kill runs").success());
-    }
-
-    fn stop(mut self) -> String {
-        self.signal("-TERM");
-        let mut rest = String::new();
-        self.errors.read_to_string(&mut rest).expect("UTF-8");
-        let status = eventually("the end", || self.child.try_wait().expect("a child"));
-        assert!(status.success(), "{status}: {rest}");
-        rest
-    }
-}
-
-impl Drop for Program {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
+/// The flags of a broker with 1 shard, on a port that the system picks.
+const SMALL: &str = "--listen 127.0.0.1:0 --shards 1";
 
 #[test]
 fn json_log_lines_are_json() {
-    let mut program = Program::start(&["--log-format", "json", "--http-listen", "127.0.0.1:0"]);
-    let lines = program.lines_until("\"serving\"");
-    let rest = program.stop();
-    let all: Vec<&str> = lines.iter().map(String::as_str).chain(rest.lines()).collect();
+    let flags = ["--log-format", "json", "--http-listen", "127.0.0.1:0"];
+    let log = log_of(ringlog(SMALL).args(flags), |_| {});
+    let all: Vec<&str> = log.lines().collect();
     assert!(all.len() >= 4, "{all:?}");
     for line in &all {
         let json: serde_json::Value = serde_json::from_str(line).expect(line);
@@ -165,7 +115,8 @@ fn json_log_lines_are_json() {
             assert!(json.get(field).is_some(), "{line}");
         }
     }
-    let serving: serde_json::Value = serde_json::from_str(&lines[lines.len() - 1]).expect("JSON");
+    let line = all.iter().find(|line| line.contains("\"serving\"")).expect("the start");
+    let serving: serde_json::Value = serde_json::from_str(line).expect("JSON");
     for field in ["version", "node_id", "shards", "partitions", "data_dir"] {
         assert!(serving["fields"].get(field).is_some(), "{field}: {serving}");
     }
@@ -173,13 +124,10 @@ fn json_log_lines_are_json() {
 
 #[test]
 fn text_log_lines_have_no_colours_in_a_file_and_are_filtered() {
-    let mut program = Program::start(&["--http-listen", "none"]);
-    let lines = program.lines_until("serving");
-    let rest = program.stop();
-    assert!(lines.iter().all(|line| !line.contains('\u{1b}')), "{lines:?}");
-    assert!(rest.contains("stopped cleanly"), "{rest}");
+    let log = log_of(ringlog(SMALL).args(["--http-listen", "none"]), |_| {});
+    assert!(!log.contains('\u{1b}') && log.contains("stopped cleanly"), "{log}");
     let args = ["--log", "tracing=off,[", "--http-listen", "none"];
-    let (code, _, err) = told(Command::new(RINGLOG).args(args));
+    let (code, _, err) = outputs(ringlog("").args(args));
     assert_eq!(code, 1);
     assert!(err.contains("--log"), "{err}");
 }
@@ -188,16 +136,15 @@ const SAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/ringlog.toml")
 
 /// Writes `text` to `my.toml` in `dir`, and builds the command `ringlog ARGS --config my.toml`.
 fn with_file(dir: &Dir, text: &str, args: &[&str]) -> Command {
-    std::fs::create_dir_all(dir.path()).expect("a directory");
-    std::fs::write(dir.path().join("my.toml"), text).expect("a file");
-    let mut command = Command::new(RINGLOG);
+    dir.write("my.toml", text);
+    let mut command = ringlog("");
     command.current_dir(dir.path()).args(args).args(["--config", "my.toml"]);
     command
 }
 
 #[track_caller]
 fn assert_fails_with(command: &mut Command, start: &str) {
-    let (code, _, err) = told(command);
+    let (code, _, err) = outputs(command);
     assert!(code != 0 && err.starts_with(&format!("ringlog: {start}")), "{code}: {err}");
 }
 
@@ -205,17 +152,14 @@ fn assert_fails_with(command: &mut Command, start: &str) {
 fn the_sample_configuration_serves_two_shards_as_one_broker_on_a_host_name() {
     let listen = format!("localhost:{}", free_ports(1).port());
     let args = ["--config", SAMPLE, "--http-listen", "localhost:0"];
-    let mut program = Program::start_on(&listen, "2", &args);
-    program.lines_until("serving");
-    let topic = |args: &[&str]| {
-        told(Command::new(RINGLOG).args(["topic", "--bootstrap-server", &listen]).args(args)).1
-    };
-    topic(&["create", "--topic", "t"]);
-    let described = topic(&["describe", "--topic", "t"]);
+    let (cli, mut described) = (Cli(listen.clone()), String::new());
+    log_of(ringlog("--shards 2 --listen").arg(listen).args(args), |_| {
+        cli.out("topic create --topic t");
+        described = cli.out("topic describe --topic t");
+    });
     let rows = described.lines().skip_while(|line| !line.contains("LEADER")).skip(1);
     let leaders: Vec<_> = rows.filter_map(|row| row.split_whitespace().nth(1)).collect();
     assert_eq!(leaders, ["1"; 4], "the sample's num.partitions, all on node 1: {described}");
-    program.stop();
 }
 
 #[test]
@@ -224,7 +168,7 @@ fn every_commented_line_of_the_sample_configuration_is_valid() {
     let lines = sample.lines().filter(|line| !line.starts_with("# "));
     let text = lines.map(|line| line.trim_start_matches('#')).collect::<Vec<_>>().join("\n");
     let args = ["check", "--data-dir", "data", "--cpus", "none"];
-    let (code, out, err) = told(&mut with_file(&Dir::fresh(), &text, &args));
+    let (code, out, err) = outputs(&mut with_file(&Dir::fresh(), &text, &args));
     assert_eq!(code, 0);
     let expected = ["no active controller", "io_uring is not available"];
     assert!(err.lines().all(|line| expected.iter().any(|it| line.contains(it))), "{err}");
@@ -250,21 +194,21 @@ fn an_unwritable_data_directory_gets_the_advice_of_check() {
     // Not even root can create a directory in `/sys`.
     let mut command = with_file(&dir, "data-dir = '/sys/ringlog'\nhttp-listen = 'none'", &[]);
     assert_fails_with(&mut command, "my.toml:1: data-dir /sys/ringlog: ");
-    assert!(told(&mut command).2.contains("give it to the user that runs ringlog"));
+    assert!(outputs(&mut command).2.contains("give it to the user that runs ringlog"));
 }
 
 #[test]
 fn sighup_is_logged_and_does_not_count_as_a_request_to_stop() {
-    let mut program = Program::start(&["--http-listen", "none"]);
-    program.lines_until("serving");
-    program.signal("-HUP");
-    program.lines_until("SIGHUP is ignored");
-    assert!(program.stop().contains("stopped cleanly"));
+    let log = log_of(ringlog(SMALL).args(["--http-listen", "none"]), |broker| {
+        broker.signal(Signal::HUP).unwrap();
+        await_logged(broker, "SIGHUP is ignored");
+    });
+    assert!(log.contains("stopped cleanly"));
 }
 
 #[test]
 fn help_says_what_the_program_does_and_lists_only_flags_that_apply() {
-    let help = |args: &[&str]| told(Command::new(RINGLOG).args(args).arg("--help")).1;
+    let help = |args: &[&str]| outputs(ringlog("").args(args).arg("--help")).1;
     assert!(help(&[]).starts_with("Ringlog stores streams of events"));
     assert!(help(&["check"]).starts_with("Check whether") && help(&["check"]).contains("--memory"));
     for text in [help(&["topic"]), help(&["topic", "create"])] {
@@ -275,7 +219,7 @@ fn help_says_what_the_program_does_and_lists_only_flags_that_apply() {
 
 #[test]
 fn help_groups_the_flags_under_headings() {
-    let (_, help, _) = told(Command::new(RINGLOG).arg("--help"));
+    let (_, help, _) = outputs(ringlog("").arg("--help"));
     let order = ["\nNetwork:", "--listen <", "\nCluster:", "--join <", "\nStorage:", "--io <"];
     let places = order.map(|text| help.find(text).unwrap_or_else(|| panic!("{text}: {help}")));
     assert!(places.is_sorted(), "{help}");
@@ -284,14 +228,14 @@ fn help_groups_the_flags_under_headings() {
 #[test]
 fn version_names_the_commit() {
     let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("RINGLOG_COMMIT"));
-    let (code, out, _) = told(Command::new(RINGLOG).arg("--version"));
+    let (code, out, _) = outputs(ringlog("").arg("--version"));
     assert_eq!((code, out), (0, format!("ringlog {version} (commit {commit})\n")));
 }
 
 #[test]
 fn completions_name_the_commands_and_flags() {
     for shell in ["bash", "zsh", "fish"] {
-        let (code, script, _) = told(Command::new(RINGLOG).args(["completions", shell]));
+        let (code, script, _) = outputs(ringlog("").args(["completions", shell]));
         assert_eq!(code, 0, "{shell}");
         for word in ["data-dir", "bootstrap-server", "verify"] {
             assert!(script.contains(word), "the script for {shell} lacks {word}");
@@ -309,7 +253,7 @@ fn a_broker_that_hangs_up_is_reported_in_plain_words() {
         let _ = stream.read_to_end(&mut Vec::new());
     });
     let create = ["topic", "create", "--topic", "orders", "--bootstrap-server", &bootstrap];
-    let (code, _, err) = told(Command::new(RINGLOG).args(create));
+    let (code, _, err) = outputs(ringlog("").args(create));
     assert_eq!(code, 3);
     assert!(err.contains("closed the connection without answering"), "{err}");
     peer.join().expect("it does not panic");

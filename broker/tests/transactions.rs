@@ -2,6 +2,7 @@
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
+use crate::common::cli::Cli;
 use crate::common::client::{Topic, fetch_request, produce_request};
 use crate::common::records::{build, values};
 use crate::common::{Broker, Client, Options, eventually, now_ms};
@@ -452,7 +453,7 @@ fn the_coordinators_write_what_apache_kafka_can_write_again() {
 #[test]
 fn the_consume_command_can_leave_out_aborted_and_open_transactions() {
     let broker = Broker::start();
-    let (topic, cli) = (broker.client().create("t", 1), crate::commands::Cli::of(&broker));
+    let (topic, cli) = (broker.client().create("t", 1), Cli::of(&broker));
     let mut producer = init(&broker, "one");
     for (value, end) in [("a", Some(true)), ("b", Some(false)), ("c", Some(true)), ("d", None)] {
         assert_eq!(producer.add(&broker, &topic, 0), ErrorCode::None);

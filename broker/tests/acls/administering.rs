@@ -1,7 +1,5 @@
 //! Creating, listing and deleting ACLs, and what an operator sees of refusals.
 
-use std::process::Command;
-
 use ringlog_metadata::access::Operation::Read;
 use ringlog_metadata::access::Resource;
 use ringlog_metadata::access::acls::{ALLOW, ANY, MATCH};
@@ -12,6 +10,7 @@ use ringlog_wire::api::heartbeat::{self, HeartbeatRequest, HeartbeatResponse};
 use ringlog_wire::message::Message;
 
 use super::{GUEST, acl, close_to_others, connect, create, guest, holes, of_guest, start, with};
+use crate::common::cli::Cli;
 use crate::common::process::Launch;
 use crate::common::{Broker, Client, eventually};
 
@@ -89,13 +88,7 @@ fn refusals_are_counted_and_logged_at_a_limited_rate_without_control_characters(
 
 /// Runs `ringlog acl`. Returns the rows that it prints, or its error.
 fn run(broker: &Broker, words: &str) -> Result<Vec<String>, String> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog"));
-    command.arg("acl").args(words.split(' '));
-    let output = command.arg(format!("--bootstrap-server={}", broker.address())).output().unwrap();
-    if !output.status.success() {
-        return Err(String::from_utf8(output.stderr).unwrap());
-    }
-    let table = String::from_utf8(output.stdout).unwrap();
+    let table = Cli::of(broker).attempt(&format!("acl {words}"))?;
     Ok(table.lines().skip(1).map(|row| Vec::from_iter(row.split_whitespace()).join(" ")).collect())
 }
 

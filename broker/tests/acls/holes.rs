@@ -18,7 +18,7 @@ use super::cases::envelope_of;
 use super::{AUTHORIZER, GUEST, acl, connect, create, grant, guest, revoke, start, with};
 use crate::common::client::{Topic, fetch_request, produce_request};
 use crate::common::exposition::scrape_fresh;
-use crate::common::process::Launch;
+use crate::common::process::{Launch, Signal};
 use crate::common::records::{batch, batch_of_size};
 use crate::common::{Broker, Client, Dir, LONG_MS, Options, eventually, free_ports};
 
@@ -503,7 +503,7 @@ fn a_controller_without_an_authorizer_reports_acls_and_does_not_start_again() {
     let mut second = launch.clone().start_unready();
     eventually("the report", || second.get("/health").1.contains(PROBLEM).then_some(()));
     assert_eq!((second.get("/health").0, second.lines_with(PROBLEM).len()), (503, 1));
-    second.stop("TERM");
+    second.stop(Signal::TERM);
     let log = launch.refusal();
     assert!(log.contains(PROBLEM), "{log}");
 }

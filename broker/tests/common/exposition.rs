@@ -1,187 +1,21 @@
-//! Scrapes the broker's metrics with a strict parser of Prometheus' text format.
+//! Reads the HTTP pages of a [`Broker`].
 
-use std::collections::{BTreeMap, HashSet};
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use super::{Broker, TIMEOUT};
+use ringlog_testkit::http;
+pub use ringlog_testkit::metrics::Page;
 
-/// A sample's name and labels, sorted.
-pub type Series = (String, BTreeMap<String, String>);
-
-/// A parsed `/metrics` page.
-#[derive(Debug, Default)]
-pub struct Page {
-    /// The type of each metric family, by family name.
-    pub kinds: BTreeMap<String, String>,
-    /// The value of each series.
-    pub samples: BTreeMap<Series, f64>,
-}
-
-impl Page {
-    /// Reads a page; any line that is not valid fails the test.
-    pub fn read(text: &str) -> Page {
-        assert!(text.ends_with('\n'), "the last line ends too");
-        let mut page = Page::default();
-        let (mut helped, mut family) = (HashSet::new(), String::new());
-        for line in text.lines() {
-            if let Some(rest) = line.strip_prefix("# HELP ") {
-                let (name, help) = rest.split_once(' ').expect("a name and a help");
-                assert!(helped.insert(name.to_string()), "{name} has one HELP");
-                assert!(!help.is_empty(), "{line}");
-            } else if let Some(rest) = line.strip_prefix("# TYPE ") {
-                let (name, kind) = rest.split_once(' ').expect("a name and a type");
-                assert!(helped.contains(name), "{name}: HELP comes before TYPE");
-                assert!(["counter", "gauge", "histogram"].contains(&kind), "{line}");
-                // The naming rules of `promtool check metrics`.
-                assert_eq!(name.ends_with("_total"), kind == "counter", "{line}");
-                let reserved = ["_bucket", "_sum", "_count"].iter().any(|end| name.ends_with(end));
-                assert!(!reserved, "{name} ends like a histogram's series");
-                let before = page.kinds.insert(name.to_string(), kind.to_string());
-                assert_eq!(before, None, "{name} has one TYPE");
-                family = name.to_string();
-            } else {
-                let (series, value) = sample(line);
-                let base = match page.kinds[&family].as_str() {
-                    "histogram" => ["_bucket", "_sum", "_count"]
-                        .iter()
-                        .find_map(|end| series.0.strip_suffix(end))
-                        .unwrap_or_else(|| panic!("{line}")),
-                    _ => &series.0,
-                };
-                assert_eq!(base, family, "samples stand with their family: {line}");
-                assert_eq!(page.samples.insert(series, value), None, "twice: {line}");
-            }
-        }
-        page.check_histograms();
-        page
-    }
-
-    fn check_histograms(&self) {
-        for name in self.kinds.iter().filter(|(_, kind)| *kind == "histogram").map(|(n, _)| n) {
-            let mut buckets: BTreeMap<BTreeMap<String, String>, Vec<(f64, f64)>> = BTreeMap::new();
-            for ((sample, labels), value) in &self.samples {
-                if *sample == format!("{name}_bucket") {
-                    let mut labels = labels.clone();
-                    let bound = labels.remove("le").expect("a bucket has a bound");
-                    let bound = bound.parse().expect("a bound is a number");
-                    buckets.entry(labels).or_default().push((bound, *value));
-                }
-            }
-            for (labels, mut found) in buckets {
-                found.sort_by(|a, b| a.0.total_cmp(&b.0));
-                assert!(found.is_sorted_by(|a, b| a.0 < b.0 && a.1 <= b.1), "{name} {labels:?}");
-                let (last, count) = found[found.len() - 1];
-                assert_eq!(last, f64::INFINITY, "{name} {labels:?}");
-                assert_eq!(self.samples[&(format!("{name}_count"), labels)], count);
-            }
-        }
-    }
-
-    /// The value of one series.
-    pub fn get(&self, name: &str, labels: &[(&str, &str)]) -> Option<f64> {
-        let labels = labels.iter().map(|(name, value)| (name.to_string(), value.to_string()));
-        self.samples.get(&(name.to_string(), labels.collect())).copied()
-    }
-
-    /// The sum of all series of metric `name` that have at least these labels.
-    pub fn sum(&self, name: &str, labels: &[(&str, &str)]) -> f64 {
-        let fits = |(series, _): &(&Series, &f64)| {
-            let has = |(name, value): &(&str, &str)| {
-                series.1.get(*name).is_some_and(|found| found == value)
-            };
-            series.0 == name && labels.iter().all(has)
-        };
-        self.samples.iter().filter(fits).map(|(_, value)| value).sum()
-    }
-
-    /// Fails if a counter or histogram series of this page is smaller or missing in `later`.
-    pub fn check_monotonic(&self, later: &Page) {
-        for (series, value) in &self.samples {
-            let is_gauge = self.kinds.get(&series.0).is_some_and(|kind| kind == "gauge");
-            if !is_gauge {
-                let now = later.samples.get(series).copied();
-                assert!(now.is_some_and(|now| now >= *value), "{series:?}: {value} → {now:?}");
-            }
-        }
-    }
-}
-
-fn is_name(text: &str) -> bool {
-    let first = text.chars().next().is_some_and(|c| c.is_ascii_alphabetic() || c == '_');
-    first && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
-}
-
-fn sample(line: &str) -> (Series, f64) {
-    let end = line.find(['{', ' ']).unwrap_or_else(|| panic!("no value: {line:?}"));
-    let (name, mut rest) = line.split_at(end);
-    assert!(is_name(name), "{line:?}");
-    let mut labels = BTreeMap::new();
-    if let Some(inner) = rest.strip_prefix('{') {
-        rest = inner;
-        loop {
-            let (label, after) = rest.split_once("=\"").unwrap_or_else(|| panic!("{line:?}"));
-            assert!(is_name(label), "{line:?}");
-            let (value, after) = quoted(after);
-            assert_eq!(labels.insert(label.to_string(), value), None, "{line:?}");
-            match after.strip_prefix(',') {
-                Some(more) => rest = more,
-                None => {
-                    rest = after.strip_prefix('}').unwrap_or_else(|| panic!("{line:?}"));
-                    break;
-                }
-            }
-        }
-    }
-    let value = rest.strip_prefix(' ').unwrap_or_else(|| panic!("{line:?}"));
-    let value = value.parse().unwrap_or_else(|_| panic!("not a number: {line:?}"));
-    ((name.to_string(), labels), value)
-}
-
-/// Returns a label's value up to its closing quote, and the text after the quote.
-fn quoted(text: &str) -> (String, &str) {
-    let mut value = String::new();
-    let mut chars = text.char_indices();
-    while let Some((at, c)) = chars.next() {
-        match c {
-            '"' => return (value, &text[at + 1..]),
-            '\\' => value.push(match chars.next() {
-                Some((_, 'n')) => '\n',
-                Some((_, c @ ('\\' | '"'))) => c,
-                other => panic!("no such escape: {other:?}"),
-            }),
-            c => value.push(c),
-        }
-    }
-    panic!("a label without an end: {text:?}");
-}
-
-/// Sends an HTTP request. Returns the response's head (status line and headers) and its body.
-pub fn exchange(to: SocketAddr, request: &[u8]) -> (String, String) {
-    let mut stream = TcpStream::connect(to).expect("the HTTP thread listens");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-    stream.write_all(request).expect("it reads");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer, then an end");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("a head");
-    (head.to_string(), body.to_string())
-}
+use super::Broker;
 
 /// Sends an HTTP GET request, and returns the status code and the body.
 pub fn get(broker: &Broker, path: &str) -> (u16, String) {
-    let request = format!("GET {path} HTTP/1.1\r\nHost: test\r\n\r\n");
-    let (head, body) = exchange(broker.http(), request.as_bytes());
-    let length = head.lines().find_map(|line| line.strip_prefix("Content-Length: "));
-    assert_eq!(length, Some(&*body.len().to_string()));
-    (head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status"), body)
+    http::get(broker.http(), path).expect("an answer")
 }
 
 /// Scrapes `/metrics`. The values may be slightly out of date.
 pub fn scrape(broker: &Broker) -> Page {
     // On a slow machine, a shard may miss the HTTP thread's deadline.
-    let page = || Some(get(broker, "/metrics")).filter(|(status, _)| *status == 200);
-    Page::read(&super::eventually("a page of metrics", page).1)
+    super::eventually("a page of metrics", || Page::scrape(broker.http()).ok())
 }
 
 /// Scrapes `/metrics` after a short wait, so that the values include everything before the call.

@@ -4,7 +4,9 @@
 #![allow(dead_code, reason = "each test file uses its own part of this")]
 #![allow(clippy::disallowed_methods, reason = "a test stands outside: it has a clock and sockets")]
 
+pub mod cli;
 pub mod client;
+pub mod cluster;
 pub mod exposition;
 pub mod oracle;
 pub mod process;
@@ -12,75 +14,22 @@ pub mod records;
 pub mod schema;
 pub mod tls;
 
-use std::net::{SocketAddr, TcpListener};
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant, SystemTime};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
 pub use client::Client;
 use ringlog_broker::serve::{self, Clocks, Server};
 use ringlog_config::{Config, Flags, Io, Machine};
+pub use ringlog_testkit::{TemporaryFolder as Dir, free_ports, now_ms};
 
 /// How long a test waits for anything before it fails. The timeout is meant to detect hangs, and is
 /// long enough for a slow machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A value for `max_wait_ms` that is longer than [`TIMEOUT`]. If a test receives the response to
 /// such a fetch, the broker must have answered before the wait expired.
 pub const LONG_MS: i32 = 240_000;
-
-/// A test's private directory, which is removed on drop.
-#[derive(Debug)]
-pub struct Dir(PathBuf);
-
-impl Dir {
-    /// Picks an unused temporary path. The directory is not created.
-    pub fn fresh() -> Dir {
-        static COUNT: AtomicU32 = AtomicU32::new(0);
-        let name = format!(
-            "ringlog-test-{}-{}",
-            std::process::id(),
-            COUNT.fetch_add(1, Ordering::Relaxed)
-        );
-        Dir::at(std::env::temp_dir().join(name))
-    }
-
-    /// Uses `path`, and removes any directory that is already there.
-    pub fn at(path: PathBuf) -> Dir {
-        let _ = std::fs::remove_dir_all(&path);
-        Dir(path)
-    }
-
-    pub fn path(&self) -> &Path {
-        &self.0
-    }
-
-    /// The relative path and size of every file in the directory tree, sorted by path.
-    pub fn files(&self) -> Vec<(String, u64)> {
-        let mut found = Vec::new();
-        collect(&self.0, &self.0, &mut found);
-        found.sort();
-        found
-    }
-}
-
-fn collect(root: &Path, dir: &Path, found: &mut Vec<(String, u64)>) {
-    // The broker may remove a directory during this walk.
-    for entry in std::fs::read_dir(dir).into_iter().flatten() {
-        let path = entry.expect("an entry").path();
-        if path.is_dir() {
-            collect(root, &path, found);
-        } else {
-            let name = path.strip_prefix(root).expect("below the root").display().to_string();
-            found.push((name, path.metadata().map_or(0, |metadata| metadata.len())));
-        }
-    }
-}
-
-impl Drop for Dir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
 
 /// Delays the first retention check by a day. Most tests' records have timestamps in 1970, and must
 /// not expire when a test runs slowly.
@@ -119,10 +68,48 @@ impl Options {
     }
 }
 
-/// A broker that serves until it is dropped.
+/// A node in this process, which is stopped cleanly when this is dropped.
+pub struct Embedded(Option<Server>);
+
+impl Embedded {
+    /// Starts a node and waits until it serves. `configure` must choose new ports in each call.
+    pub fn start(configure: impl Fn() -> Config) -> (Embedded, Config) {
+        for _ in 0..20 {
+            let config = configure();
+            match serve::start(config.clone(), clocks()) {
+                Ok(server) => {
+                    wait_until("the unfencing", || server.has_served());
+                    return (Embedded(Some(server)), config);
+                }
+                // Another test took the port after it was chosen. Retry with a new port.
+                Err(why) if why.contains("cannot listen") => {}
+                Err(why) => panic!("the broker does not start: {why}"),
+            }
+        }
+        panic!("no free ports");
+    }
+
+    /// The address of the node's HTTP server, which must be enabled.
+    pub fn http(&self) -> SocketAddr {
+        self.0.as_ref().and_then(Server::http_address).expect("it listens")
+    }
+}
+
+impl Drop for Embedded {
+    fn drop(&mut self) {
+        let server = self.0.take().expect("it runs");
+        server.stop();
+        let ended = server.wait();
+        if !std::thread::panicking() {
+            ended.expect("no shard died, and the stop was clean");
+        }
+    }
+}
+
+/// A broker that serves until it is dropped. It stops before its directory is removed.
 pub struct Broker {
-    server: Option<Server>,
-    dir: Option<Dir>,
+    node: Embedded,
+    dir: Dir,
     pub options: Options,
     pub config: Config,
 }
@@ -145,20 +132,12 @@ impl Broker {
 
     /// Starts a broker on `dir`, with a configuration that no option can express.
     pub fn start_changed(dir: Dir, options: Options, change: impl Fn(&mut Config)) -> Broker {
-        for _ in 0..20 {
+        let (node, config) = Embedded::start(|| {
             let mut config = resolve(dir.path(), &options);
             change(&mut config);
-            match serve::start(config.clone(), clocks()) {
-                Ok(server) => {
-                    eventually("the unfencing", || server.has_served().then_some(()));
-                    return Broker { server: Some(server), dir: Some(dir), options, config };
-                }
-                // Another test took the port after it was chosen. Retry with a new port.
-                Err(why) if why.contains("cannot listen") => {}
-                Err(why) => panic!("the broker does not start: {why}"),
-            }
-        }
-        panic!("no free ports");
+            config
+        });
+        Broker { node, dir, options, config }
     }
 
     /// Asserts that a broker refuses to start on `path`, and returns the error message.
@@ -179,11 +158,11 @@ impl Broker {
     }
 
     pub fn server(&self) -> &Server {
-        self.server.as_ref().expect("it runs")
+        self.node.0.as_ref().expect("it runs")
     }
 
     pub fn dir(&self) -> &Dir {
-        self.dir.as_ref().expect("it runs")
+        &self.dir
     }
 
     /// The address of the broker's first listener.
@@ -193,8 +172,7 @@ impl Broker {
 
     /// The address of the broker's HTTP server. Panics unless [`Options::http`] enabled the server.
     pub fn http(&self) -> SocketAddr {
-        let server = self.server.as_ref().expect("it runs");
-        server.http_address().expect("it listens")
+        self.node.http()
     }
 
     /// Connects a new client. Any shard may accept the connection.
@@ -203,30 +181,14 @@ impl Broker {
     }
 
     /// Stops the broker cleanly and returns its directory.
-    pub fn stop(mut self) -> Dir {
-        self.end().expect("a clean stop");
-        self.dir.take().expect("it ran")
+    pub fn stop(self) -> Dir {
+        self.dir
     }
 
     /// Stops the broker cleanly and starts it again on the same directory.
     pub fn restart(self) -> Broker {
         let options = self.options.clone();
         Broker::start_on(self.stop(), options)
-    }
-
-    fn end(&mut self) -> Result<(), String> {
-        let Some(server) = self.server.take() else { return Ok(()) };
-        server.stop();
-        server.wait()
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        let ended = self.end();
-        if !std::thread::panicking() {
-            ended.expect("no shard died, and the stop was clean");
-        }
     }
 }
 
@@ -253,31 +215,14 @@ fn clocks() -> Clocks {
     Clocks { wall_ms: now_ms, now: Instant::now }
 }
 
-/// Milliseconds since 1970.
-pub fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("after 1970");
-    since.as_millis() as i64
-}
-
-/// Finds `count` consecutive free ports below the ephemeral range, and returns the first address.
-pub fn free_ports(count: usize) -> SocketAddr {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    for _ in 0..1000 {
-        let step = NEXT.fetch_add(count as u32, Ordering::Relaxed);
-        let base = 12_000 + ((std::process::id() * 97 + step) % 20_000) as u16;
-        let address = |port: usize| SocketAddr::from(([127, 0, 0, 1], base + port as u16));
-        let held: Result<Vec<_>, _> =
-            (0..count).map(|port| TcpListener::bind(address(port))).collect();
-        if held.is_ok() {
-            return address(0);
-        }
-    }
-    panic!("no free ports");
-}
-
 /// Polls `check` until it returns a value. Fails after [`TIMEOUT`].
 pub fn eventually<T>(what: &str, check: impl FnMut() -> Option<T>) -> T {
     eventually_within(TIMEOUT, what, check)
+}
+
+/// Polls `condition` until it holds. Fails after [`TIMEOUT`].
+pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    eventually(what, || condition().then_some(()));
 }
 
 /// Like [`eventually`], but with a custom timeout.
@@ -286,12 +231,6 @@ pub fn eventually_within<T>(
     what: &str,
     mut check: impl FnMut() -> Option<T>,
 ) -> T {
-    let begun = Instant::now();
-    loop {
-        if let Some(found) = check() {
-            return found;
-        }
-        assert!(begun.elapsed() < timeout, "{what} did not happen");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    let found = ringlog_testkit::retry(timeout, POLL_INTERVAL, || check().ok_or(()));
+    found.unwrap_or_else(|()| panic!("{what} did not happen"))
 }

@@ -1,14 +1,33 @@
-//! Runs the broker as a separate process, for tests of limits, clocks, kills and log lines. Set
-//! `RINGLOG_BINARY` to test a different binary, such as a release build.
+//! Runs the broker as a separate process, for tests of limits, clocks, kills and log lines.
 
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
-use std::path::PathBuf;
-use std::process::{Child, Command};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use super::exposition::{Page, exchange};
-use super::{Client, Dir, eventually, free_ports};
+use ringlog_testkit::http;
+use ringlog_testkit::metrics::Page;
+pub use ringlog_testkit::process::Signal;
+use ringlog_testkit::process::Subprocess;
+use ringlog_testkit::procfs::Task;
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+
+use super::{Client, Dir, TIMEOUT, cli, eventually, free_ports, wait_until};
+
+/// Starts a command of `ringlog`. Its output replaces the file `log`.
+pub fn spawn(command: &mut Command, log: &Path) -> Subprocess {
+    fs::write(log, "").expect("a file");
+    Subprocess::spawn("ringlog", command, log, log).unwrap()
+}
+
+/// Waits until a process has logged `text`. Fails at once if the process exits.
+pub fn await_logged(process: &mut Subprocess, text: &str) {
+    wait_until(text, || {
+        assert_eq!(process.exit_status().unwrap(), None);
+        process.log_text().contains(text)
+    });
+}
 
 /// How a [`Process`] is started.
 #[derive(Clone, Debug, Default)]
@@ -18,7 +37,7 @@ pub struct Launch {
     /// A command that executes the broker under its own process id, separated by spaces.
     pub wrapper: &'static str,
     /// The limit of open files.
-    pub descriptors: Option<usize>,
+    pub descriptors: Option<u64>,
     pub environment: Vec<(&'static str, String)>,
     /// The data directory, if not a temporary one.
     pub data: Option<PathBuf>,
@@ -26,7 +45,7 @@ pub struct Launch {
 
 /// A running `ringlog`, killed when dropped.
 pub struct Process {
-    child: Child,
+    child: Subprocess,
     launch: Launch,
     scratch: Dir,
     pub address: SocketAddr,
@@ -45,44 +64,36 @@ impl Launch {
 
     /// Starts the broker and waits for its HTTP port to open, but not for readiness.
     pub fn start_unready(self) -> Process {
-        let (scratch, address) = (Dir::fresh(), free_ports(2));
-        fs::create_dir_all(scratch.path()).expect("a directory");
-        let process =
-            Process { child: self.spawn(&scratch, address), launch: self, scratch, address };
-        eventually("the HTTP port", || TcpStream::connect(http_of(address)).ok());
+        let process = self.begin();
+        eventually("the HTTP port", || TcpStream::connect(process.http()).ok());
         process
     }
 
     /// Starts a broker that must refuse to run, and returns its log.
     pub fn refusal(self) -> String {
-        let (scratch, address) = (Dir::fresh(), free_ports(2));
-        fs::create_dir_all(scratch.path()).expect("a directory");
-        let mut process =
-            Process { child: self.spawn(&scratch, address), launch: self, scratch, address };
-        let status = eventually("the refusal", || process.child.try_wait().expect("our child"));
-        assert!(!status.success());
-        process.lines_with("").join("\n")
+        let mut process = self.begin();
+        assert!(!process.child.await_exit(TIMEOUT).unwrap().success());
+        process.child.log_text()
     }
 
-    fn spawn(&self, scratch: &Dir, address: SocketAddr) -> Child {
-        let binary = std::env::var("RINGLOG_BINARY");
-        let log = fs::File::create(scratch.path().join("log")).expect("a file");
-        Command::new("prlimit")
-            .args(self.descriptors.map(|count| format!("--nofile={count}")))
-            .arg("--")
-            .args(self.wrapper.split_whitespace())
-            .arg(binary.as_deref().unwrap_or(env!("CARGO_BIN_EXE_ringlog")))
+    fn begin(self) -> Process {
+        let (scratch, address) = (Dir::empty(), free_ports(2));
+        Process { child: self.spawn(&scratch, address), launch: self, scratch, address }
+    }
+
+    fn spawn(&self, scratch: &Dir, address: SocketAddr) -> Subprocess {
+        let limit = self.descriptors.map_or(String::new(), |count| format!("ulimit -n {count} &&"));
+        let mut command = Command::new("sh");
+        command
+            .args(["-c", &format!("{limit} exec {} \"$@\"", self.wrapper), "sh", &cli::program()])
             .args(["--cpus", "none", "--data-dir"])
             .arg(self.data.clone().unwrap_or(scratch.path().join("data")))
             .args(["--listen", &address.to_string()])
             .args(["--http-listen", &http_of(address).to_string()])
             .args(["--set", super::NO_RETENTION_CHECK])
             .args(self.flags.split_whitespace())
-            .envs(self.environment.clone())
-            .stdout(log.try_clone().expect("a handle"))
-            .stderr(log)
-            .spawn()
-            .expect("prlimit (util-linux) is installed")
+            .envs(self.environment.clone());
+        spawn(&mut command, &scratch.path().join("log"))
     }
 }
 
@@ -92,8 +103,12 @@ impl Process {
         eventually("readiness", || (self.get("/ready").0 == 200).then_some(()));
     }
 
-    pub fn id(&self) -> u32 {
-        self.child.id()
+    pub fn task(&self) -> Task {
+        self.child.task()
+    }
+
+    pub fn http(&self) -> SocketAddr {
+        http_of(self.address)
     }
 
     pub fn client(&self) -> Client {
@@ -101,16 +116,15 @@ impl Process {
     }
 
     /// Stops the process with `signal` and starts it again. Returns how long the start took.
-    pub fn restart(&mut self, signal: &str) -> Duration {
+    pub fn restart(&mut self, signal: Signal) -> Duration {
         self.stop(signal);
         self.start_again()
     }
 
     /// Sends `signal` to the process and waits for it to exit.
-    pub fn stop(&mut self, signal: &str) {
-        let kill = format!("kill -{signal} {}", self.child.id());
-        assert!(Command::new("sh").args(["-c", &kill]).status().expect("a shell").success());
-        eventually("the stop", || self.child.try_wait().expect("it is our child"));
+    pub fn stop(&mut self, signal: Signal) {
+        self.child.signal(signal).unwrap();
+        self.child.await_exit(TIMEOUT).unwrap();
     }
 
     /// Starts the process again after [`Process::stop`]. Returns how long the start took.
@@ -125,61 +139,36 @@ impl Process {
     }
 
     /// Sets the soft limit of open files.
-    pub fn limit_descriptors(&self, count: usize) {
-        let arguments = [format!("--pid={}", self.child.id()), format!("--nofile={count}:")];
-        assert!(Command::new("prlimit").args(arguments).status().expect("prlimit").success());
-    }
-
-    /// The process's directory in `/proc`.
-    pub fn proc_dir(&self) -> PathBuf {
-        format!("/proc/{}", self.child.id()).into()
-    }
-
-    pub fn open_descriptors(&self) -> usize {
-        fs::read_dir(format!("/proc/{}/fd", self.child.id())).expect("it runs").count()
-    }
-
-    /// The number that follows `key` in `/proc/PID/file`.
-    pub fn proc_number(&self, file: &str, key: &str) -> u64 {
-        let text = fs::read_to_string(format!("/proc/{}/{file}", self.child.id())).unwrap();
-        let line = text.lines().find_map(|line| line.strip_prefix(key)).expect("the key");
-        line.split_whitespace().next().unwrap().parse().expect("a number")
+    pub fn limit_descriptors(&self, count: u64) {
+        let maximum = self.launch.descriptors.or(getrlimit(Resource::Nofile).maximum);
+        let limit = Rlimit { current: Some(count), maximum };
+        prlimit(Pid::from_raw(self.child.id() as i32), Resource::Nofile, limit).unwrap();
     }
 
     /// The lines logged since the last start that contain `text`.
     pub fn lines_with(&self, text: &str) -> Vec<String> {
-        let log = fs::read_to_string(self.scratch.path().join("log")).unwrap_or_default();
+        let log = self.child.log_text();
         log.lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
     }
 
     /// Fails if the broker has panicked since its last start, even if it has survived that.
     pub fn assert_no_panic(&self) {
-        let log = self.lines_with("");
-        if let Some(at) = log.iter().position(|line| line.contains("panicked at")) {
-            panic!("the broker has panicked:\n{}", log[at..log.len().min(at + 40)].join("\n"));
-        }
+        self.child.check_no_panic().unwrap_or_else(|why| panic!("{why}"));
     }
 
     /// Sends an HTTP GET request, and returns the status code and the body.
     pub fn get(&self, path: &str) -> (u16, String) {
-        let request = format!("GET {path} HTTP/1.1\r\n\r\n");
-        let (head, body) = exchange(http_of(self.address), request.as_bytes());
-        (head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status"), body)
+        http::get(self.http(), path).expect("an answer")
     }
 
     pub fn metrics(&self) -> Page {
-        Page::read(&self.get("/metrics").1)
+        Page::scrape(self.http()).unwrap()
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        if std::thread::panicking() {
-            let log = self.lines_with("");
-            log[log.len().saturating_sub(30)..].iter().for_each(|line| println!("{line}"));
-        } else {
+        if !std::thread::panicking() {
             self.assert_no_panic();
         }
     }

@@ -1,11 +1,10 @@
 //! A broker process with some state, whose memory and CPU time are measured from outside.
 
-use std::fs;
 use std::io::Write;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
+use ringlog_testkit::procfs::Task;
 use ringlog_wire::api::{self, Api};
 use ringlog_wire::client::encode_request;
 use ringlog_wire::edit::{Editor, Field};
@@ -38,7 +37,7 @@ pub struct Node {
     pub process: Process,
     pub controller: SocketAddr,
     pub topic: Topic,
-    shard: PathBuf,
+    shard: Task,
     batch: Vec<u8>,
     start_bytes: u64,
 }
@@ -57,7 +56,7 @@ impl Node {
             true => process.client().create("t", 50),
             false => Topic { name: "t".into(), id: Uuid([7; 16]) },
         };
-        let start_bytes = process.proc_number("status", "RssFile:") << 10;
+        let start_bytes = process.task().number("status", "RssFile:").unwrap() << 10;
         let batch = records::batch(&[b"value"]);
         let node = Node { process, controller, topic, shard, batch, start_bytes };
         if has_rights {
@@ -136,7 +135,7 @@ impl Node {
 
     /// The most memory that the process has had beyond its program and `--memory`.
     pub fn peak_bytes(&self) -> u64 {
-        let peak = self.process.proc_number("status", "VmHWM:") << 10;
+        let peak = self.process.task().peak_bytes().unwrap();
         peak.saturating_sub(self.start_bytes + POOL_BYTES)
     }
 
@@ -147,10 +146,7 @@ impl Node {
 
     /// The CPU time that all threads have used.
     pub fn process_cpu(&self) -> Duration {
-        let text = fs::read_to_string(self.process.proc_dir().join("stat")).expect("it runs");
-        // The user time and the system time, in ticks of 10 ms.
-        let ticks = text.split(' ').skip(13).take(2).map(|it| it.parse::<u64>().expect("a number"));
-        Duration::from_millis(10 * ticks.sum::<u64>())
+        self.process.task().cpu_time().unwrap()
     }
 
     /// Runs `work` beside a client that asks the shard again and again. Returns the most CPU time
@@ -176,11 +172,9 @@ impl Node {
 }
 
 /// The shard's directory in `/proc`. Other threads have the same name, but serve no requests.
-fn find_shard(process: &Process) -> PathBuf {
-    let threads = fs::read_dir(process.proc_dir().join("task")).expect("it runs").flatten();
-    let named = threads.map(|it| it.path()).filter(|it| {
-        fs::read_to_string(it.join("comm")).is_ok_and(|name| name.starts_with("ringlog-shard"))
-    });
+fn find_shard(process: &Process) -> Task {
+    let threads = process.task().threads().unwrap().into_iter();
+    let named = threads.filter(|it| it.read("comm").starts_with("ringlog-shard"));
     let before: Vec<_> = named.map(|it| (cpu_of(&it), it)).collect();
     let (mut client, request) = (process.client(), frame(&api::fetch::API, 4, &mut |_, _| {}));
     loop {
@@ -193,9 +187,8 @@ fn find_shard(process: &Process) -> PathBuf {
     }
 }
 
-fn cpu_of(thread: &std::path::Path) -> Duration {
-    let text = fs::read_to_string(thread.join("schedstat")).expect("the thread runs");
-    Duration::from_nanos(text.split(' ').next().and_then(|it| it.parse().ok()).expect("a number"))
+fn cpu_of(thread: &Task) -> Duration {
+    thread.thread_time().expect("the thread runs")
 }
 
 /// The name of the field at `path`.

@@ -106,13 +106,13 @@ fn only_contained_panics_are_survived() {
         assert_eq!(contain(|| panic!("inside")), Err::<(), _>("inside".into()));
         panic!("the last panic");
     }
-    let output = Command::new("prlimit")
-        .args(["--core=0", "--"])
+    let output = Command::new("sh")
+        .args(["-c", "ulimit -c 0 && exec \"$@\"", "sh"])
         .arg(std::env::current_exe().unwrap())
         .args(["only_contained_panics_are_survived", "--nocapture"])
         .env(CHILD, "1")
         .output()
-        .expect("prlimit (util-linux) is installed");
+        .expect("a shell");
     let log = String::from_utf8_lossy(&output.stderr);
     assert!(log.contains("the last panic"), "{log}");
     assert_eq!(output.status.signal(), Some(Signal::ABORT.as_raw()), "{log}");

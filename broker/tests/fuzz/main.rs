@@ -23,7 +23,7 @@ use std::sync::Mutex;
 use std::time::Instant;
 
 use actor::{Actor, Counts, Target};
-use common::process::{Launch, Process};
+use common::process::{Launch, Process, Signal};
 use common::{Dir, free_ports, schema};
 use fastrand::Rng;
 use ringlog_simulation::seeds;
@@ -46,9 +46,7 @@ fn variable(name: &str) -> Option<u64> {
 }
 
 fn start(dir: &Dir, controller: SocketAddr, shards: usize) -> Process {
-    let file = dir.path().join("server.properties");
-    std::fs::create_dir_all(dir.path()).expect("a directory");
-    std::fs::write(&file, SETTINGS).expect("a file");
+    let file = dir.write("server.properties", SETTINGS);
     let flags = format!(
         "--config {} --shards {shards} --memory 256M --node-id 1 --voters 1@{controller} \
          --set log.initial.task.delay.ms=0",
@@ -63,7 +61,7 @@ fn round(seed: u64, counts: &Mutex<Counts>) {
     let (mut random, dir, controller) = (Rng::with_seed(seed), Dir::fresh(), free_ports(1));
     let mut node = start(&dir, controller, random.usize(1..=2));
     let mut actors = Vec::from_iter((0..ACTORS).map(|_| Actor::new(random.fork(), counts)));
-    for signal in [Some("KILL"), Some("TERM"), None] {
+    for signal in [Some(Signal::KILL), Some(Signal::TERM), None] {
         let target = Target { broker: node.address, controller, is_expendable: signal.is_none() };
         std::thread::scope(|scope| {
             for actor in &mut actors {

@@ -7,13 +7,12 @@ mod sockets;
 mod users;
 
 use std::net::SocketAddr;
-use std::time::Instant;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use jsonwebtoken::{Algorithm, EncodingKey};
-use ringlog_broker::serve::{self, Clocks, Server};
 use ringlog_config::{Config, Flags, Machine, Sources};
+use ringlog_testkit::http;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::sasl_authenticate::{
     self, SaslAuthenticateRequest, SaslAuthenticateResponse,
@@ -23,8 +22,7 @@ use ringlog_wire::sasl::Mechanism;
 use ringlog_wire::sasl::scram::Hash;
 use serde_json::{Value, json};
 
-use crate::common::exposition::exchange;
-use crate::common::{Client, Dir, eventually, free_ports, now_ms};
+use crate::common::{Client, Dir, Embedded, free_ports};
 
 /// The settings of a listener `IN` with PLAIN and SCRAM. Each PLAIN password is `NAME-secret`.
 const SASL: &str = "listener.security.protocol.map=IN:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT
@@ -55,7 +53,7 @@ fn configure(file: &str, variables: &[(&str, &str)], flags: Flags) -> Result<Con
 
 /// A node whose first SCRAM user is `first`, with the password `first-secret`.
 struct Node {
-    server: Option<Server>,
+    server: Embedded,
     /// The controller listener, if there is one, has the next port.
     address: SocketAddr,
 }
@@ -63,7 +61,7 @@ struct Node {
 impl Node {
     /// Starts a node with [`SASL`] and then `more`. With `has_voters`, its controller listens.
     fn start_in(dir: &Dir, more: &str, has_voters: bool) -> Node {
-        for _ in 0..20 {
+        let (server, config) = Embedded::start(|| {
             let address = free_ports(2);
             let flags = Flags {
                 data_dir: Some(dir.path().into()),
@@ -75,17 +73,9 @@ impl Node {
                 ..Flags::default()
             };
             let variables = [("RINGLOG_ADD_USER_PASSWORD", "first-secret")];
-            let config = configure(&format!("{SASL}{more}"), &variables, flags).unwrap();
-            match serve::start(config, Clocks { wall_ms: now_ms, now: Instant::now }) {
-                Ok(server) => {
-                    eventually("the unfencing", || server.has_served().then_some(()));
-                    return Node { server: Some(server), address };
-                }
-                // Another test took the port after it was chosen.
-                Err(why) => assert!(why.contains("cannot listen"), "{why}"),
-            }
-        }
-        panic!("no free ports");
+            configure(&format!("{SASL}{more}"), &variables, flags).unwrap()
+        });
+        Node { server, address: config.listeners[0].address }
     }
 
     /// Starts a single node. Keep the directory for as long as the node runs.
@@ -112,16 +102,7 @@ impl Node {
     }
 
     fn get(&self, path: &str) -> String {
-        let http = self.server.as_ref().unwrap().http_address().unwrap();
-        exchange(http, format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()).1
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let server = self.server.take().unwrap();
-        server.stop();
-        assert!(server.wait().is_ok() || std::thread::panicking());
+        http::get(self.server.http(), path).unwrap().1
     }
 }
 

@@ -1,6 +1,5 @@
 //! Logins at nodes that run as processes, for what needs a log or a cluster.
 
-use std::fs;
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 
@@ -17,9 +16,8 @@ use crate::common::{Client, Dir, eventually, free_ports};
 
 /// How to start node `id` with SASL on both listeners. The voters' ports begin at `first`.
 fn launch(dir: &Dir, id: u16, (first, count): (SocketAddr, u16)) -> Launch {
-    fs::create_dir_all(dir.path()).unwrap();
-    let file = dir.path().join(format!("{id}.properties"));
-    fs::write(&file, format!("{SASL}{CONTROLLER}inter.broker.listener.name=IN")).unwrap();
+    let settings = format!("{SASL}{CONTROLLER}inter.broker.listener.name=IN");
+    let file = dir.write(&format!("{id}.properties"), settings);
     let voter = |id| format!("{id}@127.0.0.1:{}", first.port() + id - 1);
     let voters = (1..=count).map(voter).collect::<Vec<_>>().join(",");
     let flags = format!(

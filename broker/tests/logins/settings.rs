@@ -60,8 +60,7 @@ fn settings_that_no_listener_uses_are_a_mistake_unless_they_were_written_for_kaf
 
 #[test]
 fn plain_users_can_come_from_kafkas_static_jaas_file() {
-    let dir = Dir::fresh();
-    std::fs::create_dir_all(dir.path()).unwrap();
+    let dir = Dir::empty();
     let path = dir.path().join("jaas.conf");
     let options = format!("-Xmx1G -Djava.security.auth.login.config={}", path.display());
     let users = |jaas: &str| {

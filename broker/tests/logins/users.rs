@@ -1,9 +1,8 @@
 //! SCRAM users and delegation tokens: their APIs, their rights, and `ringlog user`.
 
-use std::process::{Command, Stdio};
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringlog_testkit::process::everything_of;
 use ringlog_wire::ErrorCode::{self, *};
 use ringlog_wire::api::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ScramCredentialDeletion,
@@ -25,6 +24,7 @@ use ringlog_wire::sasl::scram::Hash::{Sha256, Sha512};
 
 use super::sockets::CONTROLLER;
 use super::{Node, can_log_in, scram};
+use crate::common::cli::Cli;
 use crate::common::{Broker, Client, Dir, eventually};
 
 const TOKENS: &str = "delegation.token.secret.key=key\n";
@@ -102,15 +102,8 @@ fn a_restart_does_not_bring_the_first_user_back() {
 fn users_are_managed_from_the_command_line() {
     let broker = Broker::start();
     let run = |words: &str, password: &str| {
-        let output = Command::new(env!("CARGO_BIN_EXE_ringlog"))
-            .args(["user", "--bootstrap-server", &broker.address().to_string()])
-            .args(words.split(' '))
-            .env("RINGLOG_USER_PASSWORD", password)
-            .stdin(Stdio::null())
-            .output()
-            .unwrap();
-        let is_success = output.status.success();
-        (is_success, String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+        let mut command = Cli::of(&broker).command(&format!("user {words}"));
+        everything_of(command.env("RINGLOG_USER_PASSWORD", password)).unwrap()
     };
     for (words, password, is_success, text) in [
         ("add alice", "", false, "there is no password"),
