@@ -1,9 +1,8 @@
 //! Sends every API in every version, as clients with different rights, and compares the answers
 //! with those of Apache Kafka 4.3.1.
 //!
-//! To record Kafka's answers again, start a new single Kafka node with the settings `AUTHORIZER`
-//! and `OPEN_AT_FIRST`, whose controller listens on the port after the broker's. Then run this test
-//! with `RINGLOG_ORACLE=HOST:PORT`.
+//! `cargo acceptance oracle` checks the recorded answers against a real Kafka. With the variable
+//! `UPDATE_REFERENCE`, it records them again.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -143,14 +142,18 @@ fn every_version_of_every_api_has_a_case() {
 
 #[test]
 fn every_api_refuses_and_allows_as_kafka_does() {
-    if let Ok(address) = std::env::var("RINGLOG_ORACLE") {
+    let found = if let Ok(address) = std::env::var("RINGLOG_ORACLE") {
         let broker: SocketAddr = address.parse().expect("an address");
         close_to_others(&mut Client::connect(broker));
         let lines = transcript([broker, SocketAddr::new(broker.ip(), broker.port() + 1)]);
-        return std::fs::write(RECORDED, lines.join("\n") + "\n").expect("the file can be written");
-    }
-    let broker = start();
-    let found = transcript([broker.address(), broker.options.controller.expect("it has one")]);
+        if std::env::var_os("UPDATE_REFERENCE").is_some() {
+            std::fs::write(RECORDED, lines.join("\n") + "\n").expect("the file can be written");
+        }
+        lines
+    } else {
+        let broker = start();
+        transcript([broker.address(), broker.options.controller.expect("it has one")])
+    };
     let recorded = std::fs::read_to_string(RECORDED).expect("the recorded answers");
     assert!(!recorded.contains("changes nothing"), "a case lists a right that Kafka does not need");
     let head = |line: &str| line.rsplit_once(" | ").map(|(head, _)| head.to_owned());

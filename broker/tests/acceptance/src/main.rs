@@ -7,6 +7,7 @@
 //! | `hostile` | runs malicious and overloading clients alongside well-behaved ones |
 //! | `exactly-once` | runs transactions, Kafka Streams and Kafka Connect while killing the broker |
 //! | `equality` | checks that compaction and retention give the same logs as in Apache Kafka |
+//! | `oracle` | runs the broker's tests of Kafka's answers against Apache Kafka itself |
 //! | `commands` | checks that Ringlog's commands give the same facts as Kafka's tools |
 //! | `compaction` | compacts 10 million updates and measures a producer's latency |
 //! | `documents` | runs the commands of the README and of the getting-started page |
@@ -36,6 +37,7 @@ mod equality;
 mod exactly_once;
 mod hostile;
 mod kcat;
+mod oracle;
 mod promises;
 mod queues;
 mod raw;
@@ -87,6 +89,8 @@ enum Suite {
     Equality(equality::Arguments),
     /// Run the commands of the README and of the getting-started page, and check their output
     Documents,
+    /// Run the broker's tests of Kafka's answers against Apache Kafka itself
+    Oracle,
     /// Check that Ringlog's commands give the same facts as Kafka's tools, on both brokers
     Commands,
     /// Compact ten million updates, and measure a producer's latency meanwhile
@@ -99,7 +103,7 @@ enum Suite {
 
 fn run(arguments: Arguments) -> Result<(), Failure> {
     let place = Place::find(arguments.work, arguments.binaries)?;
-    if !matches!(arguments.suite, Suite::Documents | Suite::Record(_)) {
+    if !matches!(arguments.suite, Suite::Documents | Suite::Oracle | Suite::Record(_)) {
         place.build(&["ringlog", "ringlog-loadgen"])?;
     }
     match arguments.suite {
@@ -114,6 +118,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Suite::Compaction(arguments) => compaction::run(&place, &arguments),
         Suite::Commands => commands::run(&place),
         Suite::Documents => documents::run(&place),
+        Suite::Oracle => oracle::run(&place),
         Suite::Soak(arguments) => soak::run(&place, &arguments),
         Suite::Record(arguments) => record::run(&arguments),
     }
