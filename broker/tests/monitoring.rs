@@ -1,5 +1,5 @@
-//! The metrics of groups, and the files of `deploy/monitoring`. `cargo acceptance cluster monitoring`
-//! tries both with a real Prometheus.
+//! The metrics of groups, and the files of `deploy/monitoring`. `cargo acceptance cluster
+//! monitoring` tries both with a real Prometheus.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

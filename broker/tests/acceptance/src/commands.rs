@@ -1,5 +1,5 @@
-//! `cargo acceptance commands`: checks that Ringlog's commands give the same facts as Kafka's own tools,
-//! on Ringlog and on Apache Kafka.
+//! `cargo acceptance commands`: checks that Ringlog's commands give the same facts as Kafka's own
+//! tools, on Ringlog and on Apache Kafka.
 //!
 //! Each comparison turns the output of both sides into sorted lines of the same form.
 

@@ -1,5 +1,5 @@
-//! `cargo acceptance compaction`: checks the result of compacting many updates, and measures the effect
-//! on a producer's latency.
+//! `cargo acceptance compaction`: checks the result of compacting many updates, and measures the
+//! effect on a producer's latency.
 //!
 //! Each pair of measurements starts a new broker and writes the updates with compaction off. A
 //! producer then runs twice at a fixed rate, on another topic of the same shard: once alone, and

@@ -1,5 +1,5 @@
-//! `cargo acceptance crash`: kills the broker with `kill -9` at random moments while three idempotent
-//! producers write to it.
+//! `cargo acceptance crash`: kills the broker with `kill -9` at random moments while three
+//! idempotent producers write to it.
 //!
 //! Each producer is a process that stamps its messages and logs every acknowledgement. After each
 //! kill, the broker restarts on the same data and must serve every partition. At the end, a

@@ -1,4 +1,5 @@
-//! `cargo acceptance equality`: checks that compaction and retention give the same logs as in Kafka.
+//! `cargo acceptance equality`: checks that compaction and retention give the same logs as in
+//! Kafka.
 //!
 //! Each seed is a topic on both brokers. In a round, both get the same batches while cleaning is
 //! off. Then each cleans exactly once, and their logs are compared. After some rounds comes the

@@ -1,5 +1,5 @@
-//! `cargo acceptance exactly-once`: runs unmodified applications that rely on transactions and consumer
-//! groups, and kills both them and the broker.
+//! `cargo acceptance exactly-once`: runs unmodified applications that rely on transactions and
+//! consumer groups, and kills both them and the broker.
 //!
 //! | part | what it does |
 //! |--|--|

@@ -1,4 +1,5 @@
-//! `cargo acceptance queues`: share groups (KIP-932) and streams groups (KIP-1071) with real clients.
+//! `cargo acceptance queues`: share groups (KIP-932) and streams groups (KIP-1071) with real
+//! clients.
 //!
 //! The programs are in `broker/tests/clients`: `queues`, `go/queue`, `python/share.py`, and
 //! `Protocols.java` in `exactly-once`.

@@ -1,8 +1,8 @@
 //! Compares the answers that clients get from Ringlog with those from Apache Kafka.
 //!
-//! `cargo acceptance clients --server kafka` writes `broker/tests/clients/answers-kafka.json`. Intended
-//! differences are listed with their reasons in `broker/tests/clients/differences.toml`. An unlisted
-//! difference fails the run, and so does a listed difference that no longer occurs.
+//! `cargo acceptance clients --server kafka` writes `broker/tests/clients/answers-kafka.json`.
+//! Intended differences are listed with their reasons in `broker/tests/clients/differences.toml`.
+//! An unlisted difference fails the run, and so does a listed difference that no longer occurs.
 
 use std::collections::BTreeMap;
 use std::fs;

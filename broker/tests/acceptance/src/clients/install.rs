@@ -254,7 +254,8 @@ impl Installer<'_> {
         Ok((version, command))
     }
 
-    /// Compiles the Java programs in a folder of `broker/tests/clients` with Maven. Returns the class path.
+    /// Compiles the Java programs in a folder of `broker/tests/clients` with Maven. Returns the
+    /// class path.
     fn compiled(&self, name: &str) -> Result<String, Failure> {
         let sources = self.sources.join(name);
         let mut files = files_in(&sources.join("src/main/java/ringlog"))?;
@@ -279,7 +280,8 @@ impl Installer<'_> {
         ))
     }
 
-    /// Compiles a folder of `broker/tests/clients` against Kafka's jars. Returns the command for `class`.
+    /// Compiles a folder of `broker/tests/clients` against Kafka's jars. Returns the command for
+    /// `class`.
     fn with_kafka_jars(&self, name: &str, class: &str) -> Result<Vec<String>, Failure> {
         let mut sources = files_in(&self.sources.join(name))?;
         sources.retain(|file| file.extension().is_some_and(|it| it == "java"));

@@ -1,7 +1,8 @@
-//! Which client passed which checks: `broker/tests/clients/results.json`, and the table in [`README`].
+//! Which client passed which checks: `broker/tests/clients/results.json`, and the table in
+//! [`README`].
 //!
-//! `cargo acceptance clients --write-readme` writes both from a full run. Every other run is compared
-//! with these results: a check that is recorded as passed must pass again.
+//! `cargo acceptance clients --write-readme` writes both from a full run. Every other run is
+//! compared with these results: a check that is recorded as passed must pass again.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -279,7 +280,7 @@ mod tests {
     #[test]
     fn the_readme_shows_the_results_that_are_checked_in() {
         let folder = std::env::temp_dir();
-        let place = Place::find(Some(folder.clone()), Some(folder), false).unwrap();
+        let place = Place::find(Some(folder.clone()), Some(folder)).unwrap();
         let readme = fs::read_to_string(place.root().join(README)).unwrap();
         for suite in [Suite::Open, Suite::Secure] {
             let expected = Results::listed(&place, suite).unwrap().within(&readme).unwrap();

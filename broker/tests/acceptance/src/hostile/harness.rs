@@ -1,4 +1,5 @@
-//! What the parts of `cargo acceptance hostile` share: a broker's setup, and the well-behaved client.
+//! What the parts of `cargo acceptance hostile` share: a broker's setup, and the well-behaved
+//! client.
 
 use std::fmt;
 use std::thread::sleep;

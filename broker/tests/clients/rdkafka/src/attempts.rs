@@ -1,4 +1,5 @@
-//! Writes and reads with TLS and SASL. `broker/tests/clients/README.md` describes the file and the output.
+//! Writes and reads with TLS and SASL. `broker/tests/clients/README.md` describes the file and the
+//! output.
 
 use std::error::Error;
 use std::fs;
