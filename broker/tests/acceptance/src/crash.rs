@@ -33,8 +33,6 @@ const PRODUCER_SECONDS: u64 = 10;
 const UPTIME_MS_MIN: u64 = 50;
 const UPTIME_MS_MAX: u64 = 900;
 const ASK_INTERVAL: Duration = Duration::from_millis(2);
-/// `ListOffsets` understands this as the end of the log.
-const LATEST: i64 = -1;
 
 /// The options of `cargo acceptance crash`.
 #[derive(clap::Args)]
