@@ -291,8 +291,11 @@ impl<'a> Reader<'a> {
 
     /// Reads a nullable string. Invalid UTF-8 is replaced, as Java does.
     pub fn any_string_or_null(&mut self, flexible: bool) -> Result<Option<Cow<'a, str>>> {
-        let text = self.text_or_null(flexible)?.map(String::from_utf8_lossy);
-        match text {
+        // The strict check is several times faster than the lossy one.
+        let read = |bytes| {
+            str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
+        };
+        match self.text_or_null(flexible)?.map(read) {
             // Each invalid byte can become a replacement character of 3 bytes.
             Some(text) if text.len() > STRING_BYTES_MAX => Err(DecodeError::NotUtf8),
             text => Ok(text),

@@ -161,7 +161,7 @@ fn a_long_name_is_not_hashed_for_each_of_its_partitions() {
         let (api, start) = (&api::add_partitions_to_txn::API, node.shard_cpu());
         let errors = node.errors(api, 3, &mut |path, field| match (last(path), field) {
             ("name", Field::Text(it)) => *it = "x".repeat(bytes),
-            ("partitions", Field::Length(it)) => *it = 90_000,
+            ("partitions", Field::Length(it)) => *it = 29_000,
             (_, field) => node.fill(path, field),
         });
         assert_eq!(errors, [ErrorCode::UnknownTopicOrPartition]);

@@ -26,6 +26,39 @@ const WITH_LONG_NAMES: [i16; 3] = [
     wire::write_share_group_state::API.key,
 ];
 
+/// The most elements in the requests of [`WITH_COSTLY_ELEMENTS`]. Kafka's controller writes at most
+/// 10,000 records for one request, and this leaves three elements for each of them.
+const COSTLY_ELEMENTS_MAX: usize = 30_000;
+
+/// The APIs that would hold a shard for 100 ms or more with the usual number of elements.
+const WITH_COSTLY_ELEMENTS: &[Api] = &[
+    wire::add_partitions_to_txn::API,
+    wire::alter_client_quotas::API,
+    wire::alter_configs::API,
+    wire::alter_replica_log_dirs::API,
+    wire::alter_user_scram_credentials::API,
+    wire::create_acls::API,
+    wire::create_delegation_token::API,
+    wire::delete_acls::API,
+    wire::delete_records::API,
+    wire::delete_topics::API,
+    wire::incremental_alter_configs::API,
+    wire::join_group::API,
+    wire::leave_group::API,
+    wire::txn_offset_commit::API,
+];
+
+const fn elements_max(api: &Api) -> usize {
+    let mut rest = WITH_COSTLY_ELEMENTS;
+    while let [first, others @ ..] = rest {
+        if first.key == api.key {
+            return COSTLY_ELEMENTS_MAX;
+        }
+        rest = others;
+    }
+    REQUEST_ELEMENTS_MAX
+}
+
 type Decode = fn(i16, &mut Reader<'_>) -> Result<(), DecodeError>;
 
 /// What the requests of one API may cost.
@@ -39,11 +72,7 @@ pub struct Limit {
 impl Limit {
     /// The limit for most APIs.
     pub const fn of(api: &Api) -> Limit {
-        Limit {
-            decode: decoder(api),
-            elements_max: REQUEST_ELEMENTS_MAX,
-            bytes_max: BODY_BYTES_MAX,
-        }
+        Limit { decode: decoder(api), elements_max: elements_max(api), bytes_max: BODY_BYTES_MAX }
     }
 
     /// The limit for a request in which a broker can name all its replicas. An Apache broker puts
