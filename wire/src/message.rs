@@ -390,6 +390,7 @@ macro_rules! messages {
                 )*])
             }
 
+            #[inline]
             #[allow(unused_variables)]
             fn fits(&self, version: i16) -> bool {
                 true $(&& if messages!(@carries version, $first $(- $last)?) {
@@ -448,17 +449,20 @@ macro_rules! messages {
 
         impl $name {
             /// Appends the body to `out`, encoded in `version`.
+            #[inline]
             pub fn encode(&self, version: i16, out: &mut Vec<u8>) {
                 $crate::message::Message::write(self, version, out);
             }
 
             /// Reads a body; bytes after it are ignored, as Kafka ignores them.
+            #[inline]
             pub fn decode(version: i16, bytes: &[u8]) -> $crate::codec::Result<$name> {
                 $crate::message::Message::read(version, bytes)
             }
 
             /// False if encoding in `version` would drop a non-default field that is not
             /// `ignorable`.
+            #[inline]
             pub fn fits(&self, version: i16) -> bool {
                 $crate::message::Wire::fits(self, version)
             }
