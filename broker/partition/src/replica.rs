@@ -554,7 +554,7 @@ impl<M: Memory> Partition<M> {
         };
         match self.watchers.iter_mut().find(same) {
             // A delayed message from the earlier fetch.
-            Some(other) if other.request > watcher.request => {}
+            Some(other) if other.request.is_later_than(watcher.request) => {}
             Some(other) => *other = watcher,
             None => self.watchers.push(watcher),
         }
@@ -567,7 +567,7 @@ impl<M: Memory> Partition<M> {
             other.shard == watcher.shard && other.session.place() == watcher.session.place()
         };
         match self.session_watchers.iter_mut().find(same) {
-            Some(other) if other.session > watcher.session => {}
+            Some(other) if other.session.is_later_than(watcher.session) => {}
             Some(other) => *other = watcher,
             None => self.session_watchers.push(watcher),
         }

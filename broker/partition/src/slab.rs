@@ -6,8 +6,7 @@ use slotmap::{KeyData, SlotMap};
 pub type Slab<T> = SlotMap<Key, T>;
 
 slotmap::new_key_type! {
-    /// Identifies a value in a [`Slab`]. Of two keys of one slot, the later one is greater. The
-    /// default key identifies nothing.
+    /// Identifies a value in a [`Slab`]. The default key identifies nothing.
     pub struct Key;
 }
 
@@ -25,6 +24,12 @@ impl Key {
     /// The slot's index, which later values may reuse.
     pub fn place(self) -> usize {
         self.to_u64() as u32 as usize
+    }
+
+    /// Whether this key was issued after `other`, which has the same slot. The generation of a busy
+    /// slot wraps around within a day.
+    pub fn is_later_than(self, other: Key) -> bool {
+        self.to_u64().wrapping_sub(other.to_u64()).cast_signed() > 0
     }
 
     /// The key that the next insertion into `slab` returns. The slab stays as it is.
@@ -47,7 +52,9 @@ mod tests {
         let next = Key::next_of(&mut slab);
         let b = slab.insert("b");
         assert_eq!(next, b);
-        assert!(a < b && a.place() == b.place());
+        assert!(b.is_later_than(a) && !a.is_later_than(b) && a.place() == b.place());
+        let before_wrap = Key::from_u64(a.to_u64() | u64::MAX << 32);
+        assert!(a.is_later_than(before_wrap));
         assert_eq!((slab.get(a), slab.get(b), slab.len()), (None, Some(&"b"), 1));
         assert_eq!(slab.remove(a), None);
         assert_eq!(slab.keys().collect::<Vec<_>>(), [b]);
