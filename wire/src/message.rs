@@ -109,14 +109,16 @@ pub trait Message: Wire + Default {
     }
 }
 
+// The codecs of single fields are not inlined. Thousands of fields use them, and the data path has
+// codecs of its own.
 macro_rules! wire_fixed {
     ($($kind:ty: $put:ident $get:ident;)*) => {$(
         impl Wire for $kind {
-            #[inline]
+            #[inline(never)]
             fn encode(&self, _form: Form, out: &mut Vec<u8>) {
                 out.$put(*self);
             }
-            #[inline]
+            #[inline(never)]
             fn decode(_form: Form, input: &mut Reader<'_>) -> Result<Self> {
                 input.$get()
             }
@@ -142,6 +144,7 @@ impl Wire for ErrorCode {
     fn describe(&self) -> Value<'_> {
         self.name().into()
     }
+    #[inline(never)]
     fn encode(&self, _form: Form, out: &mut Vec<u8>) {
         out.put_i16(self.code());
     }
@@ -159,6 +162,7 @@ impl Wire for String {
     fn describe(&self) -> Value<'_> {
         self.as_str().into()
     }
+    #[inline(never)]
     fn encode(&self, form: Form, out: &mut Vec<u8>) {
         out.put_string(form.flexible, Some(self));
     }
@@ -171,6 +175,7 @@ impl Nullable for String {
     fn encode_null(form: Form, out: &mut Vec<u8>) {
         out.put_string(form.flexible, None);
     }
+    #[inline(never)]
     fn decode_or_null(form: Form, input: &mut Reader<'_>) -> Result<Option<Self>> {
         let Some(text) = input.any_string_or_null(form.flexible)? else { return Ok(None) };
         input.charge(text.len(), 1)?;
@@ -184,6 +189,7 @@ impl Wire for Vec<u8> {
     fn describe(&self) -> Value<'_> {
         Value::Bytes(self)
     }
+    #[inline(never)]
     fn encode(&self, form: Form, out: &mut Vec<u8>) {
         out.put_bytes(form.flexible, Some(self));
     }
@@ -196,6 +202,7 @@ impl Nullable for Vec<u8> {
     fn encode_null(form: Form, out: &mut Vec<u8>) {
         out.put_bytes(form.flexible, None);
     }
+    #[inline(never)]
     fn decode_or_null(form: Form, input: &mut Reader<'_>) -> Result<Option<Self>> {
         let Some(bytes) = input.bytes_or_null(form.flexible)? else { return Ok(None) };
         input.charge(bytes.len(), 1)?;
@@ -207,6 +214,7 @@ impl<T: Wire> Wire for Vec<T> {
     fn describe(&self) -> Value<'_> {
         Value::List(self.iter().map(T::describe).collect())
     }
+    #[inline(never)]
     fn encode(&self, form: Form, out: &mut Vec<u8>) {
         out.put_count(form.flexible, Some(self.len()));
         for element in self {
@@ -228,6 +236,7 @@ impl<T: Wire> Nullable for Vec<T> {
     fn encode_null(form: Form, out: &mut Vec<u8>) {
         out.put_count(form.flexible, None);
     }
+    #[inline(never)]
     fn decode_or_null(form: Form, input: &mut Reader<'_>) -> Result<Option<Self>> {
         let Some(count) = input.count_or_null(form.flexible)? else { return Ok(None) };
         // Single bytes, such as the acknowledgements of records, get no answers of their own.
