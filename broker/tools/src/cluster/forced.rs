@@ -45,6 +45,9 @@ pub fn force_leaders(bootstrap: &Bootstrap, is_yes: bool) -> Result<()> {
         };
         let rows: Vec<_> = choices.iter().take(SHOWN_MAX).map(row).collect();
         say(&table::render(&["PARTITION", "NEW LEADER", "LOG END"], &rows));
+        if choices.len() > rows.len() {
+            say(&format!("The election includes {} more.", choices.len() - rows.len()));
+        }
         let question =
             "Records that are only on stopped brokers will be lost. Elect these leaders?";
         if !is_confirmed(question, is_yes) {
