@@ -196,9 +196,9 @@ fn other_sites_can_neither_read_nor_change() {
 #[test]
 fn every_file_of_the_pages_is_served() {
     fn check(node: &Node, path: &str) {
-        let on_disk = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
+        let on_disk = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("console/web{path}"));
         let Ok(entries) = on_disk.read_dir() else {
-            let status = node.send(&format!("GET /{path}"), OWN, "").status;
+            let status = node.send(&format!("GET /console{path}"), OWN, "").status;
             return assert_eq!(status == 200, !path.ends_with(".md"), "{path}");
         };
         for entry in entries {
@@ -206,7 +206,7 @@ fn every_file_of_the_pages_is_served() {
         }
     }
     let node = Node::start(Flags::default());
-    check(&node, "console");
+    check(&node, "");
     assert_eq!(node.send("GET /console/../Cargo.toml", OWN, "").status, 404);
 }
 
