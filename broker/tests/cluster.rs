@@ -323,6 +323,7 @@ fn balance_removes_all_throttles_although_the_broker_that_it_asks_has_died() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn a_broker_with_more_topics_than_one_request_may_change_is_decommissioned() {
     let mut cluster = Cluster::new();
     cluster.session_ms = 600_000;

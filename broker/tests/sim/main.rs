@@ -151,6 +151,7 @@ fn clusters_violate_no_invariant() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn cluster_gives_the_same_trace_twice() {
     check_determinism(&CLUSTER);
 }
@@ -161,6 +162,7 @@ fn quorums_violate_no_invariant() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn quorum_gives_the_same_trace_twice() {
     check_determinism(&QUORUM);
 }
@@ -172,6 +174,7 @@ fn tiered_seeds_violate_no_invariant() {
 }
 
 #[test]
+#[ignore = "slow: .ci/run runs it"]
 fn tiering_gives_the_same_trace_twice() {
     check_determinism(&TIER);
 }

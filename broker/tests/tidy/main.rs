@@ -10,7 +10,7 @@ mod source;
 mod structure;
 mod tokens;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use source::{Source, blanked};
@@ -131,10 +131,12 @@ fn every_planted_bug_applies_and_names_a_test() {
 #[test]
 fn no_file_is_dead() {
     let sources = sources();
-    let mut modules = BTreeMap::<&str, String>::new();
+    let mut modules = BTreeSet::new();
     for source in &sources {
         let name = source.path.split('/').next().unwrap_or_default();
-        modules.entry(name).or_default().push_str(&source.code);
+        let declared =
+            source.code.lines().filter_map(|it| it.strip_suffix(';')?.split_once("mod "));
+        modules.extend(declared.map(|(_, module)| (name, module)));
     }
     let mut offenders = Vec::new();
     for source in &sources {
@@ -151,8 +153,7 @@ fn no_file_is_dead() {
             "mod.rs" => parts[parts.len() - 2],
             other => other.trim_end_matches(".rs"),
         };
-        let is_named = modules[crate_name].contains(&format!("mod {module};"));
-        if !is_named {
+        if !modules.contains(&(*crate_name, module)) {
             offenders.push(source.path.clone());
         }
     }

@@ -2,7 +2,7 @@
 //! decoder may panic. The reader's allowance limits memory use; `codec::Reader::charge` enforces
 //! that before every allocation.
 //!
-//! `WIRE_HOSTILE_ROUNDS` sets the number of rounds per API and decoder. The default is small.
+//! The number of rounds per API and decoder grows with `RINGLOG_SEEDS`.
 
 use fastrand::Rng;
 
@@ -18,10 +18,10 @@ use crate::message::Message;
 use crate::records::control::ControlRecord;
 use crate::records::{self, GroupRecord, MetadataRecord, TransactionRecord};
 
-const ROUNDS: usize = 20_000;
+const ROUNDS_PER_SEED: usize = 70;
 
 fn rounds() -> usize {
-    std::env::var("WIRE_HOSTILE_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(ROUNDS)
+    ROUNDS_PER_SEED * ringlog_simulation::seeds::chosen(30).count()
 }
 
 /// Returns a corrupted copy of `good`, or sometimes purely random bytes.

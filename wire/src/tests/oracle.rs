@@ -9,6 +9,7 @@ use std::fmt::Debug;
 use fastrand::Rng;
 use kafka_protocol::messages as theirs;
 use kafka_protocol::protocol::{Decodable, Encodable};
+use ringlog_simulation::seeds;
 
 use super::arbitrary::{self, Arbitrary};
 use super::tree::{NEWER, UNSPOKEN, tree};
@@ -16,7 +17,7 @@ use crate::api::*;
 use crate::message::Message;
 use crate::records::control;
 
-const ROUNDS: u64 = 300;
+const SEEDS: u64 = 20;
 /// The tagged fields that only Ringlog has.
 const OWN: [&str; 6] =
     ["metadata_offset", "log_ends", "fitness", "expected_cluster_id", "node_id", "shared_commit"];
@@ -34,7 +35,7 @@ where
     Ours: Message + Arbitrary + Debug + PartialEq,
     Theirs: Decodable + Encodable + Debug,
 {
-    for seed in 0..ROUNDS {
+    for seed in seeds::chosen(SEEDS) {
         let mut ours: Ours =
             arbitrary::message(version, &mut Rng::with_seed(seed << 16 | version as u64));
         prepare(&mut ours);

@@ -1,12 +1,13 @@
 //! The borrowed forms of messages agree with the owned forms in every version.
 
 use fastrand::Rng;
+use ringlog_simulation::seeds;
 
 use super::arbitrary;
 use crate::api::{fetch, produce};
 use crate::message::Message;
 
-const ROUNDS: u64 = 300;
+const SEEDS: u64 = 20;
 
 /// Returns a random message and its encoded body.
 fn body<M: Message + arbitrary::Arbitrary>(version: i16, seed: u64) -> (M, Vec<u8>) {
@@ -19,7 +20,9 @@ fn body<M: Message + arbitrary::Arbitrary>(version: i16, seed: u64) -> (M, Vec<u
 #[test]
 fn produce_requests() {
     use produce::*;
-    for (version, seed) in API.versions().flat_map(|v| (0..ROUNDS).map(move |seed| (v, seed))) {
+    for (version, seed) in
+        API.versions().flat_map(|v| seeds::chosen(SEEDS).map(move |seed| (v, seed)))
+    {
         let (owned, bytes) = body::<ProduceRequest>(version, seed);
         let view = RequestView::parse(version, &bytes).expect("well-formed");
         let topic = |topic: TopicView<'_>| TopicProduceData {
@@ -47,7 +50,9 @@ fn produce_requests() {
 #[test]
 fn produce_requests_by_their_beginning() {
     use produce::*;
-    for (version, seed) in API.versions().flat_map(|v| (0..ROUNDS).map(move |seed| (v, seed))) {
+    for (version, seed) in
+        API.versions().flat_map(|v| seeds::chosen(SEEDS).map(move |seed| (v, seed)))
+    {
         let (mut owned, _) = body::<ProduceRequest>(version, seed);
         let Some(topic) = owned.topic_data.first_mut() else { continue };
         let has_one = topic.partition_data.len() == 1;
@@ -81,7 +86,9 @@ fn produce_requests_by_their_beginning() {
 #[test]
 fn produce_responses() {
     use produce::*;
-    for (version, seed) in API.versions().flat_map(|v| (0..ROUNDS).map(move |seed| (v, seed))) {
+    for (version, seed) in
+        API.versions().flat_map(|v| seeds::chosen(SEEDS).map(move |seed| (v, seed)))
+    {
         let (owned, bytes) = body::<ProduceResponse>(version, seed);
         let view = ResponseView::parse(version, &bytes).expect("well-formed");
         assert_eq!(view.throttle_time_ms(), owned.throttle_time_ms);
@@ -137,7 +144,9 @@ fn record_error(error: &produce::BatchIndexAndErrorMessage) -> produce::RecordEr
 #[test]
 fn fetch_requests() {
     use fetch::*;
-    for (version, seed) in API.versions().flat_map(|v| (0..ROUNDS).map(move |seed| (v, seed))) {
+    for (version, seed) in
+        API.versions().flat_map(|v| seeds::chosen(SEEDS).map(move |seed| (v, seed)))
+    {
         let (owned, bytes) = body::<FetchRequest>(version, seed);
         let view = RequestView::parse(version, &bytes).expect("well-formed");
         let topic = |topic: TopicView<'_>| FetchTopic {
@@ -192,7 +201,9 @@ fn fetch_partition(view: fetch::PartitionView) -> fetch::FetchPartition {
 #[test]
 fn fetch_responses() {
     use fetch::*;
-    for (version, seed) in API.versions().flat_map(|v| (0..ROUNDS).map(move |seed| (v, seed))) {
+    for (version, seed) in
+        API.versions().flat_map(|v| seeds::chosen(SEEDS).map(move |seed| (v, seed)))
+    {
         let (owned, bytes) = body::<FetchResponse>(version, seed);
         let view = ResponseView::parse(version, &bytes).expect("well-formed");
         assert_eq!(view.throttle_time_ms(), owned.throttle_time_ms);
@@ -227,7 +238,9 @@ fn fetch_responses() {
 #[test]
 fn fetch_responses_written_around_their_records() {
     use fetch::*;
-    for (version, seed) in API.versions().flat_map(|v| (0..ROUNDS).map(move |seed| (v, seed))) {
+    for (version, seed) in
+        API.versions().flat_map(|v| seeds::chosen(SEEDS).map(move |seed| (v, seed)))
+    {
         let (mut owned, _) = body::<FetchResponse>(version, seed);
         for partition in owned.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
             // The borrowed writer never writes null records.
