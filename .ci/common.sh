@@ -2,9 +2,8 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export CARGO_TERM_COLOR=never
-# These scripts build everything once. Without incremental compilation and debug information, that
-# takes half as long.
-export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 CARGO_PROFILE_DEV_DEBUG=false
+# These scripts build everything once. That is quicker without incremental compilation.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1
 # Tools that Debian does not have are installed here.
 tools=$PWD/perf/cache/tools
 export PATH=$tools/bin:$PATH

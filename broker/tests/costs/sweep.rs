@@ -1,7 +1,6 @@
 //! Makes each array and each string of every API long, and measures what the request costs.
 //!
-//! For the whole sweep, run
-//! `cargo test --release --test broker costs::sweep -- --ignored --nocapture`.
+//! For the whole sweep, run `.ci/nightly costs`.
 //! `RINGLOG_SWEEP_APIS=Metadata,Fetch` selects APIs, and `RINGLOG_SWEEP_LENGTH=10000` leaves out
 //! longer arrays and bytes, which suits a build without optimisation.
 
