@@ -1,6 +1,6 @@
 //! A broker process with some state, whose memory and CPU time are measured from outside.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -150,22 +150,29 @@ impl Node {
     }
 
     /// Runs `work` beside a client that asks the shard again and again. Returns the most CPU time
-    /// that the shard has used between two of its answers, which no turn can have exceeded.
+    /// that the shard has used between two of its answers, which no turn can have exceeded. The
+    /// client does not wait for an answer before it asks again, or two turns would count as one.
     pub fn longest_turn<R: Send>(&self, work: impl FnOnce() -> R + Send) -> (Duration, R) {
-        let (mut client, mut longest) = (self.process.client(), Duration::ZERO);
+        let (client, mut longest) = (self.process.client(), Duration::ZERO);
+        let (mut socket, mut answers) = (&client.stream.socket, vec![0; 1 << 20]);
+        socket.set_nonblocking(true).unwrap();
         let empty_fetch = frame(&api::fetch::API, 4, &mut |_, _| {});
         let mut before = self.shard_cpu();
         std::thread::scope(|scope| {
             let worker = scope.spawn(work);
             loop {
                 let is_last = worker.is_finished();
-                exchange(&mut client, &empty_fetch).expect("the node serves other clients");
+                socket.write_all(&empty_fetch).expect("the node reads from other clients");
+                std::thread::sleep(Duration::from_millis(2));
+                match socket.read(&mut answers) {
+                    Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => continue,
+                    read => assert!(read.unwrap() > 0, "the node serves other clients"),
+                }
                 let now = self.shard_cpu();
                 longest = longest.max(now - std::mem::replace(&mut before, now));
                 if is_last {
                     return (longest, worker.join().expect("the work succeeds"));
                 }
-                std::thread::sleep(Duration::from_millis(2));
             }
         })
     }
