@@ -87,8 +87,10 @@ impl Case {
         match self.shape {
             Shape::Value => bytes.into(),
             Shape::LongInside => bytes.map(|it| it / STRING_BYTES_MAX / self.strings).into(),
-            Shape::LongAround => [100_000, 1000, 280, 120, 50].map(below).into(),
-            _ => [1_000_000, REQUEST_ELEMENTS_MAX, 100_000, 30_000, 10_000].map(below).into(),
+            Shape::LongAround => [100_000, 75_000, 30_000, 1000, 280, 120, 50].map(below).into(),
+            _ => {
+                [1_000_000, REQUEST_ELEMENTS_MAX, 100_000, 75_000, 30_000, 10_000].map(below).into()
+            }
         }
     }
 

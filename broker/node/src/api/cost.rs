@@ -26,33 +26,40 @@ const WITH_LONG_NAMES: [i16; 3] = [
     wire::write_share_group_state::API.key,
 ];
 
-/// The most elements in the requests of [`WITH_COSTLY_ELEMENTS`]. Kafka's controller writes at most
-/// 10,000 records for one request, and this leaves three elements for each of them.
-const COSTLY_ELEMENTS_MAX: usize = 30_000;
-
-/// The APIs that would hold a shard for 100 ms or more with the usual number of elements.
-const WITH_COSTLY_ELEMENTS: &[Api] = &[
-    wire::add_partitions_to_txn::API,
-    wire::alter_client_quotas::API,
-    wire::alter_configs::API,
-    wire::alter_replica_log_dirs::API,
-    wire::alter_user_scram_credentials::API,
-    wire::create_acls::API,
-    wire::create_delegation_token::API,
-    wire::delete_acls::API,
-    wire::delete_records::API,
-    wire::delete_topics::API,
-    wire::incremental_alter_configs::API,
-    wire::join_group::API,
-    wire::leave_group::API,
-    wire::txn_offset_commit::API,
+/// The APIs that would hold a shard for about 100 ms with the usual number of elements, and their
+/// lower limits. Kafka's controller writes at most 10,000 records for one request, and 30,000
+/// leaves three elements for each of them.
+const FEWER_ELEMENTS: &[(Api, usize)] = &[
+    (wire::add_partitions_to_txn::API, 30_000),
+    (wire::alter_client_quotas::API, 30_000),
+    (wire::alter_configs::API, 30_000),
+    (wire::alter_replica_log_dirs::API, 30_000),
+    (wire::alter_user_scram_credentials::API, 30_000),
+    (wire::create_acls::API, 30_000),
+    (wire::create_delegation_token::API, 30_000),
+    (wire::delete_acls::API, 30_000),
+    (wire::delete_records::API, 30_000),
+    (wire::delete_topics::API, 30_000),
+    (wire::describe_client_quotas::API, 30_000),
+    (wire::describe_delegation_token::API, 30_000),
+    (wire::describe_producers::API, 30_000),
+    (wire::describe_user_scram_credentials::API, 30_000),
+    (wire::incremental_alter_configs::API, 30_000),
+    (wire::join_group::API, 30_000),
+    (wire::leave_group::API, 30_000),
+    (wire::list_groups::API, 30_000),
+    (wire::list_transactions::API, 30_000),
+    (wire::txn_offset_commit::API, 30_000),
+    (wire::create_topics::API, 75_000),
+    (wire::offset_commit::API, 75_000),
+    (wire::metadata::API, 100_000),
 ];
 
 const fn elements_max(api: &Api) -> usize {
-    let mut rest = WITH_COSTLY_ELEMENTS;
-    while let [first, others @ ..] = rest {
-        if first.key == api.key {
-            return COSTLY_ELEMENTS_MAX;
+    let mut rest = FEWER_ELEMENTS;
+    while let [(listed, limit), others @ ..] = rest {
+        if listed.key == api.key {
+            return *limit;
         }
         rest = others;
     }

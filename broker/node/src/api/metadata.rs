@@ -7,7 +7,7 @@
 //! A topic that may be created automatically is created before the answer, so the client finds it
 //! at once. The client needs Describe and Create for that.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use ringlog_metadata::access::Operation::{Create, Describe};
 use ringlog_metadata::access::Resource;
@@ -100,25 +100,18 @@ fn to_create(
     if !allowed {
         return Default::default();
     }
-    let mut missing: Vec<&str> = body
-        .topics
-        .iter()
-        .flatten()
-        .filter(|topic| topic.topic_id.is_zero())
-        .filter_map(|topic| topic.name.as_deref())
-        .filter(|name| view.is_missing(name))
-        .collect();
-    missing.sort_unstable();
-    missing.dedup();
-    let mut refused = HashMap::new();
-    missing.retain(|name| match view.guard.check_topic_or_cluster(Create, name) {
-        Ok(()) => names::check_topic_name(name).is_ok(),
-        Err(code) => {
-            refused.insert(name.to_string(), code);
-            false
+    let by_name = body.topics.iter().flatten().filter(|topic| topic.topic_id.is_zero());
+    let (mut missing, mut refused) = (BTreeSet::new(), HashMap::new());
+    for name in by_name.filter_map(|topic| topic.name.as_deref()) {
+        if refused.contains_key(name) || !view.is_missing(name) {
+            continue;
         }
-    });
-    missing.truncate(CREATED_PER_REQUEST_MAX);
+        if let Err(code) = view.guard.check_topic_or_cluster(Create, name) {
+            refused.insert(name.to_string(), code);
+        } else if missing.len() < CREATED_PER_REQUEST_MAX && names::check_topic_name(name).is_ok() {
+            missing.insert(name);
+        }
+    }
     (missing.into_iter().map(String::from).collect(), refused)
 }
 
@@ -155,7 +148,7 @@ fn answer(
     let mut topics: Vec<_> = match (&body.topics, all) {
         (Some(topics), false) => {
             // List each topic only once, so that a small request cannot cause a huge response.
-            let mut seen = HashSet::new();
+            let mut seen = HashSet::with_capacity(topics.len());
             let fresh = topics.iter().filter(|asked| {
                 // The name beside an id is ignored.
                 let name = asked.name.as_ref().filter(|_| asked.topic_id.is_zero());
