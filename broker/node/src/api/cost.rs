@@ -31,6 +31,7 @@ const WITH_LONG_NAMES: [i16; 3] = [
 /// leaves three elements for each of them.
 const FEWER_ELEMENTS: &[(Api, usize)] = &[
     (wire::add_partitions_to_txn::API, 30_000),
+    (wire::add_raft_voter::API, 30_000),
     (wire::alter_client_quotas::API, 30_000),
     (wire::alter_configs::API, 30_000),
     (wire::alter_replica_log_dirs::API, 30_000),
@@ -39,6 +40,7 @@ const FEWER_ELEMENTS: &[(Api, usize)] = &[
     (wire::create_delegation_token::API, 30_000),
     (wire::delete_acls::API, 30_000),
     (wire::delete_records::API, 30_000),
+    (wire::delete_share_group_offsets::API, 30_000),
     (wire::delete_topics::API, 30_000),
     (wire::describe_client_quotas::API, 30_000),
     (wire::describe_delegation_token::API, 30_000),
@@ -49,9 +51,11 @@ const FEWER_ELEMENTS: &[(Api, usize)] = &[
     (wire::leave_group::API, 30_000),
     (wire::list_groups::API, 30_000),
     (wire::list_transactions::API, 30_000),
+    (wire::share_group_heartbeat::API, 30_000),
     (wire::txn_offset_commit::API, 30_000),
     (wire::create_topics::API, 75_000),
     (wire::offset_commit::API, 75_000),
+    (wire::streams_group_heartbeat::API, 75_000),
     (wire::metadata::API, 100_000),
 ];
 
