@@ -35,7 +35,7 @@ fn log_in(to: SocketAddr, name: &str) -> Client {
 }
 
 #[test]
-fn strangers_that_hold_much_memory_are_closed_and_users_are_served() {
+fn clients_that_hold_much_memory_are_closed_and_users_are_served() {
     let (dir, controller) = (Dir::fresh(), free_ports(1));
     let node = launch(&dir, 1, (controller, 1)).start();
     let unfinished = [&500_000u32.to_be_bytes()[..], &[0; 400_000]].concat();
@@ -44,12 +44,12 @@ fn strangers_that_hold_much_memory_are_closed_and_users_are_served() {
         (node.address, 30, "has not logged in, and memory for requests is low"),
         (controller, 30, "it has not logged in, and memory is low"),
     ];
-    let _strangers = floods.map(|(address, count, line)| {
-        let mut strangers: Vec<_> = (0..count).map(|_| Client::connect(address)).collect();
+    let _clients = floods.map(|(address, count, line)| {
+        let mut clients: Vec<_> = (0..count).map(|_| Client::connect(address)).collect();
         // The node may close a connection before all is written.
-        strangers.iter_mut().for_each(|it| drop(it.stream.write_all(&unfinished)));
+        clients.iter_mut().for_each(|it| drop(it.stream.write_all(&unfinished)));
         eventually(line, || node.lines_with(line).pop());
-        strangers
+        clients
     });
     assert!(is_served(&mut log_in(controller, "alice")));
     let mut client = log_in(node.address, "alice");

@@ -1,5 +1,6 @@
 //! Performs the disk I/O of logs. [`writer`] and [`reader`] submit operations and handle their
-//! completions, and [`scheduler`] decides their order. The other files manage handles and caches.
+//! completions, and [`scheduler`] decides their order. [`segment_file`] chooses between direct and
+//! buffered writes. The other files manage handles, caches and free space.
 
 pub mod blocking;
 pub mod caches;

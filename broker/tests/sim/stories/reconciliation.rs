@@ -1,4 +1,4 @@
-//! Replicas whose logs lack what the bucket has: leaders at their gate (rule T4 of
+//! Replicas whose logs lack what the bucket has: leaders that reconcile (rule T4 of
 //! `ringlog_partition::tier`), and followers that skip ahead (rule T5).
 
 use ringlog_partition::tier::bucket::Request;
