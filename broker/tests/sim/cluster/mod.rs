@@ -171,11 +171,31 @@ impl Cluster {
 
     /// Waits until every broker serves, and all replicas are in sync.
     pub async fn heal(&self) {
-        let deadline = sim::elapsed() + HEALING_SPAN_MAX;
+        let mut deadline = sim::elapsed() + HEALING_SPAN_MAX;
         while let Some(defect) = self.defect() {
-            assert!(sim::elapsed() < deadline, "liveness: {defect}");
+            if sim::elapsed() >= deadline {
+                assert!(self.restart_after_late_loss().await, "liveness: {defect}");
+                deadline = sim::elapsed() + HEALING_SPAN_MAX;
+            }
             sim::sleep(POLL).await;
         }
+    }
+
+    /// If a disk error delays the opening of a damaged log, its broker finds the loss only after it
+    /// has joined the cluster, and asks for a restart. Returns whether there was such a request.
+    async fn restart_after_late_loss(&self) -> bool {
+        let damaged = self.controller.borrow().damaged.map(|id| self.broker(id));
+        let Some(broker) = damaged.filter(|it| it.is_up() && it.had_disk_errors()) else {
+            return false;
+        };
+        let finish = broker.with_server(|server| server.begin_survey());
+        sim::sleep(POLL).await;
+        let mut offline = finish().snapshots.into_iter().flat_map(|shard| shard.offline);
+        let asks = offline.any(|(cause, _)| cause == ringlog_node::offline::Cause::RecordsLost);
+        if asks {
+            broker.stop().await;
+        }
+        asks
     }
 
     /// Compares the replicas, and stops the brokers one by one.
