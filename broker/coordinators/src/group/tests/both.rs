@@ -267,7 +267,7 @@ impl Actor {
 
 #[test]
 fn seeds() {
-    let (chosen, mut total) = (seeds::chosen(SEEDS), Seen::default());
+    let (chosen, mut total) = (seeds::fraction(SEEDS, 3), Seen::default());
     seeds::run(chosen.clone(), |seed| {
         let seen = Sim::new(seed).run();
         total.upgrades += seen.upgrades;

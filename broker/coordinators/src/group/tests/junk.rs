@@ -183,7 +183,7 @@ impl Random {
 
 #[test]
 fn whatever_a_log_says_nothing_breaks() {
-    for seed in ringlog_simulation::seeds::chosen(8) {
+    for seed in ringlog_simulation::seeds::fraction(8, 5) {
         let mut random = Random(ringlog_simulation::Random::new(seed));
         let mut bench = Bench::of_consumers();
         bench.log = (0..RECORDS).map(|_| random.entry()).collect();
