@@ -424,14 +424,8 @@ fn open_log(
     let id = live.topic_id;
     let has_copies = image.partition(id, live.partition).is_some_and(|it| it.replicas.len() > 1);
     let open = || {
-        if live.exists
-            && has_copies
-            && log_config.tiering.is_none()
-            && let Some(offsets) =
-                ringlog_storage::mark_lost_start(disk, live.dir.as_ref(), id, hint.log_start)?
-        {
-            let what = "the first segments of a log are missing: check this disk";
-            tracing::error!(partition = live.dir, ?offsets, "{what}");
+        if live.exists && has_copies {
+            ringlog_node::check_start(disk, &live.dir, &log_config, hint, id)?;
         }
         Log::open_with(disk, &live.dir, log_config, hint, id, look_back)
     };

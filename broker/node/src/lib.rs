@@ -82,7 +82,7 @@ pub use self::disk::deleted_dirs::DeletedDirs;
 pub use self::disk::space::DiskSpace;
 pub use self::limiter::LogLimiter;
 pub use self::login_events::record_login;
-pub use self::logs::lifecycle::OpenedLog;
+pub use self::logs::lifecycle::{OpenedLog, check_start};
 pub use self::message::Message;
 pub use self::own_controller::{BrokerMessage, OwnController};
 pub use self::peers::link::{Destination, Link};

@@ -166,6 +166,11 @@ impl Lifecycle {
             // If a replica that has lost records became leader, the other replicas would truncate
             // their copies.
             let is_checked = !cx.shared.config.is_single_node();
+            let has_copies = cx
+                .world
+                .image
+                .partition(of.topic, of.index)
+                .is_some_and(|it| it.replicas.len() > 1);
             let name = Arc::clone(&topic.name);
             let (_, config) = cx.world.settings_of(&topic.name.name);
             let mut disk = BlockingDisk(cx.shared.data.clone());
@@ -173,6 +178,11 @@ impl Lifecycle {
             let open = move || match attempt {
                 Attempt::Truncate(truncating) => truncating.0.truncate(&mut disk, truncating.1),
                 Attempt::Open { hint, promised_offset: expected } => {
+                    // A new replica has promised nothing, and has no files to check.
+                    if has_copies && expected > 0 {
+                        let dir = partition_dir(&name.name, of.index);
+                        check_start(&mut disk, &dir, &config, hint, name.id)?;
+                    }
                     let opened = open_or_replace(disk, &deleted, &name, of.index, config, hint)?;
                     match opened.0.end_offset() {
                         end if is_checked && end < expected => {
@@ -459,6 +469,30 @@ fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
     }
     cx.emit(Event::Advanced(slot, advanced));
     cx.logs.touch(slot);
+}
+
+/// Notes the loss of a log's first segments, so that they are fetched again. Call this before
+/// opening an existing log that has other replicas. It blocks, and fails if the disk does.
+pub fn check_start(
+    disk: &mut dyn Disk,
+    dir: &str,
+    config: &LogConfig,
+    hint: RecoveryHint,
+    topic_id: ringlog_wire::Uuid,
+) -> Result<(), OpenError> {
+    if config.tiering.is_some() {
+        return Ok(());
+    }
+    match ringlog_storage::mark_lost_start(disk, dir.as_ref(), topic_id, hint.log_start) {
+        Ok(Some(offsets)) => {
+            let what = "the first segments of a log are missing: check this disk";
+            tracing::error!(partition = dir, ?offsets, "{what}");
+            Ok(())
+        }
+        // The opening deals with the directory of another topic.
+        Ok(None) | Err(OpenError::TopicId { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Opens a partition's log. If a directory with that name belongs to another topic, the directory

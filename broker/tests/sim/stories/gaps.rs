@@ -178,3 +178,24 @@ fn a_leader_whose_epochs_still_name_expired_segments_adopts_the_start_of_its_fol
         assert_problems(&story, 1, &[]).await;
     });
 }
+
+#[test]
+fn a_lost_first_segment_is_also_noticed_when_the_log_opens_late() {
+    tell(SETUP, async |story| {
+        write_and_damage(&story, &[1, 2, 3], &[], remove_first_segment).await;
+        story.stop(2).await;
+        // The log cannot be opened while a directory has the name of this file.
+        let (file, aside) = ("orders-0/leader-epoch-checkpoint", "orders-0/aside");
+        story.broker(2).in_data_dir(|data| {
+            remove_first_segment(data);
+            data.rename(file, aside).and_then(|()| data.create_dir(file)).expect("a sound disk");
+        });
+        story.start(2).await;
+        story.broker(2).in_data_dir(|data| {
+            data.rename(file, "orders-0/empty")
+                .and_then(|()| data.rename(aside, file))
+                .expect("a sound disk");
+        });
+        story.wait_until("broker 2 is whole", || story.stored(2, "orders-0") == ALL).await;
+    });
+}
