@@ -176,10 +176,7 @@ impl Sweep {
                      rights {has_rights}, response {answer:?}"
                 );
                 println!("{line}");
-                // This API keeps its high limit of elements: an Apache coordinator would repeat a
-                // refused request for ever, and its transactions would never end.
-                let factor = if api == "WriteTxnMarkers" && has_rights { 2 } else { 1 };
-                if peak > REQUEST_BYTES_MAX || turn / factor >= self.turn_max {
+                if peak > REQUEST_BYTES_MAX || turn >= self.turn_max {
                     failures.push(line);
                 }
                 // The memory of earlier cases must not count against later ones.
