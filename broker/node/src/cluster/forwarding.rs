@@ -56,6 +56,8 @@ pub struct Forwarding {
     /// The first request may be in flight. The requests in `held` still count in this queue.
     queue: FairQueue<Queued>,
     held: Vec<Held>,
+    /// No queued request is overdue before this time. The request that set it may be gone.
+    search_at: Option<Instant>,
 }
 
 fn answer(shards: &Remote<Message>, request: Forward, result: Result<Vec<u8>, Failure>) {
@@ -78,7 +80,7 @@ fn as_if_wrapped(response: CreateTopicsResponse) -> EnvelopeResponse {
 impl Forwarding {
     pub fn new(node_id: i32) -> Forwarding {
         let link = Link::to_controller("forwarding", node_id);
-        Forwarding { link, queue: FairQueue::default(), held: Vec::new() }
+        Forwarding { link, queue: FairQueue::default(), held: Vec::new(), search_at: None }
     }
 
     /// Queues a request. `is_remote` says that the active controller is in another process.
@@ -95,12 +97,13 @@ impl Forwarding {
         let (principal, bytes) = (request.wrapped.principal.clone(), request.wrapped.bytes);
         let is_brief = is_remote && request.wrapped.is_optional;
         let deadline = now + if is_brief { OPTIONAL_WAIT } else { request.wrapped.wait };
+        self.search_at = Some(self.search_at.map_or(deadline, |at| at.min(deadline)));
         self.queue.push(principal, bytes, Queued { deadline, request, was_sent: false });
     }
 
-    /// When the next request has to be answered, whatever the controller does.
+    /// When the next request may have to be answered, whatever the controller does.
     pub fn deadline(&self) -> Option<Instant> {
-        self.queue.iter().chain(self.held.iter().map(|it| &it.queued)).map(|it| it.deadline).min()
+        self.held.iter().map(|it| it.queued.deadline).chain(self.search_at).min()
     }
 
     /// Takes the request at `index` out of the queue and answers it.
@@ -118,6 +121,10 @@ impl Forwarding {
         shards: &Remote<Message>,
         outage: Option<Failure>,
     ) {
+        // A search after each response would make a long queue take quadratic time.
+        if outage.is_none() && self.search_at.is_none_or(|at| core.now() < at) {
+            return;
+        }
         let count = self.queue.iter().len();
         for index in (0..count).rev() {
             let Some(&mut Queued { deadline, was_sent, ref request }) = self.queue.get_mut(index)
@@ -139,6 +146,7 @@ impl Forwarding {
             }
             self.fail(shards, index, failure);
         }
+        self.search_at = self.queue.iter().map(|it| it.deadline).min();
     }
 
     /// Passes on the responses that need no record after `applied_offset`, or whose time is up.
