@@ -559,3 +559,19 @@ fn rule_55_an_open_transaction_hides_the_largest_timestamp_behind_it() {
     assert_eq!(End::commit(PRODUCER).write(&mut client, &topic, &[behind]), [ErrorCode::None]);
     assert_eq!(largest(behind, committed), 2);
 }
+
+#[test]
+fn markers_that_take_several_turns_keep_their_order() {
+    for broker in brokers() {
+        let mut client = broker.client();
+        let topic = client.create("t", 3);
+        // A marker that overtook another would have it refused for its lower epoch.
+        let epochs = (0..2500).map(|epoch| End::abort((7, epoch)));
+        let stale = [End::abort((8, 1)), End::abort((8, 0))];
+        let markers = epochs.chain(stale).map(|end| end.marker(&topic, &[0, 1, 2])).collect();
+        let response = client.call(&write_txn_markers::API, 2, &WriteTxnMarkersRequest { markers });
+        let expected = [[ErrorCode::None; 3], [ErrorCode::InvalidProducerEpoch; 3]];
+        assert_eq!(codes(&response), expected.concat());
+        assert_eq!(read_committed(&mut client, &topic, 2, 0).high_watermark, 2501);
+    }
+}

@@ -176,9 +176,11 @@ impl Parts {
         }
     }
 
-    /// Runs one step of the oldest unfinished handler, and one of a long call to coordinators.
+    /// Runs one step of the oldest unfinished handler, and of long calls to coordinators and
+    /// partitions.
     pub fn continue_requests(&mut self, cx: &mut Context<'_>) {
         self.coordinator_calls.resume(cx);
+        self.partition_calls.resume(cx, &mut self.coordinators);
         let Some(Unfinished { to, step }) = cx.outbox.unfinished.pop_front() else { return };
         match step(cx.world) {
             Outcome::Continue(step) => cx.outbox.unfinished.push_front(Unfinished { to, step }),
@@ -603,6 +605,7 @@ impl Parts {
         let requests = [
             cx.outbox.unfinished.front().map(|_| cx.core.now()),
             self.coordinator_calls.has_paused().then(|| cx.core.now()),
+            self.partition_calls.has_postponed().then(|| cx.core.now()),
             self.fetches.deadline(),
             self.shares.deadline(cx),
             self.peers.deadline(cx.core.now()),

@@ -4,9 +4,9 @@
 //! Invariants: every entry gets exactly one result. The owner answers at once from memory, with two
 //! exceptions: a marker is answered when it is replicated, and DeleteRecords waits for the
 //! checkpoint and the followers. A request causes one message per owning shard, however many
-//! partitions it has.
+//! partitions it has. A shard appends markers in the order in which they have reached it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringlog_coordinators::Markers;
 use ringlog_partition::gather::{ByShard, Gathers};
@@ -31,6 +31,9 @@ use crate::message::{AfterCheckpoint, Answered, Completion, Message, RequestEntr
 /// The most producers that one shard lists in a response: about 10 MiB.
 const PRODUCERS_LISTED_MAX: usize = 1 << 18;
 
+/// The most markers that a shard appends in one turn. They take about 2 ms.
+const MARKERS_PER_TURN: usize = 2048;
+
 /// The recipient of the answers.
 enum Origin {
     Client(ReplyTo, Respond<Answers>),
@@ -44,6 +47,14 @@ enum Origin {
 struct Pending {
     answers: Answers,
     origin: Origin,
+}
+
+/// An entry of a request that asks for a marker in a partition of this shard.
+struct MarkerWrite {
+    call_key: Key,
+    entry: u32,
+    place: Place,
+    subrequest: PartitionRequest,
 }
 
 /// An entry of a DeleteRecords request that waits for the followers.
@@ -79,6 +90,10 @@ pub struct PartitionCalls {
     pending: Gathers<Pending>,
     /// The deletions that wait for followers, by the slot of their partition.
     deletions: BTreeMap<Key, Vec<Deletion>>,
+    /// The markers that wait for a later turn. Each is an open part of its request.
+    postponed: VecDeque<MarkerWrite>,
+    /// How many markers this turn has appended or refused.
+    markers_in_turn: usize,
 }
 
 impl PartitionCalls {
@@ -239,10 +254,16 @@ impl PartitionCalls {
                     remote.push(shard, RequestEntry { entry, of, subrequest });
                     None
                 }
-                Ok((_, place, subrequest @ PartitionRequest::WriteMarker { .. })) => self
-                    .write_marker(cx, coordinators, (key, entry), place, subrequest)
-                    .err()
-                    .map(Err),
+                Ok((_, place, subrequest @ PartitionRequest::WriteMarker { .. })) => {
+                    self.pending.add_parts(key, 1);
+                    self.postponed.push_back(MarkerWrite {
+                        call_key: key,
+                        entry,
+                        place,
+                        subrequest,
+                    });
+                    None
+                }
                 Ok((_, place, subrequest)) => {
                     let answer = self.answer_here(cx, place, subrequest, &mut told);
                     if let (&Ok(Answer::LowWatermark(log_start)), Place::Leader(slot)) =
@@ -270,7 +291,34 @@ impl PartitionCalls {
         if !deletions.is_empty() {
             self.await_checkpoint(cx, key, deletions);
         }
+        self.write_postponed(cx, coordinators);
         key
+    }
+
+    /// Whether markers wait for [`PartitionCalls::resume`].
+    pub fn has_postponed(&self) -> bool {
+        !self.postponed.is_empty()
+    }
+
+    /// Appends the markers for which earlier turns had no time. The shard calls this once a turn.
+    pub fn resume(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
+        self.markers_in_turn = 0;
+        self.write_postponed(cx, coordinators);
+    }
+
+    fn write_postponed(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
+        while self.markers_in_turn < MARKERS_PER_TURN
+            && let Some(write) = self.postponed.pop_front()
+        {
+            self.markers_in_turn += 1;
+            // The sender repeats the markers of a request that has timed out.
+            if self.pending.get(write.call_key).is_some()
+                && let Err(code) = Self::write_marker(cx, coordinators, &write)
+            {
+                let refusal = Answered { entry: write.entry, result: Err(code) };
+                self.answered(cx, coordinators, write.call_key, [refusal]);
+            }
+        }
     }
 
     fn await_followers(&mut self, slot: Key, deletion: Deletion) {
@@ -320,14 +368,11 @@ impl PartitionCalls {
         cx.post(0, Message::SaveCheckpoints(AfterCheckpoint::Deletions { request, entries }));
     }
 
-    /// Appends a marker. Entry `entry` of request `key` is answered once the marker is replicated.
+    /// Appends a marker. Its entry is answered once the marker is replicated.
     fn write_marker(
-        &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
-        (key, entry): (Key, u32),
-        place: Place,
-        subrequest: PartitionRequest,
+        &MarkerWrite { call_key, entry, place, subrequest }: &MarkerWrite,
     ) -> Result<(), ErrorCode> {
         let PartitionRequest::WriteMarker { mut marker, version, is_own } = subrequest else {
             unreachable!("only this is answered later")
@@ -357,13 +402,12 @@ impl PartitionCalls {
         let waiter = Waiter {
             what: WaitsFor::Marker,
             shard: cx.world.shard,
-            request: key,
+            request: call_key,
             entry,
             base_offset: appended.base_offset,
             log_append_time: -1,
         };
         partition.wait(Acks::All, appended.last_offset + 1, waiter);
-        self.pending.add_parts(key, 1);
         // A group coordinator learns of a marker in its log before it can append anything else.
         for (marker, _) in &advanced.ended {
             coordinators.marker_appended(cx, slot, marker);
