@@ -9,8 +9,8 @@ ARG TARGETARCH
 WORKDIR /src
 COPY . .
 RUN CARGO_PROFILE_RELEASE_DEBUG=false CARGO_PROFILE_RELEASE_STRIP=symbols \
-    cargo build --release --locked --bin ringlog \
-    && install -D target/release/ringlog "/files/$TARGETARCH/ringlog" \
+    cargo build --release --locked --bin ringlog --bin ringlog-loadgen \
+    && install -D -t "/files/$TARGETARCH" target/release/ringlog target/release/ringlog-loadgen \
     && mkdir /files/empty
 
 # .ci/release replaces this stage with the programs of the release, so nothing is compiled then.
@@ -22,7 +22,7 @@ ARG TARGETARCH
 LABEL org.opencontainers.image.title="Ringlog" \
       org.opencontainers.image.description="A message broker for Kafka clients" \
       org.opencontainers.image.licenses="Apache-2.0"
-COPY --from=files /$TARGETARCH/ringlog /usr/local/bin/ringlog
+COPY --from=files /$TARGETARCH/ /usr/local/bin/
 # A new volume takes its owner from this directory.
 COPY --from=files --chown=9092:9092 /empty /var/lib/ringlog
 COPY broker/deploy/container.toml /etc/ringlog/container.toml

@@ -1,275 +1,231 @@
-//! The partition leaders of one topic, from Metadata; refreshed when leadership moves.
+//! The topics of a run and their leaders, which all workers share.
 //!
-//! These requests block. They run before the load starts and after errors, so they never pause an
-//! error-free run.
+//! The partitions of all topics are numbered consecutively, and the rest of this crate knows a
+//! partition by that *number*. With one topic, it equals the partition's index.
 
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Condvar, Mutex, MutexGuard};
 
 use ringlog_client::{Security, requests};
-use ringlog_wire::api;
+use ringlog_wire::api::metadata::{self, MetadataResponse};
 use ringlog_wire::{ErrorCode, Uuid};
 
-use api::create_topics::CreateTopicsResponse;
-use api::metadata::MetadataResponse;
-
-use crate::control::{CONTROL_TIMEOUT, Control, SETTLE_PAUSE, check};
 use crate::error::Error;
-use crate::options::{Common, Isolation};
+use crate::net::control::{Control, check};
+use crate::options::{Isolation, Options};
 
-/// The minimum interval between Metadata refreshes, however many connections fail at once.
-pub const REFRESH_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a run retries at startup while the broker refuses connections.
-const START_TIMEOUT: Duration = Duration::from_secs(3);
-/// The number of partitions of a new topic if `--partitions` is not given.
-pub const PARTITIONS_DEFAULT: i32 = 4;
+pub mod topics;
+pub mod watch;
 
-/// What Metadata says of one topic.
-#[derive(Clone, Debug)]
+/// The leader of a partition that has none.
+pub const NO_LEADER: i32 = -1;
+
+/// A topic of the run.
+#[derive(Debug)]
+pub struct Topic {
+    pub name: String,
+    /// The topic's id. It is zero if the broker does not know ids.
+    pub id: Uuid,
+    /// The numbers of its partitions.
+    pub partitions: Range<usize>,
+    pub replicas: usize,
+}
+
+impl Topic {
+    /// Kafka's index of the partition with this number.
+    pub fn index(&self, partition: usize) -> i32 {
+        (partition - self.partitions.start) as i32
+    }
+
+    /// The number of the partition with this index, if the topic had it at the start.
+    pub fn number(&self, index: i32) -> Option<usize> {
+        self.partitions.clone().nth(usize::try_from(index).ok()?)
+    }
+}
+
+/// What can change during a run.
+#[derive(Debug, Default)]
+pub struct View {
+    /// The leader of each partition.
+    pub leaders: Vec<i32>,
+    /// The leader epoch of each partition. A broker that reports a lower one is behind.
+    epochs: Vec<i32>,
+    /// The address of each broker, by its id.
+    pub addresses: BTreeMap<i32, String>,
+    /// Why the run has to stop, if a watcher has found a reason.
+    pub failure: Option<String>,
+    /// How often workers have asked for new metadata.
+    refreshes_wanted: u64,
+    is_over: bool,
+}
+
+/// The brokers and topics of a run.
+#[derive(Debug, Default)]
 pub struct Cluster {
     bootstrap: Vec<String>,
     security: Security,
-    topic: String,
-    topic_id: Uuid,
-    leaders: Vec<i32>,
-    brokers: BTreeMap<i32, String>,
-    refreshed: Option<Instant>,
-    /// Only the partitions whose index leaves this remainder when divided by `workers` are used.
-    worker: usize,
-    workers: usize,
+    pub topics: Vec<Topic>,
+    by_name: HashMap<String, usize>,
+    by_id: HashMap<Uuid, usize>,
+    view: Mutex<View>,
+    /// Wakes the watchers.
+    wanted: Condvar,
+    /// Counts the changes of leaders, so that workers can notice them without the lock.
+    changes: AtomicU64,
 }
 
 impl Cluster {
-    /// Asks for the topic, and creates it when it does not exist.
-    pub fn open(common: &Common) -> Result<Cluster, Error> {
-        Cluster::find(common, true)
-    }
-
-    /// Asks for a topic that must exist. A reader uses this, so that a mistyped name creates
-    /// nothing.
-    pub fn open_existing(common: &Common) -> Result<Cluster, Error> {
-        Cluster::find(common, false)
-    }
-
-    fn find(common: &Common, may_create: bool) -> Result<Cluster, Error> {
-        let bootstrap = common.bootstrap.split(',').map(|address| address.trim().to_owned());
-        let mut cluster = Cluster {
-            bootstrap: bootstrap.collect(),
-            security: common.security.clone().unwrap_or_default(),
-            topic: common.topic.clone(),
-            topic_id: Uuid::ZERO,
-            leaders: Vec::new(),
-            brokers: BTreeMap::new(),
-            refreshed: None,
-            worker: 0,
-            workers: 1,
-        };
-        let begun = Instant::now();
-        let deadline = begun + common.timeout();
-        let mut created = false;
-        loop {
-            let pending = match cluster.ask() {
-                // The leaders of a new topic may not know their role yet.
-                Ok(None) if created && cluster.ask_leaders().is_err() => {
-                    ErrorCode::NotLeaderOrFollower
-                }
-                Ok(None) => return Ok(cluster),
-                Ok(Some(ErrorCode::UnknownTopicOrPartition)) if !may_create => {
-                    return Err(Error::Broker(format!(
-                        "topic {} does not exist; check its name, or write to it first",
-                        common.topic
-                    )));
-                }
-                Ok(Some(ErrorCode::UnknownTopicOrPartition)) if !created => {
-                    created = true;
-                    cluster.create(common)?;
-                    continue;
-                }
-                Ok(Some(code)) if code == ErrorCode::LeaderNotAvailable || created => code,
-                Ok(Some(code)) => {
-                    return Err(Error::Broker(format!("topic {}: {code}", common.topic)));
-                }
-                // The broker may have been started just now, and may not listen yet.
-                Err(error) if error.is_refusal() && begun.elapsed() < START_TIMEOUT => {
-                    std::thread::sleep(SETTLE_PAUSE);
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
-            if Instant::now() > deadline {
-                return Err(Error::Broker(format!(
-                    "topic {} has no leaders after {} s: {pending}",
-                    common.topic, common.timeout
-                )));
-            }
-            std::thread::sleep(SETTLE_PAUSE);
+    /// A cluster of which only the bootstrap addresses are known.
+    pub fn new(options: &Options) -> Cluster {
+        Cluster {
+            bootstrap: options.bootstrap_server.split(',').map(|it| it.trim().into()).collect(),
+            security: options.command_config.clone().unwrap_or_default(),
+            ..Cluster::default()
         }
     }
 
-    /// Checks that the leader of each partition tells its end offset.
-    pub fn ask_leaders(&self) -> Result<(), Error> {
-        let (latest, isolation) = (api::list_offsets::LATEST, Isolation::ReadUncommitted);
-        for (leader, partitions) in self.by_leader() {
-            self.connect(leader)?.offsets(&self.topic, &partitions, latest, isolation)?;
-        }
-        Ok(())
+    /// Locks the changing part.
+    pub fn view(&self) -> MutexGuard<'_, View> {
+        self.view.lock().expect("a panic ends the process")
     }
 
-    /// The topic's name.
-    pub fn topic(&self) -> &str {
-        &self.topic
+    /// A number that grows whenever a leader changes.
+    pub fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Relaxed)
     }
 
-    /// The topic's id; zero when the broker does not know ids.
-    pub fn topic_id(&self) -> Uuid {
-        self.topic_id
+    /// Has the watchers ask for the leaders again. It does not wait for them.
+    pub fn want_refresh(&self) {
+        self.view().refreshes_wanted += 1;
+        self.wanted.notify_all();
     }
 
-    /// How many partitions the topic has.
+    /// How many partitions all topics have together.
     pub fn partitions(&self) -> usize {
-        self.leaders.len()
+        self.topics.last().map_or(0, |topic| topic.partitions.end)
     }
 
-    /// The same topic with only the partitions of worker `index` of `count`.
-    pub fn share(&self, index: usize, count: usize) -> Result<Cluster, Error> {
-        if self.partitions() < count {
-            return Err(Error::Usage(format!(
-                "--cores {count} needs at least {count} partitions to read, and {} has {}",
-                self.topic,
-                self.partitions()
-            )));
-        }
-        Ok(Cluster { worker: index, workers: count, ..self.clone() })
+    /// The topic of the partition with this number.
+    pub fn topic_of(&self, partition: usize) -> &Topic {
+        &self.topics[self.topics.partition_point(|topic| topic.partitions.end <= partition)]
     }
 
-    /// The partitions of each leader, in the order of the leaders' ids.
-    pub fn by_leader(&self) -> BTreeMap<i32, Vec<i32>> {
-        let mut by_leader: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
-        let all = self.leaders.iter().enumerate();
-        for (partition, leader) in all.skip(self.worker).step_by(self.workers) {
-            by_leader.entry(*leader).or_default().push(partition as i32);
-        }
-        by_leader
+    /// The partition with this number, as Kafka writes it: `orders-3`.
+    pub fn name_of(&self, partition: usize) -> String {
+        let topic = self.topic_of(partition);
+        format!("{}-{}", topic.name, topic.index(partition))
     }
 
-    /// Opens a connection to a leader.
-    pub fn connect(&self, leader: i32) -> Result<Control, Error> {
-        match self.brokers.get(&leader) {
-            Some(address) => self.connect_to(address),
-            None => Err(Error::protocol(format!(
-                "broker {leader} leads a partition of {} and is not among the brokers",
-                self.topic
-            ))),
-        }
+    /// The topic that a response identifies by its `name` or, if that is empty, by its `id`.
+    pub fn find(&self, name: &str, id: Uuid) -> Result<&Topic, Error> {
+        let found = if name.is_empty() { self.by_id.get(&id) } else { self.by_name.get(name) };
+        found.map(|at| &self.topics[*at]).ok_or_else(|| Error::protocol("an unknown topic"))
     }
 
-    /// The common leader of these partitions, according to recent Metadata.
-    ///
-    /// A connection's partitions must keep one leader, because its prebuilt requests name them
-    /// together. If they move to different leaders, the run fails.
-    pub fn leader_of(&mut self, partitions: &[i32]) -> Result<i32, Error> {
-        if self.refreshed.is_none_or(|at| at.elapsed() > REFRESH_INTERVAL) {
-            let answer = self.ask();
-            self.refreshed = Some(Instant::now());
-            if let Some(code) = answer? {
-                let error = std::io::Error::other(code.name());
-                return Err(Error::io(format!("metadata of {}", self.topic), error));
-            }
-        }
-        let leaders = || partitions.iter().filter_map(|&place| self.leaders.get(place as usize));
-        match leaders().next() {
-            Some(first) if leaders().all(|leader| leader == first) => Ok(*first),
-            _ => Err(Error::Broker(format!(
-                "partitions {partitions:?} of {} moved to different leaders; start again",
-                self.topic
-            ))),
-        }
+    /// Splits `items` into runs that belong to the same topic.
+    pub fn by_topic<'a, T>(
+        &'a self,
+        mut items: &'a [T],
+        partition_of: impl Fn(&T) -> usize + Clone,
+    ) -> impl Iterator<Item = (&'a Topic, &'a [T])> + Clone {
+        std::iter::from_fn(move || {
+            let topic = self.topic_of(partition_of(items.first()?));
+            let own = items.iter().take_while(|it| topic.partitions.contains(&partition_of(it)));
+            Some((topic, items.split_off(..own.count())?))
+        })
     }
 
-    /// Refreshes the metadata from the first reachable broker. `Some` is a topic error, which may
-    /// be temporary.
-    fn ask(&mut self) -> Result<Option<ErrorCode>, Error> {
-        let mut control = self.any()?;
-        let request = requests::metadata(&[&self.topic], false);
-        let answer: MetadataResponse = control.call(&api::metadata::API, &request)?;
-        check(answer.error_code, || format!("Metadata at {}", control.peer()))?;
-        let Some(topic) = answer.topics.first() else {
-            return Err(Error::protocol(format!(
-                "the Metadata response does not contain topic {}",
-                self.topic
-            )));
-        };
-        if !topic.error_code.is_none() {
-            return Ok(Some(topic.error_code));
-        }
-        if !self.topic_id.is_zero() && self.topic_id != topic.topic_id {
-            return Err(Error::Broker(format!(
-                "topic {} was deleted and created again during the run",
-                self.topic
-            )));
-        }
-        let mut leaders = vec![-1; topic.partitions.len()];
-        for partition in &topic.partitions {
-            let place = usize::try_from(partition.partition_index).ok();
-            match place.and_then(|place| leaders.get_mut(place)) {
-                Some(leader) => *leader = partition.leader_id,
-                None => {
-                    return Err(Error::protocol(format!(
-                        "Metadata of {}: partition {} of {}",
-                        self.topic,
-                        partition.partition_index,
-                        topic.partitions.len()
-                    )));
-                }
-            }
-        }
-        if leaders.is_empty() || leaders.contains(&-1) {
-            return Ok(Some(ErrorCode::LeaderNotAvailable));
-        }
-        self.topic_id = topic.topic_id;
-        self.leaders = leaders;
-        let address = |broker: &api::metadata::MetadataResponseBroker| {
-            (broker.node_id, format!("{}:{}", broker.host, broker.port))
-        };
-        self.brokers = answer.brokers.iter().map(address).collect();
-        Ok(None)
+    /// Opens a blocking connection to the broker with this id.
+    pub fn connect(&self, broker: i32) -> Result<Control, Error> {
+        let address = self.view().addresses.get(&broker).cloned();
+        let unknown = || Error::Refused(format!("broker {broker}"), ErrorCode::LeaderNotAvailable);
+        self.connect_to(&address.ok_or_else(unknown)?)
     }
 
-    fn create(&mut self, common: &Common) -> Result<(), Error> {
-        let partitions = common.partitions.unwrap_or(PARTITIONS_DEFAULT);
-        let mut request =
-            requests::create_topic(&self.topic, partitions, common.replication_factor, []);
-        request.timeout_ms = CONTROL_TIMEOUT.as_millis() as i32;
-        let mut control = self.any()?;
-        let answer: CreateTopicsResponse = control.call(&api::create_topics::API, &request)?;
-        for topic in &answer.topics {
-            // Another run may have created it since Metadata was asked.
-            if !topic.error_code.is_none() && topic.error_code != ErrorCode::TopicAlreadyExists {
-                return Err(Error::Broker(format!(
-                    "create topic {}: {} {}",
-                    topic.name,
-                    topic.error_code,
-                    topic.error_message.as_deref().unwrap_or_default()
-                )));
-            }
-        }
-        Ok(())
-    }
-
-    /// Opens a connection to the broker at `address`.
+    /// Opens a blocking connection to the broker at `address`.
     pub fn connect_to(&self, address: &str) -> Result<Control, Error> {
         Control::connect(address, &self.security)
     }
 
-    /// Opens a connection to the first broker that answers.
-    pub fn any(&self) -> Result<Control, Error> {
-        let mut last = None;
-        for address in self.bootstrap.iter().chain(self.brokers.values()) {
-            match self.connect_to(address) {
-                Ok(control) => return Ok(control),
-                Err(error) => last = Some(error),
+    /// Opens a blocking connection to the first broker that answers.
+    pub fn connect_to_any(&self) -> Result<Control, Error> {
+        let known: Vec<String> = self.view().addresses.values().cloned().collect();
+        let mut others = self.bootstrap[1..].iter().chain(&known);
+        self.connect_to(&self.bootstrap[0])
+            .or_else(|error| others.find_map(|address| self.connect_to(address).ok()).ok_or(error))
+    }
+
+    /// Asks for the metadata of these topics, and notes the addresses of the brokers.
+    pub fn ask(&self, control: &mut Control, names: &[String]) -> Result<MetadataResponse, Error> {
+        let answer: MetadataResponse =
+            control.call(&metadata::API, &requests::metadata(names, false))?;
+        check(answer.error_code, || format!("Metadata at {}", control.peer()))?;
+        let brokers = answer.brokers.iter();
+        let addresses = brokers.map(|it| (it.node_id, format!("{}:{}", it.host, it.port)));
+        self.view().addresses.extend(addresses);
+        Ok(answer)
+    }
+
+    /// Makes these topics the run's.
+    fn adopt(&mut self, topics: &[metadata::MetadataResponseTopic]) {
+        for topic in topics {
+            let (name, id) = (topic.name.clone().unwrap_or_default(), topic.topic_id);
+            let partitions = self.partitions()..self.partitions() + topic.partitions.len();
+            let replicas = topic.partitions.first().map_or(1, |it| it.replica_nodes.len());
+            self.by_name.insert(name.clone(), self.topics.len());
+            self.by_id.insert(id, self.topics.len());
+            self.topics.push(Topic { name, id, partitions, replicas });
+        }
+        let mut view = self.view();
+        view.leaders = vec![NO_LEADER; self.partitions()];
+        view.epochs = vec![-1; self.partitions()];
+    }
+
+    /// Asks one broker for the leaders.
+    fn refresh(&self, control: &mut Control) -> Result<(), Error> {
+        let names: Vec<String> = self.topics.iter().map(|topic| topic.name.clone()).collect();
+        let answer = self.ask(control, &names)?;
+        let mut view = self.view();
+        for told in answer.topics.iter().filter(|told| told.error_code.is_none()) {
+            let topic = self.find(told.name.as_deref().unwrap_or_default(), told.topic_id)?;
+            if topic.id != told.topic_id {
+                view.failure = Some(format!("topic {} was deleted and created again", topic.name));
+                continue;
+            }
+            for partition in &told.partitions {
+                let Some(number) = topic.number(partition.partition_index) else { continue };
+                if partition.leader_epoch >= view.epochs[number] {
+                    let has_changed = view.leaders[number] != partition.leader_id;
+                    view.leaders[number] = partition.leader_id;
+                    view.epochs[number] = partition.leader_epoch;
+                    self.changes.fetch_add(has_changed.into(), Ordering::Relaxed);
+                }
             }
         }
-        Err(last.unwrap_or_else(|| Error::Usage("--bootstrap-server: expected HOST:PORT".into())))
+        Ok(())
+    }
+
+    /// Asks the leaders for the offset of each partition at a timestamp of ListOffsets.
+    ///
+    /// # Errors
+    /// The error is temporary while a partition has no leader that knows its role.
+    pub fn offsets(&self, timestamp: i64, isolation: Isolation) -> Result<Vec<i64>, Error> {
+        self.refresh(&mut self.connect_to_any()?)?;
+        let mut by_leader = BTreeMap::<i32, Vec<usize>>::new();
+        for (partition, leader) in self.view().leaders.iter().enumerate() {
+            by_leader.entry(*leader).or_default().push(partition);
+        }
+        let mut offsets = vec![0; self.partitions()];
+        for (leader, partitions) in by_leader {
+            let mut control = self.connect(leader)?;
+            for (topic, own) in self.by_topic(&partitions, |it| *it) {
+                let indexes: Vec<i32> = own.iter().map(|it| topic.index(*it)).collect();
+                let found = control.offsets(&topic.name, &indexes, timestamp, isolation)?;
+                own.iter().for_each(|it| offsets[*it] = found[&topic.index(*it)]);
+            }
+        }
+        Ok(offsets)
     }
 }

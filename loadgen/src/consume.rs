@@ -1,562 +1,355 @@
-//! The consumer engine, which keeps fetches in flight on connections to the leaders.
+//! A consumer with a fixed set of partitions. Like Kafka's Java consumer, it has one fetch in
+//! flight for each leader, and uses fetch sessions (KIP-227).
 //!
-//! A connection's partitions are divided among its slots. Each slot has at most one fetch in
-//! flight, because a partition's next fetch begins where the last response ended. Fetch sessions
-//! are not used: every request names its partitions, so a lost connection is simply reopened.
+//! Invariant: a connection never carries two fetches at once. Brokers answer in order, so a fetch
+//! that waits for messages would delay the one behind it.
 
-use std::io::IoSlice;
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
 
-use mio::{Poll, Registry, Token};
-use ringlog_wire::api::fetch::{API, AbortedTransaction, FetchResponse, ResponseView};
-use ringlog_wire::api::list_offsets;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::fetch::{
+    API, AbortedTransaction, FetchPartition, FetchRequest, FetchResponse, FetchTopic,
+    PartitionDataView, ResponseView,
+};
 use ringlog_wire::message::Message;
-use ringlog_wire::{ErrorCode, client, header};
 
-mod fetches;
+use self::commits::Commits;
+use self::reader::Reader;
+use crate::cluster::NO_LEADER;
+use crate::error::Error;
+use crate::measure::meter::{DueTimes, MILLISECOND, NEVER, Nanos, SECOND};
+use crate::net::Readiness;
+use crate::net::dialer::Target;
+use crate::net::link::{Link, RETRY_PAUSE, Sent};
+use crate::worker::{CHECK_INTERVAL, COORDINATOR, Client, Context, SILENCE_MAX, token};
+
+mod commits;
 pub mod reader;
 
-use crate::ack_log::AckCheck;
-use crate::checker::{Checker, Verdict};
-use crate::client::Readiness;
-use crate::cluster::Cluster;
-use crate::control::CLIENT_ID;
-use crate::drive::{self, Engine, TICK};
-use crate::error::Error;
-use crate::interrupt;
-use crate::lane::{self, Backoff};
-use crate::meter::Intended;
-use crate::options::{Common, ConsumeOptions, Consuming, From};
-use crate::produce::flow::Outcome;
-use crate::report::Report;
-use crate::tally::Tally;
-use crate::workers::{self, Worker};
-use fetches::{Lane, Slot, assign_partitions, request};
-use reader::{Checks, Reader, Taken, Watch};
-
-/// Runs `ringlog-loadgen consume`. Returns `Err` if the run could not start. A later failure is
-/// recorded in the report.
-pub fn run(options: &ConsumeOptions) -> Result<Report<ConsumeOptions>, Error> {
-    options.check()?;
-    let cluster = Cluster::open_existing(&options.common)?;
-    workers::run(&options.common, |worker| read(options, &cluster, worker))
+/// The fetches from one broker, or the partitions that wait for a leader.
+struct Route {
+    broker: i32,
+    link: Link,
+    session: Session,
+    retry_at: Nanos,
 }
 
-/// Reads the worker's share of the partitions.
-fn read(
-    options: &ConsumeOptions,
-    cluster: &Cluster,
-    worker: &Worker<'_>,
-) -> Result<Report<ConsumeOptions>, Error> {
-    let mut poll = Poll::new().map_err(|error| Error::io("poll", error))?;
-    let registry = poll.registry().try_clone().map_err(|error| Error::io("poll", error))?;
-    let cluster = cluster.share(worker.index, worker.count)?;
-    let mut acks = options.check_acks.as_deref().map(AckCheck::read).transpose()?;
-    let checks = |_| Checks { checker: Checker::new(true), acks: acks.take() };
-    let checked = if options.common.verify { options.consumers } else { 0 };
-    let watch = Watch::new((0..checked).map(checks).collect(), None);
-    let plan = Plan {
-        name: "fetch",
-        consumers: options.consumers,
-        connections: worker.part_of(options.common.connections),
-        from: options.from,
-        to_end: options.common.duration.is_none() && options.common.messages.is_none(),
-        repeat: options.repeat,
-        exclusive: !options.repeat,
-        fresh: false,
-        first_token: 0,
-    };
-    let mut consumer =
-        Consumer::open(&options.common, &options.consuming, plan, cluster, registry, watch)?;
-    let mut result = drive::drive(&mut poll, &mut consumer, worker);
-    consumer.leave();
-    if result.is_ok() && options.common.verify && !interrupt::was_asked() {
-        result = consumer.check_count();
-    }
-    let mut report = consumer.tally.report("consume", 0, consumer.retries, options.clone());
-    report.failure = result.err().map(|error| error.to_string());
-    consumer.conclude(&mut report);
-    Ok(report)
+#[derive(Default)]
+struct Session {
+    id: i32,
+    /// With epoch 0, the next fetch names all partitions and replaces the session.
+    epoch: i32,
+    /// The positions of the session's readers in the consumer.
+    readers: Vec<usize>,
+    /// Those of them that have moved since the last fetch.
+    moved: Vec<usize>,
+    /// Since when the route has been waiting for a response without an error.
+    waits_since: Option<Nanos>,
 }
 
-/// How the topic is read.
-#[derive(Clone, Copy, Debug)]
-pub struct Plan {
-    /// The name of this work in the live view and in the histogram log.
-    pub name: &'static str,
-    /// How many consumers there are, each of which reads everything.
-    pub consumers: usize,
-    /// The number of connections per consumer.
-    pub connections: usize,
-    /// Where the consumers begin to read.
-    pub from: From,
-    /// Whether the consumers stop at the topic's current end offsets.
-    pub to_end: bool,
-    /// Whether the consumers start over when they reach those end offsets.
-    pub repeat: bool,
-    /// Whether no two connections of a consumer may read the same partition.
-    pub exclusive: bool,
-    /// Whether nothing was produced yet, so that every producer is seen from its first message.
-    pub fresh: bool,
-    /// The poll token of the first connection.
-    pub first_token: usize,
+/// The part of a consumer that its routes share.
+struct State {
+    /// The group's position among those that read the same partitions.
+    group: usize,
+    /// The readers, in the order of their partitions.
+    readers: Vec<Reader>,
+    /// When a reader last moved.
+    moved_at: Nanos,
 }
 
-/// The engine.
-#[derive(Debug)]
+/// One consumer.
 pub struct Consumer {
-    common: Common,
-    options: Consuming,
-    plan: Plan,
-    version: i16,
-    registry: Registry,
-    cluster: Cluster,
-    lanes: Vec<Lane>,
-    /// The counters and latencies.
-    pub tally: Tally,
-    /// The checkers and the end-to-end latency tracker.
-    pub watch: Watch,
-    /// The number of fetches retried after an error.
-    pub retries: u64,
-    begin_at: Instant,
-    stop_at: Option<Instant>,
-    /// When messages last arrived.
-    arrived_at: Instant,
-    look_at: Instant,
-    stopping: bool,
-    started: bool,
+    /// The consumer's position among the clients of its worker.
+    client: usize,
+    state: State,
+    routes: Vec<Route>,
+    commits: Option<Commits>,
+    /// The value of [`Context::changes`] at which the readers were last routed.
+    changes: u64,
+    /// When this consumer noticed that all producers have ended.
+    producers_ended_at: Option<Nanos>,
+    check_at: Nanos,
+    is_finished: bool,
 }
 
 impl Consumer {
-    /// Looks up the start and end offsets, and opens all connections.
+    /// Connects a consumer of the group with this name and position.
     pub fn open(
-        common: &Common,
-        options: &Consuming,
-        plan: Plan,
-        cluster: Cluster,
-        registry: Registry,
-        watch: Watch,
+        cx: &mut Context<'_>,
+        client: usize,
+        group_name: &str,
+        group: usize,
+        readers: Vec<Reader>,
     ) -> Result<Consumer, Error> {
-        let now = Instant::now();
         let mut consumer = Consumer {
-            common: common.clone(),
-            options: options.clone(),
-            plan,
-            version: options.fetch_version.unwrap_or(i16::MAX),
-            registry,
-            cluster,
-            lanes: Vec::new(),
-            tally: Tally::default(),
-            watch,
-            retries: 0,
-            begin_at: now,
-            stop_at: None,
-            arrived_at: now,
-            look_at: now,
-            stopping: false,
-            started: false,
+            client,
+            is_finished: readers.is_empty(),
+            state: State { group, readers, moved_at: 0 },
+            routes: Vec::new(),
+            commits: Commits::open(cx, token(client, COORDINATOR), group_name)?,
+            changes: 0,
+            producers_ended_at: None,
+            check_at: 0,
         };
-        consumer.open_lanes()?;
-        for index in 0..consumer.lanes.len() {
-            consumer.connect(index)?;
-        }
-        consumer.tally.versions.insert(API.name, consumer.version);
+        consumer.follow_leaders(cx);
+        let mut routes = consumer.routes.iter_mut().filter(|route| route.broker != NO_LEADER);
+        routes.try_for_each(|route| route.link.connect_now(cx))?;
         Ok(consumer)
     }
 
-    fn open_lanes(&mut self) -> Result<(), Error> {
-        let by_leader = self.cluster.by_leader();
-        lane::check_connections(self.plan.connections, by_leader.len())?;
-        let leaders = by_leader.len();
-        let mut from_the_start = true;
-        for (place, (leader, partitions)) in by_leader.into_iter().enumerate() {
-            let readers = self.positions(leader, &partitions)?;
-            from_the_start &= readers.iter().all(|reader| reader.start == 0);
-            let share = self.plan.connections / leaders
-                + usize::from(place < self.plan.connections % leaders);
-            let exclusive = if self.plan.exclusive { share.min(readers.len()) } else { share };
-            for consumer in 0..self.plan.consumers {
-                let own = |reader: &Reader| Reader { consumer, ..reader.clone() };
-                let readers: Vec<Reader> = readers.iter().map(own).collect();
-                for index in 0..exclusive {
-                    self.lanes.push(assign_partitions(
-                        leader,
-                        &readers,
-                        index,
-                        exclusive,
-                        self.common.inflight,
-                    ));
-                }
+    /// Gives each reader to the route of its leader.
+    fn follow_leaders(&mut self, cx: &mut Context<'_>) {
+        self.changes = cx.changes;
+        let leaders: Vec<i32> =
+            self.state.readers.iter().map(|it| cx.leaders[it.partition]).collect();
+        for &broker in &leaders {
+            if self.routes.iter().all(|route| route.broker != broker) {
+                let token = token(self.client, self.routes.len());
+                let link = Link::new(token, Target::Broker(broker), &[API]);
+                self.routes.push(Route { broker, link, session: Session::default(), retry_at: 0 });
             }
         }
-        if self.plan.repeat && self.is_at_end() {
-            let topic = self.cluster.topic();
-            return Err(Error::Usage(format!("{topic} is empty: nothing to read repeatedly")));
-        }
-        if !from_the_start && !self.plan.fresh {
-            for checks in &mut self.watch.checks {
-                checks.checker = Checker::new(false);
+        // A partition that moves has been waiting as long as its old route.
+        let since = self.routes.iter().filter_map(|route| route.session.waits_since).min();
+        for Route { broker, link, session, .. } in &mut self.routes {
+            let readers: Vec<usize> =
+                (0..leaders.len()).filter(|it| leaders[*it] == *broker).collect();
+            session.readers.sort_unstable();
+            if readers != session.readers {
+                // The fetch in flight may wait for other partitions, or at a broker that hangs.
+                link.close(cx);
+                let waits_since = since.filter(|_| !readers.is_empty());
+                *session = Session { id: session.id, readers, waits_since, ..Session::default() };
             }
         }
-        Ok(())
     }
 
-    /// Where the reading of a leader's partitions begins and ends.
-    fn positions(&self, leader: i32, partitions: &[i32]) -> Result<Vec<Reader>, Error> {
-        let topic = self.cluster.topic().to_owned();
-        let mut control = self.cluster.connect(leader)?;
-        control.negotiate(&API, Some(self.version))?;
-        let isolation = self.options.isolation;
-        let mut offsets = |at| control.offsets(&topic, partitions, at, isolation);
-        let (earliest, latest) = (offsets(list_offsets::EARLIEST)?, offsets(list_offsets::LATEST)?);
-        let reader = |&partition: &i32| {
-            let (first, last) = (earliest[&partition], latest[&partition]);
-            let start = match self.plan.from {
-                From::Earliest => first,
-                From::Latest => last,
-                From::Offset(offset) if (first..=last).contains(&offset) => offset,
-                From::Offset(offset) => {
-                    return Err(Error::Usage(format!(
-                        "--from {offset}: partition {partition} has offsets {first} to {last}"
-                    )));
-                }
-            };
-            let end = (self.plan.to_end || self.plan.repeat).then_some(last);
-            Ok(Reader { consumer: 0, partition, start, position: start, end })
+    /// When the fetch that has waited longest should have been answered.
+    fn overdue_since(&self, cx: &Context<'_>) -> Nanos {
+        let since = self.routes.iter().filter_map(|route| route.session.waits_since).min();
+        since.unwrap_or(NEVER) + Nanos::from(cx.options.consuming.max_wait_ms) * MILLISECOND
+    }
+
+    /// Whether the consumer has read all that it should.
+    fn has_ended(&mut self, cx: &mut Context<'_>) -> Result<bool, Error> {
+        let State { readers, moved_at, .. } = &mut self.state;
+        let Some(arrivals) = &cx.shared.arrivals else {
+            cx.wake_at(cx.stop_at);
+            let read = cx.shared.messages_read.load(Ordering::Relaxed);
+            let has_enough = cx.options.messages.is_some_and(|messages| read >= messages);
+            if cx.stop_at == NEVER && !has_enough {
+                cx.check_timeout(*moved_at, &format!("no message followed the first {read}"))?;
+            }
+            return Ok(cx.now >= cx.stop_at || has_enough || readers.iter().all(Reader::is_done));
         };
-        partitions.iter().map(reader).collect()
-    }
-
-    fn connect(&mut self, index: usize) -> Result<(), Error> {
-        let control = self.cluster.connect(self.lanes[index].leader)?;
-        self.version = control.negotiate(&API, Some(self.version))?;
-        let token = Token(self.plan.first_token + index);
-        self.lanes[index].connection = Some(control.attach(&self.registry, token)?);
-        self.lanes[index].down_since = None;
-        Ok(())
-    }
-
-    /// How many connections there are.
-    pub fn connections(&self) -> usize {
-        self.lanes.len()
-    }
-
-    /// Sets the offsets at which reading ends. `ends` is indexed by partition.
-    pub fn end_at(&mut self, ends: &[i64]) {
-        for slot in self.lanes.iter_mut().flat_map(|lane| &mut lane.slots) {
-            for reader in &mut slot.readers {
-                let end = ends.get(reader.partition as usize).copied().unwrap_or(0);
-                reader.end = Some(end.max(reader.start));
-            }
+        if cx.shared.producers_running.load(Ordering::Acquire) > 0 {
+            let may_end_soon = cx.now >= cx.stop_at || cx.options.messages.is_some();
+            cx.wake_at(if may_end_soon { cx.now + RETRY_PAUSE } else { cx.stop_at });
+            return Ok(false);
         }
-    }
-
-    /// Whether every partition was read to its end.
-    pub fn is_at_end(&self) -> bool {
-        let mut slots = self.lanes.iter().flat_map(|lane| &lane.slots);
-        slots.all(|slot| slot.readers.iter().all(Reader::is_done))
-    }
-
-    /// The number of offsets left to read before the end offsets.
-    pub fn unread(&self) -> i64 {
-        let readers = self.lanes.iter().flat_map(|lane| &lane.slots).flat_map(|slot| &slot.readers);
-        readers.map(|reader| reader.end.map_or(0, |end| (end - reader.position).max(0))).sum()
-    }
-
-    /// Moves what checking found into the report.
-    pub fn conclude<O>(&mut self, report: &mut Report<O>) {
-        let mut sum: Option<Verdict> = None;
-        for checks in std::mem::take(&mut self.watch.checks) {
-            let mut acknowledged = Verdict::default();
-            // An interrupted run has not read everything, so it cannot report messages as missing.
-            if let Some(acks) = checks.acks.filter(|_| !report.stopped) {
-                acks.finish(&checks.checker, &mut acknowledged);
-            }
-            let sum = sum.get_or_insert_default();
-            sum.add(checks.checker.finish());
-            sum.add(acknowledged);
-        }
-        report.verification = sum;
-    }
-
-    /// Queues a fetch for every idle slot of a connection, and writes the queued bytes.
-    fn pump(&mut self, index: usize) -> Result<(), Error> {
-        let now = self.tally.now;
-        let (topic, topic_id) = (self.cluster.topic(), self.cluster.topic_id());
-        let lane = &mut self.lanes[index];
-        let Some(connection) = &mut lane.connection else { return Ok(()) };
-        if lane.backoff.is_waiting() {
-            return Ok(());
-        }
-        for (place, slot) in lane.slots.iter_mut().enumerate() {
-            if slot.busy || self.stopping || slot.readers.iter().all(Reader::is_done) {
-                continue;
-            }
-            lane.correlation_id = lane.correlation_id.wrapping_add(1);
-            slot.correlation_id = lane.correlation_id;
-            slot.busy = true;
-            slot.asked.get_or_insert(now);
-            let request = request(&self.options, topic, topic_id, &slot.readers);
-            let (version, id) = (self.version, slot.correlation_id);
-            client::encode_request_into(
-                &API,
-                version,
-                id,
-                Some(CLIENT_ID),
-                &mut lane.output,
-                |out| {
-                    request.write(version, out);
-                },
-            );
-            lane.answers.push_back(place);
-        }
-        while lane.written < lane.output.len() && connection.is_writable() {
-            match connection.send(&[IoSlice::new(&lane.output[lane.written..])]) {
-                Ok(bytes) => lane.written += bytes,
-                Err(error) => return self.lost(index, error),
-            }
-        }
-        if lane.written == lane.output.len() {
-            lane.output.clear();
-            lane.written = 0;
-        }
-        Ok(())
-    }
-
-    fn receive(&mut self, index: usize) -> Result<(), Error> {
-        let mut lane = std::mem::replace(&mut self.lanes[index], Lane::empty());
-        let mut connection = lane.connection.take();
-        let mut received = Ok(());
-        if let Some(connection) = &mut connection {
-            received = connection.receive(|content| self.answer(&mut lane, content));
-        }
-        lane.connection = connection;
-        self.lanes[index] = lane;
-        received.or_else(|error| self.lost(index, error))
-    }
-
-    fn answer(&mut self, lane: &mut Lane, content: &[u8]) -> Result<(), Error> {
-        self.tally.now = Instant::now();
-        let version = self.version;
-        let unreadable = |error| Error::protocol(format!("Fetch v{version}: {error}"));
-        let (found, body) = header::parse_response(&API, version, content).map_err(unreadable)?;
-        let slot = lane.answers.pop_front().and_then(|place| lane.slots.get_mut(place));
-        let Some(slot) = slot.filter(|slot| slot.correlation_id == found) else {
-            return Err(Error::protocol(format!("Fetch v{version}: an answer to request {found}")));
-        };
-        slot.busy = false;
-        let view = ResponseView::parse(version, body).map_err(unreadable)?;
-        let mut failed = view.error_code();
-        let mut sum = Taken::default();
-        for data in view.topics().flat_map(|topic| topic.partitions()) {
-            let reader = slot.readers.iter_mut().find(|reader| reader.partition == data.index);
-            let Some(reader) = reader else {
-                return Err(Error::protocol(format!(
-                    "Fetch v{version}: an answer for partition {}, which was not asked for",
-                    data.index
-                )));
-            };
-            if !data.error_code.is_none() {
-                failed = data.error_code;
-                continue;
-            }
-            let aborted = match data.aborted_count {
-                0 => Vec::new(),
-                _ => aborted(version, body, data.index)?,
-            };
-            let (watch, now) = (&mut self.watch, self.tally.now);
-            sum.add(reader.take(data.records, &aborted, now, watch).map_err(|error| {
-                let Reader { partition, position, .. } = reader;
-                Error::protocol(format!("partition {partition} offset {position}: {error}"))
-            })?);
-            if self.plan.repeat && reader.is_done() {
-                reader.position = reader.start;
-            }
-        }
-        // An empty response ends the wait. A refused fetch keeps its start time for the retry.
-        let asked = slot.asked.take_if(|_| failed.is_none() || sum.messages > 0);
-        if let Some(asked) = asked.filter(|_| sum.messages > 0) {
-            self.tally.answered(&Intended::at(asked), sum.messages, sum.bytes);
-            self.arrived_at = self.tally.now;
-            lane.backoff = Backoff::default();
-        } else if sum.left > 0 {
-            return Err(Error::Broker(format!(
-                "an answer of {} bytes holds no whole batch that was not read before: \
-                 raise --partition-max-bytes and --fetch-max-bytes",
-                sum.left
-            )));
-        }
-        if failed.is_none() { Ok(()) } else { self.refused(lane, failed) }
-    }
-
-    fn refused(&mut self, lane: &mut Lane, code: ErrorCode) -> Result<(), Error> {
-        self.tally.refused(code);
-        if !crate::is_retriable(code) {
-            return Err(Error::Broker(format!(
-                "partitions {:?}: the broker refused the fetch with {code}",
-                lane.partitions
-            )));
-        }
-        self.retries += 1;
-        lane.backoff.wait(self.tally.now);
-        Ok(())
-    }
-
-    fn lost(&mut self, index: usize, error: Error) -> Result<(), Error> {
-        if !error.is_connection_loss() {
-            return Err(error);
-        }
-        self.tally.error("connection lost", || error.to_string());
-        let lane = &mut self.lanes[index];
-        lane.disconnect();
-        lane.down_since = Some(self.tally.now);
-        lane.backoff.wait(self.tally.now);
-        Ok(())
-    }
-
-    fn mend(&mut self, index: usize) -> Result<(), Error> {
-        let leader = self.cluster.leader_of(&self.lanes[index].partitions);
-        let connected = leader.and_then(|leader| {
-            let lane = &mut self.lanes[index];
-            if lane.leader == leader && lane.connection.is_some() {
-                return Ok(());
-            }
-            lane.disconnect();
-            lane.leader = leader;
-            self.connect(index)?;
-            self.tally.reconnections += 1;
-            Ok(())
+        let ended_at = *self.producers_ended_at.get_or_insert_with(|| {
+            readers.iter_mut().for_each(|it| it.end = Some(arrivals.of(it.partition).end));
+            cx.now
         });
-        match connected {
-            Ok(()) => {
-                self.lanes[index].backoff.stop();
-                self.pump(index)
-            }
-            Err(error) if error.is_connection_loss() => {
-                self.tally.error("reconnection failed", || error.to_string());
-                self.lanes[index].backoff.wait(Instant::now());
-                Ok(())
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    fn look(&mut self, now: Instant) -> Result<(), Error> {
-        self.look_at = now + TICK;
-        let max_wait =
-            self.common.timeout() + Duration::from_millis(self.options.max_wait_ms as u64);
-        for index in 0..self.lanes.len() {
-            let lane = &self.lanes[index];
-            let late = |since: Instant| now.saturating_duration_since(since) > max_wait;
-            let down = lane.down_since.is_some_and(late);
-            if down || lane.slots.iter().any(|slot| slot.waits_since().is_some_and(late)) {
-                return Err(self.tally.timed_out("a fetch was not answered", self.common.timeout));
-            }
-            if lane.backoff.is_over(now) {
-                self.mend(index)?;
-            }
-        }
-        self.look_for_missing(now)
-    }
-
-    /// Fails the run if `--messages` cannot be reached: the broker answers fetches, but no message
-    /// has arrived within the timeout.
-    fn look_for_missing(&self, now: Instant) -> Result<(), Error> {
-        let (timeout, is_bounded) = (self.common.timeout(), self.common.duration.is_some());
-        let has_time = now.saturating_duration_since(self.arrived_at) <= timeout;
-        if is_bounded || has_time || self.late(now).next().is_some() {
-            return Ok(());
-        }
-        self.check_count()
-    }
-
-    /// The send times of the fetches that have been waiting for longer than `--max-wait-ms`.
-    fn late(&self, now: Instant) -> impl Iterator<Item = Instant> {
-        let wait = Duration::from_millis(self.options.max_wait_ms as u64);
-        let slots = self.lanes.iter().flat_map(|lane| &lane.slots);
-        slots.filter_map(Slot::waits_since).filter(move |asked| now - *asked > wait)
-    }
-
-    /// At the end of the run, counts overdue fetches as unanswered.
-    pub fn leave(&mut self) {
-        let late: Vec<Instant> = self.late(Instant::now()).collect();
-        late.into_iter().for_each(|asked| self.tally.unanswered(&Intended::at(asked)));
-    }
-
-    /// Fails if fewer messages were read than `--messages` expects.
-    fn check_count(&self) -> Result<(), Error> {
-        let read = self.tally.meter.measured.messages;
-        match self.common.messages {
-            Some(expected) if read < expected => {
-                Err(Error::Broker(format!("expected {expected} messages, found {read}")))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn has_enough(&self) -> bool {
-        let enough = self.common.messages.is_some_and(|messages| {
-            self.tally.meter.is_measuring() && self.tally.meter.measured.messages >= messages
-        });
-        enough || !self.plan.repeat && self.is_at_end()
+        cx.check_timeout(ended_at.max(*moved_at), "an acknowledged message could not be read")?;
+        Ok(readers.iter().all(Reader::is_done) || *moved_at > ended_at + cx.drain)
     }
 }
 
-/// Decodes a partition's aborted transactions from a response. Few responses have any.
-#[cold]
-fn aborted(version: i16, body: &[u8], partition: i32) -> Result<Vec<AbortedTransaction>, Error> {
-    let answer = FetchResponse::decode(version, body)
-        .map_err(|error| Error::protocol(format!("Fetch v{version}: {error}")))?;
-    let partitions = answer.responses.into_iter().flat_map(|topic| topic.partitions);
-    let mut of_it = partitions.filter(|data| data.partition_index == partition);
-    Ok(of_it.next().and_then(|data| data.aborted_transactions).unwrap_or_default())
-}
-
-impl Engine for Consumer {
-    fn start(&mut self, now: Instant, worker: &Worker<'_>) {
-        self.tally.meter.track = worker.track(self.plan.name);
-        self.arrived_at = now;
-        self.begin_at = now + Duration::from_secs_f64(self.common.warmup);
-        let duration = self.common.duration.map(Duration::from_secs_f64);
-        self.stop_at = duration.map(|duration| self.begin_at + duration);
-    }
-
-    fn ready(&mut self, index: usize, ready: Readiness) -> Result<(), Error> {
-        self.tally.now = Instant::now();
-        if let Some(connection) = &mut self.lanes[index].connection {
-            connection.note(ready);
+impl Client for Consumer {
+    fn step(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
+        self.is_finished = self.is_finished || self.has_ended(cx)?;
+        if self.is_finished {
+            return Ok(());
         }
-        if ready.readable {
-            self.receive(index)?;
-            self.stopping |= self.common.messages.is_some() && self.has_enough();
-            self.tally.now = Instant::now();
-        }
-        self.pump(index)
-    }
-
-    fn tick(&mut self, now: Instant) -> Result<Option<Instant>, Error> {
-        self.tally.tick(now);
-        if !self.tally.meter.is_measuring() && now >= self.begin_at {
-            self.tally.meter.begin(now);
-        }
-        self.stopping |= self.stop_at.is_some_and(|at| now >= at) || self.has_enough();
-        if now >= self.look_at && !self.stopping {
-            self.look(now)?;
-        }
-        if !self.started {
-            self.started = true;
-            for index in 0..self.lanes.len() {
-                self.pump(index)?;
+        if self.check_at <= cx.now {
+            self.check_at = cx.now + CHECK_INTERVAL;
+            let since = self.overdue_since(cx);
+            cx.check_timeout(since, "a fetch was not answered")?;
+            if since + SILENCE_MAX < cx.now {
+                cx.cluster.want_refresh();
             }
         }
-        Ok(None)
+        cx.wake_at(self.check_at);
+        if self.changes != cx.changes {
+            self.follow_leaders(cx);
+        }
+        for Route { link, session, retry_at, .. } in &mut self.routes {
+            if link.take_loss() {
+                session.epoch = 0;
+            }
+            if cx.now < *retry_at {
+                cx.wake_at(*retry_at);
+            } else if !session.readers.is_empty() && link.waits_since().is_none() {
+                session.waits_since.get_or_insert(cx.now);
+                if link.can_send(cx) {
+                    let request = session.next_request(cx, &self.state.readers);
+                    link.send(cx.now, &API, |version, out| request.write(version, out));
+                }
+            }
+            link.flush(cx);
+        }
+        if let Some(commits) = &mut self.commits {
+            commits.step(cx, &self.state.readers);
+        }
+        Ok(())
+    }
+
+    fn link(&mut self, link: usize) -> &mut Link {
+        match &mut self.commits {
+            Some(commits) if link == COORDINATOR => &mut commits.link,
+            _ => &mut self.routes[link].link,
+        }
+    }
+
+    fn receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        link: usize,
+        ready: Readiness,
+    ) -> Result<(), Error> {
+        if let Some(commits) = self.commits.as_mut().filter(|_| link == COORDINATOR) {
+            return commits.receive(cx, ready);
+        }
+        let (Route { link, session, retry_at, .. }, mut errors) =
+            (&mut self.routes[link], Vec::new());
+        link.receive(cx, ready, |cx, sent, body| {
+            self.state.take_response(cx, session, sent, body).map(|found| errors = found)
+        })?;
+        for (what, code) in errors {
+            link.refused(cx, &format!("read {what}"), code)?;
+            (session.epoch, *retry_at) = (0, cx.now + RETRY_PAUSE);
+        }
+        Ok(())
     }
 
     fn is_finished(&self) -> bool {
-        self.stopping
+        self.is_finished
     }
 
-    fn stop(&mut self) {
-        self.stopping = true;
+    fn finish(&mut self, cx: &mut Context<'_>) {
+        let since = self.overdue_since(cx);
+        if !cx.options.has_producers() && since + CHECK_INTERVAL < cx.now {
+            cx.counts.unanswered += 1;
+            cx.second.fetch.waited(cx.now, &DueTimes::at(since, 1));
+        }
+        let caught_up = self.state.readers.iter().map(|reader| reader.caught_up_at).max();
+        let seconds = caught_up.unwrap_or(0) as f64 / SECOND as f64;
+        cx.counts.caught_up_after = cx.counts.caught_up_after.max(seconds);
+    }
+}
+
+impl Session {
+    fn next_request(&mut self, cx: &Context<'_>, readers: &[Reader]) -> FetchRequest {
+        if self.epoch == 0 {
+            // Without a session, the first partitions could fill every response.
+            self.readers.rotate_left(1);
+            self.moved.clone_from(&self.readers);
+        }
+        let options = &cx.options.consuming;
+        let by_topic = cx.cluster.by_topic(&self.moved, |it| readers[*it].partition);
+        let topics = by_topic.map(|(topic, own)| {
+            let partitions = own.iter().map(|it| FetchPartition {
+                partition: topic.index(readers[*it].partition),
+                fetch_offset: readers[*it].position,
+                partition_max_bytes: options.partition_max_bytes as i32,
+                ..FetchPartition::default()
+            });
+            FetchTopic {
+                topic: topic.name.clone(),
+                topic_id: topic.id,
+                partitions: partitions.collect(),
+            }
+        });
+        let request = FetchRequest {
+            max_wait_ms: options.max_wait_ms.into(),
+            min_bytes: options.min_bytes as i32,
+            max_bytes: options.fetch_max_bytes as i32,
+            isolation_level: options.isolation.code(),
+            session_id: self.id,
+            session_epoch: self.epoch,
+            topics: topics.collect(),
+            ..FetchRequest::default()
+        };
+        self.moved.clear();
+        request
+    }
+}
+
+impl State {
+    /// Reads the batches of a response, and returns its errors with what they are about.
+    fn take_response(
+        &mut self,
+        cx: &mut Context<'_>,
+        session: &mut Session,
+        sent: Sent,
+        body: &[u8],
+    ) -> Result<Vec<(String, ErrorCode)>, Error> {
+        let response = ResponseView::parse(sent.version, body)?;
+        if !response.error_code().is_none() {
+            return Ok(vec![("the topic".into(), response.error_code())]);
+        }
+        session.id = response.session_id();
+        session.epoch = if session.id == 0 { 0 } else { session.epoch % i32::MAX + 1 };
+        // The view only counts aborted transactions. Few responses have any.
+        let has_aborted =
+            response.topics().flat_map(|it| it.partitions()).any(|it| it.aborted_count > 0);
+        let decoded = has_aborted.then(|| FetchResponse::read(sent.version, body)).transpose()?;
+        let mut decoded =
+            decoded.into_iter().flat_map(|it| it.responses).flat_map(|it| it.partitions);
+        let (mut errors, before) = (Vec::new(), cx.second.fetch.messages);
+        for told in response.topics() {
+            let topic = cx.cluster.find(told.name, told.topic_id)?;
+            for data in told.partitions() {
+                let number = topic.number(data.index);
+                let at = self.readers.binary_search_by_key(&number, |it| Some(it.partition));
+                let at = at.map_err(|_| Error::protocol("a partition that was not asked for"))?;
+                let aborted = decoded.next().and_then(|it| it.aborted_transactions);
+                if !data.error_code.is_none() {
+                    errors.push((format!("{}-{}", topic.name, data.index), data.error_code));
+                } else if self.take_partition(cx, at, &data, aborted.unwrap_or_default())? {
+                    session.moved.push(at);
+                }
+            }
+        }
+        let since = session.waits_since.take_if(|_| errors.is_empty()).unwrap_or(sent.at);
+        let (meter, now) = (&mut cx.second.fetch, cx.now);
+        if let messages @ 1.. = meter.messages - before {
+            meter.requests += 1;
+            meter.waited(now, &DueTimes::at(since, messages));
+            cx.shared.messages_read.fetch_add(messages, Ordering::Relaxed);
+        }
+        Ok(errors)
+    }
+
+    /// Gives a partition's batches to the reader at this position. Returns whether it has moved.
+    fn take_partition(
+        &mut self,
+        cx: &mut Context<'_>,
+        at: usize,
+        data: &PartitionDataView<'_>,
+        aborted: Vec<AbortedTransaction>,
+    ) -> Result<bool, Error> {
+        let reader = &mut self.readers[at];
+        let (before, checks) = (reader.position, cx.checks.get_mut(self.group));
+        reader.take(data.records, aborted, checks, &mut cx.second.fetch).map_err(|error| {
+            let name = cx.cluster.name_of(reader.partition);
+            Error::protocol(format!("{name} at offset {}: {error}", reader.position))
+        })?;
+        if reader.position >= data.high_watermark {
+            reader.caught_up_at = reader.caught_up_at.min(cx.now);
+        }
+        if reader.position == before {
+            return Ok(false);
+        }
+        self.moved_at = cx.now;
+        if let Some(arrivals) = &cx.shared.arrivals {
+            let meter = &mut cx.second.end_to_end;
+            arrivals.of(reader.partition).read(cx.now, self.group, reader.position, meter);
+        }
+        if cx.options.consuming.repeat && reader.is_done() {
+            reader.position = reader.start;
+        }
+        Ok(true)
     }
 }

@@ -2,6 +2,9 @@
 
 use std::{fmt, io};
 
+use ringlog_wire::{DecodeError, ErrorCode};
+use rustix::io::Errno;
+
 /// Why a run could not start, or had to stop.
 #[derive(Debug)]
 pub enum Error {
@@ -16,7 +19,9 @@ pub enum Error {
     },
     /// A peer sent bytes that no broker should send: a bug in the broker (or here).
     Protocol(String),
-    /// The broker returned an error that is not retriable, or did not answer in time.
+    /// What the text describes has failed with this error code of Kafka.
+    Refused(String, ErrorCode),
+    /// The broker cannot do what the run needs, or did not answer in time.
     Broker(String),
 }
 
@@ -31,15 +36,19 @@ impl Error {
         Error::Protocol(what.into())
     }
 
-    /// Whether a new connection may help: the peer went away, or is not there yet.
-    pub fn is_connection_loss(&self) -> bool {
-        matches!(self, Error::Io { .. })
+    /// Whether another attempt may succeed, perhaps on a new connection or at another broker.
+    pub fn is_temporary(&self) -> bool {
+        match self {
+            Error::Io { source, .. } => Errno::from_io_error(source) != Some(Errno::MFILE),
+            Error::Refused(_, code) => is_retriable(*code),
+            Error::Usage(_) | Error::Protocol(_) | Error::Broker(_) => false,
+        }
     }
+}
 
-    /// Whether the connection was refused.
-    pub fn is_refusal(&self) -> bool {
-        let refused = io::ErrorKind::ConnectionRefused;
-        matches!(self, Error::Io { source, .. } if source.kind() == refused)
+impl From<DecodeError> for Error {
+    fn from(error: DecodeError) -> Error {
+        Error::Protocol(error.to_string())
     }
 }
 
@@ -49,6 +58,7 @@ impl fmt::Display for Error {
             Error::Usage(text) => write!(f, "{text}"),
             Error::Io { what, source } => write!(f, "{what}: {source}"),
             Error::Protocol(text) => write!(f, "unexpected bytes from the broker: {text}"),
+            Error::Refused(what, code) => write!(f, "{what}: {code}"),
             Error::Broker(text) => write!(f, "{text}"),
         }
     }
@@ -61,4 +71,32 @@ impl std::error::Error for Error {
             _ => None,
         }
     }
+}
+
+/// Whether the same request may succeed later, perhaps at another broker.
+pub fn is_retriable(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::LeaderNotAvailable
+            | ErrorCode::NotLeaderOrFollower
+            | ErrorCode::RequestTimedOut
+            | ErrorCode::BrokerNotAvailable
+            | ErrorCode::ReplicaNotAvailable
+            | ErrorCode::NetworkException
+            | ErrorCode::NotEnoughReplicas
+            | ErrorCode::NotEnoughReplicasAfterAppend
+            | ErrorCode::KafkaStorageError
+            | ErrorCode::FencedLeaderEpoch
+            | ErrorCode::UnknownLeaderEpoch
+            | ErrorCode::OffsetNotAvailable
+            | ErrorCode::UnknownTopicId
+            | ErrorCode::InconsistentTopicId
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::NotCoordinator
+            | ErrorCode::ConcurrentTransactions
+            | ErrorCode::FetchSessionIdNotFound
+            | ErrorCode::InvalidFetchSessionEpoch
+    )
 }

@@ -1,36 +1,25 @@
-//! The description of the machine and the build in a report.
+//! The machine and the build that a report comes from.
 
-use serde::Serialize;
+use ringlog_shard::placement::Cpus;
+use rustix::thread::{CpuSet, sched_setaffinity};
+use serde::{Deserialize, Serialize};
 
-/// The machine of this process.
-#[derive(Clone, Debug, Serialize)]
-pub struct Host {
-    /// Its name.
-    pub name: String,
-    /// The kernel's release.
-    pub kernel: String,
-    /// The processor's model.
-    pub cpu: String,
-    /// Logical processors, whether this process may use them or not.
-    pub cores: usize,
-}
-
-/// The version of this program.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub struct Build {
-    /// The crate's version.
-    pub version: &'static str,
-    /// The commit that was checked out when it was built; `none` outside a repository.
-    pub commit: &'static str,
-}
-
-/// The version of this build.
-pub const BUILD: Build =
-    Build { version: env!("CARGO_PKG_VERSION"), commit: env!("RINGLOG_COMMIT") };
+use crate::error::Error;
 
 /// What `--version` says.
 pub const VERSION: &str =
     concat!(env!("CARGO_PKG_VERSION"), " (commit ", env!("RINGLOG_COMMIT"), ")");
+
+/// The machine of this process.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Host {
+    /// The kernel's release.
+    pub kernel: String,
+    /// The processor's model.
+    pub cpu: String,
+    /// The number of logical processors, whether this process may use them or not.
+    pub cpus: usize,
+}
 
 impl Host {
     /// Reads the host's description from `/proc`. Values that are unavailable are empty or 0.
@@ -42,22 +31,28 @@ impl Host {
             lines.filter(move |(key, _)| key.trim() == name).map(|(_, value)| value.trim())
         };
         Host {
-            name: read("/proc/sys/kernel/hostname").trim().to_owned(),
             kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
             cpu: of("model name").next().unwrap_or_default().to_owned(),
-            cores: of("processor").count(),
+            cpus: of("processor").count(),
         }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The CPUs on which the calling thread may run.
+pub fn allowed_cpus() -> Vec<usize> {
+    let Cpus { cores, siblings } = Cpus::allowed();
+    [cores, siblings].concat()
+}
 
-    #[test]
-    fn the_kernel_tells_where_we_are() {
-        let host = Host::here();
-        assert!(host.cores > 0 && !host.name.is_empty() && !host.kernel.is_empty(), "{host:?}");
-        assert!(!BUILD.commit.is_empty());
-    }
+/// Calls `action` with the calling thread restricted to `cpus`. The threads and processes that it
+/// starts keep the restriction.
+pub fn on_cpus<T>(cpus: &[usize], action: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+    let failed = |error: rustix::io::Errno| Error::io(format!("use CPUs {cpus:?}"), error.into());
+    let before = rustix::thread::sched_getaffinity(None).map_err(failed)?;
+    let mut set = CpuSet::new();
+    cpus.iter().for_each(|cpu| set.set(*cpu));
+    sched_setaffinity(None, &set).map_err(failed)?;
+    let result = action();
+    sched_setaffinity(None, &before).map_err(failed)?;
+    result
 }

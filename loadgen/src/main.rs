@@ -1,79 +1,82 @@
 //! `ringlog-loadgen`: generates load for any Kafka-compatible broker and verifies what it reads.
 #![forbid(unsafe_code)]
-// This program is a client, so it uses clocks, sockets and files directly.
-#![allow(clippy::disallowed_methods)]
 
+use std::io::Write;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::Parser;
 use ringlog_loadgen::machine::VERSION;
-use ringlog_loadgen::options::{
-    Common, ConsumeOptions, EndToEndOptions, MixOptions, ProduceOptions, SweepOptions,
-};
-use ringlog_loadgen::report::Report;
-use ringlog_loadgen::{Error, consume, end_to_end, mix, produce, sweep};
-use serde::Serialize;
+use ringlog_loadgen::options::Options;
+use ringlog_loadgen::workload::{self, BUILT_IN};
+use ringlog_loadgen::{Error, compare, run};
 
 /// Generates load for a Kafka-compatible broker, measures latency, and verifies what it reads.
 ///
-/// The exit code is 0 on success, 1 if the run or a check failed, and 2 if the options are invalid.
+/// The exit code is 1 if the run or a check failed, 2 if the options are invalid, and 3 if the
+/// broker did not keep up with --rate.
 #[derive(Parser)]
 #[command(name = "ringlog-loadgen", version = VERSION)]
-struct Cli {
-    #[command(subcommand)]
-    workload: Workload,
-}
-
-#[derive(Subcommand)]
-enum Workload {
-    /// Write messages and measure how long their acknowledgements take
-    Produce(ProduceOptions),
-    /// Read messages, measure how long fetches take, and check what is read
-    Consume(ConsumeOptions),
-    /// Write and read at the same time, and measure how long messages take to arrive
-    EndToEnd(EndToEndOptions),
-    /// Write and read in one run: producers, consumers at the tail, and readers of older data
-    Mix(MixOptions),
-    /// Write at rising rates until the broker cannot keep up or latency exceeds a limit
-    Sweep(SweepOptions),
+enum Command {
+    /// Run a workload, by default `sticky`
+    Run(Options),
+    /// Write messages, as only the options describe them
+    Produce(Options),
+    /// Read an existing topic. This sets --producers 0 --groups 1 --commit-ms 0
+    Consume(Options),
+    /// Write and read at the same time. This sets --groups 1
+    EndToEnd(Options),
+    /// Run several configurations in turns, and compare them on one page
+    Compare(compare::Arguments),
+    /// List the built-in workloads, or print the file of one
+    Workloads {
+        /// The workload to print
+        #[arg(value_parser = BUILT_IN.iter().map(|it| it.0).collect::<Vec<_>>())]
+        name: Option<String>,
+    },
 }
 
 fn main() -> ExitCode {
-    ringlog_shard::panics::abort_on_panic();
-    match Cli::parse().workload {
-        Workload::Produce(options) => run(&options.common, produce::run(&options)),
-        Workload::Consume(options) => run(&options.common, consume::run(&options)),
-        Workload::Mix(options) => run(&options.common, mix::run(&options)),
-        Workload::EndToEnd(options) => run(&options.common, end_to_end::run(&options)),
-        Workload::Sweep(options) => find_knee(&options),
-    }
-}
-
-fn run<Options: Serialize>(common: &Common, workload: Result<Report<Options>, Error>) -> ExitCode {
-    match workload {
-        Ok(report) => {
-            tell(if common.json { report.json() } else { report.text() }, report.is_success())
+    ringlog_loadgen::abort_on_panic();
+    let result = match Command::parse() {
+        Command::Run(Options { workload: None, .. }) => measure(&["sticky"]),
+        Command::Run(_) | Command::Produce(_) => measure(&[]),
+        Command::Consume(_) => measure(&["--producers=0", "--groups=1", "--commit-ms=0"]),
+        Command::EndToEnd(_) => measure(&["--groups=1"]),
+        Command::Compare(arguments) => {
+            compare::run(&arguments).map(|it| (it.text, it.has_failed.into()))
         }
-        Err(error) => refuse(&error),
-    }
-}
-
-fn find_knee(options: &SweepOptions) -> ExitCode {
-    let common = &options.produce.common;
-    match sweep::run(options) {
-        Ok(sweep) => {
-            tell(if common.json { sweep.json() } else { sweep.text() }, sweep.is_success())
+        Command::Workloads { name } => Ok((workloads(name.as_deref()), 0)),
+    };
+    match result {
+        Ok((text, code)) if writeln!(std::io::stdout(), "{}", text.trim_end()).is_ok() => {
+            code.into()
         }
-        Err(error) => refuse(&error),
+        Ok(_) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("ringlog-loadgen: {error}");
+            ExitCode::from(if matches!(error, Error::Usage(_)) { 2 } else { 1 })
+        }
     }
 }
 
-fn tell(text: String, is_success: bool) -> ExitCode {
-    println!("{text}");
-    if is_success { ExitCode::SUCCESS } else { ExitCode::from(1) }
+/// Parses the options again on top of `defaults` and the workload, and makes the run. Returns the
+/// output and the exit code.
+fn measure(defaults: &[&str]) -> Result<(String, u8), Error> {
+    let words = std::env::args_os().skip(2).map(|word| word.into_string());
+    let words = words.collect::<Result<Vec<_>, _>>();
+    let words = words.map_err(|word| Error::Usage(format!("{word:?} is not UTF-8")))?;
+    let options = workload::resolve(defaults, &words)?;
+    let report = run::run(&options)?;
+    let code = if report.is_success() { 3 * u8::from(report.is_rate_missed) } else { 1 };
+    Ok((if options.json { report.json() } else { report.text() }, code))
 }
 
-fn refuse(error: &Error) -> ExitCode {
-    eprintln!("ringlog-loadgen: {error}");
-    ExitCode::from(if matches!(error, Error::Usage(_)) { 2 } else { 1 })
+fn workloads(name: Option<&str>) -> String {
+    let line = |(name, text): &(&str, &str)| {
+        format!("{name:<10}{}\n", text.lines().next().unwrap_or_default().trim_start_matches('#'))
+    };
+    match BUILT_IN.iter().find(|workload| Some(workload.0) == name) {
+        Some((_, text)) => text.to_string(),
+        None => BUILT_IN.iter().map(line).collect(),
+    }
 }

@@ -1,117 +1,48 @@
-//! The command line options of each workload. The same structures configure a workload that runs in
-//! process, and appear in its JSON report.
+//! The options of a run. A [workload file](crate::workload) gives values to the same options.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::{Parser, ValueEnum};
 use ringlog_client::Security;
 use ringlog_wire::batch::Compression;
-use serde::Serialize;
 
-use crate::control::read_security;
 use crate::error::Error;
-use crate::keys::Keys;
-use crate::payload::STAMP_BYTES;
+use crate::net::control::read_security;
+use crate::produce::keys::Keys;
+use crate::produce::payload::Payload;
+use crate::verify::stamp::STAMP_BYTES;
 
-/// The limit of `--inflight`. More requests on one connection would only measure queueing.
-pub const INFLIGHT_MAX: usize = 1024;
-/// The limit of `--inflight` for idempotent producers. Brokers remember only this many batches per
-/// producer.
-pub const IDEMPOTENT_INFLIGHT_MAX: usize = 5;
-/// The limit of `--connections`. It must fit in the 16 bits that a stamp's producer id has for the
-/// connection's number.
-pub const CONNECTIONS_MAX: usize = 20_000;
-/// The maximum size of a request in bytes, just below Kafka's default `socket.request.max.bytes`.
-pub const REQUEST_BYTES_MAX: usize = 100_000_000;
+/// The default length of a run, in seconds. Linux writes its page cache back after 30 s, and a
+/// shorter run does not see what that costs.
+pub const DURATION_DEFAULT: f64 = 40.0;
+/// The most producers, and the most consumers. A stamp has 16 bits for its producer's number.
+const CLIENTS_MAX: usize = 20_000;
+/// Brokers remember this many batches of an idempotent producer in each partition.
+const IDEMPOTENT_INFLIGHT_MAX: usize = 5;
+/// The largest request in bytes, just below Kafka's default `socket.request.max.bytes`.
+const REQUEST_BYTES_MAX: usize = 100_000_000;
 
-/// The limit of `--linger-ms` (1 minute). A longer linger makes latency measurements meaningless.
-pub const LINGER_MS_MAX: f64 = 60_000.0;
-
-const _: () = assert!(CONNECTIONS_MAX < 1 << 16);
-
-/// How requests differ from the prebuilt ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Making {
-    /// Not at all.
-    Prebuilt,
-    /// They are copies with other headers, or other stamps.
-    Stamped,
-    /// Their batches are made anew.
-    Fresh,
-}
-
-/// Which replicas must have a batch before the broker acknowledges it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
+/// Which replicas must have a batch before the broker acknowledges it. The numbers are Kafka's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Acks {
-    /// None: the broker does not answer.
+    /// The broker does not answer
     #[value(name = "0")]
-    #[serde(rename = "0")]
-    None,
-    /// The leader.
+    None = 0,
+    /// The leader
     #[value(name = "1")]
-    #[serde(rename = "1")]
-    Leader,
-    /// Every in-sync replica.
-    All,
-}
-
-impl Acks {
-    /// The value of `acks` in a Produce request.
-    pub fn code(self) -> i16 {
-        match self {
-            Acks::None => 0,
-            Acks::Leader => 1,
-            Acks::All => -1,
-        }
-    }
-}
-
-/// Where reading begins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum From {
-    /// At the oldest available message.
-    Earliest,
-    /// After the newest message.
-    Latest,
-    /// At this offset of every partition.
-    Offset(i64),
-}
-
-impl std::str::FromStr for From {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<From, String> {
-        match text {
-            "earliest" => Ok(From::Earliest),
-            "latest" => Ok(From::Latest),
-            offset => match offset.parse() {
-                Ok(offset) if offset >= 0 => Ok(From::Offset(offset)),
-                _ => Err(format!("expected earliest, latest or an offset, found {text:?}")),
-            },
-        }
-    }
-}
-
-impl Serialize for From {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self {
-            From::Earliest => serializer.serialize_str("earliest"),
-            From::Latest => serializer.serialize_str("latest"),
-            From::Offset(offset) => serializer.serialize_i64(*offset),
-        }
-    }
+    Leader = 1,
+    /// Every in-sync replica
+    All = -1,
 }
 
 /// `isolation.level` of a consumer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 #[value(rename_all = "snake_case")]
 pub enum Isolation {
-    /// Everything up to the high watermark.
+    /// Read everything up to the high watermark
     ReadUncommitted,
-    /// Skip the records of open and aborted transactions.
+    /// Skip the records of open and aborted transactions
     ReadCommitted,
 }
 
@@ -122,635 +53,374 @@ impl Isolation {
     }
 }
 
-/// `compression.type` of a producer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum Codec {
-    /// Not compressed.
-    None,
-    /// gzip, level 6.
-    Gzip,
-    /// snappy.
-    Snappy,
-    /// LZ4.
-    Lz4,
-    /// Zstandard, level 3.
-    Zstd,
+/// Where consumers begin to read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Start {
+    /// At the oldest message
+    Earliest,
+    /// At the first message that is written after the start
+    Latest,
 }
 
-impl Codec {
-    /// The corresponding compression type of a record batch.
-    pub fn compression(self) -> Compression {
-        match self {
-            Codec::None => Compression::None,
-            Codec::Gzip => Compression::Gzip,
-            Codec::Snappy => Compression::Snappy,
-            Codec::Lz4 => Compression::Lz4,
-            Codec::Zstd => Compression::Zstd,
-        }
-    }
-}
-
-/// The options that all workloads share.
-#[derive(Args, Clone, Debug, Serialize)]
-pub struct Common {
-    /// Address of a broker to ask for the topic's leaders (several, separated by commas)
-    #[arg(
-        long = "bootstrap-server",
-        visible_alias = "bootstrap",
-        default_value = "127.0.0.1:9092",
-        value_name = "HOST:PORT"
-    )]
-    pub bootstrap: String,
+/// The options of one run.
+#[derive(Clone, Debug, Parser)]
+#[command(name = "ringlog-loadgen run", args_override_self = true)]
+pub struct Options {
+    /// A name from `ringlog-loadgen workloads`, a TOML file, or a YAML file of the OpenMessaging
+    /// Benchmark. Options override its values
+    pub workload: Option<String>,
+    /// The addresses of one or more brokers, separated by commas
+    #[arg(long, alias = "bootstrap", env = "RINGLOG_BOOTSTRAP_SERVER")]
+    #[arg(default_value = "127.0.0.1:9092", value_name = "HOST:PORT")]
+    pub bootstrap_server: String,
     /// A Kafka client's properties file with the settings for TLS and SASL
-    #[arg(long = "command-config", env = "RINGLOG_COMMAND_CONFIG")]
-    #[arg(value_name = "FILE", value_parser = read_security)]
-    #[serde(skip)]
-    pub security: Option<Security>,
-    /// Topic to use; every command except `consume` creates it when it does not exist
-    #[arg(long, default_value = "loadgen")]
-    pub topic: String,
-    /// Partitions of the topic if it is created; an existing topic is not changed [default: 4]
-    #[arg(long)]
-    pub partitions: Option<i32>,
-    /// Replication factor of the topic if it is created
-    #[arg(long, default_value_t = 1)]
-    pub replication_factor: i16,
-    /// TCP connections, spread over the leaders
-    #[arg(long, default_value_t = 4)]
-    pub connections: usize,
-    /// Requests in flight on each connection
-    #[arg(long, default_value_t = 5)]
-    pub inflight: usize,
-    /// Seconds to measure, after the warm-up
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, env = "RINGLOG_COMMAND_CONFIG", value_name = "FILE", value_parser = read_security)]
+    pub command_config: Option<Security>,
+    /// How long to measure, after the warm-up [default: 40]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_time)]
     pub duration: Option<f64>,
-    /// Messages to measure, after the warm-up
-    #[arg(long, value_name = "COUNT")]
+    /// Stop after this many messages, including those of the warm-up
+    #[arg(long, value_name = "COUNT", value_parser = parse_amount)]
     pub messages: Option<u64>,
-    /// Seconds to run before measuring
-    #[arg(long, default_value_t = 0.0, value_name = "SECONDS")]
+    /// How long to run before measuring
+    #[arg(long, default_value_t = 0.0, value_name = "SECONDS", value_parser = parse_time)]
     pub warmup: f64,
-    /// Seconds that a request may stay unanswered, including reconnections, before the run fails.
-    /// Also how long consume --messages waits for missing messages
-    #[arg(long, default_value_t = 60.0, value_name = "SECONDS")]
+    /// How long a slow broker may take after the end to catch up with what was due
+    #[arg(long, default_value_t = 10.0, value_name = "SECONDS", value_parser = parse_time)]
+    pub drain: f64,
+    /// The run fails if a message or a fetch stays unanswered for this long, including retries
+    #[arg(long, default_value_t = 60.0, value_name = "SECONDS", value_parser = parse_time)]
     pub timeout: f64,
-    /// Write messages with sequence numbers and checksums, and verify them when reading
+    /// Stop before a broker's disk has less free space than this. 0 turns the check off
+    #[arg(long, default_value = "2G", value_name = "BYTES", value_parser = parse_amount)]
+    pub keep_free: u64,
+    /// Write messages with sequence numbers and checksums, and check them when reading
     #[arg(long)]
     pub verify: bool,
-    /// Run on this processor only
-    #[arg(long, value_name = "N")]
-    pub cpu: Option<usize>,
-    /// Run this many workers, each pinned to a physical core of its own. They divide the
-    /// connections, the rate and the messages among them, and consumers divide the partitions
-    #[arg(long, value_name = "N", conflicts_with = "cpu")]
-    pub cores: Option<usize>,
-    /// With --rate, poll without sleeping for this long before each request. 0 leaves the core to
-    /// other programs, but the time to wake up then counts as latency
-    #[arg(long, default_value_t = 1500, value_name = "MICROS")]
-    pub spin_micros: u64,
-    /// Print one JSON object instead of the report
+    /// Run one worker on each of these CPUs, such as 1 or 4-7,12 [default: one unpinned worker]
+    #[arg(long, alias = "cpu", value_name = "LIST", value_parser = parse_cpus)]
+    pub cpus: Option<CpuList>,
+    /// Poll without sleeping for this long before a message is due. Otherwise the time to wake up
+    /// counts as latency [default: 1500 with --cpus, and otherwise 0]
+    #[arg(long, value_name = "MICROS")]
+    pub spin_micros: Option<u32>,
+    /// Print only one JSON object, and no progress
     #[arg(long)]
     pub json: bool,
-    /// Show progress every second, even with --json and without a terminal
-    #[arg(long)]
-    pub progress: bool,
-    /// Write each second's latencies to this file, in HdrHistogram's log format
+    /// Save each second's latencies in HdrHistogram's log format, for `compare --log`
     #[arg(long, value_name = "FILE")]
     pub hdr_log: Option<PathBuf>,
+    /// The topics.
+    #[command(flatten, next_help_heading = "Topics")]
+    pub topics: TopicOptions,
+    /// The producers.
+    #[command(flatten, next_help_heading = "Producers")]
+    pub producing: Producing,
+    /// The consumers.
+    #[command(flatten, next_help_heading = "Consumers")]
+    pub consuming: Consuming,
 }
 
-/// The options of workloads that produce.
-#[derive(Args, Clone, Debug, Serialize)]
-pub struct Producing {
-    /// Bytes of each message's value
-    #[arg(long, default_value_t = 100)]
-    pub message_bytes: usize,
-    /// Messages in each partition's batch
-    #[arg(long, default_value_t = 640)]
-    pub batch_messages: usize,
-    /// Partitions that one request writes to
-    #[arg(long, default_value_t = 1)]
-    pub partitions_per_request: usize,
-    /// 0, 1 or all
-    #[arg(long, value_enum, default_value = "all")]
-    pub acks: Acks,
-    /// Send at this fixed rate (open loop), such as 500k or 2M; latency counts from the intended
-    /// send time
-    #[arg(long, value_name = "MESSAGES_PER_SECOND", value_parser = parse_rate)]
-    pub rate: Option<f64>,
-    /// Each connection is an idempotent producer: nothing is lost, repeated or reordered by retries
+/// The options that describe the topics.
+#[derive(Clone, Debug, clap::Args)]
+pub struct TopicOptions {
+    /// Use this topic, and keep it afterwards [default: new topics, which are deleted at the end]
     #[arg(long)]
-    pub idempotent: bool,
-    /// Each connection is a transactional producer that commits after this many requests
-    #[arg(long, value_name = "REQUESTS")]
-    pub transactional: Option<u64>,
-    /// Message keys: none, uniform:COUNT, or `zipf:COUNT[,EXPONENT]`. Without --fresh, keys are
-    /// drawn before the run for up to 1 MiB of messages, which are then sent repeatedly
+    pub topic: Option<String>,
+    /// Allow writing to a --topic that exists already. It keeps its partitions and settings
+    #[arg(long)]
+    pub append: bool,
+    /// The number of topics. Several topics get the endings -0, -1 and so on
+    #[arg(long = "topics", default_value_t = 1)]
+    pub count: usize,
+    /// The partitions of each topic
+    #[arg(long, default_value_t = 12)]
+    pub partitions: usize,
+    /// The replicas of each partition [default: 3, or the number of brokers if that is lower]
+    #[arg(long, value_name = "REPLICAS", value_parser = clap::value_parser!(i16).range(1..))]
+    pub replication_factor: Option<i16>,
+    /// A setting of the topics, such as retention.ms=60000. You can repeat this option
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair)]
+    pub topic_config: Vec<(String, String)>,
+    /// Give each topic its own --producers and --groups. Otherwise each of them uses all topics
+    #[arg(long)]
+    pub per_topic: bool,
+}
+
+/// The options of the producers. Their defaults are those of Kafka's Java producer.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Producing {
+    /// The number of producers. Each has one connection to each leader
+    #[arg(long, alias = "connections", default_value_t = 4)]
+    pub producers: usize,
+    /// Messages per second of all producers, such as 500k. Latency counts from the time at which a
+    /// message was due. With 0, the producers send as fast as the broker answers
+    #[arg(long, default_value_t = 0, value_parser = parse_amount)]
+    pub rate: u64,
+    /// The size of each message's value
+    #[arg(long, default_value_t = 100, value_name = "BYTES")]
+    pub message_bytes: usize,
+    /// The values: json, random, random:FRACTION with zeros for the rest, or a file with one
+    /// message on each line [default: json with compression, and otherwise random]
+    #[arg(long)]
+    pub payload: Option<Payload>,
+    /// The keys, which choose the partitions: none, uniform:COUNT, cycle:COUNT or
+    /// `zipf:COUNT[,EXPONENT]`
     #[arg(long, default_value = "none")]
     pub keys: Keys,
-    /// Compression of batches; with a codec, values are compressible text instead of random bytes
-    #[arg(long, value_enum, default_value = "none")]
-    pub compression: Codec,
-    /// Build new records for each request, instead of resending prebuilt requests
+    /// none, gzip, snappy, lz4 or zstd
+    #[arg(long, default_value = "none", value_name = "CODEC", value_parser = parse_compression)]
+    pub compression: Compression,
+    /// Compress each batch anew, with new keys. Otherwise compressed batches are reused
     #[arg(long)]
     pub fresh: bool,
-    /// Messages arrive one by one at --rate and wait up to this long for a full batch, like Kafka's
-    /// linger.ms; latency counts from each message's arrival (needs --fresh)
-    #[arg(long, value_name = "MILLISECONDS")]
-    pub linger_ms: Option<f64>,
-    /// Append one line for each acknowledged request and partition (needs --verify)
+    /// Which replicas must have a batch before it is acknowledged
+    #[arg(long, default_value = "all")]
+    pub acks: Acks,
+    /// Like enable.idempotence [default: true, if --acks and --inflight allow it]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub idempotent: Option<bool>,
+    /// Write in transactions, and commit after this many requests
+    #[arg(long, value_name = "REQUESTS", value_parser = clap::value_parser!(u32).range(1..))]
+    pub transactional: Option<u32>,
+    /// The most requests in flight on each connection
+    #[arg(long, default_value_t = 5, value_name = "REQUESTS")]
+    pub inflight: usize,
+    /// How long a message waits for its batch to fill, like linger.ms
+    #[arg(long, default_value_t = 5.0, value_name = "MILLISECONDS", value_parser = parse_time)]
+    pub linger_ms: f64,
+    /// The size at which a batch is full, like batch.size
+    #[arg(long, default_value_t = 16_384, value_name = "BYTES")]
+    pub batch_bytes: usize,
+    /// Send batches of exactly this many messages, which all become due at once
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["linger_ms", "batch_bytes"])]
+    pub batch_messages: Option<usize>,
+    /// With --batch-messages, how many batches become due together and share a request
+    #[arg(long, default_value_t = 1, value_name = "COUNT")]
+    pub partitions_per_request: usize,
+    /// Append a line for each acknowledged batch to this file, for --check-acks
     #[arg(long, value_name = "FILE")]
     pub ack_log: Option<PathBuf>,
-    /// Highest version of Produce to use
-    #[arg(long, value_name = "VERSION")]
-    pub produce_version: Option<i16>,
 }
 
-/// The options of workloads that consume.
-#[derive(Args, Clone, Debug, Serialize)]
+/// The options of the consumers. Their defaults are those of Kafka's Java consumer.
+#[derive(Clone, Debug, clap::Args)]
 pub struct Consuming {
-    /// Bytes that one fetch may return
-    #[arg(long, default_value_t = 50 * 1024 * 1024)]
-    pub fetch_max_bytes: i32,
-    /// Bytes that one fetch may return of each partition
-    #[arg(long, default_value_t = 1024 * 1024)]
-    pub partition_max_bytes: i32,
-    /// Bytes that the broker waits for
-    #[arg(long, default_value_t = 1)]
-    pub min_bytes: i32,
-    /// Milliseconds that the broker waits for --min-bytes
-    #[arg(long, default_value_t = 500)]
-    pub max_wait_ms: i32,
-    /// Whether to read records of open and aborted transactions
-    #[arg(long, value_enum, default_value = "read_uncommitted")]
-    pub isolation: Isolation,
-    /// Highest version of Fetch to use
-    #[arg(long, value_name = "VERSION")]
-    pub fetch_version: Option<i16>,
-}
-
-/// `ringlog-loadgen produce`.
-#[derive(Args, Clone, Debug, Serialize)]
-pub struct ProduceOptions {
-    #[command(flatten)]
-    #[serde(flatten)]
-    #[allow(missing_docs)]
-    pub common: Common,
-    #[command(flatten)]
-    #[serde(flatten)]
-    #[allow(missing_docs)]
-    pub producing: Producing,
-    /// Speak the bare protocol of the ceiling server: --partitions-per-request batches a request
-    #[arg(long)]
-    pub bare: bool,
-}
-
-/// `ringlog-loadgen consume`.
-#[derive(Args, Clone, Debug, Serialize)]
-pub struct ConsumeOptions {
-    #[command(flatten)]
-    #[serde(flatten)]
-    #[allow(missing_docs)]
-    pub common: Common,
-    #[command(flatten)]
-    #[serde(flatten)]
-    #[allow(missing_docs)]
-    pub consuming: Consuming,
-    /// Where to start: earliest, latest or an offset. Without --duration and --messages, reading
-    /// stops at the end offsets that the topic has when the run begins
-    #[arg(long, default_value = "earliest")]
-    pub from: From,
-    /// Number of consumers. Each reads every message over its own --connections, with at most one
-    /// connection per partition unless --repeat is given
+    /// The number of consumer groups. Each reads every message
+    #[arg(long, default_value_t = 0)]
+    pub groups: usize,
+    /// The consumers of each group, which divide the partitions among them
     #[arg(long, default_value_t = 1)]
     pub consumers: usize,
-    /// Start again at --from on reaching the end, to measure reads of cached data
+    /// Where the groups begin [default: latest with producers or --backlog, and otherwise earliest]
+    #[arg(long)]
+    pub from: Option<Start>,
+    /// Write this much before the run, such as 10G, so that the groups begin that far behind
+    #[arg(long, default_value_t = 0, value_name = "BYTES", value_parser = parse_amount)]
+    pub backlog: u64,
+    /// Without producers, read the same messages again and again
     #[arg(long)]
     pub repeat: bool,
-    /// Check that every message in this file from produce --ack-log is read once, at its
-    /// acknowledged offset (needs --verify)
+    /// How often each consumer commits its offsets. 0 means never
+    #[arg(long, default_value_t = 5000, value_name = "MILLISECONDS")]
+    pub commit_ms: u32,
+    /// Like fetch.max.bytes
+    #[arg(long, default_value_t = 50 << 20, value_name = "BYTES")]
+    pub fetch_max_bytes: usize,
+    /// Like max.partition.fetch.bytes
+    #[arg(long, default_value_t = 1 << 20, value_name = "BYTES")]
+    pub partition_max_bytes: usize,
+    /// Like fetch.min.bytes
+    #[arg(long, default_value_t = 1, value_name = "BYTES")]
+    pub min_bytes: usize,
+    /// Like fetch.max.wait.ms
+    #[arg(long, default_value_t = 500, value_name = "MILLISECONDS")]
+    pub max_wait_ms: u16,
+    /// Like isolation.level
+    #[arg(long, default_value = "read_uncommitted")]
+    pub isolation: Isolation,
+    /// Check that each message in this file from --ack-log is read at its acknowledged offset
     #[arg(long, value_name = "FILE")]
     pub check_acks: Option<PathBuf>,
 }
 
-/// `ringlog-loadgen end-to-end`.
-#[derive(Args, Clone, Debug, Serialize)]
-pub struct EndToEndOptions {
-    #[command(flatten)]
-    #[serde(flatten)]
-    #[allow(missing_docs)]
-    pub common: Common,
-    #[command(flatten)]
-    #[serde(flatten)]
-    #[allow(missing_docs)]
-    pub producing: Producing,
-    #[command(flatten)]
-    #[serde(flatten)]
-    #[allow(missing_docs)]
-    pub consuming: Consuming,
-    /// TCP connections that read [default: as --connections, at most one per partition]
-    #[arg(long)]
-    pub consumer_connections: Option<usize>,
-}
-
-/// `ringlog-loadgen mix`.
-#[derive(Args, Clone, Debug, Serialize)]
-pub struct MixOptions {
-    #[command(flatten)]
-    #[serde(flatten)]
-    #[allow(missing_docs)]
-    pub common: Common,
-    #[command(flatten)]
-    #[serde(flatten)]
-    #[allow(missing_docs)]
-    pub producing: Producing,
-    #[command(flatten)]
-    #[serde(flatten)]
-    #[allow(missing_docs)]
-    pub consuming: Consuming,
-    /// TCP connections that produce  [default: as --connections says]
-    #[arg(long)]
-    pub producers: Option<usize>,
-    /// Consumers at the end of the topic, each of which reads every new message
-    #[arg(long, default_value_t = 1)]
-    pub consumers: usize,
-    /// TCP connections of each consumer and reader  [default: one for each leader]
-    #[arg(long)]
-    pub consumer_connections: Option<usize>,
-    /// Catch-up readers, each of which repeatedly reads the messages that the topic held before the
-    /// run [default: 1 with --readers-from]
-    #[arg(long)]
-    pub readers: Option<usize>,
-    /// Where the catch-up readers start: earliest or an offset
-    #[arg(long, value_name = "FROM")]
-    pub readers_from: Option<From>,
-    /// Topic for the catch-up readers, if it differs from --topic
-    #[arg(long, value_name = "TOPIC")]
-    pub readers_topic: Option<String>,
-}
-
-/// `ringlog-loadgen sweep`: runs `produce` at rising rates.
-#[derive(Args, Clone, Debug, Serialize)]
-pub struct SweepOptions {
-    #[command(flatten)]
-    #[serde(flatten)]
-    #[allow(missing_docs)]
-    pub produce: ProduceOptions,
-    /// First rate to try
-    #[arg(long, default_value = "10k", value_name = "MESSAGES_PER_SECOND")]
-    #[arg(value_parser = parse_rate)]
-    pub from_rate: f64,
-    /// Highest rate to try
-    #[arg(long, value_name = "MESSAGES_PER_SECOND", value_parser = parse_rate)]
-    pub to_rate: Option<f64>,
-    /// Factor by which the rate grows, until a rate fails
-    #[arg(long, default_value_t = 2.0)]
-    pub growth: f64,
-    /// Bisection steps between the last rate that passed and the first that failed
-    #[arg(long, default_value_t = 3)]
-    pub halvings: u32,
-    /// A rate passes if it is sustained with a 99th percentile latency of at most this
-    #[arg(long, default_value_t = 10.0, value_name = "MILLISECONDS")]
-    pub p99_max_ms: f64,
-}
-
-/// The default `--duration` for each rate of a sweep, in seconds.
-pub const SWEEP_DURATION: f64 = 5.0;
-/// The default `--warmup` for each rate of a sweep, in seconds.
-pub const SWEEP_WARMUP: f64 = 1.0;
-
-impl SweepOptions {
-    /// The options of the run at one rate.
-    pub fn at(&self, rate: f64) -> ProduceOptions {
-        let mut options = self.produce.clone();
-        let common = &mut options.common;
-        common.duration = common.duration.or(Some(SWEEP_DURATION));
-        if common.warmup == 0.0 {
-            common.warmup = SWEEP_WARMUP;
-        }
-        if let Some(path) = &mut common.hdr_log {
-            path.as_mut_os_string().push(format!(".{rate:.0}"));
-        }
-        options.producing.rate = Some(rate);
-        options
+impl Producing {
+    fn allows_idempotence(&self) -> bool {
+        self.acks == Acks::All && self.inflight <= IDEMPOTENT_INFLIGHT_MAX
     }
 
-    /// Whether the options make sense together.
-    pub fn check(&self) -> Result<(), Error> {
-        self.at(self.from_rate).check()?;
-        if self.produce.producing.rate.is_some() || self.produce.common.messages.is_some() {
-            return Err(Error::Usage(
-                "sweep cannot be combined with --rate or --messages: it chooses the rates itself \
-                 and runs each for --duration"
-                    .into(),
-            ));
-        }
-        let above = |name: &str, value: f64, low: f64| match value > low && value.is_finite() {
-            true => Ok(()),
-            false => Err(Error::Usage(format!("{name}: expected more than {low}, found {value}"))),
-        };
-        above("--from-rate", self.from_rate, 0.0)?;
-        above("--growth", self.growth, 1.0)?;
-        above("--p99-max-ms", self.p99_max_ms, 0.0)?;
-        match self.to_rate {
-            Some(rate) => above("--to-rate", rate, self.from_rate),
-            None => Ok(()),
-        }
+    /// Whether batches carry a producer id and sequence numbers.
+    pub fn is_idempotent(&self) -> bool {
+        self.idempotent.unwrap_or(self.allows_idempotence())
     }
 }
 
-impl Common {
-    /// The time limit of one request.
+impl Options {
+    /// The value of `--timeout`.
     pub fn timeout(&self) -> Duration {
         Duration::from_secs_f64(self.timeout)
     }
 
-    /// How many workers run.
+    /// How many worker threads run.
     pub fn workers(&self) -> usize {
-        self.cores.unwrap_or(1)
+        self.cpus.as_ref().map_or(1, |cpus| cpus.0.len())
     }
 
-    /// Checks that each worker gets at least one of the `connections` of the option `name`.
-    fn check_divides(&self, name: &str, connections: usize) -> Result<(), Error> {
-        match self.workers() {
-            workers if connections >= workers => Ok(()),
-            workers => Err(Error::Usage(format!(
-                "--cores {workers} needs {name} of at least {workers}, found {connections}"
-            ))),
-        }
+    /// Whether producers run during the measurement.
+    pub fn has_producers(&self) -> bool {
+        self.producing.producers > 0
     }
 
-    fn check(&self) -> Result<(), Error> {
-        within("--connections", self.connections, 1, CONNECTIONS_MAX)?;
-        within("--cores", self.workers(), 1, CONNECTIONS_MAX)?;
-        within("--inflight", self.inflight, 1, INFLIGHT_MAX)?;
-        for (name, seconds) in
-            [("--duration", self.duration.unwrap_or(1.0)), ("--timeout", self.timeout)]
-        {
-            if !(seconds > 0.0 && seconds < 1e9) {
-                return Err(Error::Usage(format!(
-                    "{name}: expected seconds above 0, found {seconds}"
-                )));
-            }
-        }
-        if !(0.0..1e9).contains(&self.warmup) {
-            let found = self.warmup;
-            return Err(Error::Usage(format!(
-                "--warmup: expected 0 or more seconds, found {found}"
-            )));
-        }
-        if self.partitions.is_some_and(|partitions| partitions < 1) {
-            return Err(Error::Usage("--partitions: expected at least 1".into()));
-        }
-        Ok(())
-    }
-}
-
-impl Producing {
-    /// How much of each request is built during the run rather than before it.
-    pub fn making(&self, common: &Common) -> Making {
-        // Stamps lie inside the values, which cannot be overwritten in a compressed batch.
-        let is_remade = common.verify && self.compression != Codec::None;
-        if self.fresh || is_remade {
-            Making::Fresh
-        } else if common.verify || self.is_idempotent() {
-            Making::Stamped
-        } else {
-            Making::Prebuilt
-        }
+    /// Whether anything is written, during the measurement or before it.
+    pub fn writes(&self) -> bool {
+        self.has_producers() || self.consuming.backlog > 0
     }
 
-    /// Whether batches carry a producer's sequences.
-    pub fn is_idempotent(&self) -> bool {
-        self.idempotent || self.transactional.is_some()
+    /// Where the consumers begin.
+    pub fn start(&self) -> Start {
+        self.consuming.from.unwrap_or(if self.writes() { Start::Latest } else { Start::Earliest })
     }
 
-    /// How long a message waits for its batch to become full.
-    pub fn linger(&self) -> Option<Duration> {
-        self.linger_ms.map(|millis| Duration::from_secs_f64(millis / 1e3))
+    /// The seconds to measure. It is `None` if `--messages` or the topic's end ends the run.
+    pub fn seconds(&self) -> Option<f64> {
+        let Consuming { repeat, from, .. } = self.consuming;
+        let is_endless = self.has_producers() || repeat || from == Some(Start::Latest);
+        self.duration.or((is_endless && self.messages.is_none()).then_some(DURATION_DEFAULT))
     }
 
-    fn check(&self, common: &Common, bare: bool) -> Result<(), Error> {
-        let bytes_min = if common.verify { STAMP_BYTES } else { 0 };
-        within("--message-bytes", self.message_bytes, bytes_min, REQUEST_BYTES_MAX)?;
-        within("--batch-messages", self.batch_messages, 1, 1_000_000)?;
-        within("--partitions-per-request", self.partitions_per_request, 1, 100_000)?;
-        let request_bytes = (self.message_bytes + self.keys.bytes() + 32)
-            * self.batch_messages
-            * self.partitions_per_request;
-        if request_bytes > REQUEST_BYTES_MAX {
-            return Err(Error::Usage(format!(
-                "--message-bytes × --batch-messages × --partitions-per-request: expected at most \
-                 {REQUEST_BYTES_MAX} bytes a request, found about {request_bytes}"
-            )));
-        }
-        if self.rate.is_some_and(|rate| !(rate > 0.0 && rate.is_finite())) {
-            return Err(Error::Usage("--rate: expected messages a second above 0".into()));
-        }
-        if self.transactional == Some(0) {
-            return Err(Error::Usage("--transactional: expected at least 1 request".into()));
-        }
-        let name = if self.transactional.is_some() { "--transactional" } else { "--idempotent" };
-        if self.is_idempotent() && self.acks != Acks::All {
-            return Err(Error::Usage(format!("{name} needs --acks all")));
-        }
-        if self.is_idempotent() && common.inflight > IDEMPOTENT_INFLIGHT_MAX {
-            return Err(Error::Usage(format!(
-                "{name} allows at most {IDEMPOTENT_INFLIGHT_MAX} requests in flight (brokers \
-                 remember that many), found --inflight {}",
-                common.inflight
-            )));
-        }
-        if self.ack_log.is_some() && (!common.verify || self.acks == Acks::None) {
-            return Err(Error::Usage("--ack-log needs --verify and --acks 1 or all".into()));
-        }
-        if self.ack_log.is_some() && self.transactional.is_some() {
-            return Err(Error::Usage(
-                "--ack-log cannot be combined with --transactional: an acknowledged record may \
-                 still be aborted"
-                    .into(),
-            ));
-        }
-        self.check_linger()?;
-        if bare && self.compression != Codec::None {
-            return Err(Error::Usage("--bare cannot be combined with --compression".into()));
-        }
-        if bare && (self.is_idempotent() || common.verify || self.acks == Acks::None) {
-            return Err(Error::Usage(
-                "--bare cannot be combined with --verify, --idempotent, --transactional or --acks 0"
-                    .into(),
-            ));
-        }
-        Ok(())
+    /// Checks that the values are in their ranges and make sense together.
+    ///
+    /// # Errors
+    /// [`Error::Usage`] names the options.
+    pub fn check(&self) -> Result<(), Error> {
+        self.check_ranges()?;
+        let Options { producing, consuming, topics, verify, .. } = self;
+        let is_acknowledged = producing.acks != Acks::None;
+        let has_transactions = producing.transactional.is_some();
+        let reads = consuming.groups > 0;
+        let rules = [
+            (self.duration != Some(0.0), "--duration must be above 0"),
+            (self.timeout > 0.0, "--timeout must be above 0"),
+            (self.has_producers() || reads, "--producers or --groups must be above 0"),
+            (self.has_producers() || producing.rate == 0, "--rate needs producers"),
+            (self.writes() || topics.topic.is_some(), "give the --topic to read"),
+            (!topics.append || topics.topic.is_some(), "--append needs --topic"),
+            (
+                !producing.is_idempotent() || producing.allows_idempotence(),
+                "--idempotent needs --acks all and an --inflight of at most 5",
+            ),
+            (
+                !has_transactions || producing.is_idempotent(),
+                "--transactional needs idempotence: --acks all and an --inflight of at most 5",
+            ),
+            (
+                producing.partitions_per_request == 1 || producing.batch_messages.is_some(),
+                "--partitions-per-request needs --batch-messages",
+            ),
+            (
+                producing.ack_log.is_none() || *verify && is_acknowledged && !has_transactions,
+                "--ack-log needs --verify, --acks 1 or all, and no transactions",
+            ),
+            (is_acknowledged || !reads, "consumers need --acks 1 or all, to know what to wait for"),
+            (
+                reads || consuming.backlog == 0 && consuming.consumers == 1,
+                "--backlog and --consumers need --groups",
+            ),
+            (
+                !consuming.repeat || !self.has_producers() && !verify,
+                "--repeat cannot be combined with producers or --verify",
+            ),
+            (
+                consuming.check_acks.is_none() || *verify && consuming.groups * self.workers() == 1,
+                "--check-acks needs --verify, one group and one worker",
+            ),
+        ];
+        rules.iter().find(|rule| !rule.0).map_or(Ok(()), |rule| Err(Error::Usage(rule.1.into())))
     }
-}
 
-impl Producing {
-    fn check_linger(&self) -> Result<(), Error> {
-        let Some(millis) = self.linger_ms else { return Ok(()) };
-        if !(0.0..=LINGER_MS_MAX).contains(&millis) {
-            return Err(Error::Usage(format!(
-                "--linger-ms: expected 0 to {LINGER_MS_MAX}, found {millis}"
-            )));
-        }
-        if !self.fresh {
-            return Err(Error::Usage(
-                "--linger-ms needs --fresh: prebuilt batches are always full".into(),
-            ));
-        }
-        if self.rate.is_none() {
-            return Err(Error::Usage(
-                "--linger-ms needs --rate: without one, batches are full at once".into(),
-            ));
-        }
-        Ok(())
-    }
-}
-
-impl Consuming {
-    fn check(&self) -> Result<(), Error> {
-        for (name, value) in [
-            ("--fetch-max-bytes", self.fetch_max_bytes),
-            ("--partition-max-bytes", self.partition_max_bytes),
-            ("--min-bytes", self.min_bytes.saturating_add(1)),
-            ("--max-wait-ms", self.max_wait_ms.saturating_add(1)),
+    fn check_ranges(&self) -> Result<(), Error> {
+        let Options { producing, consuming, topics, .. } = self;
+        let product = |factors: &[usize]| factors.iter().fold(1, |all, it| it.saturating_mul(all));
+        let sets = if topics.per_topic { topics.count } else { 1 };
+        let partitions = product(&[topics.count, topics.partitions]);
+        let consumers = product(&[sets, consuming.groups, consuming.consumers]);
+        let batch_messages = producing.batch_messages.unwrap_or(1);
+        let message_bytes = producing.message_bytes;
+        let request = [message_bytes.max(32), batch_messages, producing.partitions_per_request];
+        let positions = product(&[partitions, producing.producers.max(consuming.groups)]);
+        let (bytes_min, fetch_max) = (if self.verify { STAMP_BYTES } else { 0 }, i32::MAX as usize);
+        for (name, value, low, high) in [
+            ("--topics × --partitions", partitions, 1, 1_000_000),
+            ("--producers in all", product(&[sets, producing.producers]), 0, CLIENTS_MAX),
+            ("--consumers", consuming.consumers, 1, CLIENTS_MAX),
+            ("--consumers of all --groups", consumers, 0, CLIENTS_MAX),
+            ("--partitions of all producers or groups", positions, 0, 10_000_000),
+            ("--inflight", producing.inflight, 1, 1024),
+            ("--message-bytes", message_bytes, bytes_min, REQUEST_BYTES_MAX),
+            ("--batch-bytes", producing.batch_bytes, 0, REQUEST_BYTES_MAX),
+            ("--batch-messages", batch_messages, 1, 1_000_000),
+            ("--partitions-per-request", producing.partitions_per_request, 1, 100_000),
+            ("the bytes of one request", product(&request), 0, REQUEST_BYTES_MAX),
+            ("--fetch-max-bytes", consuming.fetch_max_bytes, 1, fetch_max),
+            ("--partition-max-bytes", consuming.partition_max_bytes, 1, fetch_max),
+            ("--min-bytes", consuming.min_bytes, 0, fetch_max),
         ] {
-            if value < 1 {
-                return Err(Error::Usage(format!("{name}: a negative number makes no sense")));
+            if !(low..=high).contains(&value) {
+                let text = format!("{name}: expected {low} to {high}, found {value}");
+                return Err(Error::Usage(text));
             }
         }
         Ok(())
     }
 }
 
-impl ProduceOptions {
-    /// Whether the options make sense together.
-    pub fn check(&self) -> Result<(), Error> {
-        self.common.check()?;
-        self.common.check_divides("--connections", self.common.connections)?;
-        self.producing.check(&self.common, self.bare)?;
-        bounded(&self.common)
+/// The numbers of some CPUs, in ascending order. There is at least one.
+#[derive(Clone, Debug)]
+pub struct CpuList(pub Vec<usize>);
+
+/// Parses a list such as `0,4-7`. This process must be allowed to run on each of the CPUs.
+pub fn parse_cpus(text: &str) -> Result<CpuList, String> {
+    let (allowed, mut cpus) = (crate::machine::allowed_cpus(), std::collections::BTreeSet::new());
+    for range in text.split(',') {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        let bounds = first.parse::<usize>().ok().zip(last.parse().ok()).filter(|it| it.0 <= it.1);
+        let (first, last) = bounds.ok_or("expected a list such as 0,4-7")?;
+        if let Some(cpu) = (first..=last).find(|cpu| !allowed.contains(cpu)) {
+            return Err(format!("this process may not run on CPU {cpu}"));
+        }
+        cpus.extend(first..=last);
+    }
+    Ok(CpuList(cpus.into_iter().collect()))
+}
+
+/// Parses a number with an optional decimal unit, such as `1.5M`, and rounds it.
+pub fn parse_amount(text: &str) -> Result<u64, String> {
+    let mut units = [("k", 1e3), ("K", 1e3), ("M", 1e6), ("G", 1e9), ("T", 1e12), ("", 1.0)].iter();
+    let amount = units.find_map(|it| Some(text.strip_suffix(it.0)?.parse::<f64>().ok()? * it.1));
+    match amount {
+        Some(amount) if amount == 0.0 || (1.0..1e15).contains(&amount) => Ok(amount.round() as u64),
+        _ => Err("expected a number such as 500, 20k, 1.5M or 8G".into()),
     }
 }
 
-impl ConsumeOptions {
-    /// Whether the options make sense together.
-    pub fn check(&self) -> Result<(), Error> {
-        self.common.check()?;
-        self.consuming.check()?;
-        within("--consumers", self.consumers, 1, CONNECTIONS_MAX)?;
-        self.common.check_divides("--connections", self.common.connections)?;
-        if self.common.workers() > 1
-            && (self.check_acks.is_some() || self.common.messages.is_some())
-        {
-            return Err(Error::Usage(
-                "consume --cores cannot be combined with --check-acks or --messages: each worker \
-                 reads only some of the partitions"
-                    .into(),
-            ));
-        }
-        if self.check_acks.is_some() && self.consumers > 1 {
-            return Err(Error::Usage("--check-acks needs --consumers 1".into()));
-        }
-        if self.check_acks.is_some() && !self.common.verify {
-            return Err(Error::Usage("--check-acks needs --verify".into()));
-        }
-        if self.repeat && (self.common.verify || self.from == From::Latest) {
-            return Err(Error::Usage(
-                "--repeat cannot be combined with --verify or --from latest".into(),
-            ));
-        }
-        if self.repeat || self.from == From::Latest { bounded(&self.common) } else { Ok(()) }
-    }
+/// Parses `KEY=VALUE`.
+pub fn parse_pair(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
+    Ok((key.into(), value.into()))
 }
 
-impl EndToEndOptions {
-    /// Whether the options make sense together.
-    pub fn check(&self) -> Result<(), Error> {
-        self.common.check()?;
-        self.producing.check(&self.common, false)?;
-        self.consuming.check()?;
-        self.common.check_divides("--connections", self.common.connections)?;
-        within("--message-bytes", self.producing.message_bytes, STAMP_BYTES, REQUEST_BYTES_MAX)?;
-        if self.producing.acks == Acks::None {
-            return Err(Error::Usage(
-                "end-to-end needs --acks 1 or all: it reads until all that was \
-                 acknowledged has arrived"
-                    .into(),
-            ));
-        }
-        bounded(&self.common)
-    }
+fn parse_time(text: &str) -> Result<f64, String> {
+    let time = text.parse().ok().filter(|time| (0.0..1e8).contains(time));
+    time.ok_or("expected a number of 0 or more".into())
 }
 
-impl MixOptions {
-    /// Whether the options make sense together.
-    pub fn check(&self) -> Result<(), Error> {
-        let usage = |text: &str| Err(Error::Usage(text.into()));
-        self.common.check()?;
-        self.producing.check(&self.common, false)?;
-        self.consuming.check()?;
-        within("--producers", self.producers.unwrap_or(1), 1, CONNECTIONS_MAX)?;
-        match self.producers {
-            Some(producers) => self.common.check_divides("--producers", producers)?,
-            None => self.common.check_divides("--connections", self.common.connections)?,
-        }
-        within("--consumers", self.consumers, 0, CONNECTIONS_MAX)?;
-        within("--readers", self.readers(), 0, CONNECTIONS_MAX)?;
-        within(
-            "--consumer-connections",
-            self.consumer_connections.unwrap_or(1),
-            1,
-            CONNECTIONS_MAX,
-        )?;
-        if self.readers_from == Some(From::Latest) {
-            return usage("--readers-from: expected earliest or an offset: readers catch up");
-        }
-        if self.readers() == 0 && (self.readers_from.is_some() || self.readers_topic.is_some()) {
-            return usage("--readers-from and --readers-topic need --readers of at least 1");
-        }
-        if self.consumers > 0 && self.producing.acks == Acks::None {
-            return usage(
-                "mix with --consumers needs --acks 1 or all: it reads until all that was \
-                 acknowledged has arrived",
-            );
-        }
-        if self.consumers == 0 && self.common.verify {
-            return usage("--verify needs --consumers: it checks what these read");
-        }
-        bounded(&self.common)
+fn parse_compression(text: &str) -> Result<Compression, String> {
+    match text {
+        "none" => Ok(Compression::None),
+        "gzip" => Ok(Compression::Gzip),
+        "snappy" => Ok(Compression::Snappy),
+        "lz4" => Ok(Compression::Lz4),
+        "zstd" => Ok(Compression::Zstd),
+        _ => Err("expected none, gzip, snappy, lz4 or zstd".into()),
     }
-
-    /// How many readers there are.
-    pub fn readers(&self) -> usize {
-        let is_in_flight = self.readers_from.is_some() || self.readers_topic.is_some();
-        self.readers.unwrap_or(usize::from(is_in_flight))
-    }
-}
-
-/// Reads a number that may end in `k` (thousand) or `M` (million).
-fn parse_rate(text: &str) -> Result<f64, String> {
-    let (digits, factor) = match (text.strip_suffix(['k', 'K']), text.strip_suffix('M')) {
-        (Some(digits), _) => (digits, 1e3),
-        (_, Some(digits)) => (digits, 1e6),
-        _ => (text, 1.0),
-    };
-    let number =
-        digits.parse::<f64>().map_err(|_| "expected a number such as 800, 500k or 1.5M")?;
-    Ok(number * factor)
-}
-
-fn bounded(common: &Common) -> Result<(), Error> {
-    if common.duration.is_none() && common.messages.is_none() {
-        return Err(Error::Usage("expected --duration SECONDS or --messages COUNT".into()));
-    }
-    Ok(())
-}
-
-fn within(name: &str, value: usize, min: usize, max: usize) -> Result<(), Error> {
-    if (min..=max).contains(&value) {
-        return Ok(());
-    }
-    Err(Error::Usage(format!("{name}: expected {min} to {max}, found {value}")))
 }

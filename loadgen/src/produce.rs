@@ -1,626 +1,446 @@
-//! The producer engine. Each connection to a leader has a `Flow`, which tracks its requests.
+//! A producer. Its [`source`] makes messages, its [`accumulator`] batches them, and this file sends
+//! the batches to their leaders and handles the responses.
 //!
-//! In a closed loop (without `--rate`), every connection keeps its maximum of requests in flight.
-//! In an open loop, a request is sent at its scheduled time, or later when a slot becomes free. A
-//! lost connection is reopened and its requests are resent. A run succeeds only if every request
-//! was acknowledged.
+//! Invariant: each message that was due becomes exactly one sample. That happens when it is
+//! acknowledged, or when it is given up at the end of the run.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
-use std::io::IoSlice;
-use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
 
-use mio::{Poll, Registry, Token};
-use ringlog_wire::api;
+use ringlog_client::Identity;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::produce::{API, ResponseView};
+use ringlog_wire::codec::Writer;
 
-mod coordination;
-pub mod flow;
-pub mod frames;
-pub mod records;
-pub mod transactions;
+use self::accumulator::{Accumulator, Batch, Limits};
+use self::batches::Order;
+use self::source::Source;
+use self::transactions::Transactions;
+use crate::cluster::NO_LEADER;
+use crate::error::{Error, is_retriable};
+use crate::measure::meter::{DueTimes, NEVER, Nanos, nanos};
+use crate::net::Readiness;
+use crate::net::control::retry;
+use crate::net::dialer::Target;
+use crate::net::link::Link;
+use crate::options::Acks;
+use crate::verify::ack_log::Acknowledged;
+use crate::verify::stamp::Stamp;
+use crate::worker::{CHECK_INTERVAL, COORDINATOR, Client, Context, SILENCE_MAX, token};
 
-use crate::ack_log::AckLog;
-use crate::client::{Connection, Readiness, SLICES_MAX};
-use crate::cluster::{Cluster, PARTITIONS_DEFAULT};
-use crate::control;
-use crate::drive::{self, Engine, TICK};
-use crate::error::Error;
-use crate::keys::Keys;
-use crate::lane::{self, Backoff};
-use crate::meter::{Intended, Meter, WallClock};
-use crate::options::{Acks, Codec, Common, Making, ProduceOptions, Producing};
-use crate::rate::Schedule;
-use crate::report::{Commits, Report};
-use crate::tally::Tally;
-use crate::workers::{self, Worker};
-use coordination::{Coordination, transactional_id};
-use flow::{Flow, Setup};
-use frames::{Frame, Framing, Pattern};
-use records::{Maker, Order, Recipe};
-use transactions::{FEATURE_IMPLICIT, PRODUCE_IMPLICIT};
+mod accumulator;
+pub mod batches;
+pub mod keys;
+pub mod payload;
+mod source;
+mod transactions;
 
-/// How many writes one connection makes before the others get their turn.
-const WRITES_PER_TURN: usize = 16;
-/// The maximum number of prebuilt batches with different keys. `PATTERN_BYTES_MAX` limits their
-/// total size, so that they fit in a CPU cache.
-const PATTERNS_MAX: usize = 64;
-const PATTERN_BYTES_MAX: usize = 1024 * 1024;
-/// The version of Produce from which batches may be compressed with zstd.
-const PRODUCE_ZSTD: i16 = 7;
+/// Kafka's default `max.request.size`.
+const REQUEST_BYTES: f64 = (1 << 20) as f64;
+/// Kafka's default `request.timeout.ms`, which limits the broker's wait for replicas.
+const REQUEST_TIMEOUT_MS: i32 = 30_000;
+/// The first version of Produce that names topics by their ids.
+const VERSION_OF_IDS: i16 = 13;
+/// Messages that will linger anyway are admitted at most this often.
+const ADMISSION_INTERVAL: Nanos = 50_000;
 
-/// Runs `ringlog-loadgen produce`. Returns `Err` if the run could not start. A later failure is
-/// recorded in the report.
-pub fn run(options: &ProduceOptions) -> Result<Report<ProduceOptions>, Error> {
-    options.check()?;
-    let cluster = if options.bare { None } else { Some(Cluster::open(&options.common)?) };
-    workers::run(&options.common, |worker| {
-        let mut poll = Poll::new().map_err(|error| Error::io("poll", error))?;
-        let registry = poll.registry().try_clone().map_err(|error| Error::io("poll", error))?;
-        let mut producer =
-            Producer::open(&options.common, &options.producing, cluster.clone(), registry, worker)?;
-        let result = drive::drive(&mut poll, &mut producer, worker);
-        Ok(producer.report(options.clone(), result.err()))
-    })
+/// The connection to one of the accumulator's destinations.
+struct Route {
+    link: Link,
+    /// The batches of each request in flight.
+    in_flight: VecDeque<Vec<Batch>>,
 }
 
-/// The identity and clock of a run. The id distinguishes its messages from those of other runs.
-#[derive(Clone, Copy, Debug)]
-pub struct Run {
-    /// The upper bits of every producer id.
-    pub id: u64,
-    /// The clock of the stamps.
-    pub clock: WallClock,
+/// The part of a producer that its routes share.
+struct State {
+    /// The producer's id in stamps.
+    id: u64,
+    partitions: Range<usize>,
+    identity: Option<Identity>,
+    transactions: Option<Transactions>,
+    accumulator: Accumulator,
+    /// The requests that were answered after the warm-up.
+    served: u64,
+    acknowledged_at: Nanos,
 }
 
-/// A leader, its partitions, and the requests that go to it.
-type Group = (i32, Rc<Vec<i32>>, Rc<Vec<Frame>>);
-
-/// One connection and its requests.
-#[derive(Debug)]
-struct Lane {
-    leader: i32,
-    partitions: Rc<Vec<i32>>,
-    connection: Option<Connection>,
-    flow: Flow,
-    backoff: Backoff,
-    /// When the connection was lost, if it is down.
-    down_since: Option<Instant>,
-    /// The connection to the transaction coordinator, if the producer is transactional.
-    coordination: Option<Coordination>,
-    /// The index of this lane's next request in the run's schedule. With `--linger-ms`, it is the
-    /// index of the next message.
-    next: u64,
-    /// With `--linger-ms`, the time at which the next request is sent even if it is not full.
-    ready_at: Instant,
-    /// Requests begun before measuring.
-    begun_before: u64,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Running,
+    /// The run is over, and the producer sends what was due until then.
+    Draining,
+    /// The time for that is over too, and the producer only waits for what it has sent.
+    Settling,
+    Finished,
 }
 
-/// The engine.
-#[derive(Debug)]
+/// One producer.
 pub struct Producer {
-    options: Producing,
-    common: Common,
-    run: Run,
-    registry: Registry,
-    cluster: Option<Cluster>,
-    setup: Rc<Setup>,
-    lanes: Vec<Lane>,
-    /// The counters and latencies.
-    pub tally: Tally,
-    /// How long commits took.
-    pub commits: Meter,
-    schedule: Option<Schedule>,
-    due: u64,
-    again: Vec<usize>,
-    begin_at: Instant,
-    stop_at: Option<Instant>,
-    remaining: Option<u64>,
-    stopping: bool,
-    is_closing: bool,
-    look_at: Instant,
+    /// The producer's position among the clients of its worker.
+    client: usize,
+    state: State,
+    source: Source,
+    routes: Vec<Route>,
+    phase: Phase,
+    admission_interval: Nanos,
+    /// The value of [`Context::changes`] at which the batches were last routed.
+    changes: u64,
+    check_at: Nanos,
 }
 
 impl Producer {
-    /// Opens the connections for the worker's part of the load. Without a `cluster`, the producer
-    /// uses the bare protocol.
+    /// Connects producer `number` of `producers`, which writes to `partitions`.
     pub fn open(
-        common: &Common,
-        options: &Producing,
-        cluster: Option<Cluster>,
-        registry: Registry,
-        worker: &Worker<'_>,
+        cx: &mut Context<'_>,
+        client: usize,
+        number: usize,
+        producers: usize,
+        partitions: Range<usize>,
     ) -> Result<Producer, Error> {
-        let (common, options) = (&worker.common(common), &worker.producing(options));
-        let run = Run { id: worker.id, clock: WallClock::start() };
-        let by_leader = match &cluster {
-            Some(cluster) => cluster.by_leader(),
-            None => {
-                let batches = options.partitions_per_request as i32;
-                BTreeMap::from([(0, (0..batches.max(PARTITIONS_DEFAULT)).collect())])
-            }
+        let (options, id) = (&cx.options.producing, cx.shared.id << 16 | number as u64);
+        let is_fixed = options.batch_messages.is_some();
+        let fitting = (REQUEST_BYTES / cx.batches.record_bytes).max(1.0) as u64;
+        let limits = Limits {
+            batch_messages: cx.batches.capacity as u64,
+            is_oversized: cx.batches.bytes_per_message() >= options.batch_bytes as f64,
+            linger: if is_fixed { 0 } else { nanos(options.linger_ms / 1e3) },
+            request_batches: if is_fixed { options.partitions_per_request } else { usize::MAX },
+            request_messages: if is_fixed { u64::MAX } else { fitting },
         };
-        let leaders: Vec<i32> = by_leader.keys().copied().collect();
-        lane::check_connections(common.connections, leaders.len())?;
-        let mut tally = Tally::default();
-        let framing = negotiate(common, options, &cluster, &leaders, run, &mut tally)?;
-        let now = Instant::now();
-        let setup = Rc::new(setup(common, options, framing, run));
-        if let Some(path) = &options.ack_log {
-            tally.ack_log = Some(AckLog::open(path)?);
+        let accumulator = Accumulator::new(limits, &cx.leaders[partitions.clone()]);
+        let (share, leaders) = ((number as u64, producers as u64), accumulator.destinations.len());
+        let source = Source::new(cx.options, &cx.batches, share, partitions.len(), leaders.max(1));
+        let open = |requests| {
+            Transactions::open(cx, token(client, COORDINATOR), format!("loadgen-{id:x}"), requests)
+        };
+        let (transactions, mut identity) = options.transactional.map(open).transpose()?.unzip();
+        if identity.is_none() && options.is_idempotent() {
+            let ask = || cx.cluster.connect_to_any()?.init_producer_id(None);
+            identity = Some(retry(cx.options.timeout(), ask)?);
         }
+        let (served, acknowledged_at) = (0, 0);
         let mut producer = Producer {
-            options: options.clone(),
-            common: common.clone(),
-            run,
-            registry,
-            cluster,
-            setup,
-            lanes: Vec::new(),
-            tally,
-            commits: Meter::default(),
-            schedule: None,
-            due: 0,
-            again: Vec::new(),
-            begin_at: now,
-            stop_at: None,
-            remaining: common.messages,
-            stopping: false,
-            is_closing: false,
-            look_at: now,
+            client,
+            state: State {
+                id,
+                partitions,
+                identity,
+                transactions,
+                accumulator,
+                served,
+                acknowledged_at,
+            },
+            source,
+            routes: Vec::new(),
+            phase: Phase::Running,
+            admission_interval: ADMISSION_INTERVAL.min(limits.linger),
+            changes: cx.changes,
+            check_at: fastrand::u64(..CHECK_INTERVAL),
         };
-        producer.connect_all(&by_leader)?;
-        producer.tally.meter.track = worker.track("produce");
-        producer.commits.track = options.transactional.and_then(|_| worker.track("end-txn"));
+        producer.add_routes();
+        producer.routes.iter_mut().try_for_each(|route| route.link.connect_now(cx))?;
         Ok(producer)
     }
 
-    /// How many poll tokens the producer uses, starting at 0.
-    pub fn tokens(common: &Common, options: &Producing) -> usize {
-        common.connections * if options.transactional.is_some() { 2 } else { 1 }
+    fn add_routes(&mut self) {
+        let apis = self.state.transactions.as_ref().map_or(&[API][..], |it| it.apis);
+        for destination in &self.state.accumulator.destinations[self.routes.len()..] {
+            let token = token(self.client, self.routes.len());
+            let link = Link::new(token, Target::Broker(destination.broker), apis);
+            self.routes.push(Route { link, in_flight: VecDeque::new() });
+        }
     }
 
-    fn connect_all(&mut self, by_leader: &BTreeMap<i32, Vec<i32>>) -> Result<(), Error> {
-        let groups: Vec<Group> = by_leader
-            .iter()
-            .map(|(leader, partitions)| {
-                let frames =
-                    templates(&self.setup, partitions, self.options.partitions_per_request);
-                (*leader, Rc::new(partitions.clone()), Rc::new(frames))
-            })
-            .collect();
-        for index in 0..self.common.connections {
-            let (leader, partitions, frames) = &groups[index % groups.len()];
-            let flow = Flow::new(
-                Rc::clone(&self.setup),
-                Rc::clone(frames),
-                index / groups.len(),
-                self.common.inflight,
-                self.run.id << 16 | index as u64,
-            );
-            self.lanes.push(Lane {
-                leader: *leader,
-                partitions: Rc::clone(partitions),
-                connection: None,
-                flow,
-                backoff: Backoff::default(),
-                down_since: None,
-                coordination: None,
-                next: index as u64,
-                ready_at: Instant::now(),
-                begun_before: 0,
-            });
-            self.connect(index)?;
-        }
-        Ok(())
-    }
-
-    /// Opens the connection of a lane to its leader.
-    fn connect(&mut self, index: usize) -> Result<(), Error> {
-        let lane = &mut self.lanes[index];
-        let token = Token(index);
-        let Some(cluster) = &self.cluster else {
-            let address = &self.common.bootstrap;
-            let stream = control::open(address, &Default::default())?;
-            lane.connection = Some(Connection::new(stream, address, &self.registry, token)?);
-            return Ok(());
-        };
-        let mut control = cluster.connect(lane.leader)?;
-        let negotiated = control.negotiate(&api::produce::API, self.options.produce_version)?;
-        if let Framing::Kafka { version, .. } = self.setup.framing
-            && negotiated < version
-        {
-            return Err(Error::Broker(format!(
-                "broker {} serves Produce up to {negotiated}, the run began with {version}; \
-                 give --produce-version {negotiated}",
-                lane.leader
-            )));
-        }
-        if self.options.is_idempotent() && lane.flow.identity.is_none() {
-            match self.options.transactional {
-                None => lane.flow.identity = Some(control.init_producer_id(None)?),
-                Some(requests) => self.enlist(index, requests)?,
-            }
-        }
-        self.lanes[index].connection = Some(control.attach(&self.registry, token)?);
-        Ok(())
-    }
-
-    /// The run's report.
-    pub fn report<O: serde::Serialize>(&mut self, options: O, failure: Option<Error>) -> Report<O> {
-        let retries = self.lanes.iter().map(|lane| lane.flow.retries).sum();
-        let under_way = self.lanes.iter().flat_map(|lane| lane.flow.under_way());
-        under_way.for_each(|intended| self.tally.unanswered(intended));
-        let mut report = self.tally.report("produce", self.run.id, retries, options);
-        let step = self.lanes.len() as u64;
-        let begun: u64 = self.lanes.iter().map(|lane| lane.next / step).sum();
-        report.unsent = self.due.saturating_sub(begun);
-        if self.options.transactional.is_some() {
-            self.commits.end(Instant::now(), 0);
-            let (committed, latency) = (self.commits.measured.messages, self.commits.latency());
-            report.transactions = Some(Commits { committed, latency });
-        }
-        let served = || self.lanes.iter().map(|lane| lane.flow.begun() - lane.begun_before);
-        (report.served_least, report.served_most) = (served().min(), served().max());
-        report.failure = failure.map(|error| error.to_string());
-        report
-    }
-
-    /// Fills a connection's free slots with requests, and writes as much as the socket accepts.
-    fn pump(&mut self, index: usize) -> Result<(), Error> {
-        for _ in 0..WRITES_PER_TURN {
-            self.fill(index);
-            self.coordinate(index);
-            let lane = &mut self.lanes[index];
-            let Some(connection) = &mut lane.connection else { return Ok(()) };
-            if !lane.flow.has_queued() || !connection.is_writable() {
-                return Ok(());
-            }
-            let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-            let count = lane.flow.slices(&mut slices);
-            match connection.send(&slices[..count]) {
-                Ok(bytes) => {
-                    if !self.setup.answered {
-                        self.tally.now = Instant::now();
-                    }
-                    lane.flow.sent(bytes, &mut self.tally);
+    /// Takes back the batches of lost connections, and follows the leaders.
+    fn follow_leaders(&mut self, cx: &mut Context<'_>) {
+        let accumulator = &mut self.state.accumulator;
+        for Route { link, in_flight } in &mut self.routes {
+            if link.take_loss() {
+                for batch in in_flight.drain(..).flatten() {
+                    cx.counts.retries += 1;
+                    accumulator.failed(cx.now, batch);
                 }
-                Err(error) => return self.lost(index, error),
             }
         }
-        self.again.push(index);
-        Ok(())
-    }
-
-    fn fill(&mut self, index: usize) {
-        let now = self.tally.now;
-        while !self.stopping
-            && self.lanes[index].connection.is_some()
-            && self.lanes[index].flow.can_fill()
-            && self.may_begin(index)
-            && let Some((intended, messages)) = self.next_due(index, now)
-        {
-            let lane = &mut self.lanes[index];
-            lane.flow.fill(intended, messages, now);
-            if let Some(coordination) = &mut lane.coordination {
-                coordination.transactions.begun();
+        if self.changes != cx.changes || accumulator.route_at <= cx.now {
+            let leaders = &cx.leaders[self.state.partitions.clone()];
+            if leaders.contains(&NO_LEADER) {
+                cx.cluster.want_refresh();
             }
-            if let Some(remaining) = &mut self.remaining
-                && self.tally.meter.is_measuring()
-            {
-                *remaining = remaining.saturating_sub(messages);
-                self.stopping |= *remaining == 0;
-            }
+            accumulator.route(cx.now, leaders);
+            self.changes = cx.changes;
+            self.add_routes();
         }
     }
 
-    /// If a request is due on this connection, returns its intended send time and message count.
-    fn next_due(&mut self, index: usize, now: Instant) -> Option<(Intended, u64)> {
-        let step = self.lanes.len() as u64;
-        let lane = &mut self.lanes[index];
-        let room = lane.flow.next_messages();
-        let Some(schedule) = self.schedule else { return Some((Intended::at(now), room)) };
-        let first = schedule.at(lane.next);
-        let Some(linger) = self.options.linger() else {
-            lane.next += step * u64::from(first <= now);
-            return (first <= now).then_some((Intended::at(first), room));
-        };
-        // Count this lane's messages that are due. The lane owns every `step`th schedule entry.
-        let arrived = schedule.due(now).saturating_sub(lane.next).div_ceil(step);
-        let full = schedule.at(lane.next + (room - 1) * step);
-        lane.ready_at = full.min(first + linger);
-        if arrived < room && now < lane.ready_at || arrived == 0 {
-            return None;
-        }
-        let count = arrived.min(room);
-        lane.next += count * step;
-        let interval = schedule.at(lane.next) - first;
-        let intended = Intended { first, step: interval / count as u32, count: count as u32 };
-        Some((intended, count))
-    }
-
-    fn receive(&mut self, index: usize) -> Result<(), Error> {
-        let lane = &mut self.lanes[index];
-        let Some(connection) = &mut lane.connection else { return Ok(()) };
-        let (flow, tally) = (&mut lane.flow, &mut self.tally);
-        let received = connection.receive(|content| flow.answer(content, tally));
-        if let Some(log) = &mut self.tally.ack_log {
-            log.flush()?;
-        }
-        match received {
-            Ok(()) => {
-                if lane.flow.is_failing() && lane.flow.is_quiet() && !lane.backoff.is_waiting() {
-                    lane.backoff.wait(self.tally.now);
-                } else if !lane.flow.is_failing() {
-                    lane.backoff = Backoff::default();
+    /// Fails after the timeout, and leaves a silent broker that has lost a partition.
+    fn check_progress(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
+        let State { accumulator, partitions, .. } = &self.state;
+        let mut since = accumulator.waits_since().unwrap_or(NEVER);
+        for (route, destination) in self.routes.iter_mut().zip(&accumulator.destinations) {
+            let batches = || route.in_flight.iter().flatten();
+            since = batches().map(|batch| batch.begun_at).fold(since, Nanos::min);
+            if route.link.waits_since().is_some_and(|at| at + SILENCE_MAX < cx.now) {
+                cx.cluster.want_refresh();
+                let leader = |batch: &Batch| cx.leaders[partitions.start + batch.partition];
+                if batches().map(leader).any(|it| it != destination.broker && it != NO_LEADER) {
+                    route.link.close(cx);
                 }
-                Ok(())
             }
-            Err(error) => self.lost(index, error),
+        }
+        cx.check_timeout(since, "a message was not acknowledged")
+    }
+
+    /// Sends the requests that are due on the route at this position.
+    fn send(&mut self, cx: &mut Context<'_>, position: usize) {
+        let (Route { link, in_flight }, state) = (&mut self.routes[position], &mut self.state);
+        loop {
+            while in_flight.len() < cx.options.producing.inflight {
+                let due_at = state.accumulator.destinations[position].due_at;
+                if due_at > cx.now {
+                    cx.wake_at(due_at);
+                    break;
+                }
+                let request = link.can_send(cx).then(|| state.next_request(cx.now, position));
+                let Some(mut request) = request.filter(|it| !it.is_empty()) else { break };
+                link.send(cx.now, &API, |version, out| {
+                    state.encode(cx, &mut request, version, out)
+                });
+                in_flight.push_back(request);
+            }
+            if !link.flush(cx) {
+                return;
+            }
+            if cx.options.producing.acks == Acks::None {
+                link.expect_no_responses();
+                cx.read_clock();
+                for request in in_flight.drain(..) {
+                    state.count_request(cx);
+                    request.into_iter().for_each(|batch| state.acknowledged(cx, batch, -1));
+                }
+                return cx.wake_at(cx.now);
+            }
         }
     }
 
-    /// Handles a lost connection; other errors go on to the caller.
-    fn lost(&mut self, index: usize, error: Error) -> Result<(), Error> {
-        if !error.is_connection_loss() {
-            return Err(error);
+    /// Gives up the messages that were never sent, or `all` that wait.
+    fn give_up(&mut self, cx: &mut Context<'_>, all: bool) {
+        for due in self.source.give_up(cx.stop_at.min(cx.now)) {
+            count_given_up(cx, &due, false);
         }
-        if !self.stopping || !self.lanes[index].flow.is_idle() {
-            self.tally.error("connection lost", || error.to_string());
-        }
-        let lane = &mut self.lanes[index];
-        lane.connection = None;
-        lane.down_since.get_or_insert(self.tally.now);
-        lane.flow.lost();
-        lane.backoff.wait(self.tally.now);
-        Ok(())
-    }
-
-    /// Resends a lane's failed requests, over a new connection if necessary.
-    fn mend(&mut self, index: usize) -> Result<(), Error> {
-        let partitions = Rc::clone(&self.lanes[index].partitions);
-        let leader = match &mut self.cluster {
-            Some(cluster) => cluster.leader_of(&partitions),
-            None => Ok(0),
-        };
-        let connected = leader.and_then(|leader| {
-            let lane = &mut self.lanes[index];
-            if lane.leader == leader && lane.connection.is_some() {
-                return Ok(());
-            }
-            lane.leader = leader;
-            lane.connection = None;
-            self.connect(index)?;
-            self.tally.reconnections += 1;
-            Ok(())
-        });
-        match connected {
-            Ok(()) => {
-                self.lanes[index].backoff.stop();
-                self.lanes[index].down_since = None;
-                self.lanes[index].flow.resubmit();
-                self.pump(index)
-            }
-            Err(error) if error.is_connection_loss() => {
-                self.tally.error("reconnection failed", || error.to_string());
-                self.lanes[index].backoff.wait(Instant::now());
-                Ok(())
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Checks timeouts, and retries where a backoff has ended.
-    fn look(&mut self, now: Instant) -> Result<(), Error> {
-        self.look_at = now + TICK;
-        for index in 0..self.lanes.len() {
-            let lane = &self.lanes[index];
-            let late =
-                |since: Instant| now.saturating_duration_since(since) > self.common.timeout();
-            // At the end of the run, a lost connection without pending requests is not needed.
-            let is_needed = !self.stopping || !lane.flow.is_idle();
-            if is_needed && lane.down_since.is_some_and(late) {
-                let what = "a connection could not be re-established";
-                return Err(self.tally.timed_out(what, self.common.timeout));
-            }
-            if let Some(oldest) = lane.flow.oldest()
-                && late(oldest)
-            {
-                let unanswered: u64 = self.lanes.iter().map(|lane| lane.flow.unanswered()).sum();
-                let what = format!("{unanswered} messages were not acknowledged");
-                return Err(self.tally.timed_out(&what, self.common.timeout));
-            }
-            if lane.backoff.is_over(now) {
-                self.mend(index)?;
-            }
-            self.look_at_coordinator(index, now)?;
-        }
-        Ok(())
-    }
-
-    /// Steps the connections whose requests have come due.
-    fn pump_due(&mut self, schedule: Schedule, now: Instant) -> Result<Instant, Error> {
-        if let Some(linger) = self.options.linger() {
-            // More recent messages may still be lingering, so they do not count as due.
-            self.due = now.checked_sub(linger + TICK).map_or(0, |at| schedule.due(at));
-            return self.pump_ready(now);
-        }
-        let due = schedule.due(now);
-        let before = std::mem::replace(&mut self.due, due);
-        let connections = self.lanes.len() as u64;
-        for n in before.max(due.saturating_sub(connections))..due {
-            self.pump((n % connections) as usize)?;
-        }
-        Ok(schedule.at(due))
-    }
-
-    /// Steps the connections whose linger time is over. A connection without a free slot is stepped
-    /// when a response frees one.
-    fn pump_ready(&mut self, now: Instant) -> Result<Instant, Error> {
-        let mut next = now + TICK;
-        for index in 0..self.lanes.len() {
-            if self.lanes[index].ready_at <= now {
-                self.pump(index)?;
-            }
-            let ready_at = self.lanes[index].ready_at;
-            if ready_at > now {
-                next = next.min(ready_at);
-            }
-        }
-        Ok(next)
+        let each = |batch: Batch| count_given_up(cx, &batch.due, batch.sequence.is_some());
+        self.state.accumulator.give_up(all, each);
     }
 }
 
-impl Engine for Producer {
-    fn start(&mut self, now: Instant, worker: &Worker<'_>) {
-        self.begin_at = now + Duration::from_secs_f64(self.common.warmup);
-        let duration = self.common.duration.map(Duration::from_secs_f64);
-        self.stop_at = duration.map(|duration| self.begin_at + duration);
-        let requests = self.lanes.iter().map(|lane| lane.flow.mean_messages());
-        let mean = match self.options.linger_ms {
-            Some(_) => 1.0,
-            None => requests.sum::<f64>() / self.lanes.len() as f64,
-        };
-        let shift = worker.index as f64 / worker.count as f64;
-        self.schedule = self.options.rate.map(|rate| Schedule::new(now, rate, mean).shifted(shift));
-        self.again = (0..self.lanes.len()).collect();
+fn count_given_up(cx: &mut Context<'_>, due: &DueTimes, was_sent: bool) {
+    *if was_sent { &mut cx.counts.unanswered } else { &mut cx.counts.unsent } += due.count();
+    cx.second.produce.waited(cx.now, due);
+    (0..cx.options.consuming.groups).for_each(|_| cx.second.end_to_end.waited(cx.now, due));
+}
+
+impl Client for Producer {
+    fn step(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
+        if self.phase == Phase::Finished {
+            return Ok(());
+        }
+        if self.check_at <= cx.now {
+            self.check_at = cx.now + CHECK_INTERVAL;
+            self.check_progress(cx)?;
+        }
+        self.follow_leaders(cx);
+        match self.phase {
+            Phase::Running if cx.now >= cx.stop_at => {
+                self.phase = Phase::Draining;
+                cx.counts.overdue +=
+                    self.source.stop(cx.stop_at) + self.state.accumulator.unacknowledged;
+            }
+            Phase::Running => cx.wake_at(cx.stop_at),
+            // Waiting for an acknowledgement lets the samples cover the whole of a long pause.
+            Phase::Draining if self.state.acknowledged_at > cx.stop_at + cx.drain => {
+                self.phase = Phase::Settling;
+                self.give_up(cx, false);
+            }
+            Phase::Draining | Phase::Settling | Phase::Finished => {}
+        }
+        let next = self.source.admit(cx.now, &mut self.state.accumulator, &mut cx.second.own_delay);
+        cx.wake_at(next.max(cx.now + self.admission_interval));
+        (0..self.routes.len()).for_each(|position| self.send(cx, position));
+        let State { accumulator, transactions, identity, .. } = &mut self.state;
+        cx.wake_at(self.check_at.min(accumulator.route_at));
+        let is_done = self.source.is_exhausted() && accumulator.unacknowledged == 0;
+        if let (Some(transactions), Some(identity)) = (transactions.as_mut(), identity) {
+            transactions.step(cx, *identity, accumulator.unsettled == 0, is_done)?;
+        }
+        if is_done && !transactions.as_ref().is_some_and(Transactions::is_open) {
+            self.phase = Phase::Finished;
+            cx.shared.producers_running.fetch_sub(1, Ordering::Release);
+        }
+        Ok(())
     }
 
-    fn ready(&mut self, index: usize, ready: Readiness) -> Result<(), Error> {
-        self.tally.now = Instant::now();
-        if let Some(index) = index.checked_sub(self.lanes.len()) {
-            self.coordinator_ready(index, ready)?;
-            return self.pump(index);
+    fn link(&mut self, link: usize) -> &mut Link {
+        match &mut self.state.transactions {
+            Some(transactions) if link == COORDINATOR => &mut transactions.link,
+            _ => &mut self.routes[link].link,
         }
-        if let Some(connection) = &mut self.lanes[index].connection {
-            connection.note(ready);
-        }
-        if ready.readable {
-            self.receive(index)?;
-            self.tally.now = Instant::now();
-        }
-        self.pump(index)
     }
 
-    fn tick(&mut self, now: Instant) -> Result<Option<Instant>, Error> {
-        self.tally.tick(now);
-        self.commits.tick(now, 0);
-        if !self.tally.meter.is_measuring() && now >= self.begin_at {
-            self.tally.meter.begin(now);
-            self.commits.begin(now);
-            self.lanes.iter_mut().for_each(|lane| lane.begun_before = lane.flow.begun());
+    fn receive(
+        &mut self,
+        cx: &mut Context<'_>,
+        link: usize,
+        ready: Readiness,
+    ) -> Result<(), Error> {
+        let state = &mut self.state;
+        if let Some(transactions) = state.transactions.as_mut().filter(|_| link == COORDINATOR) {
+            let next = transactions.receive(cx, ready)?;
+            if next.is_some() && next != state.identity {
+                state.identity = next;
+                state.accumulator.begin_epoch();
+            }
+            return Ok(());
         }
-        self.stopping |= self.stop_at.is_some_and(|at| now >= at);
-        if self.stopping && !std::mem::replace(&mut self.is_closing, true) {
-            // The last transactions are to be committed, full or not.
-            self.again = (0..self.lanes.len()).collect();
-        }
-        if now >= self.look_at {
-            self.look(now)?;
-        }
-        for index in std::mem::take(&mut self.again) {
-            self.pump(index)?;
-        }
-        let next = match self.schedule {
-            Some(schedule) if !self.stopping => Some(self.pump_due(schedule, now)?),
-            _ => None,
-        };
-        Ok(if self.again.is_empty() { next } else { Some(now) })
+        let Route { link, in_flight } = &mut self.routes[link];
+        let received = link.receive(cx, ready, |cx, sent, body| {
+            let results =
+                state.results(cx, &in_flight[0], ResponseView::parse(sent.version, body)?)?;
+            state.count_request(cx);
+            for (batch, result) in in_flight.pop_front().into_iter().flatten().zip(results) {
+                match result {
+                    Some(base_offset) => state.acknowledged(cx, batch, base_offset),
+                    None => {
+                        cx.counts.retries += 1;
+                        state.accumulator.failed(cx.now, batch);
+                    }
+                }
+            }
+            Ok(())
+        });
+        received.and(cx.ack_log.as_mut().map_or(Ok(()), |log| log.flush()))
     }
 
     fn is_finished(&self) -> bool {
-        let is_open = |coordination: &Coordination| coordination.transactions.is_open();
-        let is_done =
-            |lane: &Lane| lane.flow.is_idle() && !lane.coordination.as_ref().is_some_and(is_open);
-        self.stopping && self.lanes.iter().all(is_done)
+        self.phase == Phase::Finished
     }
 
-    fn stop(&mut self) {
-        self.stopping = true;
+    fn finish(&mut self, cx: &mut Context<'_>) {
+        self.give_up(cx, true);
+        let in_flight = self.routes.iter().flat_map(|route| route.in_flight.iter().flatten());
+        in_flight.for_each(|batch| count_given_up(cx, &batch.due, true));
+        let (counts, served) = (&mut cx.counts, self.state.served);
+        counts.served_least = counts.served_least.into_iter().chain([served]).min();
+        counts.served_most = counts.served_most.max(Some(served));
     }
 }
 
-/// Builds the settings and prebuilt batches that all connections share.
-fn setup(common: &Common, options: &Producing, framing: Framing, run: Run) -> Setup {
-    let making = options.making(common);
-    let recipe = Recipe {
-        message_bytes: options.message_bytes,
-        keys: options.keys,
-        compression: options.compression.compression(),
-        clock: run.clock,
-    };
-    let mut maker = Maker::new(recipe);
-    // For requests built at send time, only the partition list is prebuilt.
-    let messages = if making == Making::Fresh { 1 } else { options.batch_messages as u64 };
-    let transactional = options.transactional.is_some();
-    let order = || Order { transactional, ..Order::plain(messages, Instant::now()) };
-    let mut pattern = || Pattern::new(maker.batch(&order()));
-    let mut patterns = vec![pattern()];
-    if options.keys != Keys::None && making != Making::Fresh {
-        let fit = PATTERN_BYTES_MAX / patterns[0].bytes().len();
-        patterns.resize_with(fit.clamp(1, PATTERNS_MAX), pattern);
+impl State {
+    fn next_request(&mut self, now: Nanos, destination: usize) -> Vec<Batch> {
+        let Some(transactions) = &mut self.transactions else {
+            return self.accumulator.drain(now, destination, |_| true);
+        };
+        let before = self.accumulator.unsettled;
+        let allows = |partition| transactions.allows(self.partitions.start + partition);
+        let request = self.accumulator.drain(now, destination, allows);
+        transactions.requests += u32::from(self.accumulator.unsettled > before);
+        request
     }
-    Setup {
-        framing,
-        patterns,
-        batch_messages: options.batch_messages as u64,
-        maker: RefCell::new(maker),
-        making,
-        verify: common.verify,
-        answered: options.acks != Acks::None,
-        idempotent: options.is_idempotent(),
-        transactional: options.transactional.is_some(),
-        clock: run.clock,
-    }
-}
 
-/// One request for each group of a leader's partitions, and each pattern.
-fn templates(setup: &Setup, partitions: &[i32], per_request: usize) -> Vec<Frame> {
-    let mut frames = Vec::new();
-    for (number, pattern) in setup.patterns.iter().enumerate() {
-        for group in partitions.chunks(per_request) {
-            let batch = |partition: &i32| (*partition, pattern.bytes().to_vec());
-            let mut frame = setup.framing.frame(group.iter().map(batch).collect());
-            frame.parts.iter_mut().for_each(|part| part.pattern = number);
-            frames.push(frame);
+    /// Writes the body of a Produce request. Going through `ProduceRequest` would cost an
+    /// allocation and another copy for each batch.
+    fn encode(&self, cx: &mut Context<'_>, request: &mut [Batch], version: i16, out: &mut Vec<u8>) {
+        let (cluster, flexible) = (cx.cluster, API.is_flexible(version));
+        let end_structure = |out: &mut Vec<u8>| out.extend(flexible.then_some(0));
+        let number = |batch: &Batch| self.partitions.start + batch.partition;
+        out.put_string(flexible, self.transactions.as_ref().map(|it| it.id.as_str()));
+        out.put_i16(cx.options.producing.acks as i16);
+        out.put_i32(REQUEST_TIMEOUT_MS);
+        out.put_count(flexible, Some(cluster.by_topic(request, number).count()));
+        let same_topic =
+            |one: &_, next: &_| number(next) < cluster.topic_of(number(one)).partitions.end;
+        for batches in request.chunk_by_mut(same_topic) {
+            let topic = cluster.topic_of(number(&batches[0]));
+            match version {
+                VERSION_OF_IDS.. => out.put_uuid(topic.id),
+                _ => out.put_string(flexible, Some(&topic.name)),
+            }
+            out.put_count(flexible, Some(batches.len()));
+            for batch in batches {
+                let made = cx.batches.make(&Order {
+                    messages: batch.due.count() as usize,
+                    sequence: self.identity.zip(batch.sequence),
+                    stamp: Stamp {
+                        producer: self.id,
+                        sequence: batch.first,
+                        timestamp_ns: cx.unix_start + batch.due.first,
+                        partition: number(batch) as u32,
+                    },
+                    partitions: self.partitions.clone(),
+                });
+                batch.bytes = made.header().size() as u64;
+                out.put_i32(topic.index(number(batch)));
+                out.put_length(flexible, true, Some(made.header().size()));
+                out.put(&made.header().encode());
+                out.put(made.body());
+                end_structure(out);
+            }
+            end_structure(out);
+        }
+        end_structure(out);
+    }
+
+    /// The base offset of each batch of `request`, or `None` if the batch has to be sent again.
+    fn results(
+        &self,
+        cx: &mut Context<'_>,
+        request: &[Batch],
+        response: ResponseView<'_>,
+    ) -> Result<Vec<Option<i64>>, Error> {
+        let mut results = vec![None; request.len()];
+        for told in response.topics() {
+            let topic = cx.cluster.find(told.name, told.topic_id)?;
+            for result in told.partitions() {
+                let number = |batch: &Batch| Some(self.partitions.start + batch.partition);
+                let at = request.binary_search_by_key(&topic.number(result.index), number);
+                let at = at.map_err(|_| Error::protocol("a result for no batch of the request"))?;
+                let code = result.error_code;
+                if matches!(code, ErrorCode::None | ErrorCode::DuplicateSequenceNumber) {
+                    results[at] = Some(result.base_offset);
+                    continue;
+                }
+                let detail = result.error_message.map_or(String::new(), |it| format!(" ({it})"));
+                let what = format!("write to {}-{}{detail}", topic.name, result.index);
+                let follows_a_failure = code == ErrorCode::OutOfOrderSequenceNumber
+                    && self.accumulator.is_retrying(request[at].partition);
+                if !is_retriable(code) && !follows_a_failure {
+                    return Err(Error::Refused(what, code));
+                }
+                cx.note_error(code.name(), &Error::Refused(what, code));
+            }
+        }
+        Ok(results)
+    }
+
+    fn count_request(&mut self, cx: &mut Context<'_>) {
+        cx.second.produce.requests += 1;
+        self.served += u64::from(cx.now >= cx.begin_at);
+    }
+
+    /// Completes a batch. Its `base_offset` is -1 if the broker has not told it.
+    fn acknowledged(&mut self, cx: &mut Context<'_>, batch: Batch, base_offset: i64) {
+        self.accumulator.acknowledged(&batch);
+        self.acknowledged_at = cx.now;
+        let Batch { first, due, bytes, .. } = batch;
+        let number = self.partitions.start + batch.partition;
+        cx.second.produce.arrived(cx.now, &due, bytes);
+        if let Some(log) = &mut cx.ack_log {
+            let (producer, partition, last) = (self.id, number as i32, first + due.count() - 1);
+            log.push(&Acknowledged { producer, partition, first, last, base_offset });
+        }
+        if let Some(arrivals) = cx.shared.arrivals.as_ref().filter(|_| base_offset >= 0) {
+            let meter = &mut cx.second.end_to_end;
+            arrivals.of(number).acknowledged(cx.now, base_offset, due, bytes, meter);
         }
     }
-    frames
-}
-
-/// The version of Produce that every leader speaks.
-fn negotiate(
-    common: &Common,
-    options: &Producing,
-    cluster: &Option<Cluster>,
-    leaders: &[i32],
-    run: Run,
-    tally: &mut Tally,
-) -> Result<Framing, Error> {
-    let Some(cluster) = cluster else { return Ok(Framing::Bare) };
-    let mut version = options.produce_version.unwrap_or(i16::MAX);
-    for leader in leaders {
-        let control = cluster.connect(*leader)?;
-        if options.transactional.is_some()
-            && control.feature("transaction.version") < FEATURE_IMPLICIT
-        {
-            version = version.min(PRODUCE_IMPLICIT - 1);
-        }
-        version = control.negotiate(&api::produce::API, Some(version))?;
-    }
-    if options.compression == Codec::Zstd && version < PRODUCE_ZSTD {
-        return Err(Error::Usage(format!(
-            "--compression zstd needs Produce v{PRODUCE_ZSTD}, this run speaks v{version}"
-        )));
-    }
-    tally.versions.insert(api::produce::API.name, version);
-    Ok(Framing::Kafka {
-        version,
-        acks: options.acks.code(),
-        timeout_ms: (common.timeout * 1e3) as i32,
-        topic: cluster.topic().to_owned(),
-        topic_id: cluster.topic_id(),
-        transactional_id: options.transactional.map(|_| transactional_id(run.id, 0)),
-    })
 }

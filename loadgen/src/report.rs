@@ -1,294 +1,211 @@
-//! The results of a run, as text and as one JSON object.
+//! The result of a run, as text and as one JSON object.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::fmt;
 
 use hdrhistogram::Histogram;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use crate::checker::Verdict;
-use crate::machine::{Build, Host};
-use crate::meter::{self, Count, Meter, Second};
-
-/// The points of the percentile curve per decade, such as from 99 % to 99.9 %.
-const POINTS_PER_DECADE: i32 = 12;
-/// The number of decades in the percentile curve, which ends at 99.999 %.
-const DECADES: i32 = 5;
+use crate::machine::Host;
+use crate::measure::meter::Meter;
+use crate::measure::usage::Usage;
+use crate::verify::checker::Verdict;
 
 /// Percentiles of one kind of latency, in microseconds.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+#[allow(missing_docs, reason = "the fields name their percentiles")]
 pub struct Latency {
     /// The number of samples.
     pub count: u64,
-    /// Their mean.
-    pub mean_us: f64,
-    /// The median.
     pub p50_us: f64,
-    /// The 90th percentile.
     pub p90_us: f64,
-    /// The 99th percentile.
     pub p99_us: f64,
-    /// The 99.9th percentile.
     pub p999_us: f64,
-    /// The 99.99th percentile.
     pub p9999_us: f64,
-    /// The maximum.
     pub max_us: f64,
-    /// The percentile curve, as (percentile, latency) pairs from 0 to 99.999. The points are evenly
-    /// spaced on a logarithmic scale of `100 - percentile`.
-    pub percentiles: Vec<(f64, f64)>,
-    /// All samples, in nanoseconds.
-    #[serde(skip)]
-    pub histogram: Option<Histogram<u64>>,
 }
 
 impl Latency {
-    /// The percentiles of a histogram of nanoseconds.
-    pub fn of(histogram: &Histogram<u64>) -> Latency {
-        let at = |quantile: f64| histogram.value_at_quantile(quantile) as f64 / 1e3;
-        Latency {
-            count: histogram.len(),
-            mean_us: (histogram.mean() / 10.0).round() / 100.0,
-            p50_us: at(0.5),
-            p90_us: at(0.9),
-            p99_us: at(0.99),
-            p999_us: at(0.999),
-            p9999_us: at(0.9999),
-            max_us: histogram.max() as f64 / 1e3,
-            percentiles: (0..=DECADES * POINTS_PER_DECADE)
-                .map(|place| 1.0 - 10_f64.powf(-f64::from(place) / f64::from(POINTS_PER_DECADE)))
-                .map(|quantile| ((quantile * 1e7).round() / 1e5, at(quantile)))
-                .collect(),
-            histogram: Some(histogram.clone()),
+    /// The percentiles of a histogram of nanoseconds, unless it is empty.
+    pub fn of(histogram: &Histogram<u64>) -> Option<Latency> {
+        let at = |quantile| histogram.value_at_quantile(quantile) as f64 / 1e3;
+        let [p50_us, p90_us, p99_us, p999_us, p9999_us, max_us] =
+            [0.5, 0.9, 0.99, 0.999, 0.9999, 1.0].map(at);
+        let count = histogram.len();
+        (count > 0).then_some(Latency { count, p50_us, p90_us, p99_us, p999_us, p9999_us, max_us })
+    }
+}
+
+impl fmt::Display for Latency {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all = [self.p50_us, self.p90_us, self.p99_us, self.p999_us, self.p9999_us, self.max_us];
+        let [p50, p90, p99, p999, p9999, max] = all.map(time);
+        write!(f, "p50 {p50}  p90 {p90}  p99 {p99}  p99.9 {p999}  p99.99 {p9999}  max {max}")
+    }
+}
+
+/// What the producers or the consumers did after the warm-up.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Work {
+    /// The messages that were acknowledged, or read.
+    pub messages: u64,
+    /// The number of their batches.
+    pub batches: u64,
+    /// The number of their requests.
+    pub requests: u64,
+    /// The bytes of their batches, after compression.
+    pub bytes: u64,
+    /// The messages divided by [`Counts::seconds`].
+    pub messages_per_second: f64,
+    /// The millions of bytes divided by [`Counts::seconds`].
+    pub megabytes_per_second: f64,
+    /// The latency of acknowledgements, or of fetches.
+    pub latency: Option<Latency>,
+}
+
+impl Work {
+    pub(crate) fn of(
+        &Meter { messages, batches, requests, bytes, ref latencies }: &Meter,
+        seconds: f64,
+    ) -> Work {
+        let rate = |count: u64| if seconds > 0.0 { count as f64 / seconds } else { 0.0 };
+        let (messages_per_second, megabytes_per_second) = (rate(messages), rate(bytes) / 1e6);
+        let latency = Latency::of(latencies);
+        Work {
+            messages,
+            batches,
+            requests,
+            bytes,
+            messages_per_second,
+            megabytes_per_second,
+            latency,
         }
     }
 
-    /// The percentiles of the samples of both.
-    fn plus(self, other: Latency) -> Latency {
-        let mut all = meter::histogram();
-        for samples in self.histogram.iter().chain(&other.histogram) {
-            all.add(samples).expect("all have the same bounds");
-        }
-        Latency::of(&all)
-    }
-
-    /// The percentiles in one line.
-    pub fn line(&self, name: &str) -> String {
-        let Latency { p50_us, p90_us, p99_us, p999_us, p9999_us, max_us, .. } = self;
+    fn line(&self, verb: &str, seconds: f64) -> String {
         format!(
-            "{name}: p50 {}  p90 {}  p99 {}  p99.9 {}  p99.99 {}  max {}",
-            time(*p50_us),
-            time(*p90_us),
-            time(*p99_us),
-            time(*p999_us),
-            time(*p9999_us),
-            time(*max_us)
+            "{} messages {verb} in {seconds:.2} s: {} msg/s, {:.1} MB/s, {:.1} batches of {:.1} \
+             messages in a request",
+            grouped(self.messages),
+            grouped(self.messages_per_second as u64),
+            self.megabytes_per_second,
+            self.batches as f64 / self.requests.max(1) as f64,
+            self.messages as f64 / self.batches.max(1) as f64,
         )
     }
 }
 
-/// The results of one kind of work in a mixed run.
-#[derive(Clone, Debug, Serialize)]
-pub struct Side {
-    /// Messages answered while measuring.
-    pub messages: u64,
-    /// Requests answered while measuring. For end-to-end results, the batches that arrived.
-    pub requests: u64,
-    /// Bytes of their record batches.
-    pub bytes: u64,
-    /// Seconds measured.
+/// What the workers count over the whole run, including the warm-up.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Counts {
+    /// The time from the end of the warm-up until the last response.
     pub seconds: f64,
-    /// Messages a second.
-    pub messages_per_second: f64,
-    /// Millions of bytes of record batches a second.
-    pub megabytes_per_second: f64,
-    /// The latencies, or `None` if nothing was answered.
-    pub latency: Option<Latency>,
-    /// What happened in each second that was measured.
-    pub series: Vec<Second>,
-}
-
-impl Side {
-    /// What a meter has counted in the seconds that have ended.
-    pub fn of(meter: &Meter) -> Side {
-        let seconds = meter.seconds();
-        let Count { messages, requests, bytes } = meter.measured;
-        Side {
-            messages,
-            requests,
-            bytes,
-            seconds,
-            messages_per_second: per_second(messages, seconds),
-            megabytes_per_second: per_second(bytes, seconds) / 1e6,
-            latency: meter.latency(),
-            series: Vec::new(),
-        }
-    }
-
-    fn plus(self, other: Side) -> Side {
-        let (messages, bytes) = (self.messages + other.messages, self.bytes + other.bytes);
-        let seconds = self.seconds.max(other.seconds);
-        Side {
-            messages,
-            requests: self.requests + other.requests,
-            bytes,
-            seconds,
-            messages_per_second: per_second(messages, seconds),
-            megabytes_per_second: per_second(bytes, seconds) / 1e6,
-            latency: combined(self.latency, other.latency, Latency::plus),
-            ..self
-        }
-    }
-
-    fn lines(&self, name: &str) -> String {
-        let mut text = format!(
-            "{name}: {} messages in {:.2} s: {} msg/s, {:.1} MB/s",
-            grouped(self.messages),
-            self.seconds,
-            grouped(self.messages_per_second as u64),
-            self.megabytes_per_second
-        );
-        if let Some(latency) = &self.latency {
-            let _ = write!(text, "\n{}", latency.line(&format!("{name} latency")));
-        }
-        text
-    }
-}
-
-/// The statistics of transaction commits.
-#[derive(Clone, Debug, Serialize)]
-pub struct Commits {
-    /// Transactions committed while measuring.
-    pub committed: u64,
-    /// The time from sending EndTxn to its successful response.
-    pub latency: Option<Latency>,
-}
-
-/// The result of one run.
-#[derive(Clone, Debug, Serialize)]
-pub struct Report<Options> {
-    /// `produce`, `consume`, `end-to-end` or `mix`.
-    pub workload: &'static str,
-    /// The run's id, as stamps and the log of acknowledgements carry it.
-    pub run: String,
-    /// Messages acknowledged (or read) while measuring.
-    pub messages: u64,
-    /// Requests answered while measuring.
-    pub requests: u64,
-    /// Bytes of their record batches.
-    pub bytes: u64,
-    /// Seconds measured.
-    pub seconds: f64,
-    /// Messages a second.
-    pub messages_per_second: f64,
-    /// Millions of bytes of record batches a second.
-    pub megabytes_per_second: f64,
-    /// The time from sending a request (with `--rate`, from its intended send time) to the
-    /// response. It is `None` if nothing was measured.
-    pub latency: Option<Latency>,
-    /// From the send to the arrival at the consumer.
-    pub end_to_end_latency: Option<Latency>,
-    /// What happened in each second that was measured.
-    pub series: Vec<Second>,
-    /// Messages acknowledged (or read) in all, the warm-up included.
-    pub messages_total: u64,
-    /// CPU seconds of all workers while measuring.
-    pub cpu_seconds: f64,
-    /// Connections made again after one was lost.
-    pub reconnections: u64,
-    /// Requests sent again.
-    pub retries: u64,
-    /// The fewest requests that any producer connection began while measuring.
-    pub served_least: Option<u64>,
-    /// The most requests that any producer connection began while measuring.
-    pub served_most: Option<u64>,
-    /// Requests that were due but never sent, because the broker did not keep up. With
-    /// `--linger-ms`, this counts messages.
+    /// The messages that were due and not acknowledged when `--duration` ended.
+    pub overdue: u64,
+    /// The messages that were due and never sent.
     pub unsent: u64,
-    /// Requests that were still unanswered at the end. Their waiting times count as latencies.
+    /// The messages that were sent and never acknowledged. Without producers, it counts fetches.
     pub unanswered: u64,
-    /// Errors in answers, by Kafka's name, and lost connections.
+    /// The acknowledged messages for which a group was not waited for, once for each group.
+    pub unread: u64,
+    /// The seconds from the start until each group had reached the end of each partition once.
+    #[serde(skip)]
+    pub(crate) caught_up_after: f64,
+    /// The successful commits of offsets.
+    pub offset_commits: u64,
+    /// The connections that were opened after the start.
+    pub reconnections: u64,
+    /// The batches that were sent again.
+    pub retries: u64,
+    /// The fewest requests that any producer had answered after the warm-up.
+    pub served_least: Option<u64>,
+    /// The most requests that any producer had answered after the warm-up.
+    pub served_most: Option<u64>,
+    /// The errors that were retried, by their names.
     pub errors: BTreeMap<String, u64>,
-    /// What checking found.
+    /// What `--verify` found.
     pub verification: Option<Verdict>,
-    /// Transaction statistics, if the producers are transactional.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub transactions: Option<Commits>,
-    /// The producers' results in a mixed run; equal to the top-level figures.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub produce: Option<Side>,
-    /// The combined results of the tail consumers in a mixed run.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub fetch: Option<Side>,
-    /// The latency from the producer to each consumer in a mixed run.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub end_to_end: Option<Side>,
-    /// The results of the catch-up consumers in a mixed run.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub catch_up: Option<Side>,
-    /// Versions of the APIs that were used.
-    pub versions: BTreeMap<&'static str, i16>,
-    /// Whether Ctrl-C ended the run early.
-    pub stopped: bool,
-    /// Why the run failed, when it did.
+    /// Why the run failed, if it did.
     pub failure: Option<String>,
-    /// The machine that ran the load generator.
-    pub host: Host,
-    /// The version of the load generator.
-    pub loadgen: Build,
-    /// The options of the run.
-    pub options: Options,
 }
 
-impl<Options: Serialize> Report<Options> {
-    /// Whether the run did what it was asked to, and all that was checked was right.
-    pub fn is_success(&self) -> bool {
-        self.failure.is_none() && self.verification.as_ref().is_none_or(Verdict::is_clean)
-    }
-
-    /// Adds the report of another worker of the same run. The series are left to the collector.
-    pub fn plus(self, other: Self) -> Self {
-        let mut errors = self.errors;
+impl Counts {
+    /// Adds the counts of another worker.
+    pub(crate) fn plus(mut self, other: Counts) -> Counts {
         for (name, count) in other.errors {
-            *errors.entry(name).or_default() += count;
+            *self.errors.entry(name).or_default() += count;
         }
-        let (messages, bytes) = (self.messages + other.messages, self.bytes + other.bytes);
-        let seconds = self.seconds.max(other.seconds);
-        let latencies = |one, other| combined(one, other, Latency::plus);
-        Report {
-            messages,
-            requests: self.requests + other.requests,
-            bytes,
-            seconds,
-            messages_per_second: per_second(messages, seconds),
-            megabytes_per_second: per_second(bytes, seconds) / 1e6,
-            latency: latencies(self.latency, other.latency),
-            end_to_end_latency: latencies(self.end_to_end_latency, other.end_to_end_latency),
-            messages_total: self.messages_total + other.messages_total,
-            cpu_seconds: self.cpu_seconds + other.cpu_seconds,
-            reconnections: self.reconnections + other.reconnections,
-            retries: self.retries + other.retries,
-            served_least: combined(self.served_least, other.served_least, u64::min),
-            served_most: self.served_most.max(other.served_most),
+        if let Some(verdict) = other.verification {
+            self.verification.get_or_insert_default().add(verdict);
+        }
+        Counts {
+            seconds: self.seconds.max(other.seconds),
+            overdue: self.overdue + other.overdue,
             unsent: self.unsent + other.unsent,
             unanswered: self.unanswered + other.unanswered,
-            errors,
-            verification: combined(self.verification, other.verification, |mut sum, verdict| {
-                sum.add(verdict);
-                sum
-            }),
-            transactions: combined(self.transactions, other.transactions, |one, other| Commits {
-                committed: one.committed + other.committed,
-                latency: latencies(one.latency, other.latency),
-            }),
-            produce: combined(self.produce, other.produce, Side::plus),
-            fetch: combined(self.fetch, other.fetch, Side::plus),
-            end_to_end: combined(self.end_to_end, other.end_to_end, Side::plus),
-            catch_up: combined(self.catch_up, other.catch_up, Side::plus),
-            stopped: self.stopped || other.stopped,
+            unread: self.unread + other.unread,
+            caught_up_after: self.caught_up_after.max(other.caught_up_after),
+            offset_commits: self.offset_commits + other.offset_commits,
+            reconnections: self.reconnections + other.reconnections,
+            retries: self.retries + other.retries,
+            served_least: self.served_least.into_iter().chain(other.served_least).min(),
+            served_most: self.served_most.max(other.served_most),
             failure: self.failure.or(other.failure),
             ..self
         }
+    }
+}
+
+/// The result of one run.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Report {
+    /// The name of the workload, without a folder or an extension.
+    pub workload: String,
+    /// The topics and clients, in words.
+    pub setup: String,
+    /// The messages per second that were asked for, or 0 for full load.
+    pub rate: u64,
+    /// The end of the warm-up, in seconds since the Unix epoch.
+    pub began: f64,
+    /// The work of the producers. Without producers, it is that of the consumers.
+    #[serde(flatten)]
+    pub work: Work,
+    /// The messages of `work`, including those of the warm-up.
+    pub messages_total: u64,
+    /// Whether the run had producers.
+    pub has_producers: bool,
+    /// The work of the consumers, if there were producers too.
+    pub fetch: Option<Work>,
+    /// The time from when a message was due until a group had read it.
+    pub end_to_end_latency: Option<Latency>,
+    /// The time that transactions took to commit.
+    pub commit_latency: Option<Latency>,
+    /// The part of the latencies in which the generator itself was late.
+    pub own_delay: Option<Latency>,
+    /// The seconds that the groups took to catch up with `--backlog`, if they did.
+    pub caught_up_seconds: Option<f64>,
+    /// The further counts.
+    #[serde(flatten)]
+    pub counts: Counts,
+    /// The use of CPU and disk after the warm-up.
+    #[serde(flatten)]
+    pub usage: Usage,
+    /// Whether the broker has not kept up with the rate.
+    pub is_rate_missed: bool,
+    /// Whether Ctrl-C ended the run early.
+    pub stopped: bool,
+    /// The reasons to doubt the figures. Each is a sentence that is the same in all runs.
+    pub warnings: Vec<String>,
+    /// The machine of the load generator.
+    pub host: Host,
+    /// The version of the load generator.
+    pub version: String,
+}
+
+impl Report {
+    /// Whether the run came to its end, and all that was checked was right.
+    pub fn is_success(&self) -> bool {
+        self.counts.failure.is_none() && self.counts.verification.iter().all(Verdict::is_clean)
     }
 
     /// One JSON object on one line.
@@ -298,83 +215,43 @@ impl<Options: Serialize> Report<Options> {
 
     /// The report for people.
     pub fn text(&self) -> String {
-        let verb = if self.workload == "consume" { "read" } else { "acknowledged" };
-        let mut text = format!(
-            "{}: {} messages {verb} in {:.2} s: {} msg/s, {:.1} MB/s, {} requests",
-            self.workload,
-            grouped(self.messages),
-            self.seconds,
-            grouped(self.messages_per_second as u64),
-            self.megabytes_per_second,
-            grouped(self.requests)
-        );
-        if self.bytes > 0 {
-            let per_gb = self.cpu_seconds / (self.bytes as f64 / 1e9);
-            let _ = write!(text, "\nown CPU: {:.2} s, {per_gb:.3} s/GB", self.cpu_seconds);
+        let Report { work, counts, usage, .. } = self;
+        let [name, verb, latency] = match self.has_producers {
+            true => ["produce", "acknowledged", "ack"],
+            false => ["consume", "read", "fetch"],
+        };
+        let seconds = counts.seconds;
+        let mut lines = vec![self.setup.clone(), format!("{name}: {}", work.line(verb, seconds))];
+        lines.extend(work.latency.map(|it| format!("{latency} latency: {it}")));
+        lines.extend(self.commit_latency.map(|it| format!("{} commits: {it}", grouped(it.count))));
+        lines.extend(self.fetch.iter().map(|it| format!("consume: {}", it.line("read", seconds))));
+        lines.extend(self.end_to_end_latency.map(|it| format!("end-to-end latency: {it}")));
+        lines.extend(self.caught_up_seconds.map(|it| format!("caught up after {it:.1} s")));
+        if work.bytes > 0 {
+            let cpu = |whose: &str, used: f64| {
+                let per_gb = used / work.bytes as f64 * 1e9;
+                format!("{whose} CPU: {:.0} % of a core, {per_gb:.2} s/GB", used / seconds * 100.0)
+            };
+            lines.push(cpu("own", usage.own_cpu_seconds));
+            lines.extend(usage.broker_cpu_seconds.map(|used| cpu("broker", used)));
+            lines.extend(usage.disk_writes.zip(usage.disk_bytes).map(|(writes, bytes)| {
+                format!("disk: {:.0} writes/s, {:.1} MB/s", writes / seconds, bytes / seconds / 1e6)
+            }));
         }
-        if let Some(latency) = &self.latency {
-            let name = if self.workload == "consume" { "fetch latency" } else { "ack latency" };
-            let _ = write!(text, "\n{}", latency.line(name));
-        }
-        if let Some(latency) = &self.end_to_end_latency {
-            let _ = write!(text, "\n{}", latency.line("end-to-end latency"));
-        }
-        if let Some(Commits { committed, latency }) = &self.transactions {
-            let _ = write!(text, "\ntransactions committed: {}", grouped(*committed));
-            if let Some(latency) = latency {
-                let _ = write!(text, "\n{}", latency.line("commit latency"));
-            }
-        }
-        let sides = [("fetch", &self.fetch), ("catch-up", &self.catch_up)];
-        for (name, side) in sides.iter().filter_map(|(name, side)| Some((name, side.as_ref()?))) {
-            let _ = write!(text, "\n{}", side.lines(name));
-        }
-        if self.reconnections + self.retries > 0 || !self.errors.is_empty() {
-            let _ = write!(
-                text,
-                "\nreconnections {}, requests sent again {}",
-                self.reconnections, self.retries
-            );
-            for (name, count) in &self.errors {
-                let _ = write!(text, "\n  {name}: {count}");
-            }
-        }
-        if self.unsent > 0 {
-            let _ = write!(
-                text,
-                "\nthe rate was not reached: {} scheduled sends were never started",
-                grouped(self.unsent)
-            );
-        }
-        if self.unanswered > 0 {
-            let _ = write!(
-                text,
-                "\nstill unanswered at the end: {} requests; their waiting times count as \
-                 latencies",
-                grouped(self.unanswered)
-            );
-        }
-        if let Some(verdict) = &self.verification {
-            let _ = write!(text, "\n{}", verdict.lines());
-        }
-        if self.stopped {
-            text += "\nstopped early";
-        }
-        if let Some(failure) = &self.failure {
-            let _ = write!(text, "\nfailed: {failure}");
-        }
-        text
+        let troubles = [
+            ("batches sent again", counts.retries),
+            ("never sent", counts.unsent),
+            ("never answered", counts.unanswered),
+            ("never read", counts.unread),
+        ];
+        let errors = counts.errors.iter().map(|(name, count)| (name.as_str(), *count));
+        let troubles = errors.chain(troubles).filter(|trouble| trouble.1 > 0);
+        lines.extend(troubles.map(|(name, count)| format!("{name}: {}", grouped(count))));
+        lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
+        lines.extend(counts.verification.as_ref().map(Verdict::lines));
+        lines.extend(counts.failure.iter().map(|failure| format!("failed: {failure}")));
+        lines.join("\n")
     }
-}
-
-/// A count divided by the seconds in which it was counted, or 0 if no time has passed.
-pub fn per_second(count: u64, seconds: f64) -> f64 {
-    if seconds > 0.0 { count as f64 / seconds } else { 0.0 }
-}
-
-/// `plus` of both values if there are two, and otherwise the one that there is.
-fn combined<T>(one: Option<T>, other: Option<T>, plus: impl FnMut(T, T) -> T) -> Option<T> {
-    one.into_iter().chain(other).reduce(plus)
 }
 
 /// A time with a unit that fits it.
@@ -403,88 +280,6 @@ pub fn grouped(count: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meter::histogram;
-
-    fn report() -> Report<Vec<u8>> {
-        let mut latencies = histogram();
-        for micros in 1..=10_000_u64 {
-            latencies.record(micros * 1_000).unwrap();
-        }
-        Report {
-            workload: "produce",
-            run: "ab".into(),
-            messages: 1_234_567,
-            requests: 1_000,
-            bytes: 250_000_000,
-            seconds: 2.0,
-            messages_per_second: 617_283.5,
-            megabytes_per_second: 125.0,
-            latency: Some(Latency::of(&latencies)),
-            end_to_end_latency: None,
-            series: vec![Second { t: 1.0, messages: 617_283, ..Second::default() }],
-            messages_total: 2_000_000,
-            cpu_seconds: 0.05,
-            reconnections: 1,
-            retries: 3,
-            served_least: Some(10),
-            served_most: Some(12),
-            unsent: 0,
-            unanswered: 0,
-            errors: BTreeMap::from([("NOT_LEADER_OR_FOLLOWER".to_owned(), 3)]),
-            verification: None,
-            transactions: None,
-            produce: None,
-            fetch: None,
-            end_to_end: None,
-            catch_up: None,
-            versions: BTreeMap::from([("Produce", 13)]),
-            stopped: false,
-            failure: None,
-            host: Host::here(),
-            loadgen: crate::machine::BUILD,
-            options: Vec::new(),
-        }
-    }
-
-    #[test]
-    fn text_says_it_all() {
-        let expected = "\
-produce: 1,234,567 messages acknowledged in 2.00 s: 617,283 msg/s, 125.0 MB/s, 1,000 requests
-own CPU: 0.05 s, 0.200 s/GB
-ack latency: p50 5.00 ms  p90 9.00 ms  p99 9.90 ms  p99.9 9.99 ms  p99.99 10.0 ms  max 10.0 ms
-reconnections 1, requests sent again 3
-  NOT_LEADER_OR_FOLLOWER: 3";
-        assert_eq!(report().text(), expected);
-    }
-
-    #[test]
-    fn json_has_the_figures_and_success_is_the_absence_of_failure() {
-        let mut report = report();
-        let json: serde_json::Value = serde_json::from_str(&report.json()).unwrap();
-        assert_eq!(json["messages"], 1_234_567);
-        assert_eq!(json["errors"]["NOT_LEADER_OR_FOLLOWER"], 3);
-        assert!((json["latency"]["p50_us"].as_f64().unwrap() - 5_000.0).abs() < 50.0);
-        assert_eq!(json["series"][0]["messages"], 617_283);
-        assert_eq!(json["host"]["cores"], Host::here().cores);
-        assert_eq!(json["loadgen"]["version"], env!("CARGO_PKG_VERSION"));
-        assert!(report.is_success());
-        report.verification = Some(Verdict { verified: 5, lost: 1, ..Verdict::default() });
-        assert!(!report.is_success());
-        report.verification = None;
-        report.failure = Some("no answer".into());
-        assert!(!report.is_success());
-    }
-
-    #[test]
-    fn the_curve_rises_from_the_smallest_to_the_last_but_one_in_a_hundred_thousand() {
-        let latency = report().latency.unwrap();
-        let curve = latency.percentiles;
-        assert_eq!(curve.len(), 61);
-        assert_eq!((curve[0].0, curve[12].0, curve[24].0, curve[60].0), (0.0, 90.0, 99.0, 99.999));
-        assert_eq!((curve[12].1, curve[24].1), (latency.p90_us, latency.p99_us));
-        assert!(curve[0].1 < 2.0 && curve[60].1 == latency.max_us, "{curve:?}");
-        assert!(curve.is_sorted_by(|one, next| one.0 < next.0 && one.1 <= next.1));
-    }
 
     #[test]
     fn numbers_read_well() {

@@ -1,94 +1,112 @@
-//! Tests the loadgen binary: signals, exit codes, printed output and written files.
+//! Tests the program: signals, exit codes, printed output and written files.
 
-use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
+use ringlog_loadgen::measure::hdr_log;
+use ringlog_loadgen::report::Report;
+use ringlog_testkit::TemporaryFolder;
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
 
-use crate::sink::Sink;
+use crate::{Broker, assert_has, words};
 
-fn loadgen(words: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog-loadgen"));
-    command.args(words).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    command
+/// A broker, and a folder in which the program runs.
+struct Site(Broker, TemporaryFolder);
+
+impl Site {
+    fn new() -> Site {
+        Site(Broker::start(1), TemporaryFolder::empty())
+    }
+
+    /// Starts the program. `HERE` stands for the broker's address, with a host name.
+    fn start(&self, line: &str) -> Child {
+        let address = format!("localhost:{}", self.0.addresses[0].port());
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ringlog-loadgen"));
+        command.args(words(&line.replace("HERE", &address))).current_dir(self.1.path());
+        command.env("RINGLOG_BOOTSTRAP_SERVER", address);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    }
+
+    /// Sends the program a signal once its load has arrived.
+    fn interrupt(&self, line: &str, signal: Signal) -> String {
+        let mut child = self.start(line);
+        while self.0.state().batches.is_empty() && child.try_wait().unwrap().is_none() {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        kill_process(Pid::from_child(&child), signal).unwrap();
+        output(child, 0)
+    }
 }
 
-/// Starts loadgen against a sink, and sends it `signal` once `after` has passed.
-fn signalled(words: &[&str], signal: Signal, after: Duration) -> Output {
-    let sink = Sink::start();
-    let address = sink.address().to_string();
-    let child = loadgen(&[&["produce", "--bare", "--bootstrap", &address], words].concat())
-        .spawn()
-        .unwrap();
-    std::thread::sleep(after);
-    kill_process(Pid::from_child(&child), signal).unwrap();
+/// All that the program has printed. It must exit with `code`.
+fn output(child: Child, code: i32) -> String {
     let output = child.wait_with_output().unwrap();
-    assert!(sink.stop() > 0, "the load arrived");
-    output
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    text
 }
 
 #[test]
-fn a_run_that_is_stopped_reports_what_it_has() {
+fn a_run_that_is_stopped_reports_what_it_has_and_cleans_up() {
     for signal in [Signal::INT, Signal::TERM] {
-        let path = std::env::temp_dir().join(format!("ringlog-cli-{}", std::process::id()));
-        let path = path.to_str().unwrap();
-        let words = ["--duration", "60", "--json", "--progress", "--hdr-log", path];
-        let began = Instant::now();
-        let output = signalled(&words, signal, Duration::from_millis(2_500));
-        assert!(began.elapsed() < Duration::from_secs(20));
-        let stderr = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.success(), "{signal:?}: {} {stderr}", output.status);
-        let json: Value = serde_json::from_slice(&output.stdout).unwrap();
-        assert_eq!((&json["stopped"], &json["failure"]), (&Value::Bool(true), &Value::Null));
-        assert!(json["messages"].as_u64().unwrap() > 0);
-        let series = json["series"].as_array().unwrap();
-        assert!(series.len() >= 2, "{series:?}");
-        let sum: u64 = series.iter().map(|second| second["messages"].as_u64().unwrap()).sum();
-        assert_eq!(Some(sum), json["messages"].as_u64());
-        assert_eq!(json["latency"]["percentiles"].as_array().unwrap().len(), 61);
-        assert!(json["host"]["kernel"].is_string() && json["loadgen"]["commit"].is_string());
-        assert!(stderr.contains(" s produce: ") && stderr.contains("  p99.9 "), "{stderr}");
-        let log = std::fs::read_to_string(path).unwrap();
-        std::fs::remove_file(path).unwrap();
-        assert_eq!(log.matches("\nTag=produce,").count(), series.len(), "{log}");
+        let site = Site::new();
+        let json = site.interrupt("run single --duration 600 --json --hdr-log log", signal);
+        let report: Report = serde_json::from_str(&json).unwrap();
+        assert!(report.stopped && report.work.messages > 0 && site.0.state().topic.is_none());
+        let logged = hdr_log::read(&site.1.path().join("log")).unwrap();
+        assert_eq!(logged.report.work.messages, report.work.messages);
     }
 }
 
 #[test]
-fn contradictions_are_told_and_exit_with_2() {
-    for words in [
-        &["produce", "--duration", "1", "--linger-ms", "5"][..],
-        &["produce", "--duration", "1", "--keys", "zipf:0"],
-        &["produce", "--duration", "1", "--compression", "lzma"],
-        &["consume", "--isolation", "serializable"],
-        &["mix", "--duration", "1", "--acks", "0"],
-        &["sweep", "--rate", "1"],
+fn the_exit_code_says_what_happened() {
+    let site = Site::new();
+    site.0.state().pause = Duration::ZERO..Duration::from_millis(1500);
+    for (line, code, expected) in [
+        ("run --rate 100 --duration 1", 3, "warning: The rate was missed"),
+        ("run single --duration 1.2", 0, "    1 s produce  "),
+        ("end-to-end --messages 1500", 0, "\nconsume: 1,500 messages read in"),
+        ("workloads lz4", 0, "compression = \"lz4\""),
+        ("produce --bootstrap-server 127.0.0.1:1", 1, "connect to 127.0.0.1:1"),
+        ("produce --hdr-log /nowhere/x", 1, "create /nowhere/x"),
+        ("produce --keys zipf:0", 2, "--keys"),
+        ("consume", 2, "give the --topic"),
+        ("compare --with broker=HERE --vary topic=a,b", 2, "its own topics"),
+        ("compare --with broker=HERE --vary acks=1,2", 2, "invalid value '2'"),
+        ("compare --with broker=HERE --output /", 2, "is not empty"),
     ] {
-        let output = loadgen(words).output().unwrap();
-        let stderr = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(2), "{words:?}: {stderr}");
-        assert!(
-            stderr.contains(words.iter().rfind(|word| word.starts_with("--")).unwrap()),
-            "{stderr}"
-        );
+        assert_has(&output(site.start(line), code), expected);
     }
+    assert!(site.1.files().is_empty());
 }
 
 #[test]
-fn a_broker_that_is_not_there_is_a_failure_with_1() {
-    let words = ["produce", "--duration", "1", "--bootstrap-server", "127.0.0.1:1"];
-    let output = loadgen(&words).output().unwrap();
-    assert_eq!(output.status.code(), Some(1));
-    assert!(String::from_utf8(output.stderr).unwrap().contains("connect to 127.0.0.1:1"));
+fn a_comparison_leaves_its_page_after_a_failure_and_after_ctrl_c() {
+    let site = Site::new();
+    let page = |number| site.1.path().join(format!("ringlog-compare-{number}/index.html"));
+    let text = site.interrupt("compare single --with broker=HERE --with warmup=0", Signal::INT);
+    assert_has(&text, "The run was stopped early");
+    assert_has(&std::fs::read_to_string(page(1)).unwrap(), "\"curve\":[");
+    let line =
+        "compare --vary broker=</script>@HERE,127.0.0.1:1 --with warmup=0 --with messages=64";
+    assert_has(&output(site.start(line), 1), "127.0.0.1:1 failed: connect to");
+    assert_eq!(std::fs::read_to_string(page(2)).unwrap().matches("</script>").count(), 1);
 }
 
 #[test]
-fn a_warmup_that_is_no_duration_is_refused() {
-    for warmup in ["--warmup=-0.5", "--warmup=-2", "--warmup=NaN", "--warmup=inf"] {
-        let output = loadgen(&["produce", "--bootstrap", "127.0.0.1:1", warmup]).output().unwrap();
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success(), "{warmup}");
-        assert!(error.contains("--warmup: expected 0 or more seconds"), "{warmup}: {error}");
+fn logs_are_rounds_unless_they_overlap_in_time() {
+    let site = Site::new();
+    output(site.start("run --messages 64 --hdr-log log"), 0);
+    let logged = hdr_log::read(&site.1.path().join("log")).unwrap();
+    for (name, began) in ["a1", "b1", "a2", "b2", "a3", "b3"].iter().zip([0, 1, 50, 51, 99, 98]) {
+        let mut log = hdr_log::HdrLog::create(&site.1.path().join(name)).unwrap();
+        logged.intervals.iter().for_each(|it| log.write(&it.tag, it.second, &it.latencies));
+        let mut report = Report { began: began.into(), ..logged.report.clone() };
+        (report.counts.seconds, report.work.messages_per_second) = (40.0, 500.0);
+        log.finish(&report).unwrap();
     }
+    let line = "compare --log a=a1 a=a2 a=a3 b=b1 b=b2 b=b3 ab=a1 ab=a2 ab=a3 ab=b1 ab=b2 ab=b3";
+    let text = output(site.start(line), 0);
+    assert_has(&text, "compared with a, b shows no difference");
+    assert_has(&text, "compared with a, ab is better in rate (× 2.00).");
 }

@@ -1,70 +1,66 @@
-//! `cargo perf`: experiments that run brokers as processes and observe them from outside.
-//!
-//! | command | what it does |
-//! |--|--|
-//! | `run`, `first`, `quick` | run benchmarks from files, compared with Apache Kafka |
-//! | `compare` | compares the latencies of configurations on one page, or two results |
-//! | `report` | regenerates the reports of a folder of results |
-//!
-//! This crate is only a client. The only Ringlog code that it calls is `loadgen` and `wire`.
+//! `cargo perf`: builds Ringlog, starts Apache Kafka, and lets `ringlog-loadgen compare` measure
+//! both on one core each. Without arguments, it measures the table of the README.
 
 #![forbid(unsafe_code)]
-// This lint keeps clocks and I/O out of the broker's state machines. Experiments need real time,
-// files and sockets.
+// This lint keeps clocks and I/O out of the broker's state machines. A benchmark needs real ones.
 #![allow(clippy::disallowed_methods)]
 
-mod bench;
-
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 
-use clap::{Parser, Subcommand};
-use ringlog_testkit::place;
+use clap::Parser;
+use ringlog_testkit::kafka::Kafka;
+use ringlog_testkit::place::Place;
+use ringlog_testkit::process::{LOAD_CPU, SERVER_CPU};
+use ringlog_testkit::{Failure, TemporaryFolder, free_ports};
 
-/// Benchmarks for Ringlog.
+/// The workloads of the README's table.
+const WORKLOADS: [&str; 8] = ["sticky", "keyed", "wide", "single", "lz4", "zstd", "bulk", "fanout"];
+
+/// Kafka stays up to keep its compiled code. These settings keep it off the disk while Ringlog has
+/// its turn: it removes a deleted topic at once, and its idle controller writes nothing.
+const KAFKA_SETTINGS: [&str; 2] =
+    ["log.segment.delete.delay.ms=100", "metadata.max.idle.interval.ms=0"];
+
+/// Compares Ringlog with Apache Kafka. It needs Java and Maven.
 #[derive(Parser)]
-#[command(name = "perf", version)]
+#[command(name = "cargo perf")]
 struct Arguments {
     /// Folder for data directories [default: target/perf]
-    #[arg(long, global = true)]
+    #[arg(long)]
     work: Option<PathBuf>,
-    /// Folder with prebuilt `ringlog` and helper programs [default: build them]
-    #[arg(long, global = true)]
+    /// Folder with prebuilt `ringlog` and `ringlog-loadgen` [default: build them]
+    #[arg(long)]
     binaries: Option<PathBuf>,
-    #[command(subcommand)]
-    experiment: Experiment,
+    /// How long Kafka runs each workload before it is measured
+    #[arg(long, default_value_t = 60, value_name = "SECONDS")]
+    prewarm: u16,
+    /// The workloads
+    #[arg(default_values = WORKLOADS)]
+    workloads: Vec<String>,
+    /// Further options of `ringlog-loadgen compare`
+    #[arg(last = true)]
+    options: Vec<String>,
 }
 
-#[derive(Subcommand)]
-enum Experiment {
-    /// Run experiments from files in perf/experiments
-    Run(bench::RunArguments),
-    /// Compare Ringlog, Apache Kafka and a bare server that shows this machine's limit
-    First(bench::Options),
-    /// Compare throughput and p99.9 latency with Apache Kafka, in about three minutes
-    Quick(bench::Options),
-    /// Regenerate the reports of a folder of results
-    Report(bench::ReportArguments),
-    /// Compare the latencies of configurations (--vary) or of histogram logs on one page
-    Compare(bench::CompareArguments),
+fn compare(arguments: Arguments) -> Result<ExitCode, Failure> {
+    let place = Place::find(arguments.work, arguments.binaries)?;
+    place.build(&["ringlog", "ringlog-loadgen"])?;
+    let (jars, folder) = (Kafka::fetch(&place)?, TemporaryFolder::new(place.work(), "perf")?);
+    // After Ctrl-C, this process waits for the page and then deletes Kafka's data.
+    ringlog_loadgen::interrupt::watch()?;
+    let kafka = jars.start(folder.path(), free_ports(2).port(), SERVER_CPU, &KAFKA_SETTINGS)?;
+    let mut command = Command::new(place.binaries().join("ringlog-loadgen"));
+    command.arg("compare").args(arguments.workloads).arg("--data-dir").arg(folder.path());
+    command.arg(format!("--vary=broker=Kafka@{},Ringlog@ringlog", kafka.address));
+    command.args([format!("--broker-cpus={SERVER_CPU}"), format!("--load-cpus={LOAD_CPU}")]);
+    command.arg(format!("--prewarm={}", arguments.prewarm)).args(arguments.options);
+    Ok(if command.status()?.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn main() -> ExitCode {
-    ringlog_loadgen::abort_on_panic();
-    let arguments = Arguments::parse();
-    let place = place::Place::find(arguments.work, arguments.binaries);
-    let outcome = place.and_then(|place| match arguments.experiment {
-        Experiment::Run(arguments) => bench::run(&place, &arguments),
-        Experiment::First(options) => bench::run_named(&place, "first", &options),
-        Experiment::Quick(options) => bench::run_quick(&place, &options),
-        Experiment::Report(arguments) => bench::run_report(&arguments),
-        Experiment::Compare(arguments) => bench::run_compare(&place, &arguments),
-    });
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            eprintln!("perf: {failure}");
-            ExitCode::FAILURE
-        }
-    }
+    compare(Arguments::parse()).unwrap_or_else(|failure| {
+        eprintln!("perf: {failure}");
+        ExitCode::FAILURE
+    })
 }

@@ -34,7 +34,7 @@ async function refresh(broker, [path, interval, body], state) {
 /** The producer sleeps between its requests, so that it does not take the shard's core. */
 async function p99(broker) {
   const report = await run('ringlog-loadgen', [
-    'produce', '--bootstrap-server', broker.kafka, '--topic', 'load', '--rate', '200k',
+    'produce', '--bootstrap-server', broker.kafka, '--topic', 'load', '--append', '--rate', '200k',
     '--batch-messages', 40, '--spin-micros', 0, '--warmup', 2, '--duration', seconds, '--json',
   ]);
   return Math.round(JSON.parse(report).latency.p99_us);

@@ -65,7 +65,8 @@ def build(work, program):
     for architecture in sorted(architectures, key=lambda it: it == NATIVE):
         container = run("buildah", "from", "--pull-always", "--arch", architecture, name).strip()
         root = Path(run("buildah", "mount", container).strip())
-        run("cmp", root / "usr/local/bin/ringlog", files / architecture / "ringlog")
+        for program in (files / architecture).iterdir():
+            run("cmp", root / "usr/local/bin" / program.name, program)
     registry.kill()
     passed(f"a registry returns the right program for {' and '.join(architectures)} under one name")
     return root, json.loads(run("buildah", "inspect", container))["Docker"]["config"]

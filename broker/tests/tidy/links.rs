@@ -52,7 +52,7 @@ fn code_and_urls_are_not_relative_links() {
 #[test]
 fn a_missing_file_or_heading_is_a_dead_link() {
     let readme = root().join("README.md");
-    assert!(resolves(&readme, "perf/README.md#experiments"));
+    assert!(resolves(&readme, "perf/README.md#benchmarks"));
     assert!(!resolves(&readme, "perf/README.md#no-such-heading"));
     assert!(!resolves(&readme, "perf/no-such-file"));
 }

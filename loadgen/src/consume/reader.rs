@@ -3,95 +3,60 @@
 //! Without `--verify`, only batch headers are parsed. With it, the reader checks every batch's CRC
 //! and every message's stamp, and that offsets are consecutive.
 
-use std::cell::RefCell;
-use std::rc::Rc;
-use std::time::Instant;
-
 use ringlog_wire::api::fetch::AbortedTransaction;
 use ringlog_wire::batch::{Batch, BatchError, BatchHeader, Codecs, Compression};
 
-use crate::ack_log::AckCheck;
-use crate::arrivals::{Arrivals, Read};
-use crate::checker::Checker;
-use crate::payload;
+use crate::measure::meter::{Meter, NEVER, Nanos};
+use crate::verify::ack_log::AckCheck;
+use crate::verify::checker::{Checker, Verdict};
+use crate::verify::stamp;
 
-/// What one consumer's messages are checked with.
-#[derive(Debug)]
+/// What one group's messages are checked with.
 pub struct Checks {
-    /// The checker of sequences and checksums.
-    pub checker: Checker,
+    checker: Checker,
     /// The acknowledgement log to compare the messages with.
-    pub acks: Option<AckCheck>,
-}
-
-/// The checkers and the latency tracker that all readers of a run report to.
-#[derive(Default)]
-pub struct Watch {
-    /// One entry per consumer; empty when checking is off.
-    pub checks: Vec<Checks>,
-    /// The end-to-end latency tracker, shared with the producers of this process.
-    pub arrivals: Option<Rc<RefCell<Arrivals>>>,
+    acks: Option<AckCheck>,
     codecs: Codecs,
 }
 
-impl std::fmt::Debug for Watch {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Watch").field("checks", &self.checks).finish_non_exhaustive()
+impl Checks {
+    /// `from_the_start` says that the group sees the first message of every producer.
+    pub fn new(from_the_start: bool, acks: Option<AckCheck>) -> Checks {
+        Checks { checker: Checker::new(from_the_start), acks, codecs: Codecs::new() }
     }
-}
 
-impl Watch {
-    /// Creates a `Watch` with the given checkers and latency tracker.
-    pub fn new(checks: Vec<Checks>, arrivals: Option<Rc<RefCell<Arrivals>>>) -> Watch {
-        Watch { checks, arrivals, codecs: Codecs::new() }
-    }
-}
-
-/// Returns the batch decompressed.
-pub fn opened<'a>(batch: &Batch<'a>, codecs: &'a mut Codecs) -> Result<Batch<'a>, BatchError> {
-    if batch.header().compression()? == Compression::None {
-        return Ok(*batch);
-    }
-    let (_, header) = batch.recompress(codecs, Compression::None, 0, usize::MAX)?;
-    Ok(Batch::from_parts(header, codecs.body()))
-}
-
-/// The amounts that one fetch response delivered.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Taken {
-    /// Messages at or after the position.
-    pub messages: u64,
-    /// Bytes of their batches.
-    pub bytes: u64,
-    /// Bytes that followed the last whole batch, or came before the position.
-    pub left: u64,
-}
-
-impl Taken {
-    /// Adds the amounts of another partition of the same response.
-    pub fn add(&mut self, other: Taken) {
-        self.messages += other.messages;
-        self.bytes += other.bytes;
-        self.left += other.left;
+    /// What the checks have found.
+    pub fn finish(self) -> Verdict {
+        let mut verdict = Verdict::default();
+        // An interrupted run has not read everything, so it cannot report messages as missing.
+        if let Some(acks) = self.acks.filter(|_| !crate::interrupt::was_asked()) {
+            acks.finish(&self.checker, &mut verdict);
+        }
+        verdict.add(self.checker.finish());
+        verdict
     }
 }
 
 /// One partition's position.
 #[derive(Clone, Debug)]
 pub struct Reader {
-    /// Which of the consumers it belongs to.
-    pub consumer: usize,
-    /// The partition.
-    pub partition: i32,
+    /// The partition's number.
+    pub partition: usize,
     /// Where reading began.
     pub start: i64,
     /// The next offset to read.
     pub position: i64,
     /// The offset at which reading ends, if there is one.
     pub end: Option<i64>,
+    /// When the reader first reached the high watermark.
+    pub caught_up_at: Nanos,
 }
 
 impl Reader {
+    pub fn new(partition: usize, start: i64, end: Option<i64>) -> Reader {
+        Reader { partition, start, position: start, end, caught_up_at: NEVER }
+    }
+
     /// Whether the reader has reached its end offset.
     pub fn is_done(&self) -> bool {
         self.end.is_some_and(|end| self.position >= end)
@@ -101,53 +66,41 @@ impl Reader {
     /// next fetch, and batches of `aborted` transactions are skipped. Fails on a malformed batch.
     pub fn take(
         &mut self,
-        records: &[u8],
-        aborted: &[AbortedTransaction],
-        now: Instant,
-        watch: &mut Watch,
-    ) -> Result<Taken, BatchError> {
-        let mut taken = Taken::default();
-        let mut aborted = aborted.to_vec();
-        let mut rest = records;
-        while !rest.is_empty() {
-            let (batch, after) = match Batch::parse(rest) {
+        mut records: &[u8],
+        mut aborted: Vec<AbortedTransaction>,
+        mut checks: Option<&mut Checks>,
+        meter: &mut Meter,
+    ) -> Result<(), BatchError> {
+        while !records.is_empty() {
+            let (batch, rest) = match Batch::parse(records) {
                 Ok(parsed) => parsed,
                 Err(BatchError::Truncated { .. }) => break,
                 Err(error) => {
-                    if let Some(checks) = watch.checks.get_mut(self.consumer) {
-                        self.corrupt(checks, &error);
-                    }
+                    checks.into_iter().for_each(|checks| self.corrupt(checks, &error));
                     return Err(error);
                 }
             };
-            rest = after;
+            records = rest;
             let header = batch.header();
-            let next = header.next_offset();
-            if next <= self.position {
+            if header.next_offset() <= self.position {
                 continue;
             }
-            let skipped = (self.position - header.base_offset).max(0) as u64;
-            let messages = (header.records_count.max(0) as u64).saturating_sub(skipped);
-            let bytes = header.size() as u64;
-            taken.bytes += bytes;
-            if !aborted.is_empty() && is_aborted(header, &mut aborted) {
-                self.position = next;
-                continue;
-            }
-            if !header.is_control() {
-                taken.messages += messages;
-                if let Some(arrivals) = &watch.arrivals {
-                    let read = Read { at: now, messages, bytes };
-                    arrivals.borrow_mut().read(self.partition, header.base_offset, read);
+            meter.bytes += header.size() as u64;
+            if !is_aborted(header, &mut aborted) {
+                if !header.is_control() {
+                    let skipped = (self.position - header.base_offset).max(0) as u64;
+                    meter.messages += (header.records_count.max(0) as u64).saturating_sub(skipped);
+                    meter.batches += 1;
+                }
+                if let Some(checks) = &mut checks
+                    && let Err(error) = self.check(batch, checks)
+                {
+                    self.corrupt(checks, &error);
                 }
             }
-            if let Some(checks) = watch.checks.get_mut(self.consumer) {
-                self.check(&batch, checks, &mut watch.codecs);
-            }
-            self.position = next;
+            self.position = header.next_offset();
         }
-        taken.left = records.len() as u64 - taken.bytes;
-        Ok(taken)
+        Ok(())
     }
 
     fn corrupt(&self, checks: &mut Checks, error: &BatchError) {
@@ -155,47 +108,37 @@ impl Reader {
         checks.checker.corrupt(|| format!("partition {partition} offset {position}: {error}"));
     }
 
-    fn check(&self, batch: &Batch<'_>, checks: &mut Checks, codecs: &mut Codecs) {
-        let header = batch.header();
-        let partition = self.partition;
+    fn check(&self, batch: Batch<'_>, checks: &mut Checks) -> Result<(), BatchError> {
+        let (header, partition) = (batch.header(), self.partition as i32);
         // Only the first batch may begin before the position.
         if header.base_offset > self.position
             || header.base_offset < self.position && self.position != self.start
         {
             checks.checker.offset_gap(partition, self.position, header.base_offset);
         }
-        if let Err(error) = batch.verify_crc() {
-            self.corrupt(checks, &error);
-            return;
-        }
-        if header.is_control() {
-            return;
-        }
-        let batch = match opened(batch, codecs) {
-            Ok(batch) => batch,
-            Err(error) => {
-                self.corrupt(checks, &error);
-                return;
+        batch.verify_crc()?;
+        let plain = match header.compression()? {
+            _ if header.is_control() => return Ok(()),
+            Compression::None => batch,
+            _ => {
+                let codecs = &mut checks.codecs;
+                let (_, header) = batch.recompress(codecs, Compression::None, 0, usize::MAX)?;
+                Batch::from_parts(header, codecs.body())
             }
         };
-        for record in batch.records() {
-            let record = match record {
-                Ok(record) => record,
-                Err(error) => {
-                    self.corrupt(checks, &error);
-                    return;
-                }
-            };
+        for record in plain.records() {
+            let record = record?;
             let offset = header.base_offset + i64::from(record.offset_delta);
             if offset < self.position {
                 continue;
             }
-            let read = payload::read(record.value.unwrap_or_default());
+            let read = stamp::read(record.value.unwrap_or_default());
             if let (Ok(stamp), Some(acks)) = (&read, &mut checks.acks) {
                 acks.message(partition, offset, stamp.producer, stamp.sequence);
             }
             checks.checker.message(partition, offset, read);
         }
+        Ok(())
     }
 }
 
@@ -218,37 +161,32 @@ mod tests {
     use ringlog_wire::batch::{self, BatchBuilder, BatchOptions};
 
     use super::*;
-    use crate::keys::Keys;
-    use crate::meter::WallClock;
-    use crate::payload::Stamp;
-    use crate::produce::records::{Maker, Order, Recipe};
+    use crate::produce::batches::{Batches, Order};
+    use crate::verify::stamp::Stamp;
 
     fn stamped(base_offset: i64, first: u64) -> Vec<u8> {
         made(Compression::None, base_offset, first)
     }
 
     fn made(compression: Compression, base_offset: i64, first: u64) -> Vec<u8> {
-        let clock = WallClock::start();
-        let recipe = Recipe { message_bytes: 40, keys: Keys::None, compression, clock };
+        let mut options = crate::workload::resolve(&["--verify"], &[]).unwrap();
+        options.producing.compression = compression;
         let stamp = Stamp { producer: 5, sequence: first, timestamp_ns: 1, partition: 0 };
-        let order = Order { stamp: Some(stamp), ..Order::plain(4, Instant::now()) };
-        let mut bytes = Maker::new(recipe).batch(&order);
+        let mut batches = Batches::new(&options, 1).unwrap();
+        let batch = batches.make(&Order { messages: 4, sequence: None, stamp, partitions: 0..1 });
+        let mut bytes = [&batch.header().encode(), batch.body()].concat();
         let head: &mut [u8; 16] = bytes.first_chunk_mut().unwrap();
         batch::encode_offset_and_epoch(head, base_offset, 0);
         bytes
     }
 
-    fn read(start: i64, answers: &[&[u8]]) -> (Reader, Taken, crate::checker::Verdict) {
-        let mut reader = Reader { consumer: 0, partition: 0, start, position: start, end: None };
-        let checks = Checks { checker: Checker::new(start == 0), acks: None };
-        let mut watch = Watch::new(vec![checks], None);
-        let mut sum = Taken::default();
+    fn read(start: i64, answers: &[&[u8]]) -> (Reader, Meter, Verdict) {
+        let (mut reader, mut meter) = (Reader::new(0, start, None), Meter::default());
+        let mut checks = Checks::new(start == 0, None);
         for answer in answers {
-            if let Ok(taken) = reader.take(answer, &[], Instant::now(), &mut watch) {
-                sum.add(taken);
-            }
+            let _ = reader.take(answer, Vec::new(), Some(&mut checks), &mut meter);
         }
-        (reader, sum, watch.checks.remove(0).checker.finish())
+        (reader, meter, checks.finish())
     }
 
     #[test]
@@ -285,8 +223,8 @@ mod tests {
         ]
         .concat();
         let aborted = [AbortedTransaction { producer_id: 7, first_offset: 0 }];
-        let mut reader = Reader { consumer: 0, partition: 0, start: 0, position: 0, end: None };
-        let taken = reader.take(&records, &aborted, Instant::now(), &mut Watch::default()).unwrap();
+        let (mut reader, mut taken) = (Reader::new(0, 0, None), Meter::default());
+        reader.take(&records, aborted.into(), None, &mut taken).unwrap();
         assert_eq!((reader.position, taken.messages), (6, 2));
     }
 

@@ -1,22 +1,23 @@
-//! A broker for tests: one node, one topic, logs in memory, one thread for each connection. To
-//! catch client bugs, it strictly checks sequences, epochs and the partitions of transactions.
+//! A cluster for tests, whose delays are known. It has one topic in memory, which all nodes share.
+//! To catch client bugs, it strictly checks leaders, sequences, epochs and transactions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::Write;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::ops::Range;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use ringlog_wire::api::{
-    self, add_partitions_to_txn as add, api_versions, end_txn, fetch, find_coordinator,
-    init_producer_id, list_offsets, metadata, produce,
+    self, add_partitions_to_txn as add, api_versions, create_topics, delete_groups, delete_topics,
+    describe_log_dirs, end_txn, fetch, find_coordinator, init_producer_id, list_offsets, metadata,
+    offset_commit, produce,
 };
 use ringlog_wire::batch::{self, Batch, Codecs, TransactionEnd};
 use ringlog_wire::header::{self, RequestHeader};
 use ringlog_wire::message::Message;
 use ringlog_wire::{ErrorCode, Uuid, frame};
 
-const NODE: i32 = 1;
 const TOPIC_ID: Uuid = Uuid([9; 16]);
 
 /// The broker's data, and statistics about the requests that it has received.
@@ -24,7 +25,24 @@ const TOPIC_ID: Uuid = Uuid([9; 16]);
 pub struct State {
     logs: Vec<Log>,
     producers: BTreeMap<i64, Producer>,
-    stalled_until: Option<Instant>,
+    first_produce: Option<Instant>,
+    /// The topic, if it exists.
+    pub topic: Option<create_topics::CreatableTopic>,
+    /// The groups that have committed offsets.
+    pub groups: BTreeSet<String>,
+    pub transaction_version: i16,
+    pub free_bytes: i64,
+    /// How long each Produce request takes. Requests do not wait for each other.
+    pub delay: Duration,
+    /// When no Produce or Fetch is served, counted from the first Produce request.
+    pub pause: Range<Duration>,
+    /// The errors for the next batches, and those for the next commits of transactions.
+    pub batch_errors: VecDeque<ErrorCode>,
+    pub commit_errors: VecDeque<ErrorCode>,
+    /// The last node fails when this many batches have arrived, and the others take over.
+    pub failure: Option<(usize, Failure)>,
+    /// How many batches each node has accepted.
+    pub accepted: BTreeMap<usize, u64>,
     /// The number of committed transactions.
     pub commits: u64,
     /// The number of messages in each batch, in order of arrival.
@@ -35,6 +53,12 @@ pub struct State {
     pub widths: BTreeSet<usize>,
     /// The versions of Produce and AddPartitionsToTxn that clients used.
     pub versions: BTreeSet<(&'static str, i16)>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub enum Failure {
+    Dies,
+    Hangs,
 }
 
 #[derive(Default)]
@@ -60,6 +84,9 @@ impl Log {
     }
 
     fn read(&self, from: i64, end: i64, bytes_max: usize) -> Vec<u8> {
+        if from >= end {
+            return Vec::new();
+        }
         let start = self.batches.partition_point(|(base, _)| *base <= from).saturating_sub(1);
         let mut out = Vec::new();
         for (base, bytes) in &self.batches[start..] {
@@ -68,7 +95,7 @@ impl Log {
             }
             out.extend_from_slice(bytes);
         }
-        if from >= end { Vec::new() } else { out }
+        out
     }
 }
 
@@ -80,117 +107,154 @@ struct Producer {
     sequences: BTreeMap<i32, i32>,
 }
 
-/// A running broker; its threads end with the process.
+/// One node of a running cluster. Its threads end with the process.
 #[derive(Clone)]
 pub struct Broker {
-    /// The address that the broker listens on.
-    pub address: SocketAddr,
-    shared: Arc<Shared>,
-}
-
-struct Shared {
-    state: Mutex<State>,
-    grown: Condvar,
-    transaction_version: i16,
-    port: i32,
+    id: usize,
+    /// The addresses of all nodes.
+    pub addresses: Vec<SocketAddr>,
+    state: Arc<Mutex<State>>,
+    grown: Arc<Condvar>,
 }
 
 impl Broker {
-    pub fn start(partitions: usize, transaction_version: i16) -> Broker {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
-        let mut state = State::default();
-        state.logs.resize_with(partitions, Log::default);
-        let shared = Arc::new(Shared {
-            state: Mutex::new(state),
-            grown: Condvar::new(),
-            transaction_version,
-            port: i32::from(address.port()),
-        });
-        let serving = Arc::clone(&shared);
-        std::thread::spawn(move || {
-            for stream in listener.incoming() {
-                let shared = Arc::clone(&serving);
-                std::thread::spawn(move || serve(&shared, stream.unwrap()));
-            }
-        });
-        Broker { address, shared }
-    }
-
-    /// Answers no request for `duration`, as if the process were stopped.
-    pub fn stall(&self, duration: Duration) {
-        self.state().stalled_until = Some(Instant::now() + duration);
+    pub fn start(nodes: usize) -> Broker {
+        let listeners: Vec<_> =
+            (0..nodes).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+        let addresses = listeners.iter().map(|it| it.local_addr().unwrap()).collect();
+        let state = State { transaction_version: 2, free_bytes: 1 << 40, ..State::default() };
+        let first =
+            Broker { id: 0, addresses, state: Arc::new(state.into()), grown: Arc::default() };
+        for (id, listener) in listeners.into_iter().enumerate() {
+            let node = Broker { id, ..first.clone() };
+            std::thread::spawn(move || listener.incoming().for_each(|it| node.accept(it.unwrap())));
+        }
+        first
     }
 
     pub fn state(&self) -> MutexGuard<'_, State> {
-        self.shared.state.lock().unwrap()
+        self.state.lock().unwrap()
     }
-}
 
-fn serve(shared: &Shared, mut stream: TcpStream) {
-    stream.set_nodelay(true).unwrap();
-    while let Ok(content) = ringlog_client::read_frame(&mut stream, frame::FRAME_BYTES_MAX) {
-        let until = shared.state.lock().unwrap().stalled_until;
-        if let Some(left) = until.and_then(|at| at.checked_duration_since(Instant::now())) {
-            std::thread::sleep(left);
+    /// How many nodes have not failed.
+    fn alive(&self, state: &State) -> usize {
+        let has_failed = state.failure.is_some_and(|failure| state.batches.len() >= failure.0);
+        self.addresses.len() - usize::from(has_failed)
+    }
+
+    /// One thread notes when each request arrives, and another one answers.
+    fn accept(&self, mut stream: TcpStream) {
+        stream.set_nodelay(true).unwrap();
+        let (node, mut input) = (self.clone(), stream.try_clone().unwrap());
+        let (sender, requests) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            while let Ok(content) = ringlog_client::read_frame(&mut input, frame::FRAME_BYTES_MAX) {
+                let _ = sender.send((Instant::now(), content));
+            }
+        });
+        std::thread::spawn(move || {
+            requests
+                .iter()
+                .try_for_each(|(at, content)| stream.write_all(&node.serve(at, &content)?).ok());
+            stream.shutdown(Shutdown::Both)
+        });
+    }
+
+    /// The bytes that answer a request, or `None` to close the connection.
+    fn serve(&self, mut at: Instant, content: &[u8]) -> Option<Vec<u8>> {
+        let prefix = header::parse_prefix(content).unwrap();
+        let (api, mut state) = (api::find(prefix.key).unwrap(), self.state());
+        if self.id == self.alive(&state) {
+            return (state.failure?.1 == Failure::Hangs).then(Vec::new);
         }
-        let prefix = header::parse_prefix(&content).unwrap();
-        let api = api::find(prefix.key).unwrap();
+        if [produce::API, fetch::API].contains(api) {
+            state.first_produce = state.first_produce.or((*api == produce::API).then_some(at));
+            let paused = state.first_produce.filter(|first| state.pause.contains(&(at - *first)));
+            at = paused.map_or(at, |first| first + state.pause.end);
+            at += state.delay * u32::from(*api == produce::API);
+        }
+        drop(state);
+        std::thread::sleep(at - Instant::now());
         assert!(api.serves(prefix.version), "{} v{}", api.name, prefix.version);
-        let (_, body) = RequestHeader::parse(api, &content).unwrap();
+        let (_, body) = RequestHeader::parse(api, content).unwrap();
         let mut out = Vec::new();
         let start = header::begin_response(api, prefix.version, prefix.correlation_id, &mut out);
-        if answer(shared, prefix.key, prefix.version, body, &mut out) {
-            frame::end(&mut out, start, 0);
-            if stream.write_all(&out).is_err() {
-                return;
-            }
-        }
+        let is_answered = answer(self, api, prefix.version, body, &mut out);
+        frame::end(&mut out, start, 0);
+        Some(if is_answered { out } else { Vec::new() })
     }
 }
 
 /// Writes the response to `out`. Returns false if the request needs no response.
-fn answer(shared: &Shared, key: i16, version: i16, body: &[u8], out: &mut Vec<u8>) -> bool {
+fn answer(node: &Broker, api: &api::Api, version: i16, body: &[u8], out: &mut Vec<u8>) -> bool {
     macro_rules! handle {
-        ($request:ty, $handler:expr) => {{
-            let request = <$request>::read(version, body).unwrap();
-            $handler(shared, version, request).write(version, out);
-            true
-        }};
+        ($($module:ident => $handler:ident,)*) => {
+            match *api {
+                $($module::API => {
+                    let request = Message::read(version, body).unwrap();
+                    $handler(node, version, request).write(version, out)
+                })*
+                _ => panic!("{} is not served", api.name),
+            }
+        };
     }
-    if key == produce::API.key {
-        let request = produce::ProduceRequest::read(version, body).unwrap();
-        let acks = request.acks;
-        produce(shared, version, request).write(version, out);
-        return acks != 0;
+    handle! {
+        produce => produce,
+        api_versions => versions,
+        metadata => metadata,
+        fetch => fetch,
+        list_offsets => offsets,
+        find_coordinator => coordinator,
+        init_producer_id => producer_id,
+        add => add_partitions,
+        end_txn => end_transaction,
+        create_topics => create,
+        delete_topics => delete,
+        offset_commit => commit,
+        delete_groups => delete_group,
+        describe_log_dirs => directories,
     }
-    match key {
-        key if key == api_versions::API.key => {
-            handle!(api_versions::ApiVersionsRequest, versions)
-        }
-        key if key == metadata::API.key => handle!(metadata::MetadataRequest, metadata),
-        key if key == fetch::API.key => handle!(fetch::FetchRequest, fetch),
-        key if key == list_offsets::API.key => {
-            handle!(list_offsets::ListOffsetsRequest, offsets)
-        }
-        key if key == find_coordinator::API.key => {
-            handle!(find_coordinator::FindCoordinatorRequest, coordinator)
-        }
-        key if key == init_producer_id::API.key => {
-            handle!(init_producer_id::InitProducerIdRequest, producer_id)
-        }
-        key if key == add::API.key => handle!(add::AddPartitionsToTxnRequest, add_partitions),
-        key if key == end_txn::API.key => handle!(end_txn::EndTxnRequest, end_transaction),
-        key => panic!("API {key} is not served"),
-    }
+    *api != produce::API || produce::RequestView::parse(version, body).unwrap().acks() != 0
 }
 
-fn versions(
-    shared: &Shared,
+fn create(node: &Broker, _: i16, mut request: create_topics::CreateTopicsRequest) -> impl Message {
+    let (mut state, topic) = (node.state(), request.topics.remove(0));
+    state.logs = (0..topic.num_partitions).map(|_| Log::default()).collect();
+    assert!(state.topic.replace(topic).is_none(), "there is room for one topic");
+    create_topics::CreateTopicsResponse::default()
+}
+
+fn delete(node: &Broker, _: i16, request: delete_topics::DeleteTopicsRequest) -> impl Message {
+    assert_eq!(request.topics[0].name, node.state().topic.take().map(|topic| topic.name));
+    delete_topics::DeleteTopicsResponse::default()
+}
+
+fn commit(node: &Broker, _: i16, request: offset_commit::OffsetCommitRequest) -> impl Message {
+    node.state().groups.insert(request.group_id);
+    offset_commit::OffsetCommitResponse::default()
+}
+
+fn delete_group(
+    node: &Broker,
     _: i16,
-    _: api_versions::ApiVersionsRequest,
-) -> api_versions::ApiVersionsResponse {
-    let level = shared.transaction_version;
+    request: delete_groups::DeleteGroupsRequest,
+) -> impl Message {
+    node.state().groups.remove(&request.groups_names[0]);
+    delete_groups::DeleteGroupsResponse::default()
+}
+
+fn directories(
+    node: &Broker,
+    _: i16,
+    _: describe_log_dirs::DescribeLogDirsRequest,
+) -> impl Message {
+    let usable_bytes = node.state().free_bytes;
+    let result = describe_log_dirs::DescribeLogDirsResult { usable_bytes, ..Default::default() };
+    describe_log_dirs::DescribeLogDirsResponse { results: vec![result], ..Default::default() }
+}
+
+fn versions(node: &Broker, _: i16, _: api_versions::ApiVersionsRequest) -> impl Message {
+    let level = node.state().transaction_version;
     api_versions::ApiVersionsResponse {
         api_keys: api_versions::advertised(),
         finalized_features: vec![api_versions::FinalizedFeature {
@@ -202,45 +266,42 @@ fn versions(
     }
 }
 
-fn metadata(
-    shared: &Shared,
-    _: i16,
-    request: metadata::MetadataRequest,
-) -> metadata::MetadataResponse {
-    let partition = |place| metadata::MetadataResponsePartition {
+fn metadata(node: &Broker, _: i16, request: metadata::MetadataRequest) -> impl Message {
+    let state = node.state();
+    let alive = node.alive(&state);
+    let partition = |place: usize| metadata::MetadataResponsePartition {
         partition_index: place as i32,
-        leader_id: NODE,
+        leader_id: place.checked_rem(alive).map_or(-1, |id| id as i32),
+        leader_epoch: (node.addresses.len() - alive) as i32,
+        replica_nodes: vec![0],
         ..Default::default()
     };
-    let partitions = shared.state.lock().unwrap().logs.len();
+    let partitions = state.logs.len();
     let topic = |asked: metadata::MetadataRequestTopic| metadata::MetadataResponseTopic {
-        error_code: match asked.name.as_deref() {
-            Some("missing") => ErrorCode::UnknownTopicOrPartition,
-            _ => ErrorCode::None,
+        error_code: match &state.topic {
+            Some(topic) if asked.name.as_ref() == Some(&topic.name) => ErrorCode::None,
+            _ => ErrorCode::UnknownTopicOrPartition,
         },
         name: asked.name,
         topic_id: TOPIC_ID,
         partitions: (0..partitions).map(partition).collect(),
         ..Default::default()
     };
+    let broker = |id: usize| metadata::MetadataResponseBroker {
+        node_id: id as i32,
+        host: "127.0.0.1".into(),
+        port: node.addresses[id].port().into(),
+        ..Default::default()
+    };
     metadata::MetadataResponse {
-        brokers: vec![metadata::MetadataResponseBroker {
-            node_id: NODE,
-            host: "127.0.0.1".into(),
-            port: shared.port,
-            ..Default::default()
-        }],
+        brokers: (0..alive).map(broker).collect(),
         topics: request.topics.unwrap_or_default().into_iter().map(topic).collect(),
         ..Default::default()
     }
 }
 
-fn produce(
-    shared: &Shared,
-    version: i16,
-    request: produce::ProduceRequest,
-) -> produce::ProduceResponse {
-    let mut state = shared.state.lock().unwrap();
+fn produce(node: &Broker, version: i16, request: produce::ProduceRequest) -> impl Message {
+    let mut state = node.state();
     let is_transactional = request.transactional_id.is_some();
     state.versions.insert((produce::API.name, version));
     let mut responses = Vec::new();
@@ -250,7 +311,13 @@ fn produce(
         for data in topic.partition_data {
             let records = data.records.unwrap();
             let implicit = version >= 12;
-            let taken = state.append(data.index, records, is_transactional, implicit);
+            let leader = (data.index as usize).checked_rem(node.alive(&state));
+            let taken = match state.batch_errors.pop_front().filter(|code| !code.is_none()) {
+                _ if leader != Some(node.id) => Err(ErrorCode::NotLeaderOrFollower),
+                Some(code) => Err(code),
+                None => state.append(data.index, records, is_transactional, implicit),
+            };
+            *state.accepted.entry(node.id).or_default() += u64::from(taken.is_ok());
             partition_responses.push(produce::PartitionProduceResponse {
                 index: data.index,
                 error_code: taken.err().unwrap_or(ErrorCode::None),
@@ -262,7 +329,7 @@ fn produce(
         responses.push(produce::TopicProduceResponse { name, topic_id, partition_responses });
     }
     drop(state);
-    shared.grown.notify_all();
+    node.grown.notify_all();
     produce::ProduceResponse { responses, ..Default::default() }
 }
 
@@ -299,6 +366,7 @@ impl State {
             *expected += records as i32;
         }
         self.batches.push(records);
+        self.free_bytes -= bytes.len() as i64;
         self.compressions.insert(header.compression().unwrap() as u8);
         let log = &mut self.logs[partition as usize];
         if is_transactional {
@@ -308,9 +376,9 @@ impl State {
     }
 }
 
-fn fetch(shared: &Shared, _: i16, request: fetch::FetchRequest) -> fetch::FetchResponse {
+fn fetch(node: &Broker, _: i16, request: fetch::FetchRequest) -> impl Message {
     let deadline = Instant::now() + Duration::from_millis(request.max_wait_ms as u64);
-    let mut state = shared.state.lock().unwrap();
+    let mut state = node.state();
     loop {
         let mut is_empty = true;
         let mut responses = Vec::new();
@@ -321,7 +389,10 @@ fn fetch(shared: &Shared, _: i16, request: fetch::FetchRequest) -> fetch::FetchR
                 let end = log.end(request.isolation_level);
                 let bytes_max = asked.partition_max_bytes as usize;
                 let records = log.read(asked.fetch_offset, end, bytes_max);
-                is_empty &= records.is_empty();
+                if records.is_empty() {
+                    continue;
+                }
+                is_empty = false;
                 partitions.push(fetch::PartitionData {
                     partition_index: asked.partition,
                     high_watermark: log.next,
@@ -336,16 +407,12 @@ fn fetch(shared: &Shared, _: i16, request: fetch::FetchRequest) -> fetch::FetchR
         if !is_empty || left.is_zero() {
             return fetch::FetchResponse { responses, ..Default::default() };
         }
-        state = shared.grown.wait_timeout(state, left).unwrap().0;
+        state = node.grown.wait_timeout(state, left).unwrap().0;
     }
 }
 
-fn offsets(
-    shared: &Shared,
-    _: i16,
-    request: list_offsets::ListOffsetsRequest,
-) -> list_offsets::ListOffsetsResponse {
-    let state = shared.state.lock().unwrap();
+fn offsets(node: &Broker, _: i16, request: list_offsets::ListOffsetsRequest) -> impl Message {
+    let state = node.state();
     let partition = |asked: &list_offsets::ListOffsetsPartition| {
         let log = &state.logs[asked.partition_index as usize];
         let is_latest = asked.timestamp == list_offsets::LATEST;
@@ -366,16 +433,14 @@ fn offsets(
 }
 
 fn coordinator(
-    shared: &Shared,
+    node: &Broker,
     _: i16,
     request: find_coordinator::FindCoordinatorRequest,
-) -> find_coordinator::FindCoordinatorResponse {
-    assert_eq!(request.key_type, find_coordinator::KEY_TRANSACTION);
+) -> impl Message {
     let one = |key: &String| find_coordinator::Coordinator {
         key: key.clone(),
-        node_id: NODE,
         host: "127.0.0.1".into(),
-        port: shared.port,
+        port: node.addresses[0].port().into(),
         ..Default::default()
     };
     find_coordinator::FindCoordinatorResponse {
@@ -385,11 +450,11 @@ fn coordinator(
 }
 
 fn producer_id(
-    shared: &Shared,
+    node: &Broker,
     _: i16,
     request: init_producer_id::InitProducerIdRequest,
-) -> init_producer_id::InitProducerIdResponse {
-    let mut state = shared.state.lock().unwrap();
+) -> impl Message {
+    let mut state = node.state();
     let producer_id = 1000 + state.producers.len() as i64;
     let is_transactional = request.transactional_id.is_some();
     state.producers.insert(producer_id, Producer { is_transactional, ..Default::default() });
@@ -397,11 +462,11 @@ fn producer_id(
 }
 
 fn add_partitions(
-    shared: &Shared,
+    node: &Broker,
     version: i16,
     request: add::AddPartitionsToTxnRequest,
-) -> add::AddPartitionsToTxnResponse {
-    let mut state = shared.state.lock().unwrap();
+) -> impl Message {
+    let mut state = node.state();
     state.versions.insert((add::API.name, version));
     let producer = state.producers.get_mut(&request.v3_and_below_producer_id).unwrap();
     assert_eq!(producer.epoch, request.v3_and_below_producer_epoch);
@@ -420,13 +485,12 @@ fn add_partitions(
     add::AddPartitionsToTxnResponse { results_by_topic_v3_and_below: results, ..Default::default() }
 }
 
-fn end_transaction(
-    shared: &Shared,
-    version: i16,
-    request: end_txn::EndTxnRequest,
-) -> end_txn::EndTxnResponse {
-    let mut state = shared.state.lock().unwrap();
+fn end_transaction(node: &Broker, version: i16, request: end_txn::EndTxnRequest) -> impl Message {
+    let mut state = node.state();
     let state = &mut *state;
+    if let Some(error_code) = state.commit_errors.pop_front() {
+        return end_txn::EndTxnResponse { error_code, ..Default::default() };
+    }
     let producer = state.producers.get_mut(&request.producer_id).unwrap();
     assert_eq!(producer.epoch, request.producer_epoch);
     assert!(request.committed && !producer.added.is_empty());
@@ -448,6 +512,6 @@ fn end_transaction(
     }
     state.commits += 1;
     let (producer_id, producer_epoch) = (request.producer_id, producer.epoch);
-    shared.grown.notify_all();
+    node.grown.notify_all();
     end_txn::EndTxnResponse { producer_id, producer_epoch, ..Default::default() }
 }

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use ringlog_client::{Bootstrap, Client, requests};
-use ringlog_loadgen::control::check;
+use ringlog_loadgen::net::control::check;
 use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::{Failure, eventually, now_ms};
 use ringlog_wire::ErrorCode;

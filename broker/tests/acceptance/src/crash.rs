@@ -11,19 +11,20 @@ use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use clap::Parser;
 use fastrand::Rng;
-use ringlog_loadgen::cluster::Cluster;
-use ringlog_loadgen::options::Common;
+use ringlog_loadgen::net::control::Control;
+use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::load::{Loadgen, Report, Running};
 use ringlog_testkit::place::Place;
 use ringlog_testkit::process::Server;
 use ringlog_testkit::table::{Spread, Table};
 use ringlog_testkit::{Failure, TemporaryFolder, process};
+use ringlog_wire::api::list_offsets::LATEST;
 use serde_json::Value;
 
 use crate::broker::{Kind, Setup};
 use crate::cluster::harness::words;
+use crate::connection::Connection;
 
 const PRODUCERS: usize = 3;
 const TOPIC: &str = "crash";
@@ -101,6 +102,7 @@ impl Crash<'_> {
     fn kill_and_restart(&mut self, arguments: &Arguments) -> Result<(), Failure> {
         let mut random = Rng::with_seed(arguments.seed);
         let mut server = self.setup.start()?;
+        Connection::open(server.address)?.create(TOPIC, self.partitions as i32, "")?;
         self.await_serving(&mut server)?;
         for kill in 1..=arguments.kills {
             let uptime = UPTIME_MS_MIN + random.u64(..UPTIME_MS_MAX - UPTIME_MS_MIN);
@@ -159,8 +161,12 @@ impl Crash<'_> {
 
     /// Waits until the leader of every partition answers a ListOffsets request.
     fn await_serving(&self, server: &mut Server) -> Result<(), Failure> {
-        let common = common_options(&self.setup.address().to_string(), self.partitions)?;
-        server.wait_for(ASK_INTERVAL, || ask_all(&common))
+        let (address, all) =
+            (server.address.to_string(), Vec::from_iter(0..self.partitions as i32));
+        server.wait_for(ASK_INTERVAL, || {
+            let mut control = Control::connect(&address, &Default::default())?;
+            Ok(control.offsets(TOPIC, &all, LATEST, Isolation::ReadUncommitted).map(drop)?)
+        })
     }
 
     /// Reads all records and checks them against the three acknowledgement logs.
@@ -188,7 +194,7 @@ impl Crash<'_> {
         row("broker", self.setup.kind.to_string());
         row("kills", self.serving.len().to_string());
         row("messages acknowledged", sum(|report| report.messages_total).to_string());
-        row("requests sent again", sum(|report| report.retries).to_string());
+        row("batches sent again", sum(|report| report.retries).to_string());
         row("reconnections", sum(|report| report.reconnections).to_string());
         row("messages read", read.messages.to_string());
         for name in [
@@ -216,21 +222,4 @@ impl Crash<'_> {
         }
         Ok(())
     }
-}
-
-#[derive(Parser)]
-struct CommonOptions {
-    #[command(flatten)]
-    common: Common,
-}
-
-fn common_options(bootstrap: &str, partitions: u32) -> Result<Common, Failure> {
-    let partitions = partitions.to_string();
-    let arguments = ["perf", "--bootstrap", bootstrap, "--topic", TOPIC, "--partitions"];
-    let arguments = arguments.into_iter().chain([partitions.as_str()]);
-    Ok(CommonOptions::try_parse_from(arguments)?.common)
-}
-
-fn ask_all(common: &Common) -> Result<(), Failure> {
-    Ok(Cluster::open(common)?.ask_leaders()?)
 }

@@ -10,8 +10,8 @@
 //! - A command in [`SERVERS`] keeps its terminal until the page says "Ctrl-C".
 //! - Where the page says "new terminal", the suite waits for the shell's jobs and opens another.
 //!
-//! With `--binaries`, the `cargo` commands are not run: those programs stand in for their results,
-//! and `cargo perf` makes only one short run of each configuration. Without `--binaries`, the pages
+//! With `--binaries`, the `cargo` commands are not run: those programs stand in for their results.
+//! Without `--binaries`, the pages
 //! run unchanged in a fresh clone. They use fixed ports, such as 9092.
 
 use std::fs::{self, File};
@@ -32,8 +32,6 @@ const SERVERS: [&str; 2] = ["cargo run --release", "ringlog"];
 const CARGO: &str = "#!/bin/bash
 case $1 in
 run) exec target/release/ringlog ;;
-perf) exec target/release/perf --binaries target/release --work target/perf \"${@:2}\" \\
-    --rounds 1 --warmup 0.2 --seconds 1 ;;
 esac
 ";
 /// The shell prints this line after each block.

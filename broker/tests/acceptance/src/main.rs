@@ -11,6 +11,7 @@
 //! | `commands` | checks that Ringlog's commands give the same facts as Kafka's tools |
 //! | `compaction` | compacts 10 million updates and measures a producer's latency |
 //! | `documents` | runs the commands of the README and of the getting-started page |
+//! | `loadgen` | checks the load generator against real nodes, and beside Kafka's Java clients |
 //! | `soak` | runs for an hour at half load; memory, descriptors and latency must not drift |
 //! | `record` | runs a proxy that saves clients' frames as seeds for the fuzz targets |
 //! | `clients` | runs third-party clients and `kafka-dump-log` against each Ringlog configuration |
@@ -37,6 +38,7 @@ mod equality;
 mod exactly_once;
 mod hostile;
 mod kcat;
+mod loadgen;
 mod oracle;
 mod promises;
 mod queues;
@@ -97,6 +99,8 @@ enum Suite {
     Compaction(compaction::Arguments),
     /// Half load with retention and compaction: memory, descriptors and latency must not drift
     Soak(soak::Arguments),
+    /// Check the load generator against real nodes, and beside Kafka's Java clients
+    Loadgen(loadgen::Arguments),
     /// Record the frames between clients and a broker, as seeds for the fuzz targets
     Record(record::Arguments),
 }
@@ -119,6 +123,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Suite::Commands => commands::run(&place),
         Suite::Documents => documents::run(&place),
         Suite::Oracle => oracle::run(&place),
+        Suite::Loadgen(arguments) => loadgen::run(&place, &arguments),
         Suite::Soak(arguments) => soak::run(&place, &arguments),
         Suite::Record(arguments) => record::run(&arguments),
     }

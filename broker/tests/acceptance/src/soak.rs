@@ -214,12 +214,15 @@ impl Soak {
         let rate = rate.map_or(String::new(), |rate| format!("--rate {rate}"));
         let words = format!(
             "--topic {TOPIC} --message-bytes 1000 --batch-messages 64 --idempotent --verify \
+             --commit-ms 0 \
              --partition-max-bytes 4194304 --timeout 120 --warmup 0.2 --duration {seconds} {rate}"
         );
         let (loadgen, address) = (self.loadgen.clone(), self.server.address);
         let load = || {
             let words: Vec<&str> = words.split_whitespace().collect();
-            loadgen.run_checked("mix", address, &words).map_err(|failure| failure.to_string())
+            loadgen
+                .run_checked("end-to-end", address, &words)
+                .map_err(|failure| failure.to_string())
         };
         let (mut resident, mut descriptors, mut disk_bytes) =
             (Vec::new(), self.server.task().descriptors()?, 0);

@@ -150,11 +150,6 @@ impl Kafka {
         command
     }
 
-    /// The broker's command line for reports, without paths that differ between runs.
-    pub fn command_text(&self) -> Result<String, Failure> {
-        Ok(format!("{} kafka.Kafka server.properties", broker_words(1)?.join(" ")))
-    }
-
     /// All of Kafka's jars, as `java -cp` takes them.
     pub fn class_path(&self) -> String {
         format!("{}/*", self.libraries.display())

@@ -2,13 +2,23 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::Failure;
 use crate::process::{self, Child, Signal};
+
+/// What producers do unless a suite says otherwise. Suites write to their own topics, and fill
+/// disks on purpose.
+const PRODUCER_DEFAULTS: &str = "--topic loadgen --append --keep-free 0 --partitions 4 \
+    --replication-factor 1 --batch-messages 640 --idempotent=false --drain 120";
+
+/// Whether a run has come to its end. Code 3 only says that the broker was slower than the rate.
+fn has_succeeded(status: ExitStatus) -> bool {
+    matches!(status.code(), Some(0 | 3))
+}
 
 /// Percentiles in microseconds.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
@@ -36,7 +46,7 @@ pub struct Report {
     pub latency: Option<Latency>,
     /// Connections made again after one was lost.
     pub reconnections: u64,
-    /// Requests sent again.
+    /// Batches sent again.
     pub retries: u64,
     /// The request count of the least served connection. Only producers report it.
     pub served_least: Option<u64>,
@@ -80,7 +90,9 @@ impl Loadgen {
         if let Some(cpu) = self.cpu {
             command.args(["--cpu", &cpu.to_string()]);
         }
-        command.args(arguments);
+        command
+            .args(PRODUCER_DEFAULTS.split(' ').filter(|_| workload != "consume"))
+            .args(arguments);
         command
     }
 
@@ -91,7 +103,12 @@ impl Loadgen {
         bootstrap: SocketAddr,
         arguments: &[&str],
     ) -> Result<Report, Failure> {
-        Report::parse(&process::output_of(&mut self.command(workload, bootstrap, arguments))?)
+        match self.run_checked(workload, bootstrap, arguments)? {
+            (true, report) => Ok(report),
+            (false, report) => {
+                Err(format!("{workload} {arguments:?} failed: {}", report.raw).into())
+            }
+        }
     }
 
     /// Runs a workload. Returns whether it succeeded, and its report even if a check failed.
@@ -106,7 +123,7 @@ impl Loadgen {
         let text = String::from_utf8_lossy(&output.stdout);
         let reported = String::from_utf8_lossy(&output.stderr);
         let report = Report::parse(&text).map_err(|error| format!("{error}\n{reported}"))?;
-        Ok((output.status.success(), report))
+        Ok((has_succeeded(output.status), report))
     }
 }
 
@@ -154,7 +171,7 @@ impl Running {
         if !status.success() && text.is_empty() {
             return Ok(None);
         }
-        if !status.success() {
+        if !has_succeeded(status) {
             let (text, reported) = (process::tail(&text), process::tail(&reported));
             return Err(format!("a producer ended with {status}:\n{text}{reported}").into());
         }

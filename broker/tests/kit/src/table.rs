@@ -24,16 +24,6 @@ impl Table {
         table.set_header(&self.rows[0]).add_rows(&self.rows[1..]);
         format!("{table}\n")
     }
-
-    /// The table as HTML. `escaped` makes a cell's text safe for it.
-    pub fn html(&self, escaped: fn(&str) -> String) -> String {
-        let row = |(index, cells): (usize, &Vec<String>)| {
-            let tag = if index == 0 { "th" } else { "td" };
-            let cells = cells.iter().map(|cell| format!("<{tag}>{}</{tag}>", escaped(cell)));
-            format!("<tr>{}</tr>\n", cells.collect::<String>())
-        };
-        format!("<table>\n{}</table>", self.rows.iter().enumerate().map(row).collect::<String>())
-    }
 }
 
 /// Median and range of repeated measurements.
@@ -59,12 +49,6 @@ impl Spread {
             _ => values[middle],
         };
         Some(Self { median, low, high })
-    }
-
-    /// Multiplies all three values by `scale`, to convert them to another unit.
-    pub fn scaled(&self, scale: f64) -> Self {
-        let Self { median, low, high } = *self;
-        Self { median: median * scale, low: low * scale, high: high * scale }
     }
 
     /// Formats as `median (low–high)`, with 3 significant digits each.

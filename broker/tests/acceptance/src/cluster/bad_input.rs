@@ -80,11 +80,8 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     unreachable_controller(&mut cluster, promises)?;
     unwritable_directory(&mut cluster, promises)?;
     cluster.elect_preferred()?;
-    let read = cluster.loadgen.run(
-        "consume",
-        cluster.any_address(),
-        &words("--topic kept --connections 3 --verify"),
-    )?;
+    let read =
+        cluster.loadgen.run("consume", cluster.any_address(), &words("--topic kept --verify"))?;
     promises.exactly("records kept", read.messages, RECORDS);
     replicas::finish(cluster, promises)?;
     takeover::run(place, promises)

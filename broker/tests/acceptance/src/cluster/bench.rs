@@ -211,8 +211,10 @@ fn measure(cluster: &mut Cluster<'_>, ids: [u8; 3], arguments: &Arguments) -> Re
     std::thread::sleep(Duration::from_millis(1500));
     let mut load = format!(
         "--topic bench --acks all --message-bytes 100 --batch-messages 640 --inflight 5 \
-         --connections {} --duration {}",
-        arguments.connections, arguments.seconds
+         --producers {} --duration {}",
+        // Each producer has a connection to each leader.
+        arguments.connections.div_ceil(arguments.partitions.min(3) as u32),
+        arguments.seconds
     );
     load.extend(arguments.rate.map(|rate| format!(" --rate {rate}")));
     let cpu_time =

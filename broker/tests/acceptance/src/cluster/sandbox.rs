@@ -1,7 +1,7 @@
 //! A network and disks into which faults can be injected.
 //!
-//! Invariant: the machine's own interfaces, packet filter and mounts are never touched. `perf`
-//! first moves into its own network and mount namespaces, which the kernel removes even if `perf`
+//! Invariant: the machine's own interfaces, packet filter and mounts are never touched. A suite
+//! first moves into its own network and mount namespaces, which the kernel removes even if it
 //! crashes. Inside them, clients and controllers use a bridge. Each broker has its own network
 //! namespace attached to that bridge, and an ext4 file system on a loop device. A limit on CPU
 //! time needs a control group of the machine, which exists only during that fault.
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use ringlog_testkit::{Failure, process};
 
-/// The environment variable that names `perf`'s original network namespace, set when it leaves.
+/// The environment variable that names a suite's original network namespace, set when it leaves.
 const OUTER_NAMESPACE: &str = "PERF_OUTER_NAMESPACE";
 /// The size of a broker's disk, which is a sparse file.
 const DISK_BYTES: u64 = 16 << 30;
@@ -86,7 +86,7 @@ impl Drop for Disk {
 }
 
 /// A fault that lasts until this value is dropped. A shell in a process group of its own ends the
-/// fault when its input closes, so that also happens if `perf` is interrupted.
+/// fault when its input closes, so that also happens if the suite is interrupted.
 pub struct Held(Child);
 
 impl Held {

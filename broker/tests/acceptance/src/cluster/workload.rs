@@ -245,7 +245,7 @@ fn finish_bulk(
 ) -> Result<(), Failure> {
     bulk.stop()?.ok_or("the load generator failed")?;
     let acks = cluster.folder().join("bulk.acks").display().to_string();
-    let arguments = ["--topic", "bulk", "--connections", "1", "--verify", "--check-acks", &acks];
+    let arguments = ["--topic", "bulk", "--verify", "--check-acks", &acks];
     let (is_clean, read) =
         cluster.loadgen.run_checked("consume", cluster.any_address(), &arguments)?;
     let verdict = read.verification.unwrap_or_default();

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use ringlog_loadgen::control::read_security;
+use ringlog_loadgen::net::control::read_security;
 use ringlog_testkit::load::Running;
 use ringlog_testkit::table::median;
 use ringlog_testkit::{Failure, process};
@@ -59,7 +59,7 @@ pub fn throttled(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let server = setup.start()?;
     let mut quota = Command::new(harness.place.binaries().join("ringlog"));
     quota.args(["quota", "set", "--bootstrap-server", &setup.address().to_string()]);
-    quota.args(["--client", ringlog_loadgen::control::CLIENT_ID]);
+    quota.args(["--client", ringlog_loadgen::net::control::CLIENT_ID]);
     process::output_of(quota.arg(format!("producer_byte_rate={}", QUOTA_MB * 1e6)))?;
     let rate = compare(harness, &setup, "a throttled producer", |harness| {
         // The producer uses up its burst during the warm-up, which is 15 s in a full run.

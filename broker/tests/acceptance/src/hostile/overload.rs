@@ -99,7 +99,7 @@ fn storm(harness: &mut Harness<'_>, setup: &Setup<'_>, capacity: f64) -> Result<
     {
         let load = format!(
             "--topic {topic} --connections {connections} --inflight {inflight} --rate {rate} \
-             --duration {seconds} --verify --acks all"
+             --duration {seconds} --drain 0 --verify --acks all"
         );
         let mut command = harness.loadgen.command("produce", setup.address(), &words(&load));
         command.args(sizes).args(["--ack-log", &ack_log(setup.folder, topic)]);
@@ -109,7 +109,7 @@ fn storm(harness: &mut Harness<'_>, setup: &Setup<'_>, capacity: f64) -> Result<
     let mut command = harness.loadgen.command(
         "consume",
         setup.address(),
-        &["--topic", "capacity", "--connections", "4", "--repeat", "--duration", &seconds],
+        &["--topic", "capacity", "--consumers", "4", "--repeat", "--duration", &seconds],
     );
     let readers = Running::start(&mut command)?;
     let (mut served, mut lost) = (0.0, 0);

@@ -145,7 +145,7 @@ fn read_beside_producer(
     plan: Plan,
     is_judged: bool,
 ) -> Result<(f64, f64), Failure> {
-    let arguments = format!("--topic {TOPIC} --connections 1 --inflight 1 --repeat --duration 600");
+    let arguments = format!("--topic {TOPIC} --repeat --duration 600");
     let Large { cluster, .. } = large;
     let mut command = cluster.loadgen.command("consume", cluster.address(1), &words(&arguments));
     if is_judged {

@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ringlog_client::{Bootstrap, Client};
-use ringlog_loadgen::control::check;
+use ringlog_loadgen::net::control::check;
 use ringlog_testkit::place::Place;
 use ringlog_testkit::{Failure, eventually, now_ms};
 use ringlog_wire::api::{alter_user_scram_credentials as users, create_acls as acls};

@@ -166,7 +166,6 @@ impl Trial<'_, '_> {
     fn dead_bucket(&mut self, s3: &mut S3) -> Result<(), Failure> {
         self.cluster.create_topic("tiered", TIERED)?;
         let (address, log) = (self.cluster.any_address(), self.cluster.folder().join("old.log"));
-        // Without --verify, all batches have the same timestamp, and segment.ms never passes.
         let load = words("--topic tiered --verify --batch-messages 50 --rate 500 --duration 600");
         let _producer =
             Running::start(&mut self.cluster.loadgen.command("produce", address, &load))?;

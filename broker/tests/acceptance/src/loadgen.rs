@@ -1,0 +1,145 @@
+//! `cargo acceptance loadgen`: checks the load generator against real nodes, and beside Kafka's
+//! Java clients.
+
+use std::net::SocketAddr;
+use std::process::Command;
+use std::time::Duration;
+
+use ringlog_testkit::kafka::Kafka;
+use ringlog_testkit::load::Running;
+use ringlog_testkit::machine::Machine;
+use ringlog_testkit::metrics::Page;
+use ringlog_testkit::place::Place;
+use ringlog_testkit::process::{self, LOAD_CPU, SERVER_CPU, Subprocess};
+use ringlog_testkit::{Failure, TemporaryFolder, eventually, free_ports};
+
+use crate::broker::{self, Setup};
+use crate::cluster::harness::{Cluster, Kind, Options, Quorum, Topology, require, words};
+use crate::connection::Connection;
+use crate::promises::Promises;
+
+const MESSAGES: &str = "kafka_server_brokertopicmetrics_messagesin_total";
+/// The seconds in which the JVM compiles the clients.
+const JAVA_WARM_UP: u64 = 30;
+/// The seconds for which each side is measured.
+const SECONDS: u64 = 10;
+
+/// The options of `cargo acceptance loadgen`.
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// Only compare with Kafka's Java clients, which needs a quiet machine
+    #[arg(long)]
+    java: bool,
+}
+
+/// Runs the suite.
+pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+    let mut promises = Promises::default();
+    if arguments.java {
+        beside_java(place, "sticky", 16, 16_000, &mut promises)?;
+        beside_java(place, "keyed", 50, 5_000, &mut promises)?;
+    } else {
+        failover(place, &mut promises)?;
+        compare(place)?;
+    }
+    promises.report(place, &Machine::read(place)?, "loadgen")
+}
+
+fn loadgen(place: &Place, line: &str) -> Command {
+    let mut command = process::tethered("");
+    command.arg(place.binaries().join("ringlog-loadgen")).args(words(line));
+    command
+}
+
+/// Kills one of three nodes under producers and groups that use several topics.
+fn failover(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
+    promises.part = "failover";
+    let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
+    let mut cluster = Cluster::start(place, &topology, Options::default())?;
+    let line = "run fanout --topics 3 --partitions 4 --producers 3 --groups 2 --consumers 2 \
+                --rate 300 --messages 3000 --commit-ms 500 --drain 600 --verify --json";
+    let running = Running::start(loadgen(place, line).args(["--bootstrap", &cluster.bootstrap()]))?;
+    let page = cluster.http_address(1);
+    eventually(|| require(Page::scrape(page)?.sum(MESSAGES, &[]) > 200.0, "no load has arrived"))?;
+    cluster.kill_broker(1)?;
+    let report = running.finish()?.ok_or("the run did not start")?.raw;
+    let count = |pointer| report.pointer(pointer).and_then(|it| it.as_u64()).unwrap_or(0);
+    promises.exactly("messages verified by both groups", count("/verification/verified"), 6000);
+    promises.exactly("end-to-end samples", count("/end_to_end_latency/count"), 6000);
+    promises.at_least("connections lost", count("/errors/connection lost") as f64, 3.0, "");
+    promises.at_least("commits", count("/offset_commits") as f64, 4.0, "");
+    promises.note("the longest wait", format!("{} µs", report["latency"]["max_us"]));
+    eventually(|| {
+        let is_left = cluster.partitions_at(2)?.iter().any(|it| it.topic.starts_with("loadgen"));
+        require(!is_left, "the run has left a topic behind")
+    })
+}
+
+/// Checks which nodes `compare` starts, and that it leaves only its results.
+fn compare(place: &Place) -> Result<(), Failure> {
+    let folder = TemporaryFolder::new(place.work(), "compare")?;
+    for (options, is_good, expected) in [
+        ("--vary replication=push,fetch --output page", true, "broker CPU"),
+        ("--vary replication=push,fetch --nodes 1", false, "needs more than one node"),
+        ("--vary shards=1,9999", false, "needs as many CPUs"),
+        ("--vary sharts=1,2", false, "unexpected argument '--sharts'"),
+    ] {
+        let line = format!("compare bulk --rounds 1 --rate 1k --duration 1 {options}");
+        let (was_good, text) =
+            process::everything_of(loadgen(place, &line).current_dir(folder.path()))?;
+        require(was_good == is_good && text.contains(expected), format!("{line}:\n{text}"))?;
+    }
+    let page = std::fs::read_to_string(folder.path().join("page/index.html"))?;
+    require(page.contains("3 brokers, 1 topic, 4 partitions, 3 replicas"), "it ran on one node")?;
+    require(folder.path().read_dir()?.count() == 1, "compare has left files behind")
+}
+
+/// Runs `load`, and returns how many messages the broker has seen per request and per batch.
+fn sizes<T>(
+    page: SocketAddr,
+    load: impl FnOnce() -> Result<T, Failure>,
+) -> Result<([f64; 2], T), Failure> {
+    let (before, result, after) = (Page::scrape(page)?, load()?, Page::scrape(page)?);
+    let grown = |name, labels| after.sum(name, labels) - before.sum(name, labels);
+    let requests = grown("kafka_network_requestmetrics_requests_total", &[("request", "Produce")]);
+    let batches = grown("kafka_server_brokertopicmetrics_totalproducerequests_total", &[]);
+    Ok(([requests, batches].map(|count| grown(MESSAGES, &[]) / count), result))
+}
+
+fn beside_java(
+    place: &Place,
+    workload: &'static str,
+    producers: u32,
+    rate: u32,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
+    promises.part = workload;
+    let (folder, page) = (TemporaryFolder::new(place.work(), "java")?, free_ports(1));
+    let setup = Setup::new(place, broker::Kind::Ringlog { shards: 1 }, folder.path());
+    let arguments = &["--http-listen", &page.to_string()];
+    let server = Setup { cpus: SERVER_CPU, arguments, ..setup }.start()?;
+    let address = server.address;
+    Connection::open(address)?.create(workload, 100, "")?;
+    let source = place.root().join("broker/tests/clients/FixedRate.java");
+    let mut command = process::tethered(&LOAD_CPU.to_string());
+    command.args(["java", "-Xmn1g", "-cp", &Kafka::fetch(place)?.class_path()]).arg(source);
+    command
+        .args(words(&format!("{address} {workload} {producers} {rate} {JAVA_WARM_UP} {SECONDS}")));
+    let [output, log] = ["java.out", "java.log"].map(|name| folder.path().join(name));
+    let mut java = Subprocess::spawn("Java", &mut command, &output, &log)?;
+    java.wait_for(Duration::from_millis(50), || require(output.metadata()?.len() > 0, "not warm"))?;
+    let (theirs, text) = sizes(page, || java.finish(Duration::from_secs(120)))?;
+    let line = format!(
+        "run {workload} --bootstrap {address} --producers {producers} --rate {rate} --groups 1 \
+         --commit-ms 0 --warmup 1 --duration {SECONDS} --cpus {LOAD_CPU}"
+    );
+    let (ours, report) = sizes(page, || process::output_of(&mut loadgen(place, &line)))?;
+    for (unit, ours, theirs) in [("request", ours[0], theirs[0]), ("batch", ours[1], theirs[1])] {
+        let (found, is_near) =
+            (format!("{ours:.2}, and Java {theirs:.2}"), (ours / theirs - 1.0).abs() <= 0.25);
+        promises.row(&format!("messages per {unit}"), found, "within 25 %".into(), is_near);
+    }
+    let latencies = text.lines().chain(report.lines()).filter_map(|it| it.split_once(" latency: "));
+    latencies.for_each(|(what, found)| promises.note(what, found.into()));
+    server.stop()
+}

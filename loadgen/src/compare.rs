@@ -1,0 +1,230 @@
+//! `ringlog-loadgen compare`: runs several configurations in turns, and writes a page about them.
+//!
+//! Invariants: all options are checked before the first run. The page is written again after each
+//! run, so a failure or Ctrl-C leaves what was measured until then. No setting of the host changes.
+
+use std::path::{Path, PathBuf};
+
+use self::nodes::Nodes;
+use self::plan::{Broker, Configuration};
+use self::results::{Results, Round};
+use crate::error::Error;
+use crate::interrupt;
+use crate::measure::hdr_log::{self, Logged};
+use crate::options::{CpuList, Options, parse_cpus, parse_pair};
+use crate::report::{grouped, time};
+
+mod nodes;
+mod page;
+mod plan;
+mod results;
+mod spread;
+
+/// The options of a comparison.
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// The workloads, as for `run`
+    #[arg(default_value = "sticky")]
+    workloads: Vec<String>,
+    /// Compare these values. The key is an option of `run` or of `ringlog`, a broker setting,
+    /// `nodes` or `broker`. A broker is `ringlog`, the path of another build, or the HOST:PORT of a
+    /// running broker of any kind, and `NAME@` in front names it. You can repeat this option
+    #[arg(long, value_name = "KEY=A,B", value_parser = parse_pair)]
+    vary: Vec<(String, String)>,
+    /// Give such a key the same value in all configurations. You can repeat this option
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair)]
+    with: Vec<(String, String)>,
+    /// How many nodes to start for each run [default: 3 if a key is about replication, otherwise 1]
+    #[arg(long, value_name = "COUNT")]
+    nodes: Option<String>,
+    /// Run at these rates, such as 10k,50k. 0 is full load [default: the workload's]
+    #[arg(long, value_delimiter = ',', value_name = "RATES")]
+    rate: Vec<String>,
+    /// Run at full load, and then at these percentages of the slowest configuration's rate
+    #[arg(long, value_delimiter = ',', value_name = "LIST", conflicts_with = "rate")]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=100))]
+    percent: Vec<u8>,
+    /// How long each run measures [default: the workload's, or 40]
+    #[arg(long, value_name = "SECONDS")]
+    duration: Option<String>,
+    /// How often each configuration runs. It takes 3 rounds to tell a difference from noise
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
+    rounds: u16,
+    /// Load each running broker for this long before a workload's first round. A JVM needs that
+    #[arg(long, default_value_t = 0, value_name = "SECONDS")]
+    prewarm: u16,
+    /// The CPUs of the nodes that are started [default: those that the load does not use]
+    #[arg(long, value_name = "LIST", value_parser = parse_cpus)]
+    broker_cpus: Option<CpuList>,
+    /// The CPUs of the load [default: a quarter of all, and at least one]
+    #[arg(long, value_name = "LIST", value_parser = parse_cpus)]
+    load_cpus: Option<CpuList>,
+    /// The nodes keep their data in a new folder below this one, which is deleted after each run
+    #[arg(long, default_value = ".", value_name = "DIR")]
+    data_dir: PathBuf,
+    /// A new folder for the page and the logs [default: ringlog-compare-1, -2 and so on]
+    #[arg(long, value_name = "DIR")]
+    output: Option<PathBuf>,
+    /// Run nothing, and compare files of --hdr-log. Files with the same label are rounds of one
+    /// configuration. If they overlap in time, they are added up as the machines of one round
+    #[arg(long, value_name = "LABEL=FILE", value_parser = parse_pair, num_args = 1..)]
+    #[arg(conflicts_with_all = ["workloads", "vary", "with", "nodes", "rate", "percent"])]
+    #[arg(conflicts_with_all = ["duration", "rounds", "prewarm", "broker_cpus", "load_cpus"])]
+    log: Vec<(String, String)>,
+}
+
+/// What a comparison has found.
+pub struct Summary {
+    /// The table, the warnings and the path of the page.
+    pub text: String,
+    /// Whether a run failed.
+    pub has_failed: bool,
+}
+
+/// Makes a comparison.
+///
+/// # Errors
+/// The options are wrong, or the results cannot be written. Failed runs are in the summary.
+pub fn run(arguments: &Arguments) -> Result<Summary, Error> {
+    interrupt::watch()?;
+    let (results, configurations) = match arguments.log.is_empty() {
+        true => (Results::default(), plan::configurations(arguments)?),
+        false => (read_logs(&arguments.log)?, Vec::new()),
+    };
+    let folder = create_folder(arguments.output.as_deref())?;
+    let mut session =
+        Session { arguments, configurations: &configurations, folder, results, runs: 0 };
+    for workload in &arguments.workloads {
+        session.measure_workload(workload)?;
+    }
+    let path = page::write(&session.results, &session.folder)?;
+    let text = format!("{}\nThe page is {}", page::text(&session.results), path.display());
+    Ok(Summary { text, has_failed: session.results.has_failures() })
+}
+
+fn create_folder(chosen: Option<&Path>) -> Result<PathBuf, Error> {
+    let mut defaults =
+        (1..u32::MAX).map(|number| PathBuf::from(format!("ringlog-compare-{number}")));
+    let folder = chosen.map(Path::to_owned).or_else(|| defaults.find(|it| !it.exists()));
+    let folder = folder.unwrap_or_default();
+    if folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(Error::Usage(format!("--output {} is not empty", folder.display())));
+    }
+    let failed = |error| Error::io(format!("create {}", folder.display()), error);
+    std::fs::create_dir_all(&folder).map_err(failed)?;
+    Ok(folder)
+}
+
+fn read_logs(files: &[(String, String)]) -> Result<Results, Error> {
+    let mut rounds: Vec<(&str, Vec<Logged>)> = Vec::new();
+    for (label, path) in files {
+        let log = hdr_log::read(Path::new(path))?;
+        let overlaps = |other: &Logged| {
+            let shorter = log.report.counts.seconds.min(other.report.counts.seconds);
+            (log.report.began - other.report.began).abs() < shorter / 2.0
+        };
+        match rounds.iter_mut().find(|round| round.0 == label && round.1.iter().any(overlaps)) {
+            Some((_, logs)) if logs.iter().any(|it| it.report.began == log.report.began) => {
+                return Err(Error::Usage(format!("--log: {label} has the run of {path} twice")));
+            }
+            Some((_, logs)) => logs.push(log),
+            None => rounds.push((label, vec![log])),
+        }
+    }
+    let mut results = Results::default();
+    for (label, logs) in rounds {
+        let rate = logs.iter().map(|log| log.report.rate).sum();
+        results.row(&logs[0].report.workload, rate, label).add(Round::merge(&logs));
+    }
+    Ok(results)
+}
+
+/// A comparison in progress.
+struct Session<'a> {
+    arguments: &'a Arguments,
+    configurations: &'a [Configuration],
+    folder: PathBuf,
+    results: Results,
+    runs: usize,
+}
+
+impl Session<'_> {
+    fn measure_workload(&mut self, workload: &str) -> Result<(), Error> {
+        for (position, rate) in plan::rates(self.arguments).into_iter().enumerate() {
+            self.measure_case(workload, rate, position == 0)?;
+        }
+        let Some(slowest) = self.results.slowest_rate(workload) else { return Ok(()) };
+        self.arguments.percent.iter().try_for_each(|percent| {
+            let rate = format!("{:.2e}", (slowest * f64::from(*percent) / 100.0).max(1.0));
+            self.measure_case(workload, Some(&rate), false)
+        })
+    }
+
+    /// Runs all rounds of one workload at one rate. A configuration that fails gets no more rounds.
+    fn measure_case(
+        &mut self,
+        workload: &str,
+        rate: Option<&str>,
+        is_first: bool,
+    ) -> Result<(), Error> {
+        let mut order: Vec<&Configuration> = self.configurations.iter().collect();
+        for round in 1..=self.arguments.rounds {
+            for configuration in order.iter().take_while(|_| !interrupt::was_asked()) {
+                let (options, label) =
+                    (configuration.options(workload, rate)?, &configuration.label);
+                let rate = options.producing.rate;
+                if self.results.row(workload, rate, label).failure.is_some() {
+                    continue;
+                }
+                let title = results::title(workload, rate);
+                eprintln!("{title}, round {round} of {}: {label}", self.arguments.rounds);
+                let measured = self.measure(configuration, options, is_first && round == 1);
+                let row = self.results.row(workload, rate, label);
+                row.warnings.extend(configuration.warning.clone());
+                match measured {
+                    Ok(round) => row.add(round),
+                    Err(_) if interrupt::was_asked() => {}
+                    Err(error) => row.failure = Some(error.to_string()),
+                }
+                row.failure.iter().for_each(|failure| eprintln!("  failed: {failure}"));
+                page::write(&self.results, &self.folder)?;
+            }
+            // This way, a machine that gets slower or faster affects all configurations alike.
+            order.reverse();
+        }
+        Ok(())
+    }
+
+    fn measure(
+        &mut self,
+        configuration: &Configuration,
+        mut options: Options,
+        is_first: bool,
+    ) -> Result<Round, Error> {
+        self.runs += 1;
+        let name = format!("{:03}-{}", self.runs, configuration.label);
+        let name = name.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+        let mut nodes = None;
+        options.bootstrap_server = match &configuration.broker {
+            Broker::Running(address) => address.clone(),
+            Broker::Started(plan) => {
+                let started = Nodes::start(plan, &self.arguments.data_dir, &options)?;
+                nodes.insert(started).bootstrap.clone()
+            }
+        };
+        if nodes.is_none() && is_first && self.arguments.prewarm > 0 {
+            let duration = Some(self.arguments.prewarm.into());
+            crate::run::run(&Options { duration, warmup: 0.0, ..options.clone() })?;
+        }
+        // What the last run has left in the page cache must not be written during this one.
+        let _ = std::fs::File::open(&self.arguments.data_dir).map(rustix::fs::syncfs);
+        let path = self.folder.join(format!("{name:.100}.hlog"));
+        let report = crate::run::run(&Options { hdr_log: Some(path.clone()), ..options });
+        let exit = nodes.as_mut().and_then(|nodes| nodes.check_running().err());
+        let work = report?.work;
+        let p99 = work.latency.map_or("unknown".into(), |latency| time(latency.p99_us));
+        eprintln!("  {} msg/s, p99 {p99}", grouped(work.messages_per_second as u64));
+        let round = Round::merge(&[hdr_log::read(&path)?]);
+        Ok(Round { failure: exit.map(|error| error.to_string()).or(round.failure), ..round })
+    }
+}

@@ -1,0 +1,135 @@
+// Draws the comparison. page.rs puts uPlot and the constant `results` in front of this code.
+
+const COLOURS = [
+  '#2f7ed8', '#e8710a', '#1e9e6a', '#c43d8b', '#8a63d2', '#b59a00',
+  '#17a5b8', '#d93636', '#7a8794', '#6b9e1f', '#a5673f', '#4b56d2',
+];
+const VERDICTS = { unjudged: '', noise: ' within spread', better: ' better', worse: ' worse' };
+const LATENCIES = { produce: 'acknowledgement', 'end-to-end': 'producer to consumer', fetch: 'fetch' };
+
+const distinct = (values) => [...new Set(values)];
+const count = (length) => Array.from({ length }, (_, index) => index);
+const labels = distinct(results.cases.flatMap((it) => it.rows.map((row) => row.label)));
+const colour = (label) => COLOURS[labels.indexOf(label) % COLOURS.length];
+
+const compact = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 }).format;
+const time = (ms) => (ms < 1 ? `${compact(ms * 1000)} µs` : ms < 1000 ? `${compact(ms)} ms` : `${compact(ms / 1000)} s`);
+const LATENCY = { name: 'latency', format: time, isLogarithmic: true };
+
+function add(parent, tag, properties = {}) {
+  const into = typeof parent === 'string' ? document.getElementById(parent) : parent;
+  return into.appendChild(Object.assign(document.createElement(tag), properties));
+}
+
+function drawTable() {
+  const head = add('table', 'tr');
+  for (const [name, unit] of [['configuration', ''], ...results.columns]) {
+    add(add(head, 'th', { textContent: name, scope: 'col' }), 'small', { textContent: unit });
+  }
+  for (const { title, rows } of results.cases) {
+    add(add('table', 'tr'), 'th', { textContent: title, colSpan: results.columns.length + 1 });
+    for (const row of rows) {
+      const line = add('table', 'tr');
+      const name = add(line, 'th', { scope: 'row' });
+      add(name, 'span', { textContent: '■ ' }).style.color = colour(row.label);
+      name.append(row.label);
+      if (row.failed) add(name, 'span', { textContent: ' failed', className: 'worse' });
+      const rounds = row.timelines.length;
+      if (rounds > 0) add(name, 'small', { textContent: `${row.setup}, ${rounds} round${rounds > 1 ? 's' : ''}` });
+      for (const { median, range, ratio, verdict } of row.cells) {
+        const cell = add(line, 'td', { textContent: median || '–' });
+        add(cell, 'small', { textContent: range || '\u00a0' });
+        add(cell, 'small', { textContent: ratio + VERDICTS[verdict], className: verdict });
+      }
+    }
+  }
+}
+
+// `x` and `y` describe the axes, and `x.values` has the positions. Each line has a label and its values.
+function drawChart(parent, title, x, y, lines, style = () => ({})) {
+  const figure = add(parent, 'figure');
+  add(figure, 'figcaption', { textContent: title });
+  const shown = (axis) => (_, value) => (value == null ? '–' : axis.format(value));
+  const axis = (it, size) => ({
+    size,
+    stroke: getComputedStyle(document.body).color,
+    grid: { stroke: '#8882', width: 1 },
+    ticks: { show: false },
+    values: (_, ticks) => ticks.map((tick) => (tick == null ? '' : it.format(tick))),
+    ...(it.ticks && { splits: () => it.ticks }),
+  });
+  const size = () => ({ width: figure.clientWidth, height: 260 });
+  const chart = new uPlot({
+    ...size(),
+    padding: [12, 32, 0, 0],
+    scales: {
+      x: { time: false, distr: x.isLogarithmic ? 3 : 1 },
+      y: y.isLogarithmic ? { distr: 3 } : { range: (_, low, high) => [0, high * 1.05 || 1] },
+    },
+    axes: [axis(x, 30), axis(y, 64)],
+    series: [
+      { label: x.name, value: shown(x) },
+      ...lines.map(({ label }) => ({
+        label, stroke: colour(label), width: 2, value: shown(y), points: { show: x.values.length < 12 }, ...style(label),
+      })),
+    ],
+  }, [x.values, ...lines.map((line) => line.values)], figure);
+  new ResizeObserver(() => chart.setSize(size())).observe(figure);
+}
+
+function drawLatencies({ title, rows }, tag) {
+  const known = rows.filter((row) => row.latencies[tag]).map((row) => ({ label: row.label, ...row.latencies[tag] }));
+  if (known.length === 0) return;
+  const used = known.flatMap((row) => Object.keys(row.bars).map(Number));
+  const first = Math.min(...used) - 1;
+  const steps = count(Math.max(...used) + 2 - first).map((step) => first + step);
+  drawChart('latencies', `${title}: ${LATENCIES[tag]}, share of the messages`,
+    { ...LATENCY, values: steps.map((step) => 10 ** (step / results.stepsPerDecade)) },
+    { format: (share) => `${compact(share * 100)} %` },
+    known.map((row) => ({ label: row.label, values: steps.map((step) => (row.bars[step] ?? 0) / row.count) })),
+    (label) => ({ fill: `${colour(label)}26` }));
+  const nines = known[0].curve.map((_, step) => step / results.stepsPerDecade);
+  const percentile = (at) => `p${Number((100 - 100 / 10 ** at).toFixed(Math.max(0, Math.ceil(at) - 1)))}`;
+  drawChart('latencies', `${title}: ${LATENCIES[tag]}, by percentile`,
+    { name: 'percentile', values: nines, format: percentile, ticks: [Math.log10(2), 1, 2, 3, 4, 5] },
+    LATENCY, known.map((row) => ({ label: row.label, values: row.curve })));
+}
+
+function drawTimelines({ title, rows }) {
+  const rounds = Math.max(...rows.map((row) => row.timelines.length));
+  // One empty second separates the rounds.
+  const length = Math.max(0, ...rows.flatMap((row) => row.timelines.map((it) => it.length))) + 1;
+  if (length === 1) return;
+  const x = {
+    name: 'time',
+    values: count(rounds * length - 1),
+    ticks: rounds > 1 && count(rounds).map((round) => round * length),
+    format: (at) => `round ${Math.floor(at / length) + 1}${at % length ? `, ${at % length} s` : ''}`,
+  };
+  const lines = (figure) => rows.map(({ label, timelines }) => ({
+    label, values: x.values.map((at) => figure(timelines[Math.floor(at / length)]?.[at % length])),
+  }));
+  drawChart('timelines', `${title}: messages per second`, x, { format: compact }, lines((it) => it?.messages ?? null));
+  drawChart('timelines', `${title}: p99`, x, LATENCY, lines((it) => (it?.messages ? it.p99_ms : null)));
+}
+
+function drawRates(workload) {
+  const cases = results.cases.filter((it) => it.workload === workload && it.rate > 0).sort((a, b) => a.rate - b.rate);
+  if (cases.length < 2) return;
+  const x = { name: 'rate', values: cases.map((it) => it.rate), format: (rate) => `${compact(rate)}/s` };
+  for (const figure of ['p50', 'p99']) {
+    const values = (label) => cases.map((it) => it.rows.find((row) => row.label === label)?.[figure] ?? null);
+    drawChart('rates', `${workload}: ${figure}`, x, LATENCY, labels.map((label) => ({ label, values: values(label) })));
+  }
+}
+
+drawTable();
+for (const list of ['conclusions', 'warnings']) {
+  results[list].forEach((textContent) => add(list, 'li', { textContent }));
+}
+document.getElementById('origin').textContent = results.origin;
+for (const it of results.cases) {
+  Object.keys(LATENCIES).forEach((tag) => drawLatencies(it, tag));
+  drawTimelines(it);
+}
+distinct(results.cases.map((it) => it.workload)).forEach(drawRates);

@@ -1,0 +1,173 @@
+//! What a comparison has measured. A *case* is one workload at one rate. It has a *row* for each
+//! configuration, and each row has its *rounds*.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use hdrhistogram::Histogram;
+
+use super::spread::Spread;
+use crate::measure::hdr_log::Logged;
+use crate::measure::meter::histogram;
+use crate::report::{Report, grouped};
+
+/// One second of a round.
+#[derive(Clone, Copy, serde::Serialize)]
+pub struct Point {
+    pub messages: u64,
+    pub p99_ms: f64,
+}
+
+/// One run of one configuration, on all load machines together.
+pub struct Round {
+    /// The report of each load machine. There is at least one.
+    pub reports: Vec<Report>,
+    /// All samples of each kind of latency, by its tag.
+    pub latencies: BTreeMap<String, Histogram<u64>>,
+    /// The complete seconds of the producers, or of the consumers if there are no producers.
+    pub timeline: Vec<Point>,
+    pub failure: Option<String>,
+}
+
+impl Round {
+    /// Adds up the logs of machines that ran at the same time.
+    pub fn merge(logs: &[Logged]) -> Round {
+        let reports: Vec<Report> = logs.iter().map(|log| log.report.clone()).collect();
+        let failed = reports.iter().find(|report| !report.is_success());
+        let failure =
+            failed.map(|it| it.counts.failure.clone().unwrap_or("--verify failed".into()));
+        let began = reports.iter().map(|report| report.began).fold(f64::MAX, f64::min);
+        let mut round =
+            Round { reports, latencies: BTreeMap::new(), timeline: Vec::new(), failure };
+        let mut seconds = BTreeMap::new();
+        for Logged { report, intervals } in logs {
+            for interval in intervals {
+                let add = |to: &mut Histogram<u64>| to.add(&interval.latencies).expect("it grows");
+                add(round.latencies.entry(interval.tag.clone()).or_insert_with(histogram));
+                if interval.tag == round.tag()
+                    && interval.second < report.counts.seconds.round() as u64
+                {
+                    let second = interval.second + (report.began - began).round() as u64;
+                    add(seconds.entry(second).or_insert_with(histogram));
+                }
+            }
+        }
+        let point =
+            |it: &Histogram<u64>| Point { messages: it.len(), p99_ms: milliseconds(it, 0.99) };
+        Round { timeline: seconds.values().map(point).collect(), ..round }
+    }
+
+    /// The tag of the round's main latency.
+    pub fn tag(&self) -> &'static str {
+        if self.reports.iter().any(|it| it.has_producers) { "produce" } else { "fetch" }
+    }
+
+    /// Adds up a figure of the machines that produce, or of all if none does.
+    pub fn sum(&self, figure: fn(&Report) -> f64) -> f64 {
+        let counts = |report: &&Report| report.has_producers || self.tag() == "fetch";
+        self.reports.iter().filter(counts).map(figure).sum()
+    }
+
+    /// A count of the brokers divided by its seconds. All generators that can see it see the same.
+    pub fn per_second(&self, count: fn(&Report) -> Option<f64>) -> Option<f64> {
+        self.reports.iter().find_map(|report| Some(count(report)? / report.counts.seconds))
+    }
+
+    /// A percentile of the latency with this tag, in milliseconds.
+    pub fn percentile(&self, tag: &str, quantile: f64) -> Option<f64> {
+        self.latencies.get(tag).filter(|it| !it.is_empty()).map(|it| milliseconds(it, quantile))
+    }
+}
+
+/// A percentile of a histogram, in milliseconds with three decimals.
+pub fn milliseconds(latencies: &Histogram<u64>, quantile: f64) -> f64 {
+    latencies.value_at_quantile(quantile).div_ceil(1000) as f64 / 1e3
+}
+
+/// The rounds of one configuration in one case.
+#[derive(Default)]
+pub struct Row {
+    pub label: String,
+    pub rounds: Vec<Round>,
+    pub warnings: BTreeSet<String>,
+    pub failure: Option<String>,
+}
+
+impl Row {
+    /// Adds a round. One that Ctrl-C has cut short counts only if there is no other.
+    pub fn add(&mut self, round: Round) {
+        if !self.rounds.is_empty() && round.reports.iter().any(|report| report.stopped) {
+            return;
+        }
+        self.warnings.extend(round.reports.iter().flat_map(|report| report.warnings.clone()));
+        let first = &round.reports[0];
+        if round
+            .reports
+            .iter()
+            .any(|it| (it.began - first.began).abs() > first.counts.seconds / 10.0)
+        {
+            self.warnings.insert("The load machines did not start together.".into());
+        }
+        self.failure = self.failure.take().or(round.failure.clone());
+        self.rounds.push(round);
+    }
+
+    /// The values of a figure in the rounds that have it.
+    pub fn spread(&self, figure: impl Fn(&Round) -> Option<f64>) -> Option<Spread> {
+        Spread::of(self.rounds.iter().filter_map(figure))
+    }
+}
+
+/// One workload at one rate. The other rows are compared with the first.
+pub struct Case {
+    pub workload: String,
+    /// The messages per second, or 0 for full load.
+    pub rate: u64,
+    pub rows: Vec<Row>,
+}
+
+/// The name of a case.
+pub fn title(workload: &str, rate: u64) -> String {
+    match rate {
+        0 => format!("{workload} at full load"),
+        rate => format!("{workload} at {}/s", grouped(rate)),
+    }
+}
+
+/// All cases, in the order in which they were measured.
+#[derive(Default)]
+pub struct Results(pub Vec<Case>);
+
+impl Results {
+    /// Finds or adds a row.
+    pub fn row(&mut self, workload: &str, rate: u64, label: &str) -> &mut Row {
+        let new = Case { workload: workload.into(), rate, rows: Vec::new() };
+        let case = find_or_push(&mut self.0, |it| it.workload == workload && it.rate == rate, new);
+        let new = Row { label: label.into(), ..Row::default() };
+        find_or_push(&mut case.rows, |row| row.label == label, new)
+    }
+
+    /// All rows with their cases.
+    pub fn rows(&self) -> impl Iterator<Item = (&Case, &Row)> {
+        self.0.iter().flat_map(|case| case.rows.iter().map(move |row| (case, row)))
+    }
+
+    /// Whether any run has failed.
+    pub fn has_failures(&self) -> bool {
+        self.rows().any(|(_, row)| row.failure.is_some())
+    }
+
+    /// The lowest median rate that a configuration has reached in this workload at full load.
+    pub fn slowest_rate(&self, workload: &str) -> Option<f64> {
+        let rows = self.rows().filter(|(case, _)| case.workload == workload && case.rate == 0);
+        let rate = |round: &Round| Some(round.sum(|report| report.work.messages_per_second));
+        rows.filter_map(|(_, row)| Some(row.spread(rate)?.median())).reduce(f64::min)
+    }
+}
+
+fn find_or_push<T>(list: &mut Vec<T>, is_it: impl Fn(&T) -> bool, new: T) -> &mut T {
+    let position = list.iter().position(is_it).unwrap_or(list.len());
+    if position == list.len() {
+        list.push(new);
+    }
+    &mut list[position]
+}

@@ -1,0 +1,166 @@
+//! Measures the latency from the producers to each consumer group.
+//!
+//! Nothing is written into the messages. Instead, an acknowledgement and a read are matched by
+//! their offsets, in whichever order and on whichever workers they arrive. This works with
+//! compressed batches, and the consumers need not parse any record.
+//!
+//! Invariants: each acknowledged message becomes one sample for each group. Memory is bounded: if a
+//! group is very far behind, the oldest messages are given up with the time that they have waited.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, MutexGuard};
+
+use super::meter::{DueTimes, Meter, Nanos};
+
+/// The most batches of all partitions that wait for a group. They take about 400 MB.
+const BATCHES_MAX: usize = 1 << 21;
+/// The most reads that are remembered, of all partitions. Only those made while a batch was in
+/// flight are needed.
+const READS_MAX: usize = 1 << 16;
+/// Each partition may keep this many of both, however many partitions there are.
+const KEPT_MIN: usize = 64;
+
+/// The batches that are on their way from the producers to the groups.
+pub struct Arrivals(Vec<Mutex<Partition>>);
+
+/// An acknowledged batch.
+struct Batch {
+    due: DueTimes,
+    bytes: u64,
+    groups_missing: usize,
+}
+
+/// A group had read everything before the offset `end` at the time `at`.
+#[derive(Clone, Copy)]
+struct Read {
+    end: i64,
+    at: Nanos,
+}
+
+/// The state of one partition.
+pub struct Partition {
+    /// The batches that some group has not read, by the offset that follows each.
+    unread: BTreeMap<i64, Batch>,
+    /// The latest reads of each group.
+    reads: Vec<VecDeque<Read>>,
+    /// The offset that follows the last acknowledged message.
+    pub end: i64,
+    given_up: u64,
+    batches_max: usize,
+    reads_max: usize,
+}
+
+impl Arrivals {
+    /// Creates the state for partitions that are each read by `groups` groups.
+    pub fn new(partitions: usize, groups: usize) -> Arrivals {
+        let partition = |_| Partition {
+            unread: BTreeMap::new(),
+            reads: vec![VecDeque::new(); groups],
+            end: 0,
+            given_up: 0,
+            batches_max: KEPT_MIN.max(BATCHES_MAX / partitions),
+            reads_max: KEPT_MIN.max(READS_MAX / partitions),
+        };
+        Arrivals((0..partitions).map(partition).map(Mutex::new).collect())
+    }
+
+    /// Locks the partition with this number.
+    pub fn of(&self, partition: usize) -> MutexGuard<'_, Partition> {
+        self.0[partition].lock().expect("a panic ends the process")
+    }
+
+    /// Gives up what is still unread. Returns how many samples of the whole run were given up.
+    pub fn finish(&self, now: Nanos, meter: &mut Meter) -> u64 {
+        let finish = |number| {
+            let mut partition = self.of(number);
+            partition.keep_at_most(0, now, meter);
+            partition.given_up
+        };
+        (0..self.0.len()).map(finish).sum()
+    }
+}
+
+impl Partition {
+    /// The broker has acknowledged a batch of `bytes` at `base_offset`.
+    pub fn acknowledged(
+        &mut self,
+        now: Nanos,
+        base_offset: i64,
+        due: DueTimes,
+        bytes: u64,
+        meter: &mut Meter,
+    ) {
+        let end = base_offset.saturating_add_unsigned(due.count());
+        self.end = self.end.max(end);
+        let mut groups_missing = 0;
+        for reads in &self.reads {
+            if reads.back().is_some_and(|last| last.end >= end) {
+                meter.arrived(reads[reads.partition_point(|read| read.end < end)].at, &due, bytes);
+            } else {
+                groups_missing += 1;
+            }
+        }
+        if groups_missing > 0 {
+            self.unread.insert(end, Batch { due, bytes, groups_missing });
+            self.keep_at_most(self.batches_max, now, meter);
+        }
+    }
+
+    /// `group` has now read everything before `end`, which is more than it had read before.
+    pub fn read(&mut self, now: Nanos, group: usize, end: i64, meter: &mut Meter) {
+        let reads = &mut self.reads[group];
+        let before = reads.back().map_or(0, |last| last.end);
+        let complete = self.unread.extract_if(before + 1..=end, |_, batch| {
+            meter.arrived(now, &batch.due, batch.bytes);
+            batch.groups_missing -= 1;
+            batch.groups_missing == 0
+        });
+        complete.for_each(drop);
+        if reads.len() == self.reads_max {
+            reads.pop_front();
+        }
+        reads.push_back(Read { end, at: now });
+    }
+
+    fn keep_at_most(&mut self, batches: usize, now: Nanos, meter: &mut Meter) {
+        while self.unread.len() > batches
+            && let Some((_, batch)) = self.unread.pop_first()
+        {
+            (0..batch.groups_missing).for_each(|_| meter.waited(now, &batch.due));
+            self.given_up += batch.groups_missing as u64 * batch.due.count();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::measure::meter::MILLISECOND as MS;
+
+    #[test]
+    fn each_group_counts_from_the_due_time_whatever_comes_first() {
+        let (arrivals, meter) = (Arrivals::new(2, 3), &mut Meter::default());
+        for (millis, end) in [(3, 70), (5, 80), (6, 90)] {
+            arrivals.of(1).read(millis * MS, 0, end, meter);
+        }
+        arrivals.of(1).acknowledged(7 * MS, 70, DueTimes::at(MS, 10), 100, meter);
+        arrivals.of(0).read(8 * MS, 1, 80, meter);
+        arrivals.of(1).read(9 * MS, 1, 80, meter);
+        arrivals.of(1).read(10 * MS, 1, 90, meter);
+        assert_eq!((arrivals.finish(21 * MS, meter), meter.messages), (10, 20));
+        let samples = meter.latencies.iter_recorded();
+        let samples = samples.map(|it| (it.value_iterated_to() / MS, it.count_at_value()));
+        assert_eq!(samples.collect::<Vec<_>>(), [(4, 10), (8, 10), (20, 10)]);
+    }
+
+    #[test]
+    fn what_is_never_matched_takes_bounded_memory_and_is_still_counted() {
+        let (arrivals, meter) = (Arrivals::new(BATCHES_MAX / KEPT_MIN, 1), &mut Meter::default());
+        for offset in 1..=1000 {
+            arrivals.of(0).acknowledged(MS, offset, DueTimes::at(0, 1), 1, meter);
+            arrivals.of(1).read(MS, 0, offset, meter);
+        }
+        assert_eq!([arrivals.of(0).unread.len(), arrivals.of(1).reads[0].len()], [KEPT_MIN; 2]);
+        assert_eq!((arrivals.finish(MS, meter), meter.latencies.len()), (1000, 1000));
+    }
+}

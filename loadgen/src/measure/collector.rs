@@ -1,0 +1,90 @@
+//! Merges the seconds that the workers have measured.
+//!
+//! Histograms are merged, and percentiles are taken afterwards. An average of the workers'
+//! percentiles would hide a stall that only one worker saw.
+//!
+//! Invariant: a second is passed on as soon as every worker has closed it or has ended, so the
+//! collector holds only the few seconds by which the workers differ.
+
+use std::collections::BTreeMap;
+
+use super::hdr_log::HdrLog;
+use super::live::Live;
+use super::meter::Second;
+use crate::options::Options;
+
+/// A second that a worker has closed.
+pub struct Closed {
+    pub worker: usize,
+    /// The measurement begins with second 0. The seconds of the warm-up are negative.
+    pub number: i64,
+    pub second: Second,
+    /// Whether the worker has ended during this second.
+    pub is_last: bool,
+}
+
+/// The receiver of all workers' seconds.
+pub struct Collector<'a> {
+    options: &'a Options,
+    /// The last second that each worker has closed.
+    reached: Vec<i64>,
+    pending: BTreeMap<i64, Second>,
+    live: Option<Live>,
+    pub log: Option<HdrLog>,
+    /// The sum of the warm-up.
+    pub warm_up: Second,
+    /// The sum of all later seconds.
+    pub measured: Second,
+}
+
+impl<'a> Collector<'a> {
+    pub fn new(options: &'a Options, log: Option<HdrLog>) -> Collector<'a> {
+        let (reached, live) = (vec![i64::MIN; options.workers()], (!options.json).then(Live::new));
+        let (pending, warm_up, measured) = Default::default();
+        Collector { options, reached, pending, live, log, warm_up, measured }
+    }
+
+    /// Takes a second of one worker.
+    pub fn take(&mut self, Closed { worker, number, second, is_last }: Closed) {
+        self.reached[worker] = if is_last { i64::MAX } else { number };
+        self.pending.entry(number).or_default().add(&second);
+        let slowest = self.reached.iter().copied().min().unwrap_or(i64::MAX);
+        while let Some(first) = self.pending.first_entry().filter(|it| *it.key() <= slowest) {
+            let (number, second) = first.remove_entry();
+            if number < 0 { &mut self.warm_up } else { &mut self.measured }.add(&second);
+            let meters = match (self.options.has_producers(), self.options.consuming.groups) {
+                (true, 0) => vec![("produce", &second.produce)],
+                (true, _) => vec![("produce", &second.produce), ("end-to-end", &second.end_to_end)],
+                (false, _) => vec![("fetch", &second.fetch)],
+            };
+            if let (Some(log), Ok(number)) = (&mut self.log, u64::try_from(number)) {
+                meters.iter().for_each(|(tag, meter)| log.write(tag, number, &meter.latencies));
+            }
+            if let Some(live) = self.live.as_mut().filter(|_| slowest < i64::MAX) {
+                live.show(number, &meters, second.errors);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::measure::meter::{DueTimes, MILLISECOND};
+
+    #[test]
+    fn a_second_has_the_samples_of_all_workers_and_waits_only_for_those_that_run() {
+        let options = crate::workload::resolve(&["--json"], &[]).unwrap();
+        let mut collector = Collector { reached: vec![-9; 2], ..Collector::new(&options, None) };
+        // Worker 0 has 99 fast answers in each second, and worker 1 has a single slow one.
+        let passed_on = [(0, -1), (0, 0), (0, 1), (1, -1), (1, 0)].map(|(worker, number)| {
+            let (mut second, (millis, count)) = (Second::default(), [(1, 99), (500, 1)][worker]);
+            second.produce.arrived(millis * MILLISECOND, &DueTimes::at(0, count), 9);
+            collector.take(Closed { worker, number, second, is_last: (worker, number) == (1, 0) });
+            (collector.warm_up.produce.messages, collector.measured.produce.messages)
+        });
+        assert_eq!(passed_on, [(0, 0), (0, 0), (0, 0), (100, 0), (100, 199)]);
+        let latencies = &collector.measured.produce.latencies;
+        assert_eq!([0.5, 0.999].map(|it| latencies.value_at_quantile(it) / MILLISECOND), [1, 500]);
+    }
+}

@@ -1,0 +1,111 @@
+//! Writes and reads HdrHistogram's standard interval log, with one line per second for each kind of
+//! latency. HistogramLogAnalyzer, hdr-plot and the HdrHistogram libraries can read it too. The last
+//! line is a comment with the run's report.
+//!
+//! ```text
+//! #[Histogram log format version 1.3]
+//! "StartTimestamp","Interval_Length","Interval_Max","Interval_Compressed_Histogram"
+//! Tag=produce,0.000,1.000,12.345,HISTFAAA...        start s, length s, max ms, histogram of ns
+//! #Report: {"workload":"sticky",...}
+//! ```
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use hdrhistogram::Histogram;
+use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
+use hdrhistogram::serialization::{Deserializer, Serializer, V2DeflateSerializer};
+
+use crate::error::Error;
+use crate::report::Report;
+
+const HEAD: &str = "#[Histogram log format version 1.3]\n\
+    \"StartTimestamp\",\"Interval_Length\",\"Interval_Max\",\"Interval_Compressed_Histogram\"\n";
+const REPORT_PREFIX: &str = "#Report: ";
+
+/// A log that is being written. The first failure is kept until the end, so that a full disk does
+/// not disturb the run.
+pub struct HdrLog {
+    path: PathBuf,
+    file: io::Result<File>,
+    serializer: V2DeflateSerializer,
+}
+
+impl HdrLog {
+    /// Begins a new file.
+    pub fn create(path: &Path) -> Result<HdrLog, Error> {
+        let failed = |error| Error::io(format!("create {}", path.display()), error);
+        let file = Ok(File::create(path).map_err(failed)?);
+        let mut log = HdrLog { path: path.into(), file, serializer: V2DeflateSerializer::new() };
+        log.append(HEAD);
+        Ok(log)
+    }
+
+    /// Appends the `latencies` of one second. `tag` must not contain a comma or a space.
+    pub fn write(&mut self, tag: &str, second: u64, latencies: &Histogram<u64>) {
+        let mut bytes = Vec::new();
+        self.serializer.serialize(latencies, &mut bytes).expect("no count reaches 2^63");
+        let (max_ms, text) = (latencies.max() as f64 / 1e6, BASE64_STANDARD.encode(bytes));
+        self.append(&format!("Tag={tag},{second}.000,1.000,{max_ms:.3},{text}\n"));
+    }
+
+    /// Ends the log with the report, and returns the first failure.
+    pub fn finish(mut self, report: &Report) -> Result<(), Error> {
+        self.append(&format!("{REPORT_PREFIX}{}\n", report.json()));
+        self.file
+            .map(drop)
+            .map_err(|error| Error::io(format!("write {}", self.path.display()), error))
+    }
+
+    fn append(&mut self, text: &str) {
+        if let Ok(Err(error)) = self.file.as_mut().map(|file| file.write_all(text.as_bytes())) {
+            self.file = Err(error);
+        }
+    }
+}
+
+/// One line of a log.
+#[derive(Debug)]
+pub struct Interval {
+    /// The kind of latency: `produce`, `end-to-end` or `fetch`.
+    pub tag: String,
+    /// The second of the measurement, from 0.
+    pub second: u64,
+    /// The latencies, in nanoseconds.
+    pub latencies: Histogram<u64>,
+}
+
+/// The content of a log.
+#[derive(Debug)]
+pub struct Logged {
+    /// The run's report.
+    pub report: Report,
+    /// The seconds, in order.
+    pub intervals: Vec<Interval>,
+}
+
+/// Reads the log at `path`.
+///
+/// # Errors
+/// The file cannot be read, or it is not a complete log of this program.
+pub fn read(path: &Path) -> Result<Logged, Error> {
+    let failed = |error| Error::io(format!("read {}", path.display()), error);
+    let text = std::fs::read_to_string(path).map_err(failed)?;
+    let report = text.lines().last().and_then(|line| line.strip_prefix(REPORT_PREFIX));
+    let report = report.and_then(|json| serde_json::from_str(json).ok());
+    let incomplete = || failed(io::Error::other("it is not a complete log of --hdr-log"));
+    let mut logged = Logged { report: report.ok_or_else(incomplete)?, intervals: Vec::new() };
+    for (entry, number) in IntervalLogIterator::new(text.as_bytes()).zip(1..) {
+        let damaged = || failed(io::Error::other(format!("entry {number} is damaged")));
+        let LogEntry::Interval(line) = entry.map_err(|_| damaged())? else { continue };
+        let raw = BASE64_STANDARD.decode(line.encoded_histogram()).map_err(|_| damaged())?;
+        logged.intervals.push(Interval {
+            tag: line.tag().ok_or_else(damaged)?.as_str().into(),
+            second: line.start_timestamp().as_secs(),
+            latencies: Deserializer::new().deserialize(&mut &raw[..]).map_err(|_| damaged())?,
+        });
+    }
+    Ok(logged)
+}

@@ -1,0 +1,132 @@
+//! Sums up a run in its report, with the reasons to doubt its figures.
+
+use super::collector::Collector;
+use super::usage::Usage;
+use crate::machine::{self, Host};
+use crate::options::Options;
+use crate::report::{Counts, Latency, Report, Work};
+use crate::worker::Shared;
+
+/// A rate counts as missed if more than this fraction of the messages was overdue at the end.
+const OVERDUE_MAX: f64 = 0.05;
+/// At full load, the generator may be the limit from this fraction of its CPUs' time on.
+const OWN_CPU_MAX: f64 = 0.9;
+/// At a fixed rate, the generator's own delay matters from this fraction of the p99 on.
+const OWN_DELAY_MAX: f64 = 0.25;
+/// A machine counts as busy if others take more than this fraction of its CPU time.
+const OTHER_CPU_MAX: f64 = 0.1;
+/// By default, Linux writes dirty pages back after 30 to 35 s.
+const WRITE_BACK_SECONDS: f64 = 35.0;
+
+impl Report {
+    pub(crate) fn new(
+        shared: &Shared<'_>,
+        seen: &Collector<'_>,
+        counts: Counts,
+        usage: Usage,
+    ) -> Report {
+        let (options, Collector { measured, warm_up, .. }) = (shared.options, seen);
+        let (meter, before) = match options.has_producers() {
+            true => (&measured.produce, &warm_up.produce),
+            false => (&measured.fetch, &warm_up.fetch),
+        };
+        let (rate, elapsed) = (options.producing.rate, options.warmup + counts.seconds);
+        let messages_total = meter.messages + before.messages;
+        // With `--messages`, a slow broker makes the run longer instead.
+        let is_late = match options.seconds() {
+            Some(_) => counts.overdue as f64 > OVERDUE_MAX * meter.latencies.len() as f64,
+            None => (messages_total as f64) < (1.0 - OVERDUE_MAX) * rate as f64 * elapsed,
+        };
+        let has_caught_up = options.consuming.backlog > 0 && counts.caught_up_after <= elapsed;
+        let mut report = Report {
+            workload: workload_name(options),
+            setup: setup(shared),
+            rate,
+            began: shared.start().1.as_secs_f64() + options.warmup,
+            work: Work::of(meter, counts.seconds),
+            messages_total,
+            has_producers: options.has_producers(),
+            fetch: shared.arrivals.as_ref().map(|_| Work::of(&measured.fetch, counts.seconds)),
+            end_to_end_latency: Latency::of(&measured.end_to_end.latencies),
+            commit_latency: Latency::of(&measured.commit.latencies),
+            own_delay: Latency::of(&measured.own_delay.latencies),
+            caught_up_seconds: has_caught_up.then_some(counts.caught_up_after),
+            is_rate_missed: rate > 0 && (is_late || counts.unsent > 0),
+            counts,
+            usage,
+            stopped: crate::interrupt::was_asked(),
+            warnings: Vec::new(),
+            host: Host::here(),
+            version: machine::VERSION.into(),
+        };
+        report.warnings = report.doubts(options);
+        let is_short = options.messages.is_some_and(|expected| messages_total < expected);
+        if is_short && options.verify && !options.has_producers() && !report.stopped {
+            report
+                .counts
+                .failure
+                .get_or_insert(format!("only {messages_total} messages were read"));
+        }
+        report
+    }
+
+    fn doubts(&self, options: &Options) -> Vec<String> {
+        let Report { counts, usage, .. } = self;
+        let own_cpu = usage.own_cpu_seconds / counts.seconds / options.workers() as f64;
+        let other_cpu = usage.other_cpu_seconds / counts.seconds / self.host.cpus as f64;
+        let delays = self.own_delay.zip(self.work.latency);
+        let doubts = [
+            (self.is_rate_missed, "The rate was missed, so latency grows with the run's length."),
+            (
+                counts.unsent + counts.unanswered + counts.unread > 0,
+                "Some messages never arrived. They count only with their waiting time so far.",
+            ),
+            (
+                self.rate == 0 && own_cpu > OWN_CPU_MAX,
+                "The generator used over 90 % of its CPU time, so it may have been the limit.",
+            ),
+            (
+                delays.is_some_and(|(own, all)| own.p99_us > OWN_DELAY_MAX * all.p99_us),
+                "The generator itself was late by over a quarter of the p99. Give it more CPUs.",
+            ),
+            (
+                other_cpu > OTHER_CPU_MAX && counts.seconds > 1.0,
+                "The machine was busy: other programs or its host took over 10 % of the CPU time.",
+            ),
+            (
+                self.has_producers && options.warmup + counts.seconds < WRITE_BACK_SECONDS,
+                "The run was too short to see a flush. Linux flushes its page cache after 30 s.",
+            ),
+            (
+                options.consuming.backlog > 0 && self.caught_up_seconds.is_none(),
+                "The consumers did not catch up with the backlog.",
+            ),
+            (counts.retries > 0, "Some batches failed and were sent again."),
+            (self.stopped, "The run was stopped early."),
+        ];
+        doubts.iter().filter(|doubt| doubt.0).map(|doubt| doubt.1.into()).collect()
+    }
+}
+
+fn workload_name(options: &Options) -> String {
+    let stem = options.workload.as_ref().and_then(|it| std::path::Path::new(it).file_stem());
+    stem.map_or("custom".into(), |stem| stem.to_string_lossy().into())
+}
+
+fn setup(Shared { options, cluster, .. }: &Shared<'_>) -> String {
+    let sets = if options.topics.per_topic { cluster.topics.len() } else { 1 };
+    let counts = [
+        (cluster.view().addresses.len(), "broker"),
+        (cluster.topics.len(), "topic"),
+        (cluster.partitions(), "partition"),
+        (cluster.topics[0].replicas, "replica"),
+        (sets * options.producing.producers, "producer"),
+        (sets * options.consuming.groups, "group"),
+        (sets * options.consuming.groups * options.consuming.consumers, "consumer"),
+    ];
+    let parts = counts
+        .into_iter()
+        .filter(|it| it.0 > 0)
+        .map(|it| ringlog_client::counted(it.0, it.1, &format!("{}s", it.1)));
+    parts.collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,177 @@
+//! The blocking requests that prepare a run, with their failures in this program's words.
+//!
+//! Every data connection also starts as a `Control`, which connects, negotiates the API versions
+//! and then hands over its stream.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use mio::{Registry, Token};
+use ringlog_client::{CallError, Cause, Identity, Security, open_stream, requests};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::init_producer_id::InitProducerIdResponse;
+use ringlog_wire::api::list_offsets::{ListOffsetsRequest, ListOffsetsResponse};
+use ringlog_wire::api::{self, Api, find_coordinator};
+use ringlog_wire::message::Message;
+
+use super::connection::Connection;
+use crate::error::Error;
+use crate::options::Isolation;
+
+/// The client id in this program's requests.
+pub const CLIENT_ID: &str = "ringlog-loadgen";
+/// The time limit for connecting, and for each read and write on a blocking connection.
+const CONTROL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause between retries while a broker is not ready yet.
+const SETTLE_PAUSE: Duration = Duration::from_millis(50);
+
+/// The time after which the coordinator aborts a transaction. It is the default of Kafka's
+/// producer.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A blocking connection to one broker.
+#[derive(Debug)]
+pub struct Control {
+    connection: ringlog_client::Connection,
+    peer: String,
+}
+
+impl Control {
+    /// Connects, asks for the versions, and logs in if `security` has credentials.
+    pub fn connect(address: &str, security: &Security) -> Result<Control, Error> {
+        let failed = |error| explain(error, address);
+        let stream = open_stream(address, address, security.tls.as_ref(), CONTROL_TIMEOUT)
+            .map_err(|error| Error::io(format!("connect to {address}"), error))?;
+        let mut connection = ringlog_client::Connection::new(stream, CLIENT_ID);
+        let code = connection.ask_versions(api::api_versions::API.max).map_err(failed)?;
+        check(code, || format!("ApiVersions at {address}"))?;
+        if let Some(credentials) = &security.credentials {
+            connection.log_in(credentials).map_err(failed)?;
+        }
+        Ok(Control { connection, peer: address.to_owned() })
+    }
+
+    /// The level of a feature that is in force in the cluster; 0 when it is not known.
+    pub fn feature(&self, name: &str) -> i16 {
+        self.connection.feature(name)
+    }
+
+    /// Waits up to `timeout` for each response from now on.
+    pub fn with_timeout(self, timeout: Duration) -> Result<Control, Error> {
+        let set = self.connection.stream.socket.set_read_timeout(Some(timeout));
+        set.map(|()| self).map_err(|error| Error::io("set a timeout", error))
+    }
+
+    /// The highest version of `api` that both sides know.
+    pub fn negotiate(&self, api: &Api) -> Result<i16, Error> {
+        let Api { name, min, max, .. } = api;
+        self.connection.newest_version(api).ok_or_else(|| {
+            Error::Broker(format!("{} serves no version of {name} from {min} to {max}", self.peer))
+        })
+    }
+
+    /// The address that it is connected to.
+    pub fn peer(&self) -> &str {
+        &self.peer
+    }
+
+    /// Turns this connection into a non-blocking one, and registers it with the poll.
+    pub(super) fn attach(self, registry: &Registry, token: Token) -> Result<Connection, Error> {
+        Connection::new(self.connection.stream, &self.peer, registry, token)
+    }
+
+    /// Requests a producer id and epoch. An idempotent producer gets a new id. A transactional
+    /// producer keeps its id, and its open transaction is aborted.
+    pub fn init_producer_id(&mut self, id: Option<&str>) -> Result<Identity, Error> {
+        let request = requests::init_producer_id(id, TRANSACTION_TIMEOUT.as_millis() as i32);
+        let answer: InitProducerIdResponse = self.call(&api::init_producer_id::API, &request)?;
+        check(answer.error_code, || format!("InitProducerId at {}", self.peer))?;
+        Ok(Identity { id: answer.producer_id, epoch: answer.producer_epoch })
+    }
+
+    /// The address of the broker that coordinates a group or a transactional id.
+    pub fn find_coordinator(&mut self, key_type: i8, key: &str) -> Result<String, Error> {
+        let answer: find_coordinator::FindCoordinatorResponse =
+            self.call(&find_coordinator::API, &requests::find_coordinator(key_type, key))?;
+        // Up to version 3 the answer is about one key.
+        let (code, host, port) = match answer.coordinators.first() {
+            Some(one) => (one.error_code, &one.host, one.port),
+            None => (answer.error_code, &answer.host, answer.port),
+        };
+        check(code, || format!("FindCoordinator of {key} at {}", self.peer))?;
+        Ok(format!("{host}:{port}"))
+    }
+
+    /// The offset of each partition at a timestamp, under the given isolation level.
+    pub fn offsets(
+        &mut self,
+        topic: &str,
+        partitions: &[i32],
+        timestamp: i64,
+        isolation: Isolation,
+    ) -> Result<BTreeMap<i32, i64>, Error> {
+        let request = ListOffsetsRequest {
+            isolation_level: isolation.code(),
+            timeout_ms: CONTROL_TIMEOUT.as_millis() as i32,
+            ..requests::list_offsets(topic, partitions.iter().map(|index| (*index, timestamp)))
+        };
+        let answer: ListOffsetsResponse = self.call(&api::list_offsets::API, &request)?;
+        let mut offsets = BTreeMap::new();
+        for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+            let index = partition.partition_index;
+            check(partition.error_code, || format!("ListOffsets of {topic}-{index}"))?;
+            offsets.insert(index, partition.offset);
+        }
+        match partitions.iter().find(|partition| !offsets.contains_key(partition)) {
+            None => Ok(offsets),
+            Some(partition) => Err(Error::protocol(format!(
+                "ListOffsets of {topic}: asked for partition {partition}, the answer lacks it"
+            ))),
+        }
+    }
+
+    /// Sends a request in the highest version that both sides support, and returns the response.
+    pub fn call<R: Message>(&mut self, api: &Api, request: &impl Message) -> Result<R, Error> {
+        let version = self.negotiate(api)?;
+        self.connection.call(api, version, request).map_err(|error| explain(error, &self.peer))
+    }
+}
+
+fn explain(CallError { api, version, cause }: CallError, peer: &str) -> Error {
+    let what = format!("{api} v{version} at {peer}");
+    Error::Protocol(match cause {
+        Cause::Io(error) => return Error::io(what, error),
+        Cause::Login(why) => return Error::Broker(format!("{peer}: {why}")),
+        Cause::Size(error) => format!("{what}: {error}"),
+        Cause::OutOfOrder { sent, received } => {
+            format!("{what}: expected the answer to request {sent}, found {received}")
+        }
+        Cause::Decode(error) => format!("answer to {api} v{version} from {peer}: {error}"),
+    })
+}
+
+/// Reads the file of `--command-config`, and warns of the settings that have no effect.
+pub fn read_security(path: &str) -> Result<Security, String> {
+    Security::read(path, |warning| eprintln!("ringlog-loadgen: {path}: {warning}"))
+}
+
+/// Turns every error code except NONE into an `Error`.
+pub fn check(code: ErrorCode, what: impl FnOnce() -> String) -> Result<(), Error> {
+    if code.is_none() { Ok(()) } else { Err(Error::Refused(what(), code)) }
+}
+
+/// Repeats `attempt` while its error is temporary, for at most `timeout` or until Ctrl-C.
+pub fn retry<T>(
+    timeout: Duration,
+    mut attempt: impl FnMut() -> Result<T, Error>,
+) -> Result<T, Error> {
+    let deadline = Instant::now() + timeout;
+    loop {
+        let result = attempt();
+        let may_repeat = Instant::now() < deadline && !crate::interrupt::was_asked();
+        match result {
+            Err(error) if error.is_temporary() && may_repeat => std::thread::sleep(SETTLE_PAUSE),
+            result => return result,
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Opens connections for a worker, on other threads. Connecting, TLS and logging in can block for
+//! seconds, and the worker must go on measuring the other brokers meanwhile.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use mio::{Token, Waker};
+use ringlog_wire::ErrorCode;
+
+use super::control::Control;
+use crate::cluster::Cluster;
+use crate::error::Error;
+
+/// The other end of a link.
+#[derive(Clone, Debug)]
+pub enum Target {
+    /// The broker with this id.
+    Broker(i32),
+    /// The broker that FindCoordinator names for this key.
+    Coordinator { key_type: i8, key: String },
+}
+
+impl Target {
+    /// Connects, and blocks meanwhile.
+    pub fn connect(&self, cluster: &Cluster) -> Result<Control, Error> {
+        match self {
+            Target::Broker(id) => cluster.connect(*id),
+            Target::Coordinator { key_type, key } => {
+                cluster.connect_to(&cluster.connect_to_any()?.find_coordinator(*key_type, key)?)
+            }
+        }
+    }
+}
+
+/// The end of an attempt to connect the link with this token.
+pub type Dialed = (Token, Result<Control, Error>);
+
+/// A thread for each broker, and one for coordinators. Each starts when it is first needed.
+pub struct Dialer {
+    cluster: Arc<Cluster>,
+    waker: Arc<Waker>,
+    queues: BTreeMap<Option<i32>, Sender<(Token, Target)>>,
+    sender: Sender<Dialed>,
+    /// The attempts that have ended.
+    pub results: Receiver<Dialed>,
+}
+
+impl Dialer {
+    /// Creates a dialer that calls `waker` when it has results.
+    pub fn new(cluster: Arc<Cluster>, waker: Waker) -> Dialer {
+        let (sender, results) = channel();
+        Dialer { cluster, waker: Arc::new(waker), queues: BTreeMap::new(), sender, results }
+    }
+
+    /// Begins an attempt. Exactly one result will follow.
+    pub fn dial(&mut self, token: Token, target: &Target) {
+        let broker = if let Target::Broker(id) = target { Some(*id) } else { None };
+        let queue = self.queues.entry(broker).or_insert_with(|| {
+            let (queue, orders) = channel();
+            let (cluster, waker) = (Arc::clone(&self.cluster), Arc::clone(&self.waker));
+            let results = self.sender.clone();
+            std::thread::spawn(move || serve(&cluster, &orders, &results, &waker));
+            queue
+        });
+        queue.send((token, target.clone())).expect("the thread outlives the dialer");
+    }
+}
+
+fn serve(
+    cluster: &Cluster,
+    orders: &Receiver<(Token, Target)>,
+    results: &Sender<Dialed>,
+    waker: &Waker,
+) {
+    for (token, target) in orders {
+        let result = target.connect(cluster);
+        if let (Target::Broker(id), Err(_)) = (target, &result) {
+            // Each of the waiting attempts would take another timeout.
+            for (token, _) in orders.try_iter() {
+                let error = Error::Refused(format!("broker {id}"), ErrorCode::BrokerNotAvailable);
+                let _ = results.send((token, Err(error)));
+            }
+        }
+        if results.send((token, result)).is_err() {
+            return;
+        }
+        let _ = waker.wake();
+    }
+}

@@ -1,0 +1,94 @@
+//! The values of messages.
+
+use std::io::{Read, Write};
+use std::path::PathBuf;
+
+use fastrand::Rng;
+
+use crate::error::Error;
+
+/// Only this many bytes at the start of a sample file are read.
+const SAMPLE_BYTES_MAX: u64 = 16 << 20;
+
+const EVENTS: [&str; 6] = ["page_view", "click", "search", "add_to_cart", "checkout", "log_in"];
+const COUNTRIES: [&str; 8] = ["US", "DE", "IN", "BR", "JP", "GB", "FR", "NG"];
+const WORDS: [&str; 16] = [
+    "request", "served", "from", "cache", "user", "order", "payment", "retry", "upstream",
+    "timeout", "session", "product", "account", "updated", "region", "accepted",
+];
+
+/// `--payload`.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Payload {
+    /// Events of a click stream.
+    Json,
+    /// This fraction of each value is random, and the rest is zeros.
+    Random(f64),
+    /// The lines of this file, with their own sizes.
+    Sample(PathBuf),
+}
+
+impl std::str::FromStr for Payload {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Payload, Self::Err> {
+        match (text, text.strip_prefix("random:").map(str::parse)) {
+            ("json", _) => Ok(Payload::Json),
+            ("random", _) => Ok(Payload::Random(1.0)),
+            (_, Some(Ok(fraction @ 0.0..=1.0))) => Ok(Payload::Random(fraction)),
+            (_, Some(_)) => Err("expected a fraction from 0 to 1"),
+            (path, None) => Ok(Payload::Sample(path.into())),
+        }
+    }
+}
+
+impl Payload {
+    /// An endless series of values. Generated values have `bytes` bytes.
+    pub fn values(&self, bytes: usize) -> Result<Box<dyn Iterator<Item = Vec<u8>>>, Error> {
+        let mut random = Rng::with_seed(1);
+        Ok(match *self {
+            Payload::Json => Box::new((0..).map(move |number| event(&mut random, number, bytes))),
+            Payload::Random(fraction) => Box::new(std::iter::repeat_with(move || {
+                let mut value = vec![0; bytes];
+                random.fill(&mut value[..(bytes as f64 * fraction) as usize]);
+                value
+            })),
+            Payload::Sample(ref path) => {
+                let (mut text, name) = (Vec::new(), path.display());
+                std::fs::File::open(path)
+                    .and_then(|file| file.take(SAMPLE_BYTES_MAX).read_to_end(&mut text))
+                    .map_err(|error| Error::Usage(format!("--payload {name}: {error}")))?;
+                let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+                let lines: Vec<Vec<u8>> = lines.map(<[u8]>::to_vec).collect();
+                if lines.is_empty() {
+                    return Err(Error::Usage(format!("--payload {name}: the file is empty")));
+                }
+                Box::new(lines.into_iter().cycle())
+            }
+        })
+    }
+}
+
+/// An event with repeating field names, ids that do not repeat, and text. Below about 200 `bytes`
+/// it is cut off, and so is not valid JSON.
+fn event(random: &mut Rng, number: u64, bytes: usize) -> Vec<u8> {
+    let mut text = Vec::with_capacity(bytes);
+    let _ = write!(
+        text,
+        "{{\"time\":{},\"event\":\"{}\",\"user\":{},\"session\":\"{:016x}\",\"path\":\"/products/\
+         {}\",\"country\":\"{}\",\"status\":200,\"duration_ms\":{},\"message\":\"",
+        1_790_000_000_000 + number * 7 + random.u64(..7),
+        EVENTS[random.usize(..EVENTS.len())],
+        random.u32(..5_000_000),
+        random.u64(..),
+        random.u32(..20_000),
+        COUNTRIES[random.usize(..COUNTRIES.len())],
+        random.u32(..900),
+    );
+    while text.len() < bytes {
+        let _ = write!(text, "{} ", WORDS[random.usize(..WORDS.len())]);
+    }
+    text.truncate(bytes.saturating_sub(2));
+    text.extend(b"\"}".iter().take(bytes));
+    text
+}

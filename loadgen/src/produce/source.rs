@@ -1,0 +1,196 @@
+//! The application behind one producer: when its messages are due, and for which partitions.
+//!
+//! An *event* is one message. With `--batch-messages` it is one request's worth of full batches.
+//!
+//! Invariant: with a rate, the time of an event depends only on its number. The events of all
+//! producers together are evenly spaced.
+
+use fastrand::Rng;
+use ringlog_wire::batch::HEADER_BYTES;
+
+use super::accumulator::Accumulator;
+use super::batches::Batches;
+use super::keys::Sampler;
+use crate::measure::meter::{DueTimes, Meter, NEVER, Nanos, SECOND};
+use crate::options::Options;
+
+/// Kafka's default `buffer.memory`. Later messages stay due, as if `send()` were blocked.
+const BUFFER_BYTES: f64 = (32 << 20) as f64;
+/// The most events that all producers buffer together, which bounds the generator's memory.
+const EVENTS_MAX: u64 = 1 << 22;
+/// The most events of one call, so that a backlog does not keep a worker from its sockets.
+const EVENTS_PER_STEP: u64 = 4096;
+/// Events that are given up enter the histogram in at most this many groups.
+const GROUPS_MAX: u64 = 2000;
+
+enum Partitioner {
+    /// Full batches go to `width` partitions at once. All partitions take turns in a random order.
+    Fixed {
+        order: Vec<usize>,
+        next: usize,
+        width: usize,
+    },
+    Keyed(Sampler),
+    /// Kafka's choice for messages without keys (KIP-794). It moves on after `batch.size` bytes if
+    /// that leaves no open batch behind, and at the latest after twice as many.
+    Sticky {
+        partition: usize,
+        bytes: usize,
+        record_bytes: usize,
+        batch_bytes: usize,
+    },
+}
+
+/// The source of one producer's messages.
+pub struct Source {
+    partitioner: Partitioner,
+    random: Rng,
+    /// The time between two events. It is 0 at full load.
+    interval: f64,
+    /// The fraction of an interval by which this producer's events are shifted.
+    phase: f64,
+    next: u64,
+    /// The number of the first event that will not happen.
+    end: u64,
+    event_messages: u64,
+    /// No event happens while the producer has this many unacknowledged messages.
+    window: u64,
+    /// The last time at which the window was full. The wait until then is the broker's doing.
+    blocked_at: Nanos,
+    is_blocked: bool,
+}
+
+impl Source {
+    /// The source of producer `number` of `producers`, whose `partitions` have so many `leaders`.
+    pub fn new(
+        options: &Options,
+        batches: &Batches,
+        (number, producers): (u64, u64),
+        partitions: usize,
+        leaders: usize,
+    ) -> Source {
+        let (producing, mut random) = (&options.producing, Rng::new());
+        let width = producing.partitions_per_request.min(partitions);
+        let event_messages =
+            producing.batch_messages.map_or(1, |_| batches.capacity * width) as u64;
+        let partitioner = match (producing.batch_messages, Sampler::new(producing.keys)) {
+            (Some(_), _) => {
+                let mut order: Vec<usize> = (0..partitions).collect();
+                random.shuffle(&mut order);
+                Partitioner::Fixed { order, next: 0, width }
+            }
+            (None, Some(keys)) => Partitioner::Keyed(keys),
+            (None, None) => Partitioner::Sticky {
+                partition: random.usize(..partitions),
+                bytes: 0,
+                record_bytes: batches.record_bytes.ceil() as usize,
+                batch_bytes: producing.batch_bytes,
+            },
+        };
+        let in_flight = (producing.inflight * leaders) as u64 * event_messages;
+        let buffered = ((BUFFER_BYTES / batches.record_bytes) as u64)
+            .min(EVENTS_MAX / producers / width as u64 * event_messages);
+        let (interval, window) = match (producing.rate, producing.batch_messages) {
+            (0, Some(_)) => (0.0, in_flight),
+            (0, None) => (0.0, buffered.max(in_flight)),
+            (rate, _) => {
+                let seconds = (event_messages * producers) as f64 / rate as f64;
+                (seconds * SECOND as f64, buffered.max(in_flight))
+            }
+        };
+        let events = options.messages.map_or(u64::MAX, |all| all.div_ceil(event_messages));
+        Source {
+            partitioner,
+            random,
+            interval,
+            phase: number as f64 / producers as f64,
+            next: 0,
+            end: events.saturating_sub(number).div_ceil(producers),
+            event_messages,
+            window,
+            blocked_at: 0,
+            is_blocked: false,
+        }
+    }
+
+    fn time_of(&self, event: u64) -> Nanos {
+        ((event as f64 + self.phase) * self.interval) as Nanos
+    }
+
+    /// How many events are due before `time`.
+    fn due_before(&self, time: Nanos) -> u64 {
+        match self.interval > 0.0 {
+            true => self.end.min((time as f64 / self.interval - self.phase).ceil() as u64),
+            false => self.next,
+        }
+    }
+
+    /// Cancels the events that are not due before `time`, which has passed. Returns how many
+    /// messages are due and have not been admitted.
+    pub fn stop(&mut self, time: Nanos) -> u64 {
+        self.end = self.due_before(time).max(self.next);
+        (self.end - self.next) * self.event_messages
+    }
+
+    /// Whether all events have happened.
+    pub fn is_exhausted(&self) -> bool {
+        self.next == self.end
+    }
+
+    /// Cancels all events, and returns those that were due before `time`.
+    pub fn give_up(&mut self, time: Nanos) -> Vec<DueTimes> {
+        self.stop(time);
+        let (first, end) = (self.next, std::mem::replace(&mut self.end, self.next));
+        let step = (end - first).div_ceil(GROUPS_MAX).max(1);
+        let group = |start: u64| {
+            let events = step.min(end - start);
+            DueTimes::at(self.time_of(start + events / 2), events * self.event_messages)
+        };
+        (first..end).step_by(step as usize).map(group).collect()
+    }
+
+    /// Hands the messages that are due to the accumulator, and returns when to call again. `delay`
+    /// gets the time by which this call was late.
+    pub fn admit(&mut self, now: Nanos, to: &mut Accumulator, delay: &mut Meter) -> Nanos {
+        if std::mem::take(&mut self.is_blocked) {
+            self.blocked_at = now;
+        }
+        for _ in 0..EVENTS_PER_STEP {
+            let due = if self.interval > 0.0 { self.time_of(self.next) } else { now };
+            self.is_blocked = to.unacknowledged >= self.window;
+            if self.is_exhausted() || self.is_blocked {
+                return NEVER;
+            } else if due > now {
+                return due;
+            } else if self.interval > 0.0 {
+                delay.waited(now, &DueTimes::at(due.max(self.blocked_at), 1));
+            }
+            self.next += 1;
+            self.place(now, due, to);
+        }
+        now
+    }
+
+    fn place(&mut self, now: Nanos, due: Nanos, to: &mut Accumulator) {
+        let partitions = to.partitions();
+        match &mut self.partitioner {
+            Partitioner::Fixed { order, next, width } => {
+                for _ in 0..*width {
+                    to.append_full(now, order[*next], due);
+                    *next = (*next + 1) % partitions;
+                }
+            }
+            Partitioner::Keyed(keys) => {
+                to.append(now, (keys.draw(&mut self.random) % partitions as u64) as usize, due);
+            }
+            Partitioner::Sticky { partition, bytes, record_bytes, batch_bytes } => {
+                let limit = *batch_bytes * if to.has_open_batch(*partition) { 2 } else { 1 };
+                if *bytes >= limit {
+                    (*partition, *bytes) = (self.random.usize(..partitions), 0);
+                }
+                let is_new = to.append(now, *partition, due);
+                *bytes += *record_bytes + usize::from(is_new) * HEADER_BYTES;
+            }
+        }
+    }
+}

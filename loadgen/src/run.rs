@@ -1,0 +1,257 @@
+//! The course of one run: prepare the topics, start the workers, collect, and clean up.
+//!
+//! Invariant: all workers start at the same instant, after the last one has connected.
+
+use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, Barrier};
+
+use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::cluster::Cluster;
+use crate::cluster::topics::Temporary;
+use crate::cluster::watch::Directory;
+use crate::consume::Consumer;
+use crate::consume::reader::{Checks, Reader};
+use crate::error::Error;
+use crate::machine::on_cpus;
+use crate::measure::arrivals::Arrivals;
+use crate::measure::collector::{Closed, Collector};
+use crate::measure::hdr_log::HdrLog;
+use crate::measure::usage::Probe;
+use crate::net::control::retry;
+use crate::options::{Options, Start};
+use crate::produce::Producer;
+use crate::produce::batches::Batches;
+use crate::report::{Counts, Report};
+use crate::verify::ack_log::AckCheck;
+use crate::worker::{Shared, Worker};
+
+/// Runs a load with checked `options`.
+///
+/// # Errors
+/// The run could not start. A later failure is in the report, beside what was measured until then.
+pub fn run(options: &Options) -> Result<Report, Error> {
+    crate::interrupt::watch()?;
+    // A run that exceeds even the hard limit fails with the system's message.
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    match &options.cpus {
+        // The collector and the watchers must also keep off the broker's CPUs.
+        Some(cpus) => on_cpus(&cpus.0, || with_topics(options)),
+        None => with_topics(options),
+    }
+}
+
+fn new_id() -> u64 {
+    RandomState::new().hash_one(()) >> 24
+}
+
+fn with_topics(options: &Options) -> Result<Report, Error> {
+    let name = format!("loadgen-{:010x}", new_id());
+    let (mut cluster, mut made) = (Cluster::new(options), Temporary::default());
+    let opened = cluster.open_topics(options, &name, &mut made);
+    let cluster = Arc::new(cluster);
+    let result = opened.and_then(|()| {
+        let groups = 0..partition_sets(options, &cluster).len() * options.consuming.groups;
+        let groups: Vec<String> = groups.map(|number| format!("{name}-group-{number}")).collect();
+        if options.consuming.commit_ms > 0 {
+            made.groups.clone_from(&groups);
+        }
+        prepare_and_measure(options, &cluster, groups)
+    });
+    cluster.stop_watching();
+    if let Err(error) = cluster.delete(&made) {
+        eprintln!("ringlog-loadgen: please delete the topics and groups {name}*: {error}");
+    }
+    result
+}
+
+/// The sets of partitions that each have their own producers and groups.
+fn partition_sets(options: &Options, cluster: &Cluster) -> Vec<Range<usize>> {
+    match options.topics.per_topic {
+        true => cluster.topics.iter().map(|topic| topic.partitions.clone()).collect(),
+        false => std::iter::once(0..cluster.partitions()).collect(),
+    }
+}
+
+/// What was found out before the measurement.
+#[derive(Default)]
+struct Plan {
+    groups: Vec<String>,
+    /// Where the groups begin in each partition.
+    starts: Vec<i64>,
+    /// Where the groups end or begin again, if that is known in advance.
+    ends: Option<Vec<i64>>,
+    probe: Probe,
+    warnings: Vec<String>,
+}
+
+fn prepare_and_measure(
+    options: &Options,
+    cluster: &Arc<Cluster>,
+    groups: Vec<String>,
+) -> Result<Report, Error> {
+    let consuming = &options.consuming;
+    let offsets = |at| retry(options.timeout(), || cluster.offsets(at, consuming.isolation));
+    // This also waits until each leader of a new topic knows its role.
+    let starts = offsets(if options.start() == Start::Latest { LATEST } else { EARLIEST })?;
+    let directories = cluster.directories();
+    let mut plan = Plan { groups, starts, probe: Probe::find(&directories), ..Plan::default() };
+    let message_bytes = Batches::new(options, cluster.partitions())?.bytes_per_message();
+    let mut keep_free = if options.writes() { options.keep_free } else { 0 };
+    if keep_free > 0 && directories.iter().all(|directory| directory.free.is_none()) {
+        keep_free = 0;
+        plan.warnings
+            .push("The brokers do not tell their free space, so it was not watched.".into());
+    } else if keep_free > 0 {
+        let volumes = if plan.probe.has_one_device() { &directories[..1] } else { &directories };
+        check_space(options, cluster.topics[0].replicas, message_bytes, volumes)?;
+    }
+    cluster.watch(keep_free);
+    if consuming.backlog > 0 {
+        write_backlog(options, cluster, message_bytes)?;
+    }
+    if consuming.repeat || options.seconds().is_none() && options.messages.is_none() {
+        plan.ends = Some(offsets(LATEST)?);
+    }
+    if consuming.repeat && plan.ends.as_ref() == Some(&plan.starts) {
+        return Err(Error::Usage("--repeat: the topic has no messages to read".into()));
+    }
+    measure(options, cluster, plan)
+}
+
+/// Refuses a run that is known to write more than the `volumes` can take. The watchers stop the
+/// other runs in time: those at full load, and those whose retention may delete something.
+fn check_space(
+    options: &Options,
+    replicas: usize,
+    message_bytes: f64,
+    volumes: &[Directory],
+) -> Result<(), Error> {
+    let seconds = options.seconds().map(|seconds| seconds + options.warmup);
+    let scheduled = seconds.map(|seconds| (seconds * options.producing.rate as f64) as u64);
+    let messages = scheduled.into_iter().chain(options.messages).min().unwrap_or(0);
+    let may_delete = |key: &String| key.contains("retention") || key == "cleanup.policy";
+    let topics = &options.topics;
+    let stays = !topics.append && !topics.topic_config.iter().any(|(key, _)| may_delete(key));
+    let written = if stays && options.has_producers() { messages as f64 } else { 0.0 };
+    let needed = (written * message_bytes + options.consuming.backlog as f64) * replicas as f64;
+    let free = volumes.iter().filter_map(|volume| volume.free);
+    let room = free.map(|free| free.saturating_sub(options.keep_free) as f64).sum::<f64>();
+    if needed < room {
+        return Ok(());
+    }
+    Err(Error::Broker(format!(
+        "the disk would fill: the run needs at least {:.1} GB, and the brokers have {:.1} GB \
+         beyond the {:.1} GB of --keep-free",
+        needed / 1e9,
+        room / 1e9,
+        options.keep_free as f64 / 1e9
+    )))
+}
+
+/// Writes the `--backlog` at full speed.
+fn write_backlog(
+    options: &Options,
+    cluster: &Arc<Cluster>,
+    message_bytes: f64,
+) -> Result<(), Error> {
+    let backlog = options.consuming.backlog as f64;
+    eprintln!("Writing a backlog of {:.2} GB.", backlog / 1e9);
+    let mut filling = options.clone();
+    filling.messages = Some((backlog / message_bytes) as u64);
+    (filling.duration, filling.warmup, filling.hdr_log, filling.json) = (None, 0.0, None, true);
+    filling.producing.producers = options.producing.producers.max(1);
+    (filling.producing.rate, filling.consuming.groups) = (0, 0);
+    let failure = measure(&filling, cluster, Plan::default())?.counts.failure;
+    failure.map_or(Ok(()), |why| Err(Error::Broker(format!("writing the backlog: {why}"))))
+}
+
+fn measure(options: &Options, cluster: &Arc<Cluster>, plan: Plan) -> Result<Report, Error> {
+    let (workers, groups) = (options.workers(), options.consuming.groups);
+    let producers = partition_sets(options, cluster).len() * options.producing.producers;
+    let shared = &Shared {
+        options,
+        cluster: Arc::clone(cluster),
+        id: new_id(),
+        start: Default::default(),
+        arrivals: (producers * groups > 0).then(|| Arrivals::new(cluster.partitions(), groups)),
+        producers_running: producers.into(),
+        workers_running: workers.into(),
+        messages_read: 0.into(),
+        has_failed: false.into(),
+    };
+    let log = options.hdr_log.as_deref().map(HdrLog::create).transpose()?;
+    let (mut collector, connected) = (Collector::new(options, log), Barrier::new(workers + 1));
+    let work = |index: usize, sender: Sender<Closed>| {
+        if let Some(cpus) = &options.cpus {
+            // `run` has shown that the kernel allows these CPUs.
+            ringlog_shard::placement::pin(cpus.0[index]);
+        }
+        let worker = open_worker(shared, &plan, index, sender);
+        shared.has_failed.fetch_or(worker.is_err(), Ordering::Relaxed);
+        connected.wait();
+        worker.map(Worker::run)
+    };
+    let (counts, usage) = std::thread::scope(|scope| {
+        let (sender, seconds) = channel();
+        let senders = std::iter::repeat_n(sender, workers).enumerate();
+        let threads: Vec<_> = senders.map(|it| scope.spawn(move || work(it.0, it.1))).collect();
+        connected.wait();
+        let mut before = plan.probe.read();
+        for closed in seconds {
+            if closed.number == -1 {
+                before = plan.probe.read();
+            }
+            collector.take(closed);
+        }
+        let ended = threads.into_iter().map(|it| it.join().expect("a panic ends the process"));
+        (ended.collect::<Result<Vec<Counts>, Error>>(), plan.probe.read().since(before))
+    });
+    let mut counts = counts?.into_iter().reduce(Counts::plus).expect("a run has a worker");
+    counts.failure = cluster.view().failure.clone().or(counts.failure);
+    let mut report = Report::new(shared, &collector, counts, usage);
+    report.warnings.extend(plan.warnings);
+    if let Some(Err(error)) = collector.log.map(|log| log.finish(&report)) {
+        report.counts.failure.get_or_insert(error.to_string());
+    }
+    Ok(report)
+}
+
+/// Creates the worker with this `index`, and connects its share of the clients.
+fn open_worker<'a>(
+    shared: &'a Shared<'a>,
+    plan: &Plan,
+    index: usize,
+    collector: Sender<Closed>,
+) -> Result<Worker<'a>, Error> {
+    let Options { producing, consuming, .. } = shared.options;
+    let (sets, workers) =
+        (partition_sets(shared.options, &shared.cluster), shared.options.workers());
+    let mut worker = Worker::new(shared, index, collector)?;
+    let Worker { cx, clients, .. } = &mut worker;
+    let producers = sets.len() * producing.producers;
+    for number in (index..producers).step_by(workers) {
+        let partitions = sets[number / producing.producers].clone();
+        clients.push(Box::new(Producer::open(cx, clients.len(), number, producers, partitions)?));
+    }
+    for number in (index..plan.groups.len() * consuming.consumers).step_by(workers) {
+        let (group, member) = (number / consuming.consumers, number % consuming.consumers);
+        let own = sets[group / consuming.groups].clone().skip(member).step_by(consuming.consumers);
+        let end = |partition: usize| plan.ends.as_ref().map(|ends| ends[partition]);
+        let readers = own.map(|it| Reader::new(it, plan.starts[it], end(it))).collect();
+        let (name, group) = (&plan.groups[group], group % consuming.groups);
+        clients.push(Box::new(Consumer::open(cx, clients.len(), name, group, readers)?));
+    }
+    if shared.options.verify {
+        let sees_own_start = shared.options.writes() && shared.options.start() == Start::Latest;
+        let from_the_start = sees_own_start || plan.starts.iter().all(|start| *start == 0);
+        let mut acks = consuming.check_acks.as_deref().map(AckCheck::read).transpose()?;
+        cx.checks.resize_with(consuming.groups, || Checks::new(from_the_start, acks.take()));
+    }
+    Ok(worker)
+}

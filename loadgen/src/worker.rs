@@ -1,0 +1,367 @@
+//! One thread of a run: an event loop over its share of the producers and consumers.
+//!
+//! A message must not be sent late. So if the next step is less than `--spin-micros` away, the loop
+//! polls without sleeping. While it spins, the loop yields its core to other work, such as the
+//! kernel's completion of the broker's writes. Otherwise it would measure delays that it causes.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::io::{self, ErrorKind};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant, SystemTime};
+
+use mio::{Events, Poll, Registry, Token, Waker};
+use rustix::event::{PollFd, PollFlags, Timespec};
+
+use crate::cluster::Cluster;
+use crate::consume::reader::Checks;
+use crate::error::Error;
+use crate::measure::arrivals::Arrivals;
+use crate::measure::collector::Closed;
+use crate::measure::meter::{MILLISECOND, NEVER, Nanos, SECOND, Second, nanos};
+use crate::net::Readiness;
+use crate::net::dialer::Dialer;
+use crate::net::link::Link;
+use crate::options::Options;
+use crate::produce::batches::Batches;
+use crate::report::Counts;
+use crate::verify::ack_log::AckLog;
+
+/// How often a worker looks for new leaders, for Ctrl-C and for the end of the run.
+const TICK: Nanos = 10 * MILLISECOND;
+/// How long a run that is stopped early waits for its requests in flight.
+const STOP_TIMEOUT: Nanos = 5 * SECOND;
+/// After this long without a response, a client asks whether its partitions have a new leader.
+pub const SILENCE_MAX: Nanos = SECOND;
+/// How often a client looks for silent brokers and for timeouts.
+pub const CHECK_INTERVAL: Nanos = 200 * MILLISECOND;
+
+const WAKER: Token = Token(usize::MAX);
+const LINK_BITS: u32 = 16;
+/// The position of a client's link to its coordinator. The links to leaders count from 0.
+pub const COORDINATOR: usize = (1 << LINK_BITS) - 1;
+
+/// The token of the link at position `link` of the worker's client at position `client`.
+pub fn token(client: usize, link: usize) -> Token {
+    Token(client << LINK_BITS | link)
+}
+
+/// A producer or a consumer.
+pub trait Client {
+    /// Does what is due, and asks for the next call with [`Context::wake_at`]. A step also follows
+    /// each event of a link, and each change of the leaders or of [`Context::stop_at`].
+    fn step(&mut self, cx: &mut Context<'_>) -> Result<(), Error>;
+    /// The link at this position.
+    fn link(&mut self, link: usize) -> &mut Link;
+    /// Handles an event of the link at this position.
+    fn receive(&mut self, cx: &mut Context<'_>, link: usize, ready: Readiness)
+    -> Result<(), Error>;
+    /// Whether the client has nothing left to do. That never changes back.
+    fn is_finished(&self) -> bool;
+    /// Ends the run, also after a failure. What is still open counts with its waiting time.
+    fn finish(&mut self, cx: &mut Context<'_>);
+}
+
+/// What the workers of a run share.
+pub struct Shared<'a> {
+    pub options: &'a Options,
+    pub cluster: Arc<Cluster>,
+    /// The number that distinguishes this run from others. It has 40 bits.
+    pub id: u64,
+    /// The start of the warm-up. It is set when all workers have connected.
+    pub start: OnceLock<(Instant, SystemTime)>,
+    /// It exists if the run has both producers and consumers.
+    pub arrivals: Option<Arrivals>,
+    pub producers_running: AtomicUsize,
+    pub workers_running: AtomicUsize,
+    /// How many messages the consumers have read.
+    pub messages_read: AtomicU64,
+    pub has_failed: AtomicBool,
+}
+
+impl Shared<'_> {
+    /// When the run has started, also as the time since the Unix epoch. The first call starts it.
+    pub fn start(&self) -> (Instant, Duration) {
+        let (instant, wall) = self.start.get_or_init(|| (Instant::now(), SystemTime::now()));
+        (*instant, wall.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
+    }
+}
+
+/// What the clients of one worker share.
+pub struct Context<'a> {
+    pub shared: &'a Shared<'a>,
+    pub options: &'a Options,
+    pub cluster: &'a Cluster,
+    pub registry: Registry,
+    pub dialer: Dialer,
+    start: Instant,
+    /// The start in nanoseconds since the Unix epoch.
+    pub unix_start: u64,
+    pub now: Nanos,
+    /// When the warm-up ends.
+    pub begin_at: Nanos,
+    /// No message is due from this time on.
+    pub stop_at: Nanos,
+    /// How long the clients may catch up after they should have ended.
+    pub drain: Nanos,
+    wake: Nanos,
+    /// The leader of each partition, as of the count `changes` of [`Cluster::changes`].
+    pub leaders: Vec<i32>,
+    pub changes: u64,
+    pub second: Second,
+    pub counts: Counts,
+    last_error: Option<String>,
+    pub batches: Batches,
+    pub ack_log: Option<AckLog>,
+    /// What checks the messages of each group. It is empty without `--verify`.
+    pub checks: Vec<Checks>,
+}
+
+impl Context<'_> {
+    /// Updates `now`.
+    pub fn read_clock(&mut self) {
+        self.now = self.start.elapsed().as_nanos() as Nanos;
+    }
+
+    /// Asks for a step of the current client at this time or earlier.
+    pub fn wake_at(&mut self, at: Nanos) {
+        self.wake = self.wake.min(at);
+    }
+
+    /// Counts an error that will be retried, and has the leaders looked up again.
+    pub fn note_error(&mut self, name: &str, detail: &dyn std::fmt::Display) {
+        *self.counts.errors.entry(name.into()).or_default() += 1;
+        self.second.errors += 1;
+        self.last_error = Some(detail.to_string());
+        self.cluster.want_refresh();
+    }
+
+    /// Fails if something has been waiting `since` that time for longer than `--timeout`.
+    pub fn check_timeout(&self, since: Nanos, what: &str) -> Result<(), Error> {
+        let seconds = self.options.timeout;
+        if self.now <= since + nanos(seconds) {
+            return Ok(());
+        }
+        let last = self.last_error.as_ref().map(|error| format!(". The last error was: {error}"));
+        Err(Error::Broker(format!("{what} within {seconds} s{}", last.unwrap_or_default())))
+    }
+}
+
+/// The event loop.
+pub struct Worker<'a> {
+    index: usize,
+    poll: Poll,
+    pub cx: Context<'a>,
+    pub clients: Vec<Box<dyn Client>>,
+    /// The next step of each client. Other entries of `timers` are outdated.
+    wakes: Vec<Nanos>,
+    timers: BinaryHeap<Reverse<(Nanos, usize)>>,
+    /// The number of the second that is being measured.
+    number: i64,
+    collector: Sender<Closed>,
+    give_up_at: Nanos,
+}
+
+impl<'a> Worker<'a> {
+    /// Creates the worker with this index. The caller adds its clients.
+    pub fn new(
+        shared: &'a Shared<'a>,
+        index: usize,
+        collector: Sender<Closed>,
+    ) -> Result<Worker<'a>, Error> {
+        let (options, cluster) = (shared.options, &*shared.cluster);
+        let failed = |error| Error::io("create a poll", error);
+        let poll = Poll::new().map_err(failed)?;
+        let waker = Waker::new(poll.registry(), WAKER).map_err(failed)?;
+        let (begin_at, changes) = (nanos(options.warmup), cluster.changes());
+        let leaders = cluster.view().leaders.clone();
+        let cx = Context {
+            shared,
+            options,
+            cluster,
+            registry: poll.registry().try_clone().map_err(failed)?,
+            dialer: Dialer::new(Arc::clone(&shared.cluster), waker),
+            start: Instant::now(),
+            unix_start: 0,
+            now: 0,
+            begin_at,
+            stop_at: options.seconds().map_or(NEVER, |seconds| begin_at + nanos(seconds)),
+            drain: nanos(options.drain),
+            wake: NEVER,
+            leaders,
+            changes,
+            second: Second::default(),
+            counts: Counts::default(),
+            last_error: None,
+            batches: Batches::new(options, cluster.partitions())?,
+            ack_log: options.producing.ack_log.as_deref().map(AckLog::open).transpose()?,
+            checks: Vec::new(),
+        };
+        let (clients, wakes, timers) = Default::default();
+        let number = -(begin_at.div_ceil(SECOND) as i64);
+        Ok(Worker { index, poll, cx, clients, wakes, timers, number, collector, give_up_at: NEVER })
+    }
+
+    /// Runs the clients to their end. A failure is noted in the result, and stops all workers.
+    pub fn run(mut self) -> Counts {
+        let shared = self.cx.shared;
+        let (start, unix) = shared.start();
+        (self.cx.start, self.cx.unix_start) = (start, unix.as_nanos() as u64);
+        if let Err(error) = self.drive() {
+            shared.has_failed.store(true, Ordering::Relaxed);
+            self.cx.counts.failure = Some(error.to_string());
+        }
+        let Worker { mut cx, mut clients, index: worker, number, .. } = self;
+        clients.iter_mut().for_each(|client| client.finish(&mut cx));
+        let is_last = shared.workers_running.fetch_sub(1, Ordering::AcqRel) == 1;
+        if let Some(arrivals) = shared.arrivals.as_ref().filter(|_| is_last) {
+            cx.counts.unread = arrivals.finish(cx.now, &mut cx.second.end_to_end);
+        }
+        for checks in cx.checks {
+            cx.counts.verification.get_or_insert_default().add(checks.finish());
+        }
+        cx.counts.seconds = cx.now.saturating_sub(cx.begin_at) as f64 / SECOND as f64;
+        let _ = self.collector.send(Closed { worker, number, second: cx.second, is_last: true });
+        cx.counts
+    }
+
+    fn drive(&mut self) -> Result<(), Error> {
+        let options = self.cx.options;
+        let spin_micros = options.spin_micros.or(options.cpus.as_ref().map(|_| 1500));
+        let spin = Nanos::from(spin_micros.unwrap_or(0)) * 1000;
+        let (mut events, mut tick_at, mut finished) = (Events::with_capacity(1024), 0, 0);
+        self.wakes = vec![NEVER; self.clients.len()];
+        self.step_all()?;
+        loop {
+            self.cx.read_clock();
+            self.close_seconds();
+            if self.cx.now >= tick_at {
+                tick_at = self.cx.now + TICK;
+                self.tick()?;
+            }
+            let next = self.step_due()?;
+            finished += self.clients[finished..].iter().take_while(|it| it.is_finished()).count();
+            if finished == self.clients.len() || self.cx.now >= self.give_up_at {
+                return Ok(());
+            }
+            self.cx.read_clock();
+            let wait = next.saturating_sub(self.cx.now + spin).min(TICK);
+            match wait_for_events(&mut self.poll, &mut events, Duration::from_nanos(wait)) {
+                Ok(()) => {}
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) => return Err(Error::io("poll", error)),
+            }
+            if wait == 0 && events.is_empty() && next > self.cx.now {
+                std::thread::yield_now();
+            }
+            events.iter().try_for_each(|event| self.handle(event.token(), event.into()))?;
+        }
+    }
+
+    fn handle(&mut self, token: Token, ready: Readiness) -> Result<(), Error> {
+        let split = |token: Token| (token.0 >> LINK_BITS, token.0 & COORDINATOR);
+        if token != WAKER {
+            let (client, link) = split(token);
+            self.clients[client].receive(&mut self.cx, link, ready)?;
+            return self.step(client);
+        }
+        while let Ok((token, result)) = self.cx.dialer.results.try_recv() {
+            let (client, link) = split(token);
+            self.clients[client].link(link).dialed(&mut self.cx, result)?;
+            self.step(client)?;
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, client: usize) -> Result<(), Error> {
+        self.cx.read_clock();
+        self.clients[client].step(&mut self.cx)?;
+        // A client that wants to go on at once waits until the sockets have been polled.
+        let wake = std::mem::replace(&mut self.cx.wake, NEVER).max(self.cx.now + 1);
+        if wake < self.wakes[client] {
+            self.wakes[client] = wake;
+            self.timers.push(Reverse((wake, client)));
+        }
+        Ok(())
+    }
+
+    fn step_all(&mut self) -> Result<(), Error> {
+        (0..self.clients.len()).try_for_each(|client| self.step(client))
+    }
+
+    /// Steps the clients whose time has come, and returns the time of the next step.
+    fn step_due(&mut self) -> Result<Nanos, Error> {
+        let now = self.cx.now;
+        while let Some(&Reverse((at, client))) = self.timers.peek() {
+            if at > now {
+                return Ok(at);
+            }
+            self.timers.pop();
+            if self.wakes[client] == at {
+                self.wakes[client] = NEVER;
+                self.step(client)?;
+            }
+        }
+        Ok(NEVER)
+    }
+
+    fn close_seconds(&mut self) {
+        while self.cx.now as i64 - self.cx.begin_at as i64 >= (self.number + 1) * SECOND as i64 {
+            let (worker, second) = (self.index, std::mem::take(&mut self.cx.second));
+            let closed = Closed { worker, number: self.number, second, is_last: false };
+            self.collector.send(closed).expect("the collector outlives the workers");
+            self.number += 1;
+        }
+    }
+
+    fn tick(&mut self) -> Result<(), Error> {
+        let cx = &mut self.cx;
+        let (view, changes) = (cx.cluster.view(), cx.cluster.changes());
+        let mut has_news = changes != cx.changes;
+        if has_news {
+            cx.changes = changes;
+            cx.leaders.clone_from(&view.leaders);
+        }
+        let has_failed = view.failure.is_some() || cx.shared.has_failed.load(Ordering::Relaxed);
+        drop(view);
+        if self.give_up_at == NEVER && (has_failed || crate::interrupt::was_asked()) {
+            self.give_up_at = cx.now + STOP_TIMEOUT;
+            (cx.stop_at, cx.drain) = (cx.stop_at.min(cx.now), cx.drain.min(SECOND / 2));
+            has_news = true;
+        }
+        if has_news { self.step_all() } else { Ok(()) }
+    }
+}
+
+/// Waits for at most `wait`. mio rounds a timeout up to whole milliseconds, which would make a
+/// request late, so any other timeout is given to `ppoll`.
+fn wait_for_events(poll: &mut Poll, events: &mut Events, wait: Duration) -> io::Result<()> {
+    if wait.subsec_nanos().is_multiple_of(1_000_000) {
+        return poll.poll(events, Some(wait));
+    }
+    let timeout = Timespec::try_from(wait).expect("the wait is short");
+    rustix::event::poll(&mut [PollFd::new(poll.registry(), PollFlags::IN)], Some(&timeout))?;
+    poll.poll(events, Some(Duration::ZERO))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_is_not_rounded_up_and_ends_with_an_event() {
+        let (mut poll, mut events) = (Poll::new().unwrap(), Events::with_capacity(1));
+        let waker = mio::Waker::new(poll.registry(), mio::Token(0)).unwrap();
+        let mut wait = |micros| {
+            let began = Instant::now();
+            wait_for_events(&mut poll, &mut events, Duration::from_micros(micros)).unwrap();
+            (began.elapsed().as_micros(), events.iter().count())
+        };
+        // A busy machine may be late often, but not every time.
+        assert!((0..10_000).any(|_| matches!(wait(100), (100..1000, 0))));
+        waker.wake().unwrap();
+        assert!(matches!(wait(600_000_001), (..600_000_000, 1)));
+    }
+}

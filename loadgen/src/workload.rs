@@ -1,0 +1,125 @@
+//! Workload files, and how they combine with the command line.
+//!
+//! The keys of a TOML file are the long names of the [`Options`]. Those in its table `full-load`
+//! apply only without a rate, and those in `fixed-rate` only with one. A file is turned into
+//! options that precede the user's, so both are parsed and checked by the same code.
+
+use std::path::Path;
+
+use clap::{CommandFactory, Parser};
+use toml::{Table, Value};
+
+use crate::error::Error;
+use crate::options::Options;
+
+mod openmessaging;
+
+macro_rules! files {
+    ($($name:literal)*) => {
+        &[$(($name, include_str!(concat!("../workloads/", $name, ".toml")))),*]
+    };
+}
+
+/// The names and texts of the workloads that are built into the program.
+pub const BUILT_IN: &[(&str, &str)] = files! {
+    "sticky" "keyed" "wide" "single" "lz4" "zstd" "bulk" "fanout" "retention" "backlog" "replay"
+};
+
+/// The options that say where a run writes. A file from someone else must not choose that.
+const ONLY_ON_THE_COMMAND_LINE: [&str; 7] =
+    ["bootstrap-server", "command-config", "topic", "append", "keep-free", "hdr-log", "ack-log"];
+
+/// Whether a run has an option with this long name.
+pub fn is_option(name: &str) -> bool {
+    Options::command().get_arguments().any(|argument| argument.get_long() == Some(name))
+}
+
+/// The words that give `value` to the option `name`. A flag takes `true` or `false`.
+pub fn option_word(name: &str, value: &str) -> Option<String> {
+    let command = Options::command();
+    let mut flags = command.get_arguments().filter(|it| !it.get_action().takes_values());
+    match (flags.any(|flag| flag.get_long() == Some(name)), value) {
+        (true, "true") => Some(format!("--{name}")),
+        (true, "false") => None,
+        _ => Some(format!("--{name}={value}")),
+    }
+}
+
+/// Parses and checks the options of a run. The `words` of the command line override the workload
+/// that they name, and that overrides `defaults`.
+///
+/// # Errors
+/// [`Error::Usage`] says what is wrong with an option or with the file.
+pub fn resolve(defaults: &[&str], words: &[String]) -> Result<Options, Error> {
+    let parse = |file: &[String]| {
+        let given = file.iter().chain(words).map(String::as_str);
+        let all = ["ringlog-loadgen"].iter().chain(defaults).copied().chain(given);
+        Options::try_parse_from(all).map_err(|error| {
+            let text = error.to_string();
+            text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default().to_owned()
+        })
+    };
+    let mut options = parse(&[]).map_err(Error::Usage)?;
+    if let Some(name) = options.workload.take() {
+        let with_file = || {
+            let file = read(&name)?;
+            let has_rate = parse(&file.always)?.producing.rate > 0;
+            parse(&[file.always, if has_rate { file.fixed_rate } else { file.full_load }].concat())
+        };
+        options = with_file().map_err(|why| Error::Usage(format!("workload {name}: {why}")))?;
+    }
+    options.check()?;
+    Ok(options)
+}
+
+/// A workload file as words of a command line.
+#[derive(Default)]
+struct File {
+    always: Vec<String>,
+    full_load: Vec<String>,
+    fixed_rate: Vec<String>,
+}
+
+fn read(name: &str) -> Result<File, String> {
+    let text = match BUILT_IN.iter().find(|workload| workload.0 == name) {
+        Some((_, text)) => text.to_string(),
+        None => std::fs::read_to_string(name).map_err(|error| {
+            format!("{error}. `ringlog-loadgen workloads` lists the built-in workloads")
+        })?,
+    };
+    if name.ends_with(".yaml") || name.ends_with(".yml") {
+        let always = openmessaging::words(&text, Path::new(name))?;
+        return Ok(File { always, ..File::default() });
+    }
+    let mut table = text.parse::<Table>().map_err(|error| error.to_string())?;
+    let mut section = |name| match table.remove(name) {
+        Some(Value::Table(section)) => words(section),
+        Some(_) => Err(format!("`{name}` must be a table")),
+        None => Ok(Vec::new()),
+    };
+    let (full_load, fixed_rate) = (section("full-load")?, section("fixed-rate")?);
+    Ok(File { always: words(table)?, full_load, fixed_rate })
+}
+
+fn words(table: Table) -> Result<Vec<String>, String> {
+    let mut words = Vec::new();
+    for (key, value) in table {
+        if !is_option(&key) {
+            return Err(format!(
+                "unknown key `{key}`. `ringlog-loadgen run --help` lists the keys"
+            ));
+        }
+        if ONLY_ON_THE_COMMAND_LINE.contains(&key.as_str()) {
+            return Err(format!("`{key}` can only be given on the command line"));
+        }
+        let values = match value {
+            Value::Array(values) if key == "topic-config" => values,
+            value => vec![value],
+        };
+        for value in values {
+            let text = value.as_str().map_or_else(|| value.to_string(), String::from);
+            words.extend(option_word(&key, &text));
+        }
+    }
+    Ok(words)
+}

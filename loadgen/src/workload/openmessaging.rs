@@ -1,0 +1,75 @@
+//! Reads the workload files of the OpenMessaging Benchmark.
+
+use std::path::Path;
+
+use yaml_rust2::{Yaml, YamlLoader};
+
+/// The numeric keys, each with its option and the factor between their units.
+const NUMBERS: [(&str, &str, i64); 10] = [
+    ("topics", "topics", 1),
+    ("partitionsPerTopic", "partitions", 1),
+    ("messageSize", "message-bytes", 1),
+    ("subscriptionsPerTopic", "groups", 1),
+    ("consumerPerSubscription", "consumers", 1),
+    ("producersPerTopic", "producers", 1),
+    ("producerRate", "rate", 1),
+    ("consumerBacklogSizeGB", "backlog", 1 << 30),
+    ("testDurationMinutes", "duration", 60),
+    ("warmupDurationMinutes", "warmup", 60),
+];
+
+/// Translates the `text` of the file at `path` into options.
+pub fn words(text: &str, path: &Path) -> Result<Vec<String>, String> {
+    let documents = YamlLoader::load_from_str(text).map_err(|error| error.to_string())?;
+    let [file @ Yaml::Hash(entries)] = &documents[..] else {
+        return Err("expected one mapping of keys to values".into());
+    };
+    let is_randomized = file["useRandomizedPayloads"] == Yaml::Boolean(true);
+    let number = |value: &Yaml| value.as_f64().or(value.as_i64().map(|it| it as f64));
+    let mut words = vec!["--per-topic".to_owned(), "--warmup=60".to_owned()];
+    for (key, value) in entries {
+        let key = key.as_str().unwrap_or_default();
+        let wrong = |expected: &str| format!("`{key}`: expected {expected}");
+        match key {
+            "name" | "randomBytesRatio" => {}
+            // The generator's own pool of values has about the same size.
+            "randomizedPayloadPoolSize" => {}
+            "useRandomizedPayloads" if is_randomized => {
+                let fraction = number(&file["randomBytesRatio"]);
+                let fraction = fraction.ok_or(wrong("a number in `randomBytesRatio`"))?;
+                words.push(format!("--payload=random:{fraction}"));
+            }
+            "useRandomizedPayloads" => drop(value.as_bool().ok_or(wrong("true or false"))?),
+            "payloadFile" if is_randomized => {}
+            "payloadFile" => words.push(payload(value.as_str().ok_or(wrong("a path"))?, path)?),
+            "backlogDrainRatio" if number(value) == Some(1.0) => {}
+            "backlogDrainRatio" => {
+                return Err(wrong("1, because consumers read the whole backlog"));
+            }
+            "keyDistributor" => words.push(match value.as_str() {
+                Some("NO_KEY") => "--keys=none".into(),
+                Some("KEY_ROUND_ROBIN") => "--keys=cycle:10000".into(),
+                Some("RANDOM_NANO") => "--keys=uniform:10000".into(),
+                _ => return Err(wrong("NO_KEY, KEY_ROUND_ROBIN or RANDOM_NANO")),
+            }),
+            "consumerPerSubscription" if file["subscriptionsPerTopic"] == Yaml::Integer(0) => {}
+            _ => {
+                let known = NUMBERS.iter().find(|known| known.0 == key);
+                let (_, option, factor) = known.ok_or(format!("unknown key `{key}`"))?;
+                let amount = value.as_i64().ok_or(wrong("a whole number"))?;
+                words.push(format!("--{option}={}", amount.saturating_mul(*factor)));
+            }
+        }
+    }
+    Ok(words)
+}
+
+/// Finds the payload file. Its path starts at the benchmark's root, above the `workload` file.
+fn payload(file: &str, workload: &Path) -> Result<String, String> {
+    let workload = std::path::absolute(workload).map_err(|error| error.to_string())?;
+    let folders = workload.ancestors().skip(1).chain([Path::new(".")]);
+    match folders.map(|folder| folder.join(file)).find(|path| path.is_file()) {
+        Some(path) => Ok(format!("--payload={}", path.display())),
+        None => Err(format!("`payloadFile`: no folder above the workload file has {file}")),
+    }
+}
