@@ -3,7 +3,7 @@
 //! The partitions of all topics are numbered consecutively, and the rest of this crate knows a
 //! partition by that *number*. With one topic, it equals the partition's index.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard};
@@ -59,6 +59,8 @@ pub struct View {
     /// How often workers have asked for new metadata.
     refreshes_wanted: u64,
     is_over: bool,
+    /// The address that has last answered [`Cluster::connect_to_any`].
+    last_good: Option<String>,
 }
 
 /// The brokers and topics of a run.
@@ -149,12 +151,18 @@ impl Cluster {
         Control::connect(address, &self.security)
     }
 
-    /// Opens a blocking connection to the first broker that answers.
+    /// Opens a blocking connection to the first broker that answers. The next call begins with that
+    /// broker, so that one which hangs costs only one timeout.
     pub fn connect_to_any(&self) -> Result<Control, Error> {
-        let known: Vec<String> = self.view().addresses.values().cloned().collect();
-        let mut others = self.bootstrap[1..].iter().chain(&known);
-        self.connect_to(&self.bootstrap[0])
-            .or_else(|error| others.find_map(|address| self.connect_to(address).ok()).ok_or(error))
+        let view = self.view();
+        let first = view.last_good.as_ref().unwrap_or(&self.bootstrap[0]).clone();
+        let all = self.bootstrap.iter().chain(view.addresses.values());
+        let others: BTreeSet<String> = all.filter(|address| **address != first).cloned().collect();
+        drop(view);
+        let another = |error| others.iter().find_map(|it| self.connect_to(it).ok()).ok_or(error);
+        let control = self.connect_to(&first).or_else(another)?;
+        self.view().last_good = Some(control.peer().into());
+        Ok(control)
     }
 
     /// Asks for the metadata of these topics, and notes the addresses of the brokers.

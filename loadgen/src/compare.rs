@@ -177,7 +177,7 @@ impl Session<'_> {
                     continue;
                 }
                 let title = results::title(workload, rate);
-                eprintln!("{title}, round {round} of {}: {label}", self.arguments.rounds);
+                say!("{title}, round {round} of {}: {label}", self.arguments.rounds);
                 let measured = self.measure(configuration, options, is_first && round == 1);
                 let row = self.results.row(workload, rate, label);
                 row.warnings.extend(configuration.warning.clone());
@@ -186,7 +186,7 @@ impl Session<'_> {
                     Err(_) if interrupt::was_asked() => {}
                     Err(error) => row.failure = Some(error.to_string()),
                 }
-                row.failure.iter().for_each(|failure| eprintln!("  failed: {failure}"));
+                row.failure.iter().for_each(|failure| say!("  failed: {failure}"));
                 page::write(&self.results, &self.folder)?;
             }
             // This way, a machine that gets slower or faster affects all configurations alike.
@@ -223,7 +223,7 @@ impl Session<'_> {
         let exit = nodes.as_mut().and_then(|nodes| nodes.check_running().err());
         let work = report?.work;
         let p99 = work.latency.map_or("unknown".into(), |latency| time(latency.p99_us));
-        eprintln!("  {} msg/s, p99 {p99}", grouped(work.messages_per_second as u64));
+        say!("  {} msg/s, p99 {p99}", grouped(work.messages_per_second as u64));
         let round = Round::merge(&[hdr_log::read(&path)?]);
         Ok(Round { failure: exit.map(|error| error.to_string()).or(round.failure), ..round })
     }

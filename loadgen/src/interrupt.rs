@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 
 use crate::error::Error;
@@ -11,7 +11,7 @@ use crate::error::Error;
 /// Whether a signal has arrived. The flag is global because signals belong to the whole process.
 static ASKED: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 
-/// Installs the handlers for SIGINT and SIGTERM. Later calls do nothing.
+/// Installs the handlers for SIGINT, SIGTERM and SIGHUP. Later calls do nothing.
 pub fn watch() -> Result<(), Error> {
     let asked = &Arc::default();
     if ASKED.set(Arc::clone(asked)).is_err() {
@@ -23,7 +23,24 @@ pub fn watch() -> Result<(), Error> {
             .and_then(|_| flag::register(signal, Arc::clone(asked)))
             .map_err(|error| Error::io("watch for signals", error))?;
     }
+    // A closed terminal can send this signal twice. Under `nohup`, it has to stay ignored.
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    if ignored.and_then(|it| u64::from_str_radix(it.trim(), 16).ok()).is_some_and(|it| it & 1 == 0)
+    {
+        flag::register(SIGHUP, Arc::clone(asked))
+            .map_err(|it| Error::io("watch for SIGHUP", it))?;
+    }
     Ok(())
+}
+
+/// Fails if a signal has come.
+pub(crate) fn check() -> Result<(), Error> {
+    if was_asked() {
+        Err(Error::io("start", std::io::ErrorKind::Interrupted.into()))
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether a signal has come.

@@ -15,6 +15,14 @@
 // This program is a client, so it uses clocks, sockets and files directly.
 #![allow(clippy::disallowed_methods)]
 
+/// Like `eprintln!`, but a closed terminal or pipe does not end a run before it has cleaned up.
+macro_rules! say {
+    ($($line:tt)*) => {{
+        let line = format!($($line)*) + "\n";
+        let _ = std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes());
+    }};
+}
+
 mod cluster;
 pub mod compare;
 mod consume;

@@ -35,12 +35,14 @@ enum Command {
     },
 }
 
+const CONSUME: &[&str] = &["--producers=0", "--groups=1", "--commit-ms=0"];
+
 fn main() -> ExitCode {
     ringlog_loadgen::abort_on_panic();
     let result = match Command::parse() {
         Command::Run(Options { workload: None, .. }) => measure(&["sticky"]),
         Command::Run(_) | Command::Produce(_) => measure(&[]),
-        Command::Consume(_) => measure(&["--producers=0", "--groups=1", "--commit-ms=0"]),
+        Command::Consume(_) => measure(CONSUME),
         Command::EndToEnd(_) => measure(&["--groups=1"]),
         Command::Compare(arguments) => {
             compare::run(&arguments).map(|it| (it.text, it.has_failed.into()))
@@ -66,6 +68,9 @@ fn measure(defaults: &[&str]) -> Result<(String, u8), Error> {
     let words = words.collect::<Result<Vec<_>, _>>();
     let words = words.map_err(|word| Error::Usage(format!("{word:?} is not UTF-8")))?;
     let options = workload::resolve(defaults, &words)?;
+    if defaults == CONSUME && options.writes() {
+        return Err(Error::Usage("this workload writes, so use `run` instead of `consume`".into()));
+    }
     let report = run::run(&options)?;
     let code = if report.is_success() { 3 * u8::from(report.is_rate_missed) } else { 1 };
     Ok((if options.json { report.json() } else { report.text() }, code))

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Parser, ValueEnum};
+use clap::{ArgAction, Parser, ValueEnum};
 use ringlog_client::Security;
 use ringlog_wire::batch::Compression;
 
@@ -95,7 +95,8 @@ pub struct Options {
     #[arg(long, default_value = "2G", value_name = "BYTES", value_parser = parse_amount)]
     pub keep_free: u64,
     /// Write messages with sequence numbers and checksums, and check them when reading
-    #[arg(long)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(action = ArgAction::Set, default_value_t = false)]
     pub verify: bool,
     /// Run one worker on each of these CPUs, such as 1 or 4-7,12 [default: one unpinned worker]
     #[arg(long, alias = "cpu", value_name = "LIST", value_parser = parse_cpus)]
@@ -143,7 +144,8 @@ pub struct TopicOptions {
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair)]
     pub topic_config: Vec<(String, String)>,
     /// Give each topic its own --producers and --groups. Otherwise each of them uses all topics
-    #[arg(long)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(action = ArgAction::Set, default_value_t = false)]
     pub per_topic: bool,
 }
 
@@ -165,15 +167,12 @@ pub struct Producing {
     #[arg(long)]
     pub payload: Option<Payload>,
     /// The keys, which choose the partitions: none, uniform:COUNT, cycle:COUNT or
-    /// `zipf:COUNT[,EXPONENT]`
+    /// `zipf:COUNT[:EXPONENT]`
     #[arg(long, default_value = "none")]
     pub keys: Keys,
     /// none, gzip, snappy, lz4 or zstd
     #[arg(long, default_value = "none", value_name = "CODEC", value_parser = parse_compression)]
     pub compression: Compression,
-    /// Compress each batch anew, with new keys. Otherwise compressed batches are reused
-    #[arg(long)]
-    pub fresh: bool,
     /// Which replicas must have a batch before it is acknowledged
     #[arg(long, default_value = "all")]
     pub acks: Acks,
@@ -219,7 +218,8 @@ pub struct Consuming {
     #[arg(long, default_value_t = 0, value_name = "BYTES", value_parser = parse_amount)]
     pub backlog: u64,
     /// Without producers, read the same messages again and again
-    #[arg(long)]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(action = ArgAction::Set, default_value_t = false)]
     pub repeat: bool,
     /// How often each consumer commits its offsets. 0 means never
     #[arg(long, default_value_t = 5000, value_name = "MILLISECONDS")]
@@ -298,7 +298,16 @@ impl Options {
         let is_acknowledged = producing.acks != Acks::None;
         let has_transactions = producing.transactional.is_some();
         let reads = consuming.groups > 0;
+        let has_even_keys = match producing.keys {
+            Keys::None => true,
+            Keys::Uniform(count) | Keys::Cycle(count) => count >= topics.partitions as u64,
+            Keys::Zipf(..) => false,
+        };
         let rules = [
+            (
+                has_even_keys || producing.batch_messages.is_none(),
+                "these --keys load the partitions unevenly: use --linger-ms, not --batch-messages",
+            ),
             (self.duration != Some(0.0), "--duration must be above 0"),
             (self.timeout > 0.0, "--timeout must be above 0"),
             (self.has_producers() || reads, "--producers or --groups must be above 0"),

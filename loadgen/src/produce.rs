@@ -19,7 +19,7 @@ use self::source::Source;
 use self::transactions::Transactions;
 use crate::cluster::NO_LEADER;
 use crate::error::{Error, is_retriable};
-use crate::measure::meter::{DueTimes, NEVER, Nanos, nanos};
+use crate::measure::meter::{DueTimes, NEVER, Nanos, SECOND, nanos};
 use crate::net::Readiness;
 use crate::net::control::retry;
 use crate::net::dialer::Target;
@@ -65,14 +65,15 @@ struct State {
     acknowledged_at: Nanos,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 enum Phase {
     Running,
     /// The run is over, and the producer sends what was due until then.
     Draining,
     /// The time for that is over too, and the producer only waits for what it has sent.
     Settling,
-    Finished,
+    /// The producer has ended at this time.
+    Finished(Nanos),
 }
 
 /// One producer.
@@ -242,7 +243,7 @@ fn count_given_up(cx: &mut Context<'_>, due: &DueTimes, was_sent: bool) {
 
 impl Client for Producer {
     fn step(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
-        if self.phase == Phase::Finished {
+        if self.is_finished() {
             return Ok(());
         }
         if self.check_at <= cx.now {
@@ -262,7 +263,7 @@ impl Client for Producer {
                 self.phase = Phase::Settling;
                 self.give_up(cx, false);
             }
-            Phase::Draining | Phase::Settling | Phase::Finished => {}
+            Phase::Draining | Phase::Settling | Phase::Finished(_) => {}
         }
         let next = self.source.admit(cx.now, &mut self.state.accumulator, &mut cx.second.own_delay);
         cx.wake_at(next.max(cx.now + self.admission_interval));
@@ -274,7 +275,7 @@ impl Client for Producer {
             transactions.step(cx, *identity, accumulator.unsettled == 0, is_done)?;
         }
         if is_done && !transactions.as_ref().is_some_and(Transactions::is_open) {
-            self.phase = Phase::Finished;
+            self.phase = Phase::Finished(cx.now);
             cx.shared.producers_running.fetch_sub(1, Ordering::Release);
         }
         Ok(())
@@ -322,7 +323,7 @@ impl Client for Producer {
     }
 
     fn is_finished(&self) -> bool {
-        self.phase == Phase::Finished
+        matches!(self.phase, Phase::Finished(_))
     }
 
     fn finish(&mut self, cx: &mut Context<'_>) {
@@ -330,6 +331,8 @@ impl Client for Producer {
         let in_flight = self.routes.iter().flat_map(|route| route.in_flight.iter().flatten());
         in_flight.for_each(|batch| count_given_up(cx, &batch.due, true));
         let (counts, served) = (&mut cx.counts, self.state.served);
+        let ended_at = if let Phase::Finished(at) = self.phase { at } else { cx.now };
+        counts.produced_after = counts.produced_after.max(ended_at as f64 / SECOND as f64);
         counts.served_least = counts.served_least.into_iter().chain([served]).min();
         counts.served_most = counts.served_most.max(Some(served));
     }

@@ -55,9 +55,11 @@ pub struct Work {
     pub requests: u64,
     /// The bytes of their batches, after compression.
     pub bytes: u64,
-    /// The messages divided by [`Counts::seconds`].
+    /// The seconds until they had ended.
+    pub duration: f64,
+    /// The messages divided by the duration.
     pub messages_per_second: f64,
-    /// The millions of bytes divided by [`Counts::seconds`].
+    /// The millions of bytes divided by the duration.
     pub megabytes_per_second: f64,
     /// The latency of acknowledgements, or of fetches.
     pub latency: Option<Latency>,
@@ -76,17 +78,19 @@ impl Work {
             batches,
             requests,
             bytes,
+            duration: seconds,
             messages_per_second,
             megabytes_per_second,
             latency,
         }
     }
 
-    fn line(&self, verb: &str, seconds: f64) -> String {
+    fn line(&self, verb: &str) -> String {
         format!(
-            "{} messages {verb} in {seconds:.2} s: {} msg/s, {:.1} MB/s, {:.1} batches of {:.1} \
+            "{} messages {verb} in {:.2} s: {} msg/s, {:.1} MB/s, {:.1} batches of {:.1} \
              messages in a request",
             grouped(self.messages),
+            self.duration,
             grouped(self.messages_per_second as u64),
             self.megabytes_per_second,
             self.batches as f64 / self.requests.max(1) as f64,
@@ -100,6 +104,9 @@ impl Work {
 pub struct Counts {
     /// The time from the end of the warm-up until the last response.
     pub seconds: f64,
+    /// The seconds from the start until the last producer had ended.
+    #[serde(skip)]
+    pub(crate) produced_after: f64,
     /// The messages that were due and not acknowledged when `--duration` ended.
     pub overdue: u64,
     /// The messages that were due and never sent.
@@ -140,6 +147,7 @@ impl Counts {
         }
         Counts {
             seconds: self.seconds.max(other.seconds),
+            produced_after: self.produced_after.max(other.produced_after),
             overdue: self.overdue + other.overdue,
             unsent: self.unsent + other.unsent,
             unanswered: self.unanswered + other.unanswered,
@@ -221,10 +229,10 @@ impl Report {
             false => ["consume", "read", "fetch"],
         };
         let seconds = counts.seconds;
-        let mut lines = vec![self.setup.clone(), format!("{name}: {}", work.line(verb, seconds))];
+        let mut lines = vec![self.setup.clone(), format!("{name}: {}", work.line(verb))];
         lines.extend(work.latency.map(|it| format!("{latency} latency: {it}")));
         lines.extend(self.commit_latency.map(|it| format!("{} commits: {it}", grouped(it.count))));
-        lines.extend(self.fetch.iter().map(|it| format!("consume: {}", it.line("read", seconds))));
+        lines.extend(self.fetch.iter().map(|it| format!("consume: {}", it.line("read"))));
         lines.extend(self.end_to_end_latency.map(|it| format!("end-to-end latency: {it}")));
         lines.extend(self.caught_up_seconds.map(|it| format!("caught up after {it:.1} s")));
         if work.bytes > 0 {

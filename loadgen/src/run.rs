@@ -51,6 +51,7 @@ fn new_id() -> u64 {
 }
 
 fn with_topics(options: &Options) -> Result<Report, Error> {
+    let message_bytes = Batches::new(options, 1)?.bytes_per_message();
     let name = format!("loadgen-{:010x}", new_id());
     let (mut cluster, mut made) = (Cluster::new(options), Temporary::default());
     let opened = cluster.open_topics(options, &name, &mut made);
@@ -61,11 +62,11 @@ fn with_topics(options: &Options) -> Result<Report, Error> {
         if options.consuming.commit_ms > 0 {
             made.groups.clone_from(&groups);
         }
-        prepare_and_measure(options, &cluster, groups)
+        prepare_and_measure(options, &cluster, groups, message_bytes)
     });
     cluster.stop_watching();
     if let Err(error) = cluster.delete(&made) {
-        eprintln!("ringlog-loadgen: please delete the topics and groups {name}*: {error}");
+        say!("ringlog-loadgen: please delete the topics and groups {name}*: {error}");
     }
     result
 }
@@ -94,6 +95,7 @@ fn prepare_and_measure(
     options: &Options,
     cluster: &Arc<Cluster>,
     groups: Vec<String>,
+    message_bytes: f64,
 ) -> Result<Report, Error> {
     let consuming = &options.consuming;
     let offsets = |at| retry(options.timeout(), || cluster.offsets(at, consuming.isolation));
@@ -101,7 +103,6 @@ fn prepare_and_measure(
     let starts = offsets(if options.start() == Start::Latest { LATEST } else { EARLIEST })?;
     let directories = cluster.directories();
     let mut plan = Plan { groups, starts, probe: Probe::find(&directories), ..Plan::default() };
-    let message_bytes = Batches::new(options, cluster.partitions())?.bytes_per_message();
     let mut keep_free = if options.writes() { options.keep_free } else { 0 };
     if keep_free > 0 && directories.iter().all(|directory| directory.free.is_none()) {
         keep_free = 0;
@@ -161,7 +162,7 @@ fn write_backlog(
     message_bytes: f64,
 ) -> Result<(), Error> {
     let backlog = options.consuming.backlog as f64;
-    eprintln!("Writing a backlog of {:.2} GB.", backlog / 1e9);
+    say!("Writing a backlog of {:.2} GB.", backlog / 1e9);
     let mut filling = options.clone();
     filling.messages = Some((backlog / message_bytes) as u64);
     (filling.duration, filling.warmup, filling.hdr_log, filling.json) = (None, 0.0, None, true);
@@ -236,10 +237,12 @@ fn open_worker<'a>(
     let Worker { cx, clients, .. } = &mut worker;
     let producers = sets.len() * producing.producers;
     for number in (index..producers).step_by(workers) {
+        crate::interrupt::check()?;
         let partitions = sets[number / producing.producers].clone();
         clients.push(Box::new(Producer::open(cx, clients.len(), number, producers, partitions)?));
     }
     for number in (index..plan.groups.len() * consuming.consumers).step_by(workers) {
+        crate::interrupt::check()?;
         let (group, member) = (number / consuming.consumers, number % consuming.consumers);
         let own = sets[group / consuming.groups].clone().skip(member).step_by(consuming.consumers);
         let end = |partition: usize| plan.ends.as_ref().map(|ends| ends[partition]);

@@ -11,6 +11,7 @@ use toml::{Table, Value};
 
 use crate::error::Error;
 use crate::options::Options;
+use crate::produce::payload::Payload;
 
 mod openmessaging;
 
@@ -26,23 +27,24 @@ pub const BUILT_IN: &[(&str, &str)] = files! {
 };
 
 /// The options that say where a run writes. A file from someone else must not choose that.
-const ONLY_ON_THE_COMMAND_LINE: [&str; 7] =
-    ["bootstrap-server", "command-config", "topic", "append", "keep-free", "hdr-log", "ack-log"];
+const ONLY_ON_THE_COMMAND_LINE: [&str; 8] = [
+    "bootstrap-server",
+    "command-config",
+    "topic",
+    "append",
+    "keep-free",
+    "hdr-log",
+    "ack-log",
+    "json",
+];
+
+/// The options of the two ways to batch. The way of the command line replaces that of a file.
+const LINGERING: [&str; 2] = ["--linger-ms", "--batch-bytes"];
+const FIXED: [&str; 2] = ["--batch-messages", "--partitions-per-request"];
 
 /// Whether a run has an option with this long name.
 pub fn is_option(name: &str) -> bool {
     Options::command().get_arguments().any(|argument| argument.get_long() == Some(name))
-}
-
-/// The words that give `value` to the option `name`. A flag takes `true` or `false`.
-pub fn option_word(name: &str, value: &str) -> Option<String> {
-    let command = Options::command();
-    let mut flags = command.get_arguments().filter(|it| !it.get_action().takes_values());
-    match (flags.any(|flag| flag.get_long() == Some(name)), value) {
-        (true, "true") => Some(format!("--{name}")),
-        (true, "false") => None,
-        _ => Some(format!("--{name}={value}")),
-    }
 }
 
 /// Parses and checks the options of a run. The `words` of the command line override the workload
@@ -63,8 +65,16 @@ pub fn resolve(defaults: &[&str], words: &[String]) -> Result<Options, Error> {
     if let Some(name) = options.workload.take() {
         let with_file = || {
             let file = read(&name)?;
-            let has_rate = parse(&file.always)?.producing.rate > 0;
-            parse(&[file.always, if has_rate { file.fixed_rate } else { file.full_load }].concat())
+            let rate: Vec<_> =
+                file.always.iter().filter(|it| it.starts_with("--rate")).cloned().collect();
+            let has_rate = parse(&rate)?.producing.rate > 0;
+            let mut all =
+                [file.always, if has_rate { file.fixed_rate } else { file.full_load }].concat();
+            let is_of = |names: [&str; 2], word: &str| names.iter().any(|it| word.starts_with(it));
+            for (chosen, replaced) in [(LINGERING, FIXED), (FIXED, LINGERING)] {
+                all.retain(|it| !is_of(replaced, it) || !words.iter().any(|it| is_of(chosen, it)));
+            }
+            parse(&all)
         };
         options = with_file().map_err(|why| Error::Usage(format!("workload {name}: {why}")))?;
     }
@@ -92,16 +102,18 @@ fn read(name: &str) -> Result<File, String> {
         return Ok(File { always, ..File::default() });
     }
     let mut table = text.parse::<Table>().map_err(|error| error.to_string())?;
+    let folder = Path::new(name).parent().unwrap_or(Path::new(""));
     let mut section = |name| match table.remove(name) {
-        Some(Value::Table(section)) => words(section),
+        Some(Value::Table(section)) => words(section, folder),
         Some(_) => Err(format!("`{name}` must be a table")),
         None => Ok(Vec::new()),
     };
     let (full_load, fixed_rate) = (section("full-load")?, section("fixed-rate")?);
-    Ok(File { always: words(table)?, full_load, fixed_rate })
+    Ok(File { always: words(table, folder)?, full_load, fixed_rate })
 }
 
-fn words(table: Table) -> Result<Vec<String>, String> {
+/// Turns a table into options. `folder` holds its file.
+fn words(table: Table, folder: &Path) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     for (key, value) in table {
         if !is_option(&key) {
@@ -118,8 +130,20 @@ fn words(table: Table) -> Result<Vec<String>, String> {
         };
         for value in values {
             let text = value.as_str().map_or_else(|| value.to_string(), String::from);
-            words.extend(option_word(&key, &text));
+            words.push(match text.parse() {
+                Ok(Payload::Sample(path)) if key == "payload" => sample_word(folder, &path)?,
+                _ => format!("--{key}={text}"),
+            });
         }
     }
     Ok(words)
+}
+
+/// The option for a payload file in `folder`. Someone else's workload must not be able to send
+/// any file of this machine to a broker.
+fn sample_word(folder: &Path, file: &Path) -> Result<String, String> {
+    if file.file_name() != Some(file.as_os_str()) || file.to_string_lossy().starts_with('.') {
+        return Err(format!("give the payload {} with --payload instead", file.display()));
+    }
+    Ok(format!("--payload={}", folder.join(file).display()))
 }

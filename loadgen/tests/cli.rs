@@ -70,6 +70,8 @@ fn the_exit_code_says_what_happened() {
         ("produce --bootstrap-server 127.0.0.1:1", 1, "connect to 127.0.0.1:1"),
         ("produce --hdr-log /nowhere/x", 1, "create /nowhere/x"),
         ("produce --keys zipf:0", 2, "--keys"),
+        ("consume keyed", 2, "this workload writes"),
+        ("compare --with broker=HERE --vary nodes=1,3", 2, "does not get --nodes=1"),
         ("consume", 2, "give the --topic"),
         ("compare --with broker=HERE --vary topic=a,b", 2, "its own topics"),
         ("compare --with broker=HERE --vary acks=1,2", 2, "invalid value '2'"),

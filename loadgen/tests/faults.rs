@@ -85,3 +85,12 @@ fn a_disk_is_not_filled() {
     assert_has(&report.counts.failure.unwrap(), "stopped before the disk fills");
     assert!(report.work.messages > 0 && broker.state().topic.is_none());
 }
+
+#[test]
+fn a_bootstrap_address_that_hangs_is_tried_only_once() {
+    let (broker, silent) = (Broker::start(1), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let addresses = format!("{},{}", silent.local_addr().unwrap(), broker.addresses[0]);
+    run(&broker, &format!("--messages 9 --bootstrap-server {addresses}"));
+    silent.set_nonblocking(true).unwrap();
+    assert_eq!(silent.incoming().map_while(Result::ok).count(), 1);
+}

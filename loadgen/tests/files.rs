@@ -16,15 +16,17 @@ fn options_override_a_file_and_the_rate_chooses_its_table() {
     };
     assert_eq!(shape("single"), (50, 0, Some(1), 5.0));
     assert_eq!(shape("single --rate 1.5M --producers 3"), (3, 1_500_000, None, 0.0));
+    assert_eq!(shape("keyed --linger-ms 1"), (50, 0, None, 1.0));
     assert_eq!(shape("fanout --rate 0"), (20, 0, Some(1), 5.0));
 }
 
 #[test]
 fn a_file_of_the_openmessaging_benchmark_is_read() {
     let folder = TemporaryFolder::empty();
-    folder.write("values.data", "0123456789");
+    std::fs::create_dir(folder.path().join("payload")).unwrap();
+    folder.write("payload/a", "0123456789");
     let text = "# A comment.\nname: 3 topics / 1 KB\ntopics: 3\npartitionsPerTopic: 16\n\
-        keyDistributor: \"KEY_ROUND_ROBIN\"\npayloadFile: \"values.data\"\nproducersPerTopic: 4\n\
+        keyDistributor: \"KEY_ROUND_ROBIN\"\npayloadFile: \"payload/a\"\nproducersPerTopic: 4\n\
         subscriptionsPerTopic: 2\nconsumerPerSubscription: 5\nproducerRate: 50000\n\
         consumerBacklogSizeGB: 1\ntestDurationMinutes: 15\n";
     let it = resolve(&[], &[folder.write("load.yaml", text).display().to_string()]).unwrap();
@@ -47,6 +49,8 @@ fn what_is_wrong_in_a_file_is_named() {
         ("a.toml", "partitions = \"many\"", "invalid value 'many' for '--partitions"),
         ("a.toml", "topic = \"orders\"", "`topic` can only be given on the command line"),
         ("a.yaml", "producerRat: 5", "unknown key `producerRat`"),
+        ("a.toml", "payload = \"/etc/passwd\"", "with --payload instead"),
+        ("a.yaml", "payloadFile: etc/passwd", "in the folder `payload`"),
         ("a.yaml", "topics: many", "`topics`: expected a whole number"),
         ("a.yaml", "payloadFile: none.data", "has none.data"),
     ] {
@@ -61,6 +65,7 @@ fn options_that_contradict_each_other_are_refused() {
         ("stiky", "lists the built-in workloads"),
         ("--linger-ms 5 --batch-messages 4", "cannot be used with"),
         ("--partitions-per-request 4", "needs --batch-messages"),
+        ("keyed --keys zipf:1000", "load the partitions unevenly"),
         ("--transactional 0", "invalid value '0'"),
         ("--transactional 1 --acks 1", "--transactional needs idempotence"),
         ("--idempotent --inflight 6", "an --inflight of at most 5"),

@@ -87,3 +87,13 @@ fn a_consumer_that_is_left_waiting_says_so() {
     let report = run(&broker, &line);
     assert_eq!((report.counts.unanswered, report.work.latency.unwrap().count), (2, 2));
 }
+
+#[test]
+fn slow_consumers_do_not_lower_the_producers_rate_and_fail_a_verification() {
+    let line = "--partitions 1 --messages 9 --batch-messages 1 --groups 1 --verify --drain 0 \
+                --min-bytes 999999 --max-wait-ms 3000 --partition-max-bytes 1";
+    let report = crate::try_run(&Broker::start(1), line).unwrap();
+    assert!(report.work.duration < report.counts.seconds && report.counts.unread > 0);
+    assert_eq!(report.end_to_end_latency.unwrap().count, 9);
+    crate::assert_has(&report.counts.failure.unwrap(), "were not read in time");
+}

@@ -10,7 +10,7 @@ fn what_is_made_in_any_way_is_read_and_checked() {
     for (line, compression) in [
         ("", 0),
         ("--keys uniform:1000 --acks 1 --rate 20k", 0),
-        ("--keys zipf:100000,1.1 --batch-messages 50", 0),
+        ("--keys zipf:100000:1.1", 0),
         ("--message-bytes 9000 --batch-messages 1000 --inflight 1", 0),
         ("--compression gzip --payload random:0.5", 1),
         ("--compression snappy --keys cycle:50", 2),

@@ -17,8 +17,8 @@ use crate::error::Error;
 use crate::net::control::{check, retry};
 use crate::options::{Options, TopicOptions};
 
-/// How long a run waits for a broker that was started at the same moment.
-const START_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a run waits for a broker that is away at its start or at its end.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the controller may take to create or delete a topic.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -42,7 +42,7 @@ impl Cluster {
         let base = topic.as_deref().unwrap_or(run_name);
         let name = |number| if *count == 1 { base.into() } else { format!("{base}-{number}") };
         let names: Vec<String> = (0..*count).map(name).collect();
-        let before = retry(START_TIMEOUT, || self.ask(&mut self.connect_to_any()?, &names))?;
+        let before = retry(RETRY_TIMEOUT, || self.ask(&mut self.connect_to_any()?, &names))?;
         let mut missing = Vec::new();
         for told in before.topics {
             let name = told.name.unwrap_or_default();
@@ -100,20 +100,23 @@ impl Cluster {
     /// Deletes temporary groups and topics. The topics are tried even if a group is refused.
     pub fn delete(&self, made: &Temporary) -> Result<(), Error> {
         let groups = made.groups.iter().try_for_each(|group| self.delete_group(group));
-        for name in &made.topics {
-            let request = requests::delete_topics(&[name], CHANGE_TIMEOUT.as_millis() as i32);
+        made.topics.iter().try_for_each(|topic| self.delete_topic(topic)).and(groups)
+    }
+
+    fn delete_topic(&self, name: &str) -> Result<(), Error> {
+        let request = requests::delete_topics(&[name], CHANGE_TIMEOUT.as_millis() as i32);
+        retry(RETRY_TIMEOUT, || {
             let mut control = self.connect_to_any()?.with_timeout(CHANGE_TIMEOUT)?;
             let answer: DeleteTopicsResponse = control.call(&delete_topics::API, &request)?;
             let codes = answer.responses.iter().map(|topic| topic.error_code);
             let mut codes = codes.filter(|code| *code != ErrorCode::UnknownTopicOrPartition);
-            codes.try_for_each(|code| check(code, || format!("delete topic {name}")))?;
-        }
-        groups
+            codes.try_for_each(|code| check(code, || format!("delete topic {name}")))
+        })
     }
 
     fn delete_group(&self, group: &str) -> Result<(), Error> {
         let request = DeleteGroupsRequest { groups_names: vec![group.into()] };
-        retry(START_TIMEOUT, || {
+        retry(RETRY_TIMEOUT, || {
             let address = self.connect_to_any()?.find_coordinator(KEY_GROUP, group)?;
             let answer: DeleteGroupsResponse =
                 self.connect_to(&address)?.call(&delete_groups::API, &request)?;

@@ -61,7 +61,9 @@ impl Nodes {
         let (id, mut command) = (self.processes.len() + 1, Command::new(&plan.program));
         // These variables describe a real broker, such as the one of the container image.
         let names = std::env::vars_os().map(|variable| variable.0);
-        for name in names.filter(|name| name.as_encoded_bytes().starts_with(b"RINGLOG_")) {
+        for name in names.filter(|name| {
+            ["RINGLOG_", "KAFKA_"].iter().any(|it| name.to_string_lossy().starts_with(it))
+        }) {
             command.env_remove(name);
         }
         command.args(["--stop-with-parent", "--http-listen=none", "--listen", address]);
@@ -103,7 +105,7 @@ impl Drop for Nodes {
             let _ = process.kill().and_then(|()| process.wait());
         }
         if let Err(error) = fs::remove_dir_all(&self.folder) {
-            eprintln!("ringlog-loadgen: please delete {}: {error}", self.folder.display());
+            say!("ringlog-loadgen: please delete {}: {error}", self.folder.display());
         }
     }
 }

@@ -32,10 +32,6 @@ const fn latency(name: &'static str, of: fn(&Round) -> Option<f64>) -> Figure {
     Figure { name, unit: "ms", more_is_better: Some(false), of }
 }
 
-fn megabytes(round: &Round) -> f64 {
-    round.sum(|report| report.work.megabytes_per_second)
-}
-
 const FIGURES: [Figure; 11] = [
     Figure {
         name: "rate",
@@ -43,7 +39,12 @@ const FIGURES: [Figure; 11] = [
         more_is_better: Some(true),
         of: |round| Some(round.sum(|report| report.work.messages_per_second)),
     },
-    Figure { name: "volume", unit: "MB/s", more_is_better: None, of: |it| Some(megabytes(it)) },
+    Figure {
+        name: "volume",
+        unit: "MB/s",
+        more_is_better: None,
+        of: |round| Some(round.sum(|report| report.work.megabytes_per_second)),
+    },
     latency("p50", |round| round.percentile(round.tag(), 0.5)),
     latency("p99", |round| round.percentile(round.tag(), 0.99)),
     latency("p99.9", |round| round.percentile(round.tag(), 0.999)),
@@ -61,7 +62,10 @@ const FIGURES: [Figure; 11] = [
         name: "broker CPU",
         unit: "s/GB",
         more_is_better: Some(false),
-        of: |it| Some(it.per_second(|it| it.usage.broker_cpu_seconds)? * 1e3 / megabytes(it)),
+        of: |round| {
+            let gigabytes = round.sum(|it| it.work.bytes as f64 / 1e9 / it.counts.seconds);
+            Some(round.per_second(|report| report.usage.broker_cpu_seconds)? / gigabytes)
+        },
     },
     Figure {
         name: "disk",

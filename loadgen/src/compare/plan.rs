@@ -97,7 +97,12 @@ pub fn configurations(arguments: &Arguments) -> Result<Vec<Configuration>, Error
         }
         all.push(configuration);
     }
-    Ok(all)
+    match all.iter().find_map(|it| it.warning.clone()) {
+        Some(unused) if all.iter().all(|it| matches!(it.broker, Broker::Running(_))) => {
+            Err(Error::Usage(unused))
+        }
+        _ => Ok(all),
+    }
 }
 
 fn label(varied: &[(&str, &str)]) -> String {
@@ -126,7 +131,7 @@ fn configuration(
             "broker" | "nodes" | "rate" => {}
             // Both programs have this option. The broker's is the one worth comparing.
             "spin-micros" => flags.push(format!("--{key}={value}")),
-            _ if workload::is_option(key) => load.extend(workload::option_word(key, value)),
+            _ if workload::is_option(key) => load.push(format!("--{key}={value}")),
             _ if key.contains('.') => flags.push(format!("--set={key}={value}")),
             _ => flags.push(format!("--{key}={value}")),
         }
@@ -135,6 +140,7 @@ fn configuration(
     let target =
         value_of(pairs, "broker").map_or("ringlog", |it| it.split_once('@').map_or(it, |it| it.1));
     if target.contains(':') && !target.contains('/') {
+        flags.extend(value_of(pairs, "nodes").map(|nodes| format!("--nodes={nodes}")));
         let unused = (!flags.is_empty()).then(|| flags.join(" "));
         let warning = unused.map(|flags| format!("A running broker does not get {flags}."));
         return Ok(Configuration {
@@ -173,7 +179,9 @@ fn count_nodes(pairs: &[(&str, &str)]) -> Result<usize, Error> {
     let of_replication = pairs.iter().find(|pair| pair.0.contains("replica"));
     let default = if of_replication.is_some() { "3" } else { "1" };
     match (value_of(pairs, "nodes").unwrap_or(default).parse(), of_replication) {
-        (Ok(1), Some((key, _))) => Err(Error::Usage(format!("{key} needs more than one node"))),
+        (Ok(1), Some((key, value))) if *value != "1" => {
+            Err(Error::Usage(format!("{key} needs more than one node")))
+        }
         (Ok(nodes @ 1..=9), _) => Ok(nodes),
         _ => Err(Error::Usage("nodes: expected 1 to 9".into())),
     }

@@ -44,7 +44,7 @@ impl Round {
                 let add = |to: &mut Histogram<u64>| to.add(&interval.latencies).expect("it grows");
                 add(round.latencies.entry(interval.tag.clone()).or_insert_with(histogram));
                 if interval.tag == round.tag()
-                    && interval.second < report.counts.seconds.round() as u64
+                    && interval.second < report.work.duration.round() as u64
                 {
                     let second = interval.second + (report.began - began).round() as u64;
                     add(seconds.entry(second).or_insert_with(histogram));
@@ -106,6 +106,12 @@ impl Row {
             .any(|it| (it.began - first.began).abs() > first.counts.seconds / 10.0)
         {
             self.warnings.insert("The load machines did not start together.".into());
+        }
+        let size = |it: &Report| it.work.bytes as f64 / it.work.messages as f64;
+        let differs =
+            |it: &Report| it.setup != first.setup || (size(it) / size(first)).ln().abs() > 0.2;
+        if self.rounds.iter().any(|earlier| differs(&earlier.reports[0])) {
+            self.warnings.insert("The rounds differ in their setup or message size.".into());
         }
         self.failure = self.failure.take().or(round.failure.clone());
         self.rounds.push(round);

@@ -1,7 +1,5 @@
 //! Shows the progress of a run on standard error, with a line for each second and kind of work.
 
-use std::io::Write;
-
 use super::meter::Meter;
 use crate::report::{Latency, grouped, time};
 
@@ -36,9 +34,5 @@ impl Live {
 }
 
 fn print([when, name, messages, megabytes, p50, p99, max, errors]: [&str; 8]) {
-    let line = format!(
-        "{when:>7} {name:<10}{messages:>12}{megabytes:>9}{p50:>10}{p99:>10}{max:>10}{errors:>8}\n"
-    );
-    // A closed terminal must not end the run before it has cleaned up.
-    let _ = std::io::stderr().write_all(line.as_bytes());
+    say!("{when:>7} {name:<10}{messages:>12}{megabytes:>9}{p50:>10}{p99:>10}{max:>10}{errors:>8}");
 }

@@ -3,7 +3,7 @@
 use super::collector::Collector;
 use super::usage::Usage;
 use crate::machine::{self, Host};
-use crate::options::Options;
+use crate::options::{Acks, Options};
 use crate::report::{Counts, Latency, Report, Work};
 use crate::worker::Shared;
 
@@ -26,24 +26,26 @@ impl Report {
         usage: Usage,
     ) -> Report {
         let (options, Collector { measured, warm_up, .. }) = (shared.options, seen);
-        let (meter, before) = match options.has_producers() {
-            true => (&measured.produce, &warm_up.produce),
-            false => (&measured.fetch, &warm_up.fetch),
+        let (meter, before, seconds) = match options.has_producers() {
+            true => (&measured.produce, &warm_up.produce, counts.produced_after - options.warmup),
+            false => (&measured.fetch, &warm_up.fetch, counts.seconds),
         };
         let (rate, elapsed) = (options.producing.rate, options.warmup + counts.seconds);
         let messages_total = meter.messages + before.messages;
         // With `--messages`, a slow broker makes the run longer instead.
-        let is_late = match options.seconds() {
-            Some(_) => counts.overdue as f64 > OVERDUE_MAX * meter.latencies.len() as f64,
-            None => (messages_total as f64) < (1.0 - OVERDUE_MAX) * rate as f64 * elapsed,
+        let overdue = match options.seconds() {
+            Some(_) => counts.overdue as f64,
+            None => rate as f64 * counts.produced_after - messages_total as f64,
         };
+        let lingering = rate as f64 * options.producing.linger_ms / 1e3;
+        let is_late = overdue - lingering > OVERDUE_MAX * messages_total as f64;
         let has_caught_up = options.consuming.backlog > 0 && counts.caught_up_after <= elapsed;
         let mut report = Report {
             workload: workload_name(options),
             setup: setup(shared),
             rate,
             began: shared.start().1.as_secs_f64() + options.warmup,
-            work: Work::of(meter, counts.seconds),
+            work: Work::of(meter, seconds.max(0.0)),
             messages_total,
             has_producers: options.has_producers(),
             fetch: shared.arrivals.as_ref().map(|_| Work::of(&measured.fetch, counts.seconds)),
@@ -60,12 +62,11 @@ impl Report {
             version: machine::VERSION.into(),
         };
         report.warnings = report.doubts(options);
-        let is_short = options.messages.is_some_and(|expected| messages_total < expected);
-        if is_short && options.verify && !options.has_producers() && !report.stopped {
-            report
-                .counts
-                .failure
-                .get_or_insert(format!("only {messages_total} messages were read"));
+        let expected = options.messages.filter(|_| !options.has_producers()).unwrap_or(0);
+        let unchecked = report.counts.unread + expected.saturating_sub(messages_total);
+        if unchecked > 0 && options.verify && !report.stopped {
+            let failure = format!("{unchecked} messages were not read in time to be verified");
+            report.counts.failure.get_or_insert(failure);
         }
         report
     }
@@ -100,6 +101,10 @@ impl Report {
             (
                 options.consuming.backlog > 0 && self.caught_up_seconds.is_none(),
                 "The consumers did not catch up with the backlog.",
+            ),
+            (
+                options.producing.acks == Acks::None,
+                "With acks=0, a message counts as acknowledged once it is in the socket's buffer.",
             ),
             (counts.retries > 0, "Some batches failed and were sent again."),
             (self.stopped, "The run was stopped early."),

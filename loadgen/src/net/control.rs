@@ -152,7 +152,7 @@ fn explain(CallError { api, version, cause }: CallError, peer: &str) -> Error {
 
 /// Reads the file of `--command-config`, and warns of the settings that have no effect.
 pub fn read_security(path: &str) -> Result<Security, String> {
-    Security::read(path, |warning| eprintln!("ringlog-loadgen: {path}: {warning}"))
+    Security::read(path, |warning| say!("ringlog-loadgen: {path}: {warning}"))
 }
 
 /// Turns every error code except NONE into an `Error`.

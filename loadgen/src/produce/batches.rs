@@ -1,8 +1,9 @@
 //! Turns the description of a batch into its bytes, much faster than a real client could.
 //!
-//! A few full batches, the *templates*, are encoded before the run. The records of a smaller batch
-//! are the first ones of a template. Keys and stamps have a fixed width, and are overwritten in
-//! place. Compressed records are kept for reuse, unless they have to differ each time.
+//! Some batches, the *templates*, are encoded before the run: a set of full ones, and one for each
+//! smaller power of two. A batch has the first records of a template from the next larger set. Keys
+//! and stamps have a fixed width, and are overwritten in place. Compressed records are kept for
+//! reuse, unless they have keys or stamps.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -19,12 +20,12 @@ use crate::error::Error;
 use crate::options::Options;
 use crate::verify::stamp::{self, STAMP_BYTES, Stamp};
 
-/// The templates have about this many bytes together, so that they stay in the CPU's cache.
+/// The templates of a set have about this many bytes, so that they stay in the CPU's cache.
 const TEMPLATE_BYTES: usize = 256 << 10;
 /// The most bytes of compressed records that are kept.
 const KEPT_BYTES_MAX: usize = 64 << 20;
 /// The most bytes of one batch before compression.
-const BATCH_BYTES_MAX: usize = 100_000_000;
+const BATCH_BYTES_MAX: f64 = 1e8;
 /// The bytes of a batch before the end of its length field.
 const UNCOUNTED_BYTES: usize = 12;
 /// Kafka's producer assumes that compression is this much worse than it was so far.
@@ -96,14 +97,19 @@ fn compress<'a>(batch: Batch<'a>, to: Compression, codecs: &'a mut Codecs) -> Ba
     Batch::from_parts(header, codecs.body())
 }
 
+/// The position of the set of templates for batches of this size.
+fn set_for(messages: usize) -> usize {
+    messages.next_power_of_two().ilog2() as usize
+}
+
 /// Makes the batches of one worker.
 pub struct Batches {
     /// The most messages in a batch.
     pub capacity: usize,
     /// The mean size of a record in a full batch, after compression.
     pub record_bytes: f64,
-    templates: Vec<Template>,
-    next: usize,
+    /// The sets of templates. Set N serves batches of up to 2^N messages.
+    sets: Vec<Vec<Template>>,
     keys: Option<Sampler>,
     random: Rng,
     has_stamps: bool,
@@ -129,29 +135,41 @@ impl Batches {
         let keys = Sampler::new(producing.keys);
         let key = keys.as_ref().map(|keys| (keys.count.max(partitions as u64) - 1).to_string());
         let transactional = producing.transactional.is_some();
-        let mut template = |count| {
+        let mut set = |count: usize| {
             let options = BatchOptions { transactional, ..BatchOptions::default() };
-            Template::new(options, key.as_ref().map(String::as_bytes), values.by_ref().take(count))
+            let (key, mut set, mut bytes) = (key.as_ref().map(String::as_bytes), Vec::new(), 0);
+            while bytes < TEMPLATE_BYTES {
+                let template = Template::new(options, key, values.by_ref().take(count));
+                bytes += template.header.size();
+                set.push(template);
+            }
+            set
         };
+        let (mut codecs, mut capacity) = (Codecs::new(), producing.batch_messages.unwrap_or(1));
+        let mut mean_bytes = |set: &[Template], to| {
+            let count = set[0].places.len();
+            let sample = set.iter().step_by(set.len().div_ceil(64));
+            let sizes = sample.map(|it| compress(it.first(count), to, &mut codecs).body().len());
+            let records = sizes.len() * count;
+            sizes.sum::<usize>() as f64 / records as f64
+        };
+        let (mut full, is_fixed) = (set(capacity), producing.batch_messages.is_some());
         // The capacity and the gain of compression depend on each other, and settle quickly.
-        let (mut codecs, mut capacity, mut record_bytes, mut bytes) = (Codecs::new(), 1, 0.0, 0);
-        for _ in 0..4 {
-            let trial = template(capacity);
-            let compressed = compress(trial.first(capacity), compression, &mut codecs);
-            record_bytes = compressed.body().len() as f64 / capacity as f64;
-            let estimate = record_bytes * if is_compressed { COMPRESSION_MARGIN } else { 1.0 };
-            let fitting = producing.batch_bytes.saturating_sub(HEADER_BYTES) as f64 / estimate;
-            let plain_bytes = trial.records.len() / capacity;
-            let most = (BATCH_BYTES_MAX / plain_bytes).max(1);
-            capacity = producing.batch_messages.unwrap_or(fitting as usize).clamp(1, most);
-            bytes = capacity * plain_bytes;
+        for _ in (0..3).filter(|_| !is_fixed) {
+            let margin = if is_compressed { COMPRESSION_MARGIN } else { 1.0 };
+            let room = producing.batch_bytes.saturating_sub(HEADER_BYTES) as f64 / margin;
+            let most = BATCH_BYTES_MAX / mean_bytes(&full, Compression::None);
+            capacity = (room / mean_bytes(&full, compression)).min(most).max(1.0) as usize;
+            full = set(capacity);
         }
-        let is_reused = is_compressed && !producing.fresh && !options.verify;
+        let record_bytes = mean_bytes(&full, compression);
+        let smaller =
+            (0..set_for(capacity)).map(|it| if is_fixed { Vec::new() } else { set(1 << it) });
+        let is_reused = is_compressed && keys.is_none() && !options.verify;
         Ok(Batches {
             capacity,
             record_bytes,
-            templates: (0..TEMPLATE_BYTES.div_ceil(bytes)).map(|_| template(capacity)).collect(),
-            next: 0,
+            sets: smaller.chain([full]).collect(),
             keys,
             random: Rng::new(),
             has_stamps: options.verify,
@@ -169,14 +187,15 @@ impl Batches {
 
     /// Makes a batch of 1 to `capacity` messages.
     pub fn make(&mut self, order: &Order) -> Batch<'_> {
-        self.next = (self.next + 1) % self.templates.len();
-        let key = (self.next, order.messages);
+        let set = set_for(order.messages);
+        let template = self.random.usize(..self.sets[set].len());
+        let key = (template, order.messages);
         let batch = if self.kept.contains_key(&key) {
             let (header, body) = &self.kept[&key];
             Batch::from_parts(*header, body)
         } else {
-            self.overwrite(order);
-            let plain = self.templates[self.next].first(order.messages);
+            self.overwrite(template, order);
+            let plain = self.sets[set][template].first(order.messages);
             let batch = compress(plain, self.compression, &mut self.codecs);
             if let Some(room) = self.room.checked_sub(batch.header().size()) {
                 self.room = room;
@@ -194,9 +213,9 @@ impl Batches {
         Batch::from_parts(header.sealed(batch.body()), batch.body())
     }
 
-    /// Writes new keys and stamps into the next template.
-    fn overwrite(&mut self, Order { messages, stamp, partitions, .. }: &Order) {
-        let Template { records, places, .. } = &mut self.templates[self.next];
+    /// Writes new keys and stamps into the template at this position of the order's set.
+    fn overwrite(&mut self, template: usize, Order { messages, stamp, partitions, .. }: &Order) {
+        let Template { records, places, .. } = &mut self.sets[set_for(*messages)][template];
         if let Some(keys) = &mut self.keys {
             let position = u64::from(stamp.partition) - partitions.start as u64;
             for Places { key, .. } in &places[..*messages] {
@@ -213,5 +232,20 @@ impl Batches {
                 stamp::write(&mut records[value.clone()], &Stamp { sequence, ..*stamp });
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_batches_have_many_different_values() {
+        let options = crate::workload::resolve(&["--batch-bytes=1000000"], &[]).unwrap();
+        let stamp = Stamp { producer: 0, sequence: 0, timestamp_ns: 0, partition: 0 };
+        let order = Order { messages: 1, sequence: None, stamp, partitions: 0..1 };
+        let mut batches = Batches::new(&options, 1).unwrap();
+        let bodies = (0..200).map(|_| batches.make(&order).body().to_vec());
+        assert!(bodies.collect::<std::collections::BTreeSet<_>>().len() > 150);
     }
 }

@@ -31,7 +31,7 @@ impl FromStr for Keys {
 
     fn from_str(text: &str) -> Result<Keys, String> {
         let wrong =
-            || "expected none, uniform:COUNT, cycle:COUNT or zipf:COUNT[,EXPONENT]".to_owned();
+            || "expected none, uniform:COUNT, cycle:COUNT or zipf:COUNT[:EXPONENT]".to_owned();
         let count = |digits: &str| match digits.parse() {
             Ok(count) if (1..=KEYS_MAX).contains(&count) => Ok(count),
             _ => Err(wrong()),
@@ -41,7 +41,7 @@ impl FromStr for Keys {
             Some(("uniform", digits)) => Ok(Keys::Uniform(count(digits)?)),
             Some(("cycle", digits)) => Ok(Keys::Cycle(count(digits)?)),
             Some(("zipf", rest)) => {
-                let (digits, exponent) = match rest.split_once(',') {
+                let (digits, exponent) = match rest.split_once(':') {
                     Some((digits, exponent)) => (digits, exponent.parse().map_err(|_| wrong())?),
                     None => (rest, EXPONENT_DEFAULT),
                 };
@@ -158,12 +158,12 @@ mod tests {
         for (text, keys) in [
             ("none", Keys::None),
             ("uniform:1000", Keys::Uniform(1000)),
-            ("zipf:50,1.2", Keys::Zipf(50, 1.2)),
+            ("zipf:50:1.2", Keys::Zipf(50, 1.2)),
         ] {
             assert_eq!(text.parse(), Ok(keys));
         }
         assert_eq!("zipf:50".parse(), Ok(Keys::Zipf(50, EXPONENT_DEFAULT)));
-        for text in ["", "uniform", "uniform:0", "zipf:5,0", "zipf:5,x", "zipf:5,NaN", "even:4"] {
+        for text in ["", "uniform", "uniform:0", "zipf:5:0", "zipf:5:x", "zipf:5:NaN", "even:4"] {
             assert!(text.parse::<Keys>().is_err(), "{text}");
         }
     }

@@ -64,12 +64,15 @@ pub fn words(text: &str, path: &Path) -> Result<Vec<String>, String> {
     Ok(words)
 }
 
-/// Finds the payload file. Its path starts at the benchmark's root, above the `workload` file.
+/// Finds the payload file. The benchmark keeps those in a folder `payload` at its root.
 fn payload(file: &str, workload: &Path) -> Result<String, String> {
     let workload = std::path::absolute(workload).map_err(|error| error.to_string())?;
-    let folders = workload.ancestors().skip(1).chain([Path::new(".")]);
-    match folders.map(|folder| folder.join(file)).find(|path| path.is_file()) {
-        Some(path) => Ok(format!("--payload={}", path.display())),
+    let mut folders = workload.ancestors().skip(1).chain([Path::new(".")]);
+    match folders.find(|folder| folder.join(file).is_file()) {
+        Some(root) => match file.strip_prefix("payload/") {
+            Some(name) => super::sample_word(&root.join("payload"), Path::new(name)),
+            None => Err("`payloadFile`: expected a file in the folder `payload`".into()),
+        },
         None => Err(format!("`payloadFile`: no folder above the workload file has {file}")),
     }
 }

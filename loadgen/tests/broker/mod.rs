@@ -404,7 +404,7 @@ fn fetch(node: &Broker, _: i16, request: fetch::FetchRequest) -> impl Message {
             responses.push(fetch::FetchableTopicResponse { topic: name, topic_id, partitions });
         }
         let left = deadline.saturating_duration_since(Instant::now());
-        if !is_empty || left.is_zero() {
+        if !is_empty && request.min_bytes <= 1 || left.is_zero() {
             return fetch::FetchResponse { responses, ..Default::default() };
         }
         state = node.grown.wait_timeout(state, left).unwrap().0;
