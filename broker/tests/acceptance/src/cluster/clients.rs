@@ -89,8 +89,9 @@ fn matrix(
     });
     for (name, lines) in results {
         let with = |outcome| lines.values().filter(move |line| line.result == outcome);
-        with(Outcome::Fail)
-            .for_each(|line| println!("  FAIL {name} {}: {}", line.check, line.detail));
+        with(Outcome::Fail).for_each(|line| {
+            promises.note(&format!("FAIL {name} {}", line.check), line.detail.clone())
+        });
         let (passed, failed) =
             (with(Outcome::Pass).count() as u64, with(Outcome::Fail).count() as u64);
         promises.exactly(&format!("checks passed by {name}"), passed, passed + failed);
