@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 const checkSecondsMax = 40
@@ -61,16 +62,36 @@ func (b *broker) topic(name string, partitions int32, settings ...string) (strin
 	if _, err := b.admin.CreateTopic(b.context, partitions, replicationFactor(), configs, name); err != nil {
 		return "", fmt.Errorf("create %s: %w", name, err)
 	}
-	// Every partition's leader has to answer before anything is sent: a batch may otherwise be taken
-	// where the one before it was refused.
-	_, err := scenario.Eventually(fmt.Sprint(partitions), func() (string, error) {
-		ends, err := b.admin.ListEndOffsets(b.context, name)
-		if early := errors.Join(err, ends.Error()); early != nil {
-			return early.Error(), nil
+	for {
+		err := b.isServed(name, partitions)
+		if err == nil || b.context.Err() != nil {
+			return name, err
 		}
-		return fmt.Sprint(len(ends[name])), nil
-	})
-	return name, err
+		time.Sleep(20 * time.Millisecond)
+	}
+}
+
+// isServed fails unless every broker knows the topic and every leader answers. On a busy machine, a
+// broker can be seconds behind. A batch may then be taken where the one before it was refused.
+func (b *broker) isServed(topic string, partitions int32) error {
+	ends, err := b.admin.ListEndOffsets(b.context, topic)
+	if err = errors.Join(err, ends.Error()); err != nil {
+		return err
+	}
+	if len(ends[topic]) != int(partitions) {
+		return fmt.Errorf("%s has %d partitions", topic, len(ends[topic]))
+	}
+	for _, node := range b.sender.DiscoveredBrokers() {
+		request := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
+		response, err := request.RequestWith(b.context, node)
+		if err == nil {
+			err = kerr.ErrorForCode(response.Topics[0].ErrorCode)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // client makes a client that chooses partitions by hand and asks the broker often.
