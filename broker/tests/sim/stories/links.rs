@@ -95,16 +95,18 @@ fn a_leader_does_not_reuse_the_offset_of_a_pushed_record_whose_write_failed() {
         // Without a controller, broker 1 stays the leader in the same epoch.
         story.cut_off_controllers(seconds(5));
         story.broker(1).machine.fail_disk(DiskFault::Write, 100, Duration::from_millis(200));
-        let codes = story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("pushed"))).await;
+        // A failed write stores some of its first sectors, which could hold all of a short record.
+        let pushed = "x".repeat(100_000);
+        let codes = story.try_produce(1, ("orders", &[0]), 1, &record(None, Some(&pushed))).await;
         assert_eq!(codes, [ErrorCode::KafkaStorageError]);
         sim::sleep(Duration::from_millis(300)).await;
-        assert_eq!(story.stored(2, "orders-0"), ["first", "pushed"]);
+        assert_eq!(story.stored(2, "orders-0"), ["first", &pushed]);
 
         sim::sleep(seconds(2)).await;
         story.produce("orders", "last").await;
         assert_eq!(story.partitions("orders")[0].leader_epoch, 0);
         for id in 1..=3 {
-            assert_eq!(story.stored(id, "orders-0"), ["first", "pushed", "last"], "broker {id}");
+            assert_eq!(story.stored(id, "orders-0"), ["first", &pushed, "last"], "broker {id}");
         }
     });
 }
