@@ -52,10 +52,10 @@ const FEWER_ELEMENTS: &[(Api, usize)] = &[
     (wire::list_groups::API, 30_000),
     (wire::list_transactions::API, 30_000),
     (wire::share_group_heartbeat::API, 30_000),
+    (wire::streams_group_heartbeat::API, 30_000),
     (wire::txn_offset_commit::API, 30_000),
     (wire::create_topics::API, 75_000),
     (wire::offset_commit::API, 75_000),
-    (wire::streams_group_heartbeat::API, 75_000),
     (wire::metadata::API, 100_000),
 ];
 

@@ -4,8 +4,6 @@
 //! coordinator, or from an administrator who aborts a hanging transaction (`kafka-transactions
 //! abort`, rule 43 of `wire/PROTOCOL.md`). The response is sent once every marker is replicated.
 
-use std::collections::BTreeMap;
-
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::api::write_txn_markers::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
@@ -46,32 +44,44 @@ pub fn refuse(request: &Request<'_>) -> Outcome {
     request.answer_bounded(count, |body| response(&body, vec![Err(denied::CODE); count(&body)]))
 }
 
+/// What became of one marker in one partition.
+struct Written<'a> {
+    producer_id: i64,
+    topic: &'a str,
+    index: i32,
+    error: Option<ErrorCode>,
+}
+
 /// Builds a response with one result per producer. Given several results, Kafka's coordinator would
 /// read only the last, and wait for the other partitions for ever.
 fn response(request: &WriteTxnMarkersRequest, answers: Answers) -> WriteTxnMarkersResponse {
+    let mut all = Vec::with_capacity(answers.len());
     let mut answers = answers.into_iter();
-    let mut producers = BTreeMap::<i64, BTreeMap<&str, BTreeMap<i32, Option<ErrorCode>>>>::new();
     for ending in &request.markers {
-        let topics = producers.entry(ending.producer_id).or_default();
         for topic in &ending.topics {
-            let partitions = topics.entry(&topic.name).or_default();
-            for (index, answer) in topic.partition_indexes.iter().zip(answers.by_ref()) {
-                let error = partitions.entry(*index).or_default();
-                *error = error.or(answer.err());
-            }
+            let answered = topic.partition_indexes.iter().zip(answers.by_ref());
+            all.extend(answered.map(|(&index, answer)| Written {
+                producer_id: ending.producer_id,
+                topic: &topic.name,
+                index,
+                error: answer.err(),
+            }));
         }
     }
-    let partition = |(partition_index, error): (_, Option<_>)| WritableTxnMarkerPartitionResult {
-        partition_index,
-        error_code: error.unwrap_or(ErrorCode::None),
+    // The sort is stable, so a partition that is named twice reports its first error.
+    all.sort_by_key(|it| (it.producer_id, it.topic, it.index));
+    let partition = |same: &[Written<'_>]| WritableTxnMarkerPartitionResult {
+        partition_index: same[0].index,
+        error_code: same.iter().find_map(|it| it.error).unwrap_or(ErrorCode::None),
     };
-    let topic = |(name, partitions): (&str, BTreeMap<_, _>)| WritableTxnMarkerTopicResult {
-        name: name.into(),
-        partitions: partitions.into_iter().map(partition).collect(),
+    let topic = |same: &[Written<'_>]| WritableTxnMarkerTopicResult {
+        name: same[0].topic.into(),
+        partitions: same.chunk_by(|a, b| a.index == b.index).map(partition).collect(),
     };
-    let markers = producers.into_iter().map(|(producer_id, topics)| WritableTxnMarkerResult {
-        producer_id,
-        topics: topics.into_iter().map(topic).collect(),
-    });
-    WriteTxnMarkersResponse { markers: markers.collect() }
+    let producer = |same: &[Written<'_>]| WritableTxnMarkerResult {
+        producer_id: same[0].producer_id,
+        topics: same.chunk_by(|a, b| a.topic == b.topic).map(topic).collect(),
+    };
+    let markers = all.chunk_by(|a, b| a.producer_id == b.producer_id).map(producer).collect();
+    WriteTxnMarkersResponse { markers }
 }

@@ -20,7 +20,7 @@ use crate::group::GroupError;
 pub(super) const NAMES_MAX: usize = 20_000;
 /// The most settings of all internal topics together. With the topics, they fit into one request to
 /// the controller.
-const SETTINGS_MAX: usize = 80_000;
+const SETTINGS_MAX: usize = 25_000;
 /// The maximum length of a subtopology's id in bytes. Each assignment repeats the id. Kafka Streams
 /// uses small numbers.
 pub(super) const SUBTOPOLOGY_ID_BYTES_MAX: usize = 249;
