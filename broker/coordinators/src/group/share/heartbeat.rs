@@ -45,6 +45,7 @@ impl Change {
 /// Checks that a heartbeat is well formed, before its group is looked up.
 pub(super) fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), GroupError> {
     rules::not_blank(Some(&request.member_id), "MemberId")?;
+    rules::not_long(Some(&request.member_id), "MemberId")?;
     rules::not_blank(Some(&request.group_id), "GroupId")?;
     rules::not_blank(request.rack_id.as_deref(), "RackId")?;
     match request.member_epoch {

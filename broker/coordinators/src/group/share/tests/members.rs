@@ -53,6 +53,10 @@ fn bad_heartbeats_get_kafkas_errors() {
             "RackId can't be empty.",
         ),
         (heartbeat("m", 0), "SubscribedTopicNames must be set in first request."),
+        (
+            ShareGroupHeartbeatRequest { member_id: "m".repeat(1025).into(), ..join("m") },
+            "MemberId can't be longer than 1024 bytes.",
+        ),
         (heartbeat("m", -2), "MemberEpoch is invalid."),
     ];
     for (request, message) in invalid {
