@@ -4,7 +4,7 @@ const COLOURS = [
   '#2f7ed8', '#e8710a', '#1e9e6a', '#c43d8b', '#8a63d2', '#b59a00',
   '#17a5b8', '#d93636', '#7a8794', '#6b9e1f', '#a5673f', '#4b56d2',
 ];
-const VERDICTS = { unjudged: '', noise: ' within spread', better: ' better', worse: ' worse' };
+const VERDICTS = { unjudged: '', noise: 'within spread', uncertain: 'uncertain', better: 'better', worse: 'worse' };
 const LATENCIES = { produce: 'acknowledgement', 'end-to-end': 'producer to consumer', fetch: 'fetch' };
 
 const distinct = (values) => [...new Set(values)];
@@ -21,25 +21,30 @@ function add(parent, tag, properties = {}) {
   return into.appendChild(Object.assign(document.createElement(tag), properties));
 }
 
+function setupOf({ setup, timelines: { length: rounds } }) {
+  return rounds > 0 ? `${setup}, ${rounds} round${rounds > 1 ? 's' : ''}` : '';
+}
+
 function drawTable() {
   const head = add('table', 'tr');
   for (const [name, unit] of [['configuration', ''], ...results.columns]) {
     add(add(head, 'th', { textContent: name, scope: 'col' }), 'small', { textContent: unit });
   }
   for (const { title, rows } of results.cases) {
-    add(add('table', 'tr'), 'th', { textContent: title, colSpan: results.columns.length + 1 });
+    const heading = add(add('table', 'tr'), 'th', { textContent: title, colSpan: results.columns.length + 1 });
+    const haveOneSetup = distinct(rows.map(setupOf)).length === 1;
+    if (haveOneSetup) add(heading, 'small', { textContent: setupOf(rows[0]) });
     for (const row of rows) {
       const line = add('table', 'tr');
       const name = add(line, 'th', { scope: 'row' });
-      add(name, 'span', { textContent: '■ ' }).style.color = colour(row.label);
+      add(name, 'span', { textContent: '■\u00a0' }).style.color = colour(row.label);
       name.append(row.label);
       if (row.failed) add(name, 'span', { textContent: ' failed', className: 'worse' });
-      const rounds = row.timelines.length;
-      if (rounds > 0) add(name, 'small', { textContent: `${row.setup}, ${rounds} round${rounds > 1 ? 's' : ''}` });
+      if (!haveOneSetup) add(name, 'small', { textContent: setupOf(row) });
       for (const { median, range, ratio, verdict } of row.cells) {
         const cell = add(line, 'td', { textContent: median || '–' });
         add(cell, 'small', { textContent: range || '\u00a0' });
-        add(cell, 'small', { textContent: ratio + VERDICTS[verdict], className: verdict });
+        for (const textContent of [ratio, VERDICTS[verdict]]) add(cell, 'small', { textContent, className: verdict });
       }
     }
   }
@@ -56,14 +61,14 @@ function drawChart(parent, title, x, y, lines, style = () => ({})) {
     grid: { stroke: '#8882', width: 1 },
     ticks: { show: false },
     values: (_, ticks) => ticks.map((tick) => (tick == null ? '' : it.format(tick))),
-    ...(it.ticks && { splits: () => it.ticks }),
+    ...(it.ticks && { splits: () => it.ticks, filter: (_, ticks) => ticks }),
   });
   const size = () => ({ width: figure.clientWidth, height: 260 });
   const chart = new uPlot({
     ...size(),
     padding: [12, 32, 0, 0],
     scales: {
-      x: { time: false, distr: x.isLogarithmic ? 3 : 1 },
+      x: { time: false, ...(x.isLogarithmic && { distr: 3, range: (_, low, high) => [low, high] }) },
       y: y.isLogarithmic ? { distr: 3 } : { range: (_, low, high) => [0, high * 1.05 || 1] },
     },
     axes: [axis(x, 30), axis(y, 64)],
@@ -83,8 +88,11 @@ function drawLatencies({ title, rows }, tag) {
   const used = known.flatMap((row) => Object.keys(row.bars).map(Number));
   const first = Math.min(...used) - 1;
   const steps = count(Math.max(...used) + 2 - first).map((step) => first + step);
+  const values = steps.map((step) => 10 ** (step / results.stepsPerDecade));
+  const digits = steps.length > 3 * results.stepsPerDecade ? [1] : [1, 2, 5];
+  const ticks = count(10).flatMap((power) => digits.map((digit) => digit * 10 ** (power - 3)));
   drawChart('latencies', `${title}: ${LATENCIES[tag]}, share of the messages`,
-    { ...LATENCY, values: steps.map((step) => 10 ** (step / results.stepsPerDecade)) },
+    { ...LATENCY, values, ticks: ticks.filter((tick) => tick >= values[0] && tick <= values.at(-1)) },
     { format: (share) => `${compact(share * 100)} %` },
     known.map((row) => ({ label: row.label, values: steps.map((step) => (row.bars[step] ?? 0) / row.count) })),
     (label) => ({ fill: `${colour(label)}26` }));

@@ -88,6 +88,8 @@ enum Verdict {
     #[default]
     Unjudged,
     Noise,
+    /// The ranges are apart, but the rounds are too few to rule out chance.
+    Uncertain,
     Better,
     Worse,
 }
@@ -114,6 +116,7 @@ fn cell(case: &Case, row: &Row, figure: &Figure) -> Cell {
     let ratio = own.median() / base.median();
     let verdict = match own.differs_from(&base) {
         None => Verdict::Unjudged,
+        Some(false) if own.is_apart_from(&base) => Verdict::Uncertain,
         Some(false) => Verdict::Noise,
         Some(true) if (ratio > 1.0) == more_is_better => Verdict::Better,
         Some(true) => Verdict::Worse,
@@ -124,6 +127,7 @@ fn cell(case: &Case, row: &Row, figure: &Figure) -> Cell {
 /// A number with about three significant digits.
 fn number(value: f64) -> String {
     match value {
+        0.0 => "0".into(),
         ..0.1 => format!("{value:.3}"),
         ..10.0 => format!("{value:.2}"),
         ..100.0 => format!("{value:.1}"),
@@ -162,7 +166,9 @@ fn conclusion(case: &Case, row: &Row) -> Option<String> {
         found if found.is_empty() => "shows no difference beyond the spread between rounds".into(),
         found => format!("is {found}"),
     };
-    Some(format!("In {title}, compared with {}, {label} {found}.", first.label))
+    let doubts = list((Verdict::Uncertain, " More rounds may confirm a difference"));
+    let doubts = doubts.map_or(String::new(), |it| it + ".");
+    Some(format!("In {title}, compared with {}, {label} {found}.{doubts}", first.label))
 }
 
 fn conclusions(results: &Results) -> Vec<String> {

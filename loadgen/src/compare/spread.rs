@@ -4,6 +4,8 @@
 const T_LIMITS: [f64; 5] = [4.60, 3.71, 3.36, 3.17, 3.05];
 /// A smaller relative difference is never reported, however steady the rounds are.
 const DIFFERENCE_MIN: f64 = 0.03;
+/// If the ranges are further apart than this factor, more rounds are worth their time.
+const GAP_MIN: f64 = 1.25;
 /// Fewer rounds say too little about their spread.
 pub const ROUNDS_MIN: usize = 3;
 
@@ -38,6 +40,11 @@ impl Spread {
         let (logarithms, count) = (self.0.iter().map(|it| it.max(1e-9).ln()), self.rounds() as f64);
         let mean = logarithms.clone().sum::<f64>() / count;
         (mean, logarithms.map(|it| (it - mean).powi(2)).sum::<f64>() / (count - 1.0) / count)
+    }
+
+    /// Whether a clear gap lies between the two ranges.
+    pub fn is_apart_from(&self, other: &Spread) -> bool {
+        self.low().max(other.low()) > GAP_MIN * self.high().min(other.high())
     }
 
     /// Whether the two differ by more than their spread, or `None` with too few rounds. Separate
