@@ -29,7 +29,7 @@ use ringlog_wire::api::create_partitions::{
     CreatePartitionsTopic,
 };
 use ringlog_wire::api::describe_cluster::{self, DescribeClusterRequest, DescribeClusterResponse};
-use ringlog_wire::api::describe_quorum::{self, DescribeQuorumRequest, DescribeQuorumResponse};
+use ringlog_wire::api::describe_quorum::{self, DescribeQuorumResponse};
 use ringlog_wire::api::describe_topic_partitions::{
     self, Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicRequest,
 };
@@ -429,31 +429,6 @@ fn the_quorum_of_one_moves_with_its_log() {
     let broker = broker.restart();
     let after = quorum(&mut broker.client(), 2).topics[0].partitions[0].leader_epoch;
     assert!(after > epoch, "a start is a new epoch");
-}
-
-#[test]
-fn thousands_of_questions_that_waited_are_answered() {
-    let broker = Broker::start();
-    let mut first = broker.client();
-    first.create("t", 1);
-    let mut others: Vec<_> = (0..62).map(|_| broker.client()).collect();
-    // This request keeps the controller busy, so the other clients' requests queue up.
-    let request = requests::create_partitions("t", 100, 60_000);
-    let growing = first.send(&create_partitions::API, 3, &request);
-    let question = DescribeQuorumRequest { topics: Vec::new() };
-    let asked = others.iter_mut().flat_map(|client| {
-        let ids = (0..64).map(|_| client.send(&describe_quorum::API, 2, &question));
-        vec![ids.collect::<Vec<_>>()]
-    });
-    let asked: Vec<_> = asked.collect();
-    let grown: CreatePartitionsResponse = first.receive(&create_partitions::API, 3, growing);
-    assert_eq!(grown.results[0].error_code, ErrorCode::None);
-    for (client, ids) in others.iter_mut().zip(asked) {
-        for id in ids {
-            let told: DescribeQuorumResponse = client.receive(&describe_quorum::API, 2, id);
-            assert_eq!(told.error_code, ErrorCode::None);
-        }
-    }
 }
 
 #[test]

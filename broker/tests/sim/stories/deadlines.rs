@@ -1,9 +1,10 @@
-//! Requests that wait for a stalled disk are answered at their deadline.
+//! Requests that wait for a stalled disk or for the controller are answered by their deadline.
 
 use std::time::Duration;
 
 use ringlog_shard::sim;
 use ringlog_wire::ErrorCode;
+use ringlog_wire::api::describe_quorum::{self, DescribeQuorumRequest, DescribeQuorumResponse};
 use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
 
 use super::{Setup, Story, seconds, tell};
@@ -56,5 +57,24 @@ fn a_search_by_time_on_a_stalled_disk_times_out_before_its_client_does() {
         story.broker(1).machine.stall_disk(seconds(28));
         let found = story.connect(1).list_offset("old", 0, 1).await;
         assert_eq!(found, Err(Failure::Code(ErrorCode::RequestTimedOut)));
+    });
+}
+
+#[test]
+fn thousands_of_questions_that_waited_are_answered() {
+    tell(Setup { shards: 2, ..ONE_SHARD }, async |story| {
+        // The requests queue up in the broker meanwhile.
+        story.cut_off_controllers(seconds(1));
+        let mut clients: Vec<_> = (0..62).map(|_| story.connect(1)).collect();
+        let question = DescribeQuorumRequest { topics: Vec::new() };
+        for client in &mut clients {
+            (0..64).for_each(|_| client.send(&describe_quorum::API, 2, &question));
+        }
+        for client in &mut clients {
+            for _ in 0..64 {
+                let told = client.receive::<DescribeQuorumResponse>(&describe_quorum::API, 2).await;
+                assert_eq!(told.map(|it| it.error_code), Ok(ErrorCode::None));
+            }
+        }
     });
 }

@@ -221,6 +221,7 @@ impl Voter {
             "CreateTopics" => request.reply(controller.create_topics(request.read(), is_active)),
             "CreatePartitions" => request.reply(controller.create_partitions(request.read())),
             "DeleteTopics" => request.reply(controller.delete_topics(request.read())),
+            "DescribeQuorum" => request.reply(controller.quorum.describe(self.id)),
             name => panic!("protocol: {name} cannot be forwarded"),
         }
     }
