@@ -26,8 +26,9 @@ use crate::segment::{AbortedIndex, Indexes, Segment, file_name, parse_name};
 use crate::tail::Tail;
 use crate::transaction::{AbortedTxn, Marker, encode_index};
 
-/// Creates an empty first segment if the leader epochs show that the log in `dir` has lost its
-/// first segments, and returns the lost offsets. `log_start` is the checkpointed log start offset.
+/// Creates an empty first segment if the log in `dir` may have lost its first segments, and returns
+/// the lost offsets. The leader epochs tell where the log began. If they are lost too, it is taken
+/// to begin at `log_start`, the checkpointed log start offset.
 /// Call this before opening a log that has other replicas and is not tiered. It blocks.
 ///
 /// A crash right after retention can leave the same traces. The records are then fetched and expire
@@ -49,10 +50,15 @@ pub fn mark_lost_start(
     }
     let path = dir.join(EPOCHS_NAME);
     let epochs = match disk.read_file(&path) {
-        Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => return Ok(None),
+        Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => EpochCache::new(),
         bytes => EpochCache::parse(&at(&path, bytes)?).unwrap_or_default(),
     };
-    let lost = epochs.entries().first().map_or(first_base, |it| it.start_offset)..first_base;
+    let lost = match epochs.entries().first() {
+        Some(first) => first.start_offset..first_base,
+        None if listing.segments.iter().any(|it| it.size > 0) => log_start..first_base,
+        // A log that has never had a record has no epochs.
+        None => return Ok(None),
+    };
     let mut retired = listing.strays.iter().filter_map(|name| parse_name(name, "log.deleted"));
     if lost.is_empty() || retired.any(|base| lost.contains(&base)) {
         return Ok(None);

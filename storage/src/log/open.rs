@@ -96,6 +96,9 @@ pub struct RecoveryReport {
     pub epochs_rebuilt: bool,
     /// A segment before the last one is empty, or only its indexes were left.
     pub may_lack_segment: bool,
+    /// The base offsets of compacted segments of which only the indexes were left. They cannot be
+    /// fetched again, because another replica's copy could bring deleted keys back.
+    pub lost_compacted_segments: Vec<i64>,
 }
 
 impl RecoveryReport {
@@ -327,11 +330,15 @@ impl<M: Memory> Log<M> {
         }
         outcome.make_cut(disk, &dir, &listing)?;
         let (log, mut report) = Log::assemble(why, disk, dir, config, hint, topic_id, outcome)?;
-        let mut orphans = listing.strays.iter().filter_map(|name| parse_name(name, "index"));
-        let is_lost =
-            |base| (log.local_start..log.end).contains(&base) && log.is_gap_suspect(base + 1);
+        let strays = |kind| listing.strays.iter().filter_map(move |name| parse_name(name, kind));
+        let orphans = strays("index").filter(|base| (log.local_start..log.end).contains(base));
+        let (suspect, mut compacted): (Vec<_>, Vec<_>) =
+            orphans.partition(|base| log.is_gap_suspect(base + 1));
         report.may_lack_segment =
-            orphans.any(is_lost) || (0..log.segments.len()).any(|it| log.is_emptied(it));
+            !suspect.is_empty() || (0..log.segments.len()).any(|it| log.is_emptied(it));
+        // A compaction that a crash has interrupted leaves such indexes too.
+        compacted.retain(|base| strays("log.deleted").all(|deleted| deleted != *base));
+        report.lost_compacted_segments = compacted;
         for name in &listing.strays {
             let path = log.dir.join(name);
             // A temporary file from a crash is already gone if recovery rewrote its target.

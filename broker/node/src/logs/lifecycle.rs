@@ -558,6 +558,14 @@ fn log_recovery(dir: &str, report: &RecoveryReport, is_offline: bool) {
     if report.lost_below_recovery_point {
         tracing::error!(partition = dir, "flushed records are missing: check the disk");
     }
+    if !report.lost_compacted_segments.is_empty() {
+        tracing::error!(
+            partition = dir,
+            segments = ?report.lost_compacted_segments,
+            "segments of a compacted log are missing, and readers skip them: move this replica to \
+             another broker while another replica leads"
+        );
+    }
     if !report.removed_segments.is_empty() {
         let segments = &report.removed_segments;
         tracing::error!(

@@ -13,6 +13,7 @@ const SETUP: Setup =
     Setup { settings: &["transaction.partition.verification.enable=false"], ..Setup::DEFAULT };
 const ALL: [&str; 6] = ["a", "b", "c", "aborted", "d", "e"];
 const MIDDLE: &str = "orders-0/00000000000000000002";
+const EPOCHS: &str = "orders-0/leader-epoch-checkpoint";
 
 type Damage = fn(&DataDir);
 
@@ -32,6 +33,11 @@ fn remove_first_segment(data: &DataDir) {
     for suffix in ["log", "index", "timeindex"] {
         data.remove(format!("orders-0/00000000000000000000.{suffix}")).expect("it is there");
     }
+}
+
+fn remove_first_segment_and_epochs(data: &DataDir) {
+    remove_first_segment(data);
+    data.remove(EPOCHS).expect("it is there");
 }
 
 fn remove_all_files(data: &DataDir) {
@@ -138,20 +144,55 @@ fn a_gap_is_filled_before_it_reaches_the_bucket() {
 
 #[test]
 fn a_leader_that_returns_without_its_first_segment_does_not_delete_the_other_copies() {
+    for damage in [remove_first_segment, remove_first_segment_and_epochs] {
+        tell(SETUP, async move |story| {
+            write_and_damage(&story, &[1, 2, 3], &[], remove_first_segment).await;
+            for id in [3, 2] {
+                story.stop(id).await;
+            }
+            story.kill(1);
+            story.broker(1).in_data_dir(damage);
+            for id in 1..=3 {
+                story.start(id).await;
+            }
+            story.wait_for_isr("orders", &[1, 2, 3]).await;
+            assert_eq!(story.consume("orders", 0).await, ALL);
+            let is_whole = |id| story.stored(id, "orders-0") == ALL;
+            story.wait_until("all replicas are whole", || (1..=3).all(is_whole)).await;
+        });
+    }
+}
+
+#[test]
+fn replicas_that_have_all_lost_their_epochs_after_retention_serve_the_rest() {
     tell(SETUP, async |story| {
         write_and_damage(&story, &[1, 2, 3], &[], remove_first_segment).await;
-        for id in [3, 2] {
+        for id in [3, 2, 1] {
             story.stop(id).await;
+            story.broker(id).in_data_dir(remove_first_segment_and_epochs);
         }
-        story.kill(1);
-        story.broker(1).in_data_dir(remove_first_segment);
         for id in 1..=3 {
             story.start(id).await;
         }
         story.wait_for_isr("orders", &[1, 2, 3]).await;
-        assert_eq!(story.consume("orders", 0).await, ALL);
-        let is_whole = |id| story.stored(id, "orders-0") == ALL;
-        story.wait_until("all replicas are whole", || (1..=3).all(is_whole)).await;
+        assert_eq!(story.consume("orders", 0).await, ALL[2..]);
+        sim::sleep(seconds(15)).await;
+        for id in 1..=3 {
+            assert_problems(&story, id, &[]).await;
+        }
+    });
+}
+
+#[test]
+fn a_lost_segment_of_a_compacted_topic_is_reported() {
+    tell_with_log(SETUP, async |story, log| {
+        write_and_damage(&story, &[1], &[], remove_log).await;
+        let compacted = [("cleanup.policy", "compact"), ("min.compaction.lag.ms", "3600000")];
+        story.configure_topic("orders", &compacted).await;
+        story.stop(1).await;
+        story.broker(1).in_data_dir(remove_log);
+        story.start(1).await;
+        assert_logged(&log.take(), &["ERROR", "compacted log are missing", "[2]"]);
     });
 }
 
@@ -164,8 +205,9 @@ fn a_leader_whose_epochs_still_name_expired_segments_adopts_the_start_of_its_fol
             story.broker(id).in_data_dir(remove_first_segment);
         }
         for id in [2, 3] {
-            let forget = |data: &DataDir| data.remove("orders-0/leader-epoch-checkpoint");
-            story.broker(id).in_data_dir(forget).expect("it is there");
+            // Retention lets epoch 0 begin at offset 2.
+            let trim = |data: &DataDir| data.replace(EPOCHS, b"0\n1\n0 2\n");
+            story.broker(id).in_data_dir(trim).expect("a sound disk");
         }
         for id in 1..=3 {
             story.start(id).await;
@@ -185,7 +227,7 @@ fn a_lost_first_segment_is_also_noticed_when_the_log_opens_late() {
         write_and_damage(&story, &[1, 2, 3], &[], remove_first_segment).await;
         story.stop(2).await;
         // The log cannot be opened while a directory has the name of this file.
-        let (file, aside) = ("orders-0/leader-epoch-checkpoint", "orders-0/aside");
+        let (file, aside) = (EPOCHS, "orders-0/aside");
         story.broker(2).in_data_dir(|data| {
             remove_first_segment(data);
             data.rename(file, aside).and_then(|()| data.create_dir(file)).expect("a sound disk");
