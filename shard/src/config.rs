@@ -45,8 +45,8 @@ pub enum Host {
 pub enum ZeroCopy {
     /// The kernel copies every send.
     Never,
-    /// On each connection, until the kernel reports that it has copied the bytes anyway. It does
-    /// that on loopback, where the attempt only costs time.
+    /// On each connection that does not run over loopback, until the kernel reports that it has
+    /// copied the bytes anyway.
     UntilCopied,
     /// Whatever the kernel reports.
     Always,

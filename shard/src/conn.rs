@@ -68,8 +68,8 @@ pub(crate) struct Conn {
     pub(crate) lent: usize,
     /// The bytes of all sends that the kernel has finished with.
     pub(crate) sent: u64,
-    /// Whether the kernel has copied or refused a zero-copy send of this connection.
-    pub(crate) is_copied: bool,
+    /// Whether the kernel copies or refuses this connection's zero-copy sends, once that is known.
+    pub(crate) is_copied: Option<bool>,
     pub(crate) connecting: bool,
     /// Whether the connection is in the list of connections with new output.
     pub(crate) dirty: bool,
@@ -95,7 +95,7 @@ impl Conn {
             sending: 0,
             lent: 0,
             sent: 0,
-            is_copied: false,
+            is_copied: None,
             connecting: phase == Phase::Connecting,
             dirty: false,
             tls: None,
@@ -104,6 +104,15 @@ impl Conn {
 
     pub(crate) fn descriptor(&self) -> RawFd {
         self.socket.descriptor()
+    }
+
+    /// Whether a zero-copy send may save the kernel its copy.
+    ///
+    /// Over loopback it never does, and one attempt can ruin the connection. The receiver is
+    /// charged whole pages for the copy, and shrinks its window. If that window ends up below one
+    /// segment, it never grows again, and TCP sends only every 200 ms.
+    pub(crate) fn may_save_copy(&mut self) -> bool {
+        !*self.is_copied.get_or_insert_with(|| self.socket.is_loopback())
     }
 
     /// Whether the ring holds an operation of this connection.

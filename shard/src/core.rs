@@ -26,9 +26,6 @@ use crate::tls::channel::Stage;
 use crate::tls::handshakes::Handshakes;
 use crate::uring::Group;
 
-/// The smallest send, in bytes, that uses zero-copy. For smaller sends a copy is cheaper.
-const ZERO_COPY_BYTES_MIN: usize = 32 << 10;
-
 /// The size in bytes of a request's first receive, when the rest of the request is likely to go
 /// into a [`Landing`].
 const HEAD_BYTES: usize = 4 << 10;
@@ -559,12 +556,11 @@ impl<M> Core<M> {
                 }
             } else if let Some(batch) = found.output.take(&mut self.spares) {
                 found.sending = batch.bytes();
-                let is_allowed = match self.limits.zero_copy {
+                let zero_copy = match self.limits.zero_copy {
                     ZeroCopy::Never => false,
-                    ZeroCopy::UntilCopied => !found.is_copied,
-                    ZeroCopy::Always => true,
+                    ZeroCopy::UntilCopied => batch.is_worth_lending() && found.may_save_copy(),
+                    ZeroCopy::Always => batch.is_worth_lending(),
                 };
-                let zero_copy = is_allowed && batch.bytes() >= ZERO_COPY_BYTES_MIN;
                 found.lent += if zero_copy { batch.bytes() } else { 0 };
                 self.ring.send(Conns::key(conn), found.descriptor(), batch, zero_copy);
             }

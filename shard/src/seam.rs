@@ -91,6 +91,17 @@ impl Socket {
         }
     }
 
+    /// Whether the connection runs over the loopback device, whichever address the peer has used.
+    /// Only there are TCP segments larger than Ethernet's jumbo frames.
+    pub(crate) fn is_loopback(&self) -> bool {
+        const JUMBO_FRAME_BYTES: u32 = 9216;
+        match self {
+            Socket::Kernel(socket) => socket.tcp_mss().is_ok_and(|it| it > JUMBO_FRAME_BYTES),
+            #[cfg(feature = "sim")]
+            Socket::Simulated(_) => false,
+        }
+    }
+
     /// Ends both directions, unless they have ended already.
     pub(crate) fn shut_down(&self) {
         match self {

@@ -368,7 +368,9 @@ impl<S: Service> Shard<S> {
         let core = &mut self.core;
         let found = core.conns.get_mut(conn).expect("kept until the ring is done");
         // A lack of lockable memory passes, so the next send tries again.
-        found.is_copied |= result.as_ref().map_or_else(|it| !out_of_resources(it), |_| was_copied);
+        if result.as_ref().map_or_else(|it| !out_of_resources(it), |_| was_copied) {
+            found.is_copied = Some(true);
+        }
         let bytes = result.unwrap_or(0);
         found.lent -= batch.bytes();
         found.sent += bytes as u64;

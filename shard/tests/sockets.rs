@@ -251,7 +251,7 @@ fn closing_sends_what_was_queued_before(backend: Backend) {
 
 fn bulk_in_order(backend: Backend, zero_copy: ZeroCopy) {
     let (handle, _, addr) = serve(backend, |config| config.zero_copy = zero_copy);
-    let mut stream = connect(addr);
+    let mut stream = connect_as_container(addr);
     stream.write_all(&[COMMAND_BULK]).unwrap();
     // The socket fills while nobody reads.
     std::thread::sleep(Duration::from_millis(30));
@@ -274,16 +274,26 @@ fn zero_copy_output_keeps_its_order(backend: Backend) {
     bulk_in_order(backend, ZeroCopy::UntilCopied);
 }
 
+/// Connects with Ethernet's segment size, as a container on the same machine does.
+fn connect_as_container(addr: SocketAddr) -> TcpStream {
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+    socket.set_tcp_mss(1460).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    socket.connect(&addr.into()).unwrap();
+    socket.into()
+}
+
 #[test]
 #[ignore = "needs io_uring"]
-fn each_connection_falls_back_when_the_kernel_reports_a_copy() {
+fn a_connection_falls_back_on_loopback_and_when_the_kernel_reports_a_copy() {
     let backend = Backend::IoUring;
     for (zero_copy, tries) in
-        [(ZeroCopy::Never, 0), (ZeroCopy::UntilCopied, 1), (ZeroCopy::Always, 3)]
+        [(ZeroCopy::Never, [0; 3]), (ZeroCopy::UntilCopied, [0, 1, 1]), (ZeroCopy::Always, [3; 3])]
     {
         let (handle, counts, addr) = serve(backend, |config| config.zero_copy = zero_copy);
         let mut expected = SentBytes::default();
-        for mut stream in [connect(addr), connect(addr)] {
+        let streams = [connect(addr), connect_as_container(addr), connect_as_container(addr)];
+        for (mut stream, tries) in streams.into_iter().zip(tries) {
             for round in 0..3 {
                 stream.write_all(&[COMMAND_LEND, round]).unwrap();
                 expect(&mut stream, &vec![round; LENT_BYTES]);

@@ -75,8 +75,8 @@ impl IoBackend {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FetchPath {
-    /// Send large replies without a copy. A connection changes to `copy` when the kernel reports
-    /// that it has copied them anyway, as it does on loopback.
+    /// Send large replies without a copy, except over loopback. A connection changes to `copy` when
+    /// the kernel reports that it has copied them anyway.
     Auto,
     /// Use ordinary sends, in which the kernel copies the records once.
     Copy,

@@ -14,6 +14,12 @@ pub const PIECES_MAX: usize = 128;
 /// neither sees the reader's progress nor frees the memory of the sent bytes.
 pub const SEND_BYTES: usize = 2 << 20;
 
+/// The smallest send, in bytes, that uses zero-copy. For smaller sends a copy is cheaper.
+const ZERO_COPY_BYTES_MIN: usize = 32 << 10;
+/// The smallest average size of its pieces, in bytes. The kernel pins whole pages for each piece.
+/// A receiver on the same machine is charged for them, and drops packets of many small pieces.
+const ZERO_COPY_PIECE_BYTES_MIN: usize = 8 << 10;
+
 /// The flags of every send. With `MSG_WAITALL`, the kernel continues a partial send by itself.
 const FLAGS: i32 = libc::MSG_NOSIGNAL | libc::MSG_WAITALL;
 
@@ -114,6 +120,11 @@ impl SendBatch {
         self.bytes
     }
 
+    /// Whether the batch and its pieces are large enough for a zero-copy send.
+    pub(crate) fn is_worth_lending(&self) -> bool {
+        self.bytes >= ZERO_COPY_BYTES_MIN.max(self.pieces.len() * ZERO_COPY_PIECE_BYTES_MIN)
+    }
+
     /// A copy of the first `bytes` that are not sent yet.
     #[cfg(feature = "sim")]
     pub(crate) fn copy_front(&self, bytes: usize) -> Vec<u8> {
@@ -208,6 +219,16 @@ mod tests {
             batch.advance(sent);
             assert_eq!(left(&batch), b"onethree"[sent..]);
             assert_eq!(batch.bytes(), 8 - sent);
+        }
+    }
+
+    #[test]
+    fn only_large_sends_of_large_pieces_are_lent() {
+        for (pieces, bytes, is_lent) in [(1, 20_000, false), (100, 2000, false), (2, 20_000, true)]
+        {
+            let mut batch = SendBatch::default();
+            batch.fill(&mut (0..pieces).map(|_| OutPiece::Bytes(vec![0; bytes])).collect());
+            assert_eq!(batch.is_worth_lending(), is_lent, "{pieces} pieces of {bytes} bytes");
         }
     }
 
