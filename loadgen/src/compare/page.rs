@@ -163,7 +163,9 @@ fn conclusion(case: &Case, row: &Row) -> Option<String> {
         _ if row.rounds.len().min(first.rounds.len()) < ROUNDS_MIN => {
             format!("cannot be judged with fewer than {ROUNDS_MIN} rounds")
         }
-        found if found.is_empty() => "shows no difference beyond the spread between rounds".into(),
+        found if found.is_empty() => {
+            "shows no difference in rate, latency or CPU time beyond the rounds' spread".into()
+        }
         found => format!("is {found}"),
     };
     let doubts = list((Verdict::Uncertain, " More rounds may confirm a difference"));
