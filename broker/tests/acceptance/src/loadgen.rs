@@ -36,8 +36,10 @@ pub struct Arguments {
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let mut promises = Promises::default();
     if arguments.java {
-        beside_java(place, "sticky", 16, 16_000, &mut promises)?;
-        beside_java(place, "keyed", 50, 5_000, &mut promises)?;
+        // With the workloads' own 16 and 50 producers, Java's threads queue for their one core.
+        // Their requests then grow, which says nothing about the rules of batching.
+        beside_java(place, "sticky", 4, 8_000, &mut promises)?;
+        beside_java(place, "keyed", 4, 4_000, &mut promises)?;
     } else {
         failover(place, &mut promises)?;
         compare(place)?;
@@ -100,10 +102,13 @@ fn sizes<T>(
     load: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<([f64; 2], T), Failure> {
     let (before, result, after) = (Page::scrape(page)?, load()?, Page::scrape(page)?);
-    let grown = |name, labels| after.sum(name, labels) - before.sum(name, labels);
-    let requests = grown("kafka_network_requestmetrics_requests_total", &[("request", "Produce")]);
-    let batches = grown("kafka_server_brokertopicmetrics_totalproducerequests_total", &[]);
-    Ok(([requests, batches].map(|count| grown(MESSAGES, &[]) / count), result))
+    let grown = |count: &dyn Fn(&Page) -> f64| count(&after) - count(&before);
+    let requests = "kafka_network_requestmetrics_requests_total";
+    let requests = grown(&|page| page.sum(requests, &[("request", "Produce")]));
+    // The series without a label counts all topics, also those that have been deleted.
+    let of_all_topics = |name| grown(&|page| page.get(name, &[]).unwrap_or(0.0));
+    let batches = of_all_topics("kafka_server_brokertopicmetrics_totalproducerequests_total");
+    Ok(([requests, batches].map(|count| of_all_topics(MESSAGES) / count), result))
 }
 
 fn beside_java(
@@ -127,7 +132,9 @@ fn beside_java(
         .args(words(&format!("{address} {workload} {producers} {rate} {JAVA_WARM_UP} {SECONDS}")));
     let [output, log] = ["java.out", "java.log"].map(|name| folder.path().join(name));
     let mut java = Subprocess::spawn("Java", &mut command, &output, &log)?;
-    java.wait_for(Duration::from_millis(50), || require(output.metadata()?.len() > 0, "not warm"))?;
+    java.wait_for(Duration::from_millis(50), || {
+        require(std::fs::read_to_string(&output)?.contains("The warm-up is over"), "not warm")
+    })?;
     let (theirs, text) = sizes(page, || java.finish(Duration::from_secs(120)))?;
     let line = format!(
         "run {workload} --bootstrap {address} --producers {producers} --rate {rate} --groups 1 \
