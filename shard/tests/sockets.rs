@@ -250,7 +250,7 @@ fn closing_sends_what_was_queued_before(backend: Backend) {
 }
 
 fn bulk_in_order(backend: Backend, zero_copy: ZeroCopy) {
-    let (handle, _, addr) = serve(backend, |config| config.zero_copy = zero_copy);
+    let (handle, counts, addr) = serve(backend, |config| config.zero_copy = zero_copy);
     let mut stream = connect_as_container(addr);
     stream.write_all(&[COMMAND_BULK]).unwrap();
     // The socket fills while nobody reads.
@@ -262,6 +262,9 @@ fn bulk_in_order(backend: Backend, zero_copy: ZeroCopy) {
     }
     stream.write_all(b"more").unwrap();
     expect(&mut stream, b"more");
+    if backend == Backend::IoUring && zero_copy != ZeroCopy::Never {
+        wait_until("a zero-copy send", || counts.sent.lock().unwrap().zero_copy_copied > 0);
+    }
     finish(handle);
 }
 
