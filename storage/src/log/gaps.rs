@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use ringlog_wire::Uuid;
 use ringlog_wire::batch::Batch;
 
-use super::open::{OpenError, at, list_or_create, remove_if_there};
+use super::open::{OpenError, RecoveryHint, at, list_or_create, remove_if_there};
 use super::walk::damage;
 use super::{EPOCHS_NAME, Log};
 use crate::epochs::EpochCache;
@@ -26,39 +26,41 @@ use crate::segment::{AbortedIndex, Indexes, Segment, file_name, parse_name};
 use crate::tail::Tail;
 use crate::transaction::{AbortedTxn, Marker, encode_index};
 
-/// Creates an empty first segment if the log in `dir` may have lost its first segments, and returns
-/// the lost offsets. The leader epochs tell where the log began. If they are lost too, it is taken
-/// to begin at `log_start`, the checkpointed log start offset.
-/// Call this before opening a log that has other replicas and is not tiered. It blocks.
+/// Creates an empty first segment if the leader epochs show that the log in `dir` has lost its
+/// first segments, and returns the lost offsets. Call this before opening a log that has other
+/// replicas and is not tiered. It blocks.
 ///
 /// A crash right after retention can leave the same traces. The records are then fetched and expire
 /// again, or the log adopts the start of the other replicas.
 ///
 /// # Errors
-/// The disk fails, or the directory belongs to another topic.
+/// The disk fails, the directory belongs to another topic, or the leader epochs are lost too.
 pub fn mark_lost_start(
     disk: &mut dyn Disk,
     dir: &Path,
     topic_id: Uuid,
-    log_start: i64,
+    hint: RecoveryHint,
 ) -> Result<Option<Range<i64>>, OpenError> {
     let listing = list_or_create(disk, dir, topic_id)?;
     let first_base = listing.segments.first().map_or(0, |first| first.base_offset);
     // Recovery accepts a gap only below a producer snapshot.
-    if first_base <= log_start || listing.snapshots.last() < Some(&first_base) {
+    if first_base <= hint.log_start || listing.snapshots.last() < Some(&first_base) {
         return Ok(None);
     }
     let path = dir.join(EPOCHS_NAME);
     let epochs = match disk.read_file(&path) {
-        Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => EpochCache::new(),
-        bytes => EpochCache::parse(&at(&path, bytes)?).unwrap_or_default(),
+        Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => None,
+        // With an empty file, the operator accepts the log as it is.
+        Ok(bytes) if bytes.is_empty() => return Ok(None),
+        bytes => EpochCache::parse(&at(&path, bytes)?).ok(),
     };
-    let lost = match epochs.entries().first() {
-        Some(first) => first.start_offset..first_base,
-        None if listing.segments.iter().any(|it| it.size > 0) => log_start..first_base,
-        // A log that has never had a record has no epochs.
-        None => return Ok(None),
+    let epochs = match epochs {
+        Some(epochs) => epochs,
+        // The file is first written when the recovery point moves.
+        None if hint.recovery_point <= first_base => return Ok(None),
+        None => return Err(OpenError::UnknownStart(first_base)),
     };
+    let lost = epochs.entries().first().map_or(first_base, |it| it.start_offset)..first_base;
     let mut retired = listing.strays.iter().filter_map(|name| parse_name(name, "log.deleted"));
     if lost.is_empty() || retired.any(|base| lost.contains(&base)) {
         return Ok(None);

@@ -144,6 +144,9 @@ pub enum OpenError {
         /// Where it should end.
         expected: i64,
     },
+    /// The first segment begins at this offset, and without the leader epochs nothing tells whether
+    /// earlier segments have expired or are lost.
+    UnknownStart(i64),
     /// This segment holds messages of format 0 or 1. It is left as it is.
     OldFormat(PathBuf),
     /// The file that an interrupted compaction was putting in place is corrupt.
@@ -171,6 +174,12 @@ impl std::fmt::Display for OpenError {
                     "records are missing: the log ends at offset {end}, but had reached {expected}"
                 )
             }
+            OpenError::UnknownStart(offset) => write!(
+                out,
+                "{EPOCHS_NAME} is missing or damaged, so segments before offset {offset} may be \
+                 lost too: move this replica to another broker. If those records have expired, \
+                 create an empty file of that name and restart the broker"
+            ),
             OpenError::OldFormat(path) => write!(
                 out,
                 "{} has messages of format 0 or 1: keep this partition on Apache Kafka",

@@ -214,18 +214,11 @@ impl<M: Memory> Log<M> {
 
     /// The batches at the front of another replica's `bytes` that belong to this log too. A leader
     /// epoch and an offset identify a record, so these are the batches whose epochs match.
-    /// Where this log has lost its first epochs, any batch of an early enough epoch belongs to it.
     pub fn shared_batches<'a>(&self, bytes: &'a [u8]) -> &'a [u8] {
-        let is_shared = |batch: &Batch<'_>| {
-            let (header, epoch) = (batch.header(), batch.header().partition_leader_epoch);
-            match self.epochs.entries().first() {
-                Some(first) if header.last_offset() < first.start_offset => epoch <= first.epoch,
-                _ => self.epochs.epoch_for_offset(header.base_offset) == Some(epoch),
-            }
-        };
         let mut rest = bytes;
         while let Ok((batch, after)) = Batch::parse(rest)
-            && is_shared(&batch)
+            && self.epochs.epoch_for_offset(batch.header().base_offset)
+                == Some(batch.header().partition_leader_epoch)
         {
             rest = after;
         }

@@ -472,7 +472,7 @@ fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
 }
 
 /// Notes the loss of a log's first segments, so that they are fetched again. Call this before
-/// opening an existing log that has other replicas. It blocks, and fails if the disk does.
+/// opening an existing log that has other replicas. It blocks, and fails if it cannot tell.
 pub fn check_start(
     disk: &mut dyn Disk,
     dir: &str,
@@ -483,7 +483,7 @@ pub fn check_start(
     if config.tiering.is_some() {
         return Ok(());
     }
-    match ringlog_storage::mark_lost_start(disk, dir.as_ref(), topic_id, hint.log_start) {
+    match ringlog_storage::mark_lost_start(disk, dir.as_ref(), topic_id, hint) {
         Ok(Some(offsets)) => {
             let what = "the first segments of a log are missing: check this disk";
             tracing::error!(partition = dir, ?offsets, "{what}");

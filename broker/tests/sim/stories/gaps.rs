@@ -35,11 +35,6 @@ fn remove_first_segment(data: &DataDir) {
     }
 }
 
-fn remove_first_segment_and_epochs(data: &DataDir) {
-    remove_first_segment(data);
-    data.remove(EPOCHS).expect("it is there");
-}
-
 fn remove_all_files(data: &DataDir) {
     for suffix in ["log", "index", "timeindex", "txnindex", "snapshot"] {
         data.remove(format!("{MIDDLE}.{suffix}")).expect("it is there");
@@ -144,42 +139,44 @@ fn a_gap_is_filled_before_it_reaches_the_bucket() {
 
 #[test]
 fn a_leader_that_returns_without_its_first_segment_does_not_delete_the_other_copies() {
-    for damage in [remove_first_segment, remove_first_segment_and_epochs] {
-        tell(SETUP, async move |story| {
-            write_and_damage(&story, &[1, 2, 3], &[], remove_first_segment).await;
-            for id in [3, 2] {
-                story.stop(id).await;
-            }
-            story.kill(1);
-            story.broker(1).in_data_dir(damage);
-            for id in 1..=3 {
-                story.start(id).await;
-            }
-            story.wait_for_isr("orders", &[1, 2, 3]).await;
-            assert_eq!(story.consume("orders", 0).await, ALL);
-            let is_whole = |id| story.stored(id, "orders-0") == ALL;
-            story.wait_until("all replicas are whole", || (1..=3).all(is_whole)).await;
-        });
-    }
-}
-
-#[test]
-fn replicas_that_have_all_lost_their_epochs_after_retention_serve_the_rest() {
     tell(SETUP, async |story| {
         write_and_damage(&story, &[1, 2, 3], &[], remove_first_segment).await;
-        for id in [3, 2, 1] {
+        for id in [3, 2] {
             story.stop(id).await;
-            story.broker(id).in_data_dir(remove_first_segment_and_epochs);
         }
+        story.kill(1);
+        story.broker(1).in_data_dir(remove_first_segment);
         for id in 1..=3 {
             story.start(id).await;
         }
         story.wait_for_isr("orders", &[1, 2, 3]).await;
-        assert_eq!(story.consume("orders", 0).await, ALL[2..]);
-        sim::sleep(seconds(15)).await;
-        for id in 1..=3 {
-            assert_problems(&story, id, &[]).await;
+        assert_eq!(story.consume("orders", 0).await, ALL);
+        let is_whole = |id| story.stored(id, "orders-0") == ALL;
+        story.wait_until("all replicas are whole", || (1..=3).all(is_whole)).await;
+    });
+}
+
+#[test]
+fn a_log_without_its_first_segment_and_its_epochs_stays_offline_until_the_operator_decides() {
+    tell_with_log(SETUP, async |story, log| {
+        write_and_damage(&story, &[1, 2, 3], &[], remove_first_segment).await;
+        for id in [3, 2, 1] {
+            story.stop(id).await;
         }
+        story.broker(1).in_data_dir(remove_first_segment);
+        story.broker(1).in_data_dir(|data| data.remove(EPOCHS)).expect("it is there");
+        for id in 1..=3 {
+            story.start(id).await;
+        }
+        sim::sleep(seconds(30)).await;
+        (2..=3).for_each(|id| assert_eq!(story.stored(id, "orders-0"), ALL));
+        assert_logged(&log.take(), &["ERROR", "segments before offset 2 may be lost"]);
+
+        story.stop(1).await;
+        story.broker(1).in_data_dir(|data| data.replace(EPOCHS, b"")).expect("a sound disk");
+        story.start(1).await;
+        story.wait_for_isr("orders", &[1, 2, 3]).await;
+        assert_eq!(story.consume("orders", 2).await, ALL[2..]);
     });
 }
 
