@@ -54,7 +54,7 @@ fn bad_heartbeats_get_kafkas_errors() {
         ),
         (heartbeat("m", 0), "SubscribedTopicNames must be set in first request."),
         (
-            ShareGroupHeartbeatRequest { member_id: "m".repeat(1025).into(), ..join("m") },
+            ShareGroupHeartbeatRequest { member_id: "m".repeat(1025), ..join("m") },
             "MemberId can't be longer than 1024 bytes.",
         ),
         (heartbeat("m", -2), "MemberEpoch is invalid."),
