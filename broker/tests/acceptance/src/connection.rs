@@ -33,14 +33,20 @@ const OFFSET_FETCH: Api = Api { max: 7, ..offset_fetch::API };
 const INCOMPLETE: &str = "a response lacks what was asked for";
 
 /// A connection to a broker.
-pub struct Connection(Client);
+pub struct Connection {
+    client: Client,
+    /// Whether a ListOffsets that has timed out is sent a second time. Set this only for Apache
+    /// Kafka. It reports a timeout at once if a search of its remote storage ends between two
+    /// checks of the search's state. That happened to 9 of 187,693 requests with version 4.3.1.
+    pub repeats_lookups: bool,
+}
 
 impl Connection {
     /// Connects, waiting for a broker that is still starting.
     pub fn open(address: SocketAddr) -> Result<Self, Failure> {
         let timeout = Duration::from_millis(TIMEOUT_MS as u64);
         let broker = Bootstrap::new(&address.to_string()).with_timeout(timeout);
-        eventually(|| Ok(Self(Client::connect(&broker)?)))
+        eventually(|| Ok(Self { client: Client::connect(&broker)?, repeats_lookups: false }))
     }
 
     /// Sends a request about `subject`, and fails if the response has any error code.
@@ -50,8 +56,8 @@ impl Connection {
         request: &impl Message,
         subject: &str,
     ) -> Result<R, Failure> {
-        let response: R = self.0.call(api, request)?;
-        let what = || format!("{} of {subject} at {}", api.name, self.0.address());
+        let response: R = self.client.call(api, request)?;
+        let what = || format!("{} of {subject} at {}", api.name, self.client.address());
         response.errors().into_iter().try_for_each(|code| check(code, what))?;
         Ok(response)
     }
@@ -73,7 +79,7 @@ impl Connection {
         let settings = pairs(settings).map(|(name, value)| (name, value.unwrap_or_default()));
         let request = requests::create_topic(topic, partitions, 1, settings);
         let response: create_topics::CreateTopicsResponse =
-            self.0.call(&create_topics::API, &request)?;
+            self.client.call(&create_topics::API, &request)?;
         let result = response.topics.first().ok_or(INCOMPLETE)?;
         Ok((result.error_code, result.error_message.clone()))
     }
@@ -100,7 +106,8 @@ impl Connection {
     /// The brokers whose replicas are in sync.
     pub fn isr(&mut self, topic: &str) -> Result<Vec<i32>, Failure> {
         let request = requests::metadata(&[topic], true);
-        let mut response: metadata::MetadataResponse = self.0.call(&metadata::API, &request)?;
+        let mut response: metadata::MetadataResponse =
+            self.client.call(&metadata::API, &request)?;
         let partition = response.topics.pop().and_then(|mut it| it.partitions.pop());
         Ok(partition.ok_or(INCOMPLETE)?.isr_nodes)
     }
@@ -122,7 +129,7 @@ impl Connection {
         }));
         let request = alter::IncrementalAlterConfigsRequest { resources, validate_only: false };
         let response: alter::IncrementalAlterConfigsResponse =
-            self.0.call(&alter::API, &request)?;
+            self.client.call(&alter::API, &request)?;
         let failed = response.responses.into_iter().find(|it| !it.error_code.is_none());
         Ok(failed.map_or((ErrorCode::None, None), |it| (it.error_code, it.error_message)))
     }
@@ -133,11 +140,11 @@ impl Connection {
         let mut request = requests::produce(topic, [(0, batch)], -1, TIMEOUT_MS);
         request.transactional_id =
             header.is_transactional().then(|| header.producer_id.to_string());
-        let response: produce::ProduceResponse = self.0.call(&PRODUCE, &request)?;
+        let response: produce::ProduceResponse = self.client.call(&PRODUCE, &request)?;
         let result = response.responses.first().and_then(|it| it.partition_responses.first());
         let result = result.ok_or(INCOMPLETE)?;
         check(result.error_code, || {
-            format!("append {header:?} to {topic} at {}", self.0.address())
+            format!("append {header:?} to {topic} at {}", self.client.address())
         })?;
         Ok(result.base_offset)
     }
@@ -155,7 +162,7 @@ impl Connection {
         let batch = batch.finish();
         let batches = partitions.iter().map(|index| (*index, batch.clone()));
         let request = requests::produce(topic, batches, acks, TIMEOUT_MS / 2);
-        let response: produce::ProduceResponse = self.0.call(&PRODUCE, &request)?;
+        let response: produce::ProduceResponse = self.client.call(&PRODUCE, &request)?;
         let results = &response.responses.first().ok_or(INCOMPLETE)?.partition_responses;
         Ok(results.iter().filter(|it| !it.error_code.is_none()).map(|it| it.index).collect())
     }
@@ -205,8 +212,14 @@ impl Connection {
     fn offset(&mut self, topic: &str, at: i64, isolation: Isolation) -> Result<i64, Failure> {
         let mut request = requests::list_offsets(topic, [(0, at)]);
         (request.isolation_level, request.timeout_ms) = (isolation.code(), LOOKUP_TIMEOUT_MS);
+        let is_timeout = |it: &Failure| it.to_string().ends_with(ErrorCode::RequestTimedOut.name());
         let response: list_offsets::ListOffsetsResponse =
-            self.call(&list_offsets::API, &request, topic)?;
+            match self.call(&list_offsets::API, &request, topic) {
+                Err(failure) if self.repeats_lookups && is_timeout(&failure) => {
+                    self.call(&list_offsets::API, &request, topic)?
+                }
+                response => response?,
+            };
         Ok(response.topics.first().and_then(|it| it.partitions.first()).ok_or(INCOMPLETE)?.offset)
     }
 
@@ -225,7 +238,7 @@ impl Connection {
             isolation_level: isolation.code(),
             ..requests::fetch(topic, [(0, fetch_offset)], bytes_max)
         };
-        let mut response: fetch::FetchResponse = self.0.call(&FETCH, &request)?;
+        let mut response: fetch::FetchResponse = self.client.call(&FETCH, &request)?;
         let data = response.responses.pop().and_then(|mut it| it.partitions.pop());
         Ok(data.ok_or(INCOMPLETE)?)
     }
@@ -242,7 +255,7 @@ impl Connection {
         let (mut next, end) = (self.start_offset(topic)?, self.end_offset(topic, isolation)?);
         while next < end {
             let data = self.fetch(topic, next, isolation, bytes_max, TIMEOUT_MS / 4)?;
-            let what = || format!("fetch offset {next} of {topic} from {}", self.0.address());
+            let what = || format!("fetch offset {next} of {topic} from {}", self.client.address());
             check(data.error_code, what)?;
             let (mut bytes, mut batches) = (data.records.as_deref().unwrap_or_default(), vec![]);
             // Kafka may cut the last batch short.
@@ -266,7 +279,7 @@ impl Connection {
         let request = requests::find_coordinator(find_coordinator::KEY_GROUP, group);
         eventually(|| {
             let _: find_coordinator::FindCoordinatorResponse =
-                self.0.call(&find_coordinator::API, &request)?;
+                self.client.call(&find_coordinator::API, &request)?;
             self.committed(group, topic).map(drop)
         })
     }
@@ -286,7 +299,8 @@ impl Connection {
     /// The group's committed offset, or -1.
     pub fn committed(&mut self, group: &str, topic: &str) -> Result<i64, Failure> {
         let request = requests::offset_fetch(group, Some((topic, 0)));
-        let response: offset_fetch::OffsetFetchResponse = self.0.call(&OFFSET_FETCH, &request)?;
+        let response: offset_fetch::OffsetFetchResponse =
+            self.client.call(&OFFSET_FETCH, &request)?;
         check(response.error_code, || format!("fetch the offsets of {group}"))?;
         let result = response.topics.first().and_then(|it| it.partitions.first());
         Ok(result.ok_or(INCOMPLETE)?.committed_offset)

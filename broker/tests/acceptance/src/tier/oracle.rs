@@ -70,7 +70,8 @@ fn ask_kafka(place: &Place) -> Result<Vec<(String, String)>, Failure> {
     let settings = [&SETTINGS[..], &KAFKA_SETTINGS, &paths].concat();
     let kafka = Kafka::fetch(place)?.unmeasured();
     let server = kafka.start(folder, free_ports(2).port(), "", &settings)?;
-    let script = Script::new(place, server.address, folder.join("data"), store.clone())?;
+    let mut script = Script::new(place, server.address, folder.join("data"), store.clone())?;
+    script.connection.repeats_lookups = true;
     script.run(|| Ok(fs::rename(&store, folder.join("gone"))?))
 }
 

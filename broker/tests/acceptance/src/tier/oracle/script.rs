@@ -69,7 +69,7 @@ const CHANGES: [(&str, &str); 8] = [
 pub struct Script {
     ringlog: PathBuf,
     address: SocketAddr,
-    connection: Connection,
+    pub connection: Connection,
     data: DataDir,
     /// The folder with the remote store's objects.
     store: PathBuf,
