@@ -54,12 +54,8 @@ pub fn mark_lost_start(
         Ok(bytes) if bytes.is_empty() => return Ok(None),
         bytes => EpochCache::parse(&at(&path, bytes)?).ok(),
     };
-    let epochs = match epochs {
-        Some(epochs) => epochs,
-        // The file is first written when the recovery point moves.
-        None if hint.recovery_point <= first_base => return Ok(None),
-        None => return Err(OpenError::UnknownStart(first_base)),
-    };
+    // Every log writes that file before its first producer snapshot.
+    let epochs = epochs.ok_or(OpenError::UnknownStart(first_base))?;
     let lost = epochs.entries().first().map_or(first_base, |it| it.start_offset)..first_base;
     let mut retired = listing.strays.iter().filter_map(|name| parse_name(name, "log.deleted"));
     if lost.is_empty() || retired.any(|base| lost.contains(&base)) {

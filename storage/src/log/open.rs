@@ -453,7 +453,7 @@ impl<M: Memory> Log<M> {
                 let path = self.dir.join(file_name(offset, "snapshot"));
                 at(&path, remove_if_there(disk, &path))?;
             }
-            if !self.epochs.entries().is_empty() {
+            if self.end > 0 || !self.epochs.entries().is_empty() {
                 self.epochs = EpochCache::new();
                 let path = self.dir.join(EPOCHS_NAME);
                 at(&path, disk.replace(&path, self.epochs.render().as_bytes()))?;

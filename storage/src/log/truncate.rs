@@ -91,9 +91,8 @@ impl<M: Memory> Log<M> {
             let path = dir.join(name);
             at(&path, disk.replace(&path, bytes))
         };
-        if resume.epochs.latest().is_some() {
-            write(EPOCHS_NAME.as_ref(), resume.epochs.render().as_bytes())?;
-        }
+        // Even an empty table tells `mark_lost_start` that no earlier segment is lost.
+        write(EPOCHS_NAME.as_ref(), resume.epochs.render().as_bytes())?;
         if let Some(producers) = &resume.producers {
             write(&file_name(resume.offsets.end, "snapshot"), producers)?;
         }

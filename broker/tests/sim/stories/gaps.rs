@@ -164,7 +164,10 @@ fn a_log_without_its_first_segment_and_its_epochs_stays_offline_until_the_operat
             story.stop(id).await;
         }
         story.broker(1).in_data_dir(remove_first_segment);
-        story.broker(1).in_data_dir(|data| data.remove(EPOCHS)).expect("it is there");
+        // As after a crash that follows a roll, no saved recovery point is past the lost segment.
+        for name in [EPOCHS, "recovery-point-offset-checkpoint"] {
+            story.broker(1).in_data_dir(|data| data.remove(name)).expect("it is there");
+        }
         for id in 1..=3 {
             story.start(id).await;
         }
