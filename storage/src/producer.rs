@@ -31,6 +31,8 @@ pub const PRODUCER_BYTES: usize = 256;
 /// How many expiry passes (one per minute) must see a producer idle before it can expire. This is
 /// longer than clients keep retrying a batch.
 const LOOKS_MIN: u8 = 10;
+/// The most producers that a table may have to sort at once.
+const UNSORTED_MAX: usize = 1024;
 /// The value of an absent sequence, epoch or id.
 const NONE: i32 = -1;
 
@@ -230,8 +232,9 @@ pub struct ProducerTable {
     /// Open transactions: first offset → producer.
     open: BTreeMap<i64, i64>,
     /// The producers without an open transaction, least recently active first, as (`heard_at`,
-    /// producer id).
-    silent: BTreeSet<(i64, i64)>,
+    /// producer id). Keeping this order slows every append, so a small table sorts only when it
+    /// first has to evict.
+    silent: Option<BTreeSet<(i64, i64)>>,
     producers_max: usize,
     /// How many producers were evicted since the last `take_evicted`.
     evicted: u64,
@@ -248,7 +251,7 @@ impl ProducerTable {
         Self {
             producers: BTreeMap::new(),
             open: BTreeMap::new(),
-            silent: BTreeSet::new(),
+            silent: None,
             producers_max,
             evicted: 0,
             encodings: Vec::new(),
@@ -363,7 +366,7 @@ impl ProducerTable {
         }
         if batch.transactional && entry.transaction_first_offset.is_none() {
             entry.transaction_first_offset = Some(batch.base_offset);
-            self.silent.remove(&(last_offset, batch.producer_id));
+            self.unlist(last_offset, batch.producer_id);
             self.open.insert(batch.base_offset, batch.producer_id);
         }
     }
@@ -396,7 +399,9 @@ impl ProducerTable {
         entry.coordinator_epoch = marker.coordinator_epoch;
         let first_offset = entry.transaction_first_offset.take()?;
         self.open.remove(&first_offset);
-        self.silent.insert((offset, producer_id));
+        if let Some(silent) = &mut self.silent {
+            silent.insert((offset, producer_id));
+        }
         let last_stable_offset = self.first_unstable_offset().unwrap_or(offset + 1);
         let txn = AbortedTxn { producer_id, first_offset, last_offset: offset, last_stable_offset };
         Some(Completed { txn, committed: marker.committed })
@@ -435,7 +440,7 @@ impl ProducerTable {
     /// Evicts up to `count` of the least recently active producers without an open transaction.
     pub fn evict(&mut self, count: usize) {
         for _ in 0..count {
-            let Some(&(_, id)) = self.silent.first() else { return };
+            let Some(&(_, id)) = self.sorted().first() else { return };
             self.forget(id);
             self.evicted += 1;
         }
@@ -444,12 +449,32 @@ impl ProducerTable {
     fn forget(&mut self, id: i64) {
         self.keep_for_snapshots(id);
         if let Some(entry) = self.producers.remove(&id) {
-            self.silent.remove(&(entry.heard_at, id));
+            self.unlist(entry.heard_at, id);
+        }
+    }
+
+    fn sorted(&mut self) -> &BTreeSet<(i64, i64)> {
+        self.silent.get_or_insert_with(|| {
+            let idle =
+                self.producers.iter().filter(|(_, it)| it.transaction_first_offset.is_none());
+            idle.map(|(id, entry)| (entry.heard_at, *id)).collect()
+        })
+    }
+
+    fn sort_if_large(&mut self) {
+        if self.producers.len() >= UNSORTED_MAX {
+            self.sorted();
+        }
+    }
+
+    fn unlist(&mut self, heard_at: i64, id: i64) {
+        if let Some(silent) = &mut self.silent {
+            silent.remove(&(heard_at, id));
         }
     }
 
     fn has_room(&self) -> bool {
-        self.producers.len() < self.producers_max || !self.silent.is_empty()
+        self.producers.len() < self.producers_max || self.open.len() < self.producers.len()
     }
 
     /// Records a producer's activity at `offset` and returns its entry, creating it if necessary.
@@ -458,11 +483,12 @@ impl ProducerTable {
         if self.producers.len() >= self.producers_max && !self.producers.contains_key(&id) {
             self.evict(1);
         }
+        self.sort_if_large();
         let new = || Box::new(ProducerEntry::new(epoch, timestamp));
         let entry = self.producers.entry(id).or_insert_with(new);
-        if entry.transaction_first_offset.is_none() {
-            self.silent.remove(&(entry.heard_at, id));
-            self.silent.insert((offset, id));
+        if let (Some(silent), None) = (&mut self.silent, entry.transaction_first_offset) {
+            silent.remove(&(entry.heard_at, id));
+            silent.insert((offset, id));
         }
         entry.begin_epoch(epoch);
         (entry.heard_at, entry.timestamp, entry.looks) = (offset, timestamp, 0);
@@ -473,9 +499,10 @@ impl ProducerTable {
     /// if another producer began a transaction at the same offset.
     fn restore(&mut self, id: i64, mut entry: ProducerEntry) -> bool {
         entry.heard_at = entry.last().map_or(-1, |last| last.last_offset);
+        self.sort_if_large();
         let is_new = match entry.transaction_first_offset {
             Some(first) => self.open.insert(first, id).is_none(),
-            None => self.silent.insert((entry.heard_at, id)),
+            None => self.silent.as_mut().is_none_or(|it| it.insert((entry.heard_at, id))),
         };
         is_new && self.producers.insert(id, Box::new(entry)).is_none()
     }
