@@ -8,9 +8,11 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, Instant};
 
 use super::pool::Shared;
 use super::{BLOCK_BYTES, CHUNK_BYTES_MAX};
+use crate::stats::thread_cpu;
 
 /// The thread's stack size; it runs only a small loop.
 const STACK_BYTES: usize = 64 << 10;
@@ -32,11 +34,15 @@ impl Prefaulter {
         let thread = std::thread::Builder::new().name("ringlog-memory".into());
         thread.stack_size(STACK_BYTES).spawn(move || {
             lower_priority();
-            for target in queue {
+            let mut pace = Pace::start();
+            // The time without work does not count as time without a core.
+            let wait = |pace: &mut Pace| queue.recv().inspect(|_| *pace = Pace::start());
+            while let Ok(target) = queue.try_recv().or_else(|_| wait(&mut pace)) {
                 while let Some(at) = touch_next(&shared, target) {
                     if done.send(at).is_err() {
                         return;
                     }
+                    pace.yield_to_busy_shard();
                 }
             }
         })?;
@@ -60,4 +66,31 @@ fn touch_next(shared: &Shared, target: usize) -> Option<u32> {
         unsafe { shared.region.at(offset).write_volatile(0) };
     }
     Some(at)
+}
+
+/// Measures which share of its core the thread gets.
+struct Pace {
+    since: Instant,
+    cpu: Duration,
+}
+
+impl Pace {
+    /// The CPU time of one measurement. It covers several of the scheduler's time slices.
+    const SAMPLE: Duration = Duration::from_millis(10);
+
+    fn start() -> Pace {
+        Pace { since: Instant::now(), cpu: thread_cpu() }
+    }
+
+    /// Pauses if the core has no idle time. Despite its low priority, the thread would take a tenth
+    /// of the core from a shard that can reuse its memory instead.
+    fn yield_to_busy_shard(&mut self) {
+        let used = thread_cpu() - self.cpu;
+        if used >= Pace::SAMPLE {
+            if self.since.elapsed() > used * 6 {
+                std::thread::sleep(Pace::SAMPLE * 100);
+            }
+            *self = Pace::start();
+        }
+    }
 }
