@@ -51,6 +51,8 @@ pub(crate) struct Conn {
     pub(crate) group: Group,
     /// Consecutive receives that suited the other buffer size better.
     pub(crate) misfits: u8,
+    /// The turn since which the connection has found no receive buffer.
+    pub(crate) starved_since: Option<u64>,
     /// The buffer for the next received bytes, if any. It is `None` while the ring owns the buffer.
     pub(crate) landing: Option<Landing>,
     /// How many more receives are single-shot, because the service is likely to request a landing.
@@ -85,6 +87,7 @@ impl Conn {
             receiving: Receiving::Off,
             group: Group::Small,
             misfits: 0,
+            starved_since: None,
             landing: None,
             heads: 0,
             is_accepted: phase == Phase::Open,

@@ -106,8 +106,8 @@ pub struct Core<M> {
     pub(crate) stashed: usize,
     /// See [`Core::throttle_receives`].
     is_throttled: bool,
-    /// Connections that wait for receive buffers, served round-robin.
-    pub(crate) starved: VecDeque<ConnId>,
+    /// Connections that wait for receive buffers, ordered by the turn since which they wait.
+    pub(crate) starved: VecDeque<(u64, ConnId)>,
     /// Sockets of ended connections, closed once every operation that uses them is submitted.
     pub(crate) sockets_to_close: Vec<Socket>,
     pool: Pool,
@@ -580,10 +580,10 @@ impl<M> Core<M> {
         self.deferred.pausing = pausing;
     }
 
-    /// Restarts receives that ran out of buffers, a few per turn, round-robin.
+    /// Restarts receives that ran out of buffers, a few per turn, the oldest first.
     pub(crate) fn rearm_starved(&mut self) {
         for _ in 0..self.starved.len().min(self.limits.large_buffers) {
-            let Some(conn) = self.starved.pop_front() else { break };
+            let Some((_, conn)) = self.starved.pop_front() else { break };
             let Some(found) = self.conns.get_mut(conn) else { continue };
             if found.receiving == Receiving::Starved {
                 found.receiving = Receiving::Off;

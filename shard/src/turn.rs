@@ -246,6 +246,7 @@ impl<S: Service> Shard<S> {
         let has_tls = found.tls.is_some();
         match result {
             Ok(Some(buffer)) => {
+                found.starved_since = None;
                 match has_tls {
                     true => secure::received(self, conn, &buffer),
                     false => self.bytes(conn, &buffer),
@@ -304,7 +305,10 @@ impl<S: Service> Shard<S> {
                 let Some(found) = self.core.conns.get_mut(conn) else { return };
                 if found.phase == Phase::Open {
                     found.receiving = Receiving::Starved;
-                    self.core.starved.push_back(conn);
+                    // A connection that finds no buffer again keeps its place in the queue.
+                    let since = *found.starved_since.get_or_insert(self.core.counts.turns);
+                    let place = self.core.starved.partition_point(|(other, _)| *other <= since);
+                    self.core.starved.insert(place, (since, conn));
                 }
             }
             Some(libc::ECANCELED | libc::EINTR | libc::EAGAIN) => {}
