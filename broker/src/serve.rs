@@ -6,7 +6,8 @@
 //! 1. Lock and inspect the data directory (`inspect`).
 //! 2. Start this node's controller, if it has one (`controller`).
 //! 3. Start the membership thread, and wait until the broker is registered and fenced (`join`).
-//! 4. Open the log of every partition, several at a time, and run the shards. They serve clients
+//! 4. Replay the `journals` that a crash has left.
+//! 5. Open the log of every partition, several at a time, and run the shards. They serve clients
 //!    once the controller has unfenced the broker.
 //!
 //! The stop is Kafka's (`broker/KRAFT.md` A5): the logs are closed, the checkpoints are written,
@@ -17,6 +18,7 @@ mod controller;
 mod dry_run;
 mod inspect;
 mod join;
+mod journals;
 mod progress;
 mod signing_keys;
 
@@ -51,7 +53,7 @@ use ringlog_shard::probe::{self, Level};
 use ringlog_shard::{Backend, ShardConfig, ShardId, ZeroCopy};
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
 use ringlog_storage::producer::{ProducerHistory, history};
-use ringlog_storage::{Log, LookBack, RecoveryHint};
+use ringlog_storage::{Log, LookBack, OpenError, RecoveryHint};
 use ringlog_wire::Uuid;
 use ringlog_wire::records::PartitionChangeRecord;
 
@@ -61,14 +63,15 @@ pub use self::controller::{ControllerServer, force_quorum};
 pub use self::dry_run::{DryRun, dry_run};
 use self::inspect::{Contents, inspect, list};
 pub use self::join::{Joining, join};
+use self::journals::Replayed;
 use self::progress::{CountingDisk, Progress};
 
 /// File descriptors that are neither connections' nor segments': the HTTP port and its console,
 /// the membership and controller threads, and the files that helper threads open for a moment.
 const DESCRIPTORS_FIXED: u64 = 144;
-/// The descriptors reserved for each shard: its rings and wake-up descriptors. Each listener adds
-/// one.
-const DESCRIPTORS_PER_SHARD: u64 = 15;
+/// The descriptors reserved for each shard: its rings, journals and wake-up descriptors. Each
+/// listener adds one.
+const DESCRIPTORS_PER_SHARD: u64 = 17;
 
 /// Logs that are opened at a time, where there are no more shards than that. After a crash each of
 /// them flushes a few files, and its thread mostly waits for the disk.
@@ -235,6 +238,7 @@ fn log_serving(config: &Config, backend: Backend, partitions: usize, elapsed: Du
 
 /// Adapts the way of writing to the file system; says how segments grow on it.
 fn probe_volume(config: &mut Config, data: &DataDir) -> Growth {
+    journals::fit_to_volume(config, data);
     let findings = probe::directory(data.root());
     if config.io != Io::Buffered && probe::loses_direct_writes(&findings) {
         tracing::warn!("btrfs before Linux 6.14 can lose direct writes: using --io buffered");
@@ -291,6 +295,9 @@ fn open_logs(
     deleted_dirs
         .finish_deletions(&mut found, &ids, image)
         .map_err(|error| format!("the directory of a deleted topic cannot be removed: {error}"))?;
+    let replayed = journals::replay(data, root, &found, &ids, |&(topic, index)| {
+        image.partition(topic, index).is_some_and(|it| it.replicas.contains(&config.node_id))
+    })?;
     let placed = datadir::place(&found, &ids, image, config.node_id, &mut random_uuid);
     for step in &placed.steps {
         tracing::warn!(
@@ -299,30 +306,13 @@ fn open_logs(
         );
         carry_out(data, step).map_err(|error| format!("{step:?}: {error}"))?;
     }
-    let is_lost = |live: &datadir::LivePartition| {
-        let key = (live.topic.clone(), live.partition);
-        !ids.contains_key(&live.dir) && root.high_watermarks.offsets.get(&key) > Some(&0)
-    };
-    let missing: Vec<_> = placed.live.iter().filter(|it| is_lost(it)).map(|it| &it.dir).collect();
-    let mut is_intact = missing.is_empty();
-    let rewrites = root.drop_stale_checkpoints(&placed.live);
-    if !rewrites.is_empty() {
-        tracing::warn!(
-            ?missing,
-            "checkpointed partitions have no directory and start empty: their topic was deleted \
-             and created again just before the last stop, or the directory was lost"
-        );
-    }
-    for step in &rewrites {
-        carry_out(data, step)
-            .map_err(|error| format!("an offset-checkpoint file cannot be rewritten: {error}"))?;
-    }
+    let mut is_intact = forget_lost_logs(data, root, &placed.live, &ids, &replayed)?;
     let histories = inspect::read(data, PRODUCER_HISTORIES)?
         .map_or_else(Histories::new, |bytes| history::decode(&bytes));
     let bytes_max = LOOK_BACK_BYTES_MAX / placed.live.len().max(1) as u64;
     let one = LookBack::default();
     let look_back = LookBack { bytes_max: one.bytes_max.min(bytes_max), ..one };
-    let known = (&histories, look_back);
+    let known = (&histories, look_back, &replayed);
     let tiered = inspect::tiered_replicas(data, image, &placed.live, config.has_bucket())?;
     let open = |disk: &mut CountingDisk<'_>, live: datadir::LivePartition| {
         open_log(config, disk, root, image, known, &live, tiered.contains(&live.dir))
@@ -343,6 +333,40 @@ fn open_logs(
         homes[placement.place(topic)[log.of.index as usize]].push(log);
     }
     Ok((homes, is_intact))
+}
+
+/// Drops the checkpoints of partitions that have no directory. Returns false if one had records.
+fn forget_lost_logs(
+    data: &DataDir,
+    root: &mut Root,
+    live: &[datadir::LivePartition],
+    ids: &BTreeMap<String, Uuid>,
+    replayed: &Replayed,
+) -> Result<bool, String> {
+    for lost in
+        live.iter().filter(|it| !it.exists && replayed.logs.contains(&(it.topic_id, it.partition)))
+    {
+        let what = "a partition has lost its directory, so its records in the journal are dropped";
+        tracing::error!(partition = lost.dir, "{what}");
+    }
+    let is_lost = |live: &datadir::LivePartition| {
+        let key = (live.topic.clone(), live.partition);
+        !ids.contains_key(&live.dir) && root.high_watermarks.offsets.get(&key) > Some(&0)
+    };
+    let missing: Vec<_> = live.iter().filter(|it| is_lost(it)).map(|it| &it.dir).collect();
+    let rewrites = root.drop_stale_checkpoints(live);
+    if !rewrites.is_empty() {
+        tracing::warn!(
+            ?missing,
+            "checkpointed partitions have no directory and start empty: their topic was deleted \
+             and created again just before the last stop, or the directory was lost"
+        );
+    }
+    for step in &rewrites {
+        carry_out(data, step)
+            .map_err(|error| format!("an offset-checkpoint file cannot be rewritten: {error}"))?;
+    }
+    Ok(missing.is_empty())
 }
 
 /// What was recovered is flushed: said at once, so that a crash loop never scans the same bytes
@@ -405,7 +429,7 @@ fn open_log(
     disk: &mut CountingDisk<'_>,
     root: &Root,
     image: &Image,
-    (histories, look_back): (&Histories, LookBack<'_>),
+    (histories, look_back, replayed): (&Histories, LookBack<'_>, &Replayed),
     live: &datadir::LivePartition,
     is_tiered: bool,
 ) -> OpenedLog {
@@ -427,10 +451,17 @@ fn open_log(
         if live.exists && has_copies {
             ringlog_node::check_start(disk, &live.dir, &log_config, hint, id)?;
         }
-        Log::open_with(disk, &live.dir, log_config, hint, id, look_back)
+        let (log, mut report) = Log::open_with(disk, &live.dir, log_config, hint, id, look_back)?;
+        report.has_damaged_journal = replayed.is_damaged;
+        Ok((log, report))
     };
     let of = TopicPartition { topic: id, index: live.partition };
-    OpenedLog { of, hint, opened: (!is_tiered).then(open) }
+    let leftover = replayed.stranded.get(&(id, live.partition)).cloned();
+    let opened = match leftover {
+        Some(_) => Some(Err(OpenError::Stranded)),
+        None => (!is_tiered).then(open),
+    };
+    OpenedLog { of, hint, opened, leftover: leftover.filter(|_| !is_tiered) }
 }
 
 /// Connections that all shards together may have: as configured, but never so many that the logs
@@ -455,9 +486,12 @@ fn connection_limits(config: &Config) -> connections::Limits {
 fn run_shards(
     shared: &Arc<Shared>,
     image: &Arc<Image>,
-    startups: Vec<Startup>,
+    mut startups: Vec<Startup>,
 ) -> Result<ringlog_shard::Handle<Message>, String> {
     let config = &shared.config;
+    for (name, file) in journals::create(&shared.data, config) {
+        startups[name.shard].journals.push((name, file));
+    }
     let shard_config = ShardConfig {
         shards: config.shards,
         cpus: config.cpus.clone(),
@@ -536,6 +570,9 @@ impl Server {
 fn finish(shared: &Shared, closed: Vec<Vec<ClosedLog>>) -> Result<(), String> {
     let (mut ends, mut histories) = (Vec::new(), Vec::new());
     let mut clean = closed.len() == shared.config.shards;
+    if clean && !closed.iter().flatten().any(|log| log.needs_journal) {
+        journals::remove(&shared.data)?;
+    }
     for log in closed.into_iter().flatten() {
         clean &= log.clean;
         ends.push(log.end);

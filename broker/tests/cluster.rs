@@ -9,6 +9,7 @@ use std::net::TcpStream;
 use ringlog_client::requests;
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use ringlog_node::api::table::{ListenerKind, TABLE};
+use ringlog_storage::journal;
 use ringlog_wire::api::create_topics::{
     self, CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
 };
@@ -202,12 +203,23 @@ fn a_damaged_last_leader_costs_no_records_after_a_crash_of_all_nodes() {
     let topic = cluster.client(1).create("orders", PARTITIONS);
     let written = ["first", "second", "third"];
     written.iter().for_each(|value| cluster.write(&topic, value));
+    let segment =
+        |it: &Cluster, id, index| it.data(id).join(format!("orders-{index}/{:020}.log", 0));
+    for (id, index) in (1..=3).flat_map(|id| (0..PARTITIONS).map(move |index| (id, index))) {
+        let bytes = || fs::read(segment(&cluster, id, index)).ok();
+        eventually("the segment's write", || bytes()?.windows(5).position(|it| it == b"third"));
+    }
     // The pauses keep the ISRs whole: without a majority, nobody can change them.
     (1..=3).for_each(|id| cluster.pause(id));
     (1..=3).for_each(|id| cluster.kill(id));
+    // The journals would repair the damage.
+    for id in 1..=3 {
+        fs::remove_file(cluster.data(id).join(journal::LIST)).unwrap();
+        fs::remove_dir_all(cluster.data(id).join(journal::DIR)).unwrap();
+    }
     // Each partition keeps one intact replica, on another node for each partition.
     for (index, id) in (0..PARTITIONS).flat_map(|it| [(it, it + 1), (it, (it + 1) % 3 + 1)]) {
-        let path = cluster.data(id as u16).join(format!("orders-{index}/{:020}.log", 0));
+        let path = segment(&cluster, id as u16, index);
         let mut bytes = fs::read(&path).unwrap();
         let at = bytes.windows(6).position(|it| it == b"second").unwrap();
         bytes[at] ^= 1;

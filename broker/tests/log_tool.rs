@@ -168,7 +168,8 @@ fn each_kind_of_damage_is_named_with_its_file() {
 #[test]
 fn what_a_crash_leaves_is_no_damage_but_a_flipped_bit_in_it_is() {
     let dir = Dir::fresh();
-    let flags = "--shards 1 --memory 64M --set offsets.topic.num.partitions=1 \
+    // This test damages segments, so they must have all records. `journal.rs` has the other case.
+    let flags = "--shards 1 --memory 64M --journal-size 0 --set offsets.topic.num.partitions=1 \
                  --set log.segment.bytes=1048576";
     let mut broker = Launch { flags, data: Some(dir.path().into()), ..Launch::default() }.start();
     let mut client = broker.client();

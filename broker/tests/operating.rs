@@ -78,7 +78,7 @@ fn check_the_rest(page: &Page, shards: usize, bytes: usize) {
     assert_eq!(one("kafka_controller_kafkacontroller_activecontrollercount"), Some(1.0));
     assert_eq!(one("kafka_controller_kafkacontroller_globalpartitioncount"), Some(4.0));
     assert_eq!(page.sum("kafka_server_socketservermetrics_connections", &[]), 1.0);
-    let written = |name| ["write", "write_cached"].map(|op| page.sum(name, &[("op", op)]));
+    let written = |name| ["write", "journal"].map(|op| page.sum(name, &[("op", op)]));
     assert!(written("ringlog_disk_bytes_total").iter().sum::<f64>() >= bytes as f64);
     assert!(written("ringlog_disk_operations_total").iter().sum::<f64>() >= 1.0);
     for shard in 0..shards {

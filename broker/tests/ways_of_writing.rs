@@ -1,8 +1,6 @@
-//! With `io = auto`, small writes use the page cache and large writes use direct I/O on the same
-//! file, and the data must read back unchanged. With `io = direct`, more logs write at the same
-//! time than the disk scheduler admits.
-
-use std::time::Duration;
+//! With `io = auto`, small batches go through the journal and large ones past it, and the data must
+//! read back unchanged. With `io = direct`, more logs write at the same time than the disk
+//! scheduler admits.
 
 use ringlog_config::Io;
 use ringlog_wire::api::produce::{self, PartitionProduceData, ProduceRequest, ProduceResponse};
@@ -12,7 +10,7 @@ use crate::common::exposition::scrape_fresh;
 use crate::common::records::{self, batch};
 use crate::common::{Broker, Options};
 
-/// The record size in the busy phases. A few such records make a shard switch to direct I/O.
+/// The record size in the busy phases. It is too large for the journal of these brokers.
 const LARGE_BYTES: usize = 900_000;
 
 /// The value of record `n`. All of its bytes depend on `n`, so that misplaced data is detected.
@@ -32,10 +30,6 @@ fn size_of(n: i64) -> usize {
 
 fn append(client: &mut Client, topic: &Topic, range: std::ops::Range<i64>) {
     for n in range {
-        if n % 40 == 10 {
-            // Pause, so that the shard notices the end of the busy phase.
-            std::thread::sleep(Duration::from_millis(120));
-        }
         assert_eq!(client.append(topic, 0, batch(&[&value(n, size_of(n))])), n);
     }
 }
@@ -55,16 +49,16 @@ fn check(client: &mut Client, topic: &Topic, end: i64) {
     }
 }
 
-/// The bytes written with direct I/O, and the bytes written through the page cache.
+/// The bytes written to segments, and the bytes written to the journal.
 fn written(broker: &Broker) -> (f64, f64) {
     let page = scrape_fresh(broker);
     let of = |op| page.sum("ringlog_disk_bytes_total", &[("op", op)]);
-    (of("write"), of("write_cached"))
+    (of("write"), of("journal"))
 }
 
 /// Starts a broker with these settings, and writes to it in alternating busy and quiet phases.
 fn mixed(set: Vec<&'static str>) -> (Broker, Client, Topic) {
-    let options = Options { set, http: "127.0.0.1:0", ..Options::default() };
+    let options = Options { set, memory: "32M", http: "127.0.0.1:0", ..Options::default() };
     let broker = Broker::start_with(options);
     let mut client = broker.client();
     let topic = client.create("t", 1);
@@ -73,13 +67,12 @@ fn mixed(set: Vec<&'static str>) -> (Broker, Client, Topic) {
 }
 
 #[test]
-fn small_writes_go_through_the_page_cache_and_large_ones_past_it() {
-    // No segment may fill up here: while one is flushed, large writes also use the page cache.
+fn small_batches_go_through_the_journal_and_large_ones_past_it() {
     let (broker, mut client, topic) = mixed(vec![]);
-    let (direct, cached) = written(&broker);
-    assert!(direct > 20e6, "the large ones go past the page cache: {direct}");
-    assert!(cached > 100e3, "small ones go through it: {cached}");
-    assert!(cached < 10e6, "and no large ones: {cached}");
+    let (direct, journaled) = written(&broker);
+    assert!(direct > 20e6, "the large ones go past the journal: {direct}");
+    assert!(journaled > 100e3, "small ones go through it: {journaled}");
+    assert!(journaled < 10e6, "and no large ones: {journaled}");
     check(&mut client, &topic, 130);
 }
 

@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,7 +18,7 @@ use crate::fs::File;
 use crate::helper::Helpers;
 use crate::mailbox::Mailbox;
 use crate::output::Spares;
-use crate::seam::{self, Ring, Socket};
+use crate::seam::{Ring, Socket};
 use crate::service::{CloseReason, ConnId, ShardId};
 use crate::stats::{self, CoreStats, Counts};
 use crate::tls::channel::Stage;
@@ -345,20 +344,6 @@ impl<M: Send + 'static> Core<M> {
         self.ring.write(file.clone(), at, range, token);
     }
 
-    /// Writes whole blocks synchronously and returns the time taken. This blocks the shard. Use it
-    /// for small buffered writes. On ext4, io_uring passes these to a worker thread, and waking
-    /// that thread costs more than the write.
-    pub fn write_now(
-        &mut self,
-        file: &File,
-        at: u64,
-        range: &WriteRange,
-    ) -> (io::Result<()>, Duration) {
-        let begun = seam::now();
-        let result = range.write_to(file, at);
-        (result, seam::now() - begun)
-    }
-
     /// Reads up to `bytes` into the start of the buffer.
     pub fn read(&mut self, file: &File, at: u64, buf: ReadBuf, bytes: usize, token: u64) {
         self.ring.read(file.clone(), at, buf, bytes, token);
@@ -367,12 +352,6 @@ impl<M: Send + 'static> Core<M> {
     /// Flushes a file's data (fdatasync).
     pub fn sync(&mut self, file: &File, token: u64) {
         self.ring.sync(file.clone(), token);
-    }
-
-    /// Waits for write-back in progress in `range`, reports its errors, and starts write-back of
-    /// the remaining dirty pages.
-    pub fn write_back(&mut self, file: &File, range: Range<u64>, token: u64) {
-        self.ring.write_back(file.clone(), range, token);
     }
 
     /// Allocates `from..to` of a file and extends its size.

@@ -6,7 +6,7 @@
 
 use std::io;
 use std::net::{Shutdown, SocketAddr};
-use std::ops::{Deref, Range};
+use std::ops::Deref;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::time::{Instant, SystemTime};
 
@@ -196,7 +196,6 @@ impl Ring {
         write(file: File, at: u64, range: WriteRange, token: u64);
         read(file: File, at: u64, buf: ReadBuf, bytes: usize, token: u64);
         sync(file: File, token: u64);
-        write_back(file: File, range: Range<u64>, token: u64);
         allocate(file: File, from: u64, to: u64, token: u64);
     }
 

@@ -101,11 +101,12 @@ pub struct LogConfig {
     pub allocate_first_bytes: u64,
     /// When a batch counts as durable.
     pub durability: Durability,
-    /// The maximum number of writes in flight for one segment.
+    /// The maximum number of writes in flight for one segment. A journal multiplies it by 4.
     pub inflight_writes_max: usize,
     /// The maximum size of one write, in bytes.
     pub write_bytes_max: u64,
-    /// While writes are in flight, another write starts only when this many bytes have accumulated.
+    /// Behind a journal, and while writes are in flight, a write starts only when this many bytes
+    /// have accumulated.
     pub gather_bytes: u64,
     /// How many producers of a snapshot are encoded at a time. The default takes about 100 µs.
     pub snapshot_slice: usize,
@@ -194,6 +195,7 @@ impl LogConfig {
         assert!(self.write_bytes_max >= BLOCK_BYTES, "write_bytes_max is too small");
         assert!(self.write_bytes_max.is_multiple_of(BLOCK_BYTES), "writes are in blocks");
         assert!(self.gather_bytes >= BLOCK_BYTES, "gather_bytes is too small");
+        assert!(self.gather_bytes.is_multiple_of(BLOCK_BYTES), "writes are in blocks");
         assert!(self.inflight_writes_max >= 2, "a tail rewrite needs a place of its own");
         assert!(self.segment_index_bytes >= 64, "an index holds a few entries at least");
     }

@@ -392,6 +392,12 @@ impl SegmentIndexes {
         self.offset.is_full() || self.time.is_full()
     }
 
+    /// The memory that the next batch touches in each index.
+    #[inline]
+    pub(crate) fn ends(&self) -> (Option<&impl Sized>, Option<&impl Sized>) {
+        (self.offset.entries.last(), self.time.entries.last())
+    }
+
     /// Bytes of memory that both indexes have allocated, including spare capacity.
     pub fn memory_bytes(&self) -> usize {
         self.offset.entries.capacity() * size_of::<(u32, u32)>()

@@ -30,6 +30,7 @@ pub mod cleaner;
 mod config;
 pub mod epochs;
 pub mod index;
+pub mod journal;
 mod log;
 mod ops;
 pub mod producer;
@@ -46,9 +47,9 @@ pub use config::{
 };
 pub use log::{
     AbortedPlan, AbortedSearch, AppendError, Appended, Batches, CHECK_STEP_BYTES, Checked, Cut,
-    CutReason, DiskPlan, Expired, FailedOperation, Failure, IndexPlan, Log, LookBack, OpenBatch,
-    OpenError, Piece, ReadError, ReadPlan, RecoveryHint, RecoveryReport, Refill, Resume,
-    SEALED_INDEXES_MAX, SegmentCheck, TimeAnswer, TimePlan, TimeStep, Truncation, Upload,
-    UploadEnd, UploadError, mark_lost_start,
+    CutReason, DiskPlan, Expired, Extent, FailedOperation, Failure, IndexPlan, Log, LookBack,
+    OpenBatch, OpenError, Piece, Prefetch, ReadError, ReadPlan, RecoveryHint, RecoveryReport,
+    Refill, Rescue, Resume, SEALED_INDEXES_MAX, SegmentCheck, TimeAnswer, TimePlan, TimeStep,
+    Truncation, Upload, UploadEnd, UploadError, mark_lost_start,
 };
 pub use ops::*;

@@ -5,18 +5,19 @@
 //!            end_offset                      written_offset       flushed_offset
 //! ```
 //!
-//! Each operation has its own file: `append`, `roll`, `write` (group
-//! commit), `settle` (completed disk operations), `read`, `time`,
+//! Each operation has its own file: `append`, `roll`, `write` (group commit),
+//! `behind` (late writes beside a journal), `settle` (completed disk operations), `read`, `time`,
 //! `transactions`, `open` and `scan` (recovery), `close`,
 //! `truncate` (cutting the end), `retire` (deleting from the start),
 //! `follow`, `retention`, `compact`, `repair`, `flush`, `upload` (for tiered storage).
 //!
 //! Invariants: there is always a last segment, the active one, and only it is appended to. Each
 //! segment ends where the next begins, although a compacted log may have gaps. The segments with a
-//! [`Writer`](crate::segment::Writer) are the newest ones. All of these except the active one are
+//! [`Writer`] are the newest ones. All of these except the active one are
 //! being sealed (flushed, indexed and closed).
 
 mod append;
+mod behind;
 mod close;
 mod compact;
 mod failure;
@@ -26,6 +27,7 @@ mod gaps;
 mod look_back;
 mod memory;
 mod open;
+mod prefetch;
 mod read;
 mod recover;
 mod recover_swap;
@@ -49,10 +51,12 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
 pub use append::{AppendError, Appended};
+pub use behind::{Extent, Rescue};
 pub use failure::{FailedOperation, Failure};
 pub use gaps::{Refill, mark_lost_start};
 pub use look_back::LookBack;
 pub use open::{Cut, CutReason, OpenError, RecoveryHint, RecoveryReport};
+pub use prefetch::Prefetch;
 pub use read::{Batches, DiskPlan, IndexPlan, ReadError, ReadPlan, SEALED_INDEXES_MAX};
 pub use repair::{CHECK_STEP_BYTES, Checked, SegmentCheck};
 pub use retention::Expired;
@@ -65,7 +69,7 @@ use crate::config::{Durability, LogConfig};
 use crate::epochs::{EpochCache, EpochEnd};
 use crate::ops::{FileId, Memory};
 use crate::producer::{ProducerHistory, ProducerTable};
-use crate::segment::Segment;
+use crate::segment::{Segment, Writer};
 use ringlog_wire::Uuid;
 use transactions::Decided;
 
@@ -173,12 +177,12 @@ impl<M: Memory> Log<M> {
         self.end
     }
 
-    /// All records below this offset are written, so they survive a process crash.
+    /// All records below this offset survive a process crash, in a segment or in a journal.
     pub fn written_offset(&self) -> i64 {
         self.written
     }
 
-    /// All records below this offset are flushed, so they survive a power loss.
+    /// All records below this offset are flushed in their segments.
     pub fn flushed_offset(&self) -> i64 {
         self.flushed
     }
@@ -188,7 +192,7 @@ impl<M: Memory> Log<M> {
         let durable = match self.config.durability {
             Durability::Memory => self.end,
             Durability::Written => self.written,
-            Durability::Synced => self.flushed,
+            Durability::Synced => self.contiguous(Writer::synced_offset),
         };
         let before_gap = self.awaits_checkpoint().then_some(self.checkpoints.gaps.start);
         before_gap.into_iter().chain(self.first_awaiting_flush()).fold(durable, i64::min)

@@ -64,6 +64,10 @@ pub trait Chunk: Send {
     /// Returns a range for a disk write. Both ends are block-aligned. The range may run past
     /// `len()` to the end of that block, and this call zeroes those extra bytes.
     fn write(&mut self, range: Range<usize>) -> Self::Write;
+    /// Hints that `bytes` are about to be appended. With 0, only the chunk's own state is meant.
+    fn prefetch_end(&self, _bytes: usize) {}
+    /// Hints that `value` is about to be used.
+    fn prefetch<T>(_value: &T) {}
 }
 
 /// Names one segment's file; unique in one log for as long as the log is open.

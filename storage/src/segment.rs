@@ -2,7 +2,7 @@
 //!
 //! Invariants of a [`Writer`]: `synced <= written <= submitted <= size`. The pending writes are in
 //! position order and cover exactly `written..submitted`. Two writes in flight never share a block.
-//! `marks` holds the end of every batch above `written`.
+//! `marks` holds the batch ends above `written` at which a write can leave the file.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -11,9 +11,10 @@ use std::path::PathBuf;
 use ringlog_wire::batch::BatchHeader;
 
 use crate::index::{IndexError, OffsetIndex, SegmentIndexes, TimeEntry, TimeIndex};
+use crate::journal::Kind;
 use crate::ops::{Chunk, FileId};
 use crate::producer::SnapshotTicket;
-use crate::tail::{BatchAt, Tail, block_floor};
+use crate::tail::{BatchAt, Tail, block_ceil, block_floor};
 use crate::transaction::{AbortedTxn, encode_index};
 
 /// The suffixes of a segment's files, in the order of their removal. The `.log` file is last.
@@ -173,9 +174,12 @@ impl<C: Chunk> Segment<C> {
         self.size += header.size() as u64;
     }
 
-    /// Everything below this position is on disk in whole batches.
+    /// Everything below this position is on disk in whole batches, and may leave the memory.
     pub fn clean_position(&self) -> u64 {
         match &self.writer {
+            Some(writer) if writer.synced_mark.position < writer.held => {
+                writer.synced_mark.position
+            }
             Some(writer) if writer.written == self.size => self.size,
             Some(writer) => writer.written_mark.position,
             None => self.size,
@@ -258,6 +262,14 @@ pub(crate) enum SealStep {
     Closing,
 }
 
+/// What has been asked of a segment although it is behind a journal.
+pub(crate) struct Due {
+    /// The position up to which it has to be written now.
+    pub write: u64,
+    /// The position that the last requested flush has to reach.
+    pub flush: u64,
+}
+
 /// The progress of writing and flushing an open segment.
 pub(crate) struct Writer {
     pub state: FileState,
@@ -284,6 +296,15 @@ pub(crate) struct Writer {
     pub checkpointed: u64,
     pub checkpoint: Option<Checkpoint>,
     pub seal: Option<Seal>,
+    /// Whether the file is known to exist.
+    pub is_created: bool,
+    /// Whether a journal takes care of the records, so that their writes may wait.
+    pub is_behind: bool,
+    pub due: Due,
+    /// The last batch end that each [`Kind`] of journal has.
+    pub journaled: [BatchAt; 2],
+    /// The position up to which the flushed journal has the bytes, or is about to have them.
+    pub held: u64,
 }
 
 impl Writer {
@@ -306,6 +327,54 @@ impl Writer {
             checkpointed: size,
             checkpoint: None,
             seal: None,
+            is_created: size > 0,
+            is_behind: false,
+            due: Due { write: size, flush: size },
+            journaled: [mark; 2],
+            held: size,
+        }
+    }
+
+    /// The position up to which the file is as durable as a journal of this kind.
+    #[inline]
+    pub fn stored(&self, kind: Kind) -> u64 {
+        match kind {
+            Kind::Cached => self.written,
+            Kind::Flushed => self.synced_mark.position,
+        }
+    }
+
+    /// The position up to which the file and the journal of this kind together have the bytes.
+    #[inline]
+    pub fn protected(&self, kind: Kind) -> u64 {
+        self.stored(kind).max(self.journaled[kind as usize].position)
+    }
+
+    /// Whether some bytes owe their durability to the journal of this kind.
+    #[inline]
+    pub fn needs(&self, kind: Kind) -> bool {
+        self.stored(kind) < self.protected(kind)
+    }
+
+    /// The offset below which the segment's records survive a crash of the process.
+    #[inline]
+    pub fn written_offset(&self) -> i64 {
+        self.journaled.iter().map(|end| end.offset).fold(self.written_mark.offset, i64::max)
+    }
+
+    /// The offset below which the segment's records survive a power loss.
+    #[inline]
+    pub fn synced_offset(&self) -> i64 {
+        self.synced_mark.offset.max(self.journaled[Kind::Flushed as usize].offset)
+    }
+
+    /// Notes the end of a new batch. A later write ends with a block or with the last batch, so
+    /// one mark in each block is enough.
+    #[inline]
+    pub fn add_mark(&mut self, mark: BatchAt) {
+        match self.marks.back_mut().filter(|last| last.position > self.submitted) {
+            Some(last) if block_ceil(last.position) >= mark.position => *last = mark,
+            _ => self.marks.push_back(mark),
         }
     }
 

@@ -1,7 +1,7 @@
 //! The part of a segment that is in memory: chunks over contiguous file positions.
 //!
 //! ```text
-//! file    0            start()                                            end()
+//! file    0            first                                              end()
 //!         |  on disk   | chunk | chunk    | chunk ........ room left ......|
 //!                      ^ a multiple of the block        ^ partly filled
 //! ```
@@ -20,10 +20,11 @@ use std::ops::Range;
 
 use crate::ops::{BLOCK_BYTES, CHUNK_SIZES, Chunk, Memory};
 
-/// If a chunk fills in fewer milliseconds than this, the next chunk is one size larger.
-const CHUNK_FULL_MS_BUSY: i64 = 100;
-/// If a chunk takes more milliseconds than this to fill, the next chunk is one size smaller.
-const CHUNK_FULL_MS_IDLE: i64 = 1000;
+/// For each size of chunk, the times in milliseconds in which it should fill. After a shorter time
+/// the next chunk is one size larger, and after a longer time one size smaller. A write ends with
+/// its chunk, so a log leaves the smallest size early.
+const CHUNK_FULL_MS: [Range<i64>; CHUNK_SIZES.len()] =
+    [500..i64::MAX, 100..4000, 100..1000, 0..1000];
 
 /// Where a batch starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,12 +84,25 @@ impl<C: Chunk> Tail<C> {
         Tail { chunks: VecDeque::new(), capacity: 0, head: Vec::new(), end, block_first: None }
     }
 
-    /// The first position in memory.
-    pub fn start(&self) -> u64 {
-        match self.chunks.front() {
-            Some(first) => first.at,
-            None => self.end - self.head.len() as u64,
-        }
+    /// Whether chunks hold everything from `position` on.
+    pub fn holds(&self, position: u64) -> bool {
+        self.chunks.front().is_some_and(|first| first.at <= position)
+    }
+
+    /// The end of the last whole piece: of a full chunk, or of `piece` bytes within a chunk.
+    pub fn pieces_end(&self, piece: u64) -> u64 {
+        self.chunks.back().map_or(0, |last| self.end - (self.end - last.at) % piece)
+    }
+
+    /// About how many bytes of memory [`Tail::evict`] must keep if all below `clean` is on disk.
+    pub fn dirty_bytes(&self, clean: u64) -> u64 {
+        let last = self.chunks.back().filter(|_| clean < self.end);
+        last.map_or(0, |last| last.full_at - clean.min(last.at))
+    }
+
+    /// The last chunk, which is prefetched together with its place.
+    pub fn prefetch_last(&self) -> Option<&C> {
+        self.chunks.back().inspect(|last| C::prefetch(*last)).map(|last| &last.chunk)
     }
 
     /// Where the next append goes.
@@ -247,7 +261,10 @@ impl<C: Chunk> Tail<C> {
     }
 
     fn chunk_index(&self, position: u64) -> usize {
-        assert!(position >= self.start(), "the position is in memory");
+        // Appends, journals and consumers that keep up all work on the last chunk.
+        if self.chunks.back().is_some_and(|last| last.at <= position) {
+            return self.chunks.len() - 1;
+        }
         let after = self.chunks.partition_point(|placed| placed.at <= position);
         after.checked_sub(1).expect("a chunk holds every position in memory")
     }
@@ -328,9 +345,9 @@ impl<C: Chunk> Tail<C> {
 fn class_after(capacity: usize, full_ms: i64) -> usize {
     let class = CHUNK_SIZES.iter().position(|&size| size == capacity);
     let class = class.expect("chunks have one of the named sizes");
-    if full_ms < CHUNK_FULL_MS_BUSY {
+    if full_ms < CHUNK_FULL_MS[class].start {
         (class + 1).min(CHUNK_SIZES.len() - 1)
-    } else if full_ms > CHUNK_FULL_MS_IDLE {
+    } else if full_ms > CHUNK_FULL_MS[class].end {
         class.saturating_sub(1)
     } else {
         class

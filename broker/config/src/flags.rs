@@ -39,7 +39,7 @@ impl DurabilityFlag {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Io {
-    /// Bypass the page cache, except for small writes while a shard has little to do.
+    /// Bypass the page cache for segments, and use it for the journal.
     Auto,
     /// Always bypass the page cache (O_DIRECT).
     Direct,
@@ -194,6 +194,10 @@ pub struct Flags {
     /// Whether the broker reads and writes log segments through the page cache [default: auto]
     #[arg(long, env = "RINGLOG_IO", help_heading = STORAGE)]
     pub io: Option<Io>,
+    /// The size of each shard's journal, from 64K to 1G, or 0 for none. A larger journal gives many
+    /// partitions larger writes [default: a quarter of a shard's memory, at most 256M]
+    #[arg(long, env = "RINGLOG_JOURNAL_SIZE", value_name = "SIZE", help_heading = STORAGE)]
+    pub journal_size: Option<String>,
     /// The bucket for tiered storage: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or file:///DIRECTORY.
     /// Give every node the same one. The credentials come from the cloud's usual variables
     #[arg(long, env = "RINGLOG_REMOTE_STORAGE", value_name = "URL", help_heading = STORAGE)]
@@ -277,6 +281,7 @@ impl Flags {
             io: self.io.or(weaker.io),
             remote_storage: self.remote_storage.or(weaker.remote_storage),
             io_backend: self.io_backend.or(weaker.io_backend),
+            journal_size: self.journal_size.or(weaker.journal_size),
             fetch_path: self.fetch_path.or(weaker.fetch_path),
             memory: self.memory.or(weaker.memory),
             spin_micros: self.spin_micros.or(weaker.spin_micros),

@@ -108,6 +108,8 @@ pub struct Config {
     pub durability: DurabilityFlag,
     /// Whether segments use direct or buffered I/O.
     pub io: Io,
+    /// The bytes of one journal, in whole blocks. With 0, the shards have no journals.
+    pub journal_bytes: u64,
     /// Whether the node's threads use io_uring or epoll.
     pub io_backend: IoBackend,
     /// How fetched records are sent: from memory or with zero-copy sends.
@@ -401,6 +403,8 @@ impl Config {
         let Sources { flags, mut origins, .. } = sources;
         let memory = machine.memory_per_shard(flags.memory.as_deref(), shards);
         let memory_per_shard = report.check(origins.of("--memory"), memory).unwrap_or_default();
+        let journal = journal_bytes(flags.journal_size.as_deref(), memory_per_shard);
+        let journal_bytes = report.check(origins.of("--journal-size"), journal).unwrap_or_default();
         if !report.problems.is_empty() {
             return Err(report.problems.join("\n"));
         }
@@ -422,6 +426,7 @@ impl Config {
             cpus,
             durability: DurabilityFlag::named(statics.get(DURABILITY).map_or("", String::as_str)),
             io: flags.io.unwrap_or(Io::Auto),
+            journal_bytes,
             io_backend: flags.io_backend.unwrap_or(IoBackend::Auto),
             fetch_path: flags.fetch_path.unwrap_or(FetchPath::Auto),
             memory_per_shard,
@@ -566,6 +571,15 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
         _ => return Err(malformed()),
     };
     digits.parse::<u64>().ok().and_then(|n| n.checked_mul(1 << shift)).ok_or_else(malformed)
+}
+
+/// The size of one journal. Its records stay in memory too, so the default follows the memory.
+fn journal_bytes(given: Option<&str>, memory_per_shard: u64) -> Result<u64, String> {
+    let bytes = given.map_or(Ok((memory_per_shard / 4).min(256 << 20)), parse_bytes)?;
+    match bytes == 0 || (64 << 10..=1 << 30).contains(&bytes) {
+        true => Ok(bytes.next_multiple_of(ringlog_storage::BLOCK_BYTES)),
+        false => Err(format!("expected 0, or 64K to 1G, found {bytes} bytes")),
+    }
 }
 
 #[cfg(test)]

@@ -62,6 +62,7 @@ const HEALTH_CHECKS: &[Check] = &[
     stalled_shares,
     internal_errors,
     full_disk,
+    lacking_journal,
     configuration_problems,
     tls_stores,
     missing_signing_keys,
@@ -252,6 +253,12 @@ fn stalled_shares(survey: &Survey) -> Vec<String> {
          available. Look at the leaders and replicas of the topic __share_group_state."
     );
     problem_if(count > 0, &problem)
+}
+
+fn lacking_journal(survey: &Survey) -> Vec<String> {
+    let problem = "A journal cannot be written, so producers are slower. Check the disk and its \
+                   free space. If this remains, restart the broker.";
+    problem_if(survey.any_shard(|it| it.lacks_journal), problem)
 }
 
 fn internal_errors(survey: &Survey) -> Vec<String> {

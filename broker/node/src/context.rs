@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringlog_config::Io;
 use ringlog_coordinators::{CoordinatorRequest, txn};
 use ringlog_metadata::cluster::holds::Holds;
 use ringlog_metadata::internal_topics::Kind;
@@ -143,16 +142,6 @@ impl Context<'_> {
         self.core.blocking(Box::new(|| Message::Completed(Box::new(job()))));
     }
 
-    /// Runs a `job` that flushes files on this shard's helper thread, when the scheduler has moved
-    /// direct writes out of its way. Later calls of [`Context::spawn`] may overtake it.
-    pub fn spawn_flush(&mut self, job: impl FnOnce() -> Completion + Send + 'static) {
-        if self.shared.config.io != Io::Auto {
-            return self.spawn(job);
-        }
-        self.shared.volume_load.enter(Class::Flush);
-        self.disk.scheduler.push(self.core.now(), Class::Flush, Queued::FlushJob(Box::new(job)));
-    }
-
     /// Runs `job` on any of the process's helper threads.
     pub fn spawn_unordered(&mut self, job: impl FnOnce() -> Completion + Send + 'static) {
         self.core.blocking_unordered(Box::new(|| Message::Completed(Box::new(job()))));
@@ -237,6 +226,7 @@ impl Context<'_> {
                 || reads.evict(pool.budget_bytes(), None)
                 || self.downloads.evict(now_ms);
             if !has_evicted {
+                self.disk.is_short_of_memory = true;
                 return pool.free_bytes() >= bytes;
             }
         }

@@ -22,7 +22,8 @@
 //! thread. Operators see the node through [`metrics`], [`status`] and [`loggers`].
 //!
 //! A produce request: `clients/frames.rs` → `Parts::request` → `data/produce.rs` (check, append) →
-//! `Parts::commit` at the end of the turn → `disk/writer.rs` → `Parts::commit` (acknowledge).
+//! `Parts::commit` at the end of the turn → `disk/journal` → the acknowledgement. Later,
+//! `disk/writer.rs` writes the segment.
 #![forbid(unsafe_code)]
 
 pub mod api;
@@ -68,7 +69,9 @@ use ringlog_config::ListenerId;
 use ringlog_metadata::{Image, TopicPartition};
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_shard::buf::{Landing, ReadBuf};
+use ringlog_shard::fs::File;
 use ringlog_shard::{CloseReason, ConnId, Service, ShardId};
+use ringlog_storage::journal;
 
 pub use self::clients::fair::Rotation;
 pub use self::clients::input::{INPUT_SMALL, Input};
@@ -105,6 +108,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub struct Startup {
     /// The logs that the shard owns.
     pub logs: Vec<OpenedLog>,
+    /// The shard's empty journals.
+    pub journals: Vec<(journal::Name, File)>,
     /// The offsets in the checkpoint files. Only shard 0 gets them.
     pub ends: Vec<(TopicPartition, PartitionEnd)>,
 }
@@ -173,7 +178,7 @@ impl Service for NodeShard {
     type Message = Message;
 
     fn start(&mut self, core: &mut ShardCore) {
-        let Startup { logs, ends } = std::mem::take(&mut self.startup);
+        let Startup { logs, journals, ends } = std::mem::take(&mut self.startup);
         self.run(core, |cx, clients, parts| {
             clients.throttles.follow_metadata(cx);
             disk::caches::claim_granted_memory(cx);
@@ -181,6 +186,7 @@ impl Service for NodeShard {
             parts.producers.round_ms = cx.core.steady_ms();
             parts.retention.start(cx);
             parts.tier.upkeep.poll(cx);
+            journals.into_iter().for_each(|(name, file)| parts.disk.journals.open(cx, name, file));
             Publisher::start(cx);
             logs.into_iter().for_each(|log| parts.lifecycle.adopt(cx, log));
             if cx.world.shard == 0 {

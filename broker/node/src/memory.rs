@@ -63,6 +63,16 @@ impl Chunk for LogChunk {
     fn write(&mut self, range: Range<usize>) -> LogWrite {
         LogWrite(self.0.write(range))
     }
+
+    #[inline]
+    fn prefetch_end(&self, bytes: usize) {
+        self.0.prefetch(bytes);
+    }
+
+    #[inline]
+    fn prefetch<T>(value: &T) {
+        ringlog_shard::buf::prefetch(value);
+    }
 }
 
 /// The sizes of the pool's pieces that hold `bytes` together.

@@ -337,8 +337,8 @@ pub struct CheckedBatch {
 pub enum Completion {
     /// A file operation of a log has ended. If it created a segment, the result is the open file.
     LogOp { token: u64, job: FileJob, result: Result<Option<SegmentFile>, DiskError> },
-    /// A job that was counted as a flush of the volume.
-    Flushed(Box<Completion>),
+    /// The result of [`ringlog_storage::Rescue::run`] for the log in this slot.
+    Rescued(Key, Result<Result<(), DiskError>, DiskError>),
     /// A background job that has moved about `bytes`.
     Background { ticket: Ticket, bytes: u64, result: Box<Completion> },
     /// The check of the request under this key has ended, and it may be forwarded if that passed.

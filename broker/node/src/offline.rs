@@ -25,6 +25,8 @@ pub enum Cause {
     FlushFailed,
     /// A replica's reopened log lacks records that it had written.
     RecordsLost,
+    /// A closed log has records in a journal that could not be written to its segments.
+    Stranded,
     /// The directory holds something else than this partition's log.
     BadDirectory,
     /// A part of the log is, or may come to be, in Apache Kafka's tiered storage.
@@ -42,6 +44,7 @@ impl Cause {
         match error {
             OpenError::Disk { error, .. } => Cause::of_error(*error),
             OpenError::RecordsLost { .. } => Cause::RecordsLost,
+            OpenError::Stranded => Cause::Stranded,
             OpenError::Flush { .. } => Cause::FlushFailed,
             _ => Cause::BadDirectory,
         }
@@ -74,6 +77,9 @@ impl Cause {
             Cause::Io => "disk error: check the disk (dmesg), writing resumes by itself",
             Cause::FlushFailed => "a flush failed: check the disk (dmesg), then restart the broker",
             Cause::RecordsLost => "records are missing: check the disk, then restart the broker",
+            Cause::Stranded => {
+                "records wait in the journal: free space or check the disk; restart if it lasts"
+            }
             Cause::BadDirectory => {
                 "unusable directory: see the broker's log, repair the directory, then restart the \
                  broker"

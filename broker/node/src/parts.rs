@@ -30,12 +30,13 @@ use crate::data::offsets::OffsetLookups;
 use crate::data::partition_calls::PartitionCalls;
 use crate::data::produce::{Produces, fail_unacked};
 use crate::disk::caches;
+use crate::disk::journal::Journals;
 use crate::disk::read::{ColdRead, ReadFor};
 use crate::disk::reader::DiskReader;
 use crate::disk::scheduler::Class;
 use crate::disk::space_monitor::SpaceMonitor;
 use crate::disk::state::{DiskWork, Queued};
-use crate::disk::writer::DiskWriter;
+use crate::disk::writer::{DiskWriter, note_end};
 use crate::event::{Event, StateCaller};
 use crate::logs::checkpoints::Checkpoints;
 use crate::logs::cleaner::LogCleaner;
@@ -59,6 +60,7 @@ const UNFINISHED_MAX: usize = 16;
 /// The components that use the disk for all others.
 #[derive(Default)]
 pub struct DiskParts {
+    pub journals: Journals,
     pub writer: DiskWriter,
     pub reader: DiskReader,
     pub space: SpaceMonitor,
@@ -199,6 +201,7 @@ impl Parts {
     /// durable records and submits its new writes. This also delivers the shard's messages to
     /// itself.
     pub fn commit(&mut self, cx: &mut Context<'_>) {
+        self.disk.journals.begin_commit(cx);
         loop {
             self.deliver_events(cx);
             self.publisher.report(cx, &self.lifecycle, &self.checkpoints);
@@ -206,14 +209,15 @@ impl Parts {
                 self.message(cx, cx.world.shard, message);
             } else if let Some(slot) = cx.logs.next_dirty() {
                 self.commit_log(cx, slot);
+            } else if self.disk.journals.write(cx) {
+                continue;
             } else if self.replication.pushing.has_work() {
                 self.replication.pushing.push(cx);
             } else if self.fetches.has_woken() {
                 // Run fetches after all logs, so that one pass covers all partitions that have
                 // changed.
                 self.fetches.run_woken(cx);
-            } else if let Some(next) = cx.disk.scheduler.pop(cx.core.now(), &cx.shared.volume_load)
-            {
+            } else if let Some(next) = cx.disk.scheduler.pop(cx.core.now()) {
                 self.start_queued(cx, next);
             } else {
                 break;
@@ -224,9 +228,7 @@ impl Parts {
     /// Starts what the disk scheduler has chosen.
     fn start_queued(&mut self, cx: &mut Context<'_>, request: Queued) {
         match request {
-            Queued::Commit(slot) => self.disk.writer.submit(cx, slot),
-            Queued::Flush(slot, op) => self.disk.writer.start_flush(cx, slot, op),
-            Queued::FlushJob(job) => cx.spawn(|| Completion::Flushed(Box::new(job()))),
+            Queued::Commit(slot, class) => self.disk.writer.start_commit(cx, slot, class),
             Queued::Read(read) if self.is_wanted(&read.purpose) => {
                 self.disk.reader.resume(cx, read)
             }
@@ -254,6 +256,7 @@ impl Parts {
         upkeep::propose_isr(cx, slot);
         self.partition_calls.check_deletions(cx, slot);
         self.coordinators.progress(cx, slot);
+        self.disk.journals.offer(cx, slot);
         self.disk.writer.commit(cx, slot);
         self.flushes.after_commit(cx, slot);
         RetentionChecks::after_commit(cx, slot);
@@ -403,10 +406,7 @@ impl Parts {
                 self.message(cx, cx.world.shard, failed);
             }
             Completion::BatchChecked(checked) => self.produces.batch_checked(cx, checked),
-            Completion::Flushed(result) => {
-                cx.shared.volume_load.leave(Some(Class::Flush));
-                self.completed(cx, *result);
-            }
+            Completion::Rescued(slot, result) => self.lifecycle.rescued(cx, slot, result.ok()),
             Completion::Background { ticket, bytes, result } => {
                 cx.disk.scheduler.end(cx.core.now(), &cx.shared.volume_load, ticket, bytes);
                 self.completed(cx, *result);
@@ -448,13 +448,12 @@ impl Parts {
     ) {
         match cx.disk.in_flight.remove(Key::from_u64(token)) {
             Some(DiskWork::Log(op)) => self.disk.writer.ring_done(cx, op, result),
-            Some(DiskWork::WriteBack { slot, file }) => {
-                self.disk.writer.write_back_done(cx, slot, file, result);
+            Some(DiskWork::Journal(begun, ticket)) => {
+                note_end(cx, begun, Some(ticket), &result);
+                self.disk.journals.disk_done(cx, begun.kind, result.map(drop));
             }
             Some(DiskWork::Read { by, ticket, begun }) => {
-                let (now, bytes) = (cx.core.now(), result.as_ref().ok().copied().map(u64::from));
-                cx.counters.disk_ended(begun, now, bytes);
-                cx.disk.scheduler.end(now, &cx.shared.volume_load, ticket, bytes.unwrap_or(0));
+                note_end(cx, begun, Some(ticket), &result);
                 let buffer = result.map(|_| buffer.expect("a read on the ring has a buffer"));
                 self.disk.reader.read_done(cx, by, buffer);
             }
@@ -615,7 +614,7 @@ impl Parts {
             self.coordinator_calls.share_state.deadline(),
             downloads::deadline(cx),
         ];
-        let disk = [cx.disk.scheduler.deadline(cx.core.now(), &cx.shared.volume_load)];
+        let disk = [cx.disk.scheduler.deadline(cx.core.now()), self.disk.journals.deadline(cx)];
         requests.into_iter().chain(disk).flatten().chain(self.cleaner.deadline(cx)).min()
     }
 
@@ -651,6 +650,7 @@ impl Parts {
         self.disk.pulse.tick(cx);
         self.tier.upkeep.poll(cx);
         self.disk.writer.tick(cx);
+        self.disk.journals.tick(cx);
         self.producers.tick(cx);
         Checkpoints::report(cx, self.lifecycle.take_unreported(cx));
         self.checkpoints.write(cx);

@@ -46,7 +46,7 @@ pub struct Shared {
     pub short_shards: AtomicUsize,
     /// How many shards are in a round of compaction.
     pub cleaning_shards: AtomicUsize,
-    /// The latency of the volume, and its pending flushes.
+    /// The latency of the volume.
     pub volume_load: VolumeLoad,
     /// The partitions that take no writes.
     pub offline: Arc<Offline>,
@@ -124,6 +124,8 @@ pub struct ClosedLog {
     pub end: PartitionEnd,
     /// Whether everything is on disk as a clean stop leaves it.
     pub clean: bool,
+    /// Whether acknowledged records of the log are only in a journal.
+    pub needs_journal: bool,
     /// The producer history that the log's producer snapshot does not contain.
     pub history: Option<(TopicPartition, ProducerHistory)>,
 }

@@ -58,11 +58,11 @@ impl Shutdown {
     /// stops the shard.
     pub fn try_to_finish(&mut self, cx: &mut Context<'_>, clients: &Clients, parts: &mut Parts) {
         let busy = |slot: Key| {
-            let writes = |it: &Hosted| it.waits_to_write || it.partition.log.ops_in_flight() > 0;
-            cx.logs.get(slot).is_some_and(|it| writes(it) || it.partition.log.is_cleaning())
+            let writes = |it: &Hosted| it.waits_to_write.contains(&true) || it.is_being_rescued;
+            cx.logs.get(slot).is_some_and(|it| writes(it) || !it.partition.is_quiet())
         };
         let idle =
-            !cx.logs.has_dirty() && parts.lifecycle.is_settled() && !cx.logs.keys().any(busy);
+            cx.logs.dirty().is_empty() && parts.lifecycle.is_settled() && !cx.logs.keys().any(busy);
         if parts.produces.is_empty() {
             self.note_answered(cx);
         }

@@ -87,6 +87,7 @@ pub fn snapshot(
         stalled_tiers,
         stalled_shares: parts.shares.partitions.stalled(),
         has_internal_error: cx.counters.internal_errors.is_recent(cx.core.steady_ms()),
+        lacks_journal: cx.shared.config.journal_bytes > 0 && !parts.disk.journals.is_sound(),
         unavailable,
         configuration_problems: cx.world.configuration_problems(),
         space: cx.shared.space.figures(),
@@ -100,7 +101,7 @@ pub fn totals(cx: &mut Context<'_>) -> Totals {
     let (counters, core) = (&cx.counters, cx.core.stats());
     let of_api = |key: i16| counters.apis[key as usize].latency.clone();
     let mut writes = counters.disk[DiskKindOf::Write as usize].latency.clone();
-    writes.add(&counters.disk[DiskKindOf::WriteCached as usize].latency);
+    writes.add(&counters.disk[DiskKindOf::Journal as usize].latency);
     Totals {
         shard: cx.world.shard,
         traffic: counters.traffic,
@@ -245,6 +246,7 @@ fn memory(
         parts.produces.slow_memory(),
         share("chunks", used, budget),
         share("tail_cache", cached, budget),
+        share("journal", parts.disk.journals.used_bytes(), cx.shared.config.journal_bytes),
         share("read_cache", cx.disk.read_cache.memory_bytes() as u64, reading_budget),
         share(
             "indexes",

@@ -7,6 +7,7 @@
 //! ringlog.properties      format.version=1
 //!                         state=formatting | ready       first and last write of formatting
 //!                         state=restoring                `ringlog restore` has not ended
+//! ringlog.journal*        unless the broker has stopped cleanly: `ringlog_storage::journal`
 //! ringlog.producers       what a clean stop knew of idempotent producers beyond Kafka's snapshots
 //! ringlog.reserve         no content: disk space to give up when the volume is full
 //! ringlog.spare           any content: an inode to use when the volume has none left

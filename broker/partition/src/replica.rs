@@ -714,6 +714,10 @@ fn release(queue: &mut VecDeque<(i64, Waiter)>, reached: i64, out: &mut Advanced
         let (_, waiter) = queue.pop_front().expect("just seen");
         out.acknowledged.push((waiter, ErrorCode::None));
     }
+    if queue.is_empty() {
+        // This rewinds the queue, so that the next waiters use memory that may still be cached.
+        queue.clear();
+    }
 }
 
 /// Maps the log's append errors to Kafka's error codes.

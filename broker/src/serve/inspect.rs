@@ -49,6 +49,7 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
     }
     let root = read_root(data, config)?;
     let found = Found::sort(&entries).map_err(told)?;
+    super::journals::find(data)?;
     if let Some(given) = config.cluster_id.as_ref().filter(|it| **it != root.cluster_id) {
         return Err(format!("it belongs to cluster {}, not to {given}", root.cluster_id));
     }

@@ -66,6 +66,7 @@ impl Node {
             listen: Some(format!("{}:{PORT}", broker.machine.ip())),
             durability: Some(flag),
             io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Direct, Io::Buffered])),
+            journal_size: Some(random.pick(&["64K", "64K", "256K", "8M"]).into()),
             http_listen: Some("none".into()),
             set: settings.iter().map(|(name, value)| format!("{name}={value}")).collect(),
             ..Flags::default()

@@ -100,6 +100,16 @@ impl AppendChunk {
         self.len += bytes.len();
     }
 
+    /// Starts loading the place of the next `bytes` into the CPU's cache. With 0, it loads only
+    /// what is needed to find that place.
+    #[inline]
+    pub fn prefetch(&self, bytes: usize) {
+        match bytes {
+            0 => super::prefetch(&*self.piece),
+            _ => super::prefetch_bytes(self.piece.at(self.len).as_ptr(), bytes.min(self.room())),
+        }
+    }
+
     /// A reference to frozen bytes.
     pub fn slice(&self, range: Range<usize>) -> Slice {
         assert!(range.start <= range.end && range.end <= self.len, "a slice is of frozen bytes");

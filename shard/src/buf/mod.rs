@@ -45,5 +45,25 @@ pub const CHUNK_BYTES_MAX: usize = CHUNK_SIZES[3];
 const _: () = assert!(CHUNK_BYTES_MIN.is_multiple_of(BLOCK_BYTES));
 const _: () = assert!(CHUNK_BYTES_MAX == 64 * CHUNK_BYTES_MIN, "a u64 maps a largest piece");
 
+/// Starts loading `value` into the CPU's cache, without waiting for it.
+#[inline]
+pub fn prefetch<T: ?Sized>(value: &T) {
+    prefetch_bytes(std::ptr::from_ref(value).cast(), size_of_val(value));
+}
+
+#[inline]
+fn prefetch_bytes(start: *const u8, bytes: usize) {
+    const LINE_BYTES: usize = 64;
+    for line in 0..=bytes.div_ceil(LINE_BYTES) {
+        let _address = start.wrapping_add((line * LINE_BYTES).min(bytes));
+        // SAFETY: a prefetch is only a hint. It accepts any address, and accesses no memory.
+        #[cfg(all(target_arch = "x86_64", not(miri)))]
+        unsafe {
+            use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
+            _mm_prefetch::<_MM_HINT_T1>(_address.cast());
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests;

@@ -15,7 +15,6 @@ mod tests;
 
 use std::io;
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::time::Duration;
 
@@ -178,11 +177,6 @@ impl Ring {
 
     pub(crate) fn sync(&mut self, file: File, token: u64) {
         self.files.flush(token, move || file.sync_data());
-    }
-
-    pub(crate) fn write_back(&mut self, file: File, range: Range<u64>, token: u64) {
-        assert!(range.start < range.end, "a range has bytes");
-        self.files.flush(token, move || uring::start_write_back(file.as_fd(), range));
     }
 
     pub(crate) fn allocate(&mut self, file: File, from: u64, to: u64, token: u64) {

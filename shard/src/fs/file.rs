@@ -197,21 +197,6 @@ impl AsRawFd for File {
     }
 }
 
-/// Whether the kernel's page size equals `BLOCK_BYTES`. If so, direct and buffered writes of
-/// different blocks never share a page.
-pub fn pages_are_blocks() -> bool {
-    simulated!(true);
-    rustix::param::page_size() == BLOCK_BYTES
-}
-
-/// Whether a write-back error means that data was not written. Other errors may only mean that the
-/// kernel or file system does not support write-back on demand.
-pub fn is_lost_write(error: &io::Error) -> bool {
-    use std::io::ErrorKind::{QuotaExceeded, ReadOnlyFilesystem, StorageFull};
-    matches!(error.kind(), QuotaExceeded | ReadOnlyFilesystem | StorageFull)
-        || matches!(error.raw_os_error(), Some(libc::EIO | libc::EUCLEAN))
-}
-
 /// The mode for a second attempt to open a file, which the first attempt may have created.
 fn after_first(mode: OpenMode) -> OpenMode {
     if mode == OpenMode::CreateNew { OpenMode::Create } else { mode }

@@ -9,7 +9,7 @@ mod dir;
 mod file;
 
 pub use dir::{DataDir, Entry, Lock, REPLACEMENT_SUFFIX, Space, Volume};
-pub use file::{DirectAlignment, File, OpenMode, is_lost_write, pages_are_blocks};
+pub use file::{DirectAlignment, File, OpenMode};
 
 use std::io::{self, Read};
 use std::sync::OnceLock;

@@ -356,19 +356,16 @@ impl Disk {
         self.set_size(file, to.max(self.size(file)))
     }
 
-    /// Writing back makes nothing durable, but can fail like a flush.
-    pub(super) fn write_back(&mut self, file: OpenFile) -> io::Result<()> {
+    pub(crate) fn sync(&mut self, file: OpenFile) -> io::Result<()> {
+        tracing::trace!(file = file.index, "flush");
+        self.flushes += 1;
         self.count_change()?;
         self.inject(&[DiskFault::Flush]).inspect_err(|_| {
             self.volume.files[file.index].fail_flush(&mut self.random);
             self.has_lost_writes = true;
-        })
-    }
-
-    pub(crate) fn sync(&mut self, file: OpenFile) -> io::Result<()> {
-        tracing::trace!(file = file.index, "flush");
-        self.flushes += 1;
-        self.write_back(file).map(|()| self.volume.files[file.index].flush())
+        })?;
+        self.volume.files[file.index].flush();
+        Ok(())
     }
 
     pub(crate) fn drop_clean_pages(&mut self, file: OpenFile) -> io::Result<()> {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::ops::{Deref, Range};
+use std::ops::Deref;
 use std::os::fd::RawFd;
 
 use super::disk::{Disk, DiskFault};
@@ -73,7 +73,6 @@ enum FileOpKind {
     Write { at: u64, range: WriteRange },
     Read { at: u64, buf: ReadBuf, bytes: usize },
     Sync,
-    WriteBack,
     Allocate { to: u64 },
 }
 
@@ -91,7 +90,6 @@ impl FileOp {
                 result
             }
             FileOpKind::Sync => disk.sync(file).map(|()| 0),
-            FileOpKind::WriteBack => disk.write_back(file).map(|()| 0),
             FileOpKind::Allocate { to } => disk.allocate(file, to).map(|()| 0),
         };
         Completion::Disk { token: self.token, result: result.map(|bytes| bytes as u32), read }
@@ -216,11 +214,6 @@ impl Ring {
 
     pub(crate) fn sync(&mut self, file: File, token: u64) {
         self.start(FileOp { file, token, kind: FileOpKind::Sync });
-    }
-
-    pub(crate) fn write_back(&mut self, file: File, range: Range<u64>, token: u64) {
-        assert!(range.start < range.end, "a range has bytes");
-        self.start(FileOp { file, token, kind: FileOpKind::WriteBack });
     }
 
     pub(crate) fn allocate(&mut self, file: File, from: u64, to: u64, token: u64) {

@@ -15,7 +15,6 @@ mod sys;
 
 use std::io;
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::time::{Duration, Instant};
 
@@ -30,7 +29,7 @@ pub use registered::Registered;
 pub use send::{OutPiece, Released, SendBatch};
 pub use setup::{RingConfig, try_out, unsupported};
 pub use sys::{EventFd, disconnect, forbid, run_in_background, write_back};
-pub(crate) use sys::{signal, start_write_back, with_descriptor};
+pub(crate) use sys::{signal, with_descriptor};
 
 use receive::BufferGroup;
 
@@ -311,19 +310,6 @@ impl Ring {
     /// Flushes the data of a file.
     pub fn sync(&mut self, file: File, token: u64) {
         let entry = opcode::Fsync::new(Fd(file.as_raw_fd())).flags(FsyncFlags::DATASYNC).build();
-        self.start_plain(entry, file, token);
-    }
-
-    /// Waits for write-back in progress in `range`, reports its errors, and starts write-back of
-    /// the remaining dirty pages.
-    pub fn write_back(&mut self, file: File, range: Range<u64>, token: u64) {
-        assert!(range.start < range.end, "a range has bytes");
-        // If the length does not fit in 32 bits, pass 0, which means "to the end of the file".
-        let bytes = u32::try_from(range.end - range.start).unwrap_or(0);
-        let entry = opcode::SyncFileRange::new(Fd(file.as_raw_fd()), bytes)
-            .offset(range.start)
-            .flags(libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE)
-            .build();
         self.start_plain(entry, file, token);
     }
 

@@ -1,7 +1,6 @@
 //! The few system calls that none of our dependencies wraps safely.
 
 use std::io;
-use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::time::Duration;
 
@@ -98,20 +97,12 @@ impl AsRawFd for EventFd {
 
 /// Writes a file's dirty pages to the device and waits for that, without flushing the device.
 pub fn write_back(file: BorrowedFd<'_>) -> io::Result<()> {
-    // An empty range means "to the end of the file".
-    sync_file_range(file, 0..0, libc::SYNC_FILE_RANGE_WAIT_AFTER)
-}
-
-/// What [`Ring::write_back`](super::Ring::write_back) does, as a blocking call.
-pub(crate) fn start_write_back(file: BorrowedFd<'_>, range: Range<u64>) -> io::Result<()> {
-    sync_file_range(file, range, 0)
-}
-
-fn sync_file_range(file: BorrowedFd<'_>, range: Range<u64>, more_flags: u32) -> io::Result<()> {
-    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | more_flags;
-    let (at, bytes) = (range.start as i64, (range.end - range.start) as i64);
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
+        | libc::SYNC_FILE_RANGE_WRITE
+        | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    // A length of 0 means "to the end of the file".
     // SAFETY: the descriptor is open, and the call takes no pointer.
-    match unsafe { libc::sync_file_range(file.as_raw_fd(), at, bytes, flags) } {
+    match unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }

@@ -289,7 +289,7 @@ impl<M: Memory> Log<M> {
         segment.modified_ms = now_ms;
         let mark = BatchAt { offset: header.next_offset(), position: segment.size };
         let writer = segment.writer.as_mut().expect("the active segment has a writer");
-        writer.marks.push_back(mark);
+        writer.add_mark(mark);
         if leader_epoch >= 0 && self.epochs.latest().is_none_or(|e| e.epoch < leader_epoch) {
             self.checkpoints.epochs_dirty |= self.epochs.assign(leader_epoch, header.base_offset);
         }

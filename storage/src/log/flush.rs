@@ -30,8 +30,10 @@ impl<M: Memory> Log<M> {
     }
 
     fn request_flush(&mut self, awaited_from: i64) {
-        let (end, flushed) = (self.end, self.flushed);
-        let flushes = &mut self.writer_mut(self.segments.len() - 1).flushes;
+        let (end, flushed, size) = (self.end, self.flushed, self.active().size);
+        let writer = self.writer_mut(self.segments.len() - 1);
+        (writer.due.write, writer.due.flush) = (size, size);
+        let flushes = &mut writer.flushes;
         flushes.drain(..flushes.partition_point(|flush| flush.end <= flushed));
         flushes.push_back(awaited_from..end);
     }

@@ -86,6 +86,8 @@ pub struct RecoveryReport {
     pub removed_segments: Vec<i64>,
     /// The log ends below its recovery point: what had been flushed is gone.
     pub lost_below_recovery_point: bool,
+    /// The owner sets this if a part of a journal was unreadable. It may have been this log's.
+    pub has_damaged_journal: bool,
     /// The offsets of the batches whose damaged base offset was written again.
     pub corrected_offsets: Vec<i64>,
     /// Segments whose indexes were rebuilt.
@@ -147,6 +149,8 @@ pub enum OpenError {
     /// The first segment begins at this offset, and without the leader epochs nothing tells whether
     /// earlier segments have expired or are lost.
     UnknownStart(i64),
+    /// A journal has records of this log that could not be written to its segments.
+    Stranded,
     /// This segment holds messages of format 0 or 1. It is left as it is.
     OldFormat(PathBuf),
     /// The file that an interrupted compaction was putting in place is corrupt.
@@ -185,6 +189,7 @@ impl std::fmt::Display for OpenError {
                 "{} has messages of format 0 or 1: keep this partition on Apache Kafka",
                 path.display()
             ),
+            OpenError::Stranded => out.write_str("the newest records are only in the journal"),
             OpenError::NoTopicId => {
                 write!(out, "there are segments but no readable {PARTITION_METADATA}")
             }

@@ -220,6 +220,22 @@ impl<M: Memory> Log<M> {
         })
     }
 
+    /// The batches in memory with which a read from the disk continues, if it has ended before
+    /// `from` in the segment `file`. The newest records are often not in the file yet.
+    pub fn read_rest(
+        &self,
+        file: FileId,
+        from: i64,
+        upto: i64,
+        bytes_max: usize,
+    ) -> Vec<<M::Chunk as Chunk>::Slice> {
+        let is_same = self.segments[self.segment_for(from)].file == file;
+        match is_same.then(|| self.read(from, upto, bytes_max, false)) {
+            Some(Ok(ReadPlan::Memory { slices, .. })) => slices,
+            _ => Vec::new(),
+        }
+    }
+
     /// Finds the batches to send in `raw`, the bytes that were read for `plan`. The other arguments
     /// are those of [`Log::read`]. Every batch is verified. The result ends before a damaged batch,
     /// and is an error if the first batch is damaged.

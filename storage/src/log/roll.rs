@@ -84,6 +84,7 @@ impl<M: Memory> Log<M> {
         if writer.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.files.is_none()) {
             writer.checkpoint = None;
         }
+        writer.due.write = segment.size;
         writer.seal = Some(Seal { next_base, snapshot, step: SealStep::Draining });
         self.segments.push_back(Segment::empty(file, next_base, index_bytes));
         self.checkpoints.requested = false;

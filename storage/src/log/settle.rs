@@ -31,13 +31,7 @@ impl<M: Memory> Log<M> {
         }
     }
 
-    /// Reports that the kernel could not write back a segment's cached pages. This counts as a
-    /// failed flush, because a later flush may not report the error again.
-    pub fn write_back_failed(&mut self, file: FileId, error: DiskError) {
-        self.flush_failed(file, error);
-    }
-
-    fn flush_failed(&mut self, file: FileId, error: DiskError) {
+    pub(super) fn flush_failed(&mut self, file: FileId, error: DiskError) {
         let is_known = self.failure.is_some_and(|failure| failure.is_flush());
         if let (false, Some(index)) = (is_known, self.segment_index(file)) {
             let base_offset = self.segments[index].base_offset;
@@ -47,7 +41,10 @@ impl<M: Memory> Log<M> {
 
     fn succeeded(&mut self, index: usize, id: u64, purpose: Purpose) {
         match purpose {
-            Purpose::Create => self.writer_mut(index).state = FileState::Open,
+            Purpose::Create => {
+                let writer = self.writer_mut(index);
+                (writer.state, writer.is_created) = (FileState::Open, true);
+            }
             Purpose::Allocate { to } => {
                 let writer = self.writer_mut(index);
                 (writer.allocating, writer.allocated) = (false, to);
@@ -149,7 +146,7 @@ impl<M: Memory> Log<M> {
 
     /// Advances the written and flushed offsets over the open segments, up to the first hole.
     pub(super) fn settle_offsets(&mut self) {
-        let written = self.contiguous(|writer| writer.written_mark.offset);
+        let written = self.contiguous(Writer::written_offset);
         let flushed = self.contiguous(|writer| writer.synced_mark.offset);
         assert!(written >= self.written, "the written offset does not go back");
         assert!(flushed >= self.flushed, "the flushed offset does not go back");
@@ -158,7 +155,7 @@ impl<M: Memory> Log<M> {
         (self.written, self.flushed) = (written, flushed);
     }
 
-    fn contiguous(&self, reached: impl Fn(&Writer) -> i64) -> i64 {
+    pub(super) fn contiguous(&self, reached: impl Fn(&Writer) -> i64) -> i64 {
         for index in self.first_open()..self.segments.len() {
             let writer = self.segments[index].writer.as_ref().expect("an open segment");
             let reached = reached(writer);

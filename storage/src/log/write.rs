@@ -1,7 +1,9 @@
 //! Decides which disk ops to issue next: group commit, preallocation, flushes, checkpoints and
 //! sealing.
 //!
-//! Group commit: if a segment has no write in flight, all its unwritten data is written at once,
+//! A log that [writes behind a journal](super::behind) waits until it has `gather_bytes` to write.
+//!
+//! Otherwise, if a segment has no write in flight, all its unwritten data is written at once,
 //! with the partial last block padded. While a write is in flight, new batches accumulate, and
 //! further writes start only for `gather_bytes` or more of whole blocks. So a single batch never
 //! waits, and under load the writes grow to match the device. With `synced` durability, large
@@ -14,6 +16,7 @@ use std::path::PathBuf;
 
 use super::{EPOCHS_NAME, Log, MID_SNAPSHOTS_MAX, Pending, Purpose};
 use crate::config::{Durability, LogConfig};
+use crate::journal::Kind;
 use crate::ops::{BLOCK_BYTES, Chunk, DiskKind, DiskOp, FileId, Memory};
 use crate::producer::{ProducerTable, SnapshotTicket};
 use crate::segment::{
@@ -62,6 +65,12 @@ impl<M: Memory> Log<M> {
         self.take_retirement(out);
     }
 
+    /// Whether [`Log::take_ops`] has records to write.
+    pub fn has_writes(&self) -> bool {
+        let has_writes = |(it, writer)| write_end(&self.config, it, writer) > writer.submitted;
+        self.failure.is_none() && self.open_segments().any(has_writes)
+    }
+
     /// Writes `leader-epoch-checkpoint`, when segments were deleted or the recovery point is about
     /// to move. Until then, recovery finds the epochs in the batches, and a new log's first write
     /// need not compete with this file for the disk.
@@ -100,11 +109,11 @@ impl<M: Memory> Log<M> {
             let kind = DiskKind::Create { path: segment.log_name(), size: 0, durable: true };
             return self.hand_out(index, Purpose::Create, kind, out);
         }
-        if segment.size == 0
-            || (writer.state == FileState::Absent && !is_wanted(&self.config, writer))
-        {
+        let is_absent = writer.state == FileState::Absent;
+        if segment.size == 0 || (is_absent && !is_wanted(&self.config, segment)) {
             return;
         }
+        let writer = segment.writer.as_mut().expect("an open segment has a writer");
         if writer.state == FileState::Absent {
             writer.state = FileState::Opening;
             let size = match writer.seal {
@@ -152,15 +161,13 @@ impl<M: Memory> Log<M> {
     fn take_sync(&mut self, index: usize, out: &mut Vec<DiskOp<WriteOf<M>>>) {
         let config = &self.config;
         let writer = self.segments[index].writer.as_ref().expect("an open segment has a writer");
-        let behind = writer.synced_mark.position < writer.written_mark.position;
         let checkpoint_waits = writer.checkpoint.as_ref().is_some_and(|checkpoint| {
             checkpoint.files.is_none()
                 && checkpoint.at.position <= writer.written_mark.position
                 && checkpoint.at.position > writer.synced_mark.position
         });
-        let wanted = checkpoint_waits
-            || writer.is_flush_due()
-            || (config.durability == Durability::Synced && behind);
+        let wanted =
+            checkpoint_waits || writer.is_flush_due() || awaited_flush_bytes(config, writer) > 0;
         // Once the segment is being cut, sealing brings its own flush.
         let cutting = writer.seal.as_ref().is_some_and(|seal| seal.step != SealStep::Draining);
         let writing = !writer.flights.is_empty() && owes_flush(config, writer);
@@ -270,8 +277,9 @@ impl<M: Memory> Log<M> {
         let active = self.segments.len() - 1;
         let is_idle = self.pending.is_empty() && self.first_open() == active;
         let segment = &mut self.segments[active];
+        let is_wanted = is_wanted(&self.config, segment);
         let writer = segment.writer.as_mut()?;
-        if !is_idle || writer.state != FileState::Open || is_wanted(&self.config, writer) {
+        if !is_idle || writer.state != FileState::Open || is_wanted {
             return None;
         }
         writer.state = FileState::Absent;
@@ -300,7 +308,7 @@ impl<M: Memory> Log<M> {
         }
         let snapshot = Some(self.producers.begin_snapshot(self.config.snapshot_slice));
         let writer = self.writer_mut(index);
-        writer.checkpointed = at.position;
+        (writer.checkpointed, writer.due.write) = (at.position, at.position);
         writer.checkpoint = Some(Checkpoint { at, snapshot, files: None, is_given_up: false });
     }
 
@@ -350,14 +358,41 @@ fn take_snapshot(
     Some(snapshot)
 }
 
-/// Whether the writer has work that needs its file to be open.
-fn is_wanted(config: &LogConfig, writer: &Writer) -> bool {
-    let is_unflushed = writer.synced_mark.position < writer.written_mark.position;
-    !writer.marks.is_empty()
+/// Whether an open segment has work that needs its file to be open.
+fn is_wanted<C: Chunk>(config: &LogConfig, segment: &Segment<C>) -> bool {
+    let writer = segment.writer.as_ref().expect("an open segment has a writer");
+    write_end(config, segment, writer) > writer.written
+        // A new file is created at once, and space is reserved for records that wait.
+        || segment.size > writer.allocated.max(writer.written)
         || writer.seal.is_some()
         || writer.checkpoint.is_some()
         || writer.is_flush_due()
-        || (config.durability == Durability::Synced && is_unflushed)
+        || awaited_flush_bytes(config, writer) > 0
+}
+
+/// The position up to which a segment is to be written now. Nothing is to be written if the result
+/// is at most `writer.submitted`.
+fn write_end<C: Chunk>(config: &LogConfig, segment: &Segment<C>, writer: &Writer) -> u64 {
+    let (is_busy, blocks_end) = (!writer.flights.is_empty(), block_floor(segment.size));
+    let if_larger = |end, bytes| if end >= block_ceil(writer.submitted) + bytes { end } else { 0 };
+    match (writer.is_behind, is_busy) {
+        (false, false) => segment.size,
+        (false, true) => if_larger(blocks_end, config.gather_bytes),
+        _ if writer.due.write <= writer.submitted => {
+            if_larger(segment.tail.pieces_end(config.gather_bytes), config.gather_bytes)
+        }
+        // A partial block has to be written a second time, so it stays back unless it is due.
+        (true, false) if writer.due.write <= blocks_end => blocks_end,
+        (true, false) => segment.size,
+        (true, true) => if_larger(blocks_end, BLOCK_BYTES),
+    }
+}
+
+/// The written bytes for whose flush a producer waits, or an owner that has left the journal.
+fn awaited_flush_bytes(config: &LogConfig, writer: &Writer) -> u64 {
+    let is_promised = config.durability == Durability::Synced || writer.needs(Kind::Flushed);
+    let unflushed = writer.written_mark.position - writer.synced_mark.position;
+    if is_promised && !writer.is_behind { unflushed } else { 0 }
 }
 
 /// The file's largest size: what a full segment's last block needs.
@@ -416,19 +451,17 @@ fn take_fresh<C: Chunk>(
     segment: &mut Segment<C>,
     submitter: &mut Submitter<'_, C::Write>,
 ) {
-    let writer = segment.writer.as_mut().expect("an open segment has a writer");
-    let busy = !writer.flights.is_empty();
+    let writer = segment.writer.as_ref().expect("an open segment has a writer");
+    let upto = write_end(config, segment, writer).min(writer.allocated);
     if owes_flush(config, writer) {
         return;
     }
+    let writer = segment.writer.as_mut().expect("an open segment has a writer");
     let fresh_from = block_ceil(writer.submitted);
-    let mut upto = if busy { block_floor(segment.size) } else { segment.size };
-    if busy && upto < fresh_from + config.gather_bytes {
-        return;
-    }
-    upto = upto.min(writer.allocated);
+    // A log behind a journal has waited for its turn, so it writes its small chunks all at once.
+    let places = config.inflight_writes_max * if writer.is_behind { 4 } else { 1 };
     let has_tail = writer.submitted < fresh_from;
-    if writer.submitted >= upto || writer.flights.len() + usize::from(has_tail) > places(config) {
+    if writer.submitted >= upto || writer.flights.len() + usize::from(has_tail) >= places {
         return;
     }
     if has_tail {
@@ -443,7 +476,7 @@ fn take_fresh<C: Chunk>(
         writer.flights.push_back(Flight { start, end: upto.min(fresh_from), state });
         writer.submitted = upto.min(fresh_from);
     }
-    while writer.submitted < upto && writer.flights.len() < config.inflight_writes_max {
+    while writer.submitted < upto && writer.flights.len() < places {
         let start = writer.submitted;
         let chunk_end = segment.tail.chunk_full_at(start);
         let end = upto.min(start + config.write_bytes_max).min(chunk_end);
@@ -458,11 +491,5 @@ fn take_fresh<C: Chunk>(
 /// Whether so much data awaits a flush that new writes must wait. The flush in turn waits for the
 /// writes in flight: without concurrent writes it is faster and covers more data.
 fn owes_flush(config: &LogConfig, writer: &Writer) -> bool {
-    let unflushed = writer.written_mark.position - writer.synced_mark.position;
-    config.durability == Durability::Synced && unflushed >= config.flush_alone_bytes
-}
-
-/// How many writes, including a rewrite of the partial block, may be pending when another starts.
-fn places(config: &LogConfig) -> usize {
-    config.inflight_writes_max - 1
+    awaited_flush_bytes(config, writer) >= config.flush_alone_bytes
 }

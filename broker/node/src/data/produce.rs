@@ -8,6 +8,7 @@
 //! that begins a transaction in its partition first waits for the transaction coordinator
 //! ([`verify`]), and one that takes long to check waits for a helper thread ([`slow`]).
 
+mod prefetch;
 mod slow;
 mod verify;
 
@@ -24,7 +25,7 @@ use ringlog_partition::gather::{ByShard, Gathers};
 use ringlog_partition::replica::early::{EarlyProducers, UnknownPartitions};
 use ringlog_partition::replica::{Acks, Guard, Partition, Role, TopicName, Waiter, WaitsFor};
 use ringlog_partition::slab::{Key, Slab};
-use ringlog_partition::topics::Place;
+use ringlog_partition::topics::{Place, Topic};
 use ringlog_partition::validate;
 use ringlog_partition::validate::{BatchContext, ProduceError};
 use ringlog_shard::ConnId;
@@ -140,6 +141,16 @@ struct Plan {
 /// learn of the error.
 pub fn fail_unacked(cx: &mut Context<'_>, conn: ConnId, error: ErrorCode) {
     cx.close(conn, format!("a produce with acks = 0 failed: {}", error.name()));
+}
+
+/// The first version of Produce that names topics by their ids (KIP-516).
+const TOPIC_ID_VERSION: i16 = 13;
+
+fn topic_of<'a>(cx: &'a Context<'_>, view: &TopicView<'_>, version: i16) -> Option<&'a Arc<Topic>> {
+    match version >= TOPIC_ID_VERSION {
+        true => cx.world.topics.with_id(view.topic_id),
+        false => cx.world.topics.named(view.name),
+    }
 }
 
 fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
@@ -269,6 +280,7 @@ impl Produces {
             refusal: refused_first.or_else(|| refuse_all(view)),
             remote: ByShard::default(),
         };
+        prefetch::logs_of(cx, view, request.version);
         for topic in view.topics() {
             self.produce_topic(cx, request, &mut plan, &topic);
         }
@@ -335,11 +347,8 @@ impl Produces {
         plan: &mut Plan,
         view: &TopicView<'_>,
     ) {
-        let by_id = plan.terms.version >= 13;
-        let topic = match by_id {
-            true => cx.world.topics.with_id(view.topic_id).cloned(),
-            false => cx.world.topics.named(view.name).cloned(),
-        };
+        let by_id = plan.terms.version >= TOPIC_ID_VERSION;
+        let topic = topic_of(cx, view, plan.terms.version).cloned();
         let name = match &topic {
             Some(topic) => Arc::clone(&topic.name),
             None => Arc::new(TopicName { name: view.name.into(), id: view.topic_id }),
@@ -548,7 +557,6 @@ impl Produces {
         hosted.counts.appended(records, header.size());
         cx.counters.traffic.messages_in += records;
         cx.counters.traffic.bytes_in += header.size() as u64;
-        cx.disk.rates.appended(&mut hosted.write_rate, header.size(), cx.core.now());
         wait_for_acks(partition, acks, &appended, waiter);
         cx.logs.touch(slot);
         Ok(())

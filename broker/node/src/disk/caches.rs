@@ -41,7 +41,7 @@ pub fn claim_granted_memory(cx: &mut Context<'_>) {
 /// Pre-faulted memory runs out only if the core has no idle time. A shard that then takes the page
 /// faults itself writes at 0.4 of its rate on a virtual machine (`perf/DECISIONS.md`).
 pub fn avoid_page_faults(pool: &mut Pool, logs: &mut Logs, bytes: usize) {
-    let kept = SMALL_POOL_BYTES.max(pool.budget_bytes() / BUSY_SHARE);
+    let kept = SMALL_POOL_BYTES.max(pool.budget_bytes() / BUSY_SHARE) + logs.held_bytes as usize;
     while !pool.has_touched_room(bytes)
         && pool.used_bytes() - pool.reading_bytes() > kept
         && logs.evict_oldest()

@@ -10,10 +10,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use ringlog_config::Io;
 use ringlog_partition::slab::Key;
 use ringlog_shard::fs::File;
 use ringlog_storage::FileId;
@@ -21,13 +19,10 @@ use ringlog_storage::FileId;
 use crate::disk::segment_file::{Lease, SegmentFile};
 use crate::shared::Shared;
 
-/// Descriptors that a log may need: two to write (direct and buffered) and one to read.
+/// Descriptors that a log may need: two to write while it rolls, and one to read.
 const PER_LOG: usize = 3;
-/// A shard reserves descriptors for this many extra logs, to cover segment rolls and several
-/// readers of one log.
+/// A shard reserves descriptors for this many extra logs, to cover several readers of one log.
 const SPARE_LOGS: usize = 32;
-/// A shard with more logs than this opens no second handle for buffered writes.
-const BUFFERED_LOGS_MAX: usize = 1024;
 /// A read handle is closed this long after it was opened; opening it again costs microseconds.
 const READ_HANDLE_TTL: Duration = Duration::from_secs(10);
 
@@ -39,8 +34,8 @@ pub type FileJob = Box<dyn Fn() -> io::Result<Option<SegmentFile>> + Send>;
 pub struct Handles {
     /// Descriptors that the shard has reserved.
     budget: usize,
-    /// Descriptors that are open for writing, or being opened.
-    writing: Arc<AtomicUsize>,
+    /// Its clones count the descriptors that are open for writing, or being opened.
+    pub writing: Lease,
 
     reading: BTreeMap<(Key, FileId), File>,
     /// When each read handle was opened, oldest first. Some may be closed already.
@@ -50,16 +45,7 @@ pub struct Handles {
 impl Handles {
     /// Whether another segment may be opened for writing.
     pub fn has_room(&self) -> bool {
-        self.writing.load(Ordering::Relaxed) < (self.budget / PER_LOG * 2).max(2)
-    }
-
-    /// Chooses the I/O mode for writing a segment on a shard with `logs` logs, and leases the
-    /// descriptors.
-    pub fn lease(&self, io: Io, logs: usize) -> (Io, Arc<Lease>) {
-        let is_scarce = logs > BUFFERED_LOGS_MAX.min(self.budget / PER_LOG);
-        let io = if io == Io::Auto && is_scarce { Io::Direct } else { io };
-        let count = if io == Io::Auto { 2 } else { 1 };
-        (io, Arc::new(Lease::new(&self.writing, count)))
+        Arc::strong_count(&self.writing) <= (self.budget / PER_LOG * 2).max(2)
     }
 
     /// Keeps a handle for reading; the oldest makes room for it.

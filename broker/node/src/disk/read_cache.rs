@@ -51,6 +51,8 @@ pub struct Hit {
     pub slices: Vec<Slice>,
     /// The offset after the last run that was used, where a sequential reader will need more.
     pub ahead: i64,
+    /// The offset after the last batch in `slices`.
+    pub next: i64,
 }
 
 #[derive(Debug)]
@@ -166,7 +168,7 @@ impl ReadCache {
         bytes_max: usize,
         now: u64,
     ) -> Option<Hit> {
-        let (mut hit, mut left) = (Hit { slices: Vec::new(), ahead: from }, bytes_max);
+        let (mut hit, mut left) = (Hit { slices: Vec::new(), ahead: from, next: from }, bytes_max);
         while let Some(key) = self.find((segment, from)) {
             let is_first = hit.slices.is_empty();
             let (range, next) = self.runs[&key].select(from, upto, left, is_first);
@@ -176,7 +178,7 @@ impl ReadCache {
             let mut run = self.take(key);
             left = left.saturating_sub(range.len());
             hit.slices.push(run.batches.slice(range));
-            hit.ahead = run.end.offset;
+            (hit.ahead, hit.next) = (run.end.offset, next);
             run.is_reused |= from < run.served;
             (run.served, run.used_at) = (run.served.max(next), now);
             self.put(key, run);

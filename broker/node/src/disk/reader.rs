@@ -324,7 +324,7 @@ fn class_of(read: &ColdRead) -> Class {
 
 /// A handle to read that segment with, if one is open.
 fn read_handle(cx: &Context<'_>, slot: Key, id: FileId) -> Option<File> {
-    let writing = cx.logs.get(slot)?.file(id).map(|file| &file.main);
+    let writing = cx.logs.get(slot)?.file(id);
     writing.or(cx.disk.handles.reader((slot, id))).cloned()
 }
 

@@ -11,14 +11,19 @@
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
-/// The most writes that previously idle logs may have in flight. This is half of a SATA queue,
+/// The most commits that previously idle logs may have in flight. This is half of a SATA queue,
 /// which leaves room for busy logs and reads. Other logs accumulate records meanwhile, so their
 /// writes become fewer and larger.
 const COMMITS_MAX: usize = 16;
+/// The most bytes in flight behind a journal. A shard sees completions only once in a turn, so this
+/// must be more than it can receive in a turn.
+const BEHIND_BYTES_MAX: usize = 8 << 20;
+/// Such a write counts with at least this many bytes, which bounds the number of writes.
+pub const BEHIND_BYTES_MIN: usize = 64 << 10;
 /// While a shard writes, no read starts once this many bytes are being read. A commit then waits
 /// for about one fetch of Kafka's default size, and small reads still overlap.
 const READING_BYTES_MAX: usize = 512 << 10;
@@ -32,27 +37,19 @@ const PAUSE_FACTOR: u32 = 5;
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// A request that has waited this long stops yielding to other classes; clients time out at 30 s.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// How long a deferred commit accumulates records, and how often a flush checks whether other
-/// shards' writes have ended. A shorter time causes more wake-ups, and a longer time leaves more
-/// records unwritten.
-const DEFERRAL: Duration = Duration::from_millis(1);
 /// The most credit, in bytes per share, that a class can accumulate while it is idle. It equals a
 /// few of the largest requests, so that shares hold across bursts but old history does not count.
 const CREDIT_BYTES_MAX: u64 = 2 << 20;
-/// The latency estimate falls by 1/1000 of the elapsed time. A writer that avoids the disk until
-/// the estimate has fallen spends about 0.1 % of its time in stalls.
+/// The latency estimate falls by 1/1000 of the elapsed time.
 const LATENCY_DECAY: u32 = 1000;
 
 /// What a request is for, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// A direct write of a log.
+    /// A write that producers wait for.
     Commit,
-    /// A write that no producer waits for (`durability=memory`); it is charged as a commit.
-    Deferred,
-    /// A flush or truncation that no producer waits for. It may stall the whole disk, so it starts
-    /// when direct writes have moved to the page cache; see [`VolumeLoad::is_flushing`].
-    Flush,
+    /// A write of records that a journal has.
+    Behind,
     /// A read that loads a coordinator.
     Load,
     /// A read for a consumer, or ahead of one.
@@ -61,8 +58,8 @@ pub enum Class {
     Background,
 }
 
-const CLASSES: [Class; 6] =
-    [Class::Commit, Class::Deferred, Class::Flush, Class::Load, Class::Read, Class::Background];
+const CLASSES: [Class; 5] =
+    [Class::Commit, Class::Behind, Class::Load, Class::Read, Class::Background];
 
 impl Class {
     /// The class's weight, in bytes relative to the others.
@@ -72,7 +69,7 @@ impl Class {
             Class::Load => 32,
             // Reads get twice the share of writes, so that consumers can catch up on any disk.
             Class::Read => 8,
-            Class::Commit | Class::Deferred | Class::Flush => 4,
+            Class::Commit | Class::Behind => 4,
             Class::Background => 1,
         }
     }
@@ -84,8 +81,6 @@ pub struct VolumeLoad {
     epoch: OnceLock<Instant>,
     /// When the latency estimate will have fallen to zero, in microseconds since `epoch`.
     calm_at: AtomicU64,
-    /// Operations by class, between [`VolumeLoad::enter`] and [`VolumeLoad::leave`].
-    pending: [AtomicUsize; CLASSES.len()],
 }
 
 impl VolumeLoad {
@@ -105,24 +100,6 @@ impl VolumeLoad {
 
     fn micros(&self, now: Instant, later: Duration) -> u64 {
         (now.saturating_duration_since(*self.epoch.get_or_init(|| now)) + later).as_micros() as u64
-    }
-
-    /// Counts a flush from when it is queued, or a commit that flushes are to wait for.
-    pub fn enter(&self, class: Class) {
-        self.pending[class as usize].fetch_add(1, Relaxed);
-    }
-
-    /// An operation has ended, which was counted in this class if it has one.
-    pub fn leave(&self, class: Option<Class>) {
-        if let Some(class) = class {
-            self.pending[class as usize].fetch_sub(1, Relaxed);
-        }
-    }
-
-    /// Whether a flush is waiting or in flight. Meanwhile all shards write through the page cache,
-    /// preallocate nothing and start no write-back.
-    pub fn is_flushing(&self) -> bool {
-        self.pending[Class::Flush as usize].load(Relaxed) > 0
     }
 }
 
@@ -172,24 +149,20 @@ impl<T> Scheduler<T> {
     }
 
     /// Takes the request that is to start now, if there is one.
-    pub fn pop(&mut self, now: Instant, volume: &VolumeLoad) -> Option<T> {
-        let is_ready =
-            |class: &Class| self.next_at(now, volume, *class).is_some_and(|at| at <= now);
+    pub fn pop(&mut self, now: Instant) -> Option<T> {
+        let is_ready = |class: &Class| self.next_at(now, *class).is_some_and(|at| at <= now);
         let ready = CLASSES.into_iter().filter(is_ready);
         let class = ready.min_by_key(|class| self.accounts[*class as usize].charge)?;
         self.waiting[class as usize].pop_front().map(|(_, request)| request)
     }
 
     /// When to call [`Scheduler::pop`] again even if nothing completes.
-    pub fn deadline(&self, now: Instant, volume: &VolumeLoad) -> Option<Instant> {
-        CLASSES.into_iter().filter_map(|class| self.next_at(now, volume, class)).min()
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        CLASSES.into_iter().filter_map(|class| self.next_at(now, class)).min()
     }
 
-    fn next_at(&self, now: Instant, volume: &VolumeLoad, class: Class) -> Option<Instant> {
+    fn next_at(&self, now: Instant, class: Class) -> Option<Instant> {
         let (since, _) = self.waiting[class as usize].front()?;
-        if class == Class::Flush && volume.pending[Class::Commit as usize].load(Relaxed) > 0 {
-            return Some((now + DEFERRAL).min(*since + WAIT_MAX));
-        }
         self.ready_at(now, class, *since)
     }
 
@@ -198,8 +171,7 @@ impl<T> Scheduler<T> {
         let in_flight = |class: Class| self.accounts[class as usize].in_flight;
         let has_room = match class {
             Class::Commit => in_flight(class) < COMMITS_MAX,
-            Class::Deferred => return Some(since + DEFERRAL),
-            Class::Flush => true,
+            Class::Behind => in_flight(class) < BEHIND_BYTES_MAX,
             Class::Load | Class::Read => {
                 in_flight(Class::Load) + in_flight(Class::Read) < READING_BYTES_MAX
                     || !self.is_writing(now)
@@ -212,7 +184,7 @@ impl<T> Scheduler<T> {
         has_room.then(|| paused_until.map_or(now, |until| until.min(since + WAIT_MAX)))
     }
 
-    /// Notes that the shard writes records, directly or through the page cache.
+    /// Notes that the shard writes records, to a segment or to a journal.
     pub fn note_write(&mut self, now: Instant) {
         self.written_at = Some(now);
     }
@@ -227,8 +199,8 @@ impl<T> Scheduler<T> {
         if self.is_writing(now) { (took * PAUSE_FACTOR).min(PAUSE_MAX) } else { Duration::ZERO }
     }
 
-    /// Records that a request starts and uses `units` of its class's capacity. A read uses its size
-    /// in bytes, a write of a log that is already writing uses 0, and anything else uses 1.
+    /// Records that a request starts and uses `units` of its class's capacity. Reads and writes
+    /// behind a journal use their bytes, a write that has skipped the queue 0, and anything else 1.
     pub fn begin(&mut self, now: Instant, class: Class, units: usize) -> Ticket {
         self.accounts[class as usize].in_flight += units;
         Ticket { class, units, begun_at: now }
@@ -251,6 +223,7 @@ impl<T> Scheduler<T> {
             Class::Read | Class::Background if yields_to(Class::Commit) => {
                 took.min(volume.latency(now))
             }
+            Class::Background if yields_to(Class::Behind) => took,
             _ => Duration::ZERO,
         };
         own.paused_until = own.paused_until.max(Some(now + (delay * PAUSE_FACTOR).min(PAUSE_MAX)));

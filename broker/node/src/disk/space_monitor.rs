@@ -14,7 +14,7 @@ use crate::offline::Cause;
 
 /// A segment is preallocated only if this many bytes remain for producers. On a fuller volume, one
 /// partition could hold unused space while other partitions are refused.
-const PREALLOCATION_KEEP_BYTES: u64 = 1 << 30;
+pub const PREALLOCATION_KEEP_BYTES: u64 = 1 << 30;
 /// The volume is measured early once the shards have used 1/8 of the available space.
 const MEASURE_SHARE: u64 = 8;
 /// A space shortage is logged as over after this many ticks without one, so that a volume that

@@ -10,25 +10,24 @@
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use ringlog_config::Io;
 use ringlog_partition::slab::Key;
-use ringlog_shard::fs::{self, DataDir};
-use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp, Durability, FileId};
+use ringlog_shard::fs::{DataDir, OpenMode};
+use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp};
 
 use super::state::LogOp;
 use crate::context::Context;
 use crate::disk::blocking::{disk_error, ignore_no_space, mark_deleted};
 use crate::disk::handles::FileJob;
-use crate::disk::scheduler::Class;
-use crate::disk::segment_file::{InlineWrites, Lease, SegmentFile, WritePath};
+use crate::disk::scheduler::{BEHIND_BYTES_MIN, Class, Ticket};
+use crate::disk::segment_file::{Lease, SegmentFile, open_segment};
 use crate::disk::space_monitor::may_preallocate;
 use crate::disk::state::{DiskWork, Queued};
 use crate::event::Event;
 use crate::memory::LogWrite;
 use crate::message::Completion;
-use crate::metrics::DiskKindOf;
+use crate::metrics::{DiskBegun, DiskKindOf};
 use crate::shared::Growth;
 
 /// The most attempts per turn to take a write handle from a log. It bounds the turn's length when
@@ -38,7 +37,8 @@ const EVICTIONS_PER_TURN: usize = 64;
 /// The write path of one shard.
 #[derive(Default)]
 pub struct DiskWriter {
-    inline: InlineWrites,
+    /// The bytes that were written behind a journal since the last flush of any log.
+    unflushed_bytes: u64,
     /// A buffer for one log's operations; only its capacity is kept.
     ops: Vec<DiskOp<LogWrite>>,
     /// Requests to open a segment that wait for a descriptor, oldest first.
@@ -55,59 +55,37 @@ pub struct DiskWriter {
 impl DiskWriter {
     /// Submits a log's pending disk operations, at once or through the scheduler's queue.
     pub fn commit(&mut self, cx: &mut Context<'_>, slot: Key) {
-        let Some(hosted) = cx.logs.get_mut(slot).filter(|it| !it.waits_to_write) else { return };
-        let (log, now, io) = (&hosted.partition.log, cx.core.now(), cx.shared.config.io);
-        let is_awaited = log.config().durability != Durability::Memory || cx.world.stopping;
-        let is_free = cx.disk.scheduler.is_free(now, Class::Commit);
-        if log.ops_in_flight() > 0 || (is_awaited && is_free) {
-            return self.submit(cx, slot);
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let (log, now) = (&hosted.partition.log, cx.core.now());
+        let class = if log.is_behind() { Class::Behind } else { Class::Commit };
+        // Producers wait for a new segment's file, and for a busy log that has no journal.
+        let is_urgent = || log.awaits_file() || (class == Class::Commit && log.ops_in_flight() > 0);
+        if !log.has_writes() || is_urgent() {
+            self.submit(cx, slot, None);
+        } else if !std::mem::replace(&mut hosted.waits_to_write[class as usize], true) {
+            cx.disk.scheduler.push(now, class, Queued::Commit(slot, class));
         }
-        let is_fast = cx.disk.rates.is_fast(&mut hosted.write_rate, now);
-        let class = if !is_awaited && !is_fast {
-            Class::Deferred
-        } else if !is_free && (io == Io::Direct || (io == Io::Auto && is_fast)) {
-            Class::Commit
-        } else {
-            return self.submit(cx, slot);
-        };
-        hosted.waits_to_write = true;
-        cx.disk.scheduler.push(now, class, Queued::Commit(slot));
     }
 
-    /// Submits a log's pending disk operations.
-    pub fn submit(&mut self, cx: &mut Context<'_>, slot: Key) {
+    /// Submits the operations of a log that has waited in the scheduler's queue.
+    pub fn start_commit(&mut self, cx: &mut Context<'_>, slot: Key, class: Class) {
+        if let Some(hosted) = cx.logs.get_mut(slot) {
+            hosted.waits_to_write[class as usize] = false;
+            self.submit(cx, slot, Some(class));
+        }
+    }
+
+    /// Submits a log's pending disk operations. The writes count against the `queue` that the log
+    /// comes from.
+    fn submit(&mut self, cx: &mut Context<'_>, slot: Key, queue: Option<Class>) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
-        hosted.waits_to_write = false;
-        let log = &mut hosted.partition.log;
-        let in_flight = log.ops_in_flight();
         let mut ops = std::mem::take(&mut self.ops);
-        log.take_ops(&mut ops);
-        let durability = log.config().durability;
-        let way = match cx.shared.config.io {
-            Io::Auto => {
-                cx.disk.rates.set_latency(cx.shared.volume_load.latency(cx.core.now()));
-                let paces = (&mut cx.disk.rates, &mut hosted.write_rate);
-                WritePath::of(&ops, in_flight, durability, paces, cx.core.now())
-            }
-            Io::Direct | Io::Buffered => WritePath::Main,
-        };
+        hosted.partition.log.take_ops(&mut ops);
         for op in ops.drain(..) {
             let may_open = || self.opens.is_empty() && cx.disk.handles.has_room();
-            if matches!(op.kind, DiskKind::Create { .. }) && !may_open() {
-                self.opens.push_back((slot, op));
-                continue;
-            }
-            match class_of(&op.kind, cx.shared.config.io, durability) {
-                Some(Class::Flush) => {
-                    cx.shared.volume_load.enter(Class::Flush);
-                    cx.disk.scheduler.push(cx.core.now(), Class::Flush, Queued::Flush(slot, op));
-                }
-                class @ Some(Class::Commit)
-                    if way == WritePath::Main && cx.shared.volume_load.is_flushing() =>
-                {
-                    self.submit_op(cx, slot, op, WritePath::Cached, class, false);
-                }
-                class => self.submit_op(cx, slot, op, way, class, in_flight == 0),
+            match op.kind {
+                DiskKind::Create { .. } if !may_open() => self.opens.push_back((slot, op)),
+                _ => self.submit_op(cx, slot, op, queue),
             }
         }
         self.ops = ops;
@@ -119,53 +97,53 @@ impl DiskWriter {
         cx: &mut Context<'_>,
         slot: Key,
         mut op: DiskOp<LogWrite>,
-        way: WritePath,
-        class: Option<Class>,
-        was_idle: bool,
+        queue: Option<Class>,
     ) {
-        let file = cx.logs.get(slot).and_then(|hosted| hosted.file(op.file));
-        let way = file.map_or(way, |file| file.way(way));
-        if let Some(result) = self.write_now(cx, slot, &op, way) {
-            return self.log_done(cx, slot, op.id, result);
-        }
-        let preallocates = cx.shared.growth != Growth::ByWrites
-            && !cx.shared.volume_load.is_flushing()
-            && may_preallocate(cx, slot, &op);
+        let preallocates = cx.shared.growth != Growth::ByWrites && may_preallocate(cx, slot, &op);
         if !preallocates && !skip_preallocation(&mut op.kind) {
             return self.log_done(cx, slot, op.id, Ok(0));
         }
-        let class = class.filter(|_| way == WritePath::Main);
-        if class == Some(Class::Commit) {
-            cx.shared.volume_load.enter(Class::Commit);
+        let begun = cx.counters.disk_begun(kind_of(&op.kind), cx.core.now());
+        let charge = match (&op.kind, queue) {
+            (DiskKind::Write { data, .. }, Some(Class::Behind)) => {
+                self.drain_device(cx, slot, data.0.len());
+                Some((Class::Behind, data.0.len().max(BEHIND_BYTES_MIN)))
+            }
+            (DiskKind::Write { .. }, _) => Some((Class::Commit, usize::from(queue.is_some()))),
+            _ => None,
+        };
+        if begun.kind == DiskKindOf::Flush {
+            self.unflushed_bytes = 0;
         }
-        let begun = cx.counters.disk_begun(kind_of(&op.kind, way), cx.core.now());
-        let ticket = (begun.kind == DiskKindOf::Write)
-            .then(|| cx.disk.scheduler.begin(begun.at, Class::Commit, usize::from(was_idle)));
-        let work = DiskWork::Log(LogOp { slot, id: op.id, file: op.file, begun, ticket, class });
+        let ticket = charge.map(|(class, units)| cx.disk.scheduler.begin(begun.at, class, units));
+        let work = DiskWork::Log(LogOp { slot, id: op.id, file: op.file, begun, ticket });
         let token = cx.disk.in_flight.insert(work).to_u64();
-        self.start_op(cx, slot, op, way, token);
+        self.start_op(cx, slot, op, token);
+    }
+
+    /// Flushes a log after each quarter of a journal. A device with a large cache would otherwise
+    /// stand still for seconds at the next roll or checkpoint, which no journal can bridge.
+    fn drain_device(&mut self, cx: &mut Context<'_>, slot: Key, written: usize) {
+        self.unflushed_bytes += written as u64;
+        if self.unflushed_bytes > cx.shared.config.journal_bytes / 4
+            && let Some(hosted) = cx.logs.get_mut(slot)
+        {
+            self.unflushed_bytes = 0;
+            hosted.partition.log.flush();
+        }
     }
 
     /// Starts an operation on the ring or a helper thread; its completion carries the token.
-    fn start_op(
-        &mut self,
-        cx: &mut Context<'_>,
-        slot: Key,
-        op: DiskOp<LogWrite>,
-        way: WritePath,
-        token: u64,
-    ) {
-        let logs = cx.logs.len();
+    fn start_op(&mut self, cx: &mut Context<'_>, slot: Key, op: DiskOp<LogWrite>, token: u64) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
-        let file = hosted.file_mut(op.file);
-        match (op.kind, file) {
+        match (op.kind, hosted.file(op.file)) {
             (DiskKind::Write { at, data }, Some(file)) => {
-                cx.core.write(file.cached(way).unwrap_or(&file.main), at, data.0, token);
-                self.written(cx, slot, op.file, at, way);
+                cx.core.write(file, at, data.0, token);
+                cx.disk.scheduler.note_write(cx.core.now());
             }
-            (DiskKind::Sync { entry: false }, Some(file)) => cx.core.sync(&file.main, token),
+            (DiskKind::Sync { entry: false }, Some(file)) => cx.core.sync(file, token),
             (DiskKind::Sync { entry: true }, Some(file)) => {
-                let (file, data) = (file.main.clone(), cx.shared.data.clone());
+                let (file, data) = (file.clone(), cx.shared.data.clone());
                 let dir = hosted.partition.log.dir().to_path_buf();
                 let flush = move || file.sync_data().and_then(|()| data.sync_dir(&dir));
                 spawn_job(cx, token, Box::new(move || flush().map(|()| None)));
@@ -173,11 +151,11 @@ impl DiskWriter {
             (DiskKind::Allocate { from, to }, Some(file))
                 if cx.shared.growth == Growth::Allocated =>
             {
-                cx.core.allocate(&file.main, from, to, token);
+                cx.core.allocate(file, from, to, token);
             }
             (DiskKind::Allocate { from, to }, Some(file)) => {
                 // A file system without fallocate gets its sizes set instead.
-                let file = file.main.clone();
+                let file = file.clone();
                 spawn_job(cx, token, Box::new(move || file.allocate(from, to).map(|()| None)));
             }
             (
@@ -190,7 +168,7 @@ impl DiskWriter {
                 panic!("the log asks for work on a segment that is not open");
             }
             (DiskKind::Truncate { size }, Some(file)) => {
-                let file = file.main.clone();
+                let file = file.clone();
                 spawn_job(cx, token, Box::new(move || file.set_size(size).map(|()| None)));
             }
             (kind, _) => {
@@ -202,62 +180,17 @@ impl DiskWriter {
                 let dir = hosted.partition.log.dir().to_path_buf();
                 let data = cx.shared.data.clone();
                 let opens = matches!(kind, DiskKind::Create { .. });
-                let lease = opens.then(|| cx.disk.handles.lease(cx.shared.config.io, logs));
+                let lease = opens.then(|| (cx.shared.config.io, cx.disk.handles.writing.clone()));
                 let job = move || run_blocking(&data, &dir, lease.clone(), &kind);
                 spawn_job(cx, token, Box::new(job));
             }
         }
     }
 
-    /// Makes a buffered write inline, without io_uring, if `way` and the recent write times allow
-    /// it.
-    fn write_now(
-        &mut self,
-        cx: &mut Context<'_>,
-        slot: Key,
-        op: &DiskOp<LogWrite>,
-        way: WritePath,
-    ) -> Option<io::Result<u32>> {
-        let DiskKind::Write { at, data } = &op.kind else { return None };
-        let file = cx.logs.get(slot)?.file(op.file)?.cached(way)?;
-        if way != WritePath::CachedNow || !self.inline.is_allowed(cx.core.now()) {
-            return None;
-        }
-        let begun = cx.counters.disk_begun(DiskKindOf::WriteCached, cx.core.now());
-        let (result, took) = cx.core.write_now(file, *at, &data.0);
-        let (now, result) = (cx.core.now() + took, result.map(|()| data.0.len() as u32));
-        self.inline.waited(now, took);
-        cx.counters.disk_ended(begun, now, result.as_ref().ok().copied().map(u64::from));
-        self.written(cx, slot, op.file, *at, way);
-        Some(result)
-    }
-
-    /// Called after a write has started. Tells the scheduler to throttle reads, and starts
-    /// write-back when it is due.
-    fn written(&mut self, cx: &mut Context<'_>, slot: Key, id: FileId, at: u64, way: WritePath) {
-        cx.disk.scheduler.note_write(cx.core.now());
-        let (logs, is_flushing) = (cx.logs.len(), cx.shared.volume_load.is_flushing());
-        let Some(file) = cx.logs.get_mut(slot).and_then(|hosted| hosted.file_mut(id)) else {
-            return;
-        };
-        if is_flushing {
-            return file.leave_cached(way);
-        }
-        if let Some(range) = file.take_write_back(way, at, logs) {
-            let token = cx.disk.in_flight.insert(DiskWork::WriteBack { slot, file: id }).to_u64();
-            cx.core.write_back(&file.main, range, token);
-        }
-    }
-
     /// An operation on the ring has ended.
     pub fn ring_done(&mut self, cx: &mut Context<'_>, op: LogOp, result: io::Result<u32>) {
-        let LogOp { slot, id, begun, ticket, class, .. } = op;
-        let (now, bytes) = (cx.core.now(), result.as_ref().ok().copied());
-        cx.shared.volume_load.leave(class);
-        cx.counters.disk_ended(begun, now, bytes.map(u64::from));
-        if let Some(ticket) = ticket {
-            cx.disk.scheduler.end(now, &cx.shared.volume_load, ticket, bytes.map_or(0, u64::from));
-        }
+        let LogOp { slot, id, begun, ticket, .. } = op;
+        note_end(cx, begun, ticket, &result);
         // Only a write can find the disk full; preallocation is best effort.
         let is_preallocation = begun.kind == DiskKindOf::Other;
         self.log_done(
@@ -282,45 +215,24 @@ impl DiskWriter {
         result: Result<Option<SegmentFile>, DiskError>,
     ) {
         let error = result.as_ref().err().map(|error| error.kind);
-        if error == Some(DiskErrorKind::NoDescriptors)
-            && !cx.world.stopping
-            && let Some(DiskWork::Log(LogOp { class, .. })) =
-                cx.disk.in_flight.get_mut(Key::from_u64(token))
-        {
-            cx.shared.volume_load.leave(class.take());
+        if error == Some(DiskErrorKind::NoDescriptors) && !cx.world.stopping {
             cx.emit(Event::OutOfDescriptors);
             return self.retries.push((token, job));
         }
         let work = cx.disk.in_flight.remove(Key::from_u64(token));
-        let Some(DiskWork::Log(LogOp { slot, id, file: segment, begun, class, .. })) = work else {
+        let Some(DiskWork::Log(LogOp { slot, id, file: segment, begun, .. })) = work else {
             return tracing::error!(
                 token,
                 "internal error: an unknown blocking operation completed"
             );
         };
-        cx.shared.volume_load.leave(class);
         cx.counters.disk_ended(begun, cx.core.now(), result.as_ref().ok().map(|_| 0));
-        if let (Ok(Some(file)), Some(hosted)) = (&result, cx.logs.get_mut(slot)) {
-            hosted.files.push((segment, file.clone()));
-        }
-        self.log_settled(cx, slot, DiskDone { id, result: result.map(|_| ()) });
-    }
-
-    /// The kernel has begun to write back, or says that it cannot.
-    pub fn write_back_done(
-        &mut self,
-        cx: &mut Context<'_>,
-        slot: Key,
-        file: FileId,
-        result: io::Result<u32>,
-    ) {
-        if let Err(error) = result
-            && fs::is_lost_write(&error)
-            && let Some(hosted) = cx.logs.get_mut(slot)
-        {
-            hosted.partition.log.write_back_failed(file, disk_error(&error));
-            cx.logs.touch(slot);
-        }
+        let result = result.map(|file| {
+            if let (Some(file), Some(hosted)) = (file, cx.logs.get_mut(slot)) {
+                hosted.files.push((segment, file));
+            }
+        });
+        self.log_settled(cx, slot, DiskDone { id, result });
     }
 
     fn log_settled(&mut self, cx: &mut Context<'_>, slot: Key, done: DiskDone) {
@@ -351,7 +263,7 @@ impl DiskWriter {
         while !self.opens.is_empty() {
             if cx.disk.handles.has_room() {
                 let (slot, op) = self.opens.pop_front().expect("one waits");
-                self.submit_op(cx, slot, op, WritePath::Main, None, false);
+                self.submit_op(cx, slot, op, None);
             } else if evictions.next().is_some() {
                 self.evict_write_handle(cx);
             } else {
@@ -369,7 +281,7 @@ impl DiskWriter {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let log = &mut hosted.partition.log;
         // Only an open handle is sure to learn that the kernel's write-back has failed.
-        let is_buffered = hosted.files.iter().any(|(_, file)| file.is_buffered());
+        let is_buffered = hosted.files.iter().any(|(_, file)| !file.handle.is_direct());
         if is_buffered && log.flushed_offset() < log.written_offset() {
             log.checkpoint();
             cx.logs.touch(slot);
@@ -381,11 +293,6 @@ impl DiskWriter {
     /// Whether a segment waits for a descriptor; nothing signals when one is free.
     pub fn has_waiting_segments(&self) -> bool {
         !self.opens.is_empty()
-    }
-
-    /// Starts a flush that has waited in the scheduler.
-    pub fn start_flush(&mut self, cx: &mut Context<'_>, slot: Key, op: DiskOp<LogWrite>) {
-        self.submit_op(cx, slot, op, WritePath::Main, Some(Class::Flush), false);
     }
 
     /// Once a tick: repeats what found no descriptor.
@@ -404,21 +311,17 @@ impl DiskWriter {
     }
 }
 
-/// The class under which `VolumeLoad` counts an operation, so that flushes and direct writes do not
-/// overlap. This requires that writes can fall back to the page cache, and it does not help
-/// producers that wait for flushes.
-fn class_of(kind: &DiskKind<LogWrite>, io: Io, durability: Durability) -> Option<Class> {
-    match kind {
-        _ if io != Io::Auto || durability == Durability::Synced => None,
-        DiskKind::Write { .. } => Some(Class::Commit),
-        DiskKind::Sync { .. }
-        | DiskKind::Truncate { .. }
-        | DiskKind::Replace { .. }
-        | DiskKind::Retire { .. } => Some(Class::Flush),
-        DiskKind::Create { .. }
-        | DiskKind::Allocate { .. }
-        | DiskKind::Close
-        | DiskKind::Remove { .. } => None,
+/// Tells the metrics and the scheduler that an operation on the ring has ended.
+pub fn note_end(
+    cx: &mut Context<'_>,
+    begun: DiskBegun,
+    ticket: Option<Ticket>,
+    result: &io::Result<u32>,
+) {
+    let (now, bytes) = (cx.core.now(), result.as_ref().ok().copied().map(u64::from));
+    cx.counters.disk_ended(begun, now, bytes);
+    if let Some(ticket) = ticket {
+        cx.disk.scheduler.end(now, &cx.shared.volume_load, ticket, bytes.unwrap_or(0));
     }
 }
 
@@ -430,9 +333,8 @@ fn skip_preallocation(kind: &mut DiskKind<LogWrite>) -> bool {
     !matches!(kind, DiskKind::Allocate { .. })
 }
 
-fn kind_of(kind: &DiskKind<LogWrite>, way: WritePath) -> DiskKindOf {
+fn kind_of(kind: &DiskKind<LogWrite>) -> DiskKindOf {
     match kind {
-        DiskKind::Write { .. } if way != WritePath::Main => DiskKindOf::WriteCached,
         DiskKind::Write { .. } => DiskKindOf::Write,
         DiskKind::Sync { .. } => DiskKindOf::Flush,
         _ => DiskKindOf::Other,
@@ -452,22 +354,22 @@ fn spawn_job(cx: &mut Context<'_>, token: u64, job: FileJob) {
 fn run_blocking(
     data: &DataDir,
     dir: &Path,
-    lease: Option<(Io, Arc<Lease>)>,
+    lease: Option<(Io, Lease)>,
     kind: &DiskKind<LogWrite>,
 ) -> io::Result<Option<SegmentFile>> {
     let path = |name: &PathBuf| dir.join(name);
     match kind {
         DiskKind::Create { path: name, size, durable } => {
             let (io, lease) = lease.expect("a segment is opened with a lease");
-            let file = SegmentFile::create(data, &path(name), io, lease)?;
-            let now = file.main.size()?;
+            let file = open_segment(data, &path(name), io, OpenMode::Create)?;
+            let now = file.size()?;
             if now < *size {
-                ignore_no_space(file.main.allocate(now, *size))?;
+                ignore_no_space(file.allocate(now, *size))?;
             }
             if *durable {
                 data.sync_dir(dir)?;
             }
-            Ok(Some(file))
+            Ok(Some(SegmentFile { handle: file, _lease: lease }))
         }
         DiskKind::Replace { path: name, bytes } => data.replace(path(name), bytes).map(|()| None),
         DiskKind::Remove { path: name } => remove_if_there(data, &path(name)).map(|()| None),

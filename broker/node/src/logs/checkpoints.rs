@@ -114,7 +114,7 @@ impl Checkpoints {
         // Deleting topics and records must work on a full disk.
         let frees_space = self.writes_deletions || !self.in_write.is_empty();
         let space = frees_space.then(|| Arc::clone(&cx.shared.space));
-        cx.spawn_flush(move || {
+        cx.spawn(move || {
             let is_current = |step: &Step| match step {
                 Step::Replace(path, bytes) if is_trusted => {
                     data.read_file(path).is_ok_and(|found| found == *bytes)

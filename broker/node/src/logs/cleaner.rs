@@ -163,7 +163,7 @@ impl LogCleaner {
                 let _ = cleaner.remove_unfinished(&mut disk);
                 Completion::Cleaner(CleanerJob::Ended(Ok(None)))
             }),
-            Some(swap) if log.begin_swap(&swap) => cx.spawn_flush(move || {
+            Some(swap) if log.begin_swap(&swap) => cx.spawn(move || {
                 let deleted = swap.run(&mut disk);
                 Completion::Cleaner(CleanerJob::Swapped(cleaner, swap, deleted))
             }),
@@ -171,7 +171,7 @@ impl LogCleaner {
                 (round.paused, round.resumes_at) = (Some((cleaner, Some(swap))), now + FLUSH_POLL);
                 cx.logs.touch(round.slot);
             }
-            None if cleaner.is_segment_complete() => cx.spawn_flush(move || step(cleaner, disk)),
+            None if cleaner.is_segment_complete() => cx.spawn(move || step(cleaner, disk)),
             None => {
                 let bytes = settings(cx).limits.step_bytes.min(STEP_READ_BYTES_MAX) as u64;
                 cx.run_background(bytes, move || step(cleaner, disk));

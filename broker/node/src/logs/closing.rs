@@ -142,10 +142,10 @@ pub fn close_logs(shared: &Shared, logs: Vec<Hosted>) -> Vec<ClosedLog> {
             cleaner_offset: log.cleaner_offset(),
         };
         let history = log.producer_history().map(|history| (hosted.of, history));
-        closed.push((end, history, recovery_point, log.close(&mut disk)));
+        closed.push((end, history, recovery_point, log.needs_journal(), log.close(&mut disk)));
     }
     let finished = disk.finish();
-    let told = closed.into_iter().map(|(mut end, history, recovery_point, closing)| {
+    let told = closed.into_iter().map(|(mut end, history, recovery_point, was_behind, closing)| {
         let closing = closing.and(finished);
         if let Err(error) = &closing {
             let dir = partition_dir(&end.topic, end.partition);
@@ -153,7 +153,12 @@ pub fn close_logs(shared: &Shared, logs: Vec<Hosted>) -> Vec<ClosedLog> {
             (end.high_watermark, end.flushed) =
                 (end.high_watermark.min(recovery_point), recovery_point);
         }
-        ClosedLog { end, clean: closing.is_ok(), history }
+        ClosedLog {
+            end,
+            clean: closing.is_ok(),
+            needs_journal: was_behind && closing.is_err(),
+            history,
+        }
     });
     told.collect()
 }

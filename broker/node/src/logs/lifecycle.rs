@@ -17,7 +17,8 @@ use ringlog_partition::replica::{Advanced, Partition, Role, TopicName};
 use ringlog_partition::slab::Key;
 use ringlog_partition::topics::Place;
 use ringlog_storage::{
-    AppendError, Disk, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport, Truncation,
+    AppendError, Disk, DiskError, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport,
+    Truncation, journal,
 };
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
@@ -43,6 +44,8 @@ pub struct OpenedLog {
     pub hint: RecoveryHint,
     /// The log, or why there is none. `None`: it was not opened, because it is tiered.
     pub opened: Option<Opened>,
+    /// The records that have to be written before a stranded log is opened.
+    pub leftover: Option<Arc<journal::Leftover>>,
 }
 
 /// Tracks the logs of a shard that are being opened or removed.
@@ -55,7 +58,11 @@ pub struct Lifecycle {
 
 impl Lifecycle {
     /// Takes in a log that was opened before the shard started.
-    pub fn adopt(&mut self, cx: &mut Context<'_>, OpenedLog { of, hint, opened }: OpenedLog) {
+    pub fn adopt(&mut self, cx: &mut Context<'_>, log: OpenedLog) {
+        let OpenedLog { of, hint, opened, leftover } = log;
+        if matches!(opened, Some(Err(OpenError::Stranded))) {
+            cx.disk.fences.stranded.insert(of, leftover);
+        }
         let Some(opened) = opened else { return self.withhold(cx, of, hint) };
         self.place_opened(cx, of, hint, opened);
     }
@@ -93,7 +100,8 @@ impl Lifecycle {
         name: Arc<TopicName>,
         high_watermark: i64,
     ) -> Result<(), AppendError> {
-        let is_damaged = report.is_loss() || log.end_offset() < high_watermark;
+        let is_damaged =
+            report.is_loss() || report.has_damaged_journal || log.end_offset() < high_watermark;
         // The settings may have changed while the log was being opened.
         let (rules, config) = cx.world.settings_of(&name.name);
         let mut partition = Partition::new(name, of.index, rules, log, high_watermark);
@@ -108,7 +116,8 @@ impl Lifecycle {
             partition.resume(leader);
         }
         let mut hosted = Hosted::new(of, partition);
-        hosted.is_damaged = is_damaged;
+        // The report of a stranded log does not say whether its journal was intact.
+        hosted.is_damaged = cx.disk.fences.stranded.remove(&of).is_some() || is_damaged;
         let slot = cx.logs.insert(hosted);
         cx.disk.handles.reserve(cx.shared, cx.logs.len());
         lead_or_follow(cx, slot);
@@ -175,6 +184,8 @@ impl Lifecycle {
             let (_, config) = cx.world.settings_of(&topic.name.name);
             let mut disk = BlockingDisk(cx.shared.data.clone());
             let deleted = Arc::clone(&cx.shared.deleted_dirs);
+            let recovery_point = self.closed.hint(of).map_or(0, |hint| hint.recovery_point);
+            let fence = fence(cx, of, partition_dir(&name.name, of.index), recovery_point);
             let open = move || match attempt {
                 Attempt::Truncate(truncating) => truncating.0.truncate(&mut disk, truncating.1),
                 Attempt::Open { hint, promised_offset: expected } => {
@@ -192,7 +203,9 @@ impl Lifecycle {
                     }
                 }
             };
-            cx.spawn_unordered(move || Completion::LogOpened(of, Box::new(open())));
+            cx.spawn_unordered(move || {
+                Completion::LogOpened(of, Box::new(fence().and_then(|()| open())))
+            });
         }
     }
 
@@ -229,7 +242,13 @@ impl Lifecycle {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let log = &hosted.partition.log;
         match hosted.partition.requested_truncation() {
-            _ if !hosted.partition.is_quiet() => {}
+            _ if !hosted.partition.is_quiet() || hosted.is_being_rescued => {}
+            _ if hosted.deleted && !self.closed.is_withheld(hosted.of) => self.remove_log(cx, slot),
+            _ if log.needs_journal() && hosted.deleted && log.is_failed() => {
+                cx.disk.fences.stranded.insert(hosted.of, None);
+                self.remove_log(cx, slot);
+            }
+            _ if log.needs_journal() => {}
             _ if hosted.deleted => self.remove_log(cx, slot),
             Some(truncation) if !log.is_failed() && !cx.world.stopping => {
                 self.truncate(cx, slot, truncation)
@@ -289,28 +308,61 @@ impl Lifecycle {
     }
 
     /// Reopens logs that failed at least `REOPEN_AFTER_MS` ago and have no operation in flight.
+    /// The records that such a log has only in a journal are written first.
     pub fn reopen_failed_logs(&mut self, cx: &mut Context<'_>) {
         let before = cx.core.steady_ms() - REOPEN_AFTER_MS;
         let due = |hosted: &Hosted| {
             hosted.failed_ms.is_some_and(|at| at <= before)
                 && hosted.partition.may_reopen()
-                && !hosted.deleted
+                && !hosted.is_being_rescued
         };
         let slots: Vec<Key> = cx.logs.keys().collect();
         for slot in slots {
-            if !cx.logs.get(slot).is_some_and(due) || self.must_lead_again(cx, slot) {
-                continue;
+            let Some(hosted) = cx.logs.get_mut(slot).filter(|it| due(it)) else { continue };
+            if !hosted.partition.log.needs_journal() {
+                self.reopen(cx, slot);
+            } else if !cx.world.stopping {
+                hosted.is_being_rescued = true;
+                let rescue = hosted.partition.log.rescue();
+                let mut disk = BlockingDisk(cx.shared.data.clone());
+                cx.spawn_unordered(move || Completion::Rescued(slot, rescue.run(&mut disk)));
             }
-            let Some(hosted) = take_out(cx, slot, ErrorCode::KafkaStorageError) else { continue };
-            self.closed.reopen(hosted.of, hosted.partition);
         }
         self.closed.retry(cx.core.steady_ms(), |of| cx.world.topics.with_id(of.topic).is_some());
         self.open_next(cx);
     }
 
+    fn reopen(&mut self, cx: &mut Context<'_>, slot: Key) {
+        if cx.logs.get(slot).is_some_and(|it| !it.deleted)
+            && !self.must_lead_again(cx, slot)
+            && let Some(hosted) = take_out(cx, slot, ErrorCode::KafkaStorageError)
+        {
+            self.closed.reopen(hosted.of, hosted.partition);
+        }
+    }
+
+    /// The rescue of a failed log has ended. `flush` is `None` if a write has failed before it.
+    pub fn rescued(
+        &mut self,
+        cx: &mut Context<'_>,
+        slot: Key,
+        flush: Option<Result<(), DiskError>>,
+    ) {
+        cx.logs.touch(slot);
+        let hosted = cx.logs.get_mut(slot).expect("a log stays while it is rescued");
+        hosted.is_being_rescued = false;
+        let Some(flush) = flush else { return };
+        hosted.partition.log.rescued(flush);
+        if flush.is_ok() && hosted.partition.may_reopen() && !cx.world.stopping {
+            self.reopen(cx, slot);
+            self.open_next(cx);
+        }
+    }
+
     /// Handles a topic's deletion. Each of its logs is removed once it has no operation in flight.
     pub fn drop_topic(&mut self, cx: &mut Context<'_>, id: Uuid) {
         let Some(topic) = cx.world.topics.remove(id) else { return };
+        cx.disk.fences.forget(id);
         if let Some(counts) = cx.counters.apart.remove(&id) {
             cx.counters.gone.add(&counts);
         }
@@ -402,7 +454,13 @@ impl Lifecycle {
                 let of = TopicPartition { topic: topic.name.id, index };
                 let hint = self.closed.hint(of).unwrap_or_default();
                 let end = PartitionEnd::unopened(&topic.name.name, index, hint);
-                ClosedLog { end, clean: hint.clean && self.closed.is_withheld(of), history: None }
+                let clean = hint.clean && self.closed.is_withheld(of);
+                ClosedLog {
+                    end,
+                    clean,
+                    needs_journal: cx.disk.fences.stranded.contains_key(&of),
+                    history: None,
+                }
             })
         });
         unopened.collect()
@@ -416,6 +474,27 @@ impl Lifecycle {
             Some((of, PartitionEnd::unopened(&topic.name.name, of.index, hint)))
         };
         self.closed.take_unreported().into_iter().filter_map(end).collect()
+    }
+}
+
+/// Returns the blocking step that makes a closed log's entries in the journals void. A stranded
+/// log first gets its records.
+fn fence(
+    cx: &mut Context<'_>,
+    of: TopicPartition,
+    dir: String,
+    recovery_point: i64,
+) -> impl FnOnce() -> Result<(), OpenError> + use<> {
+    let (fence, mut disk) = (cx.disk.fences.next(of), BlockingDisk(cx.shared.data.clone()));
+    let stranded = cx.disk.fences.stranded.get(&of).cloned();
+    move || {
+        if let Some(leftover) = stranded {
+            let restored =
+                leftover.and_then(|it| it.restore(&mut disk, dir.as_ref(), recovery_point).ok());
+            restored.ok_or(OpenError::Stranded)?;
+        }
+        let written = fence.map_or(Ok(()), |(fence, previous)| fence.write(&mut disk, previous));
+        written.map_err(|error| OpenError::Disk { path: journal::DIR.into(), error })
     }
 }
 

@@ -12,12 +12,28 @@ use ringlog_metadata::TopicPartition;
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_partition::replica::Partition;
 use ringlog_partition::slab::{Key, Slab};
-use ringlog_storage::FileId;
+use ringlog_shard::buf::prefetch;
+use ringlog_shard::fs::File;
+use ringlog_storage::journal::Kind;
+use ringlog_storage::{FileId, Prefetch};
 
-use crate::disk::segment_file::{RateWindow, SegmentFile};
+use crate::disk::segment_file::SegmentFile;
 use crate::logs::deleted_files::DeletedFiles;
 use crate::memory::LogMemory;
 use crate::metrics::TopicCounters;
+
+/// What one journal knows about a log.
+#[derive(Default)]
+pub struct JournalUse {
+    /// Whether the log waits for the journal's next write.
+    pub is_waiting: bool,
+    /// The log's pins before this number are void, because its records were copied again.
+    pub first_pin: u64,
+    /// The number of the log's newest pin.
+    pub last_pin: Option<u64>,
+    /// The log's part of [`Logs::dependent_bytes`].
+    pub dependent_bytes: u64,
+}
 
 /// A partition and the handles of its open segments.
 pub struct Hosted {
@@ -32,8 +48,8 @@ pub struct Hosted {
     eviction_key: Option<u64>,
     /// When the log was last read from the disk.
     pub read_at: Option<Instant>,
-    /// Whether its commit is queued in the disk scheduler.
-    pub waits_to_write: bool,
+    /// Whether the log is queued in the disk scheduler, for each of the two classes of writes.
+    pub waits_to_write: [bool; 2],
     /// It leaves the table when nothing is in flight. Its directory goes too, unless it leaves
     /// because its topic has become tiered.
     pub deleted: bool,
@@ -47,8 +63,12 @@ pub struct Hosted {
     pub partition_epoch: i32,
     /// The traffic counters since the log was opened.
     pub counts: TopicCounters,
-    /// The log's current write rate.
-    pub write_rate: RateWindow,
+    /// The log's place in each kind of journal.
+    pub journals: [JournalUse; 2],
+    /// Whether a helper thread writes the records that this failed log has only in a journal.
+    pub is_being_rescued: bool,
+    /// The log's part of [`Logs::held_bytes`].
+    held_bytes: u64,
     /// The number of producers in the log's producer state at the last count.
     pub producers_counted: usize,
     /// The recovery point last reported to shard 0.
@@ -68,14 +88,16 @@ impl Hosted {
             listed: false,
             eviction_key: None,
             read_at: None,
-            waits_to_write: false,
+            waits_to_write: [false; 2],
             deleted: false,
             is_damaged: false,
             failed_ms: None,
             failed_epoch: 0,
             partition_epoch: -1,
             counts: TopicCounters::default(),
-            write_rate: RateWindow::default(),
+            journals: Default::default(),
+            is_being_rescued: false,
+            held_bytes: 0,
             producers_counted: 0,
             reported_recovery_point: 0,
             reported_log_start: 0,
@@ -100,12 +122,8 @@ impl Hosted {
         (self.of, end)
     }
 
-    pub fn file(&self, id: FileId) -> Option<&SegmentFile> {
-        self.files.iter().find(|(other, _)| *other == id).map(|(_, file)| file)
-    }
-
-    pub fn file_mut(&mut self, id: FileId) -> Option<&mut SegmentFile> {
-        self.files.iter_mut().find(|(other, _)| *other == id).map(|(_, file)| file)
+    pub fn file(&self, id: FileId) -> Option<&File> {
+        self.files.iter().find(|(other, _)| *other == id).map(|(_, file)| &file.handle)
     }
 }
 
@@ -121,6 +139,10 @@ pub struct Logs {
     pub producers_count: usize,
     /// The bytes that indexes took at the last tick, plus those loaded since.
     pub index_bytes: usize,
+    /// The bytes of chunks that cannot be evicted until they are written.
+    pub held_bytes: u64,
+    /// For each kind of journal, the bytes that depend on it, without those of failed logs.
+    pub dependent_bytes: [u64; 2],
     /// The eviction queue: logs by the serial number of their oldest chunk.
     by_age: BTreeMap<u64, Key>,
 }
@@ -153,11 +175,24 @@ impl Logs {
 
     pub fn remove(&mut self, slot: Key) -> Option<Hosted> {
         let hosted = self.slots.remove(slot)?;
+        self.held_bytes -= hosted.held_bytes;
+        for (sum, usage) in self.dependent_bytes.iter_mut().zip(&hosted.journals) {
+            *sum -= usage.dependent_bytes;
+        }
         self.producers_count -= hosted.producers_counted;
         if let Some(key) = hosted.eviction_key {
             self.by_age.remove(&key);
         }
         Some(hosted)
+    }
+
+    /// For a loop over many logs: prefetches those that come `next`, each as far as is due.
+    pub fn prefetch_ahead<'a>(&self, next: impl Iterator<Item = &'a Key>) {
+        let mut ahead = next.step_by(2).skip(1).map(|slot| self.get(*slot));
+        for step in [Prefetch::Tail, Prefetch::Segment] {
+            ahead.next().flatten().inspect(|hosted| hosted.partition.log.prefetch(step));
+        }
+        ahead.next().flatten().inspect(|hosted| prefetch(*hosted));
     }
 
     /// Marks a log for the commit at the end of the turn.
@@ -172,17 +207,27 @@ impl Logs {
 
     /// Takes the next marked log.
     pub fn next_dirty(&mut self) -> Option<Key> {
+        self.prefetch_ahead(self.dirty.iter().rev());
         let slot = self.dirty.pop()?;
         if let Some(hosted) = self.slots.get_mut(slot) {
             hosted.listed = false;
+            let recount = |sum: &mut u64, part: &mut u64, now| {
+                *sum = *sum + now - std::mem::replace(part, now)
+            };
+            let log = &hosted.partition.log;
+            recount(&mut self.held_bytes, &mut hosted.held_bytes, log.held_bytes());
+            for (kind, usage) in Kind::ALL.into_iter().zip(&mut hosted.journals) {
+                let now = if log.is_failed() { 0 } else { log.dependent_bytes(kind) };
+                recount(&mut self.dependent_bytes[kind as usize], &mut usage.dependent_bytes, now);
+            }
         }
         self.queue_for_eviction(slot);
         Some(slot)
     }
 
-    /// Whether any log is marked.
-    pub fn has_dirty(&self) -> bool {
-        !self.dirty.is_empty()
+    /// The logs that are marked.
+    pub fn dirty(&self) -> &[Key] {
+        &self.dirty
     }
 
     fn queue_for_eviction(&mut self, slot: Key) {

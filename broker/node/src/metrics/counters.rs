@@ -83,10 +83,10 @@ pub struct ApiCounters {
 /// The kinds of disk operation that the metrics distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskKindOf {
-    /// A write of records. It is direct unless the broker is configured for buffered I/O.
+    /// A write to a segment. It is direct unless the broker is configured for buffered I/O.
     Write,
-    /// A write of records that `io = auto` has sent through the page cache.
-    WriteCached,
+    /// A write to a journal.
+    Journal,
     /// Records are read.
     Read,
     /// Data is flushed.
@@ -99,7 +99,7 @@ impl DiskKindOf {
     /// All kinds, in the order of the counter arrays.
     pub const ALL: [DiskKindOf; 5] = [
         DiskKindOf::Write,
-        DiskKindOf::WriteCached,
+        DiskKindOf::Journal,
         DiskKindOf::Read,
         DiskKindOf::Flush,
         DiskKindOf::Other,
@@ -109,7 +109,7 @@ impl DiskKindOf {
     pub fn name(self) -> &'static str {
         match self {
             DiskKindOf::Write => "write",
-            DiskKindOf::WriteCached => "write_cached",
+            DiskKindOf::Journal => "journal",
             DiskKindOf::Read => "read",
             DiskKindOf::Flush => "flush",
             DiskKindOf::Other => "other",

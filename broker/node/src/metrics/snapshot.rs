@@ -190,6 +190,8 @@ pub struct Snapshot {
     pub stalled_shares: usize,
     /// Whether a coordinator or a share partition has panicked recently.
     pub has_internal_error: bool,
+    /// Whether the shard should have journals, and cannot write them.
+    pub lacks_journal: bool,
     /// The partitions that lack replicas. Only shard 0 looks for them.
     pub unavailable: Unavailable,
     /// Where the broker's configuration falls short of its cluster's. All shards say the same.

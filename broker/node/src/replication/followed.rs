@@ -267,7 +267,6 @@ fn append(
         }
     }
     let end = partition.position();
-    cx.disk.rates.appended(&mut hosted.write_rate, bytes, cx.core.now());
     cx.counters.replication.bytes_in += bytes as u64;
     if let Some(rate) = throttled_rate(cx, of) {
         cx.shared.cluster.follower_throttle.record(cx.core.steady_ms(), bytes, rate);

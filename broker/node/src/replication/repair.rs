@@ -383,7 +383,7 @@ impl Repairs {
         }
         let Some(refill) = best else { return self.continue_in_gap(cx, task, gap.end) };
         let (check, mut disk) = (task.check.clone(), BlockingDisk(cx.shared.data.clone()));
-        cx.spawn_flush(move || {
+        cx.spawn(move || {
             let written = refill.write(&mut disk).map(|()| Box::new(refill));
             Completion::Repair(check, RepairJob::Refilled(written))
         });
@@ -525,7 +525,7 @@ fn patch(cx: &mut Context<'_>, task: &Task, copies: Vec<Fetched>) -> Stage {
         return Stage::Sealing { copies };
     }
     let (mut check, mut disk) = (task.check.clone(), BlockingDisk(cx.shared.data.clone()));
-    cx.spawn_flush(move || {
+    cx.spawn(move || {
         let mut results = copies.iter().map(|copy| check.patch(&mut disk, &copy.batches));
         let result: Option<Result<bool, DiskError>> = results.find(|it| *it != Ok(false));
         Completion::Repair(check, RepairJob::Patched(result.unwrap_or(Ok(false))))

@@ -193,7 +193,7 @@ impl Found {
         let mut found = Found::default();
         for entry in entries.iter().filter(|entry| entry.is_dir && entry.name != METADATA_DIR) {
             let name = entry.name.clone();
-            if name == REMOTE_INDEX_DIR || name == LOST_AND_FOUND {
+            if [REMOTE_INDEX_DIR, LOST_AND_FOUND, ringlog_storage::journal::DIR].contains(&&*name) {
                 continue;
             } else if is_deleted_partition(&name) {
                 found.deleted.push(name);

@@ -101,7 +101,8 @@ impl<M: Memory> Default for ClosedLogs<M> {
 
 /// When to try again after `error`. Only disk errors may go away by themselves.
 pub fn retry_time(now_ms: i64, error: &OpenError) -> Option<i64> {
-    matches!(error, OpenError::Disk { .. }).then_some(now_ms + REOPEN_AFTER_MS)
+    matches!(error, OpenError::Disk { .. } | OpenError::Stranded)
+        .then_some(now_ms + REOPEN_AFTER_MS)
 }
 
 impl<M: Memory> Partition<M> {

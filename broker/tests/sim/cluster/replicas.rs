@@ -5,8 +5,11 @@
 use std::collections::BTreeMap;
 
 use ringlog_metadata::names::SHARE_STATE_TOPIC;
+use ringlog_node::BlockingDisk;
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim;
+use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
+use ringlog_storage::journal::{Contents, Files};
 use ringlog_wire::batch::{Batch, BatchHeader};
 
 use super::Cluster;
@@ -17,28 +20,52 @@ use crate::tier::bucket;
 /// Enough bytes for a batch's header.
 const HEADER_BYTES: usize = 61;
 
+/// What the journals have for the directory `name`: each segment's base offset, a position, and
+/// the bytes there.
+fn journaled(name: &str) -> Option<Vec<(i64, usize, Vec<u8>)>> {
+    let root = DataDir::create("/").expect("it exists");
+    let metadata = root.read_file(format!("{DATA_DIR}/{name}/{PARTITION_METADATA}")).ok()?;
+    let topic = PartitionMetadata::parse(&metadata).ok()?.topic_id.parse().ok()?;
+    let log = (topic, name.rsplit_once('-')?.1.parse().ok()?);
+    let data = DataDir::create(format!("/{DATA_DIR}")).expect("it exists");
+    let files = Files::find(&mut BlockingDisk(data.clone())).ok()?;
+    let snapshots = data.list(name).ok()?.into_iter();
+    let flushed = snapshots.filter_map(|it| it.name.strip_suffix(".snapshot")?.parse().ok()).max();
+    let mut found = Vec::new();
+    for journal in files.journals {
+        let bytes = data.read_file(journal.path()).ok()?;
+        let entries = Contents::parse(journal, &bytes, &files.fences).logs.remove(&log);
+        let entries = entries.into_iter().flatten().filter(|it| Some(it.end_offset) > flushed);
+        found.extend(entries.map(|it| (it.base_offset, it.position as usize, it.bytes.to_vec())));
+    }
+    Some(found)
+}
+
 /// Reads the batches at or after offset `from` in a broker's directory `name`, by base offset.
+/// They include those that a replay of the journals would add.
 pub fn read_log(broker: &Broker, name: &str, from: i64) -> BTreeMap<i64, (BatchHeader, Vec<u8>)> {
     broker.machine.inspect(|| {
         let (root, dir) = (DataDir::create("/").expect("it exists"), format!("{DATA_DIR}/{name}"));
         let mut batches = BTreeMap::new();
+        let journaled = journaled(name).unwrap_or_default();
         for entry in root.list(&dir).unwrap_or_default().iter().rev() {
             let Some(base_offset) = entry.name.strip_suffix(".log") else { continue };
-            let (path, mut at, mut head) = (format!("{dir}/{}", entry.name), 0, [0; HEADER_BYTES]);
-            while root.read_at(&path, at, &mut head).is_ok_and(|read| read == HEADER_BYTES)
-                && let Ok(header) = BatchHeader::parse(&head)
-                && at + header.size() as u64 <= entry.bytes
-            {
-                if header.base_offset >= from {
-                    let mut bytes = vec![0; header.size()];
-                    root.read_at(&path, at, &mut bytes).expect("no fault strikes");
-                    if Batch::parse(&bytes).is_ok_and(|(batch, _)| batch.verify_crc().is_ok()) {
-                        batches.insert(header.base_offset, (header, bytes));
-                    }
-                }
-                at += header.size() as u64;
+            let base_offset: i64 = base_offset.parse().expect("a segment's name");
+            let mut file =
+                root.read_file(format!("{dir}/{}", entry.name)).expect("no fault strikes");
+            for (_, at, bytes) in journaled.iter().filter(|it| it.0 == base_offset) {
+                file.resize(file.len().max(at + bytes.len()), 0);
+                file[*at..][..bytes.len()].copy_from_slice(bytes);
             }
-            if base_offset.parse::<i64>().expect("a segment's name") <= from {
+            let mut rest = &file[..];
+            while let Ok((batch, after)) = Batch::parse(rest) {
+                let header = *batch.header();
+                if header.base_offset >= from && batch.verify_crc().is_ok() {
+                    batches.insert(header.base_offset, (header, rest[..header.size()].to_vec()));
+                }
+                rest = after;
+            }
+            if base_offset <= from {
                 break;
             }
         }

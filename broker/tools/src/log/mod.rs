@@ -8,6 +8,7 @@ mod bucket;
 mod dump;
 mod files;
 mod indexes;
+mod journals;
 mod output;
 mod records;
 mod segment;
@@ -74,6 +75,7 @@ pub fn run(args: &LogArgs, variables: &BTreeMap<String, String>) -> ExitCode {
             },
         };
         out.check(path, done);
+        journals::note(&mut out, path);
     }
     if matches!(args.command, Command::Verify { .. }) {
         out.summary();

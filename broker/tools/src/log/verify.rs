@@ -56,6 +56,8 @@ pub fn run(out: &mut Output, path: &Path) -> io::Result<()> {
             {
                 LogCheck::default().file(out, file);
             }
+            let journals = super::journals::verify(out, &data);
+            out.check(&data, journals);
             let root = Root::read(&data);
             dirs.iter().for_each(|dir| partition(out, &root, dir));
             for ((topic, index), offset) in &root.recovery_points.offsets {
@@ -217,7 +219,7 @@ impl LogCheck {
             let (position, next) = batches.read()?;
             let (at, is_flushed) = (Some(position), self.is_flushed());
             let may_be_torn = self.stop == Stop::Crash && !is_flushed;
-            let torn = "a write that the crash interrupted: the next start cuts the log here";
+            let torn = "a partly written batch: a start completes it from the journal, or cuts it";
             match next {
                 Next::Batch(batch) if may_be_torn && is_torn(&batch) => out.note(path, at, torn),
                 Next::Batch(batch) => {

@@ -142,7 +142,11 @@ fn serve_from_cache(cx: &mut Context<'_>, read: &ColdRead) -> Option<i64> {
     }
     // The fetch has reserved no more than this of its response for a cold read.
     let bytes_max = bytes_max.min(READ_BYTES_MAX);
-    let hit = cx.disk.read_cache.read(start, upto, bytes_max, cx.core.pool().clock())?;
+    let mut hit = cx.disk.read_cache.read(start, upto, bytes_max, cx.core.pool().clock())?;
+    if let Some(hosted) = cx.logs.get(read.slot).filter(|_| hit.next == hit.ahead) {
+        let left = bytes_max.saturating_sub(hit.slices.iter().map(|slice| slice.len()).sum());
+        hit.slices.extend(hosted.partition.log.read_rest(start.0.1, hit.next, upto, left));
+    }
     end_read(cx, read.purpose, Ok(hit.slices));
     Some(hit.ahead)
 }

@@ -1,7 +1,7 @@
 //! The scheduler's rules, on a clock that the tests move.
 #![allow(clippy::disallowed_methods, reason = "any moment will do")]
 
-use super::Class::{Background, Commit, Deferred, Flush, Load, Read};
+use super::Class::{Background, Commit, Load, Read};
 use super::*;
 
 const MIB: usize = 1 << 20;
@@ -24,7 +24,7 @@ impl Bench {
     }
 
     fn pop(&mut self) -> Option<Class> {
-        self.queue.pop(self.now, &self.volume)
+        self.queue.pop(self.now)
     }
 
     fn begin(&mut self, class: Class) -> Ticket {
@@ -48,7 +48,7 @@ impl Bench {
         let since = self.now;
         self.push(class);
         while self.pop().is_none() {
-            let deadline = self.queue.deadline(self.now, &self.volume).expect("a timer is set");
+            let deadline = self.queue.deadline(self.now).expect("a timer is set");
             assert!(deadline > self.now, "the shard would spin");
             self.now = deadline;
         }
@@ -61,21 +61,11 @@ fn commits_beyond_the_limit_wait_and_are_not_overtaken() {
     let mut bench = Bench::new();
     let tickets: Vec<_> = (0..COMMITS_MAX).map(|_| bench.begin(Commit)).collect();
     bench.push(Commit);
-    assert_eq!(bench.wait_of(Deferred), DEFERRAL, "it needs no room");
     assert_eq!(bench.pop(), None);
     bench.end(tickets[0], 1);
     assert!(!bench.queue.is_free(bench.now, Commit));
     assert_eq!(bench.pop(), Some(Commit));
     assert!(bench.queue.is_free(bench.now, Commit));
-}
-
-#[test]
-fn a_flush_waits_for_the_commits_of_all_shards_but_not_for_ever() {
-    let mut bench = Bench::new();
-    bench.volume.enter(Commit);
-    assert_eq!(bench.wait_of(Flush), WAIT_MAX);
-    bench.volume.leave(Some(Commit));
-    assert_eq!(bench.wait_of(Flush), Duration::ZERO);
 }
 
 #[test]

@@ -128,22 +128,29 @@ fn damaged_leader(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result<
     let arguments = format!("--topic damaged --connections 1 --acks all --messages {RECORDS}");
     cluster.loadgen.run("produce", cluster.any_address(), &words(&arguments))?;
     let segment = cluster.data(1).join("damaged-0/00000000000000000000.log");
+    eventually(|| {
+        require(fs::read(&segment)?.iter().skip(104_096).any(|it| *it != 0), "not written")
+    })?;
     fs::File::options().write(true).open(&segment)?.write_all_at(b"damage", 100_000)?;
     let mut batch = BatchBuilder::new(BatchOptions::default());
-    batch.push(now_ms(), None, Some(b"refused"), &[]);
+    batch.push(now_ms(), None, Some(b"only in the journal"), &[]);
     let mut leader = Connection::open(cluster.address(1))?;
     let chattr = |flag: &str| process::run("chattr", [flag.as_ref(), segment.as_os_str()]);
     chattr("+i")?;
     let appended = leader.append("damaged", batch.finish());
+    let failed = eventually(|| {
+        let fetched = leader.fetch("damaged", 0, Isolation::ReadUncommitted, 1, 0)?;
+        require(!fetched.error_code.is_none(), "the write did not fail")
+    });
     chattr("-i")?;
-    require(appended.is_err(), "the write did not fail")?;
+    appended.and(failed)?;
     std::thread::sleep(REOPENED_WITHIN);
     cluster.kill_broker(1)?;
     cluster.start_broker(1, Kind::Ringlog)?;
     cluster.elect_preferred()?;
     let mut leader = Connection::open(cluster.address(1))?;
     let end = eventually(|| leader.end_offset("damaged", Isolation::ReadUncommitted))?;
-    promises.exactly("records after damage to the leader's", end as u64, RECORDS);
+    promises.exactly("records after damage to the leader's", end as u64, RECORDS + 1);
     Ok(())
 }
 

@@ -138,7 +138,11 @@ fn failed_follower(cluster: &mut Cluster<'_>, promises: &mut Promises) -> Result
     let segment = cluster.data(3).join("failing-0/00000000000000000000.log");
     let chattr = |flag: &str| process::run("chattr", [flag.as_ref(), segment.as_os_str()]);
     chattr("+i")?;
-    let time = write_everywhere(cluster, 1, "failing", &all);
+    let time = write_everywhere(cluster, 1, "failing", &all).and_then(|_| {
+        // The follower's journal takes the first record. Its segment fails within a second.
+        std::thread::sleep(Duration::from_secs(2));
+        write_everywhere(cluster, 1, "failing", &all)
+    });
     chattr("-i")?;
     promises.note("acks=all beside a follower whose disk fails", format!("{:.1?}", time?));
     cluster.await_full_isrs().map(drop)

@@ -1,0 +1,52 @@
+//! Knows which partitions need a [`Fence`] before their logs are truncated or opened again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_storage::journal::{Fence, Leftover};
+use ringlog_wire::Uuid;
+
+/// The fences of one partition, by their eras.
+#[derive(Default)]
+struct Eras {
+    /// The fence behind all of the partition's entries. It may not be durable yet.
+    current: Option<u64>,
+    previous: Option<u64>,
+}
+
+/// The partitions of a shard that have had entries in its journals.
+#[derive(Default)]
+pub struct Fences {
+    /// The era of the next frame.
+    pub era: u64,
+    /// The closed logs whose segments lack records that are in a journal. Without a copy of those
+    /// records, a log stays closed until a restart replays the journal.
+    pub stranded: BTreeMap<TopicPartition, Option<Arc<Leftover>>>,
+    partitions: BTreeMap<TopicPartition, Eras>,
+}
+
+impl Fences {
+    /// Notes that a partition has entries behind its last fence.
+    pub fn note_entries(&mut self, of: TopicPartition) {
+        let eras = self.partitions.entry(of).or_default();
+        eras.previous = eras.current.take().or(eras.previous);
+    }
+
+    /// The fence that must be written before a closed log's files change, if it needs one, and the
+    /// era of the fence that this one replaces.
+    pub fn next(&mut self, of: TopicPartition) -> Option<(Fence, Option<u64>)> {
+        let eras = self.partitions.get_mut(&of)?;
+        let era = *eras.current.get_or_insert_with(|| {
+            self.era += 1;
+            self.era
+        });
+        Some((Fence { topic: of.topic, partition: of.index, era }, eras.previous))
+    }
+
+    /// Forgets a deleted topic. Its entries need no fence, because its id is never used again.
+    pub fn forget(&mut self, topic: Uuid) {
+        self.stranded.retain(|of, _| of.topic != topic);
+        self.partitions.retain(|of, _| of.topic != topic);
+    }
+}

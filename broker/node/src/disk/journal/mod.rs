@@ -1,0 +1,109 @@
+//! A shard's journals. They turn the appends of all logs in a turn into one write, for which the
+//! acknowledgements wait. The logs write their segments later, in large pieces.
+//!
+//! A journal only saves time. Whenever it cannot take a log's records, the log writes them at once,
+//! and the acknowledgements wait for that write. [`Journals::offer`] has all reasons for this.
+//!
+//! [`ringlog_storage::journal`] has the format and the replay. Here, [`writing`] writes a journal,
+//! [`room`] decides when its space is reused, and [`fences`] makes outdated entries void.
+
+pub mod fences;
+pub mod room;
+mod writing;
+
+use std::io;
+use std::time::Instant;
+
+use ringlog_partition::slab::Key;
+use ringlog_shard::fs::File;
+use ringlog_storage::journal::{Kind, Name};
+
+use self::writing::Journal;
+use crate::context::Context;
+use crate::disk::space_monitor::PREALLOCATION_KEEP_BYTES;
+use crate::metrics::DiskKindOf;
+
+/// Each second, this many logs are written because they have waited longest. So a quiet broker's
+/// segments are complete within a second, and many slow logs cost few disk operations.
+const LOGS_PER_TICK: usize = 64;
+
+/// The journals of a shard, by their [`Kind`].
+#[derive(Default)]
+pub struct Journals([Option<Journal>; 2]);
+
+impl Journals {
+    /// Begins to use an empty journal.
+    pub fn open(&mut self, cx: &Context<'_>, name: Name, file: File) {
+        let bytes = cx.shared.config.journal_bytes;
+        self.0[name.kind as usize] = Some(Journal::new(name, file, bytes));
+    }
+
+    fn each(&mut self) -> impl Iterator<Item = &mut Journal> {
+        self.0.iter_mut().flatten()
+    }
+
+    /// Before the logs of a turn are committed: journals their new records, so that the same commit
+    /// can acknowledge them.
+    pub fn begin_commit(&mut self, cx: &mut Context<'_>) {
+        let config = &cx.shared.config;
+        let is_short = std::mem::take(&mut cx.disk.is_short_of_memory)
+            || cx.logs.held_bytes > cx.core.pool().budget_bytes() as u64 / 2;
+        // Without preallocation, another process could take the space of acknowledged records. The
+        // files of all journals may also still grow.
+        let needed = PREALLOCATION_KEEP_BYTES + 2 * config.journal_bytes * config.shards as u64;
+        let has_space = cx.shared.space.available() > needed;
+        // No pin keeps the entries of a stranded log from being overwritten.
+        let may_write = !cx.world.stopping && cx.disk.fences.stranded.is_empty();
+        for journal in self.each() {
+            journal.prepare(cx, may_write && has_space && !is_short);
+        }
+        for index in 0..cx.logs.dirty().len() {
+            cx.logs.prefetch_ahead(cx.logs.dirty()[index..].iter());
+            self.offer(cx, cx.logs.dirty()[index]);
+        }
+        self.write(cx);
+    }
+
+    /// Decides whether a log's new records go into a journal, or straight into their segment.
+    pub fn offer(&mut self, cx: &mut Context<'_>, slot: Key) {
+        let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        // A log can leave the table only when its segments have all records.
+        let is_leaving = hosted.deleted || hosted.partition.requested_truncation().is_some();
+        let log = &hosted.partition.log;
+        let journal = self.0[log.journal_kind() as usize].as_mut();
+        let journal = journal.filter(|_| !is_leaving && !log.is_failed());
+        let is_behind = journal.is_some_and(|journal| journal.accepts(slot, hosted));
+        hosted.partition.log.write_behind(is_behind);
+    }
+
+    /// Writes what was offered, unless it has to wait. Returns whether anything was done.
+    pub fn write(&mut self, cx: &mut Context<'_>) -> bool {
+        self.each().fold(false, |has_written, journal| journal.write(cx) | has_written)
+    }
+
+    /// A write or a flush of the flushed journal has ended.
+    pub fn disk_done(&mut self, cx: &mut Context<'_>, kind: DiskKindOf, result: io::Result<()>) {
+        let journal = self.0[Kind::Flushed as usize].as_mut().expect("it began the operation");
+        journal.disk_done(cx, kind, result);
+    }
+
+    /// When [`Journals::write`] has something to do.
+    pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
+        self.0.iter().flatten().filter_map(|journal| journal.deadline(cx)).min()
+    }
+
+    /// Once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.each().for_each(|journal| journal.room.demand(cx.logs, u64::MAX, LOGS_PER_TICK));
+    }
+
+    /// The bytes of the fuller journal that cannot be reused yet.
+    pub fn used_bytes(&self) -> u64 {
+        self.0.iter().flatten().map(|journal| journal.room.used()).max().unwrap_or(0)
+    }
+
+    /// Whether the shard has journals, and their last writes have succeeded.
+    pub fn is_sound(&self) -> bool {
+        self.0.iter().any(Option::is_some) && self.0.iter().flatten().all(|it| !it.has_failed)
+    }
+}

@@ -1,0 +1,168 @@
+//! Decides which part of a journal may be overwritten, and which logs must write to free more.
+//!
+//! Positions here are sequence numbers: they count the journal's bytes over all laps.
+//!
+//! Invariant: for every entry whose bytes are not stored in their segment, there is a pin at or
+//! before the entry's frame. The journal is never overwritten from its oldest pin on.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use ringlog_partition::slab::Key;
+use ringlog_storage::journal::Kind;
+use ringlog_storage::{Extent, FileId};
+
+use crate::logs::table::{JournalUse, Logs};
+
+/// A pin covers a log's entries in 1/16 of the journal, which bounds the number of pins.
+const PINS_PER_LAP: u64 = 16;
+/// The delay for each byte when the journal is 78 % full, in nanoseconds. The value only decides
+/// how full the journal of a slow disk becomes, and not how fast its producers are.
+const DELAY_NS_PER_BYTE: u64 = 4;
+/// The longest delay after one write.
+const DELAY_MAX: Duration = Duration::from_millis(250);
+
+/// Keeps the journal from `sequence` on, until a segment is stored up to `position`.
+struct Pin {
+    sequence: u64,
+    slot: Key,
+    file: FileId,
+    position: u64,
+}
+
+/// The space of one journal.
+pub struct Room {
+    kind: Kind,
+    /// The bytes of one lap.
+    pub size: u64,
+    /// Where the next frame begins.
+    pub head: u64,
+    /// Oldest first. Pins are numbered in the order in which they are made.
+    pins: VecDeque<Pin>,
+    /// The number of the oldest pin.
+    first: u64,
+    /// The logs of the pins before this number have been told to write.
+    demanded: u64,
+    /// The bytes that [`Room::pace`] has demanded beyond those that have come in.
+    lead: u64,
+}
+
+impl Room {
+    pub fn new(kind: Kind, size: u64) -> Room {
+        Room { kind, size, head: 0, pins: VecDeque::new(), first: 0, demanded: 0, lead: 0 }
+    }
+
+    /// Where the oldest needed frame begins.
+    pub fn tail(&self) -> u64 {
+        self.pins.front().map_or(self.head, |pin| pin.sequence)
+    }
+
+    pub fn used(&self) -> u64 {
+        self.head - self.tail()
+    }
+
+    pub fn free(&self) -> u64 {
+        self.size - self.used()
+    }
+
+    /// The free bytes that new records may use. The rest is kept for copies of failed logs.
+    pub fn spare(&self) -> u64 {
+        self.free().saturating_sub(self.size / 16)
+    }
+
+    /// The number of the next pin.
+    pub fn next_pin(&self) -> u64 {
+        self.first + self.pins.len() as u64
+    }
+
+    /// The log that holds the oldest pin.
+    pub fn oldest(&self) -> Option<Key> {
+        self.pins.front().map(|pin| pin.slot)
+    }
+
+    /// Pins an extent that begins in the next frame.
+    pub fn pin(&mut self, slot: Key, usage: &mut JournalUse, extent: &Extent) {
+        let (sequence, file, position) = (self.head, extent.file, extent.positions.end);
+        let last = usage.last_pin.filter(|number| *number >= self.demanded);
+        match last.map(|number| &mut self.pins[(number - self.first) as usize]) {
+            Some(pin) if pin.file == file && sequence < pin.sequence + self.size / PINS_PER_LAP => {
+                pin.position = position;
+            }
+            _ => {
+                usage.last_pin = Some(self.next_pin());
+                self.pins.push_back(Pin { sequence, slot, file, position });
+            }
+        }
+    }
+
+    fn is_needed(&self, logs: &Logs, number: u64) -> bool {
+        let pin = &self.pins[(number - self.first) as usize];
+        logs.get(pin.slot).is_some_and(|hosted| {
+            number >= hosted.journals[self.kind as usize].first_pin
+                && !hosted.partition.log.is_stored(self.kind, pin.file, pin.position)
+        })
+    }
+
+    /// Drops the oldest pins as far as their segments are stored.
+    pub fn release(&mut self, logs: &Logs) {
+        while !self.pins.is_empty() && !self.is_needed(logs, self.first) {
+            self.pins.pop_front();
+            self.first += 1;
+        }
+        self.demanded = self.demanded.max(self.first);
+    }
+
+    /// Has the log of the next needed pin before `sequence` store its records. Returns how many
+    /// bytes that log has in the journal.
+    fn demand_next(&mut self, logs: &mut Logs, sequence: u64) -> Option<u64> {
+        loop {
+            let number = self.demanded;
+            let pin = self
+                .pins
+                .get((number - self.first) as usize)
+                .filter(|it| it.sequence < sequence)?;
+            self.demanded += 1;
+            if self.is_needed(logs, number) {
+                logs.touch(pin.slot);
+                let hosted = logs.get_mut(pin.slot)?;
+                hosted.partition.log.demand(self.kind, pin.file, pin.position);
+                return Some(hosted.journals[self.kind as usize].dependent_bytes);
+            }
+        }
+    }
+
+    /// Has logs store what they have pinned before `sequence`, for at most `count` pins.
+    pub fn demand(&mut self, logs: &mut Logs, sequence: u64, count: usize) {
+        std::iter::from_fn(|| self.demand_next(logs, sequence)).take(count).for_each(drop);
+    }
+
+    /// Keeps the segments in step with a write of `bytes`.
+    ///
+    /// While more than 1/4 of the journal is not stored, the oldest logs write as much as comes in.
+    /// So logs that began together take turns after the first lap. Their entries then span twice
+    /// as many bytes as are not stored, because the average log is halfway to its next write.
+    pub fn pace(&mut self, logs: &mut Logs, bytes: u64) {
+        let (unstored, quarter) = (logs.dependent_bytes[self.kind as usize], self.size / 4);
+        if unstored > quarter {
+            while self.lead < bytes
+                && let Some(demanded) = self.demand_next(logs, self.head.saturating_sub(quarter))
+            {
+                self.lead += demanded;
+            }
+            self.lead = self.lead.saturating_sub(bytes);
+        }
+    }
+
+    /// How long the next write has to wait after one of `bytes`.
+    ///
+    /// The delay begins when the entries span 5/8 of the journal, or are about to. It grows until
+    /// the producers are as slow as the disk. Without it, they would alternate between full speed
+    /// and a standstill.
+    pub fn delay(&self, logs: &Logs, bytes: u64) -> Duration {
+        let span = self.used().max(2 * logs.dependent_bytes[self.kind as usize]);
+        let excess = span.saturating_sub(self.size / 8 * 5);
+        let left = (self.spare() + self.used()).saturating_sub(span).max(1);
+        Duration::from_nanos((bytes * DELAY_NS_PER_BYTE).saturating_mul(excess) / left)
+            .min(DELAY_MAX)
+    }
+}

@@ -1,0 +1,186 @@
+//! Replays the journals that a crash has left, creates those of this run, and removes them at a
+//! clean stop. [`ringlog_storage::journal`] explains their files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::sync::Arc;
+
+use ringlog_config::{Config, Io};
+use ringlog_node::{BlockingDisk, random_uuid};
+use ringlog_partition::datadir::{Found, Root};
+use ringlog_shard::fs::{DataDir, File, OpenMode};
+use ringlog_shard::threads;
+use ringlog_storage::DiskError;
+use ringlog_storage::journal::{
+    self, Contents, DIR, Entry, Fence, Files, Kind, LIST, Leftover, Name, Restored,
+};
+use ringlog_wire::Uuid;
+
+/// How many logs are restored at a time. Each thread mostly waits for a flush.
+const REPLAY_THREADS: usize = 16;
+/// The journals of one kind take at most 1/64 of the volume together.
+const VOLUME_SHARE: u64 = 64;
+
+/// Lists the journals of an earlier run.
+///
+/// # Errors
+/// The broker must not start, because acknowledged records may be missing.
+pub(super) fn find(data: &DataDir) -> Result<Files, String> {
+    let files = Files::find(&mut BlockingDisk(data.clone()));
+    let files = files.map_err(|error| format!("{DIR} cannot be read: {error}"))?;
+    if let Some(name) = files.unknown.first() {
+        return Err(format!(
+            "{DIR}/{name} is no journal of this version: start the version that wrote it, and \
+             stop it cleanly. Nothing was touched."
+        ));
+    }
+    if let Some(path) = files.missing.first() {
+        return Err(format!(
+            "the journal {path} is missing, and may have held acknowledged records: put it back. \
+             To start without those records, remove the file {LIST}. Nothing was touched."
+        ));
+    }
+    Ok(files)
+}
+
+/// The outcome of a replay. Logs are named by their topic id and partition.
+#[derive(Default)]
+pub(super) struct Replayed {
+    /// The logs that had entries.
+    pub logs: BTreeSet<(Uuid, i32)>,
+    /// The logs whose segments could not be written. They stay closed until that succeeds.
+    pub stranded: BTreeMap<(Uuid, i32), Arc<Leftover>>,
+    /// Whether a part of a journal was unreadable.
+    pub is_damaged: bool,
+}
+
+impl Replayed {
+    /// Takes the result for one log, and returns the bytes that were written.
+    fn note(
+        &mut self,
+        (log, entries): ((Uuid, i32), &[Entry<'_>]),
+        partition: &str,
+        result: Result<Restored, DiskError>,
+    ) -> u64 {
+        let Restored { bytes, missing } = result.unwrap_or_else(|error| {
+            tracing::error!(partition, %error, "the journal cannot be replayed");
+            let leftover = Arc::get_mut(self.stranded.entry(log).or_default());
+            leftover.expect("it is not shared yet").extend(entries);
+            Restored::default()
+        });
+        if !missing.is_empty() {
+            let what = "segments are missing, so their records in the journal are dropped";
+            tracing::error!(partition, ?missing, "{what}");
+            self.is_damaged = true;
+        }
+        bytes
+    }
+}
+
+/// Writes the content of all journals into the segments, and removes the journals unless a log is
+/// stranded. `ids` has the topic of each partition's directory.
+pub(super) fn replay(
+    data: &DataDir,
+    root: &Root,
+    found: &Found,
+    ids: &BTreeMap<String, Uuid>,
+    is_replica: impl Fn(&(Uuid, i32)) -> bool,
+) -> Result<Replayed, String> {
+    let (files, mut replayed) = (find(data)?, Replayed::default());
+    let dirs = found.partitions.iter().filter_map(|it| Some(((*ids.get(&it.0)?, it.2), it)));
+    for &name in &files.journals {
+        let journal = name.path();
+        let bytes = data.read_file(&journal).map_err(|error| {
+            format!(
+                "{journal} cannot be read: {error}. Check the disk. To start without its \
+                 records, remove it and the file {LIST}"
+            )
+        })?;
+        let Contents { logs, lost_bytes, is_torn } = Contents::parse(name, &bytes, &files.fences);
+        if lost_bytes > 0 {
+            let what = "a journal is damaged, and logs end where their records are missing: \
+                        unless the machine has lost power, check the disk";
+            tracing::error!(journal, lost_bytes, "{what}");
+        } else if is_torn {
+            tracing::warn!(journal, "the last write to a journal is incomplete, and is left out");
+        }
+        replayed.is_damaged |= lost_bytes > 0 || is_torn;
+        replayed.logs.extend(logs.keys());
+        let work = dirs.clone().filter(|(log, _)| logs.contains_key(log)).collect();
+        let restored = threads::map(REPLAY_THREADS, work, |(log, (dir, topic, index))| {
+            let flushed = root.recovery_points.offsets.get(&(topic.clone(), *index)).unwrap_or(&0);
+            let disk = &mut BlockingDisk(data.clone());
+            (log, dir, journal::restore(disk, dir.as_ref(), *flushed, logs[&log].clone()))
+        });
+        let written = restored
+            .into_iter()
+            .map(|(log, dir, result)| replayed.note((log, &logs[&log]), dir, result));
+        if let bytes @ 1.. = written.sum::<u64>() {
+            tracing::info!(journal, bytes, "replayed a journal");
+        }
+    }
+    // The directory of a replica that is no longer here is set aside, and its name is used again.
+    replayed.stranded.retain(|log, _| is_replica(log));
+    if replayed.stranded.is_empty() {
+        return remove(data).map(|()| replayed);
+    }
+    // The other logs go on, so the next start must not replay their entries again.
+    let fence = |&(topic, partition)| Fence { topic, partition, era: u64::MAX };
+    let fences: Vec<_> = replayed
+        .logs
+        .iter()
+        .filter(|log| !replayed.stranded.contains_key(log))
+        .map(fence)
+        .collect();
+    if let Err(error) = Fence::write_all(&mut BlockingDisk(data.clone()), &fences) {
+        return Err(format!("the replay is incomplete, and {DIR} cannot be written: {error}"));
+    }
+    Ok(replayed)
+}
+
+/// Removes the journals and their directory.
+pub(super) fn remove(data: &DataDir) -> Result<(), String> {
+    let remove = || -> Result<(), Box<dyn Error>> {
+        journal::remove(&mut BlockingDisk(data.clone()))?;
+        if data.exists(DIR)? {
+            data.remove_dir_all(DIR)?;
+            data.sync_dir("")?;
+        }
+        Ok(())
+    };
+    remove().map_err(|error| format!("{DIR} cannot be removed: {error}"))
+}
+
+/// Shrinks the journals on a small disk.
+pub(super) fn fit_to_volume(config: &mut Config, data: &DataDir) {
+    let Some(space) = data.space().ok().filter(|space| space.total > 0) else { return };
+    let bytes = (space.total / VOLUME_SHARE / config.shards as u64).next_multiple_of(64 << 10);
+    if bytes < config.journal_bytes {
+        tracing::info!(bytes, "the disk is small, so the journals are smaller than --journal-size");
+        config.journal_bytes = bytes;
+    }
+}
+
+/// Creates and opens the journals of all shards, unless the old ones were kept. A broker also works
+/// without journals, so it can start on a full disk.
+pub(super) fn create(data: &DataDir, config: &Config) -> Vec<(Name, File)> {
+    if config.journal_bytes == 0 || data.exists(DIR).unwrap_or(true) {
+        return Vec::new();
+    }
+    let salt = u128::from_be_bytes(random_uuid().0) as u64;
+    let of_shard = |shard| Kind::ALL.map(|kind| Name { shard, salt, kind });
+    let mut names: Vec<_> = (0..config.shards).flat_map(of_shard).collect();
+    names.retain(|name| name.kind == Kind::Flushed || config.io != Io::Direct);
+    let open = |name: &Name| match name.kind == Kind::Cached || config.io == Io::Buffered {
+        true => data.open_buffered(name.path(), OpenMode::Write),
+        false => data.open_direct(name.path(), OpenMode::Write),
+    };
+    let create = || -> Result<_, Box<dyn Error>> {
+        journal::create(&mut BlockingDisk(data.clone()), &names)?;
+        names.iter().map(|name| Ok((*name, open(name)?))).collect()
+    };
+    create().unwrap_or_else(|error| {
+        tracing::error!(%error, "no journal can be created: producers are slower until a restart");
+        Vec::new()
+    })
+}

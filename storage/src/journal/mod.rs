@@ -1,0 +1,63 @@
+//! The format of a shard's journal, and its replay (`broker/docs/journal.md`).
+//!
+//! A journal holds a copy of the bytes that logs have appended and not yet written to their
+//! segments. Each [`Entry`] says at which position of which segment its bytes belong. Appends never
+//! change a segment's bytes, so it does no harm to replay an entry twice or out of order. Two
+//! things do change them, and each makes the older entries void:
+//!
+//! - Compaction, repair and retention touch only flushed segments. The replay skips the entries
+//!   below a log's newest producer snapshot, which is written after such a flush.
+//! - A truncation, a reopening and a new replica reuse positions. Each begins with a [`Fence`].
+//!
+//! ```text
+//! ringlog.journals                        the names of the journals, so that a loss is noticed
+//! ringlog.journal-do-not-move/
+//!     <shard>.<salt>.cached               frames, written in a circle
+//!     <shard>.<salt>.flushed
+//!     <topic id>.<partition>.<era>.fence  empty
+//! ```
+//!
+//! Apache Kafka and older versions of Ringlog refuse to start beside that directory.
+
+mod files;
+mod frame;
+mod replay;
+#[cfg(test)]
+mod tests;
+
+pub use files::{DIR, Fence, Files, LIST, Name, create, remove};
+pub use frame::{ENTRY_HEADER_BYTES, Entry, FRAME_HEADER_BYTES, FrameBuilder, FrameHeader};
+pub use replay::{Contents, Leftover, Restored, restore};
+
+use crate::ops::BLOCK_BYTES;
+
+/// Each shard has one journal of each kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// This journal is written through the page cache, so it survives a crash of the process.
+    Cached,
+    /// This journal is written with direct I/O and flushed, so it also survives a power loss.
+    Flushed,
+}
+
+impl Kind {
+    /// Both kinds, in the order of their numbers.
+    pub const ALL: [Kind; 2] = [Kind::Cached, Kind::Flushed];
+
+    /// The bytes from the start of a frame of `bytes` bytes to the start of the next frame. Flushed
+    /// frames share no block, so that a torn write cannot damage an acknowledged frame.
+    pub fn span(self, bytes: usize) -> u64 {
+        (bytes as u64).next_multiple_of(match self {
+            Kind::Cached => 8,
+            Kind::Flushed => BLOCK_BYTES,
+        })
+    }
+
+    /// The suffix of the journal's file.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Cached => "cached",
+            Kind::Flushed => "flushed",
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Copies a journal's entries into their segments, before the logs are opened.
+//!
+//! Invariant: the replay writes only bytes that the logs themselves would have written, and only
+//! into files that exist. So recovery finds nothing that a crash could not have left without a
+//! journal, and an interrupted replay can be repeated.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use ringlog_wire::Uuid;
+
+use super::frame::Frame;
+use super::{Entry, Fence, Name};
+use crate::ops::{Disk, DiskError, DiskErrorKind};
+use crate::segment::{file_name, parse_name};
+
+/// Adjacent entries are joined until a write has this many bytes.
+const WRITE_BYTES: usize = 1 << 20;
+
+/// What a journal holds that its segments may lack.
+#[derive(Debug, Default)]
+pub struct Contents<'a> {
+    /// The entries, by topic id and partition.
+    pub logs: BTreeMap<(Uuid, i32), Vec<Entry<'a>>>,
+    /// The bytes of needed frames that are unreadable, although a later frame is intact.
+    pub lost_bytes: u64,
+    /// Whether a torn or damaged frame follows the last intact one.
+    pub is_torn: bool,
+}
+
+impl<'a> Contents<'a> {
+    /// Reads `bytes`, the whole file of the journal `name`. Any bytes are accepted.
+    pub fn parse(name: Name, bytes: &'a [u8], fences: &BTreeMap<(Uuid, i32), u64>) -> Self {
+        let (mut frames, mut broken, mut at) = (Vec::new(), Vec::new(), 0);
+        while let Some(rest) = bytes.get(at..) {
+            let has_salt = rest.first_chunk() == Some(&name.salt.to_be_bytes());
+            let frame = has_salt.then(|| Frame::parse(rest)).flatten();
+            if has_salt && frame.is_none() {
+                broken.extend(Frame::claimed_sequence(rest));
+            }
+            let step = name.kind.span(frame.as_ref().map_or(1, |frame| frame.size)) as usize;
+            frames.extend(frame.map(|frame| (frame, at + step)));
+            at += step;
+        }
+        frames.sort_by_key(|(frame, _)| frame.header.sequence);
+        let (needed_from, end) =
+            frames.last().map_or((0, 0), |(it, end)| (it.header.needed_from, *end));
+        let (mut contents, mut expected) = (Contents::default(), needed_from);
+        for (mut frame, _) in frames.into_iter().filter(|(it, _)| it.header.sequence >= needed_from)
+        {
+            contents.lost_bytes += frame.header.sequence.saturating_sub(expected);
+            expected = frame.header.sequence + name.kind.span(frame.size);
+            while let Some(entry) = frame.next_entry() {
+                let log = (entry.topic, entry.partition);
+                if fences.get(&log).is_none_or(|era| frame.header.era >= *era) {
+                    contents.logs.entry(log).or_default().push(entry);
+                }
+            }
+        }
+        // The damage may be in the salt or in the sequence number, so either one shows a frame.
+        let next = bytes.get(end..).unwrap_or_default();
+        contents.is_torn = broken.contains(&expected)
+            || (expected > 0 && Frame::claimed_sequence(next) == Some(expected))
+            || (next.starts_with(&name.salt.to_be_bytes()) && Frame::parse(next).is_none());
+        contents
+    }
+}
+
+/// What became of a log's entries that were not flushed.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Restored {
+    /// The bytes that were written.
+    pub bytes: u64,
+    /// The base offsets of the segments that have entries and no file.
+    pub missing: Vec<i64>,
+}
+
+/// Writes the `entries` of the log in `dir` into its segments, and flushes them. The saved
+/// `recovery_point` counts only if somebody has removed the log's snapshots.
+///
+/// # Errors
+/// The disk fails. The journal must be kept then, and the log must not be opened.
+pub fn restore(
+    disk: &mut dyn Disk,
+    dir: &Path,
+    recovery_point: i64,
+    mut entries: Vec<Entry<'_>>,
+) -> Result<Restored, DiskError> {
+    let files = disk.list(dir)?;
+    let offsets = |suffix| files.iter().filter_map(move |file| parse_name(&file.name, suffix));
+    let flushed = offsets("snapshot").max().unwrap_or(recovery_point);
+    entries.retain(|entry| entry.end_offset > flushed);
+    entries.sort_by_key(|entry| (entry.base_offset, entry.position));
+    let (mut joined, mut restored) = (Vec::new(), Restored::default());
+    for entries in entries.chunk_by(|one, next| one.base_offset == next.base_offset) {
+        // A power loss can take a new file whose records were only promised to survive a crash.
+        if !offsets("log").any(|base| base == entries[0].base_offset) {
+            restored.missing.push(entries[0].base_offset);
+            continue;
+        }
+        let path = dir.join(file_name(entries[0].base_offset, "log"));
+        for (index, entry) in entries.iter().enumerate() {
+            joined.extend_from_slice(entry.bytes);
+            let end = u64::from(entry.position) + entry.bytes.len() as u64;
+            let continues = entries.get(index + 1).is_some_and(|it| u64::from(it.position) == end);
+            if !continues || joined.len() >= WRITE_BYTES {
+                disk.write_at(&path, end - joined.len() as u64, &joined)?;
+                restored.bytes += joined.len() as u64;
+                joined.clear();
+            }
+        }
+        disk.sync(&path)?;
+    }
+    Ok(restored)
+}
+
+/// A copy of one log's entries, which [`restore`] could not write.
+#[derive(Debug, Default)]
+pub struct Leftover(Vec<(Entry<'static>, Vec<u8>)>);
+
+impl Leftover {
+    /// Adds copies of `entries`.
+    pub fn extend(&mut self, entries: &[Entry<'_>]) {
+        self.0.extend(entries.iter().map(|it| (Entry { bytes: &[], ..*it }, it.bytes.to_vec())));
+    }
+
+    /// Tries [`restore`] again, and then makes the entries void for later starts.
+    ///
+    /// # Errors
+    /// The disk still fails. The log must not be opened.
+    pub fn restore(
+        &self,
+        disk: &mut dyn Disk,
+        dir: &Path,
+        recovery_point: i64,
+    ) -> Result<(), DiskError> {
+        let Some((Entry { topic, partition, .. }, _)) = self.0.first() else { return Ok(()) };
+        let entries = self.0.iter().map(|(entry, bytes)| Entry { bytes, ..*entry }).collect();
+        match restore(disk, dir, recovery_point, entries) {
+            // An operator may be repairing the file.
+            Ok(it) if !it.missing.is_empty() => {
+                return Err(DiskError::new(DiskErrorKind::NotFound));
+            }
+            restored => restored?,
+        };
+        Fence { topic: *topic, partition: *partition, era: u64::MAX }.write(disk, None)
+    }
+}

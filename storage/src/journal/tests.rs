@@ -1,0 +1,84 @@
+//! What the replay makes of intact, outdated and damaged frames.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use ringlog_wire::Uuid;
+
+use super::*;
+use crate::Disk;
+use crate::sim::SimDisk;
+
+const NAME: Name = Name { shard: 0, salt: 0x1234_5678_9abc_def0, kind: Kind::Cached };
+const LOG: (Uuid, i32) = (Uuid([7; 16]), 3);
+/// The size of each frame in these tests.
+const SPAN: u64 = 88;
+
+fn entry(base_offset: i64, end_offset: i64, position: u32, bytes: &[u8]) -> Entry<'_> {
+    Entry { topic: LOG.0, partition: LOG.1, base_offset, end_offset, position, bytes }
+}
+
+/// A journal with the frames of these numbers. Each needs the two frames before it, and has its
+/// number as its era and as the position of its entry.
+fn journal(numbers: &[u64]) -> Vec<u8> {
+    let frame = |&era: &u64| {
+        let mut frame = FrameBuilder::default();
+        frame.push(&entry(0, 1, era as u32, b"four"));
+        let header =
+            FrameHeader { sequence: era * SPAN, needed_from: era.saturating_sub(2) * SPAN, era };
+        frame.finish(NAME.salt, header, 0).to_vec()
+    };
+    numbers.iter().flat_map(frame).collect()
+}
+
+fn parse(bytes: &[u8], fence: u64) -> (Vec<u32>, u64, bool) {
+    let found = Contents::parse(NAME, bytes, &BTreeMap::from([(LOG, fence)]));
+    (found.logs.values().flatten().map(|it| it.position).collect(), found.lost_bytes, found.is_torn)
+}
+
+#[test]
+fn frames_of_an_earlier_lap_and_frames_before_a_fence_are_left_out() {
+    assert_eq!(parse(&journal(&[5, 6, 2, 3, 4]), 0), (vec![4, 5, 6], 0, false));
+    assert_eq!(parse(&journal(&[5, 6, 2, 3, 4]), 6), (vec![6], 0, false));
+    // A power loss has left an old page in place of frame 5.
+    assert_eq!(parse(&journal(&[0, 6, 2, 3, 4]), 0), (vec![4, 6], SPAN, false));
+}
+
+#[test]
+fn any_damaged_byte_is_reported_and_costs_only_its_frame() {
+    for at in SPAN..3 * SPAN {
+        let mut bytes = journal(&[0, 1, 2]);
+        bytes[at as usize] ^= 0x40;
+        let expected =
+            if at < 2 * SPAN { (vec![0, 2], SPAN, false) } else { (vec![0, 1], 0, true) };
+        assert_eq!(parse(&bytes, 0), expected, "byte {at}");
+    }
+}
+
+#[test]
+fn a_journal_may_end_anywhere() {
+    let bytes = journal(&[0, 1, 2]);
+    for end in 0..bytes.len() {
+        assert_eq!(parse(&bytes[..end], 0).0.len(), end / SPAN as usize);
+    }
+}
+
+#[test]
+fn the_replay_touches_no_flushed_segment_and_creates_none() {
+    for (snapshot, recovery_point) in [("snapshot", 0), ("removed", 10)] {
+        let (mut disk, dir) = (SimDisk::new(1), Path::new("t-3"));
+        let path = |base, suffix| dir.join(crate::segment::file_name(base, suffix));
+        disk.create_dir(dir).unwrap();
+        for (base, suffix) in [(0, "log"), (10, "log"), (10, snapshot)] {
+            disk.replace(&path(base, suffix), b"....").unwrap();
+        }
+        let entries = [(0, 10, 0), (10, 13, 6), (10, 11, 1), (10, 12, 3), (20, 21, 0)];
+        let entries = entries.map(|(base, end, position)| entry(base, end, position, b"ab"));
+        assert_eq!(
+            restore(&mut disk, dir, recovery_point, entries.into()),
+            Ok(Restored { bytes: 6, missing: vec![20] })
+        );
+        let found = [0, 10, 20].map(|base| disk.content(&path(base, "log")));
+        assert_eq!(found, [Some(&b"...."[..]), Some(b".abab\0ab"), None]);
+    }
+}

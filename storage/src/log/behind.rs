@@ -1,0 +1,193 @@
+//! Lets a log write its segments late, while a [journal](crate::journal) protects the records.
+//!
+//! The log's owner copies the [`Log::unjournaled`] bytes into a journal, and reports that with
+//! [`Log::journaled`]. The records then count as written, or as flushed. The owner keeps the
+//! journal's copy until [`Log::is_stored`].
+//!
+//! Invariants:
+//! - The journal's copy begins at or before the end of what the segment has with the same
+//!   durability. So no record is acknowledged before the records in front of it.
+//! - The bytes that depend on a journal stay in memory, so that a failed write can be made up for.
+
+use std::ops::Range;
+use std::path::PathBuf;
+
+use super::Log;
+use crate::config::Durability;
+use crate::journal::Kind;
+use crate::ops::{Chunk, Disk, DiskError, FileId, Memory};
+use crate::segment::{Segment, Writer};
+use crate::tail::BatchAt;
+
+/// A range of an open segment that ends with a batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Extent {
+    /// The segment.
+    pub file: FileId,
+    /// The segment's base offset.
+    pub base_offset: i64,
+    /// The positions in the segment's file.
+    pub positions: Range<u64>,
+    /// The offset after the last batch.
+    pub end_offset: i64,
+}
+
+/// The acknowledged bytes that a failed log has not stored, each with their file and position.
+pub struct Rescue<S>(Vec<(PathBuf, u64, Vec<S>)>);
+
+impl<S: AsRef<[u8]>> Rescue<S> {
+    /// Writes the bytes, and returns the result of flushing them. This blocks.
+    ///
+    /// # Errors
+    /// A write fails. Unlike a failed flush, it may be repeated.
+    pub fn run(self, disk: &mut dyn Disk) -> Result<Result<(), DiskError>, DiskError> {
+        for (path, position, slices) in &self.0 {
+            slices.iter().map(S::as_ref).try_fold(*position, |at, bytes| {
+                disk.write_at(path, at, bytes).map(|()| at + bytes.len() as u64)
+            })?;
+        }
+        Ok(self.0.iter().try_for_each(|(path, ..)| disk.sync(path)))
+    }
+}
+
+impl<M: Memory> Log<M> {
+    /// The kind of journal that gives this log's records their durability.
+    pub fn journal_kind(&self) -> Kind {
+        match self.config.durability {
+            Durability::Memory | Durability::Written => Kind::Cached,
+            Durability::Synced => Kind::Flushed,
+        }
+    }
+
+    /// Says whether a journal takes care of all records so far. If so, the log writes only large
+    /// pieces, and what is demanded. Otherwise it writes everything at once.
+    pub fn write_behind(&mut self, is_behind: bool) {
+        let writers = self.segments.iter_mut().rev().map_while(|it| it.writer.as_mut());
+        writers.for_each(|writer| writer.is_behind = is_behind);
+    }
+
+    /// Whether nobody waits for the next ops, because they only write what a journal has.
+    pub fn is_behind(&self) -> bool {
+        self.open_segments().all(|(_, it)| it.is_behind) && self.first_awaiting_flush().is_none()
+    }
+
+    /// Whether records cannot be journaled until their segment's file is created.
+    pub fn awaits_file(&self) -> bool {
+        self.open_segments().any(|(segment, writer)| segment.size > 0 && !writer.is_created)
+    }
+
+    /// How many bytes a journal of this kind lacks, or `None` if it cannot take care of them.
+    pub fn journal_backlog(&self, kind: Kind) -> Option<u64> {
+        self.open_segments().try_fold(0, |sum, (segment, writer)| {
+            let from = writer.protected(kind);
+            // The replay creates no file, and a topic may have had another durability until now.
+            let is_possible = kind == Kind::Cached
+                || from == segment.size
+                || (writer.has_entry && segment.tail.holds(from));
+            is_possible.then_some(sum + segment.size - from)
+        })
+    }
+
+    /// Adds the extents to `out` that a journal has to take, if [`Log::journal_backlog`] allows it.
+    /// A new segment is left out until its file exists. For a failed log, the extents are all that
+    /// depends on the journal, so that the owner can replace the old copy with a new one.
+    pub fn unjournaled(&mut self, kind: Kind, out: &mut Vec<Extent>) {
+        let is_failed = self.is_failed();
+        for index in self.first_open()..self.segments.len() {
+            let Segment { file, base_offset, size, .. } = self.segments[index];
+            let end = BatchAt { offset: self.segment_end(index), position: size };
+            let writer = self.writer_mut(index);
+            let (from, end) = match is_failed {
+                true => (writer.stored(kind), writer.journaled[kind as usize]),
+                false => (writer.protected(kind), end),
+            };
+            if from < end.position && writer.is_created {
+                if kind == Kind::Flushed {
+                    writer.held = writer.held.max(end.position);
+                }
+                let (positions, end_offset) = (from..end.position, end.offset);
+                out.push(Extent { file, base_offset, positions, end_offset });
+            }
+        }
+    }
+
+    /// Bytes of an extent, from `position` up to the end of their chunk or of their segment.
+    pub fn slice_at(&self, file: FileId, position: u64) -> <M::Chunk as Chunk>::Slice {
+        let index = self.segment_index(file).expect("the extent was just taken");
+        self.segments[index].tail.slice_from(position)
+    }
+
+    /// A journal has an extent, with the durability of its kind.
+    pub fn journaled(&mut self, kind: Kind, extent: &Extent) {
+        let index = self.segment_index(extent.file).filter(|_| !self.is_failed());
+        if let Some(writer) = index.and_then(|index| self.segments[index].writer.as_mut()) {
+            let end = BatchAt { offset: extent.end_offset, position: extent.positions.end };
+            writer.journaled[kind as usize] = end;
+            self.settle_offsets();
+        }
+    }
+
+    /// Whether a journal may forget the bytes of a segment that lie before `position`.
+    pub fn is_stored(&self, kind: Kind, file: FileId, position: u64) -> bool {
+        let open = self.open_segments().find(|(segment, _)| segment.file == file);
+        open.is_none_or(|(_, writer)| {
+            writer.stored(kind) >= position || (self.is_failed() && !writer.needs(kind))
+        })
+    }
+
+    /// Has the next ops store a segment up to `position`, so that a journal may forget those bytes.
+    pub fn demand(&mut self, kind: Kind, file: FileId, position: u64) {
+        // The earlier segments are being written and flushed because they have rolled.
+        if self.active().file == file {
+            let writer = self.writer_mut(self.segments.len() - 1);
+            let is_coming = writer.due.flush >= position;
+            match kind {
+                Kind::Cached => writer.due.write = writer.due.write.max(position),
+                Kind::Flushed if is_coming => {}
+                Kind::Flushed => self.flush(),
+            }
+        }
+    }
+
+    /// Whether acknowledged records would be lost without the journals.
+    pub fn needs_journal(&self) -> bool {
+        Kind::ALL.into_iter().any(|kind| self.dependent_bytes(kind) > 0)
+    }
+
+    /// How many acknowledged bytes depend on the journal of this kind.
+    pub fn dependent_bytes(&self, kind: Kind) -> u64 {
+        self.open_segments().map(|(_, it)| it.protected(kind) - it.stored(kind)).sum()
+    }
+
+    /// About how many bytes of memory [`Log::evict`] cannot free now.
+    pub fn held_bytes(&self) -> u64 {
+        self.open_segments().map(|(it, _)| it.tail.dirty_bytes(it.clean_position())).sum()
+    }
+
+    /// What a failed log [needs its journals for](Log::needs_journal). No op may be in flight. The
+    /// log may be opened again only after [`Rescue::run`] and [`Log::rescued`].
+    pub fn rescue(&self) -> Rescue<<M::Chunk as Chunk>::Slice> {
+        let pieces = self.open_segments().flat_map(|(segment, writer)| {
+            Kind::ALL.into_iter().filter(|kind| writer.needs(*kind)).map(|kind| {
+                let slices = segment.tail.slices(writer.stored(kind)..writer.protected(kind));
+                (self.dir.join(segment.log_name()), writer.stored(kind), slices)
+            })
+        });
+        Rescue(pieces.collect())
+    }
+
+    /// Takes the result of the flush with which [`Rescue::run`] has ended.
+    pub fn rescued(&mut self, flush: Result<(), DiskError>) {
+        if let Err(error) = flush {
+            return self.flush_failed(self.active().file, error);
+        }
+        let writers = self.segments.iter_mut().filter_map(|it| it.writer.as_mut());
+        // The offsets stay, because they say what the log has promised.
+        writers.flat_map(|writer| &mut writer.journaled).for_each(|end| end.position = 0);
+    }
+
+    /// The segments that have a writer, newest first.
+    pub(super) fn open_segments(&self) -> impl Iterator<Item = (&Segment<M::Chunk>, &Writer)> {
+        self.segments.iter().rev().map_while(|it| Some((it, it.writer.as_ref()?)))
+    }
+}

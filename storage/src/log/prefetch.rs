@@ -1,0 +1,55 @@
+//! Loads what an append needs into the CPU's cache.
+//!
+//! With a thousand busy logs, an append mostly waits for main memory, one pointer after the other.
+//! An owner that knows its next logs takes each [`Prefetch`] step for all of them before the next
+//! step, so that these waits overlap.
+
+use super::Log;
+use crate::ops::{Chunk, Memory};
+
+/// The steps, in their order. Each reads only what the earlier steps have loaded.
+#[derive(Clone, Copy, Debug)]
+pub enum Prefetch {
+    /// The active segment and the latest leader epoch.
+    Segment,
+    /// What the segment points to.
+    Tail,
+    /// The ends of the indexes, and the state of the producer with this id.
+    Entries(i64),
+    /// The place for this many bytes.
+    Room(usize),
+}
+
+impl<M: Memory> Log<M> {
+    /// Takes one step. It changes nothing.
+    #[inline(always)]
+    pub fn prefetch(&self, step: Prefetch) {
+        let (segment, tail) = (self.active(), &self.active().tail);
+        match step {
+            Prefetch::Segment => {
+                M::Chunk::prefetch(segment);
+                Self::hint(self.epochs.entries().last());
+            }
+            Prefetch::Tail => {
+                tail.prefetch_last();
+                Self::hint(segment.loaded());
+                Self::hint(segment.writer.as_ref().and_then(|writer| writer.marks.back()));
+            }
+            Prefetch::Entries(producer_id) => {
+                tail.prefetch_last().inspect(|chunk| chunk.prefetch_end(0));
+                if let Some((offset, time)) = segment.loaded().map(|indexes| indexes.ends()) {
+                    Self::hint(offset);
+                    Self::hint(time);
+                }
+                Self::hint(self.producers.get(producer_id));
+            }
+            Prefetch::Room(bytes) => {
+                tail.prefetch_last().inspect(|chunk| chunk.prefetch_end(bytes));
+            }
+        }
+    }
+
+    fn hint<T>(value: Option<&T>) {
+        value.into_iter().for_each(M::Chunk::prefetch);
+    }
+}
