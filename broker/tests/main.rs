@@ -29,6 +29,7 @@ mod fetching;
 mod full_disk;
 mod group_types;
 mod groups;
+mod journal;
 mod kafka_configuration;
 mod landing;
 mod leadership;

@@ -23,6 +23,7 @@ pub mod files;
 mod gaps;
 pub mod handover;
 mod health;
+mod journal;
 mod links;
 mod listeners;
 mod outages;

@@ -1,0 +1,188 @@
+//! Acknowledged records that are only in a journal meet crashes, damage and failing disks.
+
+use std::time::Duration;
+
+use ringlog_config::Io;
+use ringlog_shard::sim::{self, Crash, DiskFault};
+use ringlog_storage::journal::{DIR, LIST};
+
+use super::health::{assert_logged, assert_problems, tell_with_log};
+use super::records::record;
+use super::{Setup, Story, seconds, tell};
+
+const ALONE: Setup = Setup { brokers: 1, shards: 1, ..Setup::DEFAULT };
+const SEGMENT: &str = "orders-0/00000000000000000000.log";
+const VALUES: [&str; 3] = ["first", "second", "third"];
+const JOURNALED: &str = r#"ringlog_disk_bytes_total{shard="0",op="journal"}"#;
+
+fn find(bytes: &[u8], value: &str) -> Option<usize> {
+    bytes.windows(value.len()).position(|it| it == value.as_bytes())
+}
+
+/// Writes [`VALUES`] to `orders`, so that the last two are not in their segment.
+async fn write_behind(story: &Story, durability: &str) {
+    story.stop(1).await;
+    story.broker(1).flags.borrow_mut().journal_size = Some("64K".into());
+    story.start(1).await;
+    story.create_topic("other", 1, &[1], &[]).await;
+    story.create_topic("orders", 1, &[1], &[("ringlog.durability", durability)]).await;
+    let is_in_segment = |value| find(&story.broker(1).copy_files()[SEGMENT], value).is_some();
+    story.produce("orders", VALUES[0]).await;
+    story.produce("other", "tick").await;
+    // The next tick, which writes the segments, is then a second away.
+    let other = SEGMENT.replace("orders", "other");
+    story
+        .wait_until("a tick", || find(&story.broker(1).copy_files()[&other], "tick").is_some())
+        .await;
+    for value in &VALUES[1..] {
+        story.produce("orders", value).await;
+        assert!(!is_in_segment(value));
+    }
+}
+
+async fn start_and_consume(story: &Story) -> Vec<String> {
+    story.start(1).await;
+    story.wait_until("there is a leader", || story.leader("orders") == 1).await;
+    story.consume("orders", 0).await
+}
+
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn a_crash_at_any_step_of_the_replay_loses_nothing() {
+    for (durability, crash) in [("written", Crash::Kill), ("synced", Crash::PowerLoss)] {
+        tell(ALONE, async move |story| {
+            write_behind(&story, durability).await;
+            let broker = story.broker(1);
+            broker.crash(crash);
+            let files = broker.copy_files();
+            let journal = files.keys().find(|path| path.starts_with(DIR)).expect("it has one");
+            for operations in 1.. {
+                broker.restore_files(&files);
+                let process = broker.machine.crashes();
+                broker.machine.crash_after(operations, crash);
+                story.launch(1);
+                story.wait_until("the crash", || broker.machine.crashes() > process).await;
+                let is_through = !broker.copy_files().contains_key(journal);
+                assert_eq!(start_and_consume(&story).await, VALUES, "step {operations}");
+                story.stop(1).await;
+                if is_through {
+                    break;
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn a_damaged_or_missing_journal_is_reported() {
+    tell_with_log(ALONE, async |story, log| {
+        write_behind(&story, "written").await;
+        story.kill(1);
+        let (broker, mut files) = (story.broker(1), story.broker(1).copy_files());
+        broker.in_data_dir(|data| data.remove_dir_all(DIR)).expect("it is there");
+        broker.run().await;
+        assert!(broker.exit_error.borrow().as_ref().is_some_and(|why| why.contains(LIST)));
+
+        for bytes in files.values_mut() {
+            if let Some(at) = find(bytes, "second") {
+                bytes[at] ^= 1;
+            }
+        }
+        broker.restore_files(&files);
+        assert_eq!(start_and_consume(&story).await, ["first"]);
+        assert_logged(&log.take(), &["ERROR", "a journal is damaged"]);
+    });
+}
+
+#[test]
+fn a_failed_write_of_acknowledged_records_is_made_up_for() {
+    for (durability, fault) in [("written", DiskFault::NoSpace), ("synced", DiskFault::Write)] {
+        tell_with_log(ALONE, async move |story, log| {
+            write_behind(&story, durability).await;
+            story.broker(1).machine.fail_disk(fault, 100, seconds(4));
+            sim::sleep(seconds(12)).await;
+            assert_logged(&log.take(), &["ERROR", "orders-0", "a write of segment"]);
+            assert_eq!(story.consume("orders", 0).await, VALUES);
+            assert_problems(&story, 1, &[]).await;
+        });
+    }
+}
+
+#[test]
+fn a_log_that_has_failed_for_good_keeps_its_records_and_lets_others_use_the_journal() {
+    tell(ALONE, async |story| {
+        write_behind(&story, "written").await;
+        let (broker, before) = (story.broker(1), story.broker(1).copy_files());
+        // The segment's write fails, and then the flush of its rescue.
+        for (fault, span_ms) in [(DiskFault::Write, 1500), (DiskFault::Flush, 2500)] {
+            broker.machine.fail_disk(fault, 100, Duration::from_millis(span_ms));
+            sim::sleep(Duration::from_millis(span_ms)).await;
+        }
+        assert_problems(&story, 1, &["a flush failed"]).await;
+        for _ in 0..200 {
+            story.produce("other", &"x".repeat(1000)).await;
+        }
+        assert!(story.metric(1, JOURNALED).await > 200_000, "three laps");
+        story.stop(1).await;
+        broker.in_data_dir(|data| data.replace(SEGMENT, &before[SEGMENT])).expect("a sound disk");
+        assert_eq!(start_and_consume(&story).await, VALUES);
+    });
+}
+
+#[test]
+fn a_segment_that_the_replay_cannot_write_stops_only_its_partition() {
+    tell(ALONE, async |story| {
+        write_behind(&story, "written").await;
+        story.kill(1);
+        let broker = story.broker(1);
+        broker.in_data_dir(|it| it.rename(SEGMENT, "aside").and(it.create_dir(SEGMENT))).unwrap();
+        story.start(1).await;
+        story.produce("other", "meanwhile").await;
+        assert_problems(&story, 1, &["records wait in the journal", "A journal cannot"]).await;
+        story.stop(1).await;
+        story.start(1).await;
+        broker
+            .in_data_dir(|it| it.remove_dir_all(SEGMENT).and(it.rename("aside", SEGMENT)))
+            .unwrap();
+        assert_eq!(story.consume("orders", 0).await, VALUES, "without a restart");
+        story.kill(1);
+        assert_eq!(start_and_consume(&story).await, VALUES);
+        assert_eq!(story.consume("other", 0).await, ["tick", "meanwhile"]);
+    });
+}
+
+#[test]
+fn the_replay_does_not_bring_truncated_records_back() {
+    tell(Setup { shards: 1, ..Setup::DEFAULT }, async |story| {
+        story.create_topic("orders", 1, &[1, 2, 3], &[]).await;
+        story.produce("orders", "first").await;
+        let isolate = |span| {
+            let ip = |id| story.broker(id).machine.ip();
+            [2, 3].map(|other| sim::partition(ip(1), ip(other), seconds(span)))
+        };
+        isolate(3);
+        story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("lost"))).await;
+        assert_eq!(story.stored(1, "orders-0"), ["first", "lost"]);
+        story.elect("orders", 2).await;
+        sim::sleep(seconds(8)).await;
+        story.kill(1);
+        isolate(100);
+        story.start(1).await;
+        assert_eq!(story.stored(1, "orders-0"), ["first"]);
+    });
+}
+
+#[test]
+fn a_stalled_disk_holds_up_acknowledgements_only_without_a_journal() {
+    for (io, waits) in [(Io::Auto, false), (Io::Direct, true)] {
+        tell(ALONE, async move |story| {
+            story.stop(1).await;
+            story.broker(1).flags.borrow_mut().io = Some(io);
+            story.start(1).await;
+            story.create_topic("orders", 1, &[1], &[]).await;
+            story.produce("orders", "first").await;
+            story.broker(1).machine.stall_disk(seconds(2));
+            assert_eq!(story.produce("orders", &"x".repeat(500_000)).await > seconds(1), waits);
+        });
+    }
+}
