@@ -26,6 +26,9 @@ use crate::tail::{BatchAt, block_ceil, block_floor};
 
 pub(super) type WriteOf<M> = <<M as Memory>::Chunk as Chunk>::Write;
 
+/// Up to this size, each preallocation doubles a file.
+const DOUBLING_BYTES_MAX: u64 = 1 << 20;
+
 /// Assigns ids to disk ops and records the purpose of each.
 struct Submitter<'a, W> {
     next_id: &'a mut u64,
@@ -400,11 +403,11 @@ fn size_max(config: &LogConfig) -> u64 {
     block_ceil(config.segment_bytes)
 }
 
-/// The next preallocation step, in bytes, for a segment of `size` bytes. The step equals the
-/// current size, within limits, so that 10,000 nearly empty partitions do not fill the disk.
+/// The next preallocation step, in bytes, for a segment of `size` bytes. A small file doubles, and
+/// a larger one grows by a quarter, so that thousands of partitions do not fill the disk.
 fn piece_for(config: &LogConfig, size: u64) -> u64 {
     let first = config.allocate_first_bytes.min(config.allocate_bytes);
-    block_ceil(size).clamp(first, config.allocate_bytes)
+    block_ceil(size.min(DOUBLING_BYTES_MAX).max(size / 4)).clamp(first, config.allocate_bytes)
 }
 
 /// The initial preallocation for a segment of `size` bytes. The previous segment's size,

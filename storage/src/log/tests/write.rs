@@ -96,6 +96,19 @@ fn space_is_allocated_ahead_and_writes_wait_for_it() {
 }
 
 #[test]
+fn a_large_file_has_less_than_half_as_much_spare_room_as_records() {
+    let mut bench = Bench::new(LogConfig::default());
+    bench.append(8, 500_000);
+    for _ in 0..20 {
+        bench.append(1, 500_000);
+        bench.settle();
+        let (records, name) = (bench.log().active().size, bench.log().active().log_name());
+        let file = bench.file(&name).len() as u64;
+        assert!(records < file && file < records + records / 2, "{records} bytes take {file}");
+    }
+}
+
+#[test]
 fn one_flush_covers_all_that_is_written_when_it_is_asked_for() {
     let mut bench = started(LogConfig { durability: Durability::Synced, ..config() });
     assert_eq!(bench.ops(), ["3 sync"]);
