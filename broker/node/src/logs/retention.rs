@@ -18,9 +18,11 @@ use crate::message::Completion;
 /// The most logs that are checked in one turn. This takes a few microseconds if nothing has
 /// expired.
 const LOGS_PER_TURN: usize = 64;
-/// The pause after a log with expired segments, milliseconds. Rolling and renaming take a few
-/// flushes, and writes would queue behind those of thousands of logs that expire together.
-const PAUSE_MS: i64 = 5;
+/// The pause for each expired segment, milliseconds. Rolling and renaming take a few flushes, and
+/// requests would wait for the disk and the core while thousands of segments expire together.
+const PAUSE_MS: u64 = 5;
+/// The longest pause after one log, milliseconds, so that a check keeps up with tiny segments.
+const PAUSE_MS_MAX: u64 = 100;
 /// The bytes that the disk scheduler charges for one step of a removal. They stand for the file
 /// system's metadata writes.
 const REMOVAL_COST_BYTES: u64 = 256 << 10;
@@ -73,9 +75,8 @@ impl RetentionChecks {
             let Some(slot) = self.unchecked.pop_if(|_| self.paused_until_ms <= now_ms) else {
                 break;
             };
-            if check_log(cx, slot) {
-                self.paused_until_ms = now_ms + PAUSE_MS;
-            }
+            let pause_ms = (check_log(cx, slot) * PAUSE_MS).min(PAUSE_MS_MAX);
+            self.paused_until_ms = now_ms + pause_ms as i64;
         }
         if !cx.logs.deleted_files.is_removing
             && let Some(paths) = cx.logs.deleted_files.take_due(now_ms)
@@ -141,12 +142,12 @@ impl RetentionChecks {
     }
 }
 
-/// Applies retention to one log; returns whether anything has expired.
-fn check_log(cx: &mut Context<'_>, slot: Key) -> bool {
-    let Some(hosted) = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted) else { return false };
+/// Applies retention to one log, and returns how many segments have expired.
+fn check_log(cx: &mut Context<'_>, slot: Key) -> u64 {
+    let Some(hosted) = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted) else { return 0 };
     let mut advanced = Advanced::default();
     let expired = hosted.partition.apply_retention(cx.core.wall_ms(), &mut advanced);
-    let Some(Expired { by_size, by_time, bytes }) = expired else { return false };
+    let Some(Expired { by_size, by_time, bytes }) = expired else { return 0 };
     let log = &hosted.partition.log;
     let (partition, log_start) = (log.dir().display(), log.log_start_offset());
     tracing::info!(%partition, by_size, by_time, bytes, log_start, "segments have expired");
@@ -156,5 +157,5 @@ fn check_log(cx: &mut Context<'_>, slot: Key) -> bool {
     total.bytes += bytes;
     cx.emit(Event::Advanced(slot, advanced));
     cx.logs.touch(slot);
-    true
+    by_size + by_time
 }
