@@ -35,6 +35,9 @@ struct Arguments {
     /// How long Kafka runs each workload before it is measured
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     prewarm: u16,
+    /// Compare clusters of this many nodes, with a replica on each. The nodes share one core
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=5))]
+    nodes: u8,
     /// The workloads
     #[arg(default_values = WORKLOADS)]
     workloads: Vec<String>,
@@ -49,10 +52,14 @@ fn compare(arguments: Arguments) -> Result<ExitCode, Failure> {
     let (jars, folder) = (Kafka::fetch(&place)?, TemporaryFolder::new(place.work(), "perf")?);
     // After Ctrl-C, this process waits for the page and then deletes Kafka's data.
     ringlog_loadgen::interrupt::watch()?;
-    let kafka = jars.start(folder.path(), free_ports(2).port(), SERVER_CPU, &KAFKA_SETTINGS)?;
+    let ports: Vec<u16> = (0..arguments.nodes).map(|_| free_ports(2).port()).collect();
+    let kafka = jars.start_cluster(folder.path(), &ports, SERVER_CPU, &KAFKA_SETTINGS)?;
     let mut command = Command::new(place.binaries().join("ringlog-loadgen"));
     command.arg("compare").args(arguments.workloads).arg("--data-dir").arg(folder.path());
-    command.arg(format!("--vary=broker=Kafka@{},Ringlog@ringlog", kafka.address));
+    command.arg(format!("--vary=broker=Kafka@{},Ringlog@ringlog", kafka[0].address));
+    if let nodes @ 2.. = arguments.nodes {
+        command.args([format!("--nodes={nodes}"), format!("--with=replication-factor={nodes}")]);
+    }
     command.args([format!("--broker-cpus={SERVER_CPU}"), format!("--load-cpus={LOAD_CPU}")]);
     command.arg(format!("--prewarm={}", arguments.prewarm)).args(arguments.options);
     Ok(if command.status()?.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

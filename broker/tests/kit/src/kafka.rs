@@ -1,7 +1,7 @@
 //! Downloads Apache Kafka from Maven Central and runs it. It is the baseline of the benchmarks and
 //! the reference for the client checks.
 //!
-//! Kafka runs as one combined KRaft node. It gets the JVM flags of `kafka-run-class.sh` and those
+//! Each node is both broker and controller. It gets the JVM flags of `kafka-run-class.sh` and those
 //! that its operations guide recommends: G1 with large regions, and a heap of up to 6 GB. Its
 //! settings are the defaults, except for what a single node needs: addresses, a data directory and
 //! replication factors of 1.
@@ -112,16 +112,47 @@ impl Kafka {
         cpus: &str,
         extra: &[&str],
     ) -> Result<Server, Failure> {
+        Server::start(self.plan(folder, (1, &[port]), cpus, extra)?)
+    }
+
+    /// Starts a cluster of nodes that are both broker and controller, one for each port. They share
+    /// the heap of one broker. The other arguments are those of [`Kafka::start`].
+    pub fn start_cluster(
+        &self,
+        folder: &Path,
+        ports: &[u16],
+        cpus: &str,
+        extra: &[&str],
+    ) -> Result<Vec<Server>, Failure> {
+        let spawn = |id: usize| {
+            let folder = folder.join(format!("kafka-{id}"));
+            fs::create_dir_all(&folder)?;
+            Server::spawn(self.plan(&folder, (id, ports), cpus, extra)?)
+        };
+        let mut nodes = (1..=ports.len()).map(spawn).collect::<Result<Vec<_>, Failure>>()?;
+        nodes.iter_mut().try_for_each(Server::await_port)?;
+        Ok(nodes)
+    }
+
+    /// Prepares the node `id` of the cluster with these ports. The first node has the id 1.
+    fn plan<'a>(
+        &self,
+        folder: &Path,
+        (id, ports): (usize, &[u16]),
+        cpus: &'a str,
+        extra: &[&str],
+    ) -> Result<Plan<'a>, Failure> {
         let settings = folder.join("server.properties");
         let data = folder.join("data");
-        process::write_file(&settings, settings_text(&data, port, extra).as_bytes())?;
+        process::write_file(&settings, settings_text(&data, id, ports, extra).as_bytes())?;
         let settings = settings.display().to_string();
         if !data.join("meta.properties").exists() {
-            let format = ["format", "-t", CLUSTER_ID, "-c", &settings, "--standalone"];
-            process::output_of(self.tool("kafka.tools.StorageTool").args(format))?;
+            let mut format = self.tool("kafka.tools.StorageTool");
+            format.args(["format", "-t", CLUSTER_ID, "-c", &settings]);
+            process::output_of(format.args((ports.len() == 1).then_some("--standalone")))?;
         }
         let mut command = match self.is_measured {
-            true => broker_words(1)?,
+            true => broker_words(ports.len() as u64)?,
             false => ["java"].into_iter().chain(SHORT_RUN_FLAGS).map(String::from).collect(),
         };
         command.push("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn".into());
@@ -132,11 +163,11 @@ impl Kafka {
             keys.map(|url| format!("-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={url}")),
         );
         command.extend(["-cp".into(), self.class_path(), "kafka.Kafka".into(), settings]);
-        Server::start(Plan {
+        Ok(Plan {
             name: "Apache Kafka",
             command,
             cpus,
-            address: ([127, 0, 0, 1], port).into(),
+            address: ([127, 0, 0, 1], ports[id - 1]).into(),
             log: folder.join("kafka.log"),
         })
     }
@@ -169,12 +200,17 @@ fn heap_mib() -> Result<u64, Failure> {
     Ok(HEAP_MIB_MAX.min(total / 4))
 }
 
-fn settings_text(data: &Path, port: u16, extra: &[&str]) -> String {
-    let controller = port + 1;
+fn settings_text(data: &Path, id: usize, ports: &[u16], extra: &[&str]) -> String {
+    let (port, controller) = (ports[id - 1], ports[id - 1] + 1);
+    let voters = ports.iter().zip(1..).map(|(port, id)| format!("{id}@127.0.0.1:{}", port + 1));
+    let quorum = match ports {
+        [_] => format!("bootstrap.servers=127.0.0.1:{controller}"),
+        _ => format!("voters={}", voters.collect::<Vec<_>>().join(",")),
+    };
     let mut text = format!(
         "process.roles=broker,controller\n\
-         node.id=1\n\
-         controller.quorum.bootstrap.servers=127.0.0.1:{controller}\n\
+         node.id={id}\n\
+         controller.quorum.{quorum}\n\
          listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
          controller.listener.names=CONTROLLER\n\
          log.dirs={}\n\

@@ -227,12 +227,18 @@ pub struct Server {
 impl Server {
     /// Starts a server and returns once it accepts connections.
     pub fn start(plan: Plan<'_>) -> Result<Self, Failure> {
-        let (started, address) = (Instant::now(), plan.address);
+        let started = Instant::now();
         let mut server = Self::spawn(plan)?;
-        let connect = || Ok(TcpStream::connect_timeout(&address, CONNECT_WAIT_MAX)?);
-        server.wait_for(POLL_INTERVAL, connect)?;
+        server.await_port()?;
         server.start_time = started.elapsed();
         Ok(server)
+    }
+
+    /// Waits until the server accepts connections.
+    pub fn await_port(&mut self) -> Result<(), Failure> {
+        let address = self.address;
+        let connect = || Ok(TcpStream::connect_timeout(&address, CONNECT_WAIT_MAX)?);
+        self.wait_for(POLL_INTERVAL, connect).map(drop)
     }
 
     /// Starts a server without waiting for it.
