@@ -451,9 +451,7 @@ fn open_log(
         if live.exists && has_copies {
             ringlog_node::check_start(disk, &live.dir, &log_config, hint, id)?;
         }
-        let (log, mut report) = Log::open_with(disk, &live.dir, log_config, hint, id, look_back)?;
-        report.has_damaged_journal = replayed.is_damaged;
-        Ok((log, report))
+        Log::open_with(disk, &live.dir, log_config, hint, id, look_back)
     };
     let of = TopicPartition { topic: id, index: live.partition };
     let leftover = replayed.stranded.get(&(id, live.partition)).cloned();
@@ -461,7 +459,8 @@ fn open_log(
         Some(_) => Some(Err(OpenError::Stranded)),
         None => (!is_tiered).then(open),
     };
-    OpenedLog { of, hint, opened, leftover: leftover.filter(|_| !is_tiered) }
+    let is_suspect = replayed.is_damaged;
+    OpenedLog { of, hint, opened, leftover: leftover.filter(|_| !is_tiered), is_suspect }
 }
 
 /// Connections that all shards together may have: as configured, but never so many that the logs
@@ -570,9 +569,10 @@ impl Server {
 fn finish(shared: &Shared, closed: Vec<Vec<ClosedLog>>) -> Result<(), String> {
     let (mut ends, mut histories) = (Vec::new(), Vec::new());
     let mut clean = closed.len() == shared.config.shards;
-    if clean && !closed.iter().flatten().any(|log| log.needs_journal) {
-        journals::remove(&shared.data)?;
-    }
+    let needs_journal = !clean || closed.iter().flatten().any(|log| log.needs_journal);
+    // The checkpoints are also written if this fails.
+    let removal = if needs_journal { Ok(()) } else { journals::remove(&shared.data) };
+    clean &= removal.is_ok();
     for log in closed.into_iter().flatten() {
         clean &= log.clean;
         ends.push(log.end);
@@ -590,5 +590,5 @@ fn finish(shared: &Shared, closed: Vec<Vec<ClosedLog>>) -> Result<(), String> {
         true => tracing::info!("stopped cleanly"),
         false => tracing::warn!("stopped, but not cleanly: the next start checks the logs"),
     }
-    Ok(())
+    removal
 }

@@ -86,8 +86,6 @@ pub struct RecoveryReport {
     pub removed_segments: Vec<i64>,
     /// The log ends below its recovery point: what had been flushed is gone.
     pub lost_below_recovery_point: bool,
-    /// The owner sets this if a part of a journal was unreadable. It may have been this log's.
-    pub has_damaged_journal: bool,
     /// The offsets of the batches whose damaged base offset was written again.
     pub corrected_offsets: Vec<i64>,
     /// Segments whose indexes were rebuilt.

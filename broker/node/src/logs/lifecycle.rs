@@ -6,6 +6,7 @@
 
 mod tiered;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringlog_metadata::TopicPartition;
@@ -46,12 +47,16 @@ pub struct OpenedLog {
     pub opened: Option<Opened>,
     /// The records that have to be written before a stranded log is opened.
     pub leftover: Option<Arc<journal::Leftover>>,
+    /// Whether the log may have lost records, because a journal was damaged.
+    pub is_suspect: bool,
 }
 
 /// Tracks the logs of a shard that are being opened or removed.
 #[derive(Default)]
 pub struct Lifecycle {
     closed: ClosedLogs<LogMemory>,
+    /// The logs with [`OpenedLog::is_suspect`] that have not been opened yet.
+    suspects: BTreeSet<TopicPartition>,
     /// The partitions that take no writes.
     pub outages: Outages,
 }
@@ -59,7 +64,8 @@ pub struct Lifecycle {
 impl Lifecycle {
     /// Takes in a log that was opened before the shard started.
     pub fn adopt(&mut self, cx: &mut Context<'_>, log: OpenedLog) {
-        let OpenedLog { of, hint, opened, leftover } = log;
+        let OpenedLog { of, hint, opened, leftover, is_suspect } = log;
+        self.suspects.extend(is_suspect.then_some(of));
         if matches!(opened, Some(Err(OpenError::Stranded))) {
             cx.disk.fences.stranded.insert(of, leftover);
         }
@@ -100,8 +106,7 @@ impl Lifecycle {
         name: Arc<TopicName>,
         high_watermark: i64,
     ) -> Result<(), AppendError> {
-        let is_damaged =
-            report.is_loss() || report.has_damaged_journal || log.end_offset() < high_watermark;
+        let is_damaged = report.is_loss() || log.end_offset() < high_watermark;
         // The settings may have changed while the log was being opened.
         let (rules, config) = cx.world.settings_of(&name.name);
         let mut partition = Partition::new(name, of.index, rules, log, high_watermark);
@@ -118,6 +123,7 @@ impl Lifecycle {
         let mut hosted = Hosted::new(of, partition);
         // The report of a stranded log does not say whether its journal was intact.
         hosted.is_damaged = cx.disk.fences.stranded.remove(&of).is_some() || is_damaged;
+        hosted.is_damaged |= self.suspects.remove(&of);
         let slot = cx.logs.insert(hosted);
         cx.disk.handles.reserve(cx.shared, cx.logs.len());
         lead_or_follow(cx, slot);

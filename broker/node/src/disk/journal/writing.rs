@@ -10,7 +10,7 @@ use ringlog_shard::fs::File;
 use ringlog_storage::journal::{
     ENTRY_HEADER_BYTES, Entry, FRAME_HEADER_BYTES, FrameBuilder, FrameHeader, Kind, Name,
 };
-use ringlog_storage::{BLOCK_BYTES, Extent};
+use ringlog_storage::{BLOCK_BYTES, Extent, LogConfig};
 
 use super::room::Room;
 use crate::context::Context;
@@ -103,9 +103,14 @@ impl Journal {
         }
     }
 
-    /// Whether the journal accepts new records.
-    fn is_open(&self) -> bool {
-        self.is_usable && self.room.spare() > self.room.size / 64
+    /// Whether the journal accepts this many new bytes of one log.
+    fn is_open_for(&self, bytes: u64, config: &LogConfig) -> bool {
+        // The disk sees each byte of the flushed journal twice, which a large write is not worth.
+        let bytes_max = match self.name.kind {
+            Kind::Cached => self.room.size / 16,
+            Kind::Flushed => config.gather_bytes,
+        };
+        self.is_usable && self.room.spare() > self.room.size / 64 && bytes <= bytes_max
     }
 
     /// If a failed log holds the oldest pin, queues all failed logs for a new copy of their
@@ -128,14 +133,9 @@ impl Journal {
     /// Whether the journal takes care of a log's records. If so, they join the next group.
     pub fn accepts(&mut self, slot: Key, hosted: &mut Hosted) -> bool {
         let log = &hosted.partition.log;
-        // The disk sees each byte of the flushed journal twice, which a large write is not worth.
-        let bytes_max = match self.name.kind {
-            Kind::Cached => self.room.size / 16,
-            Kind::Flushed => log.config().gather_bytes,
-        };
         match log.journal_backlog(self.name.kind) {
             Some(0) => true,
-            Some(bytes) if self.is_open() && bytes <= bytes_max => {
+            Some(bytes) if self.is_open_for(bytes, log.config()) => {
                 self.enqueue(slot, hosted);
                 true
             }
@@ -184,7 +184,8 @@ impl Journal {
         let kind = self.name.kind;
         let (log, usage) = (&mut hosted.partition.log, &mut hosted.journals[kind as usize]);
         usage.is_waiting = false;
-        let may_add = || self.is_open() && log.journal_backlog(kind).is_some();
+        let may_add =
+            || log.journal_backlog(kind).is_some_and(|it| self.is_open_for(it, log.config()));
         if !self.is_usable || !(log.is_failed() || may_add()) {
             // The log is offered again, and then writes its records itself.
             return cx.logs.touch(slot);
