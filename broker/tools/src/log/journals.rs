@@ -13,7 +13,7 @@ pub fn note(out: &mut Output, path: &Path) {
     let path = path.canonicalize().unwrap_or_default();
     if let Some(dir) = path.ancestors().take(3).map(|it| it.join(DIR)).find(|it| it.exists()) {
         let what =
-            "the broker has not stopped cleanly, so its newest records may be only in this journal";
+            "the broker runs or has crashed, so its newest records may be only in this journal";
         out.note(&dir, None, what);
     }
 }
