@@ -56,3 +56,17 @@ fn the_log_tool_tells_of_a_journal_and_of_its_loss() {
     fs::remove_dir_all(dir.path().join(DIR)).unwrap();
     assert_eq!(tool("verify", dir.path()).0, 1);
 }
+
+#[test]
+fn the_log_tool_tells_of_a_missing_segment_whose_records_are_in_a_journal() {
+    let dir = Dir::fresh();
+    let mut broker = launch("--shards 1 --memory 64M", &dir).start();
+    let mut client = broker.client();
+    let topic = client.create("orders", 1);
+    client.append(&topic, 0, batch(&[b"first"]));
+    client.append(&topic, 0, batch(&[b"second"]));
+    broker.stop(Signal::KILL);
+    fs::remove_file(dir.path().join("orders-0/00000000000000000000.log")).unwrap();
+    let (code, lines) = tool("verify", dir.path());
+    assert!(code == 1 && format!("{lines:?}").contains("records for segment 0"), "{lines:?}");
+}

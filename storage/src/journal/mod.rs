@@ -27,7 +27,7 @@ mod tests;
 
 pub use files::{DIR, Fence, Files, LIST, Name, create, remove};
 pub use frame::{ENTRY_HEADER_BYTES, Entry, FRAME_HEADER_BYTES, FrameBuilder, FrameHeader};
-pub use replay::{Contents, Leftover, Restored, restore};
+pub use replay::{Contents, Leftover, Restored, restore, select};
 
 use crate::ops::BLOCK_BYTES;
 

@@ -4,7 +4,7 @@
 //! into files that exist. So recovery finds nothing that a crash could not have left without a
 //! journal, and an interrupted replay can be repeated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use ringlog_wire::Uuid;
@@ -75,8 +75,25 @@ pub struct Restored {
     pub missing: Vec<i64>,
 }
 
-/// Writes the `entries` of the log in `dir` into its segments, and flushes them. The saved
-/// `recovery_point` counts only if somebody has removed the log's snapshots.
+/// Keeps the `entries` that a replay has to write into the log whose directory has the files
+/// `names`. Returns the base offsets of the segments that such entries need, and that have no file.
+/// The saved `recovery_point` counts only if somebody has removed the log's snapshots.
+pub fn select<'n>(
+    entries: &mut Vec<Entry<'_>>,
+    names: impl Iterator<Item = &'n str> + Clone,
+    recovery_point: i64,
+) -> Vec<i64> {
+    let offsets = |suffix| names.clone().filter_map(move |name| parse_name(name, suffix));
+    let flushed = offsets("snapshot").max().unwrap_or(recovery_point);
+    entries.retain(|entry| entry.end_offset > flushed);
+    // A power loss can take a new file whose records were only promised to survive a crash.
+    let mut missing: BTreeSet<_> = entries.iter().map(|entry| entry.base_offset).collect();
+    offsets("log").for_each(|base| _ = missing.remove(&base));
+    entries.retain(|entry| !missing.contains(&entry.base_offset));
+    missing.into_iter().collect()
+}
+
+/// Writes the [selected](select) `entries` of the log in `dir` into its segments, and flushes them.
 ///
 /// # Errors
 /// The disk fails. The journal must be kept then, and the log must not be opened.
@@ -87,17 +104,10 @@ pub fn restore(
     mut entries: Vec<Entry<'_>>,
 ) -> Result<Restored, DiskError> {
     let files = disk.list(dir)?;
-    let offsets = |suffix| files.iter().filter_map(move |file| parse_name(&file.name, suffix));
-    let flushed = offsets("snapshot").max().unwrap_or(recovery_point);
-    entries.retain(|entry| entry.end_offset > flushed);
+    let missing = select(&mut entries, files.iter().map(|it| it.name.as_str()), recovery_point);
     entries.sort_by_key(|entry| (entry.base_offset, entry.position));
-    let (mut joined, mut restored) = (Vec::new(), Restored::default());
+    let (mut joined, mut restored) = (Vec::new(), Restored { bytes: 0, missing });
     for entries in entries.chunk_by(|one, next| one.base_offset == next.base_offset) {
-        // A power loss can take a new file whose records were only promised to survive a crash.
-        if !offsets("log").any(|base| base == entries[0].base_offset) {
-            restored.missing.push(entries[0].base_offset);
-            continue;
-        }
         let path = dir.join(file_name(entries[0].base_offset, "log"));
         for (index, entry) in entries.iter().enumerate() {
             joined.extend_from_slice(entry.bytes);

@@ -96,7 +96,8 @@ impl Target {
     }
 }
 
-fn name_of(path: &Path) -> &str {
+/// The last part of a path.
+pub fn name_of(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).unwrap_or("")
 }
 

@@ -1,11 +1,16 @@
 //! The journals of a broker that runs or has crashed. They have records that the segments lack.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use ringlog_storage::journal::{Contents, DIR, Files, LIST};
+use ringlog_storage::checkpoint::partition::PARTITION_METADATA;
+use ringlog_storage::checkpoint::{OffsetCheckpoint, PartitionMetadata};
+use ringlog_storage::journal::{self, Contents, DIR, Entry, Files, LIST};
+use ringlog_wire::Uuid;
 
+use super::files::{files_in, name_of, parse, partition_of};
 use super::output::{Output, fields};
 
 /// Adds a note if `path` is in a data directory that has journals.
@@ -18,8 +23,13 @@ pub fn note(out: &mut Output, path: &Path) {
     }
 }
 
-/// Verifies the journals of the data directory `data`.
-pub fn verify(out: &mut Output, data: &Path) -> io::Result<()> {
+/// Verifies the journals of the data directory `data`, which has the directories `partitions`.
+pub fn verify(
+    out: &mut Output,
+    data: &Path,
+    partitions: &[PathBuf],
+    recovery_points: &OffsetCheckpoint,
+) -> io::Result<()> {
     let (dir, list, mut names) = (data.join(DIR), data.join(LIST), Vec::new());
     if dir.exists() {
         for entry in fs::read_dir(&dir)? {
@@ -41,8 +51,31 @@ pub fn verify(out: &mut Output, data: &Path) -> io::Result<()> {
         }
         let bytes: u64 = logs.values().flatten().map(|entry| entry.bytes.len() as u64).sum();
         out.line("journal", &fields![path: path.display().to_string(), bytes: bytes]);
+        for dir in partitions {
+            check_segments(out, dir, &logs, recovery_points);
+        }
     }
     Ok(())
+}
+
+/// Reports the missing segments of the partition in `dir` for which a journal has records. Files
+/// that cannot be read are left to the check of the partition.
+fn check_segments(
+    out: &mut Output,
+    dir: &Path,
+    logs: &BTreeMap<(Uuid, i32), Vec<Entry<'_>>>,
+    recovery_points: &OffsetCheckpoint,
+) -> Option<()> {
+    let partition = partition_of(dir)?;
+    let metadata = parse(&dir.join(PARTITION_METADATA), PartitionMetadata::parse).ok()?;
+    let mut entries = logs.get(&(metadata.topic_id.parse().ok()?, partition.1))?.clone();
+    let (files, flushed) = (files_in(dir).ok()?, recovery_points.offsets.get(&partition));
+    let names = files.iter().map(|file| name_of(&file.path));
+    for offset in journal::select(&mut entries, names, flushed.copied().unwrap_or(0)) {
+        let what = format!("the journal has records for segment {offset}, which is missing");
+        out.damage(dir, None, what);
+    }
+    Some(())
 }
 
 /// Reads a whole file. No journal is as large as the limit.

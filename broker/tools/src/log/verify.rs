@@ -56,9 +56,9 @@ pub fn run(out: &mut Output, path: &Path) -> io::Result<()> {
             {
                 LogCheck::default().file(out, file);
             }
-            let journals = super::journals::verify(out, &data);
-            out.check(&data, journals);
             let root = Root::read(&data);
+            let journals = super::journals::verify(out, &data, &dirs, &root.recovery_points);
+            out.check(&data, journals);
             dirs.iter().for_each(|dir| partition(out, &root, dir));
             for ((topic, index), offset) in &root.recovery_points.offsets {
                 let dir = data.join(format!("{topic}-{index}"));
