@@ -6,6 +6,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use ringlog_partition::slab::Key;
+use ringlog_shard::buf::CHUNK_BYTES_MAX;
 use ringlog_shard::fs::File;
 use ringlog_storage::journal::{
     ENTRY_HEADER_BYTES, Entry, FRAME_HEADER_BYTES, FrameBuilder, FrameHeader, Kind, Name,
@@ -248,9 +249,11 @@ impl Journal {
             return Err(Setback::Shortage);
         }
         if kind == Kind::Flushed && end > self.file_bytes {
-            // A flush is slower when the file has grown, so it grows by whole frames. Only the last
-            // frame of a group is smaller, so the zeros overlap no other write in flight.
-            end = (at + FRAME_BYTES_MAX as u64).min(self.room.size).max(end);
+            // A flush is slower when the file has grown, so it grows by the largest possible write.
+            // Only the last frame of a group is not full, so its zeros overlap no write in flight.
+            if end - at < FRAME_BYTES_MAX as u64 {
+                end = (at + CHUNK_BYTES_MAX as u64).min(self.room.size).max(end);
+            }
             self.file_bytes = end;
         }
         let (sequence, needed_from) = (self.room.head, self.room.tail());
