@@ -169,6 +169,8 @@ impl Bench {
             partitions: request.topics[0].partitions[..1].to_vec(),
         };
         request.topics.insert(0, absent);
+        // The error ends the wait. Until this deadline, the broker waits for a slow shard's part.
+        request.max_wait_ms = 60_000;
         let what = format!("fetch v{version} of {}", indexes.len());
         let response: FetchResponse =
             timed(&what, || self.client.call(&fetch::API, version, &request));

@@ -2,9 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use ringlog_wire::batch::BatchOptions;
+
 use crate::common::eventually;
 use crate::common::process::{Launch, Signal};
-use crate::common::records::{batch, batch_of_size, idempotent};
+use crate::common::records::{batch, batch_of_size, build, idempotent};
 
 #[test]
 fn a_clean_restart_knows_five_batches_without_reading_the_log() {
@@ -34,15 +36,21 @@ fn beyond_the_budget_the_longest_silent_are_forgotten_and_counted() {
     let broker = Launch { flags, ..Launch::default() }.start();
     let mut client = broker.client();
     let topic = client.create("crowded", PARTITIONS);
+    // With old timestamps, the producers would expire on a slow machine before they are too many.
+    let now_ms = ringlog_client::wall_ms();
+    let first_batch = |producer_id| {
+        let options = BatchOptions { producer_epoch: 0, base_sequence: 0, ..Default::default() };
+        build(BatchOptions { producer_id, ..options }, now_ms, &[b"once"])
+    };
     for producer in 0..PRODUCERS {
-        client.append_to_all(&topic, 0..PARTITIONS, &idempotent(producer, 0, 0, 1));
+        client.append_to_all(&topic, 0..PARTITIONS, &first_batch(producer));
     }
     let (page, of) = (broker.metrics(), [("use", "producers")]);
     let used = page.sum("ringlog_memory_used_bytes", &of);
     assert!(used > 0.0 && used <= page.sum("ringlog_memory_budget_bytes", &of));
     assert!(page.sum("ringlog_producers_evicted_total", &[]) > 0.0);
     for recent in PRODUCERS - 300..PRODUCERS {
-        assert_eq!(client.append(&topic, 0, idempotent(recent, 0, 0, 1)), recent, "a retry");
+        assert_eq!(client.append(&topic, 0, first_batch(recent)), recent, "a retry");
     }
     eventually("a warning", || broker.lines_with("raise --memory").pop());
 }
