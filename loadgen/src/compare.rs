@@ -14,14 +14,16 @@ use crate::measure::hdr_log::{self, Logged};
 use crate::options::{CpuList, Options, parse_cpus, parse_pair};
 use crate::report::{grouped, time};
 
+mod hardware;
 mod nodes;
 mod page;
 mod plan;
 mod results;
+pub mod self_test;
 mod spread;
 
 /// The options of a comparison.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct Arguments {
     /// The workloads, as for `run`
     #[arg(default_value = "sticky")]
@@ -59,9 +61,10 @@ pub struct Arguments {
     /// The CPUs of the load [default: a quarter of all, and at least one]
     #[arg(long, value_name = "LIST", value_parser = parse_cpus)]
     load_cpus: Option<CpuList>,
-    /// The nodes keep their data in a new folder below this one, which is deleted after each run
-    #[arg(long, default_value = ".", value_name = "DIR")]
-    data_dir: PathBuf,
+    /// The nodes keep their data in a new folder below this one, which is deleted after each run.
+    /// For several disks, give a directory on each, with commas between them
+    #[arg(long, default_value = ".", value_delimiter = ',', value_name = "DIR")]
+    data_dir: Vec<PathBuf>,
     /// A new folder for the page and the logs [default: ringlog-compare-1, -2 and so on]
     #[arg(long, value_name = "DIR")]
     output: Option<PathBuf>,
@@ -92,14 +95,7 @@ pub fn run(arguments: &Arguments) -> Result<Summary, Error> {
         false => (read_logs(&arguments.log)?, Vec::new()),
     };
     let folder = create_folder(arguments.output.as_deref())?;
-    let mut session =
-        Session { arguments, configurations: &configurations, folder, results, runs: 0 };
-    for workload in &arguments.workloads {
-        session.measure_workload(workload)?;
-    }
-    let path = page::write(&session.results, &session.folder)?;
-    let text = format!("{}\nThe page is {}", page::text(&session.results), path.display());
-    Ok(Summary { text, has_failed: session.results.has_failures() })
+    Session { arguments, configurations: &configurations, folder, results, runs: 0 }.finish()
 }
 
 fn create_folder(chosen: Option<&Path>) -> Result<PathBuf, Error> {
@@ -149,6 +145,16 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
+    /// Makes all runs, and writes the page.
+    fn finish(&mut self) -> Result<Summary, Error> {
+        for workload in &self.arguments.workloads {
+            self.measure_workload(workload)?;
+        }
+        let path = page::write(&self.results, &self.folder)?;
+        let text = format!("{}\nThe page is {}", page::text(&self.results), path.display());
+        Ok(Summary { text, has_failed: self.results.has_failures() })
+    }
+
     fn measure_workload(&mut self, workload: &str) -> Result<(), Error> {
         for (position, rate) in plan::rates(self.arguments).into_iter().enumerate() {
             self.measure_case(workload, rate, position == 0)?;
@@ -217,7 +223,9 @@ impl Session<'_> {
             crate::run::run(&Options { duration, warmup: 0.0, ..options.clone() })?;
         }
         // What the last run has left in the page cache must not be written during this one.
-        let _ = std::fs::File::open(&self.arguments.data_dir).map(rustix::fs::syncfs);
+        for dir in &self.arguments.data_dir {
+            let _ = std::fs::File::open(dir).map(rustix::fs::syncfs);
+        }
         let path = self.folder.join(format!("{name:.100}.hlog"));
         let report = crate::run::run(&Options { hdr_log: Some(path.clone()), ..options });
         let exit = nodes.as_mut().and_then(|nodes| nodes.check_running().err());

@@ -8,7 +8,7 @@
 //! | `cluster`, [`net`] | Topics, leaders and connections. |
 //! | [`measure`], [`report`] | Latencies, the use of CPU and disk, and the result. |
 //! | [`verify`] | The checks for lost, repeated and reordered messages. |
-//! | [`compare`] | Runs of several configurations, and the page about them. |
+//! | [`compare`] | Runs of several configurations, the page about them, and the self-test. |
 //!
 //! `broker/docs/load-generator.md` explains what the figures mean.
 #![forbid(unsafe_code)]

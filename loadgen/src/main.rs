@@ -27,6 +27,9 @@ enum Command {
     EndToEnd(Options),
     /// Run several configurations in turns, and compare them on one page
     Compare(compare::Arguments),
+    /// Measure this machine's disks and cores, run workloads with 1, 2, 4 and more shards, and
+    /// show what limits each
+    SelfTest(compare::self_test::Arguments),
     /// List the built-in workloads, or print the file of one
     Workloads {
         /// The workload to print
@@ -46,6 +49,9 @@ fn main() -> ExitCode {
         Command::EndToEnd(_) => measure(&["--groups=1"]),
         Command::Compare(arguments) => {
             compare::run(&arguments).map(|it| (it.text, it.has_failed.into()))
+        }
+        Command::SelfTest(arguments) => {
+            compare::self_test::run(arguments).map(|it| (it.text, it.has_failed.into()))
         }
         Command::Workloads { name } => Ok((workloads(name.as_deref()), 0)),
     };

@@ -1,10 +1,11 @@
 //! Starts the Ringlog nodes of one run, and removes them with their data.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use ringlog_wire::ErrorCode;
@@ -23,24 +24,29 @@ pub struct NodesPlan {
     pub cpus: Vec<Vec<usize>>,
 }
 
-/// Running nodes. Dropping them kills them, and deletes the folder that was created for them.
+/// Running nodes. Dropping them kills them, and deletes the folders that were created for them.
 pub struct Nodes {
     /// The addresses of all nodes.
     pub bootstrap: String,
-    folder: PathBuf,
+    /// One on each disk. The first also has the logs of the nodes.
+    folders: Vec<PathBuf>,
     processes: Vec<Child>,
 }
 
 impl Nodes {
-    /// Starts the nodes with their data below `parent`, and waits until each knows all others.
-    pub fn start(plan: &NodesPlan, parent: &Path, options: &Options) -> Result<Nodes, Error> {
+    /// Starts the nodes with their data below `parents`, and waits until each knows all others.
+    pub fn start(plan: &NodesPlan, parents: &[PathBuf], options: &Options) -> Result<Nodes, Error> {
         let count = plan.cpus.len();
         let addresses = free_addresses(2 * count)?;
         let (clients, controllers) = addresses.split_at(count);
-        let folder = parent.join(format!("ringlog-compare-data-{}", std::process::id()));
-        fs::create_dir(&folder)
-            .map_err(|it| Error::io(format!("create {}", folder.display()), it))?;
-        let mut nodes = Nodes { bootstrap: clients.join(","), folder, processes: Vec::new() };
+        let (bootstrap, folders, processes) = (clients.join(","), Vec::new(), Vec::new());
+        let mut nodes = Nodes { bootstrap, folders, processes };
+        for parent in parents {
+            let folder = parent.join(format!("ringlog-compare-data-{}", std::process::id()));
+            fs::create_dir(&folder)
+                .map_err(|it| Error::io(format!("create {}", folder.display()), it))?;
+            nodes.folders.push(folder);
+        }
         for (cpus, address) in plan.cpus.iter().zip(clients) {
             let failed = |error| Error::io(format!("start {}", plan.program.display()), error);
             on_cpus(cpus, || nodes.add(plan, address, controllers).map_err(failed))?;
@@ -67,7 +73,9 @@ impl Nodes {
             command.env_remove(name);
         }
         command.args(["--stop-with-parent", "--http-listen=none", "--listen", address]);
-        command.arg("--data-dir").arg(std::path::absolute(self.folder.join(id.to_string()))?);
+        let own = |folder: &PathBuf| Ok(std::path::absolute(folder.join(id.to_string()))?.into());
+        let dirs: Vec<OsString> = self.folders.iter().map(own).collect::<io::Result<_>>()?;
+        command.arg("--data-dir").arg(dirs.join(",".as_ref()));
         if controllers.len() > 1 {
             let voters = controllers.iter().zip(1..).map(|(address, id)| format!("{id}@{address}"));
             let voters = voters.collect::<Vec<_>>().join(",");
@@ -82,7 +90,7 @@ impl Nodes {
     }
 
     fn log(&self, id: usize) -> PathBuf {
-        self.folder.join(format!("{id}.log"))
+        self.folders[0].join(format!("{id}.log"))
     }
 
     /// Fails with the end of a node's log if that node has exited.
@@ -104,8 +112,10 @@ impl Drop for Nodes {
         for process in &mut self.processes {
             let _ = process.kill().and_then(|()| process.wait());
         }
-        if let Err(error) = fs::remove_dir_all(&self.folder) {
-            say!("ringlog-loadgen: please delete {}: {error}", self.folder.display());
+        for folder in &self.folders {
+            if let Err(error) = fs::remove_dir_all(folder) {
+                say!("ringlog-loadgen: please delete {}: {error}", folder.display());
+            }
         }
     }
 }

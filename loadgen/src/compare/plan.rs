@@ -188,7 +188,7 @@ fn count_nodes(pairs: &[(&str, &str)]) -> Result<usize, Error> {
 }
 
 /// The CPUs of the load and those of the brokers. By default, each is a physical core.
-fn divide_cpus(arguments: &Arguments) -> (Vec<usize>, Vec<usize>) {
+pub fn divide_cpus(arguments: &Arguments) -> (Vec<usize>, Vec<usize>) {
     let all = Cpus::allowed().cores;
     let except = |taken: &[usize]| {
         let rest: Vec<usize> = all.iter().copied().filter(|cpu| !taken.contains(cpu)).collect();
