@@ -5,6 +5,7 @@ mod forced;
 mod moves;
 mod plan;
 mod status;
+mod usage;
 
 use std::process::ExitCode;
 
@@ -31,8 +32,8 @@ pub enum ClusterCommand {
     /// Show the controllers, the brokers and everything that is wrong. The exit code is 0 only if
     /// the cluster is healthy
     Status(status::StatusArgs),
-    /// Spread the replicas and the leaders evenly over the running brokers. This also gives the
-    /// internal topics up to 3 replicas
+    /// Spread the replicas, their bytes, their traffic and the leaders evenly over the running
+    /// brokers. This also gives the internal topics up to 3 replicas
     Balance {
         /// Also add replicas to every topic that has fewer than this many
         #[arg(long, value_name = "COUNT")]

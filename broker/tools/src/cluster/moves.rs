@@ -32,6 +32,7 @@ use ringlog_wire::api::unregister_broker::{self, UnregisterBrokerRequest};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::plan::Plan;
+use super::usage;
 use crate::output::{is_confirmed, numbers, say};
 use crate::table;
 
@@ -99,8 +100,9 @@ pub fn balance(
             return Err(Error::invalid(format!("{flag}: the cluster has only {brokers}")));
         }
     }
-    let mut plan = Plan::new(&view.partitions, racks(&view));
-    plan.replicate(|it| if it.is_internal { factor.max(INTERNAL_REPLICAS) } else { factor });
+    let mut plan = Plan::new(&view.partitions, racks(&view), &usage::measure(bootstrap, &view));
+    plan.replicate(|it| if it.is_internal { factor.max(INTERNAL_REPLICAS) } else { factor })
+        .map_err(Error::refused)?;
     plan.spread_replicas();
     plan.spread_leaders();
     let mut last_step = "At the end, all partitions get their preferred leaders".to_string();
@@ -167,7 +169,7 @@ pub fn decommission(bootstrap: &Bootstrap, id: i32, args: &MoveArgs) -> Result<(
     }
     let mut others = racks(&view);
     others.remove(&id);
-    let mut plan = Plan::new(&view.partitions, others);
+    let mut plan = Plan::new(&view.partitions, others, &usage::measure(bootstrap, &view));
     plan.evacuate(id).map_err(Error::refused)?;
     if !carry_out(bootstrap, &view, plan.into_moves(), None, args)? {
         return Ok(());
