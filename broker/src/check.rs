@@ -2,7 +2,7 @@
 //! and the disk will do to performance, and how to mend it. The findings come from `serve` and from
 //! `shard`; this file prints them. It also tests the bucket of tiered storage.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use ringlog_bucket::Store;
@@ -24,6 +24,11 @@ pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
     // The probe writes a file, so it stays out of a directory that is not this broker's to use.
     if refusals.is_empty() {
         findings.extend(probe::directory(&config.data_dir));
+        // A directory that is offline has a warning.
+        let is_online = |dir: &&PathBuf| dir.join("meta.properties").exists();
+        let further =
+            config.log_dirs.iter().filter(|dir| **dir != config.data_dir).filter(is_online);
+        findings.extend(further.flat_map(|dir| probe::directory(dir)));
     }
     let mut worst = if refusals.is_empty() { Level::Ok } else { Level::Fatal };
     for finding in findings {

@@ -252,15 +252,15 @@ fn kafkas_sample_of_a_controller_runs_once_it_names_its_voters() {
 
 #[test]
 fn a_start_and_a_check_report_all_problems_and_create_nothing() {
-    let (place, file) = (Place::new(), "listeners=TLS://:$ONE\nlog.dirs=a,b");
+    let (place, file) = (Place::new(), "listeners=TLS://:$ONE\nlog.dirs=a,a");
     for arguments in [&[][..], &["check"]] {
         let log = place.refusal(file, "KAFKA_NUM_PARTITIONS=0 RINGLOG_LOG=a=[", arguments);
         let mut places: Vec<_> = log.lines().map(|line| line.split(": ").nth(1).unwrap()).collect();
         places.sort();
         let file = ["server.properties:1", "server.properties:2"];
         assert_eq!(places, ["KAFKA_NUM_PARTITIONS", "RINGLOG_LOG", file[0], file[1]], "{log}");
-        let log = place.refusal("", "", &[arguments, &["--data-dir", "a,b"]].concat());
-        assert!(log.starts_with("ringlog: --data-dir: \"a,b\" names 2 directories"), "{log}");
+        let log = place.refusal("", "", &[arguments, &["--data-dir", "a,a"]].concat());
+        assert!(log.starts_with("ringlog: --data-dir: ") && log.contains("twice"), "{log}");
     }
     assert_eq!(fs::read_dir(place.dir.path()).unwrap().count(), 2, "only the file and the log");
 }

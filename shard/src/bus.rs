@@ -10,27 +10,36 @@
 use std::collections::VecDeque;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicBool, Ordering, fence};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::lane::{Receiver, Sender, lane};
+use crate::load::Load;
+use crate::seam::Socket;
 use crate::service::ShardId;
 
 /// The maximum number of messages taken from one lane per turn, so that no sender starves the
 /// sockets.
 const LANE_MESSAGES_PER_TURN: usize = 256;
 
+/// A new connection, with the index of the listener that has accepted it.
+pub(crate) type Arrival = (usize, Socket);
+
 /// The state of a shard that other shards can see: whether it sleeps, and how to wake it.
 #[repr(align(128))]
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Peer {
     sleeping: AtomicBool,
     /// A duplicate of the descriptor that wakes the shard, valid while another shard may use it.
     ring: OnceLock<OwnedFd>,
+    load: Load,
+    /// The connections that other shards have passed on to this one.
+    arrivals: Mutex<Vec<Arrival>>,
+    has_arrivals: AtomicBool,
 }
 
 impl Peer {
-    pub(crate) fn new() -> Peer {
-        Peer { sleeping: AtomicBool::new(false), ring: OnceLock::new() }
+    fn arrivals(&self) -> MutexGuard<'_, Vec<Arrival>> {
+        self.arrivals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -49,7 +58,7 @@ pub(crate) struct Bus<M> {
 
 /// Makes the ends of the lanes between `shards` shards.
 pub(crate) fn connect<M: Send>(shards: usize, lane_messages: usize) -> Vec<Bus<M>> {
-    let peers: Arc<[Peer]> = (0..shards).map(|_| Peer::new()).collect();
+    let peers: Arc<[Peer]> = (0..shards).map(|_| Peer::default()).collect();
     let mut buses: Vec<Bus<M>> = (0..shards)
         .map(|me| Bus {
             me: ShardId(me as u16),
@@ -90,14 +99,52 @@ impl<M: Send> Bus<M> {
         match &mut self.out[to.index()] {
             Some(sender) => {
                 sender.push(message)?;
-                if !self.posted.contains(&to) {
-                    self.posted.push(to);
-                }
+                self.note_posted(to);
             }
             None if self.own.len() == self.own_max => return Err(message),
             None => self.own.push_back(message),
         }
         Ok(())
+    }
+
+    fn note_posted(&mut self, to: ShardId) {
+        if !self.posted.contains(&to) {
+            self.posted.push(to);
+        }
+    }
+
+    pub(crate) fn load_of(&self, shard: ShardId) -> &Load {
+        &self.peers[shard.index()].load
+    }
+
+    /// Passes a new connection on to the least busy shard. Returns it if that is this shard.
+    pub(crate) fn pass_on(&mut self, arrival: Arrival) -> Option<Arrival> {
+        let shards = (0..self.shards()).map(|index| ShardId(index as u16));
+        let to = shards.min_by_key(|it| (self.load_of(*it).rank(), *it != self.me));
+        let to = to.expect("there is a shard");
+        self.load_of(to).add_connection();
+        if to == self.me {
+            return Some(arrival);
+        }
+        let peer = &self.peers[to.index()];
+        peer.arrivals().push(arrival);
+        peer.has_arrivals.store(true, Ordering::Release);
+        self.note_posted(to);
+        None
+    }
+
+    fn has_arrivals(&self) -> bool {
+        self.peers[self.me.index()].has_arrivals.load(Ordering::Acquire)
+    }
+
+    /// Takes the connections that other shards have passed on.
+    pub(crate) fn take_arrivals(&self) -> Vec<Arrival> {
+        let peer = &self.peers[self.me.index()];
+        // The flag is cleared first, so that any later connection sets it again.
+        match self.has_arrivals() && peer.has_arrivals.swap(false, Ordering::AcqRel) {
+            true => std::mem::take(&mut *peer.arrivals()),
+            false => Vec::new(),
+        }
     }
 
     /// Calls `ring` for each sleeping shard that was sent a message since the last call, at most
@@ -124,7 +171,9 @@ impl<M: Send> Bus<M> {
     }
 
     pub(crate) fn is_empty(&mut self) -> bool {
-        self.own.is_empty() && self.into.iter_mut().flatten().all(Receiver::is_empty)
+        self.own.is_empty()
+            && !self.has_arrivals()
+            && self.into.iter_mut().flatten().all(Receiver::is_empty)
     }
 
     /// Messages that wait to be taken.

@@ -95,9 +95,18 @@ pub struct ShardConfig {
     /// The most threads for [`crate::Core::blocking_unordered`], for all shards together. They
     /// mostly wait for flushes, and a file system completes concurrent flushes together.
     pub unordered_helpers: usize,
+    /// How many disks the shards use. Each of several disks gets helper threads of its own.
+    pub disks: usize,
 }
 
 impl ShardConfig {
+    /// The most threads that may wait in the file operations of one shard, if there are several
+    /// disks. The usual limits are so low that one hanging disk would take all threads.
+    pub(crate) fn file_threads_max(&self) -> Option<usize> {
+        const THREADS_PER_DISK: usize = 512;
+        (self.disks > 1).then_some(self.disks * THREADS_PER_DISK)
+    }
+
     /// The messages that fit into each lane, a power of two.
     pub(crate) fn lane_capacity(&self) -> usize {
         self.lane_messages.min(INBOUND_MESSAGES_MAX / self.shards.next_power_of_two())
@@ -124,6 +133,7 @@ impl Default for ShardConfig {
             lane_messages: 1024,
             registered_bytes_max: 256 << 20,
             unordered_helpers: 16,
+            disks: 1,
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::clock::Clock;
 use crate::config::{ShardConfig, ZeroCopy};
 use crate::conn::{Conn, Conns, Phase, Receiving};
 use crate::fs::File;
-use crate::helper::Helpers;
+use crate::helper::{Helpers, Queue};
 use crate::mailbox::Mailbox;
 use crate::output::Spares;
 use crate::seam::{Ring, Socket};
@@ -23,7 +23,7 @@ use crate::service::{CloseReason, ConnId, ShardId};
 use crate::stats::{self, CoreStats, Counts};
 use crate::tls::channel::Stage;
 use crate::tls::handshakes::Handshakes;
-use crate::uring::Group;
+use crate::uring::{Group, Lent};
 
 /// The size in bytes of a request's first receive, when the rest of the request is likely to go
 /// into a [`Landing`].
@@ -161,6 +161,12 @@ impl<M: Send + 'static> Core<M> {
         self.bus.shards()
     }
 
+    /// The percentage of its time in which a shard has had work lately. It is renewed twice a
+    /// second while that shard takes turns.
+    pub fn busy_percent(&self, shard: ShardId) -> u32 {
+        self.bus.load_of(shard).busy_percent()
+    }
+
     /// When this turn began.
     pub fn now(&self) -> Instant {
         self.clock.now
@@ -194,7 +200,7 @@ impl<M: Send + 'static> Core<M> {
 
     /// The shard's counters. This costs a system call.
     pub fn stats(&self) -> CoreStats {
-        let Counts { turns, turns_busy, messages, wakeups, connections_refused, sent } =
+        let Counts { turns, turns_busy, messages, wakeups, connections_refused, sent, copied } =
             self.counts;
         CoreStats {
             cpu: stats::thread_cpu(),
@@ -207,6 +213,7 @@ impl<M: Send + 'static> Core<M> {
             connections: self.connections(),
             connections_refused,
             sent,
+            copied,
         }
     }
 
@@ -253,6 +260,14 @@ impl<M: Send + 'static> Core<M> {
             found.heads = HEADS_MAX;
             self.stop_receive(conn);
         }
+    }
+
+    /// Keeps a part of the bytes that [`crate::Service::received`] is handling, without a copy.
+    /// Returns `None` if the caller has to copy them: when they do not lie in a receive buffer of
+    /// io_uring, or when too many buffers are lent already.
+    pub fn lend(&mut self, bytes: &[u8]) -> Option<Lent> {
+        let Ring::Uring(ring) = &mut self.ring else { return None };
+        ring.lend(bytes)
     }
 
     /// Pauses receiving. `received` is not called until [`Core::resume`]. Bytes that the kernel
@@ -367,7 +382,7 @@ impl<M: Send + 'static> Core<M> {
     /// Runs a job on a helper thread, after this shard's earlier jobs. The result arrives as a
     /// message from this shard itself. A job must not panic.
     pub fn blocking(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
-        self.helpers.ordered.give(&self.mailbox, job);
+        self.helpers.of(None, Queue::Ordered).give(&self.mailbox, job);
     }
 
     /// Returns a function with which any thread can send this shard one message. The message
@@ -384,13 +399,17 @@ impl<M: Send + 'static> Core<M> {
 
     /// Like [`Core::blocking`], but on the shared thread pool: jobs run concurrently, in any order.
     pub fn blocking_unordered(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
-        self.helpers.unordered.give(&self.mailbox, job);
+        self.helpers.of(None, Queue::Unordered).give(&self.mailbox, job);
     }
 
-    /// Like [`Core::blocking`], but on a thread of low CPU priority. A stop waits only for
-    /// the job that is running, so jobs should be short.
-    pub fn blocking_in_background(&mut self, job: Box<dyn FnOnce() -> M + Send>) {
-        self.helpers.background.give(&self.mailbox, job);
+    /// Like [`Core::blocking`], but on the threads of one of the [disks](ShardConfig::disks).
+    pub fn blocking_on_disk(
+        &mut self,
+        disk: usize,
+        queue: Queue,
+        job: Box<dyn FnOnce() -> M + Send>,
+    ) {
+        self.helpers.of(Some(disk), queue).give(&self.mailbox, job);
     }
 
     /// Sets the time at which [`crate::Service::timer`] is called, replacing any earlier setting.

@@ -24,16 +24,40 @@ const IDLE_THREADS_KEPT: usize = 2;
 
 type Job = Box<dyn FnOnce() + Send>;
 
+/// How a blocking job waits for its turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Queue {
+    /// The job runs after the shard's earlier jobs of this kind.
+    Ordered,
+    /// The job may run at the same time as others.
+    Unordered,
+    /// Like [`Queue::Ordered`], but on a thread of low CPU priority. A stop waits only for the job
+    /// that is running, so such jobs should be short.
+    Background,
+    /// Like [`Queue::Unordered`], but on other threads. It is for the few jobs that clients wait
+    /// for, which must not queue behind jobs that flush.
+    Urgent,
+}
+
 /// The helpers that run the jobs of one shard.
 pub(crate) struct Helpers {
-    /// Runs this shard's jobs in order.
-    pub(crate) ordered: Helper,
-    /// The thread pool that all shards share, which runs jobs in any order.
-    pub(crate) unordered: Helper,
-    /// This shard's thread of low CPU priority.
-    pub(crate) background: Helper,
+    /// A helper for each [`Queue`]. The first group serves everything but the disks. If there are
+    /// several disks, a group for each follows, so that one which hangs holds up no other job.
+    pub(crate) groups: Vec<[Helper; 4]>,
     /// Computes this shard's TLS handshakes.
     pub(crate) handshakes: Helper,
+}
+
+impl Helpers {
+    /// How many groups a shard with this many disks has.
+    pub(crate) fn group_count(disks: usize) -> usize {
+        if disks > 1 { 1 + disks } else { 1 }
+    }
+
+    pub(crate) fn of(&self, disk: Option<usize>, queue: Queue) -> &Helper {
+        let group = disk.filter(|_| self.groups.len() > 1).map_or(0, |disk| 1 + disk);
+        &self.groups[group][queue as usize]
+    }
 }
 
 /// Runs blocking jobs for one shard.

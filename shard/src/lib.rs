@@ -33,6 +33,7 @@ mod host_glommio;
 mod idle;
 #[allow(unsafe_code)]
 pub mod lane;
+mod load;
 mod mailbox;
 pub mod net;
 mod output;
@@ -59,7 +60,9 @@ use host_absent as host_glommio;
 
 pub use config::{Backend, Host, ShardConfig, ZeroCopy};
 pub use core::{Core, Pipe};
+pub use helper::Queue;
 pub use service::{CloseReason, ConnId, Service, ShardId};
 pub use start::{Handle, Remote, StartError, run};
 pub use stats::{CoreStats, SentBytes};
 pub use stream::Stream;
+pub use uring::Lent;

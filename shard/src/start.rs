@@ -208,23 +208,30 @@ where
     let mailboxes = (0..config.shards).map(|_| Mailbox::new().map(Arc::new));
     let mailboxes: Arc<[_]> = mailboxes.collect::<Result<Vec<_>, _>>().map_err(first_shard)?.into();
     let pool = |name, threads, prepare| Threads::start(name, threads, prepare).map_err(first_shard);
-    let ordered = pool("ringlog-ordered", config.shards, || {})?;
-    let unordered = pool("ringlog-help", config.unordered_helpers.max(1), || {})?;
-    let low_priority = pool("ringlog-back", config.shards, run_in_background)?;
+    let group = |_| {
+        Ok([
+            pool("ringlog-ordered", config.shards, || {})?,
+            pool("ringlog-help", config.unordered_helpers.max(1), || {})?,
+            pool("ringlog-back", config.shards, run_in_background)?,
+            pool("ringlog-urgent", config.unordered_helpers.max(1), || {})?,
+        ])
+    };
+    let groups: Vec<_> =
+        (0..Helpers::group_count(config.disks)).map(group).collect::<Result<_, _>>()?;
     let for_tls = pool("ringlog-tls", config.shards, run_in_background)?;
-    let file_threads = (backend == Backend::Epoll).then(|| FileThreads::start(config.shards));
+    let file_threads = (backend == Backend::Epoll).then(|| FileThreads::start(config));
     let file_threads = file_threads.transpose().map_err(first_shard)?;
     let (told, reports) = channel();
     let (mut threads, mut gates) = (Vec::new(), Vec::new());
     for bus in bus::connect::<S::Message>(config.shards, config.lane_capacity()) {
         let id = bus.me();
         let mailbox = mailboxes[id.index()].clone();
-        let helpers = Helpers {
-            ordered: Helper::ordered(&ordered),
-            unordered: Helper::Unordered(unordered.clone()),
-            background: Helper::ordered(&low_priority),
-            handshakes: Helper::ordered(&for_tls),
+        let group = |[ordered, unordered, background, urgent]: &[Arc<Threads>; 4]| {
+            let [unordered, urgent] = [unordered, urgent].map(|it| Helper::Unordered(it.clone()));
+            [Helper::ordered(ordered), unordered, Helper::ordered(background), urgent]
         };
+        let groups = groups.iter().map(group).collect();
+        let helpers = Helpers { groups, handshakes: Helper::ordered(&for_tls) };
         let listening = std::mem::take(&mut listening[id.index()]);
         let (config, file_threads) = (config.clone(), file_threads.clone());
         let setup = ShardSetup { id, config, bus, mailbox, helpers, file_threads, listening };
@@ -383,6 +390,7 @@ fn furnish<M: Send + 'static>(setup: ShardSetup<M>) -> Result<Core<M>, StartErro
     } else {
         let refused = |error| StartError::NoIoUring(probe::ring(Err(error)));
         let mut ring = Ring::new(sizes).map_err(refused)?;
+        config.file_threads_max().into_iter().for_each(|count| ring.allow_workers(count));
         ring.register_pool(&pool, config.registered_bytes_max);
         (ring.duplicate_descriptor(), seam::Ring::Uring(ring))
     };

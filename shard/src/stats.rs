@@ -28,6 +28,8 @@ pub(crate) struct Counts {
     pub(crate) connections_refused: u64,
     /// The bytes of all finished sends.
     pub(crate) sent: SentBytes,
+    /// Received bytes that were copied before the service got them.
+    pub(crate) copied: u64,
 }
 
 /// A shard's figures, as [`crate::Core::stats`] gives them.
@@ -53,6 +55,9 @@ pub struct CoreStats {
     pub connections_refused: u64,
     /// The bytes of all finished sends.
     pub sent: SentBytes,
+    /// Received bytes that were copied before the service got them: into a landing, or into the
+    /// buffer of a paused connection.
+    pub copied: u64,
 }
 
 /// Processor time of the calling thread.

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use crate::buf::Landing;
 use crate::conn::{Conn, Conns, Phase, Receiving};
 use crate::core::Core;
+use crate::load::Meter;
 use crate::seam::{self, Buffer, Ring, Socket};
 use crate::secure::{self, Plaintext};
 use crate::service::{CloseReason, ConnId, Service, ShardId};
@@ -52,11 +53,13 @@ pub(crate) struct Shard<S: Service> {
     resume_accept_at: Option<Instant>,
     refused: u64,
     refusal_logged: Option<Instant>,
+    meter: Meter,
 }
 
 impl<S: Service> Shard<S> {
     pub(crate) fn new(service: S, core: Core<S::Message>) -> Shard<S> {
         Shard {
+            meter: Meter::new(seam::now()),
             service,
             core,
             raw: Vec::new(),
@@ -90,7 +93,13 @@ impl<S: Service> Shard<S> {
     /// One turn.
     pub(crate) fn turn(&mut self) -> io::Result<Turn> {
         self.core.clock.tick();
+        let Core { bus, conns, clock, .. } = &self.core;
+        self.meter.begin_turn(clock.now, bus.load_of(bus.me()), conns.len());
         let mut busy = self.deliver_messages();
+        for (listener, socket) in self.core.bus.take_arrivals() {
+            self.admit(listener, socket);
+            busy = true;
+        }
         busy |= self.completions();
         busy |= secure::finish_steps(self);
         busy |= self.timers();
@@ -115,6 +124,7 @@ impl<S: Service> Shard<S> {
         }
         self.core.counts.turns += 1;
         self.core.counts.turns_busy += u64::from(busy);
+        self.meter.busy_since = busy.then(|| self.core.now());
         Ok(if busy { Turn::Busy } else { Turn::Idle })
     }
 
@@ -288,7 +298,9 @@ impl<S: Service> Shard<S> {
             && found.phase == Phase::Open
             && let Some(landing) = found.landing.as_mut()
         {
-            bytes = &bytes[landing.fill(bytes)..];
+            let copied = landing.fill(bytes);
+            self.core.counts.copied += copied as u64;
+            bytes = &bytes[copied..];
             if landing.missing() > 0 {
                 break;
             }
@@ -418,11 +430,11 @@ impl<S: Service> Shard<S> {
             self.accept_again(listener);
         }
         match result {
-            Ok(socket) if self.core.conns.len() >= self.core.limits.connections_max => {
-                drop(socket);
-                self.refuse("connections_max is reached");
+            Ok(socket) => {
+                if let Some((listener, socket)) = self.core.bus.pass_on((listener, socket)) {
+                    self.admit(listener, socket);
+                }
             }
-            Ok(socket) => self.admit(listener, socket),
             Err(error) if out_of_resources(&error) => {
                 self.paused_listeners.push(listener);
                 self.resume_accept_at = Some(self.core.now() + ACCEPT_BACKOFF);
@@ -440,6 +452,9 @@ impl<S: Service> Shard<S> {
     }
 
     fn admit(&mut self, listener: usize, socket: Socket) {
+        if self.core.conns.len() >= self.core.limits.connections_max {
+            return self.refuse("connections_max is reached");
+        }
         let Some(peer) = socket.peer() else { return };
         let conn = self.core.conns.insert(Conn::new(socket, Phase::Open));
         if self.service.accepted(&mut self.core, conn, listener, peer) {
@@ -561,6 +576,7 @@ impl<S: Service> Plaintext<S> for Shard<S> {
         if found.paused || !found.stash.is_empty() {
             found.stash.extend_from_slice(bytes);
             self.core.stashed += bytes.len();
+            self.core.counts.copied += bytes.len() as u64;
         } else {
             self.service.received(&mut self.core, conn, bytes);
         }

@@ -46,10 +46,10 @@ pub use config::{
     SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, Tiering,
 };
 pub use log::{
-    AbortedPlan, AbortedSearch, AppendError, Appended, Batches, CHECK_STEP_BYTES, Checked, Cut,
-    CutReason, DiskPlan, Expired, Extent, FailedOperation, Failure, IndexPlan, Log, LookBack,
-    OpenBatch, OpenError, Piece, Prefetch, ReadError, ReadPlan, RecoveryHint, RecoveryReport,
-    Refill, Rescue, Resume, SEALED_INDEXES_MAX, SegmentCheck, TimeAnswer, TimePlan, TimeStep,
-    Truncation, Upload, UploadEnd, UploadError, mark_lost_start,
+    AbortedPlan, AbortedSearch, AppendError, Appended, Batches, CHECK_STEP_BYTES, Checked,
+    CopyError, Cut, CutReason, DiskPlan, Expired, Extent, FailedOperation, Failure, IndexPlan, Log,
+    LogCopy, LookBack, OpenBatch, OpenError, Piece, Prefetch, ReadError, ReadPlan, RecoveryHint,
+    RecoveryReport, Refill, Rescue, Resume, SEALED_INDEXES_MAX, SegmentCheck, Stored, TimeAnswer,
+    TimePlan, TimeStep, Truncation, Upload, UploadEnd, UploadError, mark_lost_start,
 };
 pub use ops::*;

@@ -20,6 +20,7 @@ mod append;
 mod behind;
 mod close;
 mod compact;
+mod copy;
 mod failure;
 mod flush;
 mod follow;
@@ -52,6 +53,7 @@ use std::path::{Path, PathBuf};
 
 pub use append::{AppendError, Appended};
 pub use behind::{Extent, Rescue};
+pub use copy::{CopyError, LogCopy, Stored};
 pub use failure::{FailedOperation, Failure};
 pub use gaps::{Refill, mark_lost_start};
 pub use look_back::LookBack;

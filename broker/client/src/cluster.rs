@@ -275,7 +275,15 @@ fn write_problem(bootstrap: &Bootstrap, Broker { id, address, .. }: &Broker) -> 
     let answer: Result<DescribeLogDirsResponse> = Client::connect_to(direct)
         .and_then(|mut it| it.call(&describe_log_dirs::API, &DescribeLogDirsRequest::default()));
     let what = match answer {
-        Ok(it) => format!("cannot write, because {}", Fitness::of_code(it.fitness).problem()?),
+        Ok(it) => match Fitness::of_code(it.fitness).problem() {
+            Some(why) => format!("cannot write, because {why}"),
+            None => {
+                let offline = it.results.iter().filter(|dir| !dir.error_code.is_none());
+                let paths: Vec<_> = offline.map(|dir| dir.log_dir.as_str()).collect();
+                paths.first()?;
+                format!("has log directories that are offline: {}", paths.join(", "))
+            }
+        },
         Err(_) if now() >= began + FITNESS_TIMEOUT => {
             format!("does not answer at {address}. Its disk may be frozen, or a shard stuck")
         }

@@ -4,6 +4,9 @@
 //! arguments have the protocol's defaults, and a caller changes them with `..`.
 
 use ringlog_wire::Uuid;
+use ringlog_wire::api::alter_replica_log_dirs::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
 use ringlog_wire::api::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use ringlog_wire::api::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use ringlog_wire::api::delete_records::{
@@ -74,6 +77,12 @@ pub fn delete_records(
     let partition = |(partition_index, offset)| DeleteRecordsPartition { partition_index, offset };
     let (name, partitions) = (topic.into(), before.into_iter().map(partition).collect());
     DeleteRecordsRequest { topics: vec![DeleteRecordsTopic { name, partitions }], timeout_ms }
+}
+
+/// Asks a broker to move one of its replicas to its log directory `path`.
+pub fn move_replica(topic: &str, index: i32, path: &str) -> AlterReplicaLogDirsRequest {
+    let topics = vec![AlterReplicaLogDirTopic { name: topic.into(), partitions: vec![index] }];
+    AlterReplicaLogDirsRequest { dirs: vec![AlterReplicaLogDir { path: path.into(), topics }] }
 }
 
 /// Asks for the settings `keys`, or for all settings, of the named resources.

@@ -1,6 +1,9 @@
-//! Finds the data directory: `--data-dir`, or Kafka's `log.dirs` or `log.dir`.
+//! Finds the directories: `--data-dir`, or Kafka's `log.dirs`, `log.dir` and `metadata.log.dir`.
 
 use std::path::{Path, PathBuf};
+
+use ringlog_metadata::cluster::directories::{CORDONED, check_cordoned};
+use ringlog_wire::Uuid;
 
 use crate::origin::{Given, Origin, Report};
 use crate::sources::{Sources, overrides};
@@ -8,14 +11,44 @@ use crate::sources::{Sources, overrides};
 const DEFAULT: &str = "./ringlog-data";
 /// A `server.properties` that names no directory means this one.
 const KAFKA_DEFAULT: &str = "/tmp/kafka-logs";
+/// The most log directories. Each costs threads, and file descriptors on every shard.
+const LOG_DIRS_MAX: usize = 64;
 
-const ONE_DIRECTORY_ONLY: &str = "Ringlog has only one log directory. For a new broker, give one \
-    directory, and combine several disks with RAID or LVM. To replace an Apache broker that has \
-    several directories, do not pick one of them: start Ringlog with a new node id and an empty \
-    directory, and move the partitions with kafka-reassign-partitions";
+/// The directories of a node.
+pub(crate) struct Directories {
+    /// The one that has the node's metadata.
+    pub data_dir: PathBuf,
+    pub log_dirs: Vec<PathBuf>,
+    pub lost: Vec<Uuid>,
+    /// Where the log directories were given.
+    pub origin: Option<Origin>,
+}
 
-/// Returns the directory, and the place where it was given.
-pub(crate) fn resolve(sources: &Sources, report: &mut Report) -> (PathBuf, Option<Origin>) {
+pub(crate) fn resolve(sources: &Sources, report: &mut Report) -> Directories {
+    let (log_dirs, origin) = log_dirs(sources, report);
+    let metadata = sources.setting("metadata.log.dir").filter(|it| !it.value.trim().is_empty());
+    let mut data_dir = log_dirs.first().cloned().unwrap_or_default();
+    if let Some(given) = metadata {
+        let path = PathBuf::from(given.value.trim());
+        let same = log_dirs.iter().find(|dir| absolute(dir) == absolute(&path));
+        if same.is_none() {
+            check_apart(&[&log_dirs[..], std::slice::from_ref(&path)].concat(), &given, report);
+        }
+        data_dir = same.cloned().unwrap_or(path);
+    }
+    if let Some(given) = sources.setting(CORDONED) {
+        report.check(given.origin, check_cordoned(&given.value, &log_dirs));
+    }
+    let lost = sources.option("--lost-dirs", sources.flags.lost_dirs.as_ref());
+    let lost = lost.and_then(|given| {
+        let id =
+            |it: &str| it.parse().map_err(|_| format!("expected a directory.id, found {it:?}"));
+        report.check(given.origin.clone(), given.items().map(id).collect())
+    });
+    Directories { data_dir, log_dirs, lost: lost.unwrap_or_default(), origin }
+}
+
+fn log_dirs(sources: &Sources, report: &mut Report) -> (Vec<PathBuf>, Option<Origin>) {
     let (list, single) = (sources.setting("log.dirs"), sources.setting("log.dir"));
     if let (Some(list), Some(single)) = (&list, &single) {
         report.overridden(single, list);
@@ -25,36 +58,55 @@ pub(crate) fn resolve(sources: &Sources, report: &mut Report) -> (PathBuf, Optio
         && let Some(option) = sources.option("--data-dir", Some(path.display()))
         && overrides(&option, setting.as_ref(), report)
     {
-        // A flag that picks one of a broker's directories would leave the others' partitions out.
-        let has_path = |setting: &Given| setting.items().any(|item| Path::new(item) == path);
-        if let Some(setting) = setting.filter(has_path) {
-            only_directory(&setting, report);
-        }
         let is_plain = !option.value.is_empty() && !option.value.contains(',');
-        let path = if is_plain { path.clone() } else { only_directory(&option, report) };
-        return (path, Some(option.origin));
+        let paths = if is_plain { vec![path.clone()] } else { paths_of(&option, report) };
+        // A flag that picks some of a broker's directories would leave the others' partitions out.
+        let is_picked = |item: &str| paths.iter().any(|path| path == Path::new(item));
+        if let Some(it) =
+            setting.filter(|it| it.items().any(is_picked) && !it.items().all(is_picked))
+        {
+            let why =
+                format!("--data-dir names only a part of {:?}. Remove one of the two", it.value);
+            report.problem(&it.origin, why);
+        }
+        return (paths, Some(option.origin));
     }
     match setting {
-        Some(setting) => (only_directory(&setting, report), Some(setting.origin)),
+        Some(setting) => (paths_of(&setting, report), Some(setting.origin)),
         None if sources.has_properties_file => {
             let why =
                 format!("is not set, so the data is kept in Kafka's default, {KAFKA_DEFAULT}");
             report.warn("log.dirs", why);
-            (KAFKA_DEFAULT.into(), None)
+            (vec![KAFKA_DEFAULT.into()], None)
         }
-        None => (DEFAULT.into(), None),
+        None => (vec![DEFAULT.into()], None),
     }
 }
 
-fn only_directory(given: &Given, report: &mut Report) -> PathBuf {
-    let directories: Vec<_> = given.items().collect();
-    match directories.len() {
+fn paths_of(given: &Given, report: &mut Report) -> Vec<PathBuf> {
+    let paths: Vec<PathBuf> = given.items().map(PathBuf::from).collect();
+    match paths.len() {
         0 => report.problem(&given.origin, "expected a directory, found none"),
-        1 => {}
-        count => {
-            let why = format!("{:?} names {count} directories. {ONE_DIRECTORY_ONLY}", given.value);
-            report.problem(&given.origin, why);
-        }
+        1..=LOG_DIRS_MAX => check_apart(&paths, given, report),
+        _ => report.problem(&given.origin, format!("expected at most {LOG_DIRS_MAX} directories")),
     }
-    directories.first().map(PathBuf::from).unwrap_or_default()
+    paths
+}
+
+/// A path as clients see it: absolute, and without a slash at its end.
+pub fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.into()).components().collect()
+}
+
+/// Reports a directory that is given twice, or that lies inside another.
+fn check_apart(paths: &[PathBuf], given: &Given, report: &mut Report) {
+    let mut sorted: Vec<_> = paths.iter().map(|path| absolute(path)).collect();
+    sorted.sort();
+    if let Some([outer, inner]) = sorted.windows(2).find(|it| it[1].starts_with(&it[0])) {
+        let why = match outer == inner {
+            true => format!("{} is given twice", inner.display()),
+            false => format!("{} lies inside {}", inner.display(), outer.display()),
+        };
+        report.problem(&given.origin, why);
+    }
 }

@@ -184,10 +184,14 @@ pub struct Flags {
     /// How this broker exchanges records with other replicas [default: push]
     #[arg(long, env = "RINGLOG_REPLICATION", help_heading = CLUSTER)]
     pub replication: Option<Replication>,
-    /// The directory that holds the data. The broker locks it, so that no other process can use it
-    /// [default: ./ringlog-data]
+    /// The directory that holds the data, or one on each disk with commas between them. The broker
+    /// locks them, so that no other process can use them [default: ./ringlog-data]
     #[arg(long, env = "RINGLOG_DATA_DIR", value_name = "DIR", help_heading = STORAGE)]
     pub data_dir: Option<PathBuf>,
+    /// Give up the directories with these ids, because their disks are lost for good. Their
+    /// replicas begin empty, and fetch what other brokers have
+    #[arg(long, env = "RINGLOG_LOST_DIRS", value_name = "ID,...", help_heading = STORAGE)]
+    pub lost_dirs: Option<String>,
     /// How safely a record must be stored before the broker acknowledges it [default: written]
     #[arg(long, env = "RINGLOG_DURABILITY", help_heading = STORAGE)]
     pub durability: Option<DurabilityFlag>,
@@ -263,6 +267,7 @@ impl Flags {
     pub(crate) fn or(self, weaker: Flags) -> Flags {
         Flags {
             data_dir: self.data_dir.or(weaker.data_dir),
+            lost_dirs: self.lost_dirs.or(weaker.lost_dirs),
             listen: self.listen.or(weaker.listen),
             advertised_host: self.advertised_host.or(weaker.advertised_host),
             advertised_port: self.advertised_port.or(weaker.advertised_port),

@@ -49,6 +49,7 @@ use self::role::{ControllerRole, Role};
 pub use self::sasl::{KeySource, LoginConfig};
 pub use self::sources::{Network, Sources, canonical_host_name};
 pub use self::tier::TierConfig;
+pub use directory::absolute;
 
 /// The most shards that one process may run.
 pub const SHARDS_MAX: usize = 256;
@@ -80,8 +81,12 @@ pub const MEMORY_PER_SHARD_MIN: u64 = 32 << 20;
 /// The broker's configuration, complete and checked.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Root of the data directory.
+    /// The directory that has the node's metadata. Usually it is the first log directory too.
     pub data_dir: PathBuf,
+    /// The directories that have a broker's logs, at least one.
+    pub log_dirs: Vec<PathBuf>,
+    /// The ids of the directories whose disks the operator has given up.
+    pub lost_dirs: Vec<ringlog_wire::Uuid>,
     /// The broker's listeners, at least one. A [`ListenerId`] is a position in this list.
     pub listeners: Vec<Listener>,
     /// The certificates of the listeners that have TLS.
@@ -338,6 +343,22 @@ fn unlisted_controller(
     }
 }
 
+/// The settings that the node was started with, including those that an option stands for.
+fn static_settings(
+    sources: &Sources,
+    defaults: &BrokerDefaults,
+    report: &mut origin::Report,
+) -> BTreeMap<String, String> {
+    let mut statics = defaults.set.clone();
+    let durability = sources.flags.durability.map(DurabilityFlag::name);
+    if let Some(option) = sources.option("--durability", durability)
+        && sources::overrides(&option, sources.setting(DURABILITY).as_ref(), report)
+    {
+        statics.insert(DURABILITY.into(), option.value);
+    }
+    statics
+}
+
 impl Config {
     /// Whether no other node can join this one, because its controller has no listener.
     pub fn is_single_node(&self) -> bool {
@@ -388,31 +409,28 @@ impl Config {
         let (http_listen, console) =
             http::resolve(&sources, &listeners, &cluster.listener, security, &mut report);
         let logins = sasl::resolve(&sources, &listeners, controller.as_ref(), &mut report);
-        let (data_dir, data_dir_origin) = directory::resolve(&sources, &mut report);
+        let directories = directory::resolve(&sources, &mut report);
         let cluster_id = cluster::id(&sources, &mut report);
         let (shards, cpus) = machine.shards(&sources, &mut report);
         let has_kafka_configuration = sources.has_kafka_configuration();
-        let mut statics = defaults.set.clone();
-        let durability = sources.flags.durability.map(DurabilityFlag::name);
-        if let Some(option) = sources.option("--durability", durability)
-            && sources::overrides(&option, sources.setting(DURABILITY).as_ref(), &mut report)
-        {
-            statics.insert(DURABILITY.into(), option.value);
-        }
+        let mut statics = static_settings(&sources, &defaults, &mut report);
         let tier = tier::resolve(&sources, is_broker, &mut statics, &mut report);
         let Sources { flags, mut origins, .. } = sources;
         let memory = machine.memory_per_shard(flags.memory.as_deref(), shards);
         let memory_per_shard = report.check(origins.of("--memory"), memory).unwrap_or_default();
-        let journal = journal_bytes(flags.journal_size.as_deref(), memory_per_shard);
+        let memory_per_dir = memory_per_shard / directories.log_dirs.len().max(1) as u64;
+        let journal = journal_bytes(flags.journal_size.as_deref(), memory_per_dir);
         let journal_bytes = report.check(origins.of("--journal-size"), journal).unwrap_or_default();
         if !report.problems.is_empty() {
             return Err(report.problems.join("\n"));
         }
-        if let Some(origin) = data_dir_origin {
+        if let Some(origin) = directories.origin {
             origins.set("--data-dir", origin);
         }
         Ok(Config {
-            data_dir,
+            data_dir: directories.data_dir,
+            log_dirs: directories.log_dirs,
+            lost_dirs: directories.lost,
             listeners,
             tls,
             logins,
@@ -574,8 +592,8 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
 }
 
 /// The size of one journal. Its records stay in memory too, so the default follows the memory.
-fn journal_bytes(given: Option<&str>, memory_per_shard: u64) -> Result<u64, String> {
-    let bytes = given.map_or(Ok((memory_per_shard / 4).min(256 << 20)), parse_bytes)?;
+fn journal_bytes(given: Option<&str>, memory_per_dir: u64) -> Result<u64, String> {
+    let bytes = given.map_or(Ok((memory_per_dir / 4).min(256 << 20)), parse_bytes)?;
     match bytes == 0 || (64 << 10..=1 << 30).contains(&bytes) {
         true => Ok(bytes.next_multiple_of(ringlog_storage::BLOCK_BYTES)),
         false => Err(format!("expected 0, or 64K to 1G, found {bytes} bytes")),

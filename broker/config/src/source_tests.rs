@@ -100,7 +100,7 @@ fn older_names_count_as_in_kafka() {
 
 #[test]
 fn all_problems_are_reported_at_once_with_their_sources() {
-    let file = "num.partitions=0\nlisteners=TLS://:1\nlog.dirs=a,b\nx=\\u1\nlog.roll.ms=soon\n\
+    let file = "num.partitions=0\nlisteners=TLS://:1\nlog.dirs=a,a\nx=\\u1\nlog.roll.ms=soon\n\
                 log.cleaner.min.compaction.lag.ms=9\nlog.cleaner.max.compaction.lag.ms=5";
     let words = "KAFKA_AUTHORIZER_CLASS_NAME=x --memory=lots --shards=0 --set=a.b=1";
     let error = resolve(file, words).unwrap_err();
@@ -275,15 +275,18 @@ fn a_members_settings_never_start_a_single_node() {
 }
 
 #[test]
-fn several_log_directories_are_refused() {
-    for (file, words, start) in [
-        ("", "--data-dir=a,b", "--data-dir: "),
-        ("", "KAFKA_LOG_DIR=a,b", "KAFKA_LOG_DIR: "),
-        ("log.dirs=/a, /b", "", "server.properties:1: log.dirs: "),
-        ("log.dirs=/a,/b", "--data-dir=/b/", "server.properties:1: log.dirs: "),
+fn log_directories_must_lie_apart_and_be_named_in_full() {
+    for (file, words, start, why) in [
+        ("", "--data-dir=a,./a/", "--data-dir: ", "is given twice"),
+        ("", "KAFKA_LOG_DIR=/a/b,/a", "KAFKA_LOG_DIR: ", "/a/b lies inside /a"),
+        ("log.dirs=/a,/b", "--data-dir=/b/", "server.properties:1: log.dirs: ", "only a part"),
+        ("metadata.log.dir=/a/m", "--data-dir=/a", "server.properties:1: ", "lies inside"),
+        ("cordoned.log.dirs=/c", "--data-dir=/a", "server.properties:1: ", "/c"),
     ] {
-        assert_refused(file, words, start, "kafka-reassign-partitions");
+        assert_refused(file, words, start, why);
     }
+    let config = resolve("log.dirs=/a, /b\nmetadata.log.dir=/b/", "").unwrap();
+    assert_eq!((config.data_dir, config.log_dirs), ("/b".into(), vec!["/a".into(), "/b".into()]));
     assert_eq!(resolve("log.dirs=/a,/b", "--data-dir=/c").unwrap().data_dir, PathBuf::from("/c"));
     assert_eq!(resolve("log.dirs=/a,", "").unwrap().data_dir, PathBuf::from("/a"));
 }

@@ -12,6 +12,7 @@ use std::mem::discriminant;
 use ringlog_metadata::cluster::availability::{PartitionList, Shortage};
 use ringlog_metadata::cluster::fitness::Fitness;
 use ringlog_node::metrics::Snapshot;
+use ringlog_node::metrics::snapshot::LogDirFigures;
 use ringlog_node::offline::Cause;
 use ringlog_node::status::{ControllerOutage, ProcessStatus};
 use ringlog_partition::tier::replica::Problem;
@@ -36,6 +37,10 @@ impl Survey {
         self.shards == 0 && !self.status.controller.as_ref().is_some_and(|it| it.is_alone)
     }
 
+    fn log_dirs(&self) -> &[LogDirFigures] {
+        self.snapshots.first().map_or(&[], |shard| &shard.log_dirs)
+    }
+
     fn any_shard(&self, test: impl Fn(&Snapshot) -> bool) -> bool {
         self.snapshots.iter().any(test)
     }
@@ -56,6 +61,7 @@ const HEALTH_CHECKS: &[Check] = &[
     missing_controller,
     fenced,
     damaged_objects,
+    offline_log_dirs,
     offline_replicas,
     damaged_replicas,
     stalled_tiers,
@@ -71,6 +77,9 @@ const HEALTH_CHECKS: &[Check] = &[
     leaderless_partitions,
     partitions_under_min_isr,
 ];
+
+/// What `/health` mentions without failing, because clients are only slower.
+const WARNINGS: &[Check] = &[saturated_shards];
 
 /// The states in which `/ready` answers 503.
 const READINESS_CHECKS: &[Check] =
@@ -118,7 +127,13 @@ impl Verdict {
 
 /// Whether everything works. A long start is not a problem by itself.
 pub fn health(survey: &Survey) -> Verdict {
-    Verdict::of(survey, HEALTH_CHECKS, if survey.is_starting() { "starting" } else { "healthy" })
+    let word = if survey.is_starting() { "starting" } else { "healthy" };
+    let mut verdict = Verdict::of(survey, HEALTH_CHECKS, word);
+    let warnings: Vec<_> = WARNINGS.iter().flat_map(|check| check(survey)).collect();
+    if !warnings.is_empty() {
+        verdict.body["warnings"] = warnings.into();
+    }
+    verdict
 }
 
 /// Whether this process serves clients, if only with reads.
@@ -148,6 +163,24 @@ fn silent_shards(survey: &Survey) -> Vec<String> {
         )
     };
     silent.map(problem).collect()
+}
+
+fn saturated_shards(survey: &Survey) -> Vec<String> {
+    let lowest = survey.snapshots.iter().map(|it| it.busy_percent).min().unwrap_or(0);
+    let warning = |Snapshot { shard, busy_percent, saturated_by, .. }: &Snapshot| {
+        let named = |(name, records): &(String, i64)| format!("{name} ({records} records/s)");
+        let busiest: Vec<_> = saturated_by.as_ref()?.iter().map(named).collect();
+        let cause = match busiest.is_empty() {
+            true => "Its partitions get no records, so its connections keep it busy.".into(),
+            false => format!("Its busiest partitions are {}.", busiest.join(", ")),
+        };
+        Some(format!(
+            "Shard {shard} is {busy_percent} % busy, while another shard is {lowest} % busy. \
+             {cause} One core serves each partition and each connection, so spread the load over \
+             more of them."
+        ))
+    };
+    survey.snapshots.iter().filter_map(warning).collect()
 }
 
 fn stalled(survey: &Survey) -> Vec<String> {
@@ -289,8 +322,16 @@ fn failing_backups(survey: &Survey) -> Vec<String> {
 }
 
 fn full_disk(survey: &Survey) -> Vec<String> {
-    let text = format!("producers are refused: {}", Cause::DiskFull.advice());
-    problem_if(survey.any_shard(|shard| shard.space.is_full), &text)
+    let advice = Cause::DiskFull.advice();
+    let full = survey.log_dirs().iter().filter(|dir| dir.space.is_full);
+    full.map(|dir| format!("producers are refused: {advice} ({})", dir.path)).collect()
+}
+
+fn offline_log_dirs(survey: &Survey) -> Vec<String> {
+    let problem = |LogDirFigures { path, problem, .. }: &LogDirFigures| {
+        Some(format!("The log directory {path} is offline: {}.", problem.as_ref()?))
+    };
+    survey.log_dirs().iter().filter_map(problem).collect()
 }
 
 fn leaderless_partitions(survey: &Survey) -> Vec<String> {

@@ -104,6 +104,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "controller.quorum.voters", List, "", Static;
     "controller.quota.window.num", Int(1, INT_MAX), "11", Static;
     "controller.quota.window.size.seconds", Int(1, INT_MAX), "1", Static;
+    "cordoned.log.dirs", List, "", Dynamic;
     "default.replication.factor", Int(1, 32_767), "1", Static;
     "delete.topic.enable", Boolean, "true", Static;
     "fetch.max.bytes", Int(1024, INT_MAX), "57671680", Static;
@@ -210,6 +211,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "max.connections.per.ip.overrides", AddressLimits, "", Dynamic;
     "max.incremental.fetch.session.cache.slots", Int(0, INT_MAX), "1000", Static;
     "message.max.bytes", Int(0, INT_MAX), "1048588", Dynamic;
+    "metadata.log.dir", Text, NONE, Static;
     "metadata.log.max.record.bytes.between.snapshots", Long(1, LONG_MAX), "20971520", Static;
     "metadata.log.max.snapshot.interval.ms", Long(0, LONG_MAX), "3600000", Static;
     "metadata.log.segment.bytes", Int(8 << 20, INT_MAX), "1073741824", Static;
@@ -234,6 +236,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "remote.log.manager.fetch.max.bytes.per.second", Long(1, LONG_MAX), LONG_MAX_TEXT, Dynamic;
     "remote.log.manager.task.interval.ms", Long(1, LONG_MAX), "30000", Static;
     "remote.log.storage.system.enable", Boolean, "false", Static;
+    "replica.alter.log.dirs.io.max.bytes.per.second", Long(0, LONG_MAX), LONG_MAX_TEXT, Dynamic;
     "replica.fetch.max.bytes", Int(0, INT_MAX), "1048576", Static;
     "replica.fetch.response.max.bytes", Int(0, INT_MAX), "10485760", Static;
     "replica.fetch.wait.max.ms", Int(1, INT_MAX), "500", Static;

@@ -2,17 +2,18 @@
 //!
 //! The metadata log assigns replicas to nodes, never to shards. The log therefore keeps Kafka's
 //! format, and the number of shards may change between two starts. A node chooses the shard when it
-//! first sees a partition, and keeps that choice in memory.
+//! gets a replica of the partition, and keeps that choice in a table in memory. A partition without
+//! a replica has a provisional shard, which answers requests with errors.
 //!
 //! The partition's number alone cannot decide. Controllers deal partitions to the brokers in turn,
 //! so one of two brokers leads all even partitions, and a remainder would put them on one shard.
 //!
 //! Invariants:
-//! - A partition keeps its shard until its topic is deleted or the process ends.
+//! - A partition that has had a replica keeps its shard until its topic is deleted or the process
+//!   ends. Only that shard knows what the partition has in a journal.
 //! - When a topic is placed, the shards' numbers of its replicas differ by at most 1. So do their
 //!   numbers of preferred leaders, and of the partitions that they take over from a failed broker.
-//! - A hash breaks ties. It spreads topics with one partition, and the replicas that a later
-//!   reassignment brings or leaves.
+//! - The load breaks ties: saturated shards come last, and those with the fewest replicas first.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -28,16 +29,29 @@ pub type Owners = Arc<[usize]>;
 #[derive(Debug)]
 pub struct Placement {
     node_id: i32,
-    shards: usize,
-    topics: Mutex<BTreeMap<Uuid, Owners>>,
+    table: Mutex<Table>,
+}
+
+#[derive(Debug)]
+struct Table {
+    topics: BTreeMap<Uuid, PlacedTopic>,
+    /// For each shard, the partitions that it owns for good.
+    replicas: Vec<usize>,
+}
+
+#[derive(Debug, Default)]
+struct PlacedTopic {
+    owners: Owners,
+    /// For each partition, whether its owner is final.
+    is_final: Vec<bool>,
 }
 
 /// Partitions of one topic that have the same role give this node the same kind of work.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct ReplicaRole {
-    /// This node's position among the replicas, or `None` if it has no replica.
-    position: Option<usize>,
-    preferred_leader: Option<i32>,
+    /// This node's position among the replicas.
+    position: usize,
+    preferred_leader: i32,
 }
 
 impl Placement {
@@ -47,76 +61,85 @@ impl Placement {
     /// If `shards` is 0.
     pub fn new(node_id: i32, shards: usize) -> Placement {
         assert!(shards > 0, "a node has at least one shard");
-        Placement { node_id, shards, topics: Mutex::default() }
+        let table = Table { topics: BTreeMap::new(), replicas: vec![0; shards] };
+        Placement { node_id, table: Mutex::new(table) }
     }
 
-    /// Gives a shard to each partition of `topic` that has none yet. The result is longer than
-    /// `topic` if another thread has already seen more partitions.
-    pub fn place(&self, topic: &TopicImage) -> Owners {
-        let mut topics = self.lock();
-        let owners = topics.entry(topic.id).or_default();
-        if owners.len() < topic.partitions.len() {
-            *owners = self.extend(topic, owners);
+    /// Chooses the shards for the new partitions of `topic`, and for the `changed` ones that have
+    /// got their first replica on this node. The result is longer than `topic` if another thread
+    /// has already seen more partitions.
+    pub fn place<'a>(
+        &self,
+        topic: &TopicImage,
+        changed: impl IntoIterator<Item = &'a i32>,
+        is_saturated: impl Fn(usize) -> bool,
+    ) -> Owners {
+        let Table { topics, replicas } = &mut *self.lock();
+        let placed = topics.entry(topic.id).or_default();
+        let has_arrived = |index: &i32| {
+            placed.is_final.get(*index as usize) == Some(&false)
+                && topic.partitions.get(index).is_some_and(|it| it.replicas.contains(&self.node_id))
+        };
+        if placed.owners.len() < topic.partitions.len() || changed.into_iter().any(has_arrived) {
+            let saturated: Vec<_> = (0..replicas.len()).map(is_saturated).collect();
+            self.extend(topic, placed, replicas, &saturated);
         }
-        Arc::clone(owners)
+        Arc::clone(&placed.owners)
     }
 
     /// The shard that owns a partition, or `None` if the partition is unknown or deleted.
     pub fn shard_of(&self, topic_id: Uuid, index: i32) -> Option<usize> {
-        self.lock().get(&topic_id)?.get(usize::try_from(index).ok()?).copied()
+        self.lock().topics.get(&topic_id)?.owners.get(usize::try_from(index).ok()?).copied()
     }
 
     /// Removes a deleted topic.
     pub fn forget(&self, topic_id: Uuid) {
-        self.lock().remove(&topic_id);
+        let mut table = self.lock();
+        let Some(PlacedTopic { owners, is_final }) = table.topics.remove(&topic_id) else { return };
+        for (shard, is_final) in owners.iter().zip(is_final) {
+            table.replicas[*shard] -= usize::from(is_final);
+        }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Uuid, Owners>> {
-        self.topics.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn extend(&self, topic: &TopicImage, placed: &[usize]) -> Owners {
+    /// Gives each replica of `topic` its final shard.
+    fn extend(
+        &self,
+        topic: &TopicImage,
+        PlacedTopic { owners: published, is_final }: &mut PlacedTopic,
+        replicas: &mut [usize],
+        saturated: &[bool],
+    ) {
+        let (shards, mut owners) = (replicas.len(), published.to_vec());
+        owners.extend((owners.len()..topic.partitions.len()).map(|index| index % shards));
+        is_final.resize(owners.len(), false);
         let mut by_role = BTreeMap::<ReplicaRole, Vec<usize>>::new();
-        let mut replicas = vec![0usize; self.shards];
+        let mut of_topic = vec![0usize; shards];
         for (index, partition) in topic.partitions.values().enumerate() {
-            let position = partition.replicas.iter().position(|id| *id == self.node_id);
-            let preferred_leader = partition.replicas.first().copied();
-            by_role.entry(ReplicaRole { position, preferred_leader }).or_default().push(index);
-            if let (Some(&shard), Some(_)) = (placed.get(index), position) {
-                replicas[shard] += 1;
+            if let Some(position) = partition.replicas.iter().position(|id| *id == self.node_id) {
+                let role = ReplicaRole { position, preferred_leader: partition.replicas[0] };
+                by_role.entry(role).or_default().push(index);
+                of_topic[owners[index]] += usize::from(is_final[index]);
             }
         }
-        let mut owners = placed.to_vec();
-        owners.resize(topic.partitions.len(), 0);
-        for (role, indexes) in by_role {
-            let mut alike = vec![0usize; self.shards];
-            for index in indexes {
-                if index >= placed.len() {
-                    let first = self.hashed_shard(topic.id, index);
-                    let shards = (first..self.shards).chain(0..first);
-                    let emptiest = shards.min_by_key(|&shard| (alike[shard], replicas[shard]));
-                    owners[index] = emptiest.expect("there is a shard");
-                    replicas[owners[index]] += usize::from(role.position.is_some());
+        for indexes in by_role.into_values() {
+            let (old, new): (Vec<_>, Vec<_>) = indexes.into_iter().partition(|it| is_final[*it]);
+            let mut alike = vec![0usize; shards];
+            old.into_iter().for_each(|index| alike[owners[index]] += 1);
+            for index in new {
+                let rank = |&it: &usize| (alike[it], of_topic[it], saturated[it], replicas[it]);
+                let shard = (0..shards).min_by_key(rank).expect("there is a shard");
+                (owners[index], is_final[index]) = (shard, true);
+                for counts in [&mut alike[..], &mut of_topic, replicas] {
+                    counts[shard] += 1;
                 }
-                alike[owners[index]] += 1;
             }
         }
-        owners.into()
+        *published = owners.into();
     }
-
-    fn hashed_shard(&self, topic_id: Uuid, index: usize) -> usize {
-        let bits = u128::from_be_bytes(topic_id.0);
-        let topic = mix((bits >> 64) as u64 ^ mix(bits as u64));
-        (mix(topic.wrapping_add(index as u64)) % self.shards as u64) as usize
-    }
-}
-
-/// A bijection on 64 bits whose every output bit depends on every input bit (the finaliser of
-/// SplitMix64).
-fn mix(word: u64) -> u64 {
-    let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    word ^ (word >> 31)
 }
 
 #[cfg(test)]
@@ -144,10 +167,10 @@ mod tests {
 
     #[test]
     fn leaders_successors_and_replicas_are_even_for_all_counts() {
-        for (brokers, shards) in (1..=8).flat_map(|it| (1..=16).map(move |shards| (it, shards))) {
+        for (brokers, shards) in (1..=8).flat_map(|it| (1..=32).map(move |shards| (it, shards))) {
             for (partitions, factor) in [(7, 1), (48, 1), (48, 2), (50, 3), (256, 3)] {
                 let topic = topic(7, partitions, brokers, factor.min(brokers));
-                let owners = Placement::new(0, shards).place(&topic);
+                let owners = Placement::new(0, shards).place(&topic, &[], |_| false);
                 for positions in [0..1, 1..2, 0..3] {
                     let all = topic.partitions.values().zip(owners.iter().copied());
                     let own = all.filter(|(partition, _)| {
@@ -164,13 +187,13 @@ mod tests {
     fn a_growing_topic_keeps_its_owners_and_stays_even() {
         let (placement, mut before) = (Placement::new(0, 4), Owners::default());
         for partitions in 1..=48 {
-            let owners = placement.place(&topic(7, partitions, 2, 2));
+            let owners = placement.place(&topic(7, partitions, 2, 2), &[], |_| false);
             assert!(owners.starts_with(&before));
             assert!(imbalance(4, owners.iter().copied().step_by(2)) <= 1);
             before = owners;
         }
         let reassigned = topic(7, 48, 3, 1);
-        assert_eq!(placement.place(&reassigned), before);
+        assert_eq!(placement.place(&reassigned, &[0, 3], |_| false), before);
         let found = [-1, 47, 48].map(|index| placement.shard_of(reassigned.id, index));
         assert_eq!(found, [None, Some(before[47]), None]);
         placement.forget(reassigned.id);
@@ -178,19 +201,23 @@ mod tests {
     }
 
     #[test]
-    fn a_reassignment_of_every_second_partition_is_spread() {
-        for node_id in [0, 1] {
-            let owners = Placement::new(node_id, 2).place(&topic(7, 2000, 1, 1));
-            assert!(imbalance(2, owners.iter().copied().step_by(2)) < 150);
+    fn the_replicas_that_a_reassignment_brings_are_even() {
+        let (placement, mut topic) = (Placement::new(1, 2), topic(7, 200, 1, 1));
+        let mut owners = placement.place(&topic, &[], |_| false);
+        for index in (0..200).step_by(2) {
+            let moved = PartitionImage { replicas: vec![1], ..Default::default() };
+            topic.partitions.insert(index, moved);
+            owners = placement.place(&topic, &[index], |_| false);
         }
+        assert_eq!(imbalance(2, owners.iter().copied().step_by(2)), 0);
     }
 
     #[test]
-    fn topics_of_one_partition_spread() {
-        for shards in [2, 3, 8, 12] {
-            let placement = Placement::new(0, shards);
-            let owners = (0..12_000).map(|id| placement.place(&topic(id, 1, 1, 1))[0]);
-            assert!(imbalance(shards, owners) < 12_000 / shards / 6);
-        }
+    fn small_topics_go_to_the_emptiest_shard_that_is_not_saturated() {
+        let placement = Placement::new(0, 3);
+        let place = |id, saturated| placement.place(&topic(id, 1, 1, 1), &[], |it| it == saturated);
+        assert_eq!([1, 2, 3, 4].map(|id| place(id, 0)[0]), [1, 2, 1, 2]);
+        placement.forget(Uuid(2u128.to_be_bytes()));
+        assert_eq!([5, 6, 7].map(|id| place(id, 9)[0]), [0, 0, 2]);
     }
 }

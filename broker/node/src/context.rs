@@ -9,17 +9,19 @@ use ringlog_coordinators::{CoordinatorRequest, txn};
 use ringlog_metadata::cluster::holds::Holds;
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::{Image, TopicPartition};
+use ringlog_partition::slab::Key;
 use ringlog_partition::tier::bucket::{Answer, Request};
 use ringlog_partition::tier::read_cache::{Cache, Limits};
 use ringlog_partition::topics::{Place, Topics};
-use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
+use ringlog_shard::{ConnId, Queue};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::api::outcome::Respond;
 use crate::api::{Reply, ReplyTo, World};
 use crate::disk::caches;
-use crate::disk::scheduler::Class;
+use crate::disk::log_dirs::LogDir;
+use crate::disk::scheduler::{Class, Ticket};
 use crate::disk::state::{DiskState, Queued};
 use crate::event::{Event, Verification};
 use crate::limiter::LogLimiter;
@@ -70,13 +72,14 @@ impl Common {
                 image,
                 topics: Topics::default(),
                 offline,
+                dirs: Arc::clone(&shared.dirs),
                 holds: Arc::new(Holds::before_survey()),
                 stopping: false,
                 audit: Default::default(),
             },
+            logs: Logs::new(shared.dirs.open.len()),
+            disk: DiskState::new(shared.dirs.open.len()),
             shared,
-            logs: Logs::default(),
-            disk: DiskState::default(),
             counters: Counters::default(),
             lines: LogLimiter::default(),
         }
@@ -111,7 +114,12 @@ pub struct Context<'a> {
     pub lines: &'a mut LogLimiter,
 }
 
-impl Context<'_> {
+impl<'a> Context<'a> {
+    /// The log directory of the log in `slot`.
+    pub fn log_dir(&self, slot: Key) -> &'a LogDir {
+        &self.shared.dirs.open[self.logs.dir_of(slot)]
+    }
+
     /// Sends a message to a shard, which may be this one.
     pub fn post(&mut self, to: usize, message: Message) {
         self.outbox.post(self.core, to, message);
@@ -137,26 +145,39 @@ impl Context<'_> {
         self.outbox.to_clients.push_back((conn, ToClient::Close(why)));
     }
 
-    /// Runs `job` on this shard's helper thread, after all earlier jobs.
-    pub fn spawn(&mut self, job: impl FnOnce() -> Completion + Send + 'static) {
-        self.core.blocking(Box::new(|| Message::Completed(Box::new(job()))));
+    /// Runs `job` on a helper thread of the log directory `dir`.
+    pub fn spawn(
+        &mut self,
+        dir: usize,
+        queue: Queue,
+        job: impl FnOnce() -> Completion + Send + 'static,
+    ) {
+        let job = Box::new(|| Message::Completed(Box::new(job())));
+        self.core.blocking_on_disk(self.shared.dirs.open[dir].disk, queue, job);
     }
 
-    /// Runs `job` on any of the process's helper threads.
+    /// Runs a `job` that needs no log directory on any of the process's helper threads.
     pub fn spawn_unordered(&mut self, job: impl FnOnce() -> Completion + Send + 'static) {
         self.core.blocking_unordered(Box::new(|| Message::Completed(Box::new(job()))));
     }
 
     /// Runs a short blocking `job` with the lowest disk and CPU priority. `bytes` estimates how
-    /// much it reads and writes. Jobs run in order, and jobs that have not started when the shard
-    /// stops are dropped.
+    /// much it reads and writes in `dir`. Jobs run in order, and jobs that have not started when
+    /// the shard stops are dropped.
     pub fn run_background(
         &mut self,
+        dir: usize,
         bytes: u64,
         job: impl FnOnce() -> Completion + Send + 'static,
     ) {
         let job = Queued::Background(bytes, Box::new(job));
-        self.disk.scheduler.push(self.core.now(), Class::Background, job);
+        self.disk.dirs[dir].scheduler.push(self.core.now(), Class::Background, job);
+    }
+
+    /// Tells a directory's scheduler that a request has ended after it has moved `bytes`.
+    pub fn end_ticket(&mut self, ticket: Ticket, bytes: u64) {
+        let load = &self.shared.dirs.open[ticket.dir].condition.load;
+        self.disk.dirs[ticket.dir].scheduler.end(self.core.now(), load, ticket, bytes);
     }
 
     /// Sends a request to the bucket, which the broker must have. `then` runs on another thread,
@@ -239,7 +260,22 @@ impl Context<'_> {
         // not fit.
         let wanted = (bytes + MEMORY_RESERVE).min(self.core.pool().budget_bytes() / 2);
         caches::avoid_page_faults(self.core.pool(), self.logs, wanted);
-        self.make_room(wanted)
+        self.make_room(wanted) && !self.has_backlogged_dir()
+    }
+
+    /// The part of the pool that the unwritten records of one log directory may take, in bytes.
+    pub fn memory_per_dir(&mut self) -> u64 {
+        (self.core.pool().budget_bytes() / self.shared.dirs.open.len()) as u64
+    }
+
+    /// Whether producers have to wait for one of several disks. Otherwise a disk that hangs would
+    /// keep all memory. Once that disk is down, its records are refused, and the others go on.
+    fn has_backlogged_dir(&mut self) -> bool {
+        self.shared.dirs.are_several() && {
+            let limit = self.memory_per_dir() / 4 * 3;
+            let mut dirs = self.logs.by_dir.iter().zip(&self.shared.dirs.open);
+            dirs.any(|(sums, dir)| sums.held_bytes > limit && !dir.is_down())
+        }
     }
 
     /// The counters to update for a topic: those of the leader's log if it is open here, otherwise

@@ -12,7 +12,7 @@
 //! | `replication` | both ends of replication, by Fetch or over peer links; repair |
 //! | `publish` | changes of metadata, applied to this shard |
 //! | `change_log` | the log lines about changes of brokers, leaders and in-sync replicas |
-//! | `logs` | opening, checkpointing and closing logs; retention |
+//! | `logs` | opening, checkpointing, moving and closing logs; retention |
 //! | `tier` | uploads to the bucket, and reads from it |
 //! | `disk` | their reads and writes |
 //!
@@ -52,6 +52,7 @@ mod parts;
 mod peers;
 mod publish;
 mod replication;
+mod saturation;
 mod share_message;
 mod shared;
 mod shares;
@@ -82,6 +83,7 @@ use self::context::TICK;
 pub use self::context::random_uuid;
 pub use self::disk::blocking::{BlockingDisk, carry_out};
 pub use self::disk::deleted_dirs::DeletedDirs;
+pub use self::disk::log_dirs::{AbsentDir, Growth, LogDir, LogDirs};
 pub use self::disk::space::DiskSpace;
 pub use self::limiter::LogLimiter;
 pub use self::login_events::record_login;
@@ -90,13 +92,14 @@ pub use self::message::Message;
 pub use self::own_controller::{BrokerMessage, OwnController};
 pub use self::peers::link::{Destination, Link};
 pub use self::peers::resolver::{Dialed, LOOKUP_POLL, Resolver};
-pub use self::shared::{ClosedLog, Growth, Shared};
+pub use self::shared::{ClosedLog, Shared};
 use self::shutdown::Shutdown;
 use crate::clients::Clients;
 use crate::context::{Common, Context};
 use crate::coordinators::Coordinators;
+use crate::logs::lifecycle::Lifecycle;
 use crate::message::ShardCore;
-use crate::parts::Parts;
+use crate::parts::{DiskParts, Parts};
 use crate::publish::Publisher;
 
 /// How often the shard polls for resources that send no signal when they become free: room on the
@@ -108,8 +111,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub struct Startup {
     /// The logs that the shard owns.
     pub logs: Vec<OpenedLog>,
-    /// The shard's empty journals.
-    pub journals: Vec<(journal::Name, File)>,
+    /// The shard's empty journals, each with its log directory.
+    pub journals: Vec<(usize, journal::Name, File)>,
     /// The offsets in the checkpoint files. Only shard 0 gets them.
     pub ends: Vec<(TopicPartition, PartitionEnd)>,
 }
@@ -133,10 +136,12 @@ impl NodeShard {
         startup: Startup,
     ) -> NodeShard {
         let coordinators = Coordinators::new(image.applied.offset);
+        let dirs = shared.dirs.open.len();
+        let (disk, lifecycle) = (DiskParts::new(dirs), Lifecycle::new(dirs));
         NodeShard {
             common: Common::new(shared, shard, image),
             clients: Clients::default(),
-            parts: Parts { coordinators, ..Parts::default() },
+            parts: Parts { coordinators, disk, lifecycle, ..Parts::default() },
             startup,
             shutdown: Shutdown::default(),
             next_tick: None,
@@ -186,11 +191,13 @@ impl Service for NodeShard {
             parts.producers.round_ms = cx.core.steady_ms();
             parts.retention.start(cx);
             parts.tier.upkeep.poll(cx);
-            journals.into_iter().for_each(|(name, file)| parts.disk.journals.open(cx, name, file));
+            for (dir, name, file) in journals {
+                parts.disk.journals.open(cx, dir, name, file);
+            }
             Publisher::start(cx);
             logs.into_iter().for_each(|log| parts.lifecycle.adopt(cx, log));
             if cx.world.shard == 0 {
-                parts.checkpoints.begin(ends);
+                parts.checkpoints.begin(cx, ends);
             }
             parts.deliver_events(cx);
             parts.coordinators.load_opened(cx);
@@ -317,10 +324,10 @@ impl Service for NodeShard {
             tier::downloads::start(cx);
             parts.peers.poll(cx);
             parts.producers.evict_producers(cx);
-            parts.disk.space.poll(cx);
-            cx.outbox.flush(cx.core);
+            parts.disk.spaces.iter_mut().for_each(|space| space.poll(cx));
         });
         let cx = &mut self.common.context(core);
+        cx.outbox.flush(cx.core);
         if cx.world.stopping {
             self.shutdown.try_to_finish(cx, &self.clients, &mut self.parts);
         }

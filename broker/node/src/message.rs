@@ -6,17 +6,18 @@
 //! ignored. The number of such messages in flight is bounded by connections × requests in flight.
 
 use std::io;
-use std::ops::{Deref, Range};
+use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use ringlog_coordinators::group::OffsetsCursor;
 use ringlog_metadata::access::Subject;
 use ringlog_metadata::cluster::holds::Holds;
 use ringlog_metadata::{Delta, Isolation, TopicPartition};
 use ringlog_partition::datadir::PartitionEnd;
+use ringlog_partition::datadir::several::MoveNames;
 use ringlog_partition::fetch_session::FetchSession;
 use ringlog_partition::replica::pusher::LinkId;
 use ringlog_partition::replica::{Acks, IsrChange};
@@ -29,8 +30,8 @@ use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::cleaner::{CleanError, Cleaner, Swap, Traffic};
 use ringlog_storage::{
-    AbortedPlan, AbortedSearch, Checked, DiskError, Log, OpenError, Piece, RecoveryReport, Refill,
-    SegmentCheck, Upload, UploadError,
+    AbortedPlan, AbortedSearch, Checked, CopyError, DiskError, Log, LogCopy, OpenError, Piece,
+    RecoveryReport, Refill, SegmentCheck, Stored, Upload, UploadError,
 };
 use ringlog_wire::api::envelope::EnvelopeRequest;
 use ringlog_wire::error::ErrorCode;
@@ -78,39 +79,9 @@ pub struct ProducePart {
     /// The partition to append to.
     pub to: TopicPartition,
     /// The records as the client sent them.
-    pub records: OnBus,
+    pub records: Bytes,
     /// Whether earlier records were refused because the partition was not known yet.
     pub is_overtaking: bool,
-}
-
-/// Records on their way to another shard. They count against the sending shard's memory until the
-/// receiving shard drops them.
-#[derive(Debug)]
-pub struct OnBus {
-    records: Box<[u8]>,
-    sum: Arc<AtomicUsize>,
-}
-
-impl OnBus {
-    /// Copies `records`, and counts their size in `sum` until the copy is dropped.
-    pub fn new(records: &[u8], sum: &Arc<AtomicUsize>) -> OnBus {
-        sum.fetch_add(records.len(), Ordering::Relaxed);
-        OnBus { records: records.into(), sum: Arc::clone(sum) }
-    }
-}
-
-impl Deref for OnBus {
-    type Target = [u8];
-
-    fn deref(&self) -> &[u8] {
-        &self.records
-    }
-}
-
-impl Drop for OnBus {
-    fn drop(&mut self) {
-        self.sum.fetch_sub(self.records.len(), Ordering::Relaxed);
-    }
 }
 
 /// The result for one partition of a produce request.
@@ -201,8 +172,10 @@ pub struct Answered {
 pub enum AfterCheckpoint {
     /// The given entries of a DeleteRecords request.
     Deletions { request: Key, entries: Vec<u32> },
-    /// The truncation of a follower's log.
-    Truncation(TopicPartition),
+    /// The truncation of a follower's log in this directory.
+    Truncation(usize, TopicPartition),
+    /// The last step of the move of the log that had this slot.
+    Move(Key),
     /// The followers in these slots, which then report these log start offsets to their leaders.
     LogStarts(Vec<(Key, i64)>),
 }
@@ -242,13 +215,14 @@ pub enum LinkMessage {
 /// A message for a shard.
 #[allow(missing_docs, reason = "each variant says what its fields are for")]
 pub enum Message {
-    /// Asks the owner to append records. The owner sends [`Message::Produced`] as each part is
-    /// acknowledged. With acks = 0 it only reports a refusal, with [`Message::UnackedFailed`].
+    /// Asks the owner to append records. The owner answers each part in a
+    /// [`Message::Produced`]. With acks = 0 it only reports a refusal, with
+    /// [`Message::UnackedFailed`].
     Produce(Forwarded),
     /// A part of a produce request with acks = 0 of this connection was refused.
     UnackedFailed { conn: ConnId, error: ErrorCode },
-    /// Answers to [`Message::Produce`].
-    Produced { request: Key, results: Vec<Produced> },
+    /// All answers to [`Message::Produce`] of one turn, each with the key of its request.
+    Produced(Vec<(Key, Produced)>),
     /// Asks the owner to read partitions. The owner answers with [`Message::Fetched`], and later
     /// sends [`Message::Wake`] or [`Message::Moved`] once when a partition has more data.
     Fetch(FetchPart),
@@ -256,8 +230,8 @@ pub enum Message {
     Fetched { request: Key, pass: u32, results: Vec<Fetched> },
     /// A partition that this fetch waits for has more data.
     Wake { request: Key },
-    /// The partitions at these positions of a fetch session have changed.
-    Moved { session: Key, places: Vec<u32> },
+    /// The partitions that have changed in one turn, each as a fetch session and a position in it.
+    Moved(Vec<(Key, u32)>),
     /// A fetch session moves between shards.
     Handover(Box<Handover>),
     /// Something that concerns a share partition.
@@ -295,11 +269,13 @@ pub enum Message {
     Holds(Arc<Holds>),
     /// Recovery points have moved.
     RecoveryPoints(Vec<(TopicPartition, PartitionEnd)>),
-    /// Asks for the reported offsets to be written to the checkpoint files, and for an answer after
-    /// the write.
-    SaveCheckpoints(AfterCheckpoint),
-    /// Whether the checkpoint files were written. This partition's truncation waits for them.
-    CheckpointsSaved(TopicPartition, bool),
+    /// Asks for the reported offsets to be written to the checkpoint files of a log directory, and
+    /// for an answer after the write.
+    SaveCheckpoints(usize, AfterCheckpoint),
+    /// The answer to an [`AfterCheckpoint::Truncation`], with whether the files were written.
+    CheckpointsSaved(usize, TopicPartition, bool),
+    /// The same for an [`AfterCheckpoint::Move`].
+    MovePrepared(Key, bool),
     /// The checkpoint files have the offsets of an [`AfterCheckpoint::LogStarts`].
     LogStartsSaved(Vec<(Key, i64)>),
     /// The controller has refused a leader's proposal.
@@ -333,10 +309,10 @@ pub struct CheckedBatch {
     pub inflated: u64,
 }
 
-/// The result of a job on a helper thread.
+/// The result of a job on a helper thread. A leading `usize` is a log directory.
 pub enum Completion {
     /// A file operation of a log has ended. If it created a segment, the result is the open file.
-    LogOp { token: u64, job: FileJob, result: Result<Option<SegmentFile>, DiskError> },
+    LogOp { dir: usize, token: u64, job: FileJob, result: Result<Option<SegmentFile>, DiskError> },
     /// The result of [`ringlog_storage::Rescue::run`] for the log in this slot.
     Rescued(Key, Result<Result<(), DiskError>, DiskError>),
     /// A background job that has moved about `bytes`.
@@ -368,20 +344,40 @@ pub enum Completion {
     /// The bucket's answer to a download, or `None` if it has no such object.
     Download(Box<Download>, Option<Downloaded>),
     /// An attempt to open a partition's log.
-    LogOpened(TopicPartition, Box<Opened>),
+    LogOpened(usize, TopicPartition, Box<Opened>),
     /// A step in removing the files of deleted segments has ended. The paths are the files that
     /// remain.
-    FilesRemoved(Vec<PathBuf>, io::Result<()>),
+    FilesRemoved(usize, Vec<PathBuf>, io::Result<()>),
     /// A deleted partition's directory was handed over for removal.
-    LogRemoved,
+    LogRemoved(usize),
+    /// A job of a move between two log directories.
+    Move(Box<MoveJob>),
     /// An attempt to close the log of a replica that has become tiered.
-    LogClosed(TopicPartition, Result<(), DiskError>),
+    LogClosed(usize, TopicPartition, Result<(), DiskError>),
     /// The free space has been measured.
-    SpaceMeasured,
+    SpaceMeasured(usize),
     /// An attempt to write the checkpoint files.
-    CheckpointsWritten(io::Result<()>),
-    /// The size of the volume, measured for the request with this key.
-    VolumeMeasured(Key, Answered),
+    CheckpointsWritten(usize, io::Result<()>),
+}
+
+/// The two directories of a log's move, and the names that it uses there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    pub of: TopicPartition,
+    pub source: usize,
+    pub target: usize,
+    pub names: MoveNames,
+}
+
+/// The result of a job of a move.
+pub enum MoveJob {
+    /// A step has ended that has copied from this segment, or has only made the directories.
+    Copied(Route, Option<Stored>, Result<LogCopy, CopyError>),
+    /// The log was closed, or could not be. The inner result says whether its copy replaces it.
+    /// The outer error says whether the log may be opened again without a restart.
+    Switched(Route, Result<Result<(), CopyError>, (DiskError, bool)>),
+    /// What a move has left was handed over for removal.
+    Discarded,
 }
 
 /// The result of a job in a round of a backup.

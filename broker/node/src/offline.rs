@@ -29,6 +29,10 @@ pub enum Cause {
     Stranded,
     /// The directory holds something else than this partition's log.
     BadDirectory,
+    /// The replica is in none of the log directories that could be opened, and may be in another.
+    DirectoryAbsent,
+    /// The replica is new, and no log directory takes logs at the moment.
+    NoDirectory,
     /// A part of the log is, or may come to be, in Apache Kafka's tiered storage.
     Tiered,
 }
@@ -50,7 +54,8 @@ impl Cause {
         }
     }
 
-    fn of_error(error: DiskError) -> Cause {
+    /// The cause of any disk error but that of a flush.
+    pub fn of_error(error: DiskError) -> Cause {
         match error.kind {
             DiskErrorKind::NoSpace => Cause::DiskFull,
             DiskErrorKind::NoDescriptors => Cause::NoDescriptors,
@@ -83,6 +88,14 @@ impl Cause {
             Cause::BadDirectory => {
                 "unusable directory: see the broker's log, repair the directory, then restart the \
                  broker"
+            }
+            Cause::DirectoryAbsent => {
+                "the replica may be in a log directory that is absent: bring that disk back and \
+                 restart the broker, or reassign the replica to another broker"
+            }
+            Cause::NoDirectory => {
+                "no log directory takes new replicas: check the disks, the replica is created by \
+                 itself"
             }
             Cause::Tiered => {
                 "the topic uses tiered storage, and this broker cannot read its remote segments, \

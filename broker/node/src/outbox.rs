@@ -3,13 +3,15 @@
 
 use std::collections::VecDeque;
 
+use ringlog_partition::gather::ByShard;
+use ringlog_partition::slab::Key;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, ShardId};
 
 use crate::api::outcome::Step;
 use crate::api::{Reply, ReplyTo};
 use crate::event::Event;
-use crate::message::{Message, ShardCore};
+use crate::message::{Message, Produced, ShardCore};
 
 /// A connection's next request is not processed while more than this many bytes of replies are
 /// queued for sending or wait for an earlier reply.
@@ -39,6 +41,10 @@ pub struct Outbox {
     pub local: VecDeque<Message>,
     /// Only the first of these requests advances, so that only one large response is being built.
     pub unfinished: VecDeque<Unfinished>,
+    /// The entries of this turn's [`Message::Moved`] for each other shard.
+    pub moved: ByShard<(Key, u32)>,
+    /// The entries of this turn's [`Message::Produced`] for each other shard.
+    pub produced: ByShard<(Key, Produced)>,
     /// Messages that found their lane of the bus full, by shard.
     overflow: Vec<VecDeque<Message>>,
 }
@@ -51,6 +57,8 @@ impl Outbox {
             events: VecDeque::new(),
             local: VecDeque::new(),
             unfinished: VecDeque::new(),
+            moved: ByShard::default(),
+            produced: ByShard::default(),
             overflow: (0..shards).map(|_| VecDeque::new()).collect(),
         }
     }
@@ -66,8 +74,16 @@ impl Outbox {
         }
     }
 
-    /// Moves waiting messages into the lanes that have room again.
+    /// At the end of a turn: sends what was collected for each shard as one message, and moves
+    /// waiting messages into the lanes that have room again.
     pub fn flush(&mut self, core: &mut ShardCore) {
+        // Consumers are woken first, so that an acknowledged record can be read on any connection.
+        for (to, places) in std::mem::take(&mut self.moved).into_groups() {
+            self.post(core, to, Message::Moved(places));
+        }
+        for (to, results) in std::mem::take(&mut self.produced).into_groups() {
+            self.post(core, to, Message::Produced(results));
+        }
         for (to, queue) in self.overflow.iter_mut().enumerate() {
             while let Some(message) = queue.pop_front() {
                 if let Err(message) = core.post(ShardId(to as u16), message) {

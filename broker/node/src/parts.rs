@@ -9,7 +9,8 @@ use ringlog_coordinators::group::streams::TopicCreation;
 use ringlog_coordinators::share::state::StateResult;
 use ringlog_partition::replica::{Advanced, WaitsFor};
 use ringlog_partition::slab::{Key, Slab};
-use ringlog_shard::buf::{Landing, ReadBuf, Slice};
+use ringlog_shard::Queue;
+use ringlog_shard::buf::{ReadBuf, Slice};
 use ringlog_wire::ErrorCode;
 
 use crate::api;
@@ -28,7 +29,7 @@ use crate::coordinators::share_calls::CREATION;
 use crate::data::fetch::Fetches;
 use crate::data::offsets::OffsetLookups;
 use crate::data::partition_calls::PartitionCalls;
-use crate::data::produce::{Produces, fail_unacked};
+use crate::data::produce::{Landed, Produces, fail_unacked};
 use crate::disk::caches;
 use crate::disk::journal::Journals;
 use crate::disk::read::{ColdRead, ReadFor};
@@ -63,8 +64,17 @@ pub struct DiskParts {
     pub journals: Journals,
     pub writer: DiskWriter,
     pub reader: DiskReader,
-    pub space: SpaceMonitor,
+    /// One for each log directory.
+    pub spaces: Vec<SpaceMonitor>,
     pub pulse: Pulse,
+}
+
+impl DiskParts {
+    /// The components for this many log directories.
+    pub fn new(dirs: usize) -> DiskParts {
+        let spaces = (0..dirs).map(SpaceMonitor::new).collect();
+        DiskParts { journals: Journals::new(dirs), spaces, ..DiskParts::default() }
+    }
 }
 
 /// Who waits for the controller's response to a forwarded request.
@@ -103,15 +113,15 @@ pub struct Parts {
 }
 
 impl Parts {
-    /// Handles a client's request. The reply goes through the outbox, now or later. `landed` holds
-    /// a produce request's records if they were received into a separate chunk, and `grant` is what
-    /// a fetch may read. Returns how many bytes were decompressed.
+    /// Handles a client's request. The reply goes through the outbox, now or later. `landed` is
+    /// the part of a produce request that was received into pool memory, and `grant` is what a
+    /// fetch may read. Returns how many bytes were decompressed.
     pub fn request(
         &mut self,
         cx: &mut Context<'_>,
         row: &Row,
         request: &Request<'_>,
-        landed: Option<Landing>,
+        landed: Option<Landed>,
         grant: Grant,
     ) -> usize {
         let (to, mut decompressed) = (request.reply_to(), 0);
@@ -217,16 +227,16 @@ impl Parts {
                 // Run fetches after all logs, so that one pass covers all partitions that have
                 // changed.
                 self.fetches.run_woken(cx);
-            } else if let Some(next) = cx.disk.scheduler.pop(cx.core.now()) {
-                self.start_queued(cx, next);
+            } else if let Some((dir, next)) = cx.disk.pop_queued(cx.core.now()) {
+                self.start_queued(cx, dir, next);
             } else {
                 break;
             }
         }
     }
 
-    /// Starts what the disk scheduler has chosen.
-    fn start_queued(&mut self, cx: &mut Context<'_>, request: Queued) {
+    /// Starts what the scheduler of a log directory has chosen.
+    fn start_queued(&mut self, cx: &mut Context<'_>, dir: usize, request: Queued) {
         match request {
             Queued::Commit(slot, class) => self.disk.writer.start_commit(cx, slot, class),
             Queued::Read(read) if self.is_wanted(&read.purpose) => {
@@ -234,11 +244,12 @@ impl Parts {
             }
             Queued::Read(_) => {}
             Queued::Background(bytes, job) => {
-                let ticket = cx.disk.scheduler.begin(cx.core.now(), Class::Background, 1);
-                cx.core.blocking_in_background(Box::new(move || {
-                    let done = Completion::Background { ticket, bytes, result: Box::new(job()) };
-                    Message::Completed(Box::new(done))
-                }));
+                let ticket = cx.disk.dirs[dir].scheduler.begin(cx.core.now(), Class::Background, 1);
+                cx.spawn(dir, Queue::Background, move || Completion::Background {
+                    ticket,
+                    bytes,
+                    result: Box::new(job()),
+                });
             }
         }
     }
@@ -292,14 +303,18 @@ impl Parts {
         let Parts { produces, fetches, offsets, partition_calls, coordinators, .. } = self;
         match message {
             Message::Produce(forwarded) => produces.serve_shard(cx, from, forwarded),
-            Message::Produced { request, results } => produces.produced(cx, request, results),
+            Message::Produced(results) => {
+                results.into_iter().for_each(|(key, result)| produces.produced(cx, key, result))
+            }
             Message::UnackedFailed { conn, error } => fail_unacked(cx, conn, error),
             Message::Fetch(part) => fetches.serve_shard(cx, from, part),
             Message::Fetched { request, pass, results } => {
                 fetches.fetched(cx, request, pass, results);
             }
             Message::Wake { request } => fetches.wake_fetch(cx, request),
-            Message::Moved { session, places } => fetches.session_moved(cx, session, &places),
+            Message::Moved(places) => {
+                places.into_iter().for_each(|(key, place)| fetches.session_moved(cx, key, place))
+            }
             Message::Handover(message) => fetches.hand_over(cx, from, *message),
             Message::Share(message) => self.shares.message(cx, fetches, from, *message),
             Message::Link(link, LinkMessage::Report(report, _)) => {
@@ -363,9 +378,10 @@ impl Parts {
                 None => {}
             },
             Message::IsrChangeRefused(of, change) => upkeep::isr_change_refused(cx, of, &change),
-            Message::CheckpointsSaved(of, is_saved) => {
-                lifecycle.checkpoints_saved(cx, of, is_saved)
+            Message::CheckpointsSaved(dir, of, is_saved) => {
+                lifecycle.checkpoints_saved(cx, dir, of, is_saved)
             }
+            Message::MovePrepared(slot, is_saved) => lifecycle.move_prepared(cx, slot, is_saved),
             Message::Delta(delta) => {
                 self.publisher.apply(cx, &delta, lifecycle, &mut self.checkpoints, coordinators);
                 self.peers.brokers_changed(cx);
@@ -384,8 +400,8 @@ impl Parts {
             }
             Message::Holds(holds) => Publisher::apply_holds(cx, holds),
             Message::LogStartsSaved(starts) => self.peers.log_starts_saved(cx, starts),
-            Message::RecoveryPoints(ends) => self.checkpoints.reported(ends),
-            Message::SaveCheckpoints(of) => self.checkpoints.save(cx, from, of),
+            Message::RecoveryPoints(ends) => self.checkpoints.reported(cx, ends),
+            Message::SaveCheckpoints(dir, of) => self.checkpoints.save(cx, from, dir, of),
             Message::Completed(completion) => self.completed(cx, *completion),
             _ => unreachable!("the caller or the whole node takes the others"),
         }
@@ -393,8 +409,8 @@ impl Parts {
 
     fn completed(&mut self, cx: &mut Context<'_>, completion: Completion) {
         match completion {
-            Completion::LogOp { token, job, result } => {
-                self.disk.writer.blocking_done(cx, token, job, result);
+            Completion::LogOp { dir, token, job, result } => {
+                self.disk.writer.blocking_done(cx, (dir, token), job, result);
             }
             Completion::Checked(key, wrapped, Ok(())) => {
                 let shard = cx.world.shard;
@@ -408,7 +424,7 @@ impl Parts {
             Completion::BatchChecked(checked) => self.produces.batch_checked(cx, checked),
             Completion::Rescued(slot, result) => self.lifecycle.rescued(cx, slot, result.ok()),
             Completion::Background { ticket, bytes, result } => {
-                cx.disk.scheduler.end(cx.core.now(), &cx.shared.volume_load, ticket, bytes);
+                cx.end_ticket(ticket, bytes);
                 self.completed(cx, *result);
             }
             Completion::Read(read, result) => {
@@ -426,15 +442,13 @@ impl Parts {
             Completion::Tier(slot, job) => self.tier.replicas.job_done(cx, slot, job),
             Completion::Download(download, result) => downloads::answered(cx, download, result),
             Completion::Repair(check, job) => self.replication.repairs.job_done(cx, check, job),
-            Completion::LogOpened(of, opened) => self.lifecycle.log_opened(cx, of, *opened),
-            Completion::FilesRemoved(paths, result) => self.retention.removed(cx, paths, result),
-            Completion::LogRemoved => self.lifecycle.log_removed(),
-            Completion::LogClosed(of, result) => self.lifecycle.log_closed(of, result.is_ok()),
-            Completion::SpaceMeasured => self.disk.space.measured(),
-            Completion::CheckpointsWritten(result) => self.checkpoints.written(cx, result),
-            Completion::VolumeMeasured(key, answer) => {
-                self.partition_calls.answered(cx, &mut self.coordinators, key, [answer]);
-            }
+            Completion::LogOpened(dir, of, it) => self.lifecycle.log_opened(cx, dir, of, *it),
+            Completion::FilesRemoved(dir, paths, it) => self.retention.removed(cx, dir, paths, it),
+            Completion::LogRemoved(dir) => self.lifecycle.log_removed(dir),
+            Completion::Move(job) => self.lifecycle.move_job_done(cx, *job),
+            Completion::LogClosed(dir, of, it) => self.lifecycle.log_closed(dir, of, it.is_ok()),
+            Completion::SpaceMeasured(dir) => self.disk.spaces[dir].measured(),
+            Completion::CheckpointsWritten(dir, it) => self.checkpoints.written(cx, dir, it),
         }
     }
 
@@ -448,9 +462,9 @@ impl Parts {
     ) {
         match cx.disk.in_flight.remove(Key::from_u64(token)) {
             Some(DiskWork::Log(op)) => self.disk.writer.ring_done(cx, op, result),
-            Some(DiskWork::Journal(begun, ticket)) => {
+            Some(DiskWork::Journal(kind, begun, ticket)) => {
                 note_end(cx, begun, Some(ticket), &result);
-                self.disk.journals.disk_done(cx, begun.kind, result.map(drop));
+                self.disk.journals.disk_done(cx, (ticket.dir, kind), begun.kind, result.map(drop));
             }
             Some(DiskWork::Read { by, ticket, begun }) => {
                 note_end(cx, begun, Some(ticket), &result);
@@ -614,7 +628,11 @@ impl Parts {
             self.coordinator_calls.share_state.deadline(),
             downloads::deadline(cx),
         ];
-        let disk = [cx.disk.scheduler.deadline(cx.core.now()), self.disk.journals.deadline(cx)];
+        let disk = [
+            cx.disk.deadline(cx.core.now()),
+            self.disk.journals.deadline(cx),
+            self.lifecycle.moves_deadline(),
+        ];
         requests.into_iter().chain(disk).flatten().chain(self.cleaner.deadline(cx)).min()
     }
 
@@ -635,18 +653,20 @@ impl Parts {
         self.coordinators.timer(cx);
         self.coordinator_calls.share_state.timer(cx, |it| self.coordinators.has_abandoned(it));
         self.cleaner.resume(cx);
+        self.lifecycle.resume_moves(cx);
     }
 
     /// Housekeeping, once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.produces.expire(cx);
+        self.produces.saturation.tick(cx);
         self.offsets.tick(cx);
         self.shares.partitions.tick(cx);
         self.partition_calls.tick(cx, &mut self.coordinators);
         upkeep::tick(cx);
         self.replication.links.tick(cx);
         self.replication.repairs.tick(cx);
-        self.disk.space.tick(cx);
+        self.disk.spaces.iter_mut().for_each(|space| space.tick(cx));
         self.disk.pulse.tick(cx);
         self.tier.upkeep.poll(cx);
         self.disk.writer.tick(cx);
@@ -660,7 +680,7 @@ impl Parts {
         self.cleaner.tick(cx);
         self.tier.replicas.tick(cx);
         downloads::tick(cx);
-        self.lifecycle.reopen_failed_logs(cx);
+        self.lifecycle.tick(cx);
         self.lifecycle.outages.tick(cx);
         caches::limit_indexes(cx);
         cx.disk.read_cache.free_segments(|segment| cx.logs.is_retired(segment));

@@ -2,8 +2,10 @@
 //! and removed, and coordinators are told.
 //!
 //! Invariant: a delta counts as applied when every log that it adds is open (or known to be
-//! unusable) and the name of every log that it drops is free.
+//! unusable) and the name of every log that it drops is free. A log directory that is down is not
+//! waited for. It then gets no new log until it has caught up.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringlog_metadata::cluster::holds::Holds;
@@ -20,12 +22,15 @@ use crate::context::Context;
 use crate::coordinators::Coordinators;
 use crate::logs::checkpoints::Checkpoints;
 use crate::logs::lifecycle::Lifecycle;
+use crate::saturation::is_saturated;
 
 /// The shard's progress in applying the latest metadata delta.
 #[derive(Default)]
 pub struct Publisher {
     /// Whether a delta has arrived that is not yet reported as applied.
     is_applying: bool,
+    /// The log directories that were not waited for, and have not caught up.
+    lagging: BTreeSet<usize>,
     /// Logs partition changes. Only shard 0 uses it.
     pub change_log: ChangeLog,
 }
@@ -34,7 +39,7 @@ impl Publisher {
     /// At startup, records which shard owns each partition of every topic.
     pub fn start(cx: &mut Context<'_>) {
         for topic in Arc::clone(&cx.world.image).topics.values() {
-            add_topic(cx, topic);
+            add_topic(cx, topic, &BTreeSet::new());
         }
     }
 
@@ -67,7 +72,7 @@ impl Publisher {
         // `min.insync.replicas`.
         refresh_partitions(cx, delta);
         for (topic, indexes) in delta.changed_topics() {
-            add_topic(cx, topic);
+            add_topic(cx, topic, indexes);
             for &index in indexes {
                 lifecycle.apply_role(cx, TopicPartition { topic: topic.id, index });
             }
@@ -106,7 +111,17 @@ impl Publisher {
         lifecycle: &Lifecycle,
         checkpoints: &Checkpoints,
     ) {
-        if self.is_applying && lifecycle.is_settled() && !checkpoints.names_deleted() {
+        if !self.is_applying && self.lagging.is_empty() {
+            return;
+        }
+        let dirs = &cx.shared.dirs.open;
+        let is_settled =
+            |dir: &usize| lifecycle.is_settled(*dir) && !checkpoints.names_deleted(*dir);
+        self.lagging.extract_if(.., is_settled).for_each(|dir| dirs[dir].set_lagging(false));
+        let unsettled = (0..dirs.len()).filter(|dir| !is_settled(dir));
+        if self.is_applying && unsettled.clone().all(|dir| dirs[dir].is_down()) {
+            let new = unsettled.filter(|dir| self.lagging.insert(*dir));
+            new.for_each(|dir| dirs[dir].set_lagging(true));
             self.is_applying = false;
             cx.shared.cluster.post(MembershipMessage::DeltaApplied);
         }
@@ -129,16 +144,21 @@ fn log_new_problems(cx: &Context<'_>, before: &[String]) {
     }
 }
 
-/// Adds a topic or its new partitions, without logs so far.
-fn add_topic(cx: &mut Context<'_>, topic: &TopicImage) {
-    let owners = cx.shared.cluster.placement.place(topic);
-    let name = TopicName { name: (&*topic.name).into(), id: topic.id };
-    let entry = cx.world.topics.add(Arc::new(name));
-    for &home in owners[..topic.partitions.len()].iter().skip(entry.places.len()) {
-        entry.places.push(match home == cx.world.shard {
-            true => Place::NoReplica,
-            false => Place::OtherShard(home),
-        });
+/// Adds a topic or its new partitions, without logs so far. Of the `changed` partitions, those that
+/// get their first replica here may get another shard.
+fn add_topic(cx: &mut Context<'_>, topic: &TopicImage, changed: &BTreeSet<i32>) {
+    let owners = cx.shared.cluster.placement.place(topic, changed, |it| is_saturated(cx, it));
+    let (name, shard) = (TopicName { name: (&*topic.name).into(), id: topic.id }, cx.world.shard);
+    let places = &mut cx.world.topics.add(Arc::new(name)).places;
+    let place = |index: usize| match owners[index] {
+        owner if owner == shard => Place::NoReplica,
+        owner => Place::OtherShard(owner),
+    };
+    places.extend((places.len()..topic.partitions.len()).map(place));
+    for index in changed.iter().map(|index| *index as usize) {
+        if matches!(places.get(index), Some(Place::NoReplica | Place::OtherShard(_))) {
+            places[index] = place(index);
+        }
     }
 }
 

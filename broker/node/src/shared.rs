@@ -9,14 +9,11 @@ use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::throttle::Throttle;
 use ringlog_metadata::quota::Buckets;
 use ringlog_partition::datadir::PartitionEnd;
-use ringlog_shard::fs::{DataDir, Volume};
 use ringlog_storage::producer::ProducerHistory;
 
 use crate::cluster::handle::Cluster;
 use crate::connections::Connections;
-use crate::disk::deleted_dirs::DeletedDirs;
-use crate::disk::scheduler::VolumeLoad;
-use crate::disk::space::DiskSpace;
+use crate::disk::log_dirs::LogDirs;
 use crate::metrics::bucket::BucketTraffic;
 use crate::offline::Offline;
 use crate::status::SharedStatus;
@@ -29,13 +26,8 @@ pub struct Shared {
     pub cluster: Arc<Cluster>,
     /// What `/health` and `/metrics` show beside the shards' own figures.
     pub status: Arc<SharedStatus>,
-    /// The data directory.
-    pub data: DataDir,
-    /// The volume of the data directory. It is opened before the first write, so that flushing it
-    /// reports every write-back error since then.
-    pub volume: Arc<Volume>,
-    /// How segments grow on its file system.
-    pub growth: Growth,
+    /// The log directories.
+    pub dirs: Arc<LogDirs>,
     /// The connections of all shards, and their limits.
     pub connections: Connections,
     /// The use of quotas. A connection keeps its buckets, and records its use without this lock.
@@ -46,17 +38,11 @@ pub struct Shared {
     pub short_shards: AtomicUsize,
     /// How many shards are in a round of compaction.
     pub cleaning_shards: AtomicUsize,
-    /// The latency of the volume.
-    pub volume_load: VolumeLoad,
     /// The partitions that take no writes.
     pub offline: Arc<Offline>,
     /// How many shards may still forward records to other shards. A shutdown waits for this to
     /// reach 0.
     pub answering: AtomicUsize,
-    /// The free space of the volume.
-    pub space: Arc<DiskSpace>,
-    /// Removes the directories of deleted partitions.
-    pub deleted_dirs: Arc<DeletedDirs>,
     /// The state of tiered storage.
     pub tier: SharedTier,
     /// The share sessions. A connection keeps its session, and uses it without the table's lock.
@@ -120,6 +106,8 @@ impl SharedTier {
 /// One log that was closed, or could not be.
 #[derive(Clone, Debug)]
 pub struct ClosedLog {
+    /// The partition.
+    pub of: TopicPartition,
     /// The offsets to write to the checkpoint files.
     pub end: PartitionEnd,
     /// Whether everything is on disk as a clean stop leaves it.
@@ -127,17 +115,5 @@ pub struct ClosedLog {
     /// Whether acknowledged records of the log are only in a journal.
     pub needs_journal: bool,
     /// The producer history that the log's producer snapshot does not contain.
-    pub history: Option<(TopicPartition, ProducerHistory)>,
-}
-
-/// How the file of a segment grows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Growth {
-    /// `fallocate` reserves space ahead of the writes.
-    Allocated,
-    /// The file system lacks `fallocate`, so the file's size is set ahead of the writes.
-    Resized,
-    /// The writes extend the file. This is for tmpfs, where `fallocate` saves no later work, and
-    /// blocks all writes to the file while it allocates each page.
-    ByWrites,
+    pub history: Option<ProducerHistory>,
 }

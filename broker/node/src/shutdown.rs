@@ -61,9 +61,10 @@ impl Shutdown {
             let writes = |it: &Hosted| it.waits_to_write.contains(&true) || it.is_being_rescued;
             cx.logs.get(slot).is_some_and(|it| writes(it) || !it.partition.is_quiet())
         };
-        let idle =
-            cx.logs.dirty().is_empty() && parts.lifecycle.is_settled() && !cx.logs.keys().any(busy);
-        if parts.produces.is_empty() {
+        let is_settled = (0..cx.disk.dirs.len()).all(|dir| parts.lifecycle.is_settled(dir));
+        let is_settled = is_settled && !parts.lifecycle.has_unclosed_logs();
+        let idle = cx.logs.dirty().is_empty() && is_settled && !cx.logs.keys().any(busy);
+        if parts.produces.is_empty() && !parts.lifecycle.is_switching() {
             self.note_answered(cx);
         }
         // Send pending responses first, because a lost acknowledgement costs the client a retry.
@@ -81,10 +82,12 @@ impl Shutdown {
             return;
         }
         self.is_done = true;
-        let slots: Vec<_> = cx.logs.keys().collect();
-        let logs = slots.into_iter().filter_map(|slot| cx.logs.remove(slot)).collect();
-        let mut closed = close_logs(cx.shared, logs);
-        closed.extend(parts.lifecycle.unopened_logs(cx));
+        let mut closed = parts.lifecycle.unopened_logs(cx);
+        for (dir, log_dir) in cx.shared.dirs.open.iter().enumerate() {
+            let slots: Vec<_> = cx.logs.keys().filter(|it| cx.logs.dir_of(*it) == dir).collect();
+            let logs = slots.into_iter().filter_map(|slot| cx.logs.remove(slot)).collect();
+            closed.extend(close_logs(log_dir, logs));
+        }
         cx.shared.closed.lock().expect("no shard panics while it holds this").push(closed);
         cx.core.stop();
     }

@@ -32,8 +32,7 @@ pub fn snapshot(
     parts: &mut Parts,
     detail: Detail,
 ) -> Snapshot {
-    let (mut logs_opening, mut logs_failed) = (0, 0);
-    let (mut logs_lost, mut logs_open) = (0, 0);
+    let [mut logs_opening, mut logs_failed, mut logs_lost, mut logs_open] = [0; 4];
     for id in cx.world.topics.ids() {
         let Some(topic) = cx.world.topics.with_id(id) else { continue };
         for place in &topic.places {
@@ -88,9 +87,11 @@ pub fn snapshot(
         stalled_shares: parts.shares.partitions.stalled(),
         has_internal_error: cx.counters.internal_errors.is_recent(cx.core.steady_ms()),
         lacks_journal: cx.shared.config.journal_bytes > 0 && !parts.disk.journals.is_sound(),
+        busy_percent: cx.core.busy_percent(cx.core.shard()),
+        saturated_by: parts.produces.saturation.busiest_partitions(),
         unavailable,
         configuration_problems: cx.world.configuration_problems(),
-        space: cx.shared.space.figures(),
+        log_dirs: cx.shared.dirs.figures(),
         damaged_objects: damaged_objects(cx),
         figures,
     }
@@ -148,6 +149,7 @@ fn figures(
     let counters = &cx.counters;
     let mut figures = Figures {
         core: cx.core.stats(),
+        copied: counters.copied,
         apis: counters.apis.clone(),
         errors: counters.errors.clone(),
         disk: counters.disk.to_vec(),
@@ -240,13 +242,14 @@ fn memory(
     let reading = cx.core.pool().reading_bytes() as u64;
     let reading_budget = budget / READING_SHARE as u64;
     let (downloads, downloads_budget) = cx.downloads.memory();
+    let journal_bytes = cx.shared.dirs.open.iter().map(|dir| dir.journal_bytes).max();
     vec![
         share("frames", clients.input_held(cx) as u64, clients.input_budget(cx) as u64),
         clients.output_memory(cx),
         parts.produces.slow_memory(),
         share("chunks", used, budget),
         share("tail_cache", cached, budget),
-        share("journal", parts.disk.journals.used_bytes(), cx.shared.config.journal_bytes),
+        share("journal", parts.disk.journals.used_bytes(), journal_bytes.unwrap_or(0)),
         share("read_cache", cx.disk.read_cache.memory_bytes() as u64, reading_budget),
         share(
             "indexes",

@@ -7,6 +7,7 @@
 //! ringlog.properties      format.version=1
 //!                         state=formatting | ready       first and last write of formatting
 //!                         state=restoring                `ringlog restore` has not ended
+//! ringlog.directories     if the broker has several directories, their ids: [`several`]
 //! ringlog.journal*        unless the broker has stopped cleanly: `ringlog_storage::journal`
 //! ringlog.producers       what a clean stop knew of idempotent producers beyond Kafka's snapshots
 //! ringlog.reserve         no content: disk space to give up when the volume is full
@@ -23,8 +24,10 @@
 //! This module does no I/O. The caller lists and reads files, and runs the [`Step`]s in order,
 //! making each durable (file and directory) before the next.
 
+pub mod homes;
 mod member;
 mod restore;
+pub mod several;
 mod start;
 mod stop;
 pub mod takeover;
@@ -229,7 +232,8 @@ impl DataDirError {
             }
             DataDirError::UnfinishedMove { name } => format!(
                 "the directory {name} is a replica that Apache Kafka was moving between two \
-                 log.dirs. Start Apache Kafka again, and let it finish the move"
+                 log.dirs, and may be its only copy. Start Apache Kafka again, and let it finish \
+                 the move"
             ),
             DataDirError::Foreign { names } => format!(
                 "the data directory is neither empty nor Ringlog's (it has {}): choose another \
@@ -318,6 +322,19 @@ pub fn classify(entries: &[Entry], ours: Option<&[u8]>, user: User) -> Result<Ki
             Err(damaged(RINGLOG_PROPERTIES, why))
         }
     }
+}
+
+/// Classifies a directory that only holds logs, beside the one that has the broker's metadata.
+///
+/// # Errors
+/// The directory must not be used or modified.
+pub fn classify_further(entries: &[Entry]) -> Result<Kind, DataDirError> {
+    if has(entries, META_PROPERTIES) {
+        return Ok(Kind::Ours);
+    }
+    let first_write = format!("{META_PROPERTIES}{TMP_SUFFIX}");
+    let names = unexpected_entries(entries, &[LOCK, LOST_AND_FOUND, &first_write]);
+    if names.is_empty() { Ok(Kind::Blank) } else { Err(DataDirError::Foreign { names }) }
 }
 
 fn has(entries: &[Entry], name: &str) -> bool {

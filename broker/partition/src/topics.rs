@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use ringlog_metadata::names::TOPIC_NAME_BYTES_MAX;
-use ringlog_wire::Uuid;
+use ringlog_wire::{ErrorCode, Uuid};
 use rustc_hash::FxHashMap;
 
 use crate::replica::TopicName;
@@ -28,6 +28,20 @@ pub enum Place {
     NoReplica,
     /// This shard owns the partition, but its log could not be opened.
     Failed,
+}
+
+impl Place {
+    /// Refuses a request of another shard for a partition that this shard does not own. The shards
+    /// can disagree while one of them has not yet learned of a new replica.
+    ///
+    /// # Errors
+    /// NOT_LEADER_OR_FOLLOWER, which clients retry.
+    pub fn if_owned(self) -> Result<Place, ErrorCode> {
+        match self {
+            Place::OtherShard(_) => Err(ErrorCode::NotLeaderOrFollower),
+            place => Ok(place),
+        }
+    }
 }
 
 /// One topic.

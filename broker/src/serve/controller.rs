@@ -25,7 +25,9 @@ use ringlog_shard::{Backend, Handle, Host, ShardConfig, ShardId};
 use ringlog_wire::Uuid;
 
 use super::inspect::{Contents, applicant, inspect};
-use super::{Starting, in_dir, run_steps};
+use super::log_dirs::FurtherDirs;
+use super::steps::run_steps;
+use super::{Starting, in_dir};
 
 /// A thread that has its own ring but no logs, and never spins.
 pub(super) fn thread_config(config: &Config) -> ShardConfig {
@@ -222,7 +224,7 @@ pub(super) fn load(
     config: &Config,
     controller: &ControllerConfig,
     data: &DataDir,
-    contents: &Contents,
+    (contents, further): (&Contents, &FurtherDirs),
 ) -> Result<Loaded, String> {
     let root = &contents.root;
     let loaded = Loaded::read(data, root)?;
@@ -265,7 +267,7 @@ pub(super) fn load(
     let has_grown = quorum.is_dynamic() && !quorum.is_only_voter();
     if config.is_single_node() || config.is_own_quorum() && !has_grown {
         let image = loaded.final_image()?;
-        check_alone(config, &quorum, &image, contents)?;
+        check_alone(config, &quorum, &image, (contents, further))?;
     }
     Ok(loaded)
 }
@@ -275,7 +277,7 @@ fn check_alone(
     config: &Config,
     quorum: &Quorum,
     image: &Image,
-    contents: &Contents,
+    (contents, further): (&Contents, &FurtherDirs),
 ) -> Result<(), String> {
     let has_listener = !config.is_single_node();
     takeover::check_alone(&contents.root, image, quorum.voters(), config.node_id, has_listener)
@@ -286,7 +288,7 @@ fn check_alone(
              a cluster, start it with --join. Nothing was touched"
         ));
     }
-    admission::check(image, &applicant(config, Some(contents)))
+    admission::check(image, &applicant(config, (contents.root.directory, Some(contents)), further))
 }
 
 /// Loads the metadata log of a formatted directory, and starts the controller thread. The broker of
@@ -298,7 +300,8 @@ pub(super) fn run(
     incarnation: Uuid,
 ) -> Result<Owned<ControllerMessage>, String> {
     let (Starting { config, data, status, space, .. }, root) = (starting, &contents.root);
-    let mut loaded = load(config, controller, data, contents).map_err(in_dir(config))?;
+    let mut loaded =
+        load(config, controller, data, (contents, &starting.further)).map_err(in_dir(config))?;
     // The controller writes these records only to a log that has no metadata.
     loaded.initial.extend(first_user(config));
     let mut logins = Logins::new(config, &loaded.initial, Arc::clone(status));

@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use ringlog_config::Config;
 use ringlog_metadata::cluster::admission;
+use ringlog_node::AbsentDir;
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::METADATA_DIR;
 
 use super::inspect::inspect;
+use super::log_dirs::FurtherDirs;
 use super::{in_dir, join, lock_directory};
 
 /// What a start would say.
@@ -39,6 +41,9 @@ fn run_checks(config: &Config, result: &mut DryRun) -> Result<(), String> {
         result.refusals.extend(lock_directory(&data, config).err());
     }
     let contents = inspect(&data, config).map_err(in_dir(config))?;
+    let further = FurtherDirs::inspect(config, &data, contents.as_ref())?;
+    let absent = |AbsentDir { path, problem }: &AbsentDir| format!("{path} is offline: {problem}");
+    result.warnings.extend(further.absent.iter().map(absent));
     result.cluster_id = contents.as_ref().map(|it| it.root.cluster_id.clone());
     result.warnings.extend(contents.iter().flat_map(|it| it.root.warnings.clone()));
     if let Some((own, contents)) = config.controller.as_ref().zip(contents.as_ref()) {
@@ -46,8 +51,8 @@ fn run_checks(config: &Config, result: &mut DryRun) -> Result<(), String> {
         if config.is_own_quorum() && !result.refusals.is_empty() {
             return Ok(());
         }
-        let loaded =
-            super::controller::load(config, own, &data, contents).map_err(in_dir(config))?;
+        let loaded = super::controller::load(config, own, &data, (contents, &further))
+            .map_err(in_dir(config))?;
         let warning =
             |name| format!("{METADATA_DIR}/{name} is damaged, and a start would replace it");
         result.warnings.extend(loaded.repairs.damaged.iter().map(warning));
@@ -61,7 +66,7 @@ fn run_checks(config: &Config, result: &mut DryRun) -> Result<(), String> {
         }
     }
     if config.is_broker && !config.is_own_quorum() {
-        result.warnings.extend(join::dry_run(config, &data, contents.as_ref())?);
+        result.warnings.extend(join::dry_run(config, (&data, &further), contents.as_ref())?);
     }
     Ok(())
 }

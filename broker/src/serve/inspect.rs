@@ -1,7 +1,6 @@
 //! Reads a data directory without changing it, and refuses one that this broker must not use. A
 //! start and `ringlog check` both call [`inspect`], so they come to the same verdict.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
@@ -11,11 +10,15 @@ use ringlog_metadata::cluster::survey::{Answers, SURVEY_FILE};
 use ringlog_metadata::{Image, ids, tiering};
 use ringlog_node::random_uuid;
 use ringlog_partition::datadir;
+use ringlog_partition::datadir::several::{DIRECTORIES, Listed};
 use ringlog_partition::datadir::{
     DataDirError, Found, Kind, OwnedFiles, Root, Step, User, takeover,
 };
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::checkpoint::{clean_shutdown, meta, offsets, quorum};
+use ringlog_wire::Uuid;
+
+use super::log_dirs::FurtherDirs;
 
 /// What a data directory holds that has been formatted.
 pub(super) struct Contents {
@@ -55,7 +58,12 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
     }
     let steps = datadir::controller_steps(ours.as_deref());
     let has_own_log = ours.is_some() && (steps.is_empty() || config.is_own_quorum());
+    // A directory that should not be the first one is refused later, with a better explanation.
+    let listed =
+        read(data, DIRECTORIES)?.and_then(|it| Listed::parse(&it).ok()).unwrap_or_default();
+    let is_other = |it: &Listed| it.id != root.directory && !config.lost_dirs.contains(&it.id);
     let knows_retention = has_own_log
+        || listed.first().is_some_and(is_other)
         || config.has_kafka_configuration
         || takeover::has_explicit_retention(&config.statics);
     match config.user() {
@@ -83,14 +91,23 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
     }))
 }
 
-/// What decides whether the broker may join its cluster with a directory of these `contents`.
-pub(super) fn applicant(config: &Config, contents: Option<&Contents>) -> Applicant {
-    let partitions = contents.iter().flat_map(|it| &it.found.partitions);
+/// What decides whether the broker may join its cluster. Its first directory has the id `first` and
+/// these `contents`.
+pub(super) fn applicant(
+    config: &Config,
+    (first, contents): (Uuid, Option<&Contents>),
+    further: &FurtherDirs,
+) -> Applicant {
+    let found =
+        contents.map(|it| &it.found).into_iter().chain(further.usable.iter().map(|it| &it.found));
+    let partitions = found.flat_map(|it| it.partitions.iter().chain(&it.futures));
     let listener = config.listeners.iter().find(|it| it.name == config.cluster.listener);
-    let new_id = || ids::draw(&mut random_uuid, |_| false);
+    let unavailable =
+        further.missing.iter().map(|it| it.id).chain(config.lost_dirs.iter().copied());
     Applicant {
         node_id: config.node_id,
-        directory: contents.map_or_else(new_id, |it| it.root.directory),
+        directories: further.ids(config, first),
+        unavailable: (!further.listed.is_empty()).then(|| unavailable.collect()),
         listener: config.cluster.listener.clone(),
         protocol: listener.map(|it| it.protocol).unwrap_or_default(),
         is_authorizer_decided: config.is_authorizer_decided(),
@@ -100,9 +117,13 @@ pub(super) fn applicant(config: &Config, contents: Option<&Contents>) -> Applica
     }
 }
 
-/// Reads the files at the root of a formatted directory.
+/// Reads and parses the files at the root of a formatted directory.
 pub(super) fn read_root(data: &DataDir, config: &Config) -> Result<Root, String> {
-    let files = OwnedFiles {
+    parse_root(config, &read_root_files(data)?)
+}
+
+pub(super) fn read_root_files(data: &DataDir) -> Result<OwnedFiles, String> {
+    Ok(OwnedFiles {
         meta: read(data, meta::META_PROPERTIES)?,
         marker: read(data, clean_shutdown::CLEAN_SHUTDOWN)?,
         recovery_points: read(data, offsets::RECOVERY_POINT)?,
@@ -110,28 +131,24 @@ pub(super) fn read_root(data: &DataDir, config: &Config) -> Result<Root, String>
         cleaner_offsets: read(data, offsets::CLEANER_OFFSET)?,
         high_watermarks: read(data, offsets::HIGH_WATERMARK)?,
         quorum_state: read(data, &format!("{}/{}", datadir::METADATA_DIR, quorum::QUORUM_STATE))?,
-    };
-    let spare_id = Some(ids::draw(&mut random_uuid, |_| false));
-    datadir::open(config.node_id, &files, spare_id).map_err(|refusal| refusal.to_string())
+    })
 }
 
-/// The directories of the replicas that have to stay closed, because a part of their log is or may
-/// be in a remote store that this broker cannot read.
-pub(super) fn tiered_replicas(
+pub(super) fn parse_root(config: &Config, files: &OwnedFiles) -> Result<Root, String> {
+    let spare_id = Some(ids::draw(&mut random_uuid, |_| false));
+    datadir::open(config.node_id, files, spare_id).map_err(|refusal| refusal.to_string())
+}
+
+/// Whether a replica has to stay closed, because a part of its log is or may be in a remote store
+/// that this broker cannot read.
+pub(super) fn is_tiered(
     data: &DataDir,
     image: &Image,
-    replicas: &[datadir::LivePartition],
+    replica: &datadir::LivePartition,
     has_bucket: bool,
-) -> Result<BTreeSet<String>, String> {
-    let mut tiered = BTreeSet::new();
-    for replica in replicas {
-        if tiering::is_withheld(image, &replica.topic, has_bucket)
-            || has_remains(data, image, replica)?
-        {
-            tiered.insert(replica.dir.clone());
-        }
-    }
-    Ok(tiered)
+) -> Result<bool, String> {
+    Ok(tiering::is_withheld(image, &replica.topic, has_bucket)
+        || has_remains(data, image, replica)?)
 }
 
 fn has_remains(

@@ -11,7 +11,7 @@ use ringlog_config::Config;
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::cluster::membership::Membership;
 use ringlog_metadata::placement::Placement;
-use ringlog_metadata::{Image, features};
+use ringlog_metadata::{Image, features, ids};
 use ringlog_node::api::topology;
 use ringlog_node::controller::ControllerMessage;
 use ringlog_node::status::{ControllerOutage, SharedStatus};
@@ -20,13 +20,16 @@ use ringlog_node::{
 };
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{Identity, Root};
+use ringlog_shard::ShardConfig;
 use ringlog_shard::fs::{DataDir, Lock};
 use ringlog_wire::Uuid;
 use ringlog_wire::api::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 
 use super::controller::{self, Founding, Owned, thread_config};
 use super::inspect::{Contents, applicant, read_root};
-use super::{Clocks, Server, Starting, in_dir, run_steps};
+use super::log_dirs::FurtherDirs;
+use super::steps::run_steps;
+use super::{Clocks, Server, Starting, in_dir};
 
 const ENDED: &str = "the membership thread has ended";
 
@@ -111,13 +114,18 @@ pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
 
 impl Registering {
     fn begin(starting: &Starting, contents: Option<Contents>) -> Result<Registering, String> {
-        let Starting { config, data, status, lock, .. } = starting;
+        let Starting { config, data, further, status, lock, .. } = starting;
         let (incarnation, own) = (random_uuid(), config.controller.as_ref().zip(contents.as_ref()));
         let run = |(own, contents)| controller::run(starting, own, contents, incarnation);
         let controller = own.map(run).transpose()?;
         let handle = controller.as_ref().zip(own).map(|(thread, (own, _))| thread.handle(own));
-        let Started { thread, reports, cluster, directory } =
-            start_membership(config, data, contents.as_ref(), status, Some((incarnation, handle)))?;
+        let Started { thread, reports, cluster, directory } = start_membership(
+            config,
+            (data, further),
+            contents.as_ref(),
+            status,
+            Some((incarnation, handle)),
+        )?;
         let (reports, lock) = (Mutex::new(reports), Arc::clone(lock));
         let membership = MembershipHandle { thread, reports, controller, lock };
         Ok(Registering { membership, root: contents.map(|it| it.root), directory, cluster })
@@ -144,11 +152,11 @@ impl Registering {
 /// Why the broker may not join.
 pub(super) fn dry_run(
     config: &Config,
-    data: &DataDir,
+    dirs: (&DataDir, &FurtherDirs),
     contents: Option<&Contents>,
 ) -> Result<Vec<String>, String> {
     let status = Arc::<SharedStatus>::default();
-    let membership = start_membership(config, data, contents, &status, None)?;
+    let membership = start_membership(config, dirs, contents, &status, None)?;
     loop {
         match membership.reports.recv_timeout(DRY_RUN_WAIT) {
             Ok(image) => {
@@ -170,22 +178,28 @@ pub(super) fn dry_run(
 /// its process. Without it, the thread only makes a dry run of a start.
 fn start_membership(
     config: &Config,
-    data: &DataDir,
+    (data, further): (&DataDir, &FurtherDirs),
     contents: Option<&Contents>,
     status: &Arc<SharedStatus>,
     process: Option<(Uuid, Option<OwnController>)>,
 ) -> Result<Started, String> {
     let (settings, root) = (config.cluster.clone(), contents.map(|it| &it.root));
-    let cluster_id = root.map(|root| &root.cluster_id).or(config.cluster_id.as_ref()).cloned();
-    let (applicant, is_dry_run) = (applicant(config, contents), process.is_none());
-    let (directory, (incarnation_id, own)) = (applicant.directory, process.unwrap_or_default());
+    let cluster_id = root.map(|root| &root.cluster_id).or(config.cluster_id.as_ref());
+    let cluster_id = cluster_id.or(further.cluster_id()).cloned();
+    let directory = root.map_or_else(|| ids::draw(&mut random_uuid, |_| false), |it| it.directory);
+    let (applicant, is_dry_run) =
+        (applicant(config, (directory, contents), further), process.is_none());
+    let (incarnation_id, own) = process.unwrap_or_default();
 
+    // A directory that a registration leaves out counts as replaced, and its replicas as empty. So
+    // an absent one is registered, and then reported as offline.
+    let absent: Vec<_> = further.missing.iter().map(|it| it.id).collect();
     // Only the marker of a clean stop names a broker epoch.
-    let previous_epoch = root.and_then(|root| root.clean);
+    let previous_epoch = further.clean_epoch(config, root);
     let registration = BrokerRegistrationRequest {
         incarnation_id,
         previous_broker_epoch: previous_epoch.unwrap_or(-1),
-        ..registration(config, directory)
+        ..registration(config, [&applicant.directories[..], &absent].concat())
     };
     let interval_ms = settings.heartbeat_interval_ms;
 
@@ -197,6 +211,8 @@ fn start_membership(
         node_id: config.node_id,
         shards: config.shards,
         directory,
+        log_dirs: applicant.directories.clone(),
+        statics: config.statics.clone(),
         cluster_id,
         status: Arc::clone(status),
         data: data.clone(),
@@ -209,15 +225,17 @@ fn start_membership(
         reports: report,
     };
     let make = move |_| {
-        MembershipThread::new(start.clone(), Membership::new(registration.clone(), interval_ms))
+        let mut membership = Membership::new(registration.clone(), interval_ms);
+        membership.offline_dirs.clone_from(&absent);
+        MembershipThread::new(start.clone(), membership)
     };
-    let thread =
-        ringlog_shard::run(thread_config(config), make).map_err(|error| error.to_string())?;
+    let threads = ShardConfig { disks: config.log_dirs.len(), ..thread_config(config) };
+    let thread = ringlog_shard::run(threads, make).map_err(|error| error.to_string())?;
     cluster.attach(thread.remote());
     Ok(Started { thread: Owned::new(thread), reports, cluster, directory })
 }
 
-fn registration(config: &Config, directory: Uuid) -> BrokerRegistrationRequest {
+fn registration(config: &Config, log_dirs: Vec<Uuid>) -> BrokerRegistrationRequest {
     // An operator who has chosen an interval for heartbeats gets that interval.
     let is_fast = !config.statics.contains_key("broker.heartbeat.interval.ms");
     let ranges = features::supported_as_broker().into_iter().chain([features::log_ends()]);
@@ -234,7 +252,7 @@ fn registration(config: &Config, directory: Uuid) -> BrokerRegistrationRequest {
         listeners: listeners.collect(),
         features: features.collect(),
         rack: config.rack.clone(),
-        log_dirs: vec![directory],
+        log_dirs,
         ..BrokerRegistrationRequest::default()
     }
 }

@@ -151,14 +151,17 @@ pub(super) fn remove(data: &DataDir) -> Result<(), String> {
     remove().map_err(|error| format!("{DIR} cannot be removed: {error}"))
 }
 
-/// Shrinks the journals on a small disk.
-pub(super) fn fit_to_volume(config: &mut Config, data: &DataDir) {
-    let Some(space) = data.space().ok().filter(|space| space.total > 0) else { return };
-    let bytes = (space.total / VOLUME_SHARE / config.shards as u64).next_multiple_of(64 << 10);
-    if bytes < config.journal_bytes {
-        tracing::info!(bytes, "the disk is small, so the journals are smaller than --journal-size");
-        config.journal_bytes = bytes;
-    }
+/// The size of the journals in a directory, in bytes. They are smaller on a small disk.
+pub(super) fn fit_to_volume(config: &Config, data: &DataDir) -> u64 {
+    let total = data.space().ok().map(|space| space.total).filter(|total| *total > 0);
+    let fitting =
+        total.map(|it| (it / VOLUME_SHARE / config.shards as u64).next_multiple_of(64 << 10));
+    let Some(bytes) = fitting.filter(|it| *it < config.journal_bytes) else {
+        return config.journal_bytes;
+    };
+    let dir = data.root().display();
+    tracing::info!(%dir, bytes, "the disk is small, so the journals are below --journal-size");
+    bytes
 }
 
 /// Creates and opens the journals of all shards, unless the old ones were kept. A broker also works
@@ -180,7 +183,8 @@ pub(super) fn create(data: &DataDir, config: &Config) -> Vec<(Name, File)> {
         names.iter().map(|name| Ok((*name, open(name)?))).collect()
     };
     create().unwrap_or_else(|error| {
-        tracing::error!(%error, "no journal can be created: producers are slower until a restart");
+        let what = "no journal can be created: producers are slower until a restart";
+        tracing::error!(dir = %data.root().display(), %error, "{what}");
         Vec::new()
     })
 }

@@ -35,10 +35,9 @@ impl Progress<'_> {
     /// order. `is_clean` says whether the last stop was clean.
     pub(super) fn open_all<L: Send, R: Send>(
         &self,
-        data: &DataDir,
         threads: usize,
         is_clean: bool,
-        logs: Vec<L>,
+        logs: Vec<(&DataDir, L)>,
         open: impl Fn(&mut CountingDisk<'_>, L) -> R + Sync,
     ) -> Vec<R> {
         let (count, is_recovery) = (logs.len(), !is_clean && !logs.is_empty());
@@ -46,7 +45,7 @@ impl Progress<'_> {
         if is_recovery {
             tracing::info!(logs = count, "no clean stop is recorded: recovering the logs");
         }
-        let opened = threads::map(threads, logs, |log| {
+        let opened = threads::map(threads, logs, |(data, log)| {
             let mut disk = CountingDisk { disk: BlockingDisk(data.clone()), progress: self };
             let opened = open(&mut disk, log);
             self.advance(|progress| progress.logs_done += 1);

@@ -9,6 +9,7 @@ use ringlog_storage::Durability;
 use crate::FAULTY_SPAN;
 use crate::clients::pause;
 use crate::cluster::faults::draw_from;
+use crate::history::Loss;
 use crate::node::Node;
 
 /// The longest duration of a stall, a network partition or a disk fault, in milliseconds.
@@ -21,6 +22,8 @@ enum Fault {
     Disk(DiskFault),
     DiskFills,
     DiskStall,
+    /// The node runs for a while without one of its further disks.
+    AbsentDisk,
     ShardStall,
     Reset,
     Partition,
@@ -61,6 +64,9 @@ pub async fn inject(node: &Node) {
     if node.history.borrow().durability == Durability::Memory && random.percent(50) {
         faults = vec![Fault::Disk(DiskFault::Write), Fault::Reset];
     }
+    if node.disks > 1 && random.percent(30) {
+        faults.push(Fault::AbsentDisk);
+    }
     while sim::elapsed() < FAULTY_SPAN {
         let fault = (!faults.is_empty() && random.percent(30)).then(|| random.pick(&faults));
         if !node.is_up() {
@@ -87,7 +93,8 @@ pub async fn inject(node: &Node) {
 async fn strike(node: &Node, fault: Fault, random: &mut Random) {
     let (machine, span) =
         (node.broker.machine, Duration::from_millis(random.range(1..SPAN_MS_MAX)));
-    tracing::info!(machine = %machine.ip(), ?fault, ?span, "fault");
+    let disk = machine.disk(if node.disks > 1 { random.index(node.disks) } else { 0 });
+    tracing::info!(machine = %machine.ip(), ?fault, ?span, ?disk, "fault");
     match fault {
         Fault::Crash(how) if random.percent(30) => node.crash(how),
         Fault::Crash(how) => node.crash_after(random.range(0..60), how),
@@ -102,14 +109,15 @@ async fn strike(node: &Node, fault: Fault, random: &mut Random) {
         Fault::Disk(fault) => {
             node.had_disk_faults.set(true);
             node.had_flush_faults.update(|had| had || fault == DiskFault::Flush);
-            machine.fail_disk(fault, random.pick(&[3, 20, 100]), span);
+            disk.fail(fault, random.pick(&[3, 20, 100]), span);
         }
         Fault::DiskFills => {
             // Leave no space, a little, or just over the 1 GiB that producers must leave free.
             let some = random.range(0..200_000);
-            machine.fill_disk(random.pick(&[0, some, (1 << 30) + some]), span);
+            disk.fill(random.pick(&[0, some, (1 << 30) + some]), span);
         }
-        Fault::DiskStall => machine.stall_disk(span),
+        Fault::DiskStall => disk.stall(span),
+        Fault::AbsentDisk => run_without(node, 1 + random.index(node.disks - 1), span).await,
         Fault::ShardStall => machine.stall_a_shard(span),
         Fault::Reset => machine.reset_connections(random.pick(&[30, 100])),
         Fault::Partition => sim::partition(machine.ip(), CLIENT_IP, span),
@@ -121,4 +129,27 @@ async fn strike(node: &Node, fault: Fault, random: &mut Random) {
             machine.set_clock_skew(skew_ms)
         }
     }
+}
+
+/// Restarts the node without a disk, and ends its process again after `span`.
+async fn run_without(node: &Node, disk: usize, span: Duration) {
+    // After a start with errors, the node may never have seen this disk.
+    if node.had_errors_at_start.get() {
+        return;
+    }
+    let began = sim::elapsed();
+    node.crash(Crash::Kill);
+    node.broker.unmount(disk);
+    node.broker.lacks_disk.set(true);
+    node.start().await;
+    node.broker.lacks_disk.set(false);
+    sim::sleep(span).await;
+    match node.is_up() && sim::random().percent(50) {
+        true => node.stop().await,
+        false => node.crash(Crash::Kill),
+    }
+    node.broker.machine.disk(disk).set_mounted(true);
+    // This entry allows reads to fail, but does not allow any data loss.
+    let errors = Loss { span: began..sim::elapsed(), survives: Durability::Memory };
+    node.history.borrow_mut().losses.push(errors);
 }

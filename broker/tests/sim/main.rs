@@ -24,6 +24,9 @@
 //! Not covered: classic groups, compression, memory pressure, and topics whose durability differs
 //! from their node's.
 //!
+//! The tests named `disks…` give the node three disks, which fail one at a time, and move replicas
+//! between them.
+//!
 //! The tests named `cluster…` do the same with replicated brokers (`cluster`).
 //!
 //! The tests named `quorum…` replace the model of Kafka's controllers with Ringlog's own
@@ -71,7 +74,10 @@ struct Scenario {
 }
 
 const NODES: Scenario =
-    Scenario { main: |has_queue| Box::pin(exercise_nodes(has_queue)), seeds: 2 };
+    Scenario { main: |has_queue| Box::pin(exercise_nodes(has_queue, 1)), seeds: 2 };
+
+const DISKS: Scenario =
+    Scenario { main: |has_queue| Box::pin(exercise_nodes(has_queue, 3)), seeds: 2 };
 
 const CLUSTER: Scenario =
     Scenario { main: |has_queue| Box::pin(cluster::exercise(has_queue)), seeds: 2 };
@@ -91,9 +97,9 @@ fn simulate(scenario: &Scenario, seed: u64) -> Trace {
 }
 
 /// Runs one node, or a few independent nodes that share only the thread and the network.
-async fn exercise_nodes(has_queue: bool) {
+async fn exercise_nodes(has_queue: bool, disks: usize) {
     let count = if sim::random().percent(5) { sim::random().range(2..4) } else { 1 };
-    let nodes: Vec<_> = (0..count).map(|_| Rc::new(Node::draw(has_queue))).collect();
+    let nodes: Vec<_> = (0..count).map(|_| Rc::new(Node::draw(has_queue, disks))).collect();
     nodes.iter().for_each(|node| sim::spawn(exercise(node.clone())));
     // Every task holds a reference to its node, so this waits for all tasks to end.
     while nodes.iter().any(|node| Rc::strong_count(node) > 1) {
@@ -104,6 +110,9 @@ async fn exercise_nodes(has_queue: bool) {
 
 async fn exercise(node: Rc<Node>) {
     clients::spawn_all(&node);
+    if let disks @ 2.. = node.disks {
+        clients::spawn(&node, 2, async move |it| clients::admin::move_replica(it, disks).await);
+    }
     faults::inject(&node).await;
     invariants::liveness::check(&node).await;
 }
@@ -143,6 +152,17 @@ fn seeds_violate_no_invariant() {
 #[test]
 fn a_seed_gives_the_same_trace_twice() {
     check_determinism(&NODES);
+}
+
+#[test]
+fn disks_violate_no_invariant() {
+    check_invariants(&DISKS);
+}
+
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn disks_give_the_same_trace_twice() {
+    check_determinism(&DISKS);
 }
 
 #[test]

@@ -19,6 +19,10 @@ pub const PORT: u16 = 9092;
 
 pub struct Node {
     pub broker: Broker,
+    /// The number of its disks.
+    pub disks: usize,
+    /// Whether a disk failed while the process started. Its directory may be absent since then.
+    pub had_errors_at_start: Cell<bool>,
     pub history: RefCell<History>,
     /// The kind of crash that [`Node::crash_after`] has scheduled, if any.
     planned_crash: Cell<Option<Crash>>,
@@ -32,7 +36,7 @@ pub struct Node {
 
 impl Node {
     /// Creates a node with random settings, without starting it.
-    pub fn draw(has_queue: bool) -> Node {
+    pub fn draw(has_queue: bool, disks: usize) -> Node {
         let (broker, mut random) = (Broker::new(1), sim::random());
         let (flag, durability) = match random.range(0..10) {
             0 => (DurabilityFlag::Memory, Durability::Memory),
@@ -62,7 +66,6 @@ impl Node {
             ("log.message.timestamp.after.max.ms", i64::MAX as u64),
         ];
         let mut flags = Flags {
-            data_dir: Some("/data".into()),
             listen: Some(format!("{}:{PORT}", broker.machine.ip())),
             durability: Some(flag),
             io: Some(random.pick(&[Io::Auto, Io::Auto, Io::Direct, Io::Buffered])),
@@ -76,9 +79,15 @@ impl Node {
             history.add_queue();
             flags.set.extend(worker::draw_settings());
         }
+        if disks > 1 && random.percent(50) {
+            flags.set.push("replica.alter.log.dirs.io.max.bytes.per.second=2000".into());
+        }
         broker.flags.replace(flags);
+        broker.set_disks(disks);
         Node {
             broker,
+            disks,
+            had_errors_at_start: Cell::new(false),
             history: RefCell::new(history),
             planned_crash: Cell::new(None),
             had_disk_faults: Cell::new(false),
@@ -108,6 +117,7 @@ impl Node {
                 false => broker.stop().await,
             }
         }
+        self.had_errors_at_start.set(broker.had_disk_errors());
         self.record_end();
     }
 

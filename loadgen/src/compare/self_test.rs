@@ -1,6 +1,6 @@
 //! `ringlog-loadgen self-test`: finds out how Ringlog scales on this machine.
 //!
-//! It measures the bare [hardware](super::hardware) first. Then it makes a comparison of 1, 2, 4
+//! It measures the bare [hardware] first. Then it makes a comparison of 1, 2, 4
 //! and more shards, and names for each run the resource that was nearest to its limit.
 
 use std::path::PathBuf;

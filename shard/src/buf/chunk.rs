@@ -141,6 +141,14 @@ impl AppendChunk {
     }
 }
 
+impl From<AppendChunk> for WriteRange {
+    /// Exactly the chunk's bytes. Unless they are whole blocks, the file must not use direct I/O.
+    fn from(chunk: AppendChunk) -> WriteRange {
+        assert!(!chunk.is_empty(), "a write has bytes");
+        WriteRange { piece: chunk.piece, start: 0, end: chunk.len as u32 }
+    }
+}
+
 impl fmt::Debug for AppendChunk {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "AppendChunk({} of {})", self.len, self.capacity())
@@ -196,12 +204,12 @@ pub struct WriteRange {
 }
 
 impl WriteRange {
-    /// Bytes to write, a multiple of the block size.
+    /// Bytes to write.
     pub fn len(&self) -> usize {
         (self.end - self.start) as usize
     }
 
-    /// Always false, because a range has at least one block.
+    /// Always false, because a range has at least one byte.
     pub fn is_empty(&self) -> bool {
         self.start == self.end
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::sockets::Completion;
 use crate::buf::{ReadBuf, WriteRange};
+use crate::config::ShardConfig;
 use crate::fs::File;
 use crate::helper::Threads;
 use crate::mailbox::Mailbox;
@@ -32,9 +33,11 @@ pub(crate) struct FileThreads {
 }
 
 impl FileThreads {
-    /// Starts the pools for that many shards. Call this from a thread that is not pinned.
-    pub(crate) fn start(shards: usize) -> io::Result<FileThreads> {
-        let pool = |name| Threads::start(name, THREADS_MAX.min(THREADS_PER_SHARD * shards), || {});
+    /// Starts the pools for all shards. Call this from a thread that is not pinned.
+    pub(crate) fn start(config: &ShardConfig) -> io::Result<FileThreads> {
+        let usual = THREADS_MAX.min(THREADS_PER_SHARD * config.shards);
+        let threads_max = config.file_threads_max().map_or(usual, |count| count * config.shards);
+        let pool = |name| Threads::start(name, threads_max, || {});
         Ok(FileThreads { transfers: pool("ringlog-disk")?, flushes: pool("ringlog-flush")? })
     }
 }

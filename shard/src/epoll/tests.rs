@@ -14,7 +14,8 @@ const BUFFER_BYTES: usize = 16;
 /// A ring with one receive buffer in each group.
 fn ring() -> Ring {
     let config = RingConfig { entries: 8, large: (1, BUFFER_BYTES), small: (1, BUFFER_BYTES) };
-    Ring::new(config, FileThreads::start(1).unwrap(), &EventFd::new().unwrap()).unwrap()
+    Ring::new(config, FileThreads::start(&Default::default()).unwrap(), &EventFd::new().unwrap())
+        .unwrap()
 }
 
 /// The next completions. A lost wake-up fails the test after a minute.

@@ -46,6 +46,8 @@ pub struct Space {
 pub struct Volume {
     /// `None` in a simulation.
     dir: Option<fs::File>,
+    #[cfg(feature = "sim")]
+    path: PathBuf,
     /// A flush has failed.
     failed: Mutex<bool>,
 }
@@ -58,7 +60,7 @@ impl Volume {
     /// kernel reports each error only once, so this function remembers it and fails all later
     /// calls.
     pub fn sync(&self) -> io::Result<()> {
-        simulated!(sim::disk::with(|disk| disk.sync_volume()));
+        simulated!(sim::disk::at(&self.path, |disk| disk.sync_volume()));
         let dir = self.dir.as_ref().expect("a real volume has a directory");
         let mut failed = self.failed.lock().expect("nobody panics while holding this");
         if *failed {
@@ -109,7 +111,7 @@ impl DataDir {
     /// # Errors
     /// The OS error.
     pub fn space(&self) -> io::Result<Space> {
-        simulated!(sim::disk::with(|disk| Ok(disk.space())));
+        simulated!(sim::disk::at(&self.0, |disk| Ok(disk.space())));
         let volume = rustix::fs::statvfs(&self.0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
         Ok(Space { total: bytes(volume.f_blocks), usable: bytes(volume.f_bavail) })
@@ -120,8 +122,21 @@ impl DataDir {
     /// # Errors
     /// The OS error.
     pub fn volume(&self) -> io::Result<Volume> {
-        simulated!(Ok(Volume { dir: None, failed: Mutex::new(false) }));
-        Ok(Volume { dir: Some(fs::File::open(&self.0)?), failed: Mutex::new(false) })
+        let volume = |dir| Volume {
+            dir,
+            #[cfg(feature = "sim")]
+            path: self.0.clone(),
+            failed: Mutex::new(false),
+        };
+        simulated!(Ok(volume(None)));
+        Ok(volume(Some(fs::File::open(&self.0)?)))
+    }
+
+    /// Whether both are the same directory, also if they were reached through a link or a mount.
+    pub fn is_same_as(&self, other: &DataDir) -> bool {
+        simulated!(self.0 == other.0);
+        let identity = |dir: &DataDir| fs::metadata(&dir.0).ok().map(|it| (it.dev(), it.ino()));
+        identity(self).is_some_and(|own| Some(own) == identity(other))
     }
 
     /// The full path of something inside; "" is the directory itself.
@@ -136,7 +151,7 @@ impl DataDir {
 
     /// Lists a directory, sorted by name. Names that are not UTF-8 are skipped.
     pub fn list(&self, dir: impl AsRef<Path>) -> io::Result<Vec<Entry>> {
-        simulated!(sim::disk::with(|disk| disk.list(&self.path(dir))));
+        simulated!(sim::disk::at(&self.0, |disk| disk.list(&self.path(dir))));
         let mut entries = Vec::new();
         for entry in fs::read_dir(self.path(dir))? {
             let entry = entry?;
@@ -163,13 +178,13 @@ impl DataDir {
 
     /// A file's size in bytes.
     pub fn size(&self, path: impl AsRef<Path>) -> io::Result<u64> {
-        simulated!(sim::disk::with(|disk| disk.size_at(&self.path(path))));
+        simulated!(sim::disk::at(&self.0, |disk| disk.size_at(&self.path(path))));
         Ok(fs::metadata(self.path(path))?.len())
     }
 
     /// Reads a whole file.
     pub fn read_file(&self, path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
-        simulated!(sim::disk::with(|disk| disk.read_file(&self.path(path))));
+        simulated!(sim::disk::at(&self.0, |disk| disk.read_file(&self.path(path))));
         fs::read(self.path(path))
     }
 
@@ -182,7 +197,7 @@ impl DataDir {
     /// Dirty pages stay.
     pub fn forget(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let file = File::open_buffered(&self.path(path), OpenMode::Read)?;
-        simulated!(sim::disk::with(|disk| disk.drop_clean_pages(file.simulated())));
+        simulated!(sim::disk::of(file.simulated(), |disk| disk.drop_clean_pages(file.simulated())));
         Ok(rustix::fs::fadvise(&file, 0, None, Advice::DontNeed)?)
     }
 
@@ -301,7 +316,7 @@ impl DataDir {
     pub fn remove_dir_all(&self, dir: impl AsRef<Path>) -> io::Result<()> {
         let path = self.path(dir);
         assert!(path != self.0, "the data directory itself is never removed");
-        simulated!(sim::disk::with(|disk| disk.remove_dir_all(&path)));
+        simulated!(sim::disk::at(&path, |disk| disk.remove_dir_all(&path)));
         fs::remove_dir_all(path)
     }
 
@@ -341,26 +356,26 @@ impl DataDir {
 }
 
 fn sync_dir(path: &Path) -> io::Result<()> {
-    simulated!(sim::disk::with(|disk| disk.sync_dir(path)));
+    simulated!(sim::disk::at(path, |disk| disk.sync_dir(path)));
     fs::File::open(path)?.sync_all()
 }
 
 fn create_dir_all(path: &Path) -> io::Result<()> {
-    simulated!(sim::disk::with(|disk| disk.create_dir_all(path)));
+    simulated!(sim::disk::at(path, |disk| disk.create_dir_all(path)));
     fs::create_dir_all(path)
 }
 
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    simulated!(sim::disk::with(|disk| disk.rename(from, to)));
+    simulated!(sim::disk::at(from, |disk| disk.rename(from, to)));
     fs::rename(from, to)
 }
 
 fn exchange(one: &Path, other: &Path) -> io::Result<()> {
-    simulated!(sim::disk::with(|disk| disk.exchange(one, other)));
+    simulated!(sim::disk::at(one, |disk| disk.exchange(one, other)));
     Ok(rustix::fs::renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)?)
 }
 
 fn remove_file(path: &Path) -> io::Result<()> {
-    simulated!(sim::disk::with(|disk| disk.remove_file(path)));
+    simulated!(sim::disk::at(path, |disk| disk.remove_file(path)));
     fs::remove_file(path)
 }

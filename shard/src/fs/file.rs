@@ -54,7 +54,7 @@ enum Handle {
 #[cfg(feature = "sim")]
 impl File {
     fn open_simulated(path: &Path, mode: OpenMode, direct: bool) -> io::Result<File> {
-        let file = crate::sim::disk::with(|disk| disk.open(path, mode, direct))?;
+        let file = crate::sim::disk::at(path, |disk| disk.open(path, mode, direct))?;
         Ok(File { inner: Handle::Simulated(file), direct })
     }
 
@@ -123,7 +123,7 @@ impl File {
 
     /// The file's size in bytes.
     pub fn size(&self) -> io::Result<u64> {
-        simulated!(sim::disk::with(|disk| Ok(disk.size(self.simulated()))));
+        simulated!(sim::disk::of(self.simulated(), |disk| Ok(disk.size(self.simulated()))));
         Ok(self.kernel().metadata()?.len())
     }
 
@@ -131,7 +131,7 @@ impl File {
     /// the file system cannot allocate, only the size is set.
     pub fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
         assert!(from < to, "an allocation has bytes");
-        simulated!(sim::disk::with(|disk| disk.allocate(self.simulated(), to)));
+        simulated!(sim::disk::of(self.simulated(), |disk| disk.allocate(self.simulated(), to)));
         match rustix::fs::fallocate(self.kernel(), FallocateFlags::empty(), from, to - from) {
             Ok(()) => Ok(()),
             Err(rustix::io::Errno::OPNOTSUPP) => {
@@ -147,13 +147,13 @@ impl File {
 
     /// Cuts or extends the file.
     pub fn set_size(&self, bytes: u64) -> io::Result<()> {
-        simulated!(sim::disk::with(|disk| disk.set_size(self.simulated(), bytes)));
+        simulated!(sim::disk::of(self.simulated(), |disk| disk.set_size(self.simulated(), bytes)));
         self.kernel().set_len(bytes)
     }
 
     /// Flushes the file's bytes, and as much of its metadata as is needed to read them.
     pub fn sync_data(&self) -> io::Result<()> {
-        simulated!(sim::disk::with(|disk| disk.sync(self.simulated())));
+        simulated!(sim::disk::of(self.simulated(), |disk| disk.sync(self.simulated())));
         self.kernel().sync_data()
     }
 
@@ -165,7 +165,7 @@ impl File {
 
     /// Reads up to `bytes.len()` bytes; fewer only at the end of the file.
     pub fn read_at(&self, at: u64, bytes: &mut [u8]) -> io::Result<usize> {
-        simulated!(sim::disk::with(|disk| disk.read(self.simulated(), at, bytes)));
+        simulated!(sim::disk::of(self.simulated(), |disk| disk.read(self.simulated(), at, bytes)));
         let mut filled = 0;
         while filled < bytes.len() {
             match self.kernel().read_at(&mut bytes[filled..], at + filled as u64) {
@@ -180,7 +180,7 @@ impl File {
 
     /// Writes all of `bytes`.
     pub fn write_at(&self, at: u64, bytes: &[u8]) -> io::Result<()> {
-        simulated!(sim::disk::with(|disk| disk.write(self.simulated(), at, bytes)));
+        simulated!(sim::disk::of(self.simulated(), |disk| disk.write(self.simulated(), at, bytes)));
         self.kernel().write_all_at(bytes, at)
     }
 }

@@ -1,10 +1,12 @@
-//! A machine's file system: the system calls under [`crate::fs`], and their failures.
+//! A machine's file systems: the system calls under [`crate::fs`], and their failures.
 //!
 //! Invariant: once a planned crash strikes at an operation, nothing changes the disk any more. The
 //! process runs to the end of its current event, sees only errors, and is then removed.
 
+use std::cell::Cell;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use ringlog_simulation::{DirNode, FileNode, Inode, NameOrder, SECTOR_BYTES, Volume};
 
@@ -41,12 +43,22 @@ const CREATION_FAULTS: &[DiskFault] =
 /// A file that a simulated process has opened.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpenFile {
+    /// The position of the file's disk among those of its machine.
+    pub(super) disk: usize,
     index: usize,
     is_writable: bool,
     is_direct: bool,
 }
 
+/// The number of changes to a machine's disks that are left before a crash. At 0 it has happened.
+pub(super) type PlannedCrash = Rc<Cell<Option<(u64, Crash)>>>;
+
 pub(crate) struct Disk {
+    /// The position among the disks of its machine.
+    number: usize,
+    /// The disk has all paths below this one, while it is mounted. Disk 0 has all other paths.
+    pub(super) mount_point: PathBuf,
+    pub(super) is_mounted: bool,
     volume: Volume,
     random: Random,
     pub(super) latency: Micros,
@@ -60,14 +72,22 @@ pub(crate) struct Disk {
     /// A limit on the total bytes of all files, and when the limit ends.
     capacity: Option<(u64, Micros)>,
     pub(super) errors: u64,
-    /// The number of disk changes left before a planned crash. At 0 the crash has happened.
-    pub(super) planned_crash: Option<(u64, Crash)>,
+    pub(super) planned_crash: PlannedCrash,
     pub(super) trace: Trace,
 }
 
-/// Calls `act` with the disk of the executing machine.
-pub(crate) fn with<R>(act: impl FnOnce(&mut Disk) -> R) -> R {
-    super::with(|world| act(&mut world.machine(current()).disk))
+/// Calls `act` with the disk of the executing machine that has `path`.
+pub(crate) fn at<R>(path: &Path, act: impl FnOnce(&mut Disk) -> R) -> R {
+    super::with(|world| {
+        let mut disks = world.machine(current()).disks.iter_mut();
+        let found = disks.rfind(|disk| disk.is_mounted && path.starts_with(&disk.mount_point));
+        act(found.expect("every path is below the empty one"))
+    })
+}
+
+/// Calls `act` with the disk of the executing machine that has `file`.
+pub(crate) fn of<R>(file: OpenFile, act: impl FnOnce(&mut Disk) -> R) -> R {
+    super::with(|world| act(&mut world.machine(current()).disks[file.disk]))
 }
 
 impl OpenFile {
@@ -78,8 +98,11 @@ impl OpenFile {
 }
 
 impl Disk {
-    pub(super) fn new(mut random: Random) -> Disk {
+    pub(super) fn new(mut random: Random, number: usize, planned_crash: PlannedCrash) -> Disk {
         Disk {
+            number,
+            mount_point: PathBuf::new(),
+            is_mounted: true,
             volume: Volume::default(),
             latency: random.pick(&[50, 1000, 10_000]),
             random,
@@ -89,7 +112,7 @@ impl Disk {
             fault: None,
             capacity: None,
             errors: 0,
-            planned_crash: None,
+            planned_crash,
             trace: Trace::default(),
         }
     }
@@ -100,11 +123,12 @@ impl Disk {
     }
 
     pub(super) fn crashed(&self) -> Option<Crash> {
-        self.planned_crash.filter(|(left, _)| *left == 0).map(|(_, how)| how)
+        self.planned_crash.get().filter(|(left, _)| *left == 0).map(|(_, how)| how)
     }
 
     pub(super) fn crash(&mut self, how: Crash) {
-        (self.planned_crash, self.has_lost_writes) = (None, false);
+        self.planned_crash.set(None);
+        self.has_lost_writes = false;
         if how == Crash::PowerLoss {
             self.volume.lose_power(NameOrder::PerName, &mut self.random);
         }
@@ -127,9 +151,9 @@ impl Disk {
 
     /// Counts an operation that changes the disk. Fails once the planned crash has happened.
     fn count_change(&mut self) -> io::Result<()> {
-        let Some((left, _)) = &mut self.planned_crash else { return Ok(()) };
-        *left = left.saturating_sub(1);
-        if *left == 0 { error(libc::EIO) } else { Ok(()) }
+        let Some((left, how)) = self.planned_crash.get() else { return Ok(()) };
+        self.planned_crash.set(Some((left.saturating_sub(1), how)));
+        if left <= 1 { error(libc::EIO) } else { Ok(()) }
     }
 
     fn begin_change(&mut self, faults: &[DiskFault]) -> io::Result<()> {
@@ -301,7 +325,8 @@ impl Disk {
             }
         };
         tracing::trace!(?path, ?mode, file = index, "open");
-        Ok(OpenFile { index, is_writable: mode != OpenMode::Read, is_direct: direct })
+        let is_writable = mode != OpenMode::Read;
+        Ok(OpenFile { disk: self.number, index, is_writable, is_direct: direct })
     }
 
     pub(crate) fn size(&self, file: OpenFile) -> u64 {

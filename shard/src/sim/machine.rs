@@ -1,7 +1,8 @@
-//! A simulated machine, with an address, a wall clock, a disk and at most one process. Faults can
+//! A simulated machine, with an address, a wall clock, disks and at most one process. Faults can
 //! be injected into each.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use super::disk::{Disk, DiskFault};
@@ -22,8 +23,13 @@ pub enum Crash {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Machine(pub(super) usize);
 
+/// Names one disk of a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MachineDisk(Machine, usize);
+
 pub(super) struct State {
-    pub(super) disk: Disk,
+    /// At least one.
+    pub(super) disks: Vec<Disk>,
     pub(super) clock_skew_ms: i64,
     /// How long a shard with work typically waits for its turn.
     pub(super) turn_latency: Micros,
@@ -45,7 +51,7 @@ impl Machine {
     /// Adds a machine with an empty disk. Its speed is drawn from the seed.
     pub fn add() -> Machine {
         let state = State {
-            disk: Disk::new(random()),
+            disks: vec![Disk::new(random(), 0, Default::default())],
             clock_skew_ms: 0,
             turn_latency: random().pick(&[10, 100, 1000]),
             process: 0,
@@ -58,11 +64,27 @@ impl Machine {
         })
     }
 
+    /// Adds an empty disk, which has all paths below `mount_point`. A process has to give its
+    /// disks [the same numbers](crate::Core::blocking_on_disk) as the order of these calls.
+    pub fn add_disk(self, mount_point: &Path) {
+        let random = random();
+        self.change(|State { disks, .. }| {
+            let mut disk = Disk::new(random, disks.len(), disks[0].planned_crash.clone());
+            disk.mount_point = mount_point.into();
+            disks.push(disk);
+        });
+    }
+
+    /// The disk with this number. The machine was made with disk 0.
+    pub fn disk(self, number: usize) -> MachineDisk {
+        MachineDisk(self, number)
+    }
+
     /// Overrides the randomly chosen speed: the typical latency of a disk operation, and the
     /// typical time that a shard with work waits for its turn.
     pub fn set_speed(self, disk_latency: Duration, turn_latency: Duration) {
         self.change(|state| {
-            state.disk.latency = disk_latency.as_micros() as Micros;
+            state.disks.iter_mut().for_each(|it| it.latency = disk_latency.as_micros() as Micros);
             state.turn_latency = turn_latency.as_micros() as Micros;
         });
     }
@@ -85,11 +107,16 @@ impl Machine {
 
     /// Runs `code` on the machine's files from outside its process, with disk faults disabled.
     pub fn inspect<R>(self, code: impl FnOnce() -> R) -> R {
-        let faults = self.change(|it| (it.disk.fault.take(), it.disk.planned_crash.take()));
+        let faults: Vec<_> =
+            self.change(|it| it.disks.iter_mut().map(|it| it.fault.take()).collect());
+        let planned_crash = self.change(|it| it.disks[0].planned_crash.take());
         let outer = CURRENT.replace(Some(self));
         let result = code();
         CURRENT.set(outer);
-        self.change(|it| (it.disk.fault, it.disk.planned_crash) = faults);
+        self.change(|State { disks, .. }| {
+            disks[0].planned_crash.set(planned_crash);
+            disks.iter_mut().zip(faults).for_each(|(disk, fault)| disk.fault = fault);
+        });
         result
     }
 
@@ -112,9 +139,9 @@ impl Machine {
             let mut shards: Vec<_> =
                 state.shards.drain(..).filter_map(|index| world.shards[index].take()).collect();
             for (_, op) in shards.iter_mut().flat_map(|it| std::mem::take(&mut it.file_ops)) {
-                op.abandon(&mut state.disk);
+                op.abandon(&mut state.disks);
             }
-            state.disk.crash(how);
+            state.disks.iter_mut().for_each(|disk| disk.crash(how));
             shards
         });
         // Shards own sockets, so they must be dropped while the world is not borrowed.
@@ -124,12 +151,12 @@ impl Machine {
     /// Plans a crash after `operations` more operations that change or flush the disk. The crash
     /// can strike anywhere, including startup, a helper job or shutdown.
     pub fn crash_after(self, operations: u64, how: Crash) {
-        self.change(|state| state.disk.planned_crash = Some((operations + 1, how)));
+        self.change(|state| state.disks[0].planned_crash.set(Some((operations + 1, how))));
     }
 
     /// Cancels the crash that [`Machine::crash_after`] planned.
     pub fn cancel_crash(self) {
-        self.change(|state| state.disk.planned_crash = None);
+        self.change(|state| state.disks[0].planned_crash.set(None));
     }
 
     /// The number of processes that have ended on this machine.
@@ -139,37 +166,36 @@ impl Machine {
 
     pub(super) fn crash_if_due(self) -> bool {
         let due = with(|world| {
-            let disk = &mut world.machines[self.0].disk;
-            world.trace.add(disk.trace.hash);
-            disk.crashed()
+            let disks = &world.machines[self.0].disks;
+            disks.iter().for_each(|disk| world.trace.add(disk.trace.hash));
+            disks[0].crashed()
         });
         due.inspect(|how| self.crash(*how)).is_some()
     }
 
-    /// Fails `percent` of the operations that `fault` applies to, until `span` has passed. This
-    /// replaces any earlier fault.
+    /// [`MachineDisk::fail`] for disk 0.
     pub fn fail_disk(self, fault: DiskFault, percent: u64, span: Duration) {
-        self.change(|state| state.disk.fault = Some((fault, percent, after(span))));
+        self.disk(0).fail(fault, percent, span);
     }
 
-    /// Another process takes all but `free_bytes` of the disk, until `span` has passed.
+    /// [`MachineDisk::fill`] for disk 0.
     pub fn fill_disk(self, free_bytes: u64, span: Duration) {
-        self.change(|state| state.disk.fill(free_bytes, after(span)));
+        self.disk(0).fill(free_bytes, span);
     }
 
     /// The number of file, directory and volume flushes that were requested on this machine.
     pub fn flushes(self) -> u64 {
-        self.change(|state| state.disk.flushes)
+        self.change(|state| state.disks.iter().map(|disk| disk.flushes).sum())
     }
 
     /// The number of disk operations that have failed because of injected faults.
     pub fn disk_errors(self) -> u64 {
-        self.change(|state| state.disk.errors)
+        self.change(|state| state.disks.iter().map(|disk| disk.errors).sum())
     }
 
-    /// File operations and helper jobs that begin from now on end only after `span`.
+    /// [`MachineDisk::stall`] for disk 0.
     pub fn stall_disk(self, span: Duration) {
-        self.change(|state| state.disk.stalled_until = after(span));
+        self.disk(0).stall(span);
     }
 
     /// Stalls one randomly chosen shard for `span`.
@@ -223,5 +249,33 @@ impl Machine {
 
     fn change<R>(self, act: impl FnOnce(&mut State) -> R) -> R {
         with(|world| act(world.machine(self)))
+    }
+}
+
+impl MachineDisk {
+    /// Fails `percent` of the operations that `fault` applies to, until `span` has passed. This
+    /// replaces any earlier fault.
+    pub fn fail(self, fault: DiskFault, percent: u64, span: Duration) {
+        self.change(|disk| disk.fault = Some((fault, percent, after(span))));
+    }
+
+    /// Another process takes all but `free_bytes` of the disk, until `span` has passed.
+    pub fn fill(self, free_bytes: u64, span: Duration) {
+        self.change(|disk| disk.fill(free_bytes, after(span)));
+    }
+
+    /// File operations and helper jobs that begin from now on end only after `span`.
+    pub fn stall(self, span: Duration) {
+        self.change(|disk| disk.stalled_until = after(span));
+    }
+
+    /// Mounts or unmounts a disk other than disk 0, which has the paths of an unmounted one.
+    pub fn set_mounted(self, is_mounted: bool) {
+        assert!(self.1 > 0, "disk 0 is always mounted");
+        self.change(|disk| disk.is_mounted = is_mounted);
+    }
+
+    fn change(self, act: impl FnOnce(&mut Disk)) {
+        self.0.change(|state| act(&mut state.disks[self.1]));
     }
 }

@@ -279,7 +279,7 @@ pub(crate) struct Socket(pub(super) SocketId);
 impl Socket {
     pub(crate) fn outgoing() -> io::Result<Socket> {
         let id = with(|world| {
-            world.machine(current()).disk.inject(&[DiskFault::NoDescriptors])?;
+            world.machine(current()).disks[0].inject(&[DiskFault::NoDescriptors])?;
             Ok(world.open_socket(current().ip()))
         });
         id.map(Socket)

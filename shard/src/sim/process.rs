@@ -64,8 +64,8 @@ pub(crate) fn start_shards<S: Service>(
 ) -> io::Result<Handle<S::Message>> {
     let mut addresses: Vec<SocketAddr> = config.listeners.clone();
     let mut mailboxes = Vec::new();
-    let helper = |is_ordered| {
-        helper::Helper::Simulated(Helper { is_ordered, busy_until: AtomicU64::new(0) })
+    let helper = |disk, is_ordered| {
+        helper::Helper::Simulated(Helper { disk, is_ordered, busy_until: AtomicU64::new(0) })
     };
     // Some processes get short queues between shards, so that even a light load fills them.
     let lane_messages = super::random().pick(&[2, 16, config.lane_messages]);
@@ -81,8 +81,10 @@ pub(crate) fn start_shards<S: Service>(
         let index = with(|world| world.add_shard(current()));
         let buffer_bytes = [config.receive_small_buffer_bytes, config.receive_buffer_bytes];
         let ring = seam::Ring::Simulated(Ring::new(index, buffer_bytes));
-        let (ordered, unordered, background) = (helper(true), helper(false), helper(true));
-        let helpers = helper::Helpers { ordered, unordered, background, handshakes: helper(true) };
+        let group =
+            |group: usize| [true, false, true, false].map(|it| helper(group.saturating_sub(1), it));
+        let groups = (0..helper::Helpers::group_count(config.disks)).map(group).collect();
+        let helpers = helper::Helpers { groups, handshakes: helper(0, true) };
         let limits = Limits::of(config);
         let parts = Parts { ring, bus, mailbox, helpers, pool, listening, limits };
         let mut shard = Shard::new(make(id), Core::new(parts));
@@ -143,7 +145,7 @@ impl World {
         let machine = self.machine(state.machine);
         machine.shards.retain(|other| *other != index);
         for op in std::mem::take(&mut state.file_ops).into_values() {
-            op.execute(&mut machine.disk);
+            op.execute(&mut machine.disks);
         }
         Some(state)
     }
@@ -198,6 +200,8 @@ pub(super) fn execute_at(time: Micros, work: impl FnOnce() + 'static) {
 
 /// Simulates either one helper thread that runs jobs in order, or a pool that may reorder them.
 pub(crate) struct Helper {
+    /// The disk whose speed the jobs have.
+    disk: usize,
     is_ordered: bool,
     /// When the latest job ends. Atomic only because real helpers are shared between threads.
     busy_until: AtomicU64,
@@ -210,8 +214,9 @@ impl Helper {
         let (runs, ends) = with(|world| {
             let machine = world.machine(current());
             machine.jobs += 1;
-            let runs = machine.disk.completion_time(free.max(NOW.get()));
-            (runs, machine.disk.completion_time(runs))
+            let disk = &mut machine.disks[self.disk];
+            let runs = disk.completion_time(free.max(NOW.get()));
+            (runs, disk.completion_time(runs))
         });
         self.busy_until.store(ends, Ordering::Relaxed);
         execute_at(runs, move || {

@@ -77,8 +77,9 @@ enum FileOpKind {
 }
 
 impl FileOp {
-    pub(super) fn execute(self, disk: &mut Disk) -> Completion {
+    pub(super) fn execute(self, disks: &mut [Disk]) -> Completion {
         let (file, mut read) = (self.file.simulated(), None);
+        let disk = &mut disks[file.disk];
         let result = match self.kind {
             FileOpKind::Write { at, range } => {
                 disk.write(file, at, &range.to_vec()).map(|()| range.len())
@@ -96,9 +97,10 @@ impl FileOp {
     }
 
     /// Abandons the operation because the process died. A write may still be partly done.
-    pub(super) fn abandon(self, disk: &mut Disk) {
+    pub(super) fn abandon(self, disks: &mut [Disk]) {
         if let FileOpKind::Write { at, range } = self.kind {
-            disk.write_part(self.file.simulated(), at, &range.to_vec());
+            let file = self.file.simulated();
+            disks[file.disk].write_part(file, at, &range.to_vec());
         }
     }
 }
@@ -171,7 +173,7 @@ impl Ring {
     pub(crate) fn send(&mut self, conn: u64, fd: RawFd, batch: Box<SendBatch>, zero_copy: bool) {
         with(|world| {
             // A process that crashed earlier in this turn sends nothing more.
-            if world.machine(current()).disk.crashed().is_none() {
+            if world.machine(current()).disks[0].crashed().is_none() {
                 world.net.sockets[fd as SocketId].sender =
                     Some((self.owner(conn), batch, zero_copy));
                 world.continue_send(fd as SocketId);
@@ -225,14 +227,15 @@ impl Ring {
     fn start(&mut self, op: FileOp) {
         let (shard, machine) = (self.shard, current());
         with(|world| {
-            let done = world.machine(machine).disk.completion_time(NOW.get());
+            let disk = &mut world.machine(machine).disks[op.file.simulated().disk];
+            let done = disk.completion_time(NOW.get());
             let (effect, key) = (world.random.range(NOW.get()..done), world.scheduled);
             world.shard(shard).file_ops.insert(key, op);
             world.at(effect, move || {
                 with(|world| {
                     let state = world.shards[shard].as_mut();
                     let Some(op) = state.and_then(|it| it.file_ops.remove(&key)) else { return };
-                    let completion = op.execute(&mut world.machine(machine).disk);
+                    let completion = op.execute(&mut world.machine(machine).disks);
                     world.at(done, move || with(|world| world.complete(shard, completion)));
                 });
                 machine.crash_if_due();
@@ -255,7 +258,7 @@ impl World {
             && let Some(Owner { shard, key }) = listener.accepts.pop()
         {
             let machine = self.shards[shard].as_ref().expect("it listens while it runs").machine;
-            let result = self.machines[machine.0].disk.inject(&[DiskFault::NoDescriptors]);
+            let result = self.machines[machine.0].disks[0].inject(&[DiskFault::NoDescriptors]);
             let result = result.map(|()| Accepted(listener.backlog.pop_front().expect("checked")));
             self.complete(shard, Completion::Accepted { listener: key as usize, result });
         }

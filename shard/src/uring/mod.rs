@@ -24,7 +24,7 @@ use io_uring::{IoUring, cqueue, opcode, squeue};
 use crate::buf::{BLOCK_BYTES, Landing, ReadBuf, WriteRange};
 use crate::fs::File;
 
-pub use receive::Received;
+pub use receive::{Lent, Received};
 pub use registered::Registered;
 pub use send::{OutPiece, Released, SendBatch};
 pub use setup::{RingConfig, try_out, unsupported};
@@ -276,6 +276,11 @@ impl Ring {
     pub fn cancel_all_of(&mut self, fd: RawFd) {
         let entry = opcode::AsyncCancel2::new(CancelBuilder::fd(Fd(fd)).all()).build();
         self.push(entry.user_data(user_data(IGNORED, 0)));
+    }
+
+    /// See [`crate::Core::lend`].
+    pub fn lend(&mut self, bytes: &[u8]) -> Option<Lent> {
+        self.groups.iter_mut().find_map(|group| group.lend(bytes))
     }
 
     /// Gives a receive buffer back to the kernel.

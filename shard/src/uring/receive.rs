@@ -1,11 +1,15 @@
 //! Buffers that the kernel picks from when bytes arrive (a provided-buffer ring).
 //!
-//! Invariant: a buffer belongs to the kernel from [`BufferGroup::recycle`] to the completion that
-//! names it, and to its [`Received`] from then until it is recycled: never to both.
+//! Invariants:
+//! - A buffer belongs to the kernel from [`BufferGroup::recycle`] to the completion that names it,
+//!   and to its [`Received`] from then until it is recycled: never to both.
+//! - The kernel never gets a buffer of which a part is [`Lent`]. It gets a spare one instead. The
+//!   spare buffers are a fixed number, which bounds the memory that other threads can hold.
 
 use std::io;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use io_uring::IoUring;
@@ -14,10 +18,43 @@ use io_uring::types::BufRingEntry;
 use super::Group;
 use crate::buf::{BLOCK_BYTES, Region};
 
+/// A group has this many spare buffers, or as many as the kernel has if that is more. It covers the
+/// receives of several turns. A spare buffer takes memory only once it has been used.
+const SPARES_MIN: usize = 32;
+
+/// Keeps a group's memory mapped. Each use has its own count of references around this.
+#[derive(Debug)]
+struct Share(Arc<Region>);
+
+impl Deref for Share {
+    type Target = Region;
+
+    fn deref(&self) -> &Region {
+        &self.0
+    }
+}
+
+/// Received bytes that stay valid, on any thread, until this is dropped.
+#[derive(Debug)]
+pub struct Lent {
+    /// The group sees from this handle's count that the buffer is in use.
+    buffer: Arc<Share>,
+    range: Range<usize>,
+}
+
+impl AsRef<[u8]> for Lent {
+    fn as_ref(&self) -> &[u8] {
+        let start = self.buffer.at(self.range.start).as_ptr();
+        // SAFETY: `lend` has got these bytes as a slice, so the kernel had finished with them. It
+        // does not get the buffer again while `buffer` lives, which also keeps the bytes mapped.
+        unsafe { std::slice::from_raw_parts(start, self.range.len()) }
+    }
+}
+
 /// A buffer that the kernel has filled.
 #[derive(Debug)]
 pub struct Received {
-    memory: Rc<Region>,
+    memory: Rc<Share>,
     offset: usize,
     len: usize,
     id: u16,
@@ -49,7 +86,13 @@ pub(super) struct BufferGroup {
     count: u16,
     bytes: usize,
     entries: Region,
-    memory: Rc<Region>,
+    memory: Rc<Share>,
+    /// A handle for each buffer in `memory`. It has no clones unless the buffer is lent.
+    buffers: Vec<Arc<Share>>,
+    /// The buffer that each id stands for, from `first_id` on.
+    by_id: Vec<usize>,
+    /// The buffers without an id. The first free one is used, so that few are ever touched.
+    spares: Vec<usize>,
     tail: u16,
 }
 
@@ -66,7 +109,9 @@ impl BufferGroup {
         assert!(count.is_power_of_two(), "a buffer ring has a power of two of entries");
         let entry_bytes = usize::from(count) * size_of::<BufRingEntry>();
         let entries = Region::new(entry_bytes.next_multiple_of(BLOCK_BYTES))?;
-        let memory = Region::new((usize::from(count) * bytes).next_multiple_of(BLOCK_BYTES))?;
+        let ids = usize::from(count);
+        let all = ids + ids.max(SPARES_MIN);
+        let memory = Arc::new(Region::new((all * bytes).next_multiple_of(BLOCK_BYTES))?);
         // SAFETY: `entries` is zeroed, page-aligned, has room for `count` entries, and lives (or
         // is leaked) until the ring is closed: the fields of `Ring` are dropped after it drained.
         unsafe {
@@ -77,8 +122,18 @@ impl BufferGroup {
                 0,
             )?;
         }
-        let memory = Rc::new(memory);
-        let mut made = BufferGroup { group, first_id, count, bytes, entries, memory, tail: 0 };
+        let mut made = BufferGroup {
+            group,
+            first_id,
+            count,
+            bytes,
+            entries,
+            buffers: (0..all).map(|_| Arc::new(Share(Arc::clone(&memory)))).collect(),
+            memory: Rc::new(Share(memory)),
+            by_id: (0..ids).collect(),
+            spares: (ids..all).collect(),
+            tail: 0,
+        };
         (0..count).for_each(|index| made.offer(index));
         made.publish();
         Ok(made)
@@ -92,14 +147,35 @@ impl BufferGroup {
     pub(super) fn filled(&mut self, id: u16, len: usize) -> Received {
         assert!(id >= self.first_id && id - self.first_id < self.count, "an id of this group");
         assert!(len <= self.bytes, "the kernel fills no more than the buffer");
-        let offset = usize::from(id - self.first_id) * self.bytes;
+        let offset = self.by_id[usize::from(id - self.first_id)] * self.bytes;
         Received { memory: self.memory.clone(), offset, len, id, group: self.group }
     }
 
-    /// Gives a buffer to the kernel again.
+    /// Lends `bytes` if they lie in one of this group's buffers, and a spare one can replace it.
+    pub(super) fn lend(&mut self, bytes: &[u8]) -> Option<Lent> {
+        let start = bytes.as_ptr().addr().checked_sub(self.memory.at(0).as_ptr().addr())?;
+        let (at, range) = (start / self.bytes, start..start + bytes.len());
+        if at >= self.buffers.len() || range.end > (at + 1) * self.bytes {
+            return None;
+        }
+        self.free_spare()?;
+        Some(Lent { buffer: Arc::clone(&self.buffers[at]), range })
+    }
+
+    /// The position of a spare buffer that is not lent.
+    fn free_spare(&mut self) -> Option<usize> {
+        self.spares.iter().position(|at| Arc::get_mut(&mut self.buffers[*at]).is_some())
+    }
+
+    /// Gives a buffer to the kernel again, or a spare one if it is lent.
     pub(super) fn recycle(&mut self, buffer: Received) {
         assert!(buffer.group == self.group, "a buffer returns to its group");
-        self.offer(buffer.id - self.first_id);
+        let index = buffer.id - self.first_id;
+        if Arc::get_mut(&mut self.buffers[self.by_id[usize::from(index)]]).is_none() {
+            let spare = self.free_spare().expect("a buffer is lent only if a spare one is free");
+            std::mem::swap(&mut self.by_id[usize::from(index)], &mut self.spares[spare]);
+        }
+        self.offer(index);
         self.publish();
     }
 
@@ -114,7 +190,8 @@ impl BufferGroup {
         // SAFETY: `slot < count`, so the entry is within `entries`; the kernel reads it only
         // after `publish` has moved the tail past it.
         let entry = unsafe { &mut *base.add(slot) };
-        entry.set_addr(self.memory.at(usize::from(index) * self.bytes).as_ptr() as u64);
+        let offset = self.by_id[usize::from(index)] * self.bytes;
+        entry.set_addr(self.memory.at(offset).as_ptr() as u64);
         entry.set_len(self.bytes as u32);
         entry.set_bid(self.first_id + index);
         self.tail = self.tail.wrapping_add(1);

@@ -52,6 +52,14 @@ pub fn unsupported(needed: &[(&'static str, u8)]) -> io::Result<Vec<&'static str
 }
 
 impl Ring {
+    /// Lets the kernel use up to `count` threads for this ring's file operations.
+    pub fn allow_workers(&self, count: usize) {
+        // 0 leaves the limit for sockets as it is.
+        if let Err(error) = self.io.submitter().register_iowq_max_workers(&mut [count as u32, 0]) {
+            tracing::warn!(%error, "io_uring has few workers: a hanging disk can stop others");
+        }
+    }
+
     /// Makes a ring that belongs to the calling thread.
     pub fn new(config: RingConfig) -> io::Result<Ring> {
         let io = build(config.entries)?;

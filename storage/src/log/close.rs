@@ -16,6 +16,12 @@ impl<M: Memory> Log<M> {
     /// Stops cleanly; blocks. No op may be in flight; what is dirty is written here. A log that
     /// has failed is left as it is: the directory must then not be marked as cleanly stopped.
     pub fn close(mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
+        self.try_close(disk)
+    }
+
+    /// Like [`Log::close`]. Afterwards the log may only be asked for its [`Log::failure`], which
+    /// tells whether a flush has failed.
+    pub fn try_close(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         if let Some(failure) = self.failure {
             return Err(failure.error);
         }
@@ -65,7 +71,9 @@ impl<M: Memory> Log<M> {
             let segment = &mut self.segments[index];
             let path = self.dir.join(segment.log_name());
             disk.truncate(&path, segment.size)?;
-            disk.sync(&path)?;
+            let file = segment.file;
+            disk.sync(&path).inspect_err(|error| self.flush_failed(file, *error))?;
+            let segment = &mut self.segments[index];
             let writer = segment.writer.as_mut().expect("an open segment has a writer");
             let seal = writer.seal.take();
             segment.indexes_mut().close();

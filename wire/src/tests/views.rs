@@ -62,15 +62,20 @@ fn produce_requests_by_their_beginning() {
         let mut bytes = Vec::new();
         owned.write(version, &mut bytes);
         let opening = Opening::parse(version, &bytes).expect("well-formed");
-        let Some(opening) = opening.filter(|_| has_one && owned.topic_data.len() == 1) else {
-            assert!(!has_one || owned.topic_data.len() > 1, "v{version} seed {seed}");
-            continue;
-        };
+        let opening = opening.expect("it begins with records");
+        assert_eq!(
+            opening.is_only,
+            has_one && owned.topic_data.len() == 1,
+            "v{version} seed {seed}"
+        );
         assert_eq!((opening.index, opening.records_bytes), (index, records.len()));
         let (length, start) = (opening.length.clone(), opening.length.end);
         assert!(bytes[start..].starts_with(&records));
         for end in 0..start {
             assert!(Opening::parse(version, &bytes[..end]).is_err(), "too little");
+        }
+        if !opening.is_only {
+            continue;
         }
         Opening::parse(version, &bytes[..start]).expect("enough").expect("one partition");
         // The same request without its records.

@@ -78,7 +78,7 @@ pub(super) struct Node {
     pub id: i32,
     pub status: Arc<SharedStatus>,
     pub history: Mutex<History>,
-    data_dir: PathBuf,
+    log_dirs: Vec<PathBuf>,
     started_ms: i64,
     clocks: Clocks,
 }
@@ -89,7 +89,7 @@ impl Node {
             id: config.node_id,
             status: status.clone(),
             history: Mutex::default(),
-            data_dir: config.data_dir.clone(),
+            log_dirs: config.log_dirs.clone(),
             started_ms: (clocks.wall_ms)(),
             clocks,
         }
@@ -133,17 +133,19 @@ fn overview(admin: &mut Admin, call: &Call<'_>) -> Answer {
     }
     let (node, minutes) = (call.node, call.parameter::<u8>("minutes")?);
     let now_ms = (node.clocks.wall_ms)();
-    let disk = rustix::fs::statvfs(&node.data_dir).ok().map(|it| {
+    let disk = |path: &PathBuf| {
+        let volume = rustix::fs::statvfs(path).ok()?;
         let [total, free] =
-            [it.f_blocks, it.f_bavail].map(|count| count.saturating_mul(it.f_frsize));
-        json!({ "total": total, "free": free })
-    });
+            [volume.f_blocks, volume.f_bavail].map(|count| count.saturating_mul(volume.f_frsize));
+        Some(json!({ "path": path.display().to_string(), "total": total, "free": free }))
+    };
+    let disks: Vec<_> = node.log_dirs.iter().filter_map(disk).collect();
     let history = lock(&node.history).since(now_ms - i64::from(minutes) * 60_000);
     json(json!({
         "now_ms": now_ms,
         "started_ms": node.started_ms,
         "health": call.health,
-        "disk": disk,
+        "disks": disks,
         "resident_bytes": ringlog_shard::process::stats().resident_bytes,
         "history": history,
     }))

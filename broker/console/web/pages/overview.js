@@ -22,6 +22,9 @@ function Problems({ health, cluster }) {
   if (lines.length) {
     return html`<${Notice} tone="bad" title="Something needs your attention" lines=${lines} />`;
   }
+  if (health?.warnings) {
+    return html`<${Notice} tone="warn" title="This node could be faster" lines=${health.warnings} />`;
+  }
   const brokers = cluster && `${format.plural(cluster.brokers.length, 'broker')} running`;
   const title = cluster
     ? `Everything works: ${brokers}, ${format.plural(cluster.partitions, 'partition')} in sync.`
@@ -77,10 +80,16 @@ const SHARD_COLUMNS = [
   numbers('Memory', 'memory_used', format.bytes),
 ];
 
-function Resources({ disk, resident_bytes: resident, history: { shards } }) {
+function Disk({ path, free, total }) {
+  const full = 1 - free / total;
+  return html`
+    <p>${path} <span class="quiet">${format.bytes(free)} free</span></p>
+    <${Meter} share=${full} isAlarming=${full > 0.9} />`;
+}
+
+function Resources({ disks, resident_bytes: resident, history: { shards } }) {
   const used = sum(shards.map((shard) => shard.memory_used));
   const budget = sum(shards.map((shard) => shard.memory_budget));
-  const full = disk && 1 - disk.free / disk.total;
   return html`
     <div class="pair">
       <${Card} title="Shards" note="Each is a thread with its own partitions and connections">
@@ -90,12 +99,7 @@ function Resources({ disk, resident_bytes: resident, history: { shards } }) {
       <//>
       <${Card} title="Disk and memory">
         <div class="resources">
-          ${disk && html`
-            <p>
-              Data volume
-              <span class="quiet">${format.bytes(disk.free)} free</span>
-            </p>
-            <${Meter} share=${full} isAlarming=${full > 0.9} />`}
+          ${disks.map((disk) => html`<${Disk} ...${disk} />`)}
           ${budget > 0 && html`
             <p>
               Records in memory

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use ringlog_wire::Uuid;
 use ringlog_wire::security::SecurityProtocol;
 
+use super::directories::METADATA_VERSION_MIN;
 use crate::access::STANDARD_AUTHORIZER;
 use crate::{BrokerImage, Delta, Image, features, no_effect, tiering};
 
@@ -21,8 +22,11 @@ const NAMED_MAX: usize = 5;
 pub struct Applicant {
     /// The broker's `node.id`.
     pub node_id: i32,
-    /// The id of its data directory.
-    pub directory: Uuid,
+    /// The ids of the log directories that it could open.
+    pub directories: Vec<Uuid>,
+    /// The ids of its directories that are absent or were declared lost. It is `None` unless
+    /// Ringlog has run with several directories, and has listed them.
+    pub unavailable: Option<Vec<Uuid>>,
     /// The name of the listener through which brokers reach each other.
     pub listener: String,
     /// The security protocol of that listener.
@@ -33,7 +37,7 @@ pub struct Applicant {
     pub is_takeover: bool,
     /// Whether a controller has used the data directory, and this node is only a broker.
     pub was_controller: bool,
-    /// The partitions that have a directory in the data directory, by topic and number.
+    /// The partitions that have a directory in a log directory, by topic and number.
     pub partitions: BTreeSet<(String, i32)>,
 }
 
@@ -49,6 +53,7 @@ pub fn check(image: &Image, applicant: &Applicant) -> Result<(), String> {
         no_common_listener(image, applicant),
         copied_directory(image, applicant),
         remaining_voter(image, applicant),
+        too_old_for_directories(image, applicant),
         replicas_in_other_directories(image, applicant),
         unknown_broker(image, applicant),
     ];
@@ -116,7 +121,8 @@ fn remaining_voter(image: &Image, applicant: &Applicant) -> Option<String> {
 
 fn copied_directory(image: &Image, applicant: &Applicant) -> Option<String> {
     let mut others = image.brokers.values().filter(|it| it.id != applicant.node_id);
-    let owner = others.find(|it| it.directories.contains(&applicant.directory))?;
+    let owner =
+        others.find(|it| applicant.directories.iter().any(|id| it.directories.contains(id)))?;
     Some(format!(
         "the data directory is a copy of a directory of broker {}. Use an empty one",
         owner.id
@@ -144,20 +150,35 @@ fn unknown_broker(image: &Image, applicant: &Applicant) -> Option<String> {
 /// Ringlog would create an empty copy of each replica that the directory lacks, and Apache Kafka
 /// does not start with two copies of a partition.
 ///
+/// Without directories in the metadata, the controller could elect a replica whose disk is absent.
+fn too_old_for_directories(image: &Image, applicant: &Applicant) -> Option<String> {
+    let has_several = applicant.directories.len() > 1 || applicant.unavailable.is_some();
+    let is_too_old = image.metadata_version().is_some_and(|it| it < METADATA_VERSION_MIN);
+    let why = "several log directories need metadata.version 3.7-IV2. Raise it with kafka-features";
+    (has_several && is_too_old).then(|| why.into())
+}
+
 /// A missing replica is harmless if the controller has recorded it in this directory: its topic was
 /// created while the broker was down. A directory that no broker has used is a new disk.
 fn replicas_in_other_directories(image: &Image, applicant: &Applicant) -> Option<String> {
-    let Applicant { node_id, directory, .. } = *applicant;
+    let Applicant { node_id, ref directories, ref unavailable, .. } = *applicant;
     let registered = image.brokers.get(&node_id).map_or(&[][..], |it| &it.directories);
-    let is_one_of_several = registered.len() > 1 && registered.contains(&directory);
-    if !applicant.is_takeover && !is_one_of_several {
+    let is_one_of_several =
+        registered.len() > 1 && directories.iter().any(|id| registered.contains(id));
+    let has_all = registered.iter().all(|id| directories.contains(id));
+    if !applicant.is_takeover && (!is_one_of_several || has_all) {
         return None;
     }
+    // A broker that knows its directories keeps the replicas of an absent one offline.
+    let is_elsewhere = |id: Uuid| {
+        let is_unexplained = |known: &Vec<Uuid>| registered.contains(&id) && !known.contains(&id);
+        !directories.contains(&id) && unavailable.as_ref().is_none_or(is_unexplained)
+    };
     let mut missing = Vec::new();
     for topic in image.topics_by_name() {
         for (number, partition) in &topic.partitions {
             let replica = partition.replicas.iter().position(|id| *id == node_id);
-            if replica.is_some_and(|at| partition.directories[at] != directory)
+            if replica.is_some_and(|at| is_elsewhere(partition.directories[at]))
                 && !applicant.partitions.contains(&(topic.name.to_string(), *number))
             {
                 missing.push(format!("{}-{number}", topic.name));
@@ -166,10 +187,9 @@ fn replicas_in_other_directories(image: &Image, applicant: &Applicant) -> Option
     }
     (!missing.is_empty()).then(|| {
         format!(
-            "broker {node_id} has replicas that are not in this data directory: {}. It is only \
-             one of several log.dirs, or it is the metadata.log.dir, and Ringlog uses a single \
-             directory. Start Apache Kafka again and move all replicas into one directory, or add \
-             Ringlog under a new node id and reassign the partitions to it",
+            "broker {node_id} has replicas that are not in its log directories: {}. Give Ringlog \
+             all log.dirs that the broker had, and check that their disks are mounted. If a disk \
+             is lost, add Ringlog under a new node id and reassign the partitions to it",
             some_of(&missing)
         )
     })

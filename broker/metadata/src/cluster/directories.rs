@@ -6,23 +6,25 @@
 //! as lost until it works again. The controller then takes it out of the ISR, and moves the
 //! leadership if it led. Otherwise producers with acks=all would wait `replica.lag.time.max.ms`.
 //!
-//! A broker that [cannot write](Fitness) reports its replicas as lost too, but only those that have
-//! a fit broker in their ISR. So nothing moves when all disks are slow or full.
+//! A directory that [cannot be written](Fitness) has its replicas reported as lost too, but only
+//! those that have a fit broker in their ISR. So nothing moves when all disks are slow or full.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 
 use ringlog_wire::Uuid;
 use ringlog_wire::api::assign_replicas_to_dirs::{Directory, Partition, Topic};
 
 use super::fitness::Fitness;
 use crate::image::NO_LEADER;
-use crate::{Image, TopicPartition, by_topic, names, tiering};
+use crate::topic_config::ConfigSources;
+use crate::{Image, PartitionImage, TopicPartition, by_topic, names, tiering};
 
 /// Kafka's id for the directory of a replica that cannot be used.
 pub const DIRECTORY_LOST: Uuid = Uuid(2u128.to_be_bytes());
 
 /// The first metadata version that records directories: 3.7-IV2.
-const METADATA_VERSION_MIN: i16 = 17;
+pub(super) const METADATA_VERSION_MIN: i16 = 17;
 
 /// The most partitions that a controller takes in one request.
 const PARTITIONS_MAX: usize = 2250;
@@ -30,6 +32,50 @@ const PARTITIONS_MAX: usize = 2250;
 /// How many milliseconds a log must be offline before its replica leaves the ISR. This allows 2
 /// attempts to reopen the log.
 const RESIGN_AFTER_MS: i64 = 3000;
+
+/// The setting that names the directories which get no new replicas (KIP-1066).
+pub const CORDONED: &str = "cordoned.log.dirs";
+
+fn setting<'a>(sources: ConfigSources<'a>, name: &str) -> Option<&'a str> {
+    let ConfigSources { image, statics, node_id } = sources;
+    let dynamic = image.broker_config(node_id, name).or_else(|| image.cluster_config(name));
+    dynamic.or_else(|| statics.get(name).map(String::as_str))
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> + Clone {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+fn is_same_path(one: &Path, other: &Path) -> bool {
+    std::path::absolute(one).ok() == std::path::absolute(other).ok()
+}
+
+/// Whether the log directory at `path` is cordoned.
+pub fn is_cordoned(sources: ConfigSources<'_>, path: &str) -> bool {
+    let mut cordoned = items(setting(sources, CORDONED).unwrap_or_default());
+    cordoned.any(|item| item == "*" || is_same_path(item.as_ref(), path.as_ref()))
+}
+
+/// Checks a value of [`CORDONED`] for a broker that has these `log_dirs`.
+///
+/// # Errors
+/// A sentence that says what is wrong.
+pub fn check_cordoned(value: &str, log_dirs: &[PathBuf]) -> Result<(), String> {
+    let is_known = |item: &&str| log_dirs.iter().any(|dir| is_same_path(dir, item.as_ref()));
+    match items(value).find(|item| !is_known(item)) {
+        Some("*") if items(value).count() == 1 => Ok(()),
+        Some(item) => {
+            Err(format!("{CORDONED} must be * or a part of log.dirs, which lacks {item}."))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The most bytes per second that a broker may copy between its directories, if there is a limit.
+pub fn move_rate(sources: ConfigSources<'_>) -> Option<i64> {
+    let rate = setting(sources, "replica.alter.log.dirs.io.max.bytes.per.second")?;
+    rate.trim().parse().ok().filter(|rate| *rate < i64::MAX).map(|rate: i64| rate.max(1))
+}
 
 /// Why a replica is watched.
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -39,32 +85,39 @@ enum Watch {
     Changed,
     /// Its log has been offline since this time, in milliseconds.
     OfflineSince(i64),
-    /// The replica was reported to be in this broker's directory.
+    /// The replica was reported to be in one of this broker's directories.
     Reported,
 }
 
 /// The replicas whose recorded directory may have to change.
 pub struct Directories {
     node_id: i32,
-    directory: Uuid,
+    ids: Vec<Uuid>,
     has_bucket: bool,
     watched: BTreeMap<TopicPartition, Watch>,
-    fitness: Fitness,
+    /// For each of `ids`.
+    fitness: Vec<Fitness>,
     /// The other brokers that are known to be fit, while this one cannot write.
     fit_brokers: BTreeSet<i32>,
 }
 
 impl Directories {
-    /// For the broker `node_id`, whose only log directory is `directory`. `has_bucket` says whether
+    /// For the broker `node_id`, whose log directories have these `ids`. `has_bucket` says whether
     /// it has `--remote-storage`.
-    pub fn new(node_id: i32, directory: Uuid, has_bucket: bool) -> Directories {
-        let (watched, fitness, fit_brokers) = Default::default();
-        Directories { node_id, directory, has_bucket, watched, fitness, fit_brokers }
+    pub fn new(node_id: i32, ids: Vec<Uuid>, has_bucket: bool) -> Directories {
+        let (fitness, (watched, fit_brokers)) = (vec![Fitness::Fit; ids.len()], Default::default());
+        Directories { node_id, ids, has_bucket, watched, fitness, fit_brokers }
     }
 
-    /// Notes whether this broker can write, and which other brokers can.
-    pub fn set_fitness(&mut self, image: &Image, fitness: Fitness, fit_brokers: BTreeSet<i32>) {
-        if fitness != self.fitness && fitness.problem().is_some() {
+    /// Notes which directories can be written, and which other brokers can write.
+    pub fn set_fitness(
+        &mut self,
+        image: &Image,
+        fitness: Vec<Fitness>,
+        fit_brokers: BTreeSet<i32>,
+    ) {
+        if fitness.iter().zip(&self.fitness).any(|(now, was)| now != was && now.problem().is_some())
+        {
             for topic in image.topics.values() {
                 for &index in topic.partitions.keys() {
                     self.watch(TopicPartition { topic: topic.id, index });
@@ -80,12 +133,13 @@ impl Directories {
     }
 
     /// The directory assignments that the image lacks. Each is returned again until the image has
-    /// it.
+    /// it. `dir_of` gives the position of a replica's directory, if the replica has one.
     pub fn missing(
         &mut self,
         now_ms: i64,
         image: &Image,
         is_offline: impl Fn(TopicPartition) -> bool,
+        dir_of: impl Fn(TopicPartition) -> Option<usize>,
     ) -> Vec<Directory> {
         let (mut here, mut again, mut lost) = (Vec::new(), Vec::new(), Vec::new());
         self.watched.retain(|&of, watch| {
@@ -94,22 +148,14 @@ impl Directories {
             let Some(recorded) = replica.map(|at| partition.directories[at]) else { return false };
             let is_withheld = |name| tiering::is_withheld(image, name, self.has_bucket);
             let is_tiered = || image.topic(of.topic).is_some_and(|it| is_withheld(&it.name));
-            let can_write = self.fitness.problem().is_none();
+            let dir = dir_of(of);
+            let fitness = dir.map_or(Fitness::Fit, |dir| self.fitness[dir]);
+            let can_write = fitness.problem().is_none();
             let is_successor =
                 |id: &i32| *id != self.node_id && (can_write || self.fit_brokers.contains(id));
             let can_leave =
                 partition.isr.contains(&self.node_id) && partition.isr.iter().any(is_successor);
-            let stands_back = match self.fitness {
-                Fitness::Fit => false,
-                Fitness::Stalled => true,
-                // A leader that serves only reads is better than none.
-                _ if partition.leader == NO_LEADER => false,
-                Fitness::Doubtful => recorded == DIRECTORY_LOST,
-                // The coordinators go on writing into the margin of the disk.
-                Fitness::Full => {
-                    image.topic(of.topic).is_some_and(|it| !names::is_internal(&it.name))
-                }
-            };
+            let stands_back = stands_back(fitness, image, (of, partition), recorded);
             match (is_offline(of), *watch) {
                 // It will not come back, so it must not be elected from outside the ISR either. The
                 // last eligible replica stays, or nobody would be elected when it is usable again.
@@ -127,13 +173,17 @@ impl Directories {
                 (false, _) if stands_back => {
                     lost.extend((can_leave && recorded != DIRECTORY_LOST).then_some(of));
                 }
-                (false, _) if recorded != self.directory => {
+                // Its shard has yet to create it.
+                (false, _) if dir.is_none() => {}
+                (false, _) if dir.is_some_and(|dir| recorded != self.ids[dir]) => {
                     *watch = Watch::Reported;
-                    here.push(of);
+                    here.extend(dir.map(|dir| (dir, of)));
                 }
                 // Kafka's controller elects by the directory that it had before the request, so
                 // only a repeated report makes this replica the leader.
-                (false, Watch::Reported) if partition.leader == NO_LEADER => again.push(of),
+                (false, Watch::Reported) if partition.leader == NO_LEADER => {
+                    again.extend(dir.map(|dir| (dir, of)))
+                }
                 (false, _) => return false,
             }
             true
@@ -142,13 +192,35 @@ impl Directories {
         if image.metadata_version() < Some(METADATA_VERSION_MIN) {
             return Vec::new();
         }
-        let directory = |(id, replicas): (Uuid, Vec<TopicPartition>)| {
-            let replicas = replicas.into_iter().take(PARTITIONS_MAX / 2);
-            let partitions = replicas.map(|of| (of, Partition { partition_index: of.index }));
-            let topics =
-                by_topic(partitions, |topic_id, partitions| Topic { topic_id, partitions });
-            (!topics.is_empty()).then_some(Directory { id, topics })
+        let mut by_id = BTreeMap::<_, Vec<_>>::new();
+        let here = here.into_iter().map(|(dir, of)| (self.ids[dir], of)).take(PARTITIONS_MAX / 2);
+        let lost = lost.into_iter().map(|of| (DIRECTORY_LOST, of)).take(PARTITIONS_MAX / 2);
+        for (id, of) in here.chain(lost) {
+            by_id.entry(id).or_default().push((of, Partition { partition_index: of.index }));
+        }
+        let directory = |(id, partitions): (Uuid, Vec<_>)| {
+            let topic = |topic_id, partitions| Topic { topic_id, partitions };
+            Directory { id, topics: by_topic(partitions, topic) }
         };
-        [(self.directory, here), (DIRECTORY_LOST, lost)].into_iter().filter_map(directory).collect()
+        by_id.into_iter().rev().map(directory).collect()
+    }
+}
+
+/// Whether a replica should leave its partition to the others, because of its directory's
+/// `fitness`.
+fn stands_back(
+    fitness: Fitness,
+    image: &Image,
+    (of, partition): (TopicPartition, &PartitionImage),
+    recorded: Uuid,
+) -> bool {
+    match fitness {
+        Fitness::Fit => false,
+        Fitness::Stalled => true,
+        // A leader that serves only reads is better than none.
+        _ if partition.leader == NO_LEADER => false,
+        Fitness::Doubtful => recorded == DIRECTORY_LOST,
+        // The coordinators go on writing into the margin of the disk.
+        Fitness::Full => image.topic(of.topic).is_some_and(|it| !names::is_internal(&it.name)),
     }
 }

@@ -91,6 +91,10 @@ pub struct Membership {
     log_ends: BTreeMap<(Uuid, i32), LogEnd>,
     /// Whether the running broker asks to be fenced, because it cannot serve.
     pub stands_aside: bool,
+    /// The ids of the registered log directories that are absent.
+    pub offline_dirs: Vec<Uuid>,
+    /// The ids of the cordoned log directories, once the broker knows them (KIP-1066).
+    pub cordoned: Option<Vec<Uuid>>,
 }
 
 impl Membership {
@@ -111,6 +115,8 @@ impl Membership {
             duplicate_since_ms: None,
             log_ends: BTreeMap::new(),
             stands_aside: false,
+            offline_dirs: Vec::new(),
+            cordoned: None,
         }
     }
 
@@ -211,8 +217,20 @@ impl Membership {
             want_fence: self.phase < Phase::Running || self.stands_aside,
             want_shut_down: self.phase == Phase::ShuttingDown,
             log_ends: self.wanted_log_ends(image),
-            ..BrokerHeartbeatRequest::default()
+            offline_log_dirs: self.offline_dirs.clone(),
+            cordoned_log_dirs: self.changed_cordons(image),
         })
+    }
+
+    /// The cordoned directories, if the controller has recorded others.
+    fn changed_cordons(&self, image: &Image) -> Option<Vec<Uuid>> {
+        let own = image.brokers.get(&self.registration.broker_id)?;
+        let recorded = own.cordoned_directories.as_deref().unwrap_or_default();
+        let is_supported = image.metadata_version() >= Some(crate::features::CORDONS_FROM);
+        let is_recorded = |ids: &[Uuid]| {
+            ids.len() == recorded.len() && ids.iter().all(|id| recorded.contains(id))
+        };
+        self.cordoned.clone().filter(|ids| is_supported && !is_recorded(ids))
     }
 
     /// Notes where a log ends whose partition has no leader. The log does not change until the

@@ -11,6 +11,7 @@ use ringlog_controller::decisions::alter::{
     Change, Op, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding, check_repetitions,
 };
 use ringlog_metadata::MetadataError;
+use ringlog_metadata::cluster::directories::{CORDONED, check_cordoned};
 use ringlog_metadata::image::RESOURCE_BROKER;
 use ringlog_wire::api::alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
 use ringlog_wire::api::incremental_alter_configs::{
@@ -32,10 +33,26 @@ struct Checked {
     resources: Vec<(Resource, Result<String, MetadataError>)>,
 }
 
+/// Checks that this broker is asked to cordon only its own log directories (KIP-1066).
+fn check_cordons(world: &World, change: &ResourceChange) -> Result<(), MetadataError> {
+    let is_own =
+        change.kind == RESOURCE_BROKER && change.name == Ok(world.config.node_id.to_string());
+    let added =
+        change.changes.iter().filter(|(name, op, _)| name == CORDONED && *op != Op::Subtract);
+    let mut values = added.filter(|_| is_own).filter_map(|(.., value)| value.as_deref());
+    let checked = values.try_for_each(|value| check_cordoned(value, &world.config.log_dirs));
+    checked.map_err(|why| (ErrorCode::InvalidRequest, why))
+}
+
 impl Checked {
-    fn new(named: impl Iterator<Item = Resource>, changes: &[ResourceChange]) -> Checked {
+    fn new(
+        world: &World,
+        named: impl Iterator<Item = Resource>,
+        changes: &[ResourceChange],
+    ) -> Checked {
         let check = |(change, once): (&ResourceChange, Result<(), MetadataError>)| {
             once.and_then(|()| check_before_forwarding(change))?;
+            check_cordons(world, change)?;
             Ok(change.name.clone().expect("a resource with an invalid name is refused"))
         };
         Checked {
@@ -116,7 +133,7 @@ pub fn replace(world: &World, request: &Request<'_>) -> Outcome {
     });
     let named = body.resources.iter().map(|it| (it.resource_type, it.resource_name.clone()));
     let changes: Vec<_> = changes.collect();
-    let checked = Checked::new(named, &changes);
+    let checked = Checked::new(world, named, &changes);
     let check = checked.tls_check(world, &changes, true);
     checked.keep_accepted(&mut body.resources, |it| &mut it.resource_name);
     checked.forward(request, &body, check, |response: AlterConfigsResponse| {
@@ -154,7 +171,7 @@ pub fn change(world: &World, request: &Request<'_>) -> Outcome {
         let result = broker_loggers::alter(loggers, body.validate_only);
         return Outcome::Reply(reply(request.reply_to(), named.zip([result])));
     }
-    let checked = Checked::new(named, &changes);
+    let checked = Checked::new(world, named, &changes);
     let check = checked.tls_check(world, &changes, false);
     checked.keep_accepted(&mut body.resources, |it| &mut it.resource_name);
     checked.forward(request, &body, check, |response: IncrementalAlterConfigsResponse| {

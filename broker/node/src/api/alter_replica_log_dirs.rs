@@ -1,13 +1,16 @@
 //! AlterReplicaLogDirs · key 34 · v1–2.
 //!
-//! There is one log directory; any other path is LOG_DIR_NOT_FOUND. As in Kafka, if a partition is
-//! listed under two directories, the last one counts, and a partition that has no replica on this
-//! broker is REPLICA_NOT_AVAILABLE.
+//! The handler only notes the request in the table of all shards, where the owner of the partition
+//! finds it within a second. As in Kafka, a path has to be spelled exactly, and if a partition is
+//! listed under two directories, the last one counts. A partition that has no replica here gets
+//! REPLICA_NOT_AVAILABLE, but a later replica is created in the directory.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
+use ringlog_metadata::cluster::directories::is_cordoned;
+use ringlog_partition::datadir::several::MoveNames;
 use ringlog_partition::replica::Role;
+use ringlog_wire::Uuid;
 use ringlog_wire::api::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
     AlterReplicaLogDirsResponse,
@@ -15,19 +18,38 @@ use ringlog_wire::api::alter_replica_log_dirs::{
 use ringlog_wire::error::ErrorCode;
 
 use super::{Outcome, PARTITIONS_MAX, Request, World, denied};
+use crate::offline::Cause;
 
 /// Answers an AlterReplicaLogDirs request.
 pub fn handle(world: &World, request: &Request<'_>) -> Outcome {
-    let own = std::path::absolute(&world.config.data_dir);
-    answer_each(request, |path, name, index| match world.placed(name, index) {
-        _ if !own.as_ref().is_ok_and(|own| own == Path::new(path)) => ErrorCode::LogDirNotFound,
-        Err(code) => code,
-        Ok((of, _)) if world.role(of) == Role::NoReplica => ErrorCode::ReplicaNotAvailable,
-        Ok((of, _)) if world.offline.cause(of.topic, of.index).is_some() => {
-            ErrorCode::KafkaStorageError
-        }
-        Ok(_) => ErrorCode::None,
+    answer_each(request, |path, name, index| {
+        request_move(world, path, name, index).err().unwrap_or(ErrorCode::None)
     })
+}
+
+fn request_move(world: &World, path: &str, name: &str, index: i32) -> Result<(), ErrorCode> {
+    let refuse_if = |is_refused, code| if is_refused { Err(code) } else { Ok(()) };
+    let dirs = &world.dirs;
+    let is_too_long = MoveNames::new(name, index, Uuid::ZERO).is_none();
+    refuse_if(is_too_long, ErrorCode::InvalidTopicException)?;
+    refuse_if(dirs.absent.iter().any(|it| it.path == path), ErrorCode::KafkaStorageError)?;
+    let dir = dirs.open.iter().position(|it| it.path == path).ok_or(ErrorCode::LogDirNotFound)?;
+    refuse_if(dirs.open[dir].is_down(), ErrorCode::KafkaStorageError)?;
+    let (of, _) = world.placed(name, index)?;
+    let present = dirs.dir_of(of);
+    // Naming the present directory cancels a move, which a cordon must not prevent.
+    let is_barred = present != Some(dir) && is_cordoned(world.config_sources(), path);
+    refuse_if(is_barred, ErrorCode::InvalidReplicaAssignment)?;
+    // A move is the way out of a full disk.
+    let is_offline =
+        world.offline.cause(of.topic, of.index).is_some_and(|it| it != Cause::DiskFull)
+            || present.is_some_and(|it| dirs.open[it].is_down());
+    refuse_if(is_offline, ErrorCode::KafkaStorageError)?;
+    dirs.homes().request(of, dir);
+    refuse_if(
+        present.is_none() || world.role(of) == Role::NoReplica,
+        ErrorCode::ReplicaNotAvailable,
+    )
 }
 
 /// Answers a client that lacks the right on the cluster.

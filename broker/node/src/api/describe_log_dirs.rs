@@ -1,14 +1,15 @@
 //! DescribeLogDirs · key 35 · v1–5.  v2: flexible.  v3: a top-level error code.  v4: the volume's
 //! size.  v5: cordoned directories.
 //!
-//! There is only one data directory, so there are no future replicas, the offset lag is always 0,
-//! and the directory is never cordoned. A partition's size counts its batches, not preallocated
-//! space. As in Kafka, partitions without a replica here are left out without an error, and so is
-//! the metadata log.
+//! A partition's size counts its batches, not preallocated space. The size of a volume is at most a
+//! second old. As in Kafka, partitions without a replica here are left out without an error, and so
+//! is the metadata log. A replica that is being moved appears in both of its directories.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::cluster::directories::is_cordoned;
 use ringlog_partition::replica::TopicName;
 use ringlog_wire::api::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
@@ -19,6 +20,7 @@ use ringlog_wire::error::ErrorCode;
 use super::outcome::PartitionCall;
 use super::partitions::{Answer, Answers, PartitionRequest};
 use super::{Outcome, PARTITIONS_MAX, Request, World};
+use crate::disk::log_dirs::{LogDir, LogDirs};
 
 /// A requested partition: its topic and its index.
 type NamedPartition = (Arc<TopicName>, i32);
@@ -54,50 +56,76 @@ pub fn handle(world: &World, request: &Request<'_>, body: DescribeLogDirsRequest
         world.placed(&name.name, *index).map(|(of, place)| (of, place, PartitionRequest::Size))
     });
     let subrequests: Vec<_> = subrequests.collect();
-    let dir = world.config.data_dir.display().to_string();
-    let fitness = world.offline.fitness() as i8;
-    let respond = request.respond(move |answers| DescribeLogDirsResponse {
-        fitness,
-        ..response(dir, asked, answers)
+    let (dirs, fitness) = (Arc::clone(&world.dirs), world.offline.fitness() as i8);
+    let sources = world.config_sources();
+    let cordons: Vec<_> = dirs.open.iter().map(|dir| is_cordoned(sources, &dir.path)).collect();
+    let respond = request.respond(move |answers| {
+        let topics = topics_by_dir(&dirs, asked, answers);
+        let open = dirs.open.iter().zip(topics).zip(cordons);
+        let open = open.map(|((dir, topics), is_cordoned)| match dir.is_down() {
+            true => offline(&dir.path),
+            false => online(dir, topics, is_cordoned),
+        });
+        let results = open.chain(dirs.absent.iter().map(|dir| offline(&dir.path))).collect();
+        DescribeLogDirsResponse { results, fitness, ..Default::default() }
     });
-    Outcome::CallPartitions(PartitionCall { subrequests, with_volume: true, respond })
+    Outcome::CallPartitions(PartitionCall { subrequests, respond })
 }
 
-fn response(dir: String, asked: Vec<NamedPartition>, answers: Answers) -> DescribeLogDirsResponse {
-    let mut topics: BTreeMap<Box<str>, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    let mut volume = (-1, -1);
-    let mut answers = answers.into_iter();
-    for ((name, partition_index), answer) in asked.into_iter().zip(answers.by_ref()) {
-        let Ok(Answer::Size(bytes)) = answer else { continue };
-        let partition = DescribeLogDirsPartition {
-            partition_index,
-            partition_size: i64::try_from(bytes).unwrap_or(i64::MAX),
-            offset_lag: 0,
-            is_future_key: false,
-        };
-        match topics.get_mut(&name.name) {
-            Some(partitions) => partitions.push(partition),
-            None => {
-                topics.insert(name.name.clone(), vec![partition]);
+/// The replicas of one directory, by their topics and indexes.
+type Topics = BTreeMap<Box<str>, BTreeMap<i32, DescribeLogDirsPartition>>;
+
+fn signed(bytes: u64) -> i64 {
+    i64::try_from(bytes).unwrap_or(i64::MAX)
+}
+
+fn topics_by_dir(dirs: &LogDirs, asked: Vec<NamedPartition>, answers: Answers) -> Vec<Topics> {
+    let (mut by_dir, homes) = (vec![Topics::new(); dirs.open.len()], dirs.homes());
+    for ((name, partition_index), answer) in asked.into_iter().zip(answers) {
+        let home = homes.get(TopicPartition { topic: name.id, index: partition_index });
+        let (Ok(Answer::Size(extent)), Some(home)) = (answer, home) else { continue };
+        let mut add = |dir: usize, bytes, offset_lag| {
+            let (partition_size, is_future_key) = (signed(bytes), dir != home.dir);
+            let partition = DescribeLogDirsPartition {
+                partition_index,
+                partition_size,
+                offset_lag,
+                is_future_key,
+            };
+            match by_dir[dir].get_mut(&name.name) {
+                Some(partitions) => _ = partitions.insert(partition_index, partition),
+                None => {
+                    _ = by_dir[dir].insert(name.name.clone(), [(partition_index, partition)].into())
+                }
             }
+        };
+        add(home.dir, extent.bytes, 0);
+        if home.wanted != home.dir {
+            let copy = home.future.filter(|it| it.dir == home.wanted).unwrap_or_default();
+            add(home.wanted, copy.bytes, extent.end_offset.saturating_sub(copy.end_offset).max(0));
         }
     }
-    if let Some(Ok(Answer::Volume(total, usable))) = answers.next() {
-        let bytes = |count| i64::try_from(count).unwrap_or(i64::MAX);
-        volume = (bytes(total), bytes(usable));
-    }
-    let topics = topics.into_iter().map(|(name, mut partitions)| {
-        partitions.sort_unstable_by_key(|partition| partition.partition_index);
-        partitions.dedup_by_key(|partition| partition.partition_index);
-        DescribeLogDirsTopic { name: name.into(), partitions }
+    by_dir
+}
+
+fn online(dir: &LogDir, topics: Topics, is_cordoned: bool) -> DescribeLogDirsResult {
+    let topics = topics.into_iter().map(|(name, partitions)| DescribeLogDirsTopic {
+        name: name.into(),
+        partitions: partitions.into_values().collect(),
     });
-    let result = DescribeLogDirsResult {
+    let space = dir.space.figures();
+    let if_known = |bytes| if space.total_bytes == 0 { -1 } else { signed(bytes) };
+    DescribeLogDirsResult {
         error_code: ErrorCode::None,
-        log_dir: dir,
+        log_dir: dir.path.clone(),
         topics: topics.collect(),
-        total_bytes: volume.0,
-        usable_bytes: volume.1,
-        is_cordoned: false,
-    };
-    DescribeLogDirsResponse { results: vec![result], ..Default::default() }
+        total_bytes: if_known(space.total_bytes),
+        usable_bytes: if_known(space.free_bytes),
+        is_cordoned,
+    }
+}
+
+fn offline(path: &str) -> DescribeLogDirsResult {
+    let (error_code, log_dir) = (ErrorCode::KafkaStorageError, path.into());
+    DescribeLogDirsResult { error_code, log_dir, ..Default::default() }
 }

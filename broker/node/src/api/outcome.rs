@@ -80,8 +80,6 @@ pub enum Weight {
 pub struct PartitionCall {
     /// The operation for each partition.
     pub subrequests: PartitionRequests,
-    /// Whether the size of the data volume is appended after the last result.
-    pub with_volume: bool,
     /// Makes the reply.
     pub respond: Respond<Answers>,
 }
@@ -185,6 +183,6 @@ impl Request<'_> {
             return Outcome::too_many_partitions(self.api);
         }
         let respond = self.respond(respond);
-        Outcome::CallPartitions(PartitionCall { subrequests, with_volume: false, respond })
+        Outcome::CallPartitions(PartitionCall { subrequests, respond })
     }
 }

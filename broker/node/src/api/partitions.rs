@@ -38,10 +38,8 @@ pub enum Answer {
     LowWatermark(i64),
     /// The result of [`PartitionRequest::Producers`], in ascending order of producer id.
     Producers(Vec<ProducerState>),
-    /// The result of [`PartitionRequest::Size`], in bytes.
-    Size(u64),
-    /// The total and free bytes of the data volume. This result belongs to no partition.
-    Volume(u64, u64),
+    /// The result of [`PartitionRequest::Size`].
+    Size(Extent),
     /// The result of [`PartitionRequest::WriteMarker`]: the marker is replicated.
     Written,
 }
@@ -97,4 +95,13 @@ impl OffsetFound {
         let (offset, timestamp, leader_epoch) = found.unwrap_or((-1, -1, -1));
         OffsetFound { entry: lookup.entry, error: ErrorCode::None, offset, timestamp, leader_epoch }
     }
+}
+
+/// How much a log has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Extent {
+    /// The bytes of its batches.
+    pub bytes: u64,
+    /// The offset after its last record.
+    pub end_offset: i64,
 }

@@ -13,11 +13,12 @@ pub fn statics(config: &Config) -> BTreeMap<String, String> {
         items.collect::<Vec<_>>().join(",")
     };
     let roles = if config.user() == User::Broker { "broker" } else { "broker,controller" };
+    let dirs: Vec<_> = config.log_dirs.iter().map(|dir| dir.display().to_string()).collect();
     let own = [
         ("advertised.listeners", list(|listener| listener.advertised.to_string())),
         ("broker.id", config.node_id.to_string()),
         ("listeners", list(|listener| listener.address.to_string())),
-        ("log.dirs", config.data_dir.display().to_string()),
+        ("log.dirs", dirs.join(",")),
         ("node.id", config.node_id.to_string()),
         ("process.roles", roles.to_string()),
     ];

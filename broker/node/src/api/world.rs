@@ -34,6 +34,8 @@ pub struct World {
     pub topics: Topics,
     /// The partitions of all shards that take no writes.
     pub offline: Arc<Offline>,
+    /// The log directories.
+    pub dirs: Arc<crate::disk::log_dirs::LogDirs>,
     /// The deletions that are held back, because other brokers may keep more.
     pub holds: Arc<Holds>,
     /// The broker is stopping: nothing new is begun.

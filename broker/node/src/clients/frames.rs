@@ -19,6 +19,7 @@ use crate::api::{Reply, Request};
 use crate::clients::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall, Started};
 use crate::clients::{Clients, output, pacing};
 use crate::context::{Context, MEMORY_RESERVE};
+use crate::data::produce::Landed;
 use crate::metrics::Refused;
 use crate::outbox::{OUTPUT_PER_CONNECTION_MAX, ToClient};
 use crate::parts::Parts;
@@ -203,8 +204,10 @@ impl Clients {
         {
             return self.close_frame(cx, conn, &why);
         }
-        let landed = self.take_landed(conn);
-        let bytes = SIZE_BYTES + frame_bytes + landed.as_ref().map_or(0, |landed| landed.len());
+        let (landed, landed_bytes) = self.take_landed(parts, conn).unzip();
+        let body = if let Some(Landed::Body(body)) = &landed { Some(body.clone()) } else { None };
+        let request = &Request { body: body.as_deref().unwrap_or(request.body), ..*request };
+        let bytes = SIZE_BYTES + frame_bytes + landed_bytes.unwrap_or(0);
         let measured = self.throttles.begin(cx, request, bytes);
         let grant = measured.map_or(Grant::ALL, |measured| measured.grant);
         let decompressed = parts.request(cx, row, request, landed, grant);

@@ -61,10 +61,11 @@ impl Clients {
     /// Accounts for a change of `conn`'s buffered input from `before` bytes, and enforces the
     /// budget.
     pub fn input_changed(&mut self, cx: &mut Context<'_>, conn: ConnId, before: usize) {
-        let Some(session) = self.sessions.get(&conn) else { return };
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        cx.counters.copied.to_buffer += std::mem::take(&mut session.copied) as u64;
         let now = session.input_bytes();
         self.input.bytes = self.input.bytes + now - before;
-        let budget = self.input_budget(cx);
+        let budget = Input::budget(&cx.shared.config);
         if now <= before || !self.input.must_wait(session, cx.core.stashed_bytes(), budget) {
             return;
         }
@@ -156,7 +157,7 @@ impl Input {
     /// Releases the input accounting of a closed connection.
     pub fn left(&mut self, session: &Session<Slice>) {
         self.bytes -= session.input_bytes();
-        self.landings -= usize::from(session.landed_records.is_some());
+        self.landings -= usize::from(session.landed.is_some());
         self.reserved -= session.reserved;
     }
 

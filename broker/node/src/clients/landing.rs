@@ -1,14 +1,18 @@
-//! Zero-copy receive for large produce requests with one partition. The records are received
-//! directly into a chunk (a *landing*) that the partition's log can adopt
-//! ([`ringlog_storage::Log::append_landed`]).
+//! Zero-copy receive for large produce requests, which go directly into pool memory (a *landing*).
 //!
-//! The request's first bytes name the partition. They stay in the session, rewritten as a request
-//! without records. [`Clients::take_landed`] supplies the records when the request is handled.
+//! If the request has one partition, and this shard leads it, the landing gets the records. The log
+//! can then adopt it ([`ringlog_storage::Log::append_landed`]). Otherwise the landing gets the
+//! whole body, of which other shards can hold slices.
+//!
+//! The request's first bytes stay in the session, rewritten as a request without the landed part.
+//! [`Clients::take_landed`] supplies that part when the request is handled.
 //!
 //! Invariants: these chunks use at most 1/16 of the pool, however slow the clients are. A request
-//! that gets no chunk is received normally. Only a client that may write to the topic gets one.
+//! that gets no chunk is received normally. Only a client that may write to its first topic gets
+//! one.
 
 use ringlog_metadata::access::{Operation, Resource};
+use ringlog_partition::slab::Key;
 use ringlog_partition::topics::Place;
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, CHUNK_SIZES, Landing};
@@ -17,8 +21,9 @@ use ringlog_wire::frame::{self, frame_size};
 use ringlog_wire::header::{self, RequestHeader};
 
 use crate::clients::Clients;
-use crate::clients::session::LandedRecords;
+use crate::clients::session::LandedPart;
 use crate::context::{Context, MEMORY_RESERVE};
+use crate::data::produce::Landed;
 use crate::parts::Parts;
 
 /// A request with fewer missing bytes is received normally.
@@ -27,21 +32,23 @@ const MISSING_BYTES_MIN: usize = 64 << 10;
 /// with more is received normally.
 const AROUND_BYTES_MAX: usize = 4 << 10;
 
-/// Where a request's records are in its frame, and where they go.
+/// Where the part of a request that lands is in its frame.
 struct Plan<'a> {
-    /// The frame up to the records' length.
+    /// The frame up to the part, without the length of the records.
     head: &'a [u8],
-    version: i16,
-    /// The bytes of the records that have already arrived.
+    /// What takes the part's place in the frame.
+    stub: &'static [u8],
+    /// The bytes of the part that have already arrived.
     begun: &'a [u8],
-    records_bytes: usize,
+    part_bytes: usize,
     after_bytes: usize,
-    place: Place,
+    /// The log that may adopt the part. Without one, the part is the whole body.
+    slot: Option<Key>,
 }
 
 impl Clients {
-    /// Receives the rest of the frame that begins with `bytes` directly into log memory, if that is
-    /// worthwhile. Returns true if so; `bytes` is then consumed.
+    /// Receives the rest of the frame that begins with `bytes` directly into pool memory, if that
+    /// is worthwhile. Returns true if so; `bytes` is then consumed.
     pub fn land(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) -> bool {
         // An unauthenticated client gets none of the logs' memory.
         if self.logins.frame_bytes_max(conn).is_some() {
@@ -50,11 +57,12 @@ impl Clients {
         let Some(plan) = self.plan_landing(cx, conn, bytes) else { return false };
         let Some(landing) = self.landing_for(cx, &plan) else { return false };
         let Some(session) = self.sessions.get_mut(&conn) else { return false };
-        let mut head = plan.head.to_vec();
-        head.extend_from_slice(Opening::no_records(plan.version));
+        let mut head = [plan.head, plan.stub].concat();
         frame::end(&mut head, 0, plan.after_bytes);
         session.keep(&head);
-        session.landed_records = Some(LandedRecords::Receiving(plan.records_bytes));
+        session.copied += plan.begun.len();
+        let (is_body, bytes) = (plan.slot.is_none(), plan.part_bytes);
+        session.landed = Some(LandedPart { is_body, bytes, landing: None });
         self.input.landings += 1;
         cx.core.land(conn, landing);
         true
@@ -77,7 +85,7 @@ impl Clients {
         }
         let (_, body) = RequestHeader::parse(&produce::API, frame).ok()?;
         let opening = Opening::parse(prefix.version, body).ok()??;
-        let Opening { index, length, records_bytes, .. } = opening;
+        let Opening { index, length, records_bytes, is_only, .. } = opening;
         let topic = match prefix.version {
             13.. => cx.world.topics.with_id(opening.topic_id),
             _ => cx.world.topics.named(opening.topic_name),
@@ -89,30 +97,44 @@ impl Clients {
             return None;
         }
         let body_at = bytes.len() - body.len();
+        let (Place::Leader(slot), true) = (topic.place(index)?, is_only) else {
+            let (head, part_bytes) = (&bytes[..body_at], size - body_at);
+            return Some(Plan {
+                head,
+                stub: &[],
+                begun: body,
+                part_bytes,
+                after_bytes: 0,
+                slot: None,
+            });
+        };
         let records_at = body_at + length.end;
         Some(Plan {
             head: &bytes[..body_at + length.start],
-            version: prefix.version,
+            stub: Opening::no_records(prefix.version),
             begun: &bytes[records_at..],
-            records_bytes,
+            part_bytes: records_bytes,
             after_bytes: size.checked_sub(records_at + records_bytes)?,
-            place: topic.place(index)?,
+            slot: Some(slot),
         })
     }
 
-    /// Allocates memory for the records, aligned as the log will need them unless another append
-    /// comes first.
+    /// Allocates memory for the part. Records are aligned as their log will need them, unless
+    /// another append comes first.
     fn landing_for(&mut self, cx: &mut Context<'_>, plan: &Plan<'_>) -> Option<Landing> {
-        let Place::Leader(slot) = plan.place else { return None };
-        let start = cx.logs.get(slot)?.partition.log.last_block_bytes();
-        let end = start + plan.records_bytes + plan.after_bytes;
-        // Chunks are cached whole: one that is mostly empty is a waste.
+        let start = match plan.slot {
+            Some(slot) => cx.logs.get(slot)?.partition.log.last_block_bytes(),
+            None => 0,
+        };
+        let end = start + plan.part_bytes + plan.after_bytes;
         let size = CHUNK_SIZES.into_iter().find(|size| *size >= end)?;
-        let is_full = end >= size / 2 && plan.head.len().max(plan.after_bytes) <= AROUND_BYTES_MAX;
+        // A log caches its chunks whole, so one that is mostly empty would be a waste.
+        let fits = (end >= size / 2 || plan.slot.is_none())
+            && plan.head.len().max(plan.after_bytes) <= AROUND_BYTES_MAX;
         let budget = cx.core.pool().budget_bytes();
         let has_room = (self.input.landings + 1) * CHUNK_BYTES_MAX <= budget / 16
             && cx.make_room(2 * MEMORY_RESERVE);
-        if !is_full || !has_room {
+        if !fits || !has_room {
             return None;
         }
         let mut landing = cx.core.pool().landing(start..end)?;
@@ -130,28 +152,29 @@ impl Clients {
         mut landing: Landing,
     ) {
         let Some(session) = self.sessions.get_mut(&conn) else { return };
-        let Some(LandedRecords::Receiving(records_bytes)) = session.landed_records else { return };
+        let Some(part) = session.landed.as_mut().filter(|it| it.landing.is_none()) else { return };
         if landing.missing() > 0 {
             session.active_ms = cx.core.steady_ms();
             return cx.core.land(conn, landing);
         }
-        let after = landing[records_bytes..].to_vec();
-        landing.truncate(records_bytes);
-        session.landed_records = Some(LandedRecords::Here(landing));
+        let after = landing[part.bytes..].to_vec();
+        landing.truncate(part.bytes);
+        part.landing = Some(landing);
         self.on_bytes(cx, parts, conn, &after);
     }
 
-    /// The records of the request that is being handled, if they were received into a separate
-    /// chunk.
-    pub fn take_landed(&mut self, conn: ConnId) -> Option<Landing> {
+    /// The part of the request that is being handled that was received into pool memory, with its
+    /// size.
+    pub fn take_landed(&mut self, parts: &Parts, conn: ConnId) -> Option<(Landed, usize)> {
         if self.input.landings == 0 {
             return None; // as for most requests: without a look for the session
         }
-        let landed_records = self.sessions.get_mut(&conn)?.landed_records.take()?;
+        let LandedPart { is_body, bytes, landing } = self.sessions.get_mut(&conn)?.landed.take()?;
         self.input.landings -= 1;
-        match landed_records {
-            LandedRecords::Here(landing) => Some(landing),
-            LandedRecords::Receiving(_) => None,
-        }
+        let landed = match is_body {
+            true => Landed::Body(parts.produces.crossing.share_landed(landing?)),
+            false => Landed::Records(landing?),
+        };
+        Some((landed, bytes))
     }
 }

@@ -68,13 +68,15 @@ pub enum Stall {
     Start,
 }
 
-/// Records that are received directly into a chunk that their log can adopt.
+/// The part of a produce request that is received directly into pool memory.
 #[derive(Debug)]
-pub enum LandedRecords {
-    /// This many bytes are being received.
-    Receiving(usize),
-    /// The records have arrived.
-    Here(Landing),
+pub struct LandedPart {
+    /// Whether the part is the whole body. Otherwise it is the records of the only partition.
+    pub is_body: bool,
+    /// The part's size.
+    pub bytes: usize,
+    /// The part, once it has arrived.
+    pub landing: Option<Landing>,
 }
 
 /// The bytes that were encoded for a connection's replies since it last had nothing to send.
@@ -122,6 +124,8 @@ pub struct Session<S> {
     /// first `handled` bytes are already processed.
     input: Vec<u8>,
     handled: usize,
+    /// The bytes that were copied into `input`. The metrics take this number from time to time.
+    pub copied: usize,
     slots: VecDeque<Slot<S>>,
     /// Sequence of the request in `slots[0]`.
     first: u64,
@@ -130,8 +134,8 @@ pub struct Session<S> {
     pub encoded: Encoded,
     /// The frames and bytes that the connection has used in the current turn.
     pub share: Share,
-    /// The records of the first buffered request, if they are received into a separate chunk.
-    pub landed_records: Option<LandedRecords>,
+    /// The part of the first buffered request that is not in `input`.
+    pub landed: Option<LandedPart>,
     /// Why the connection's requests are held back, if they are.
     pub stalled: Option<Stall>,
     /// No request is read any more; the connection closes when its replies are out.
@@ -162,7 +166,8 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         Session {
             input: Vec::new(),
             handled: 0,
-            landed_records: None,
+            copied: 0,
+            landed: None,
             share: Share::default(),
             slots: VecDeque::new(),
             first: 0,
@@ -204,10 +209,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
 
     /// The bytes of the first buffered request that were received into a separate chunk.
     pub fn landed_bytes(&self) -> usize {
-        match &self.landed_records {
-            Some(LandedRecords::Here(landing)) => landing.len(),
-            _ => 0,
-        }
+        self.landed.as_ref().map_or(0, |part| part.bytes)
     }
 
     /// Bytes that the first frame held lacks; 0 if it is whole, or its size is invalid.
@@ -226,6 +228,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
 
     /// Holds `bytes` back until more arrive or the stall ends.
     pub fn keep(&mut self, bytes: &[u8]) {
+        self.copied += bytes.len();
         self.input.extend_from_slice(bytes);
     }
 
@@ -264,7 +267,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
             if take == 0 {
                 return Ok((moved, false));
             }
-            self.input.extend_from_slice(&bytes[moved..moved + take]);
+            self.keep(&bytes[moved..moved + take]);
             moved += take;
         }
     }

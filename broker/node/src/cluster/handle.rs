@@ -14,7 +14,7 @@ use ringlog_shard::{Remote, ShardId};
 use ringlog_wire::api::broker_heartbeat::LogEnd;
 
 use crate::api::outcome::Wrapped;
-use crate::disk::space::DiskSpace;
+use crate::disk::log_dirs::LogDirs;
 use crate::message::Message;
 use crate::offline::Offline;
 use crate::own_controller::{BrokerMessage, OwnController};
@@ -40,8 +40,8 @@ pub enum MembershipMessage {
         shards: Remote<Message>,
         /// The replicas that this broker cannot serve.
         offline: Arc<Offline>,
-        /// The free space of the data volume.
-        space: Arc<DiskSpace>,
+        /// The log directories, in the order of their registered ids.
+        dirs: Arc<LogDirs>,
         /// False if a log lacks records that it was known to have.
         is_intact: bool,
         /// The function to call when the shards begin to serve clients.
@@ -49,8 +49,17 @@ pub enum MembershipMessage {
     },
     /// A shard has applied the last delta.
     DeltaApplied,
-    /// The shard with this number, or the probe of the disk, gets its writes done.
-    Pulse(usize),
+    /// Writes to a log directory get done.
+    Pulse {
+        /// A shard's number, or else it is the probe of the disk.
+        source: usize,
+        /// The log directory.
+        dir: usize,
+    },
+    /// The probe of this log directory has met an error of the disk.
+    ProbeFailed(usize),
+    /// A replica is in another log directory now.
+    Moved(TopicPartition),
     /// A leader proposes a new ISR.
     ChangeIsr(TopicPartition, IsrChange),
     /// Where a log ends whose partition has no leader.

@@ -10,6 +10,7 @@ mod requests;
 mod surveyor;
 mod watchdog;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,10 +19,11 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::cluster::admission::Applicant;
-use ringlog_metadata::cluster::directories::Directories;
+use ringlog_metadata::cluster::directories::{Directories, is_cordoned};
 use ringlog_metadata::cluster::fitness::Fitness;
 use ringlog_metadata::cluster::membership::{Membership, Phase, Request};
 use ringlog_metadata::cluster::survey::Answers;
+use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{Delta, DeltaQueue, Image, TopicPartition};
 use ringlog_shard::buf::ReadBuf;
 use ringlog_shard::fs::DataDir;
@@ -39,7 +41,7 @@ use crate::api::outcome::Failure;
 use crate::change_log::log_brokers;
 use crate::cluster::handle::{Cluster, MembershipCore, MembershipMessage};
 use crate::context::TICK;
-use crate::disk::space::DiskSpace;
+use crate::disk::log_dirs::LogDirs;
 use crate::message::Message;
 use crate::offline::{Cause, Offline};
 use crate::own_controller::BrokerMessage;
@@ -59,13 +61,17 @@ pub struct MembershipStart {
     pub node_id: i32,
     /// The number of shards.
     pub shards: usize,
-    /// The data directory's id.
+    /// The id of the directory that has the broker's metadata.
     pub directory: Uuid,
+    /// The ids of the log directories.
+    pub log_dirs: Vec<Uuid>,
+    /// The broker's static settings.
+    pub statics: BTreeMap<String, String>,
     /// The cluster's id. If it is `None`, the controllers are asked for it.
     pub cluster_id: Option<String>,
     /// The status in which the thread records whether a controller can be reached.
     pub status: Arc<SharedStatus>,
-    /// The data directory.
+    /// The directory that has the broker's metadata.
     pub data: DataDir,
     /// What decides whether the broker may register. `None` once that has been decided.
     pub applicant: Option<Arc<Applicant>>,
@@ -85,7 +91,7 @@ pub struct MembershipStart {
 struct Shards {
     remote: Remote<Message>,
     offline: Arc<Offline>,
-    space: Arc<DiskSpace>,
+    dirs: Arc<LogDirs>,
     /// Present until the shards serve clients.
     on_ready: Option<Box<dyn FnOnce() + Send>>,
     /// The offset of the first image in which the broker was unfenced.
@@ -159,14 +165,14 @@ impl MembershipThread {
         MembershipThread {
             quorum,
             surveyor: Surveyor::new(node_id, start.data.clone(), start.answers.clone()),
-            watchdog: Watchdog::new(node_id, start.shards),
+            watchdog: Watchdog::new(node_id, start.shards, start.log_dirs.len()),
+            directories: Directories::new(node_id, start.log_dirs.clone(), has_bucket),
             start,
             membership,
             heartbeats: Link::to_controller("heartbeats", node_id),
             last_refusal: ErrorCode::None,
             requests: Requests::new(node_id),
             forwarding: Forwarding::new(node_id),
-            directories: Directories::new(node_id, directory, has_bucket),
             image: Arc::new(Image::new("")),
             deltas: None,
             unsent: None,
@@ -193,7 +199,7 @@ impl MembershipThread {
         self.links().into_iter().for_each(|link| link.set_destination(core, active.clone()));
         let Some(delta) = delta else { return Ok(()) };
         self.image = Arc::clone(&delta.new);
-        self.watchdog.has_news |= self.watchdog.fitness.problem().is_some();
+        self.watchdog.has_news |= self.watchdog.has_problem();
         // Do not log the old changes that a starting broker catches up with.
         if self.deltas.is_some() {
             log_brokers(&delta, self.start.node_id, self.stop_at.is_some());
@@ -298,24 +304,28 @@ impl MembershipThread {
         }
         let offline = shards.offline.all();
         if is_tick && shards.on_ready.is_none() && !shards.are_stopping {
-            let is_full =
-                shards.space.is_full() || offline.values().any(|it| *it == Cause::DiskFull);
-            watchdog.tick(core, &start.data, image, is_full);
-            shards.offline.set_fitness(watchdog.fitness);
-            start.status.lock().fitness = watchdog.fitness;
+            let full = offline.iter().filter(|(_, cause)| **cause == Cause::DiskFull);
+            let full = full.filter_map(|(of, _)| shards.dirs.dir_of(*of)).collect();
+            watchdog.tick(core, &shards.dirs, image, &full);
+            shards.offline.set_fitness(watchdog.fitness());
+            start.status.lock().fitness = watchdog.fitness();
         }
+        let sources = ConfigSources { image, statics: &start.statics, node_id: start.node_id };
+        let cordoned = shards.dirs.open.iter().filter(|dir| is_cordoned(sources, &dir.path));
+        self.membership.cordoned = Some(cordoned.map(|dir| dir.id).collect());
         let (is_stalled, fit_brokers) =
-            (watchdog.fitness == Fitness::Stalled, watchdog.fit_brokers());
+            (watchdog.fitness() == Fitness::Stalled, watchdog.fit_brokers());
         *start.cluster.stalled_image() = is_stalled.then(|| Arc::clone(image));
         // Clients and new partitions avoid a fenced broker, but it can lead nothing.
         let mut partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
         self.membership.stands_aside = is_stalled
             && (self.membership.stands_aside || !fit_brokers.is_empty())
             && !partitions.any(|it| it.isr.contains(&start.node_id));
-        self.directories.set_fitness(image, watchdog.fitness, fit_brokers);
+        self.directories.set_fitness(image, watchdog.of_dirs().collect(), fit_brokers);
         offline.keys().for_each(|of| self.directories.watch(*of));
-        let is_offline = |of| offline.contains_key(&of);
-        self.requests.directories = self.directories.missing(core.steady_ms(), image, is_offline);
+        let (is_offline, dir_of) = (|of| offline.contains_key(&of), |of| shards.dirs.dir_of(of));
+        self.requests.directories =
+            self.directories.missing(core.steady_ms(), image, is_offline, dir_of);
     }
 
     /// The part of a turn that needs the shards.
@@ -441,7 +451,7 @@ impl Service for MembershipThread {
     fn message(&mut self, core: &mut MembershipCore, _: ShardId, message: MembershipMessage) {
         match (message, &self.shards) {
             (
-                MembershipMessage::Serve { shards: remote, offline, space, is_intact, on_ready },
+                MembershipMessage::Serve { shards: remote, offline, dirs, is_intact, on_ready },
                 _,
             ) => {
                 // Nobody may hand partitions to this broker before it has been judged.
@@ -450,7 +460,7 @@ impl Service for MembershipThread {
                 let shards = Shards {
                     remote,
                     offline,
-                    space,
+                    dirs,
                     on_ready,
                     unfenced_offset,
                     are_stopping: false,
@@ -471,7 +481,9 @@ impl Service for MembershipThread {
             (MembershipMessage::DeltaApplied, _) => {
                 self.unsent = self.deltas.as_mut().and_then(DeltaQueue::shard_applied);
             }
-            (MembershipMessage::Pulse(source), _) => self.watchdog.pulse(source),
+            (MembershipMessage::Pulse { source, dir }, _) => self.watchdog.pulse(source, dir),
+            (MembershipMessage::ProbeFailed(dir), _) => self.watchdog.probe_failed(dir),
+            (MembershipMessage::Moved(of), _) => self.directories.watch(of),
             (MembershipMessage::ChangeIsr(of, change), _) => {
                 self.requests.isr_changes.propose(of, change)
             }

@@ -1,21 +1,25 @@
-//! Finds out whether this broker [can write](Fitness), and if not, which other brokers can.
+//! Finds out whether this broker [can write](Fitness) to each of its log directories, and if not,
+//! which other brokers can.
 //!
 //! The other brokers are asked directly, with DescribeLogDirs, so this also works under Apache
 //! controllers. An Apache broker counts as fit if it answers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringlog_metadata::Image;
 use ringlog_metadata::cluster::fitness::{Fitness, Symptoms};
 use ringlog_partition::datadir::RESERVE;
-use ringlog_shard::fs::DataDir;
-use ringlog_shard::{CloseReason, ConnId};
+use ringlog_shard::{CloseReason, ConnId, Queue};
+use ringlog_storage::DiskErrorKind;
 use ringlog_wire::Address;
 use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
 
 use crate::cluster::handle::{Cluster, MembershipCore, MembershipMessage};
 use crate::context::TICK;
+use crate::disk::blocking::disk_error;
+use crate::disk::log_dirs::{DOWN, LogDirs};
 use crate::peers::link::{Destination, Link};
 
 /// A broker that takes longer to answer does not count as fit.
@@ -27,48 +31,82 @@ struct Peer {
     is_fit: bool,
 }
 
+/// What is known about one log directory.
+struct Disk {
+    symptoms: Symptoms,
+    is_probing: bool,
+    fitness: Fitness,
+}
+
 /// The fitness of this broker and of the others.
 pub struct Watchdog {
     node_id: i32,
-    symptoms: Symptoms,
-    /// The number under which the disk's probe sends its pulses. The shards have the lower ones.
+    /// By log directory.
+    disks: Vec<Disk>,
+    /// The number under which a disk's probe sends its pulses. The shards have the lower ones.
     probe: usize,
-    is_probing: bool,
-    pub fitness: Fitness,
     peers: BTreeMap<i32, Peer>,
     /// Whether more partitions may be ready to be handed over before the next tick.
     pub has_news: bool,
 }
 
 impl Watchdog {
-    pub fn new(node_id: i32, shards: usize) -> Watchdog {
-        Watchdog {
-            node_id,
-            symptoms: Symptoms::new(shards + 1),
-            probe: shards,
-            is_probing: false,
-            fitness: Fitness::Fit,
-            peers: BTreeMap::new(),
-            has_news: false,
-        }
+    pub fn new(node_id: i32, shards: usize, dirs: usize) -> Watchdog {
+        let symptoms = || Symptoms::new(shards + 1);
+        let disk = |_| Disk { symptoms: symptoms(), is_probing: false, fitness: Fitness::Fit };
+        let disks = (0..dirs).map(disk).collect();
+        Watchdog { node_id, disks, probe: shards, peers: BTreeMap::new(), has_news: false }
     }
 
-    /// Takes a pulse from a shard or from the probe.
-    pub fn pulse(&mut self, source: usize) {
-        self.symptoms.pulse(source);
-        self.is_probing &= source != self.probe;
+    /// The fitness of each log directory.
+    pub fn of_dirs(&self) -> impl Iterator<Item = Fitness> {
+        self.disks.iter().map(|disk| disk.fitness)
     }
 
-    /// Judges this broker, and probes its disk. Call it once a second.
+    /// The broker is as fit as its best directory.
+    pub fn fitness(&self) -> Fitness {
+        self.of_dirs().min_by_key(|it| *it as i8).unwrap_or_default()
+    }
+
+    /// Whether any directory cannot be written.
+    pub fn has_problem(&self) -> bool {
+        self.of_dirs().any(|it| it.problem().is_some())
+    }
+
+    /// Takes a pulse from a shard or from a probe.
+    pub fn pulse(&mut self, source: usize, dir: usize) {
+        self.disks[dir].symptoms.pulse(source);
+        self.disks[dir].is_probing &= source != self.probe;
+    }
+
+    /// A probe has ended without a pulse.
+    pub fn probe_failed(&mut self, dir: usize) {
+        self.disks[dir].is_probing = false;
+    }
+
+    /// Judges this broker, and probes its disks. `full` has the directories in which a log has
+    /// failed for lack of space. Call it once a second.
     pub fn tick(
         &mut self,
         core: &mut MembershipCore,
-        data: &DataDir,
+        dirs: &Arc<LogDirs>,
         image: &Image,
-        is_full: bool,
+        full: &BTreeSet<usize>,
     ) {
-        let before = std::mem::replace(&mut self.fitness, self.symptoms.tick(is_full));
-        match self.fitness.problem() {
+        let before = self.fitness();
+        for (dir, (disk, log_dir)) in self.disks.iter_mut().zip(&dirs.open).enumerate() {
+            disk.fitness = disk.symptoms.tick(log_dir.space.is_full() || full.contains(&dir));
+            // Without the probe, a disk that has nothing to write would look fit.
+            if image.brokers.len() < 2 && !dirs.are_several() {
+                disk.symptoms.pulse(self.probe);
+            } else if !std::mem::replace(&mut disk.is_probing, true) {
+                let (dirs, source) = (Arc::clone(dirs), self.probe);
+                let job = Box::new(move || probe(&dirs, source, dir));
+                core.blocking_on_disk(log_dir.disk, Queue::Unordered, job);
+            }
+        }
+        let fitness = self.fitness();
+        match fitness.problem() {
             same if same == before.problem() => {}
             Some(why) => tracing::warn!(
                 why,
@@ -76,22 +114,20 @@ impl Watchdog {
             ),
             None => tracing::info!("this broker can write again"),
         }
-        // Without the probe, a broker that has nothing to write would look fit to the others.
-        if image.brokers.len() < 2 {
-            self.symptoms.pulse(self.probe);
-        } else if !std::mem::replace(&mut self.is_probing, true) {
-            let (data, probe) = (data.clone(), self.probe);
-            core.blocking_unordered(Box::new(move || {
-                // Only the time counts. Each log reports its own errors.
-                let _ = data.write_at(RESERVE, 0, &[0]).and_then(|()| data.write_back(RESERVE));
-                MembershipMessage::Pulse(probe)
-            }));
+        // If all directories are stalled, the cause may be a shard, and none is worse than another.
+        for (own, log_dir) in self.of_dirs().zip(&dirs.open) {
+            let (is_down, dir) = (own == Fitness::Stalled && own != fitness, &log_dir.path);
+            match (log_dir.set_down(is_down), is_down) {
+                (true, true) => tracing::error!(dir, "a log directory is offline: {DOWN}"),
+                (true, false) => tracing::info!(dir, "a log directory takes records again"),
+                (false, _) => {}
+            }
         }
     }
 
     /// Asks each other broker once a second, for as long as this one cannot write.
     pub fn poll(&mut self, core: &mut MembershipCore, cluster: &Cluster, image: &Image) {
-        let asks = self.fitness.problem().is_some();
+        let asks = self.has_problem();
         if asks {
             let new = || Peer { link: Link::to_broker("fitness", self.node_id), is_fit: false };
             for id in image.brokers.keys().filter(|id| **id != self.node_id) {
@@ -148,4 +184,18 @@ impl Watchdog {
             peer.is_fit = false;
         }
     }
+}
+
+/// Writes a byte to a log directory's disk. This blocks.
+fn probe(dirs: &LogDirs, source: usize, dir: usize) -> MembershipMessage {
+    let data = &dirs.open[dir].data;
+    let written = dirs.open[dir].check_mounted().and_then(|()| data.write_at(RESERVE, 0, &[0]));
+    match written.and_then(|()| data.write_back(RESERVE)).map_err(|it| disk_error(&it).kind) {
+        Ok(()) | Err(DiskErrorKind::NoSpace | DiskErrorKind::NoDescriptors) => {}
+        // New replicas must avoid a failing disk.
+        Err(_) if dirs.are_several() => return MembershipMessage::ProbeFailed(dir),
+        // With one disk, only the time counts. Each log reports its own errors.
+        Err(_) => {}
+    }
+    MembershipMessage::Pulse { source, dir }
 }

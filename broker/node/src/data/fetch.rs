@@ -36,7 +36,7 @@ use ringlog_wire::error::ErrorCode;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use self::handover::{Client, Parked};
-use self::response::{count_fetched, within};
+use self::response::{bytes_per_shard, count_fetched, within};
 use crate::api::fetch::{Claimant, Fetched, Grant, Groups, PartitionFetch, Requester, Tiered};
 use crate::api::{ReplyTo, Request, fetch};
 use crate::context::Context;
@@ -417,11 +417,8 @@ impl Fetches {
         }
         for SessionWatcher { shard, session, place } in advanced.moved.drain(..) {
             match shard == cx.world.shard {
-                true => self.session_moved(cx, session, &[place]),
-                false => {
-                    let places = vec![place];
-                    cx.post(shard, Message::Moved { session, places });
-                }
+                true => self.session_moved(cx, session, place),
+                false => cx.outbox.moved.push(shard, (session, place)),
             }
         }
     }
@@ -447,9 +444,10 @@ impl Fetches {
         if pending.isolation == Isolation::Replica {
             cx.counters.replication.partition_reads += fetches.len() as u64;
         }
-        let PendingFetch { bytes_max, isolation, requester, .. } = *pending;
+        let PendingFetch { bytes_max: whole, bytes_min, isolation, requester, .. } = *pending;
+        let bytes_max = bytes_per_shard(&fetches, whole).max(bytes_min.min(whole));
         let Pass { results, colds, remote } =
-            self.read_fetches(cx, &fetches, bytes_max, (requester, isolation));
+            self.read_fetches(cx, &fetches, (bytes_max, whole), (requester, isolation));
         let Some(pending) = self.pending.get_mut(key) else { return };
         pending.rests_until = cx.core.now() + rest_after(fetches.len());
         pending.fetches = fetches;
@@ -469,7 +467,6 @@ impl Fetches {
             _ => None,
         };
         for (shard, fetches) in remote.into_groups() {
-            // Each owning shard gets the limit of the whole response. Any excess is dropped later.
             let part =
                 FetchPart { request: key, pass, bytes_max, requester, isolation, session, fetches };
             cx.post(shard, Message::Fetch(part));
@@ -480,21 +477,23 @@ impl Fetches {
     }
 
     /// Reads each entry from memory, and lists the entries that need the disk or another shard.
+    /// This shard may read its `share` of the `whole` limit, in bytes.
     fn read_fetches(
         &mut self,
         cx: &mut Context<'_>,
         fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
-        bytes_max: usize,
+        (share, whole): (usize, usize),
         reading: (Requester, Isolation),
     ) -> Pass {
-        let mut left = bytes_max;
+        let mut left = share;
         let mut results = Vec::with_capacity(fetches.len());
         let (mut colds, mut remote) = (Vec::new(), ByShard::default());
         let mut found = false;
         for (at, (fetch, place)) in fetches.iter().enumerate() {
             let result = match *place {
                 Ok(Place::OtherShard(shard)) => {
-                    let fetch = PartitionFetch { bytes_max: fetch.bytes_max.min(left), ..*fetch };
+                    let bytes_max = fetch.bytes_max.min(whole - (share - left));
+                    let fetch = PartitionFetch { bytes_max, ..*fetch };
                     remote.push(shard, fetch);
                     // This result stands only if the shard does not answer in time.
                     Fetched::error(&fetch, ErrorCode::ReplicaNotAvailable)
@@ -815,7 +814,7 @@ impl Fetches {
         let place = |fetch: &PartitionFetch| {
             let topic =
                 cx.world.topics.with_id(fetch.from.topic).ok_or(ErrorCode::UnknownTopicId)?;
-            topic.place(fetch.from.index).ok_or(ErrorCode::UnknownTopicOrPartition)
+            topic.place(fetch.from.index).ok_or(ErrorCode::UnknownTopicOrPartition)?.if_owned()
         };
         let places: Vec<_> = fetches.iter().map(place).collect();
         let origin = Origin::Shard { shard, request, pass, session };
@@ -853,7 +852,7 @@ impl Fetches {
         match session {
             _ if moved.is_empty() => {}
             None => cx.post(shard, Message::Wake { request }),
-            Some(session) => cx.post(shard, Message::Moved { session, places: moved }),
+            Some(key) => moved.into_iter().for_each(|it| cx.outbox.moved.push(shard, (key, it))),
         }
     }
 

@@ -316,8 +316,8 @@ impl OffsetLookups {
         lookups: Vec<OffsetLookup>,
     ) {
         let place = |lookup: &OffsetLookup| {
-            let place = cx.world.place(lookup.of);
-            place.ok_or(ErrorCode::UnknownTopicOrPartition)
+            let place = cx.world.place(lookup.of).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            if matches!(origin, Origin::Shard(..)) { place.if_owned() } else { Ok(place) }
         };
         let places = lookups.iter().map(place).collect();
         self.look_up_offsets(cx, origin, lookups, places);

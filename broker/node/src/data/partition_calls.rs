@@ -20,13 +20,13 @@ use ringlog_wire::error::ErrorCode;
 
 use crate::api::ReplyTo;
 use crate::api::outcome::{PartitionCall, Respond};
-use crate::api::partitions::{Answer, Answers, PartitionRequest, PartitionRequests};
+use crate::api::partitions::{Answer, Answers, Extent, PartitionRequest, PartitionRequests};
 use crate::context::Context;
 use crate::coordinators::Coordinators;
 use crate::data::PARTS_WAIT_MAX;
 use crate::event::{Event, RemoteMarker};
 use crate::memory::PoolMemory;
-use crate::message::{AfterCheckpoint, Answered, Completion, Message, RequestEntry};
+use crate::message::{AfterCheckpoint, Answered, Message, RequestEntry};
 
 /// The most producers that one shard lists in a response: about 10 MiB.
 const PRODUCERS_LISTED_MAX: usize = 1 << 18;
@@ -105,7 +105,6 @@ impl PartitionCalls {
         to: ReplyTo,
         call: PartitionCall,
     ) {
-        let entry = call.subrequests.len() as u32;
         let has_markers = call.subrequests.iter().any(is_marker);
         let origin = Origin::Client(to, call.respond);
         let key = self.begin_call(cx, coordinators, origin, call.subrequests);
@@ -113,19 +112,7 @@ impl PartitionCalls {
             // The sender repeats a marker that has timed out.
             self.pending.set_deadline(key, cx.core.now() + PARTS_WAIT_MAX);
         }
-        let Some(pending) = self.pending.get_mut(key).filter(|_| call.with_volume) else {
-            return self.answered(cx, coordinators, key, []);
-        };
-        pending.answers.push(Err(ErrorCode::UnknownServerError));
-        let data = cx.shared.data.clone();
-        cx.spawn(move || {
-            let space = data.space().map(|space| Answer::Volume(space.total, space.usable));
-            let result = space.map_err(|error| {
-                tracing::error!(%error, "cannot read the size of the data directory's volume");
-                ErrorCode::KafkaStorageError
-            });
-            Completion::VolumeMeasured(key, Answered { entry, result })
-        });
+        self.answered(cx, coordinators, key, []);
     }
 
     /// Writes a transaction's markers, and tells its coordinator of each.
@@ -192,8 +179,7 @@ impl PartitionCalls {
                 Err(ErrorCode::NotLeaderOrFollower)
             }
             None => Err(ErrorCode::UnknownTopicOrPartition),
-            Some(Place::OtherShard(_)) => Err(ErrorCode::NotLeaderOrFollower),
-            Some(place) => Ok((item.of, place, item.subrequest)),
+            Some(place) => Ok((item.of, place.if_owned()?, item.subrequest)),
         };
         let subrequests = entries.iter().map(subrequest).collect();
         let origin = Origin::Shard(from, request, entries.iter().map(|ask| ask.entry).collect());
@@ -360,12 +346,19 @@ impl PartitionCalls {
 
     /// Holds a request back until the log start offsets of its (entry, slot) pairs are on disk.
     fn await_checkpoint(&mut self, cx: &mut Context<'_>, request: Key, deletions: Vec<(u32, Key)>) {
-        self.pending.add_parts(request, 1);
-        let (entries, slots): (Vec<_>, BTreeSet<_>) = deletions.into_iter().unzip();
+        let mut by_dir = BTreeMap::<_, Vec<_>>::new();
+        for (entry, slot) in &deletions {
+            by_dir.entry(cx.logs.dir_of(*slot)).or_default().push(*entry);
+        }
+        self.pending.add_parts(request, by_dir.len());
+        let slots: BTreeSet<_> = deletions.into_iter().map(|(_, slot)| slot).collect();
         let report = |slot| Some(cx.logs.get_mut(slot)?.report_offsets());
         let ends = slots.into_iter().filter_map(report).collect();
         cx.post(0, Message::RecoveryPoints(ends));
-        cx.post(0, Message::SaveCheckpoints(AfterCheckpoint::Deletions { request, entries }));
+        for (dir, entries) in by_dir {
+            let after = AfterCheckpoint::Deletions { request, entries };
+            cx.post(0, Message::SaveCheckpoints(dir, after));
+        }
     }
 
     /// Appends a marker. Its entry is answered once the marker is replicated.
@@ -466,7 +459,10 @@ impl PartitionCalls {
                 found.sort_unstable_by_key(|state| state.producer_id);
                 Ok(Answer::Producers(found))
             }
-            PartitionRequest::Size => Ok(Answer::Size(partition.log.size_bytes())),
+            PartitionRequest::Size => Ok(Answer::Size(Extent {
+                bytes: partition.log.size_bytes(),
+                end_offset: partition.log.end_offset(),
+            })),
             PartitionRequest::WriteMarker { .. } => unreachable!("a marker is answered later"),
         }
     }

@@ -8,15 +8,16 @@
 //! that begins a transaction in its partition first waits for the transaction coordinator
 //! ([`verify`]), and one that takes long to check waits for a helper thread ([`slow`]).
 
+mod crossing;
 mod prefetch;
 mod slow;
 mod verify;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringlog_config::Config;
 use ringlog_metadata::access::{Operation, Resource};
 use ringlog_metadata::rules::TopicRules;
@@ -36,6 +37,8 @@ use ringlog_wire::batch::{Batch, BatchHeader, Codecs, HEADER_BYTES};
 use ringlog_wire::error::ErrorCode;
 use smallvec::SmallVec;
 
+use self::crossing::Crossing;
+pub use self::crossing::Landed;
 use self::slow::{Allowance, REQUEST_WORK, SlowChecks, TURN_WORK};
 use self::verify::{PendingVerification, Unverified, origin_of};
 use crate::api::produce::{
@@ -43,11 +46,14 @@ use crate::api::produce::{
 };
 use crate::api::{ReplyTo, Request};
 use crate::context::Context;
+use crate::disk::log_dirs::LogDir;
+use crate::disk::space::SpaceAccount;
 use crate::logs::table::Hosted;
 use crate::memory::{LogChunk, LogMemory, PoolMemory};
-use crate::message::{Forwarded, Message, OnBus, ProduceFor, ProducePart, Produced};
+use crate::message::{Forwarded, Message, ProduceFor, ProducePart, Produced};
 use crate::metrics::snapshot::MemoryUse;
 use crate::outbox::ToClient;
+use crate::saturation::Saturation;
 
 /// A produce request that waits for its partitions; each waiting entry is one part. Most requests
 /// have one partition and need no extra allocation.
@@ -123,7 +129,11 @@ impl Terms {
 }
 
 /// The state of a request while its partitions are being processed.
-struct Plan {
+struct Plan<'a> {
+    /// The request's body.
+    body: &'a [u8],
+    /// The same bytes in a form that other shards can hold, once one of them needs it.
+    shared_body: Option<Bytes>,
     pending: PendingProduce,
     /// The key under which the request will wait.
     key: Key,
@@ -197,23 +207,31 @@ fn lies_in_place(
     })
 }
 
-/// Refuses a batch for which the disk has no space, or that would overtake a refused one.
+/// Why a log directory does not take a batch of `bytes`. If it does, they are charged to `account`.
+fn disk_obstacle(dir: &LogDir, account: &mut SpaceAccount, bytes: usize) -> Option<&'static str> {
+    if dir.is_down() {
+        return Some("The broker's disk hangs or fails.");
+    }
+    (!account.admit(&dir.space, bytes as u64)).then_some("The broker's disk is nearly full.")
+}
+
+/// Refuses a batch that meets an obstacle on its disk, or that would overtake a refused one.
 fn admit_in_order(
     early: &mut EarlyProducers,
     hosted: &Hosted,
     header: &BatchHeader,
     is_overtaking: bool,
-    has_space: bool,
+    obstacle: Option<&'static str>,
     steady_ms: i64,
 ) -> Result<(), ProduceError> {
     // A log that knows the producer detects sequence gaps itself.
     let is_unknown = || hosted.partition.log.producers().get(header.producer_id).is_none();
     let overtakes = (early.must_wait(hosted.of, header) || is_overtaking) && is_unknown();
-    if !has_space {
+    if let Some(why) = obstacle {
         if is_unknown() {
             early.refused(hosted.of, header, steady_ms);
         }
-        return Err((ErrorCode::KafkaStorageError, "The broker's disk is nearly full.").into());
+        return Err((ErrorCode::KafkaStorageError, why).into());
     }
     if overtakes {
         let why = "An earlier batch of this producer was refused and must be sent again first.";
@@ -225,15 +243,17 @@ fn admit_in_order(
 /// The produce requests in flight on one shard.
 #[derive(Default)]
 pub struct Produces {
+    /// Finds the partitions whose records keep the shard busy.
+    pub saturation: Saturation,
     pending: Gathers<PendingProduce>,
     /// Verifications sent to transaction coordinators, with the records that wait for them.
     verifications: Slab<PendingVerification>,
     /// The bytes of all records in `verifications`.
     verifying_bytes: usize,
-    /// Bytes of records that were sent to other shards and are not in their logs yet.
-    bus_bytes: Arc<AtomicUsize>,
+    /// The records that were sent to other shards and are not in their logs yet.
+    pub crossing: Crossing,
     /// Records of other shards that wait for memory, oldest first. They count in their senders'
-    /// `bus_bytes`, which bounds this queue and holds their producers back.
+    /// `crossing`, which bounds this queue and holds their producers back.
     backlog: VecDeque<(usize, Forwarded)>,
     /// Producers whose batches were refused while their log was not open or the disk was full.
     early: EarlyProducers,
@@ -248,15 +268,19 @@ pub struct Produces {
 }
 
 impl Produces {
-    /// Appends the batches of a client's request. `landed` holds the records if they were received
-    /// into a separate chunk. Returns how many bytes were decompressed.
+    /// Appends the batches of a client's request. Returns how many bytes were decompressed.
     pub fn begin(
         &mut self,
         cx: &mut Context<'_>,
         request: &Request<'_>,
         view: &RequestView<'_>,
-        landed: Option<Landing>,
+        landed: Option<Landed>,
     ) -> usize {
+        let (landed, shared_body) = match landed {
+            Some(Landed::Records(records)) => (Some(records), None),
+            Some(Landed::Body(body)) => (None, Some(body)),
+            None => (None, None),
+        };
         let pending = PendingProduce {
             to: request.reply_to(),
             acks: acks_of(view.acks()).unwrap_or(Acks::Leader),
@@ -272,6 +296,8 @@ impl Produces {
             acks => ProduceFor::Request(self.pending.next_key(), acks),
         };
         let mut plan = Plan {
+            body: request.body,
+            shared_body,
             terms: Terms { landed, ..Terms::new(on_behalf, request.version, transactional_id) },
             pending,
             key: self.pending.next_key(),
@@ -336,7 +362,7 @@ impl Produces {
     /// The memory use and budget of records on their way to other shards. Producers wait while the
     /// budget is exceeded.
     pub fn bus_memory(&self, config: &Config) -> MemoryUse {
-        let used = self.bus_bytes.load(Ordering::Relaxed) as u64;
+        let used = self.crossing.lent_bytes() as u64;
         MemoryUse { name: "bus", used, budget: config.memory_per_shard / 16 }
     }
 
@@ -344,7 +370,7 @@ impl Produces {
         &mut self,
         cx: &mut Context<'_>,
         request: &Request<'_>,
-        plan: &mut Plan,
+        plan: &mut Plan<'_>,
         view: &TopicView<'_>,
     ) {
         let by_id = plan.terms.version >= TOPIC_ID_VERSION;
@@ -405,7 +431,7 @@ impl Produces {
     fn produce_partition(
         &mut self,
         cx: &mut Context<'_>,
-        plan: &mut Plan,
+        plan: &mut Plan<'_>,
         place: Place,
         to: TopicPartition,
         records: Option<&[u8]>,
@@ -432,8 +458,7 @@ impl Produces {
                 }
             }
             Place::OtherShard(shard) => {
-                let records = plan.terms.records(records).unwrap_or_default();
-                let records = OnBus::new(records, &self.bus_bytes);
+                let records = self.share_records(cx, plan, records);
                 let part =
                     ProducePart { entry, to, records, is_overtaking: plan.terms.is_overtaking };
                 plan.remote.push(shard, part);
@@ -446,6 +471,26 @@ impl Produces {
                 let records = plan.terms.records(records);
                 Entry::refused(to.index, self.refuse_early(cx, to, Some(place), records))
             }
+        }
+    }
+
+    /// One partition's records, for the shard that owns it.
+    fn share_records(
+        &self,
+        cx: &mut Context<'_>,
+        plan: &mut Plan<'_>,
+        records: Option<&[u8]>,
+    ) -> Bytes {
+        let Some(records) = records else {
+            return self.crossing.copy(cx, plan.terms.records(None).unwrap_or_default());
+        };
+        if plan.shared_body.is_none() {
+            plan.shared_body = self.crossing.lend(cx, plan.body);
+        }
+        let start = records.as_ptr().addr() - plan.body.as_ptr().addr();
+        match &plan.shared_body {
+            Some(body) => body.slice(start..start + records.len()),
+            None => self.crossing.copy(cx, records),
         }
     }
 
@@ -521,13 +566,13 @@ impl Produces {
             return self.park_slow(cx, (of, rules), terms, records, waiter);
         };
         let header = *batch.header();
-        let has_space = cx.disk.space.admit(&cx.shared.space, header.size() as u64);
+        let (log_dir, state) = (&cx.shared.dirs.open[hosted.dir], &mut cx.disk.dirs[hosted.dir]);
+        let obstacle = disk_obstacle(log_dir, &mut state.space, header.size());
         let (early, steady_ms) = (&mut self.early, cx.core.steady_ms());
-        admit_in_order(early, hosted, &header, terms.is_overtaking, has_space, steady_ms)?;
-        let partition = &mut hosted.partition;
-        let origin = origin_of(produce_version);
+        admit_in_order(early, hosted, &header, terms.is_overtaking, obstacle, steady_ms)?;
+        let (partition, origin) = (&mut hosted.partition, origin_of(produce_version));
         let claim = cx.world.claim(terms.transactional_id.as_deref().unwrap_or_default());
-        let memory = &mut PoolMemory(cx.core.pool());
+        let (memory, mut copied) = (&mut PoolMemory(cx.core.pool()), header.size());
         let appended = match stage {
             _ if acks == Acks::All && partition.is_under_min_isr() => {
                 Err(ErrorCode::NotEnoughReplicas)
@@ -543,6 +588,7 @@ impl Produces {
             }
             _ if lies_in_place(partition, now_ms, &batch, landed.as_ref()) => partition
                 .append_landed(now_ms, &header, |before, head| {
+                    copied = before.len() + head.len();
                     LogChunk::landed(landed.expect("it lies there"), before, head)
                 }),
             _ => partition.append(now_ms, memory, &batch),
@@ -557,6 +603,7 @@ impl Produces {
         hosted.counts.appended(records, header.size());
         cx.counters.traffic.messages_in += records;
         cx.counters.traffic.bytes_in += header.size() as u64;
+        cx.counters.copied.to_log += copied as u64;
         wait_for_acks(partition, acks, &appended, waiter);
         cx.logs.touch(slot);
         Ok(())
@@ -593,9 +640,8 @@ impl Produces {
             ProduceFor::Request(request, _) => request,
             ProduceFor::Nobody(_) => Key::default(),
         };
-        let mut results = Vec::new();
         let mut terms = Terms::new(on_behalf, version, transactional_id);
-
+        let mut has_refused = false;
         for ProducePart { entry, to, records, is_overtaking } in parts {
             terms.is_overtaking = is_overtaking;
             let place = cx.world.place(to);
@@ -616,17 +662,15 @@ impl Produces {
             if let Err(refusal) = appended {
                 let place = place.unwrap_or(Place::Failed);
                 cx.topic_counts(place, to.topic).refused();
-                results.push(Produced::failed(entry, refusal.code, Some(Box::new(refusal))));
+                // With acks=0, the first refusal closes the connection.
+                let is_told = std::mem::replace(&mut has_refused, true);
+                if !(is_told && matches!(on_behalf, ProduceFor::Nobody(_))) {
+                    self.refuse_later(cx, on_behalf, waiter, refusal);
+                }
             }
         }
         self.verify(cx, &mut terms);
         self.bus_work += REQUEST_WORK - terms.allowance.work;
-        let Some(first) = results.first() else { return };
-        let message = match on_behalf {
-            ProduceFor::Request(request, _) => Message::Produced { request, results },
-            ProduceFor::Nobody(conn) => Message::UnackedFailed { conn, error: first.error },
-        };
-        cx.post(from, message);
     }
 
     /// The partition in `slot` has acknowledged a batch, or has failed with `error`.
@@ -645,33 +689,31 @@ impl Produces {
             }
             false => Produced::failed(entry, error, None),
         };
+        self.answer(cx, shard, request, result);
+    }
+
+    /// Gives a partition's result to the request that waits on `shard`.
+    fn answer(&mut self, cx: &mut Context<'_>, shard: usize, request: Key, result: Produced) {
         match shard == cx.world.shard {
-            true => self.produced(cx, request, [result]),
-            false => cx.post(shard, Message::Produced { request, results: vec![result] }),
+            true => self.produced(cx, request, result),
+            false => cx.outbox.produced.push(shard, (request, result)),
         }
     }
 
-    /// Records results for partitions of a waiting request, and sends the response once all
+    /// Records the result for a partition of a waiting request, and sends the response once all
     /// partitions have one.
-    pub fn produced(
-        &mut self,
-        cx: &mut Context<'_>,
-        request: Key,
-        results: impl IntoIterator<Item = Produced>,
-    ) {
-        for result in results {
-            let Some(pending) = self.pending.get_mut(request) else { return };
-            let entry = &mut pending.entries[result.entry as usize];
-            assert!(!entry.done, "a partition is acknowledged once");
-            entry.done = true;
-            entry.error = result.error;
-            entry.refusal = result.refusal;
-            entry.base_offset = result.base_offset;
-            entry.log_append_time = result.log_append_time;
-            entry.log_start = result.log_start;
-            if self.pending.part_done(request) {
-                self.answer_produce(cx, request);
-            }
+    pub fn produced(&mut self, cx: &mut Context<'_>, request: Key, result: Produced) {
+        let Some(pending) = self.pending.get_mut(request) else { return };
+        let entry = &mut pending.entries[result.entry as usize];
+        assert!(!entry.done, "a partition is acknowledged once");
+        entry.done = true;
+        entry.error = result.error;
+        entry.refusal = result.refusal;
+        entry.base_offset = result.base_offset;
+        entry.log_append_time = result.log_append_time;
+        entry.log_start = result.log_start;
+        if self.pending.part_done(request) {
+            self.answer_produce(cx, request);
         }
     }
 

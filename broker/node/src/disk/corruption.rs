@@ -34,7 +34,7 @@ impl Corruptions {
             false => !self.0.contains(&place) && cx.lines.allow(),
         };
         let Some(hosted) = cx.logs.get(slot).filter(|_| is_news) else { return };
-        let dir = cx.shared.data.path(hosted.partition.log.dir());
+        let dir = cx.log_dir(slot).data.path(hosted.partition.log.dir());
         let file = format!("{}/{base_offset:020}.log", dir.display());
         tracing::error!(
             file,

@@ -20,7 +20,7 @@ use ringlog_wire::Uuid;
 use crate::disk::blocking::carry_out;
 use crate::disk::space::DiskSpace;
 
-/// The deleted directories of all shards.
+/// The deleted directories of all shards in one log directory.
 pub struct DeletedDirs {
     data: DataDir,
     space: Arc<DiskSpace>,
@@ -91,13 +91,13 @@ impl DeletedDirs {
     }
 
     /// At a start: removes the directories of deleted topics, renamed or not, and takes them out of
-    /// `found`. `ids` has each directory's topic. Absence from the image is no proof of a deletion:
-    /// the metadata log may have been damaged.
+    /// `found`. `ids` has each directory's topic. Absence from the image is no proof of a deletion,
+    /// because the metadata log may have been damaged. So this reads that log, from `metadata`.
     pub fn finish_deletions(
         &self,
         found: &mut Found,
         ids: &BTreeMap<String, Uuid>,
-        image: &Image,
+        (image, metadata): (&Image, &DataDir),
     ) -> io::Result<()> {
         found.deleted.drain(..).for_each(|dir| self.sweep(dir));
         let is_unknown = |id: &Uuid| image.topic(*id).is_none();
@@ -105,13 +105,13 @@ impl DeletedDirs {
             return Ok(());
         }
         let mut removed = BTreeSet::new();
-        let entries = match self.data.list(METADATA_DIR) {
+        let entries = match metadata.list(METADATA_DIR) {
             // A broker in a cluster has no metadata log.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             entries => entries?,
         };
         for entry in entries.iter().filter(|it| it.name.ends_with(".log")) {
-            let segment = match self.data.read_file(Path::new(METADATA_DIR).join(&entry.name)) {
+            let segment = match metadata.read_file(Path::new(METADATA_DIR).join(&entry.name)) {
                 // The controller has just deleted an expired segment.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                 segment => segment?,
@@ -127,7 +127,8 @@ impl DeletedDirs {
         Ok(())
     }
 
-    fn sweep(&self, marked: String) {
+    /// Has a directory removed whose name ends with `-delete`.
+    pub fn sweep(&self, marked: String) {
         // The next start removes any directory that is left when the process ends.
         let _ = self.sweeper.send(marked);
     }

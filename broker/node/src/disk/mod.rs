@@ -8,6 +8,7 @@ pub mod corruption;
 pub mod deleted_dirs;
 pub mod handles;
 pub mod journal;
+pub mod log_dirs;
 pub mod read;
 pub mod read_cache;
 pub mod reader;

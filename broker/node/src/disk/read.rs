@@ -85,6 +85,14 @@ pub enum ReadOwner {
 }
 
 impl ReadOwner {
+    /// The slot of the log that is read.
+    pub fn slot(&self) -> Key {
+        match self {
+            ReadOwner::Request(read) => read.slot,
+            ReadOwner::Ahead(((slot, _), _), _) => *slot,
+        }
+    }
+
     /// See [`ColdRead::start`].
     pub fn start(&self) -> Option<SegmentOffset> {
         match self {

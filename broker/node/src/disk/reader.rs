@@ -11,6 +11,7 @@ use std::io;
 
 use ringlog_partition::replica::read_error;
 use ringlog_partition::slab::Key;
+use ringlog_shard::Queue;
 use ringlog_shard::buf::{ReadBuf, Slice};
 use ringlog_shard::fs::{self, File, OpenMode};
 use ringlog_storage::{DiskPlan, FileId, IndexPlan, ReadError, ReadPlan};
@@ -66,7 +67,9 @@ impl DiskReader {
             }
             ReadPlan::Disk(_) => {
                 let is_free = class_of(&read) == Class::Read
-                    && cx.disk.scheduler.is_free(cx.core.now(), Class::Read);
+                    && cx.disk.dirs[cx.logs.dir_of(read.slot)]
+                        .scheduler
+                        .is_free(cx.core.now(), Class::Read);
                 self.read_on_ring(cx, read, is_free);
             }
             ReadPlan::Index(plan) => {
@@ -88,13 +91,18 @@ impl DiskReader {
         };
         let Some(file) = read_handle(cx, read.slot, plan.file) else {
             let path = hosted.partition.log.dir().join(&plan.path);
-            let (data, io, id) = (cx.shared.data.clone(), cx.shared.config.io, plan.file);
+            let (data, io, id) =
+                (cx.log_dir(read.slot).data.clone(), cx.shared.config.io, plan.file);
             let job =
                 move || BlockingRead::File(id, open_segment(&data, &path, io, OpenMode::Read));
             return read_blocking(cx, read, job);
         };
         if !has_turn {
-            return cx.disk.scheduler.push(cx.core.now(), class_of(&read), Queued::Read(read));
+            return cx.disk.dirs[hosted.dir].scheduler.push(
+                cx.core.now(),
+                class_of(&read),
+                Queued::Read(read),
+            );
         }
         if let Some(start) = read.start() {
             plan = sequential_plan(cx, start, plan);
@@ -119,7 +127,11 @@ impl DiskReader {
     ) {
         let begun = cx.counters.disk_begun(DiskKindOf::Read, cx.core.now());
         let class = if let ReadOwner::Request(read) = &by { class_of(read) } else { Class::Read };
-        let ticket = cx.disk.scheduler.begin(cx.core.now(), class, plan.bytes);
+        let ticket = cx.disk.dirs[cx.logs.dir_of(by.slot())].scheduler.begin(
+            cx.core.now(),
+            class,
+            plan.bytes,
+        );
         if let Some(start) = by.start() {
             let earlier = self.in_flight.insert(start, SharedRead::of(plan));
             assert!(earlier.is_none(), "reads from the same offset share one disk read");
@@ -133,7 +145,7 @@ impl DiskReader {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
         let dir = hosted.partition.log.dir().to_path_buf();
-        let data = cx.shared.data.clone();
+        let data = cx.log_dir(read.slot).data.clone();
         let job = move || {
             // A missing or unreadable index counts as empty, and the log then scans the segment
             // instead.
@@ -156,7 +168,7 @@ impl DiskReader {
             return end_read(cx, read.purpose, Err(ErrorCode::NotLeaderOrFollower));
         };
         let path = hosted.partition.log.dir().join(&plan.path);
-        let data = cx.shared.data.clone();
+        let data = cx.log_dir(read.slot).data.clone();
         let job = move || {
             let mut bytes = vec![0; plan.bytes];
             let result = data.read_at(&path, plan.at, &mut bytes).map(|count| {
@@ -333,7 +345,7 @@ fn read_blocking(
     read: ColdRead,
     job: impl FnOnce() -> BlockingRead + Send + 'static,
 ) {
-    cx.spawn(move || Completion::Read(read, job()));
+    cx.spawn(cx.logs.dir_of(read.slot), Queue::Ordered, move || Completion::Read(read, job()));
 }
 
 fn end_read(cx: &mut Context<'_>, purpose: ReadFor, slices: Result<Vec<Slice>, ErrorCode>) {

@@ -75,7 +75,7 @@ impl Class {
     }
 }
 
-/// The load on the data volume, shared by all shards.
+/// The load on the volume of a log directory, shared by all shards.
 #[derive(Debug, Default)]
 pub struct VolumeLoad {
     epoch: OnceLock<Instant>,
@@ -106,6 +106,8 @@ impl VolumeLoad {
 /// A request in flight, from [`Scheduler::begin`] to [`Scheduler::end`].
 #[derive(Clone, Copy, Debug)]
 pub struct Ticket {
+    /// The log directory whose scheduler has issued the ticket.
+    pub dir: usize,
     class: Class,
     units: usize,
     begun_at: Instant,
@@ -121,21 +123,22 @@ struct Account {
     paused_until: Option<Instant>,
 }
 
-/// The disk queue of one shard. It is bounded by its logs and the requests of its clients.
+/// One shard's queue for one log directory. It is bounded by the logs and the clients' requests.
 pub struct Scheduler<T> {
+    dir: usize,
     /// By class: requests with their arrival times, oldest first.
     waiting: [VecDeque<(Instant, T)>; CLASSES.len()],
     accounts: [Account; CLASSES.len()],
     written_at: Option<Instant>,
 }
 
-impl<T> Default for Scheduler<T> {
-    fn default() -> Self {
-        Scheduler { waiting: Default::default(), accounts: Default::default(), written_at: None }
-    }
-}
-
 impl<T> Scheduler<T> {
+    /// An empty queue for the log directory `dir`.
+    pub fn new(dir: usize) -> Scheduler<T> {
+        let (waiting, accounts, written_at) = Default::default();
+        Scheduler { dir, waiting, accounts, written_at }
+    }
+
     /// Whether a commit or a consumer's read may start without being queued.
     pub fn is_free(&self, now: Instant, class: Class) -> bool {
         let is_empty = |class: Class| self.waiting[class as usize].is_empty();
@@ -203,7 +206,7 @@ impl<T> Scheduler<T> {
     /// behind a journal use their bytes, a write that has skipped the queue 0, and anything else 1.
     pub fn begin(&mut self, now: Instant, class: Class, units: usize) -> Ticket {
         self.accounts[class as usize].in_flight += units;
-        Ticket { class, units, begun_at: now }
+        Ticket { dir: self.dir, class, units, begun_at: now }
     }
 
     /// A request has ended after it has moved `bytes`.

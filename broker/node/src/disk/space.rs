@@ -1,5 +1,5 @@
-//! The free space of the data volume, shared by all shards, and its reserve file. The sizes are
-//! decided in [`ringlog_partition::space`].
+//! The free space of one directory's volume, shared by all shards, and its reserve file. The sizes
+//! are decided in [`ringlog_partition::space`].
 //!
 //! A measurement is out of date at once. So bytes are *charged* when they are admitted, and
 //! *settled* when the file system has allocated them. Each measurement sets the limit for charges
@@ -37,6 +37,7 @@ pub struct DiskSpace {
     is_full: AtomicBool,
     /// The free bytes at the last measurement.
     free: AtomicU64,
+    total: AtomicU64,
     reserved: AtomicU64,
     /// Held while the volume is measured or the reserve is resized, never by a shard.
     resizing: Mutex<()>,
@@ -45,9 +46,9 @@ pub struct DiskSpace {
 impl DiskSpace {
     /// A volume that admits nothing until it is measured.
     pub fn new(data: DataDir) -> DiskSpace {
-        let [charged, settled, limit, free, reserved] = Default::default();
+        let [charged, settled, limit, free, total, reserved] = Default::default();
         let (is_full, resizing) = Default::default();
-        DiskSpace { data, charged, settled, limit, is_full, free, reserved, resizing }
+        DiskSpace { data, charged, settled, limit, is_full, free, total, reserved, resizing }
     }
 
     /// Whether producers are refused.
@@ -65,6 +66,7 @@ impl DiskSpace {
         SpaceFigures {
             is_full: self.is_full(),
             free_bytes: self.free.load(Relaxed),
+            total_bytes: self.total.load(Relaxed),
             available_bytes: self.available(),
             reserve_bytes: self.reserved.load(Relaxed),
         }
@@ -93,6 +95,7 @@ impl DiskSpace {
         let unlimited = Usage { total: 0, free: i64::MAX as u64, reserved: 0 };
         let usage = self.usage().unwrap_or(unlimited);
         self.free.store(usage.free, Relaxed);
+        self.total.store(usage.total, Relaxed);
         self.reserved.store(usage.reserved, Relaxed);
         self.limit.store(settled.saturating_add(usage.for_producers()), Relaxed);
         if usage.for_producers() == 0 {

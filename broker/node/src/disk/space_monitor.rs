@@ -4,9 +4,11 @@
 use std::sync::Arc;
 
 use ringlog_partition::slab::Key;
+use ringlog_shard::Queue;
 use ringlog_storage::{DiskKind, DiskOp};
 
 use crate::context::Context;
+use crate::disk::log_dirs::LogDir;
 use crate::disk::space::Preallocation;
 use crate::memory::LogWrite;
 use crate::message::Completion;
@@ -21,22 +23,27 @@ const MEASURE_SHARE: u64 = 8;
 /// hovers at the limit causes only one log line.
 const QUIET_TICKS: u32 = 3;
 
-/// One shard's state for measuring the free disk space.
-#[derive(Debug, Default)]
+/// One shard's state for measuring the free space of one log directory.
+#[derive(Debug)]
 pub struct SpaceMonitor {
+    dir: usize,
     is_measuring: bool,
     /// Ticks until the logged shortage counts as over; 0 if there is none.
     shortage_ticks: u32,
 }
 
 impl SpaceMonitor {
+    pub fn new(dir: usize) -> SpaceMonitor {
+        SpaceMonitor { dir, is_measuring: false, shortage_ticks: 0 }
+    }
+
     /// Once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let is_full = cx.shared.space.is_full();
+        let is_full = cx.shared.dirs.open[self.dir].space.is_full();
         if is_full {
-            cx.logs.deleted_files.hurry();
+            cx.disk.dirs[self.dir].deleted_files.hurry();
         }
-        settle(cx);
+        settle(cx, self.dir);
         if cx.world.shard == 0 {
             self.report(cx, is_full);
             self.measure(cx, is_full);
@@ -45,9 +52,11 @@ impl SpaceMonitor {
 
     /// At the end of a turn: measures early if this shard has used much of what is left.
     pub fn poll(&mut self, cx: &mut Context<'_>) {
-        let used = cx.disk.space.recent * MEASURE_SHARE * cx.shared.config.shards as u64;
-        if used > 0 && !self.is_measuring && used > cx.shared.space.available() {
-            settle(cx);
+        let recent = cx.disk.dirs[self.dir].space.recent;
+        let used = recent * MEASURE_SHARE * cx.shared.config.shards as u64;
+        if used > 0 && !self.is_measuring && used > cx.shared.dirs.open[self.dir].space.available()
+        {
+            settle(cx, self.dir);
             self.measure(cx, false);
         }
     }
@@ -61,21 +70,26 @@ impl SpaceMonitor {
         if cx.world.stopping || std::mem::replace(&mut self.is_measuring, true) {
             return;
         }
-        let (space, deleted) = (Arc::clone(&cx.shared.space), Arc::clone(&cx.shared.deleted_dirs));
-        cx.spawn_unordered(move || {
-            deleted.retry();
-            space.measure(may_resume);
-            Completion::SpaceMeasured
+        let (dirs, dir) = (Arc::clone(&cx.shared.dirs), self.dir);
+        cx.spawn(dir, Queue::Unordered, move || {
+            let log_dir = &dirs.open[dir];
+            // The reserve must not be created where a disk was unmounted.
+            if !dirs.are_several() || log_dir.check_mounted().is_ok() {
+                log_dir.deleted.retry();
+                log_dir.space.measure(may_resume);
+            }
+            Completion::SpaceMeasured(dir)
         });
     }
 
     fn report(&mut self, cx: &Context<'_>, is_full: bool) {
-        let free_bytes = cx.shared.space.figures().free_bytes;
+        let LogDir { path: dir, space, .. } = &cx.shared.dirs.open[self.dir];
+        let (free_bytes, advice) = (space.figures().free_bytes, Cause::DiskFull.advice());
         match (is_full, self.shortage_ticks) {
-            (true, 0) => {
-                tracing::error!(free_bytes, "producers are refused: {}", Cause::DiskFull.advice());
+            (true, 0) => tracing::error!(free_bytes, dir, "producers are refused: {advice}"),
+            (false, 1) => {
+                tracing::info!(free_bytes, dir, "there is disk space for producers again")
             }
-            (false, 1) => tracing::info!(free_bytes, "there is disk space for producers again"),
             _ => {}
         }
         let left = self.shortage_ticks.saturating_sub(1);
@@ -83,15 +97,15 @@ impl SpaceMonitor {
     }
 }
 
-fn settle(cx: &mut Context<'_>) {
-    if cx.disk.space.is_settled() {
+fn settle(cx: &mut Context<'_>, dir: usize) {
+    let account = &mut cx.disk.dirs[dir].space;
+    if account.is_settled() {
         return;
     }
-    let log = |slot| cx.logs.get(slot).map(|hosted| &hosted.partition.log);
+    let log = |slot| cx.logs.get(slot).filter(|it| it.dir == dir).map(|it| &it.partition.log);
     let unwritten = cx.logs.keys().filter_map(log).map(|log| log.unwritten_bytes()).sum();
-    let account = &mut cx.disk.space;
     account.preallocations.retain(|it| log(it.slot).is_some_and(|log| log.is_in_flight(it.id)));
-    account.settle(&cx.shared.space, unwritten);
+    account.settle(&cx.shared.dirs.open[dir].space, unwritten);
 }
 
 /// Charges the space that `op` preallocates, if any. Returns false if there is not enough space.
@@ -102,5 +116,6 @@ pub fn may_preallocate(cx: &mut Context<'_>, slot: Key, op: &DiskOp<LogWrite>) -
         _ => return true,
     };
     let wanted = Preallocation { slot, id: op.id, bytes };
-    cx.disk.space.preallocate(&cx.shared.space, wanted, PREALLOCATION_KEEP_BYTES)
+    let space = &cx.log_dir(slot).space;
+    cx.disk.dirs[cx.logs.dir_of(slot)].space.preallocate(space, wanted, PREALLOCATION_KEEP_BYTES)
 }

@@ -1,7 +1,9 @@
 //! The disk state that a shard's read path and write path share.
 
+use std::time::Instant;
+
 use ringlog_partition::slab::{Key, Slab};
-use ringlog_storage::FileId;
+use ringlog_storage::{FileId, journal};
 
 use crate::disk::handles::Handles;
 use crate::disk::journal::fences::Fences;
@@ -9,6 +11,7 @@ use crate::disk::read::{ColdRead, ReadOwner};
 use crate::disk::read_cache::ReadCache;
 use crate::disk::scheduler::{Class, Scheduler, Ticket};
 use crate::disk::space::SpaceAccount;
+use crate::logs::deleted_files::DeletedFiles;
 use crate::message::Completion;
 use crate::metrics::DiskBegun;
 
@@ -42,22 +45,59 @@ pub enum DiskWork {
     Log(LogOp),
     /// A read of records.
     Read { by: ReadOwner, ticket: Ticket, begun: DiskBegun },
-    /// A write or a flush of the flushed journal.
-    Journal(DiskBegun, Ticket),
+    /// A write or a flush of a journal. The ticket names its directory.
+    Journal(journal::Kind, DiskBegun, Ticket),
 }
 
-/// The disk as one shard sees it.
+/// One log directory as one shard sees it.
+pub struct DirState {
+    pub scheduler: Scheduler<Queued>,
+    pub space: SpaceAccount,
+    pub fences: Fences,
+    /// Files of deleted segments that wait for their removal.
+    pub deleted_files: DeletedFiles,
+    /// The bytes that were written behind a journal since the last flush of any log.
+    pub unflushed_bytes: u64,
+}
+
+/// The disks as one shard sees them.
 #[derive(Default)]
 pub struct DiskState {
     /// Operations by the token that their completion carries.
     pub in_flight: Slab<DiskWork>,
     pub handles: Handles,
-    pub space: SpaceAccount,
-    pub fences: Fences,
+    pub dirs: Vec<DirState>,
     /// Since the last commit, memory was needed and no cache had any to give.
     pub is_short_of_memory: bool,
-    pub scheduler: Scheduler<Queued>,
     pub read_cache: ReadCache,
     /// A read was refused for lack of memory since the last tick.
     pub has_refused_reads: bool,
+}
+
+impl DiskState {
+    /// The state for this many log directories.
+    pub fn new(dirs: usize) -> DiskState {
+        let state = |dir| {
+            let (space, fences, deleted_files, unflushed_bytes) = Default::default();
+            DirState {
+                scheduler: Scheduler::new(dir),
+                space,
+                fences,
+                deleted_files,
+                unflushed_bytes,
+            }
+        };
+        DiskState { dirs: (0..dirs).map(state).collect(), ..DiskState::default() }
+    }
+
+    /// Takes a request that is to start now, with its directory.
+    pub fn pop_queued(&mut self, now: Instant) -> Option<(usize, Queued)> {
+        let mut dirs = self.dirs.iter_mut().enumerate();
+        dirs.find_map(|(dir, state)| Some((dir, state.scheduler.pop(now)?)))
+    }
+
+    /// When to call [`DiskState::pop_queued`] again even if nothing completes.
+    pub fn deadline(&self, now: Instant) -> Option<Instant> {
+        self.dirs.iter().filter_map(|state| state.scheduler.deadline(now)).min()
+    }
 }

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use ringlog_config::Io;
 use ringlog_partition::slab::Key;
+use ringlog_shard::Queue;
 use ringlog_shard::fs::{DataDir, OpenMode};
 use ringlog_storage::{DiskDone, DiskError, DiskErrorKind, DiskKind, DiskOp};
 
@@ -20,6 +21,7 @@ use super::state::LogOp;
 use crate::context::Context;
 use crate::disk::blocking::{disk_error, ignore_no_space, mark_deleted};
 use crate::disk::handles::FileJob;
+use crate::disk::log_dirs::Growth;
 use crate::disk::scheduler::{BEHIND_BYTES_MIN, Class, Ticket};
 use crate::disk::segment_file::{Lease, SegmentFile, open_segment};
 use crate::disk::space_monitor::may_preallocate;
@@ -28,7 +30,6 @@ use crate::event::Event;
 use crate::memory::LogWrite;
 use crate::message::Completion;
 use crate::metrics::{DiskBegun, DiskKindOf};
-use crate::shared::Growth;
 
 /// The most attempts per turn to take a write handle from a log. It bounds the turn's length when
 /// no log is idle.
@@ -37,17 +38,15 @@ const EVICTIONS_PER_TURN: usize = 64;
 /// The write path of one shard.
 #[derive(Default)]
 pub struct DiskWriter {
-    /// The bytes that were written behind a journal since the last flush of any log.
-    unflushed_bytes: u64,
     /// A buffer for one log's operations; only its capacity is kept.
     ops: Vec<DiskOp<LogWrite>>,
     /// Requests to open a segment that wait for a descriptor, oldest first.
     opens: VecDeque<(Key, DiskOp<LogWrite>)>,
     /// The logs whose write handles are the next candidates for eviction.
     candidates: Vec<Key>,
-    /// Jobs that failed for lack of descriptors or disk space, with their tokens. The next tick
-    /// retries them.
-    retries: Vec<(u64, FileJob)>,
+    /// Jobs that failed for lack of descriptors or disk space, with their directories and tokens.
+    /// The next tick retries them.
+    retries: Vec<(usize, u64, FileJob)>,
     /// Followers whose checkpoint has failed, and that fetch no more until one succeeds.
     checkpoint_retries: Vec<Key>,
 }
@@ -63,7 +62,7 @@ impl DiskWriter {
         if !log.has_writes() || is_urgent() {
             self.submit(cx, slot, None);
         } else if !std::mem::replace(&mut hosted.waits_to_write[class as usize], true) {
-            cx.disk.scheduler.push(now, class, Queued::Commit(slot, class));
+            cx.disk.dirs[hosted.dir].scheduler.push(now, class, Queued::Commit(slot, class));
         }
     }
 
@@ -79,6 +78,10 @@ impl DiskWriter {
     /// comes from.
     fn submit(&mut self, cx: &mut Context<'_>, slot: Key, queue: Option<Class>) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        // A busy log would never be quiet enough to be moved. Its closing writes the rest.
+        if hosted.is_switching && !hosted.partition.log.needs_journal() && !cx.world.stopping {
+            return;
+        }
         let mut ops = std::mem::take(&mut self.ops);
         hosted.partition.log.take_ops(&mut ops);
         for op in ops.drain(..) {
@@ -99,64 +102,60 @@ impl DiskWriter {
         mut op: DiskOp<LogWrite>,
         queue: Option<Class>,
     ) {
-        let preallocates = cx.shared.growth != Growth::ByWrites && may_preallocate(cx, slot, &op);
+        let (dir, growth) = (cx.logs.dir_of(slot), cx.log_dir(slot).growth);
+        let preallocates = growth != Growth::ByWrites && may_preallocate(cx, slot, &op);
         if !preallocates && !skip_preallocation(&mut op.kind) {
             return self.log_done(cx, slot, op.id, Ok(0));
         }
         let begun = cx.counters.disk_begun(kind_of(&op.kind), cx.core.now());
         let charge = match (&op.kind, queue) {
             (DiskKind::Write { data, .. }, Some(Class::Behind)) => {
-                self.drain_device(cx, slot, data.0.len());
+                drain_device(cx, slot, data.0.len());
                 Some((Class::Behind, data.0.len().max(BEHIND_BYTES_MIN)))
             }
             (DiskKind::Write { .. }, _) => Some((Class::Commit, usize::from(queue.is_some()))),
             _ => None,
         };
+        let state = &mut cx.disk.dirs[dir];
         if begun.kind == DiskKindOf::Flush {
-            self.unflushed_bytes = 0;
+            state.unflushed_bytes = 0;
         }
-        let ticket = charge.map(|(class, units)| cx.disk.scheduler.begin(begun.at, class, units));
+        let ticket = charge.map(|(class, units)| state.scheduler.begin(begun.at, class, units));
         let work = DiskWork::Log(LogOp { slot, id: op.id, file: op.file, begun, ticket });
         let token = cx.disk.in_flight.insert(work).to_u64();
         self.start_op(cx, slot, op, token);
     }
 
-    /// Flushes a log after each quarter of a journal. A device with a large cache would otherwise
-    /// stand still for seconds at the next roll or checkpoint, which no journal can bridge.
-    fn drain_device(&mut self, cx: &mut Context<'_>, slot: Key, written: usize) {
-        self.unflushed_bytes += written as u64;
-        if self.unflushed_bytes > cx.shared.config.journal_bytes / 4
-            && let Some(hosted) = cx.logs.get_mut(slot)
-        {
-            self.unflushed_bytes = 0;
-            hosted.partition.log.flush();
-        }
-    }
-
     /// Starts an operation on the ring or a helper thread; its completion carries the token.
     fn start_op(&mut self, cx: &mut Context<'_>, slot: Key, op: DiskOp<LogWrite>, token: u64) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
+        let (home, log_dir) = (hosted.dir, &cx.shared.dirs.open[hosted.dir]);
         match (op.kind, hosted.file(op.file)) {
             (DiskKind::Write { at, data }, Some(file)) => {
                 cx.core.write(file, at, data.0, token);
-                cx.disk.scheduler.note_write(cx.core.now());
+                cx.disk.dirs[home].scheduler.note_write(cx.core.now());
             }
             (DiskKind::Sync { entry: false }, Some(file)) => cx.core.sync(file, token),
             (DiskKind::Sync { entry: true }, Some(file)) => {
-                let (file, data) = (file.clone(), cx.shared.data.clone());
+                let (file, data) = (file.clone(), log_dir.data.clone());
                 let dir = hosted.partition.log.dir().to_path_buf();
                 let flush = move || file.sync_data().and_then(|()| data.sync_dir(&dir));
-                spawn_job(cx, token, Box::new(move || flush().map(|()| None)));
+                spawn_job(cx, home, token, Box::new(move || flush().map(|()| None)));
             }
             (DiskKind::Allocate { from, to }, Some(file))
-                if cx.shared.growth == Growth::Allocated =>
+                if log_dir.growth == Growth::Allocated =>
             {
                 cx.core.allocate(file, from, to, token);
             }
             (DiskKind::Allocate { from, to }, Some(file)) => {
                 // A file system without fallocate gets its sizes set instead.
                 let file = file.clone();
-                spawn_job(cx, token, Box::new(move || file.allocate(from, to).map(|()| None)));
+                spawn_job(
+                    cx,
+                    home,
+                    token,
+                    Box::new(move || file.allocate(from, to).map(|()| None)),
+                );
             }
             (
                 DiskKind::Write { .. }
@@ -169,7 +168,7 @@ impl DiskWriter {
             }
             (DiskKind::Truncate { size }, Some(file)) => {
                 let file = file.clone();
-                spawn_job(cx, token, Box::new(move || file.set_size(size).map(|()| None)));
+                spawn_job(cx, home, token, Box::new(move || file.set_size(size).map(|()| None)));
             }
             (kind, _) => {
                 match kind {
@@ -178,11 +177,14 @@ impl DiskWriter {
                     _ => {}
                 }
                 let dir = hosted.partition.log.dir().to_path_buf();
-                let data = cx.shared.data.clone();
+                let data = log_dir.data.clone();
                 let opens = matches!(kind, DiskKind::Create { .. });
                 let lease = opens.then(|| (cx.shared.config.io, cx.disk.handles.writing.clone()));
                 let job = move || run_blocking(&data, &dir, lease.clone(), &kind);
-                spawn_job(cx, token, Box::new(job));
+                // Acknowledgements wait for a new segment. When many logs roll at once, the other
+                // helpers are all flushing their indexes.
+                let queue = if opens { Queue::Urgent } else { Queue::Unordered };
+                spawn_job_on(cx, (home, queue), token, Box::new(job));
             }
         }
     }
@@ -210,14 +212,14 @@ impl DiskWriter {
     pub fn blocking_done(
         &mut self,
         cx: &mut Context<'_>,
-        token: u64,
+        (dir, token): (usize, u64),
         job: FileJob,
         result: Result<Option<SegmentFile>, DiskError>,
     ) {
         let error = result.as_ref().err().map(|error| error.kind);
         if error == Some(DiskErrorKind::NoDescriptors) && !cx.world.stopping {
             cx.emit(Event::OutOfDescriptors);
-            return self.retries.push((token, job));
+            return self.retries.push((dir, token, job));
         }
         let work = cx.disk.in_flight.remove(Key::from_u64(token));
         let Some(DiskWork::Log(LogOp { slot, id, file: segment, begun, .. })) = work else {
@@ -299,8 +301,8 @@ impl DiskWriter {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         cx.disk.handles.reserve(cx.shared, cx.logs.len());
         cx.disk.handles.expire_readers(cx.core.now(), !self.retries.is_empty());
-        for (token, job) in self.retries.drain(..) {
-            spawn_job(cx, token, job);
+        for (dir, token, job) in self.retries.drain(..) {
+            spawn_job(cx, dir, token, job);
         }
         for slot in self.checkpoint_retries.drain(..) {
             if let Some(hosted) = cx.logs.get_mut(slot) {
@@ -308,6 +310,18 @@ impl DiskWriter {
                 cx.logs.touch(slot);
             }
         }
+    }
+}
+
+/// Flushes a log after each quarter of a journal. A device with a large cache would otherwise stand
+/// still for seconds at the next roll or checkpoint, which no journal can bridge.
+fn drain_device(cx: &mut Context<'_>, slot: Key, written: usize) {
+    let Some(hosted) = cx.logs.get_mut(slot) else { return };
+    let unflushed = &mut cx.disk.dirs[hosted.dir].unflushed_bytes;
+    *unflushed += written as u64;
+    if *unflushed > cx.shared.dirs.open[hosted.dir].journal_bytes / 4 {
+        *unflushed = 0;
+        hosted.partition.log.flush();
     }
 }
 
@@ -321,7 +335,7 @@ pub fn note_end(
     let (now, bytes) = (cx.core.now(), result.as_ref().ok().copied().map(u64::from));
     cx.counters.disk_ended(begun, now, bytes);
     if let Some(ticket) = ticket {
-        cx.disk.scheduler.end(now, &cx.shared.volume_load, ticket, bytes.unwrap_or(0));
+        cx.end_ticket(ticket, bytes.unwrap_or(0));
     }
 }
 
@@ -343,10 +357,14 @@ fn kind_of(kind: &DiskKind<LogWrite>) -> DiskKindOf {
 
 /// Runs an operation that io_uring lacks on a helper thread. Order does not matter: the operations
 /// that a log issues together may complete in any order, which the log's simulator tests.
-fn spawn_job(cx: &mut Context<'_>, token: u64, job: FileJob) {
-    cx.spawn_unordered(move || {
+fn spawn_job(cx: &mut Context<'_>, dir: usize, token: u64, job: FileJob) {
+    spawn_job_on(cx, (dir, Queue::Unordered), token, job);
+}
+
+fn spawn_job_on(cx: &mut Context<'_>, (dir, queue): (usize, Queue), token: u64, job: FileJob) {
+    cx.spawn(dir, queue, move || {
         let result = job().map_err(|error| disk_error(&error));
-        Completion::LogOp { token, job, result }
+        Completion::LogOp { dir, token, job, result }
     });
 }
 

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::rules::CleanerSettings;
 use ringlog_partition::slab::Key;
+use ringlog_shard::Queue;
 use ringlog_storage::cleaner::{CleanError, Cleaner, Progress, STEP_READ_BYTES_MAX, Swap, Traffic};
 use ringlog_storage::{DiskError, DiskErrorKind};
 
@@ -152,18 +153,19 @@ impl LogCleaner {
         let is_due = is_cancelled || round.resumes_at <= now;
         let Some((cleaner, swap)) = round.paused.take_if(|_| is_due) else { return };
         round.resumes_at = now;
-        let mut disk = BlockingDisk(cx.shared.data.clone());
-        let (space, may_wait) = (Arc::clone(&cx.shared.space), cx.logs.deleted_files.hold_space());
+        let (dir, log_dir) = (cx.logs.dir_of(round.slot), cx.log_dir(round.slot));
+        let (mut disk, space) = (log_dir.blocking(), Arc::clone(&log_dir.space));
+        let may_wait = cx.disk.dirs[dir].deleted_files.hold_space();
         let step = move |cleaner, disk| Completion::Cleaner(step(cleaner, disk, &space, may_wait));
         let log = &mut cx.logs.get_mut(round.slot).expect("it stays for its round").partition.log;
         match swap {
-            _ if is_cancelled => cx.spawn_unordered(move || {
+            _ if is_cancelled => cx.spawn(dir, Queue::Unordered, move || {
                 // Files that cannot be removed now are removed by the next round or when the log is
                 // opened.
                 let _ = cleaner.remove_unfinished(&mut disk);
                 Completion::Cleaner(CleanerJob::Ended(Ok(None)))
             }),
-            Some(swap) if log.begin_swap(&swap) => cx.spawn(move || {
+            Some(swap) if log.begin_swap(&swap) => cx.spawn(dir, Queue::Ordered, move || {
                 let deleted = swap.run(&mut disk);
                 Completion::Cleaner(CleanerJob::Swapped(cleaner, swap, deleted))
             }),
@@ -171,10 +173,12 @@ impl LogCleaner {
                 (round.paused, round.resumes_at) = (Some((cleaner, Some(swap))), now + FLUSH_POLL);
                 cx.logs.touch(round.slot);
             }
-            None if cleaner.is_segment_complete() => cx.spawn(move || step(cleaner, disk)),
+            None if cleaner.is_segment_complete() => {
+                cx.spawn(dir, Queue::Ordered, move || step(cleaner, disk))
+            }
             None => {
                 let bytes = settings(cx).limits.step_bytes.min(STEP_READ_BYTES_MAX) as u64;
-                cx.run_background(bytes, move || step(cleaner, disk));
+                cx.run_background(dir, bytes, move || step(cleaner, disk));
             }
         }
     }
@@ -182,6 +186,7 @@ impl LogCleaner {
     /// A job of the round has ended.
     pub fn job_done(&mut self, cx: &mut Context<'_>, job: CleanerJob) {
         let round = self.round.as_mut().expect("a job belongs to a round");
+        let dir = cx.logs.dir_of(round.slot);
         match job {
             CleanerJob::Stepped(cleaner, Traffic { read, written }, swap) => {
                 for total in [&mut round.traffic, &mut cx.counters.cleanup.traffic] {
@@ -193,14 +198,14 @@ impl LogCleaner {
                     Duration::from_secs_f64(seconds.min(PAUSE_MAX.as_secs_f64()))
                 };
                 let took = cx.core.now() - round.resumes_at;
-                let paced = took + cx.disk.scheduler.cpu_pause(cx.core.now(), took);
+                let paced = took + cx.disk.dirs[dir].scheduler.cpu_pause(cx.core.now(), took);
                 let keeping_up = time_at((self.growth * TRAFFIC_PER_NEW_BYTE).max(1) as f64);
                 round.resumes_at +=
                     paced.min(keeping_up).max(time_at(settings(cx).bytes_per_second));
                 round.paused = Some((cleaner, swap));
             }
             CleanerJob::NoRoom(cleaner) => {
-                cx.logs.deleted_files.hurry();
+                cx.disk.dirs[dir].deleted_files.hurry();
                 round.resumes_at = cx.core.now() + SPACE_POLL;
                 round.paused = Some((cleaner, None));
             }
@@ -275,6 +280,8 @@ fn is_compacted(cx: &Context<'_>, slot: Key) -> bool {
         log.config().cleanup.compact
             && !log.is_failed()
             && !hosted.deleted
+            && !hosted.is_switching
+            && !cx.log_dir(slot).is_down()
             && hosted.partition.requested_truncation().is_none()
             && !cx.world.stopping
     })

@@ -12,8 +12,9 @@ use ringlog_shard::fs::{DataDir, REPLACEMENT_SUFFIX, Volume};
 use ringlog_storage::{DirEntry, Disk, DiskError, DiskErrorKind};
 
 use crate::disk::blocking::{BlockingDisk, disk_error, partition_dir};
+use crate::disk::log_dirs::LogDir;
 use crate::logs::table::Hosted;
-use crate::shared::{ClosedLog, Shared};
+use crate::shared::ClosedLog;
 
 /// A disk that defers flushes. Its changes are durable only once [`ClosingDisk::finish`] succeeds.
 struct ClosingDisk {
@@ -123,10 +124,10 @@ impl Disk for ClosingDisk {
     }
 }
 
-/// Closes logs, with a few flushes of the volume shared among all of them.
-pub fn close_logs(shared: &Shared, logs: Vec<Hosted>) -> Vec<ClosedLog> {
-    shared.space.release_if_short();
-    let mut disk = ClosingDisk::new(shared.data.clone(), shared.volume.clone());
+/// Closes the logs of one directory, with a few flushes of the volume shared among all of them.
+pub fn close_logs(dir: &LogDir, logs: Vec<Hosted>) -> Vec<ClosedLog> {
+    dir.space.release_if_short();
+    let mut disk = ClosingDisk::new(dir.data.clone(), dir.volume.clone());
     let mut closed = Vec::with_capacity(logs.len());
     for hosted in logs {
         let high_watermark = hosted.partition.high_watermark();
@@ -141,11 +142,13 @@ pub fn close_logs(shared: &Shared, logs: Vec<Hosted>) -> Vec<ClosedLog> {
             implied_start: log.implied_start_offset(),
             cleaner_offset: log.cleaner_offset(),
         };
-        let history = log.producer_history().map(|history| (hosted.of, history));
-        closed.push((end, history, recovery_point, log.needs_journal(), log.close(&mut disk)));
+        let (history, needs_journal) = (log.producer_history(), log.needs_journal());
+        let outcome = ClosedLog { of: hosted.of, end, clean: true, needs_journal, history };
+        closed.push((outcome, recovery_point, log.close(&mut disk)));
     }
     let finished = disk.finish();
-    let told = closed.into_iter().map(|(mut end, history, recovery_point, was_behind, closing)| {
+    let told = closed.into_iter().map(|(mut outcome, recovery_point, closing)| {
+        let end = &mut outcome.end;
         let closing = closing.and(finished);
         if let Err(error) = &closing {
             let dir = partition_dir(&end.topic, end.partition);
@@ -153,12 +156,8 @@ pub fn close_logs(shared: &Shared, logs: Vec<Hosted>) -> Vec<ClosedLog> {
             (end.high_watermark, end.flushed) =
                 (end.high_watermark.min(recovery_point), recovery_point);
         }
-        ClosedLog {
-            end,
-            clean: closing.is_ok(),
-            needs_journal: was_behind && closing.is_err(),
-            history,
-        }
+        let needs_journal = outcome.needs_journal && closing.is_err();
+        ClosedLog { clean: closing.is_ok(), needs_journal, ..outcome }
     });
     told.collect()
 }

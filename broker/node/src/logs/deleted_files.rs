@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// The deleted files of one shard.
+/// The deleted files of one shard in one log directory.
 #[derive(Debug, Default)]
 pub struct DeletedFiles {
     /// Groups of files by the time at which they are due.

@@ -4,6 +4,7 @@
 //! Invariant: a failed or deleted log is not reopened or removed until all its disk operations have
 //! ended. Other logs are not affected.
 
+mod moves;
 mod tiered;
 
 use std::collections::BTreeSet;
@@ -17,6 +18,7 @@ use ringlog_partition::replica::lifecycle::{Attempt, ClosedLogs, REOPEN_AFTER_MS
 use ringlog_partition::replica::{Advanced, Partition, Role, TopicName};
 use ringlog_partition::slab::Key;
 use ringlog_partition::topics::Place;
+use ringlog_shard::Queue;
 use ringlog_storage::{
     AppendError, Disk, DiskError, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport,
     Truncation, journal,
@@ -24,10 +26,11 @@ use ringlog_storage::{
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 
+use self::moves::Moves;
 use crate::cluster::handle::MembershipMessage;
 use crate::context::{Context, random_uuid};
-use crate::disk::blocking::{BlockingDisk, disk_error, partition_dir};
-use crate::disk::deleted_dirs::DeletedDirs;
+use crate::disk::blocking::{disk_error, partition_dir};
+use crate::disk::log_dirs::LogDir;
 use crate::event::Event;
 use crate::logs::outages::Outages;
 use crate::logs::table::Hosted;
@@ -41,6 +44,8 @@ use crate::shared::ClosedLog;
 pub struct OpenedLog {
     /// The partition that the log belongs to.
     pub of: TopicPartition,
+    /// The log directory. It is `None` if the replica may be in one that is absent.
+    pub dir: Option<usize>,
     /// The checkpointed offsets, kept for a retry if opening failed.
     pub hint: RecoveryHint,
     /// The log, or why there is none. `None`: it was not opened, because it is tiered.
@@ -54,7 +59,11 @@ pub struct OpenedLog {
 /// Tracks the logs of a shard that are being opened or removed.
 #[derive(Default)]
 pub struct Lifecycle {
-    closed: ClosedLogs<LogMemory>,
+    /// By log directory.
+    closed: Vec<ClosedLogs<LogMemory>>,
+    /// The new replicas that wait for a directory which takes logs.
+    unplaced: BTreeSet<TopicPartition>,
+    moves: Moves,
     /// The logs with [`OpenedLog::is_suspect`] that have not been opened yet.
     suspects: BTreeSet<TopicPartition>,
     /// The partitions that take no writes.
@@ -62,15 +71,38 @@ pub struct Lifecycle {
 }
 
 impl Lifecycle {
+    /// No logs yet, for this many log directories.
+    pub fn new(dirs: usize) -> Lifecycle {
+        let closed = (0..dirs).map(|_| ClosedLogs::default()).collect();
+        Lifecycle { closed, ..Lifecycle::default() }
+    }
+
     /// Takes in a log that was opened before the shard started.
     pub fn adopt(&mut self, cx: &mut Context<'_>, log: OpenedLog) {
-        let OpenedLog { of, hint, opened, leftover, is_suspect } = log;
+        let OpenedLog { of, dir, hint, opened, leftover, is_suspect } = log;
+        let Some(dir) = dir else { return self.leave_homeless(cx, of, Cause::DirectoryAbsent) };
         self.suspects.extend(is_suspect.then_some(of));
         if matches!(opened, Some(Err(OpenError::Stranded))) {
-            cx.disk.fences.stranded.insert(of, leftover);
+            cx.disk.dirs[dir].fences.stranded.insert(of, leftover);
         }
-        let Some(opened) = opened else { return self.withhold(cx, of, hint) };
-        self.place_opened(cx, of, hint, opened);
+        let Some(opened) = opened else { return self.withhold(cx, dir, of, hint) };
+        self.place_opened(cx, (dir, of), hint, opened);
+    }
+
+    fn leave_homeless(&mut self, cx: &mut Context<'_>, of: TopicPartition, cause: Cause) {
+        self.outages.went_offline(cx, of, cause, &"the replica has no log directory");
+        cx.world.set_place(of, Place::Failed);
+    }
+
+    /// Chooses a directory for a new replica, and has its log created.
+    fn create(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
+        let Some(dir) = cx.shared.dirs.choose(of, cx.world.shard, cx.world.config_sources()) else {
+            self.unplaced.insert(of);
+            return self.leave_homeless(cx, of, Cause::NoDirectory);
+        };
+        cx.world.set_place(of, Place::Opening);
+        self.closed[dir].create(of);
+        self.open_next(cx, dir);
     }
 
     /// Brings a partition in line with the metadata image. A new replica gets a log, an open log
@@ -78,20 +110,17 @@ impl Lifecycle {
     /// gets its role once it is open.
     pub fn apply_role(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
         match cx.world.place(of) {
-            Some(Place::NoReplica) if cx.world.role(of) != Role::NoReplica => {
-                cx.world.set_place(of, Place::Opening);
-                self.closed.create(of);
-                self.open_next(cx);
-            }
+            Some(Place::NoReplica) if cx.world.role(of) != Role::NoReplica => self.create(cx, of),
             Some(place) if cx.world.role(of) == Role::NoReplica => self.drop_replica(cx, of, place),
             Some(Place::Leader(slot) | Place::Follower(slot)) => lead_or_follow(cx, slot),
             _ => {}
         }
     }
 
-    /// Whether every new log is open or known to be unusable, and every deleted log's name is free.
-    pub fn is_settled(&self) -> bool {
-        self.closed.is_settled()
+    /// Whether every new log of a directory is open or known to be unusable, and every deleted
+    /// log's name is free.
+    pub fn is_settled(&self, dir: usize) -> bool {
+        self.closed[dir].is_settled()
     }
 
     /// Adds an open log to the table of logs, and gives it its role as leader or follower.
@@ -101,7 +130,7 @@ impl Lifecycle {
     fn host(
         &mut self,
         cx: &mut Context<'_>,
-        of: TopicPartition,
+        (dir, of): (usize, TopicPartition),
         (log, report): (Log<LogMemory>, RecoveryReport),
         name: Arc<TopicName>,
         high_watermark: i64,
@@ -112,17 +141,17 @@ impl Lifecycle {
         let mut partition = Partition::new(name, of.index, rules, log, high_watermark);
         partition.log.reconfigure(config);
         partition.is_recovered = !report.clean && partition.log.end_offset() > 0;
-        if let Some(leader) = self.closed.leader(of) {
+        if let Some(leader) = self.closed[dir].leader(of) {
             cx.make_room_for_records(leader.unwritten_bytes());
             let (now_ms, epoch) = (cx.core.wall_ms(), cx.world.leader_epoch(of.topic, of.index));
             partition.restore_pushed(now_ms, &mut PoolMemory(cx.core.pool()), leader, epoch)?;
         }
-        if let Some(leader) = self.closed.forget(of) {
+        if let Some(leader) = self.closed[dir].forget(of) {
             partition.resume(leader);
         }
-        let mut hosted = Hosted::new(of, partition);
+        let mut hosted = Hosted::new(of, dir, partition);
         // The report of a stranded log does not say whether its journal was intact.
-        hosted.is_damaged = cx.disk.fences.stranded.remove(&of).is_some() || is_damaged;
+        hosted.is_damaged = cx.disk.dirs[dir].fences.stranded.remove(&of).is_some() || is_damaged;
         hosted.is_damaged |= self.suspects.remove(&of);
         let slot = cx.logs.insert(hosted);
         cx.disk.handles.reserve(cx.shared, cx.logs.len());
@@ -137,21 +166,20 @@ impl Lifecycle {
     fn place_opened(
         &mut self,
         cx: &mut Context<'_>,
-        of: TopicPartition,
+        (dir, of): (usize, TopicPartition),
         hint: RecoveryHint,
         opened: Opened,
     ) {
         let Some(topic) = cx.world.topics.with_id(of.topic) else {
-            return drop(self.closed.forget(of));
+            return drop(self.closed[dir].forget(of));
         };
         let (name, now_ms) = (Arc::clone(&topic.name), cx.core.steady_ms());
         let retry_ms = match opened {
             Ok((log, report)) => {
-                let dir = partition_dir(&name.name, of.index);
-                log_recovery(&dir, &report, self.outages.contains(of));
-                let Err(error) = self.host(cx, of, (log, report), name, hint.high_watermark) else {
-                    return;
-                };
+                let partition = partition_dir(&name.name, of.index);
+                log_recovery(&partition, &report, self.outages.contains(of));
+                let hosted = self.host(cx, (dir, of), (log, report), name, hint.high_watermark);
+                let Err(error) = hosted else { return };
                 self.outages.went_offline(cx, of, Cause::Io, &error);
                 Some(now_ms + REOPEN_AFTER_MS)
             }
@@ -160,73 +188,82 @@ impl Lifecycle {
                 retry_time(now_ms, &error)
             }
         };
-        self.closed.fail(of, hint, retry_ms);
+        self.closed[dir].fail(of, hint, retry_ms);
         cx.world.set_place(of, Place::Failed);
     }
 
-    /// Gives the helper threads the next logs to open.
-    fn open_next(&mut self, cx: &mut Context<'_>) {
-        while let Some(of) = self.closed.next_queued() {
-            let Some(topic) = cx.world.topics.with_id(of.topic) else {
+    /// Gives the helper threads of a directory the next logs to open.
+    fn open_next(&mut self, cx: &mut Context<'_>, dir: usize) {
+        while let Some(of) = self.closed[dir].next_queued() {
+            let closed = &mut self.closed[dir];
+            let Some(name) = cx.world.topics.with_id(of.topic).map(|it| Arc::clone(&it.name))
+            else {
                 // Its topic was deleted meanwhile.
-                self.closed.forget(of);
+                closed.forget(of);
                 continue;
             };
-            if let Some(hint) = self.closed.hint(of).filter(|_| tiered::is_withheld(cx, of)) {
+            let Some(hint) = closed.hint(of) else { continue };
+            if tiered::is_withheld(cx, of) {
                 // A new replica has no files that would need recovery.
-                self.withhold(cx, of, RecoveryHint { clean: self.closed.is_new(of), ..hint });
+                let clean = closed.is_new(of);
+                self.withhold(cx, dir, of, RecoveryHint { clean, ..hint });
                 continue;
             }
-            let Some(attempt) = self.closed.begin_attempt(of) else { continue };
-            // If a replica that has lost records became leader, the other replicas would truncate
-            // their copies.
-            let is_checked = !cx.shared.config.is_single_node();
-            let has_copies = cx
-                .world
-                .image
-                .partition(of.topic, of.index)
-                .is_some_and(|it| it.replicas.len() > 1);
-            let name = Arc::clone(&topic.name);
-            let (_, config) = cx.world.settings_of(&topic.name.name);
-            let mut disk = BlockingDisk(cx.shared.data.clone());
-            let deleted = Arc::clone(&cx.shared.deleted_dirs);
-            let recovery_point = self.closed.hint(of).map_or(0, |hint| hint.recovery_point);
-            let fence = fence(cx, of, partition_dir(&name.name, of.index), recovery_point);
-            let open = move || match attempt {
-                Attempt::Truncate(truncating) => truncating.0.truncate(&mut disk, truncating.1),
-                Attempt::Open { hint, promised_offset: expected } => {
-                    // A new replica has promised nothing, and has no files to check.
-                    if has_copies && expected > 0 {
-                        let dir = partition_dir(&name.name, of.index);
-                        check_start(&mut disk, &dir, &config, hint, name.id)?;
-                    }
-                    let opened = open_or_replace(disk, &deleted, &name, of.index, config, hint)?;
-                    match opened.0.end_offset() {
-                        end if is_checked && end < expected => {
-                            Err(OpenError::RecordsLost { end, expected })
-                        }
-                        _ => Ok(opened),
-                    }
+            let open: Box<dyn FnOnce(&LogDir) -> Opened + Send> = match closed.begin_attempt(of) {
+                Some(Attempt::Truncate(it)) => {
+                    Box::new(move |log_dir| it.0.truncate(&mut log_dir.blocking(), it.1))
                 }
+                Some(Attempt::Open { hint, promised_offset }) => {
+                    Box::new(opening(cx, &name, of, hint, promised_offset))
+                }
+                Some(Attempt::Switch(log)) => {
+                    self.moves.switch(cx, of, *log);
+                    continue;
+                }
+                None => continue,
             };
-            cx.spawn_unordered(move || {
-                Completion::LogOpened(of, Box::new(fence().and_then(|()| open())))
+            let fence =
+                fence(cx, dir, of, partition_dir(&name.name, of.index), hint.recovery_point);
+            let (dirs, moved) = (Arc::clone(&cx.shared.dirs), self.moves.decided(of));
+            cx.spawn(dir, Queue::Unordered, move || {
+                let log_dir = &dirs.open[dir];
+                let prepared = log_dir.check_mounted();
+                let prepared = prepared.and_then(|()| moved.map_or(Ok(()), |it| it.promote(&dirs)));
+                let prepared = prepared.map_err(|error| OpenError::Disk {
+                    path: log_dir.path.clone().into(),
+                    error: disk_error(&error),
+                });
+                let opened = prepared.and_then(|()| fence()).and_then(|()| open(log_dir));
+                Completion::LogOpened(dir, of, Box::new(opened))
             });
         }
     }
 
     /// An attempt to open a log has ended.
-    pub fn log_opened(&mut self, cx: &mut Context<'_>, of: TopicPartition, opened: Opened) {
-        if let Some(deleted) = self.closed.end_attempt(of) {
-            self.remove_dir(cx, &deleted, of.index);
-        }
-        self.open_next(cx);
+    pub fn log_opened(
+        &mut self,
+        cx: &mut Context<'_>,
+        dir: usize,
+        of: TopicPartition,
+        opened: Opened,
+    ) {
+        self.end_attempt(cx, dir, of);
         // The replica may have been taken from this node meanwhile.
-        let Some(hint) = self.closed.hint(of) else { return };
-        match tiered::is_withheld(cx, of) {
-            true => self.withhold(cx, of, RecoveryHint { clean: false, ..hint }),
-            false => self.place_opened(cx, of, hint, opened),
+        let Some(hint) = self.closed[dir].hint(of) else { return };
+        if opened.is_ok() {
+            self.moves.opened(cx, of);
         }
+        match tiered::is_withheld(cx, of) {
+            true => self.withhold(cx, dir, of, RecoveryHint { clean: false, ..hint }),
+            false => self.place_opened(cx, (dir, of), hint, opened),
+        }
+    }
+
+    fn end_attempt(&mut self, cx: &mut Context<'_>, dir: usize, of: TopicPartition) {
+        if let Some(deleted) = self.closed[dir].end_attempt(of) {
+            remove_dir(cx, dir, &deleted, of.index);
+        }
+        self.open_next(cx, dir);
     }
 
     /// After a commit, reports a failed log or removes a deleted one.
@@ -246,27 +283,29 @@ impl Lifecycle {
             cx.emit(Event::Resigned(slot));
         }
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
-        let log = &hosted.partition.log;
+        let (log, dir) = (&hosted.partition.log, hosted.dir);
         match hosted.partition.requested_truncation() {
             _ if !hosted.partition.is_quiet() || hosted.is_being_rescued => {}
-            _ if hosted.deleted && !self.closed.is_withheld(hosted.of) => self.remove_log(cx, slot),
+            _ if hosted.deleted && !self.closed[dir].is_withheld(hosted.of) => {
+                self.remove_log(cx, slot)
+            }
             _ if log.needs_journal() && hosted.deleted && log.is_failed() => {
-                cx.disk.fences.stranded.insert(hosted.of, None);
+                cx.disk.dirs[dir].fences.stranded.insert(hosted.of, None);
                 self.remove_log(cx, slot);
             }
             _ if log.needs_journal() => {}
             _ if hosted.deleted => self.remove_log(cx, slot),
-            Some(truncation) if !log.is_failed() && !cx.world.stopping => {
-                self.truncate(cx, slot, truncation)
-            }
-            _ => {}
+            _ if log.is_failed() || cx.world.stopping => {}
+            Some(truncation) => self.truncate(cx, slot, truncation),
+            None if hosted.is_switching => self.begin_switch(cx, slot),
+            None => {}
         }
     }
 
     /// Takes a follower's log out of service to truncate it, and saves its lowered checkpoints.
     fn truncate(&mut self, cx: &mut Context<'_>, slot: Key, truncation: Truncation) {
         let Some(mut hosted) = take_out(cx, slot, ErrorCode::NotLeaderOrFollower) else { return };
-        let offset = truncation.offset();
+        let (offset, dir) = (truncation.offset(), hosted.dir);
         let ((of, mut end), log) = (hosted.report_offsets(), hosted.partition.log);
         let (partition, log_end) = (log.dir().display(), log.end_offset());
         match offset < end.high_watermark && log.size_bytes() > 0 {
@@ -284,15 +323,21 @@ impl Lifecycle {
             }
             false => {}
         }
-        self.closed.truncate(of, log, truncation, &mut end);
+        self.closed[dir].truncate(of, log, truncation, &mut end);
         cx.post(0, Message::RecoveryPoints(vec![(of, end)]));
-        cx.post(0, Message::SaveCheckpoints(AfterCheckpoint::Truncation(of)));
+        cx.post(0, Message::SaveCheckpoints(dir, AfterCheckpoint::Truncation(dir, of)));
     }
 
-    /// Continues a truncation after the checkpoint write.
-    pub fn checkpoints_saved(&mut self, cx: &mut Context<'_>, of: TopicPartition, is_saved: bool) {
-        self.closed.checkpoints_saved(cx.core.steady_ms(), of, is_saved);
-        self.open_next(cx);
+    /// Continues a truncation or a move after the checkpoint write.
+    pub fn checkpoints_saved(
+        &mut self,
+        cx: &mut Context<'_>,
+        dir: usize,
+        of: TopicPartition,
+        is_saved: bool,
+    ) {
+        self.closed[dir].checkpoints_saved(cx.core.steady_ms(), of, is_saved);
+        self.open_next(cx, dir);
     }
 
     /// Whether a failed log needs a new leader epoch before it reopens. With `durability=memory` it
@@ -307,15 +352,25 @@ impl Lifecycle {
         }
         // On a full disk the log would fail again, and each new epoch would use up the reserve.
         let message = BrokerMessage::LeadAgain(of, hosted.failed_epoch);
-        if self.outages.has_space(cx) {
+        if self.outages.has_space(cx, of) {
             cx.shared.cluster.tell_own_controller(message);
         }
         true
     }
 
+    /// Once a second: repeats what has failed, and looks after the moves.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.reopen_failed_logs(cx);
+        if !cx.world.stopping {
+            std::mem::take(&mut self.unplaced).into_iter().for_each(|of| self.create(cx, of));
+        }
+        self.leave_failed_targets(cx);
+        self.moves.tick(cx);
+    }
+
     /// Reopens logs that failed at least `REOPEN_AFTER_MS` ago and have no operation in flight.
     /// The records that such a log has only in a journal are written first.
-    pub fn reopen_failed_logs(&mut self, cx: &mut Context<'_>) {
+    fn reopen_failed_logs(&mut self, cx: &mut Context<'_>) {
         let before = cx.core.steady_ms() - REOPEN_AFTER_MS;
         let due = |hosted: &Hosted| {
             hosted.failed_ms.is_some_and(|at| at <= before)
@@ -329,13 +384,17 @@ impl Lifecycle {
                 self.reopen(cx, slot);
             } else if !cx.world.stopping {
                 hosted.is_being_rescued = true;
-                let rescue = hosted.partition.log.rescue();
-                let mut disk = BlockingDisk(cx.shared.data.clone());
-                cx.spawn_unordered(move || Completion::Rescued(slot, rescue.run(&mut disk)));
+                let (rescue, dir) = (hosted.partition.log.rescue(), hosted.dir);
+                let mut disk = cx.shared.dirs.open[dir].blocking();
+                let job = move || Completion::Rescued(slot, rescue.run(&mut disk));
+                cx.spawn(dir, Queue::Unordered, job);
             }
         }
-        self.closed.retry(cx.core.steady_ms(), |of| cx.world.topics.with_id(of.topic).is_some());
-        self.open_next(cx);
+        for dir in 0..self.closed.len() {
+            let exists = |of: TopicPartition| cx.world.topics.with_id(of.topic).is_some();
+            self.closed[dir].retry(cx.core.steady_ms(), exists);
+            self.open_next(cx, dir);
+        }
     }
 
     fn reopen(&mut self, cx: &mut Context<'_>, slot: Key) {
@@ -343,7 +402,7 @@ impl Lifecycle {
             && !self.must_lead_again(cx, slot)
             && let Some(hosted) = take_out(cx, slot, ErrorCode::KafkaStorageError)
         {
-            self.closed.reopen(hosted.of, hosted.partition);
+            self.closed[hosted.dir].reopen(hosted.of, hosted.partition);
         }
     }
 
@@ -360,20 +419,28 @@ impl Lifecycle {
         let Some(flush) = flush else { return };
         hosted.partition.log.rescued(flush);
         if flush.is_ok() && hosted.partition.may_reopen() && !cx.world.stopping {
+            let dir = hosted.dir;
             self.reopen(cx, slot);
-            self.open_next(cx);
+            self.open_next(cx, dir);
         }
     }
 
     /// Handles a topic's deletion. Each of its logs is removed once it has no operation in flight.
     pub fn drop_topic(&mut self, cx: &mut Context<'_>, id: Uuid) {
         let Some(topic) = cx.world.topics.remove(id) else { return };
-        cx.disk.fences.forget(id);
+        cx.disk.dirs.iter_mut().for_each(|dir| dir.fences.forget(id));
+        cx.shared.dirs.homes().forget_topic(id);
         if let Some(counts) = cx.counters.apart.remove(&id) {
             cx.counters.gone.add(&counts);
         }
         for (index, place) in (0..).zip(&topic.places) {
-            self.drop_log(cx, &topic.name, index, *place, ErrorCode::UnknownTopicOrPartition);
+            let (of, code) =
+                (TopicPartition { topic: id, index }, ErrorCode::UnknownTopicOrPartition);
+            if !matches!(place, Place::OtherShard(_) | Place::NoReplica)
+                && let Some(dir) = self.give_up_home(cx, of)
+            {
+                self.drop_log(cx, (dir, of), &topic.name, *place, code);
+            }
         }
     }
 
@@ -385,9 +452,18 @@ impl Lifecycle {
         else {
             return;
         };
-        self.closed.forget_replica(of);
-        self.drop_log(cx, &topic, of.index, place, ErrorCode::NotLeaderOrFollower);
+        if let Some(dir) = self.give_up_home(cx, of) {
+            self.closed[dir].forget_replica(of);
+            self.drop_log(cx, (dir, of), &topic, place, ErrorCode::NotLeaderOrFollower);
+        }
         cx.world.set_place(of, Place::NoReplica);
+    }
+
+    /// Forgets where a replica is that leaves this node, and returns its directory if it has one.
+    fn give_up_home(&mut self, cx: &mut Context<'_>, of: TopicPartition) -> Option<usize> {
+        self.unplaced.remove(&of);
+        self.moves.abandon(cx, of);
+        cx.shared.dirs.homes().remove(of).map(|home| home.dir)
     }
 
     /// Schedules a log for removal once it has no operation in flight. Requests that wait for the
@@ -395,25 +471,24 @@ impl Lifecycle {
     fn drop_log(
         &mut self,
         cx: &mut Context<'_>,
+        (dir, of): (usize, TopicPartition),
         topic: &Arc<TopicName>,
-        index: i32,
         place: Place,
         code: ErrorCode,
     ) {
-        let of = TopicPartition { topic: topic.id, index };
         let slot = match place {
             Place::OtherShard(_) | Place::NoReplica => return,
             Place::Leader(slot) | Place::Follower(slot) => slot,
             Place::Opening | Place::Failed => {
-                if self.closed.begin_removal(of, topic) {
-                    self.remove_dir(cx, topic, index);
+                if self.closed[dir].begin_removal(of, topic) {
+                    remove_dir(cx, dir, topic, of.index);
                 }
                 return;
             }
         };
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         hosted.deleted = true;
-        self.closed.begin_removal(of, topic);
+        self.closed[dir].begin_removal(of, topic);
         let mut advanced = Advanced::default();
         hosted.partition.fail(code, &mut advanced);
         cx.emit(Event::Advanced(slot, advanced));
@@ -427,25 +502,15 @@ impl Lifecycle {
 
         cx.disk.handles.close_readers(slot);
         cx.counters.gone.add(&hosted.counts);
-        match self.closed.is_withheld(hosted.of) {
+        match self.closed[hosted.dir].is_withheld(hosted.of) {
             true => Lifecycle::close_withheld(cx, hosted),
-            false => self.remove_dir(cx, &hosted.partition.topic, hosted.of.index),
+            false => remove_dir(cx, hosted.dir, &hosted.partition.topic, hosted.of.index),
         }
     }
 
-    fn remove_dir(&self, cx: &mut Context<'_>, topic: &TopicName, index: i32) {
-        let dir = partition_dir(&topic.name, index);
-        let marked = datadir::delete_dir(&topic.name, index, random_uuid());
-        let deleted = Arc::clone(&cx.shared.deleted_dirs);
-        cx.spawn(move || {
-            deleted.remove(&dir, marked);
-            Completion::LogRemoved
-        });
-    }
-
-    /// A deleted partition's name may be used again.
-    pub fn log_removed(&mut self) {
-        self.closed.end_removal();
+    /// The name of a deleted partition in `dir` may be used again.
+    pub fn log_removed(&mut self, dir: usize) {
+        self.closed[dir].end_removal();
     }
 
     /// Partitions of this shard without an open log: the directory is not clean with them, unless
@@ -456,17 +521,14 @@ impl Lifecycle {
             let places = topic.places.iter().zip(0..);
             let unopened =
                 places.filter(|(place, _)| matches!(place, Place::Opening | Place::Failed));
-            unopened.map(|(_, index)| {
+            unopened.filter_map(|(_, index)| {
                 let of = TopicPartition { topic: topic.name.id, index };
-                let hint = self.closed.hint(of).unwrap_or_default();
+                let dir = cx.shared.dirs.dir_of(of)?;
+                let hint = self.closed[dir].hint(of).unwrap_or_default();
                 let end = PartitionEnd::unopened(&topic.name.name, index, hint);
-                let clean = hint.clean && self.closed.is_withheld(of);
-                ClosedLog {
-                    end,
-                    clean,
-                    needs_journal: cx.disk.fences.stranded.contains_key(&of),
-                    history: None,
-                }
+                let clean = hint.clean && self.closed[dir].is_withheld(of);
+                let needs_journal = cx.disk.dirs[dir].fences.stranded.contains_key(&of);
+                Some(ClosedLog { of, end, clean, needs_journal, history: None })
             })
         });
         unopened.collect()
@@ -479,24 +541,62 @@ impl Lifecycle {
             let topic = cx.world.topics.with_id(of.topic)?;
             Some((of, PartitionEnd::unopened(&topic.name.name, of.index, hint)))
         };
-        self.closed.take_unreported().into_iter().filter_map(end).collect()
+        self.closed.iter_mut().flat_map(ClosedLogs::take_unreported).filter_map(end).collect()
     }
 }
 
-/// Returns the blocking step that makes a closed log's entries in the journals void. A stranded
-/// log first gets its records.
+fn remove_dir(cx: &mut Context<'_>, dir: usize, topic: &TopicName, index: i32) {
+    let name = partition_dir(&topic.name, index);
+    let marked = datadir::delete_dir(&topic.name, index, random_uuid());
+    let deleted = Arc::clone(&cx.shared.dirs.open[dir].deleted);
+    cx.spawn(dir, Queue::Ordered, move || {
+        deleted.remove(&name, marked);
+        Completion::LogRemoved(dir)
+    });
+}
+
+/// Returns the blocking step that opens a log, which other replicas may rely on up to `expected`.
+fn opening(
+    cx: &Context<'_>,
+    name: &Arc<TopicName>,
+    of: TopicPartition,
+    hint: RecoveryHint,
+    expected: i64,
+) -> impl FnOnce(&LogDir) -> Opened + use<> {
+    // If a replica that has lost records became leader, the others would truncate their copies.
+    let is_checked = !cx.shared.config.is_single_node();
+    let partition = cx.world.image.partition(of.topic, of.index);
+    let has_copies = partition.is_some_and(|it| it.replicas.len() > 1);
+    let (name, (_, config)) = (Arc::clone(name), cx.world.settings_of(&name.name));
+    move |log_dir| {
+        // A new replica has promised nothing, and has no files to check.
+        if has_copies && expected > 0 {
+            let dir = partition_dir(&name.name, of.index);
+            check_start(&mut log_dir.blocking(), &dir, &config, hint, name.id)?;
+        }
+        let opened = open_or_replace(log_dir, &name, of.index, config, hint)?;
+        match opened.0.end_offset() {
+            end if is_checked && end < expected => Err(OpenError::RecordsLost { end, expected }),
+            _ => Ok(opened),
+        }
+    }
+}
+
+/// Returns the blocking step that makes a closed log's entries in the journals of `dir` void. A
+/// stranded log first gets its records, in its directory `name`.
 fn fence(
     cx: &mut Context<'_>,
+    dir: usize,
     of: TopicPartition,
-    dir: String,
+    name: String,
     recovery_point: i64,
 ) -> impl FnOnce() -> Result<(), OpenError> + use<> {
-    let (fence, mut disk) = (cx.disk.fences.next(of), BlockingDisk(cx.shared.data.clone()));
-    let stranded = cx.disk.fences.stranded.get(&of).cloned();
+    let (fences, mut disk) = (&mut cx.disk.dirs[dir].fences, cx.shared.dirs.open[dir].blocking());
+    let (fence, stranded) = (fences.next(of), fences.stranded.get(&of).cloned());
     move || {
         if let Some(leftover) = stranded {
             let restored =
-                leftover.and_then(|it| it.restore(&mut disk, dir.as_ref(), recovery_point).ok());
+                leftover.and_then(|it| it.restore(&mut disk, name.as_ref(), recovery_point).ok());
             restored.ok_or(OpenError::Stranded)?;
         }
         let written = fence.map_or(Ok(()), |(fence, previous)| fence.write(&mut disk, previous));
@@ -583,15 +683,14 @@ pub fn check_start(
 /// Opens a partition's log. If a directory with that name belongs to another topic, the directory
 /// is removed if that topic was deleted. Otherwise it is renamed to `-stray`, as at startup.
 fn open_or_replace(
-    mut disk: BlockingDisk,
-    deleted: &DeletedDirs,
+    log_dir: &LogDir,
     topic: &TopicName,
     index: i32,
     config: LogConfig,
     hint: RecoveryHint,
 ) -> Opened {
-    let dir = partition_dir(&topic.name, index);
-    let freed = deleted.free_name(&dir);
+    let (dir, mut disk) = (partition_dir(&topic.name, index), log_dir.blocking());
+    let freed = log_dir.deleted.free_name(&dir);
     freed
         .map_err(|error| OpenError::Disk { path: dir.clone().into(), error: disk_error(&error) })?;
     match Log::open(&mut disk, &dir, config.clone(), hint, topic.id) {

@@ -47,9 +47,10 @@ impl Outages {
         self.partitions.contains_key(&of)
     }
 
-    /// Whether the volume has room for more than a few writes.
-    pub fn has_space(&self, cx: &Context<'_>) -> bool {
-        cx.shared.space.figures().free_bytes >= SPACE_BYTES_MIN
+    /// Whether a partition's volume has room for more than a few writes.
+    pub fn has_space(&self, cx: &Context<'_>, of: TopicPartition) -> bool {
+        let free_bytes = |dir: usize| cx.shared.dirs.open[dir].space.figures().free_bytes;
+        cx.shared.dirs.dir_of(of).is_some_and(|dir| free_bytes(dir) >= SPACE_BYTES_MIN)
     }
 
     fn dir_of(&self, cx: &Context<'_>, of: TopicPartition) -> Option<String> {
@@ -97,7 +98,6 @@ impl Outages {
         if self.partitions.is_empty() {
             return;
         }
-        let has_space = self.has_space(cx);
         for (of, failed_at) in self.partitions.clone() {
             let is_over = match cx.world.place(of) {
                 Some(Place::Leader(slot) | Place::Follower(slot)) => {
@@ -107,7 +107,7 @@ impl Outages {
                         self.went_offline(cx, of, Cause::of_failure(&failure), &failure);
                         continue;
                     }
-                    has_space && cx.core.now() >= failed_at + QUIET_PERIOD
+                    self.has_space(cx, of) && cx.core.now() >= failed_at + QUIET_PERIOD
                 }
                 Some(Place::Opening | Place::Failed) => false,
                 Some(Place::OtherShard(_) | Place::NoReplica) | None => true,

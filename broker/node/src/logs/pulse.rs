@@ -1,7 +1,7 @@
 //! A shard's part in handing over the partitions of a [stalled](ringlog_metadata::cluster::fitness)
 //! broker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_partition::replica::Advanced;
 use ringlog_partition::slab::Key;
@@ -20,7 +20,8 @@ pub struct Pulse {
 }
 
 impl Pulse {
-    /// Sends the membership thread a pulse, unless a log has made no progress since the last tick.
+    /// Sends the membership thread a pulse for each log directory, unless one of its logs has made
+    /// no progress since the last tick.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let waiting = cx.logs.keys().filter_map(|slot| {
             let log = &cx.logs.get(slot)?.partition.log;
@@ -30,8 +31,10 @@ impl Pulse {
             (durable < log.end_offset() && !may_have_error).then_some((slot, durable))
         });
         let before = std::mem::replace(&mut self.waiting, waiting.collect());
-        if self.waiting.iter().all(|(slot, durable)| before.get(slot) != Some(durable)) {
-            cx.shared.cluster.post(MembershipMessage::Pulse(cx.world.shard));
+        let stuck = self.waiting.iter().filter(|(slot, durable)| before.get(slot) == Some(durable));
+        let stuck: BTreeSet<_> = stuck.map(|(slot, _)| cx.logs.dir_of(*slot)).collect();
+        for dir in (0..cx.disk.dirs.len()).filter(|dir| !stuck.contains(dir)) {
+            cx.shared.cluster.post(MembershipMessage::Pulse { source: cx.world.shard, dir });
         }
         resign_where_replaced(cx);
     }

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use ringlog_partition::replica::Advanced;
 use ringlog_partition::slab::Key;
+use ringlog_shard::Queue;
 use ringlog_storage::Expired;
 
 use crate::context::Context;
@@ -57,17 +58,15 @@ impl RetentionChecks {
     pub fn next_due_ms(&self, cx: &Context<'_>) -> i64 {
         let check =
             if self.unchecked.is_empty() { self.next_check_ms } else { self.paused_until_ms };
-        let files = &cx.logs.deleted_files;
-        let removal = files.next_due_ms().filter(|_| !files.is_removing);
-        removal.map_or(check, |removal| removal.min(check))
+        let idle = cx.disk.dirs.iter().map(|it| &it.deleted_files).filter(|it| !it.is_removing);
+        idle.filter_map(|files| files.next_due_ms()).fold(check, i64::min)
     }
 
     /// Once a turn: goes on with the check and with the removals.
     pub fn step(&mut self, cx: &mut Context<'_>) {
         let now_ms = cx.core.steady_ms();
-        if self.unchecked.is_empty()
-            && (cx.logs.deleted_files.take_hurry() || self.next_check_ms <= now_ms)
-        {
+        let mut hurries = cx.disk.dirs.iter_mut().map(|it| it.deleted_files.take_hurry());
+        if self.unchecked.is_empty() && (hurries.any(|it| it) || self.next_check_ms <= now_ms) {
             self.unchecked = cx.logs.keys().collect();
             self.schedule_check(cx, "log.retention.check.interval.ms");
         }
@@ -78,22 +77,27 @@ impl RetentionChecks {
             let pause_ms = (check_log(cx, slot) * PAUSE_MS).min(PAUSE_MS_MAX);
             self.paused_until_ms = now_ms + pause_ms as i64;
         }
-        if !cx.logs.deleted_files.is_removing
-            && let Some(paths) = cx.logs.deleted_files.take_due(now_ms)
-        {
-            self.remove(cx, paths);
+        for dir in 0..cx.disk.dirs.len() {
+            let files = &mut cx.disk.dirs[dir].deleted_files;
+            if !files.is_removing
+                && let Some(paths) = files.take_due(now_ms)
+            {
+                self.remove(cx, dir, paths);
+            }
         }
     }
 
     /// Takes the next step in removing `paths`. If removals are overdue or producers wait for
     /// space, whole files are removed at normal priority.
-    fn remove(&mut self, cx: &mut Context<'_>, mut paths: Vec<PathBuf>) {
+    fn remove(&mut self, cx: &mut Context<'_>, dir: usize, mut paths: Vec<PathBuf>) {
         let interval_ms = cx.shared.config.defaults.number("log.retention.check.interval.ms");
-        let late_ms =
-            cx.logs.deleted_files.next_due_ms().map(|due_ms| cx.core.steady_ms() - due_ms);
-        let is_urgent =
-            late_ms > Some(interval_ms.max(OVERDUE_MS_MIN)) || cx.shared.space.is_full();
-        let data = cx.shared.data.clone();
+        let late_ms = cx.disk.dirs[dir]
+            .deleted_files
+            .next_due_ms()
+            .map(|due_ms| cx.core.steady_ms() - due_ms);
+        let is_urgent = late_ms > Some(interval_ms.max(OVERDUE_MS_MIN))
+            || cx.shared.dirs.open[dir].space.is_full();
+        let data = cx.shared.dirs.open[dir].data.clone();
         let step = move || {
             while let Some(path) = paths.last() {
                 let is_gone = match is_urgent {
@@ -103,17 +107,17 @@ impl RetentionChecks {
                 match is_gone {
                     Ok(false) => break,
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                        return Completion::FilesRemoved(paths, Err(error));
+                        return Completion::FilesRemoved(dir, paths, Err(error));
                     }
                     _ => paths.pop(),
                 };
             }
-            Completion::FilesRemoved(paths, Ok(()))
+            Completion::FilesRemoved(dir, paths, Ok(()))
         };
-        cx.logs.deleted_files.is_removing = true;
+        cx.disk.dirs[dir].deleted_files.is_removing = true;
         match is_urgent {
-            true => cx.spawn_unordered(step),
-            false => cx.run_background(REMOVAL_COST_BYTES, step),
+            true => cx.spawn(dir, Queue::Unordered, step),
+            false => cx.run_background(dir, REMOVAL_COST_BYTES, step),
         }
     }
 
@@ -124,21 +128,27 @@ impl RetentionChecks {
         let due_ms =
             cx.core.steady_ms().saturating_add(log.config().retention.file_delete_delay_ms);
         let paths = log.take_deleted_files();
-        cx.logs.deleted_files.schedule(paths, due_ms);
+        cx.disk.dirs[hosted.dir].deleted_files.schedule(paths, due_ms);
     }
 
     /// A step of a removal has ended; `paths` are still there.
-    pub fn removed(&mut self, cx: &mut Context<'_>, paths: Vec<PathBuf>, result: io::Result<()>) {
-        cx.logs.deleted_files.is_removing = false;
+    pub fn removed(
+        &mut self,
+        cx: &mut Context<'_>,
+        dir: usize,
+        paths: Vec<PathBuf>,
+        result: io::Result<()>,
+    ) {
+        cx.disk.dirs[dir].deleted_files.is_removing = false;
         let error = match result {
             Ok(()) if paths.is_empty() => return,
-            Ok(()) => return self.remove(cx, paths),
+            Ok(()) => return self.remove(cx, dir, paths),
             Err(error) => error,
         };
         if cx.lines.allow() {
             tracing::warn!(?paths, %error, "deleted files cannot be removed: retrying");
         }
-        cx.logs.deleted_files.schedule(paths, cx.core.steady_ms() + RETRY_MS);
+        cx.disk.dirs[dir].deleted_files.schedule(paths, cx.core.steady_ms() + RETRY_MS);
     }
 }
 

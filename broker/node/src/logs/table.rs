@@ -18,7 +18,6 @@ use ringlog_storage::journal::Kind;
 use ringlog_storage::{FileId, Prefetch};
 
 use crate::disk::segment_file::SegmentFile;
-use crate::logs::deleted_files::DeletedFiles;
 use crate::memory::LogMemory;
 use crate::metrics::TopicCounters;
 
@@ -31,8 +30,16 @@ pub struct JournalUse {
     pub first_pin: u64,
     /// The number of the log's newest pin.
     pub last_pin: Option<u64>,
-    /// The log's part of [`Logs::dependent_bytes`].
+    /// The log's part of [`DirSums::dependent_bytes`].
     pub dependent_bytes: u64,
+}
+
+/// The offsets of a log that the checkpoint files have, or will get.
+#[derive(Default)]
+pub struct Reported {
+    pub recovery_point: i64,
+    pub log_start: i64,
+    pub high_watermark: i64,
 }
 
 /// A partition and the handles of its open segments.
@@ -41,6 +48,8 @@ pub struct Hosted {
     pub partition: Partition<LogMemory>,
     /// The partition's topic id and index.
     pub of: TopicPartition,
+    /// The log directory.
+    pub dir: usize,
     pub files: Vec<(FileId, SegmentFile)>,
     /// Whether the log is marked for the commit at the end of the turn.
     listed: bool,
@@ -67,23 +76,22 @@ pub struct Hosted {
     pub journals: [JournalUse; 2],
     /// Whether a helper thread writes the records that this failed log has only in a journal.
     pub is_being_rescued: bool,
-    /// The log's part of [`Logs::held_bytes`].
-    held_bytes: u64,
+    /// Whether the log is about to leave the table for the last step of its move.
+    pub is_switching: bool,
+    /// The log's part of [`Logs::held_bytes`], and of [`DirSums::held_bytes`].
+    held_bytes: [u64; 2],
     /// The number of producers in the log's producer state at the last count.
     pub producers_counted: usize,
-    /// The recovery point last reported to shard 0.
-    pub reported_recovery_point: i64,
-    /// The log start offset last reported to shard 0.
-    pub reported_log_start: i64,
-    /// The high watermark last reported to shard 0.
-    pub reported_high_watermark: i64,
+    /// The offsets that were last reported to shard 0.
+    pub reported: Reported,
 }
 
 impl Hosted {
-    pub fn new(of: TopicPartition, partition: Partition<LogMemory>) -> Hosted {
+    pub fn new(of: TopicPartition, dir: usize, partition: Partition<LogMemory>) -> Hosted {
         Hosted {
             partition,
             of,
+            dir,
             files: Vec::new(),
             listed: false,
             eviction_key: None,
@@ -97,11 +105,10 @@ impl Hosted {
             counts: TopicCounters::default(),
             journals: Default::default(),
             is_being_rescued: false,
-            held_bytes: 0,
+            is_switching: false,
+            held_bytes: [0; 2],
             producers_counted: 0,
-            reported_recovery_point: 0,
-            reported_log_start: 0,
-            reported_high_watermark: 0,
+            reported: Reported::default(),
         }
     }
 
@@ -117,8 +124,8 @@ impl Hosted {
             implied_start: log.implied_start_offset(),
             cleaner_offset: log.cleaner_offset(),
         };
-        (self.reported_recovery_point, self.reported_log_start) = (end.flushed, end.log_start);
-        self.reported_high_watermark = end.high_watermark;
+        (self.reported.recovery_point, self.reported.log_start) = (end.flushed, end.log_start);
+        self.reported.high_watermark = end.high_watermark;
         (self.of, end)
     }
 
@@ -127,27 +134,44 @@ impl Hosted {
     }
 }
 
+/// Sums over the logs of one directory that have not failed.
+#[derive(Clone, Default)]
+pub struct DirSums {
+    /// The bytes of chunks that cannot be evicted until they are written.
+    pub held_bytes: u64,
+    /// For each kind of journal, the bytes that depend on it.
+    pub dependent_bytes: [u64; 2],
+}
+
 /// The table of open logs. A log's key in it is called its slot.
 #[derive(Default)]
 pub struct Logs {
     slots: Slab<Hosted>,
     /// Logs with something to write or to acknowledge at the end of the turn.
     dirty: Vec<Key>,
-    /// Files of deleted segments that wait for their removal.
-    pub deleted_files: DeletedFiles,
     /// The sum of [`Hosted::producers_counted`].
     pub producers_count: usize,
     /// The bytes that indexes took at the last tick, plus those loaded since.
     pub index_bytes: usize,
     /// The bytes of chunks that cannot be evicted until they are written.
     pub held_bytes: u64,
-    /// For each kind of journal, the bytes that depend on it, without those of failed logs.
-    pub dependent_bytes: [u64; 2],
+    /// The sums for each log directory.
+    pub by_dir: Vec<DirSums>,
     /// The eviction queue: logs by the serial number of their oldest chunk.
     by_age: BTreeMap<u64, Key>,
 }
 
 impl Logs {
+    /// An empty table for this many log directories.
+    pub fn new(dirs: usize) -> Logs {
+        Logs { by_dir: vec![DirSums::default(); dirs], ..Logs::default() }
+    }
+
+    /// The directory of the log in `slot`. For a log that has left, any directory will do.
+    pub fn dir_of(&self, slot: Key) -> usize {
+        self.get(slot).map_or(0, |hosted| hosted.dir)
+    }
+
     pub fn get(&self, slot: Key) -> Option<&Hosted> {
         self.slots.get(slot)
     }
@@ -175,8 +199,10 @@ impl Logs {
 
     pub fn remove(&mut self, slot: Key) -> Option<Hosted> {
         let hosted = self.slots.remove(slot)?;
-        self.held_bytes -= hosted.held_bytes;
-        for (sum, usage) in self.dependent_bytes.iter_mut().zip(&hosted.journals) {
+        let sums = &mut self.by_dir[hosted.dir];
+        self.held_bytes -= hosted.held_bytes[0];
+        sums.held_bytes -= hosted.held_bytes[1];
+        for (sum, usage) in sums.dependent_bytes.iter_mut().zip(&hosted.journals) {
             *sum -= usage.dependent_bytes;
         }
         self.producers_count -= hosted.producers_counted;
@@ -214,11 +240,13 @@ impl Logs {
             let recount = |sum: &mut u64, part: &mut u64, now| {
                 *sum = *sum + now - std::mem::replace(part, now)
             };
-            let log = &hosted.partition.log;
-            recount(&mut self.held_bytes, &mut hosted.held_bytes, log.held_bytes());
+            let (log, sums) = (&hosted.partition.log, &mut self.by_dir[hosted.dir]);
+            let (held, [of_all, of_dir]) = (log.held_bytes(), &mut hosted.held_bytes);
+            recount(&mut self.held_bytes, of_all, held);
+            recount(&mut sums.held_bytes, of_dir, if log.is_failed() { 0 } else { held });
             for (kind, usage) in Kind::ALL.into_iter().zip(&mut hosted.journals) {
                 let now = if log.is_failed() { 0 } else { log.dependent_bytes(kind) };
-                recount(&mut self.dependent_bytes[kind as usize], &mut usage.dependent_bytes, now);
+                recount(&mut sums.dependent_bytes[kind as usize], &mut usage.dependent_bytes, now);
             }
         }
         self.queue_for_eviction(slot);

@@ -71,6 +71,17 @@ pub struct Traffic {
     pub bytes_out: u64,
 }
 
+/// The bytes of requests that a shard has copied, apart from the journal's copies.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Copied {
+    /// Bytes that were copied because their request was incomplete, or had to wait.
+    pub to_buffer: u64,
+    /// Bytes that were copied for another shard, because their buffer could not be lent.
+    pub for_bus: u64,
+    /// Bytes of produced batches that were copied into their logs.
+    pub to_log: u64,
+}
+
 /// The counters of one API.
 #[derive(Clone, Debug, Default)]
 pub struct ApiCounters {
@@ -240,6 +251,8 @@ pub struct Counters {
     pub gone: TopicCounters,
     /// The sums over all topics, which can be read without visiting each partition.
     pub traffic: Traffic,
+    /// The copies of requests.
+    pub copied: Copied,
 }
 
 /// Retention and compaction on one shard.
@@ -268,6 +281,8 @@ pub struct LogFaults {
     pub failures: u64,
     /// Reads that found a damaged segment.
     pub corrupt_reads: u64,
+    /// Moves between log directories that were given up after an error.
+    pub moves_failed: u64,
 }
 
 impl Default for Counters {
@@ -292,6 +307,7 @@ impl Default for Counters {
             apart: HashMap::new(),
             gone: TopicCounters::default(),
             traffic: Traffic::default(),
+            copied: Copied::default(),
         }
     }
 }

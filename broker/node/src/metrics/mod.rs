@@ -15,6 +15,7 @@ pub mod counters;
 pub mod groups;
 pub mod histogram;
 pub mod internal_errors;
+mod log_dirs;
 pub mod replication;
 pub mod report;
 pub mod share_state;

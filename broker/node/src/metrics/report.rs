@@ -13,7 +13,8 @@ use ringlog_wire::api;
 use ringlog_wire::error::ErrorCode;
 
 use super::counters::{ApiCounters, DiskCounters, TopicCounters};
-use super::snapshot::{Figures, PartitionFigures, SpaceFigures};
+use super::log_dirs;
+use super::snapshot::{Figures, PartitionFigures};
 use super::text::{Kind, Row, Text};
 use super::{DiskKindOf, Histogram, Refused, Snapshot};
 use crate::status::{ControllerStatus, ProcessStatus};
@@ -79,10 +80,11 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     cleaner(&mut text, &shards);
     sends(&mut text, &shards);
     loops(&mut text, &shards);
+    shard_copies(&mut text, &shards);
     shard_memory(&mut text, &shards);
     disks(&mut text, &shards);
     if let Some(snapshot) = snapshots.first() {
-        space(&mut text, snapshot.space);
+        log_dirs::write(&mut text, &snapshot.log_dirs);
     }
     process(&mut text, info);
     text.finish()
@@ -218,17 +220,6 @@ fn logins(text: &mut Text, status: &ProcessStatus) {
     text.counter("ringlog_sessions_lapsed_total", help, status.logins.lapsed);
     let help = "Key sets for OAUTHBEARER whose last fetch has failed.";
     text.gauge("ringlog_signing_key_sets_failing", help, status.key_problems.len());
-}
-
-fn space(text: &mut Text, space: SpaceFigures) {
-    let help = "1 while producers are refused.";
-    text.gauge("ringlog_disk_full", help, u64::from(space.is_full));
-    let help = "Free bytes of the data volume.";
-    text.gauge("ringlog_disk_free_bytes", help, space.free_bytes);
-    let help = "Free bytes that producers may still fill.";
-    text.gauge("ringlog_disk_available_bytes", help, space.available_bytes);
-    let help = "The size of the reserve file.";
-    text.gauge("ringlog_disk_reserve_bytes", help, space.reserve_bytes);
 }
 
 fn topics(text: &mut Text, shards: &[Shard<'_>]) {
@@ -498,6 +489,9 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>]) {
     let failures = total(shards, |figures| figures.faults.failures);
     let help = "Logs that failed, or could not be opened.";
     text.counter("ringlog_log_failures_total", help, failures);
+    let failed = total(shards, |figures| figures.faults.moves_failed);
+    let help = "Moves between log directories that were given up after an error.";
+    text.counter("ringlog_log_dir_moves_failed_total", help, failed);
     let corrupt = total(shards, |figures| figures.faults.corrupt_reads);
     let help = "Reads that found a damaged segment.";
     text.counter("ringlog_corrupt_reads_total", help, corrupt);
@@ -590,6 +584,19 @@ fn loops(text: &mut Text, shards: &[Shard<'_>]) {
         text.family(name, kind, help);
         for shard in shards {
             text.sample(&[("shard", &shard.name)], figure(shard.figures));
+        }
+    }
+}
+
+fn shard_copies(text: &mut Text, shards: &[Shard<'_>]) {
+    let help = "Bytes of requests that were copied in memory, apart from the journal's copies.";
+    text.family("ringlog_shard_copied_bytes_total", Kind::Counter, help);
+    for shard in shards {
+        let Figures { copied, core, .. } = shard.figures;
+        let to_buffer = copied.to_buffer + core.copied;
+        for (to, bytes) in [("buffer", to_buffer), ("bus", copied.for_bus), ("log", copied.to_log)]
+        {
+            text.sample(&[("shard", &shard.name), ("to", to)], bytes);
         }
     }
 }

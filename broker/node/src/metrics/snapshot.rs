@@ -78,6 +78,8 @@ pub struct HeldBack {
 pub struct Figures {
     /// The statistics of the shard's loop.
     pub core: CoreStats,
+    /// The copies of requests.
+    pub copied: super::counters::Copied,
     /// The request counters, indexed by API key.
     pub apis: Box<[ApiCounters]>,
     /// Errors that were answered, by API key and code.
@@ -128,13 +130,28 @@ pub struct Figures {
     pub partitions: Vec<PartitionFigures>,
 }
 
-/// The free space of the data volume.
+/// The state of one log directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogDirFigures {
+    /// Its absolute path.
+    pub path: String,
+    /// Why it is offline, if it is, and what the operator can do.
+    pub problem: Option<String>,
+    /// The number of its replicas.
+    pub replicas: usize,
+    /// The space of its volume. All of it is 0 if the directory could not be opened.
+    pub space: SpaceFigures,
+}
+
+/// The free space of a log directory's volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SpaceFigures {
     /// Producers are refused.
     pub is_full: bool,
     /// Free bytes at the last measurement.
     pub free_bytes: u64,
+    /// The size of the volume, or 0 if that is unknown.
+    pub total_bytes: u64,
     /// Bytes that producers may still add.
     pub available_bytes: u64,
     /// The size of the reserve file.
@@ -192,12 +209,17 @@ pub struct Snapshot {
     pub has_internal_error: bool,
     /// Whether the shard should have journals, and cannot write them.
     pub lacks_journal: bool,
+    /// The percentage of its time in which the shard has had work lately.
+    pub busy_percent: u32,
+    /// Present if the shard has been saturated for some time while another one was idle. It has the
+    /// partitions that got the most records, each with their number per second.
+    pub saturated_by: Option<Vec<(String, i64)>>,
     /// The partitions that lack replicas. Only shard 0 looks for them.
     pub unavailable: Unavailable,
     /// Where the broker's configuration falls short of its cluster's. All shards say the same.
     pub configuration_problems: Vec<String>,
-    /// The disk space of the data directory. Every shard reports the same values.
-    pub space: SpaceFigures,
+    /// The log directories. Every shard reports the same values.
+    pub log_dirs: Vec<LogDirFigures>,
     /// The keys of the objects in the bucket that readers or listings have found missing or
     /// damaged.
     pub damaged_objects: Vec<String>,

@@ -199,7 +199,12 @@ impl Followed {
         let (slot, partition) = self.replica(cx, of)?;
         // As on a leader, the coordinators write until the disk is really full.
         let is_internal = names::is_internal(&partition.topic.name);
-        if !is_internal && !cx.disk.space.admit(&cx.shared.space, records.bytes().len() as u64) {
+        let (log_dir, account) = (cx.log_dir(slot), &mut cx.disk.dirs[cx.logs.dir_of(slot)].space);
+        if log_dir.is_down() {
+            self.fail(cx, of, &"the disk hangs or fails");
+            return None;
+        }
+        if !is_internal && !account.admit(&log_dir.space, records.bytes().len() as u64) {
             cx.emit(Event::NoSpaceToFollow(of));
             self.fail(cx, of, &"the disk is nearly full");
             return None;

@@ -17,13 +17,13 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::slab::Key;
+use ringlog_shard::Queue;
 use ringlog_shard::{CloseReason, ConnId};
 use ringlog_storage::{CHECK_STEP_BYTES, Checked, DiskError, Log, Refill, SegmentCheck};
 use ringlog_wire::api::fetch::{self, FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use ringlog_wire::link::{self, Action, Entry, Report};
 
 use crate::context::Context;
-use crate::disk::blocking::BlockingDisk;
 use crate::event::Event;
 use crate::memory::LogMemory;
 use crate::message::{Completion, RepairJob};
@@ -382,8 +382,8 @@ impl Repairs {
             give_up(cx, task.slot, absent);
         }
         let Some(refill) = best else { return self.continue_in_gap(cx, task, gap.end) };
-        let (check, mut disk) = (task.check.clone(), BlockingDisk(cx.shared.data.clone()));
-        cx.spawn(move || {
+        let (check, mut disk) = (task.check.clone(), cx.log_dir(task.slot).blocking());
+        cx.spawn(cx.logs.dir_of(task.slot), Queue::Ordered, move || {
             let written = refill.write(&mut disk).map(|()| Box::new(refill));
             Completion::Repair(check, RepairJob::Refilled(written))
         });
@@ -466,7 +466,8 @@ impl Repairs {
     }
 
     fn repaired(&mut self, cx: &mut Context<'_>, task: Task) {
-        let (file, position) = (cx.shared.data.path(task.check.path()), task.check.position());
+        let (file, position) =
+            (cx.log_dir(task.slot).data.path(task.check.path()), task.check.position());
         tracing::warn!(
             file = %file.display(),
             position,
@@ -486,7 +487,8 @@ impl Repairs {
         cx.counters.replication.repairs_failed += 1;
         let damage = self.note(cx, task.slot, task.wanted.unwrap_or(task.check.offset()));
         if !std::mem::replace(&mut damage.has_failed, true) {
-            let (file, position) = (cx.shared.data.path(task.check.path()), task.check.position());
+            let (file, position) =
+                (cx.log_dir(task.slot).data.path(task.check.path()), task.check.position());
             let file = file.display();
             tracing::error!(%file, position, %why, "cannot repair a damaged segment: retrying");
         }
@@ -505,14 +507,15 @@ fn other_replicas(cx: &Context<'_>, slot: Key) -> Vec<i32> {
 
 /// Starts one step of a check. It has a low priority unless a reader waits for it.
 fn check(cx: &mut Context<'_>, task: &Task) -> Stage {
-    let (mut check, mut disk) = (task.check.clone(), BlockingDisk(cx.shared.data.clone()));
+    let (mut check, mut disk) = (task.check.clone(), cx.log_dir(task.slot).blocking());
     let job = move || {
         let job = RepairJob::Checked(check.step(&mut disk));
         Completion::Repair(check, job)
     };
+    let dir = cx.logs.dir_of(task.slot);
     match task.wanted {
-        Some(_) => cx.spawn_unordered(job),
-        None => cx.run_background(CHECK_STEP_BYTES as u64, job),
+        Some(_) => cx.spawn(dir, Queue::Unordered, job),
+        None => cx.run_background(dir, CHECK_STEP_BYTES as u64, job),
     }
     Stage::Job
 }
@@ -524,8 +527,8 @@ fn patch(cx: &mut Context<'_>, task: &Task, copies: Vec<Fetched>) -> Stage {
     if !log.is_some_and(|log| log.begin_patch(&task.check)) {
         return Stage::Sealing { copies };
     }
-    let (mut check, mut disk) = (task.check.clone(), BlockingDisk(cx.shared.data.clone()));
-    cx.spawn(move || {
+    let (mut check, mut disk) = (task.check.clone(), cx.log_dir(task.slot).blocking());
+    cx.spawn(cx.logs.dir_of(task.slot), Queue::Ordered, move || {
         let mut results = copies.iter().map(|copy| check.patch(&mut disk, &copy.batches));
         let result: Option<Result<bool, DiskError>> = results.find(|it| *it != Ok(false));
         Completion::Repair(check, RepairJob::Patched(result.unwrap_or(Ok(false))))

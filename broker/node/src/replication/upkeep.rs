@@ -72,7 +72,7 @@ pub fn tick(cx: &mut Context<'_>) {
             !hosted.partition.is_leader() || !hosted.partition.followers().is_empty();
         if checkpoints
             && is_replicated
-            && hosted.reported_high_watermark != hosted.partition.high_watermark()
+            && hosted.reported.high_watermark != hosted.partition.high_watermark()
         {
             ends.push(hosted.report_offsets());
         }

@@ -17,7 +17,6 @@ use ringlog_partition::tier::settings::TierSettings;
 use ringlog_storage::{Piece, UploadError};
 
 use crate::context::{Context, random_uuid};
-use crate::disk::blocking::BlockingDisk;
 use crate::event::Event;
 use crate::memory::PoolMemory;
 use crate::message::{Completion, TierJob};
@@ -293,9 +292,9 @@ impl TieredReplicas {
             };
             // The throttle forgives a debt after a few seconds, so a low rate needs small parts.
             let part_bytes = rate.map_or(part_bytes, |it| part_bytes.min(it.max(4096) as usize));
-            let mut disk = BlockingDisk(cx.shared.data.clone());
+            let mut disk = cx.log_dir(slot).blocking();
             self.parts += 1;
-            cx.run_background(part_bytes as u64, move || {
+            cx.run_background(cx.logs.dir_of(slot), part_bytes as u64, move || {
                 let piece = upload.step(&mut disk, part_bytes);
                 Completion::Tier(slot, TierJob::Read { ticket, upload, piece })
             });

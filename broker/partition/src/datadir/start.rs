@@ -25,12 +25,9 @@ use ringlog_wire::Uuid;
 use ringlog_wire::batch::Batch;
 use ringlog_wire::records::MetadataRecord;
 
-use super::stop::{DELETE_SUFFIX, STRAY_SUFFIX, stray_dir};
+use super::stop::{DELETE_SUFFIX, FUTURE_SUFFIX, STRAY_SUFFIX, stray_dir};
 use super::{DataDirError, Entry, LOST_AND_FOUND, METADATA_DIR, Step, damaged, properties};
 
-/// The end of the name of a replica that is on its way between two directories of one broker. It
-/// may be the broker's only copy.
-const FUTURE_SUFFIX: &str = "-future";
 /// Kafka's tiered storage keeps indexes here, beside the partitions.
 const REMOTE_INDEX_DIR: &str = "remote-log-index-cache";
 
@@ -179,7 +176,9 @@ pub struct Found {
     pub partitions: Vec<(String, String, i32)>,
     /// The directories of deleted topics, which are removed in the background.
     pub deleted: Vec<String>,
-    /// The `-stray` and `-future` directories, which are left alone.
+    /// The copies that moves have left: the directory's name, topic, number.
+    pub futures: Vec<(String, String, i32)>,
+    /// The `-stray` directories, which are left alone.
     pub set_aside: Vec<String>,
 }
 
@@ -187,18 +186,17 @@ impl Found {
     /// Classifies the directories of a listing.
     ///
     /// # Errors
-    /// When one is no partition's: Kafka would not start on it either. Also when a replica was
-    /// being moved between directories.
+    /// When one is no partition's: Kafka would not start on it either.
     pub fn sort(entries: &[Entry]) -> Result<Found, DataDirError> {
         let mut found = Found::default();
         for entry in entries.iter().filter(|entry| entry.is_dir && entry.name != METADATA_DIR) {
             let name = entry.name.clone();
             if [REMOTE_INDEX_DIR, LOST_AND_FOUND, ringlog_storage::journal::DIR].contains(&&*name) {
                 continue;
-            } else if is_deleted_partition(&name) {
+            } else if marked_partition(&name, DELETE_SUFFIX).is_some() {
                 found.deleted.push(name);
-            } else if name.ends_with(FUTURE_SUFFIX) {
-                return Err(DataDirError::UnfinishedMove { name });
+            } else if let Some((topic, number)) = marked_partition(&name, FUTURE_SUFFIX) {
+                found.futures.push((name.clone(), topic.to_string(), number));
             } else if name.ends_with(STRAY_SUFFIX) {
                 found.set_aside.push(name);
             } else if let Some((topic, number)) = topic_and_number(&name) {
@@ -211,15 +209,12 @@ impl Found {
     }
 }
 
-/// Whether a broker has given a directory this name: `topic-number.<32 hex digits>-delete`. The
-/// suffix alone does not prove it, as an operator's `do-not-delete` shows.
-fn is_deleted_partition(name: &str) -> bool {
-    let parts = name.strip_suffix(DELETE_SUFFIX).and_then(|rest| rest.rsplit_once('.'));
-    parts.is_some_and(|(partition, id)| {
-        topic_and_number(partition).is_some()
-            && id.len() == 32
-            && id.bytes().all(|byte| byte.is_ascii_hexdigit())
-    })
+/// The partition of a directory that a broker has named `topic-number.<32 hex digits>suffix`. The
+/// suffix alone does not prove that, as an operator's `do-not-delete` shows.
+fn marked_partition<'a>(name: &'a str, suffix: &str) -> Option<(&'a str, i32)> {
+    let (partition, id) = name.strip_suffix(suffix)?.rsplit_once('.')?;
+    let is_id = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
+    topic_and_number(partition).filter(|_| is_id)
 }
 
 /// `topic-number`, the number in its shortest form.

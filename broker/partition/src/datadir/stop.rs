@@ -19,8 +19,10 @@ use super::Step;
 pub const DELETE_SUFFIX: &str = "-delete";
 /// The suffix of a directory that belongs to no partition of this node.
 pub const STRAY_SUFFIX: &str = "-stray";
+/// The suffix of a copy that is on its way between two directories of one broker.
+pub const FUTURE_SUFFIX: &str = "-future";
 /// The longest name that a directory can have, in bytes.
-const NAME_BYTES_MAX: usize = 255;
+pub const NAME_BYTES_MAX: usize = 255;
 
 /// A partition's offsets, as written to the checkpoint files.
 #[derive(Clone, Debug, PartialEq, Eq)]

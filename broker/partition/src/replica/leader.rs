@@ -16,7 +16,7 @@
 use ringlog_metadata::cluster::directories::DIRECTORY_LOST;
 use ringlog_metadata::{BrokerImage, PartitionImage};
 use ringlog_storage::epochs::EpochEnd;
-use ringlog_storage::{AppendError, Memory, ReadPlan};
+use ringlog_storage::{AppendError, Log, Memory, ReadPlan};
 use ringlog_wire::batch::Batch;
 use ringlog_wire::error::ErrorCode;
 
@@ -420,11 +420,11 @@ impl<M: Memory> Partition<M> {
         self.log.durable_offset().max(pushed.min(self.log.written_offset()))
     }
 
-    /// The leader's state, to carry it over the reopening of a failed log: forgetting an undecided
-    /// proposal would let the high watermark pass a member of the ISR. The state includes a copy of
-    /// the batches that were pushed but not written.
-    pub fn into_leader(self) -> Option<Leader> {
-        let State::Leader(mut leader) = self.state else { return None };
+    /// The log, and a leader's state to carry over its reopening: forgetting an undecided proposal
+    /// would let the high watermark pass a member of the ISR. The state includes a copy of the
+    /// batches that were pushed but not written.
+    pub fn into_parts(self) -> (Log<M>, Option<Leader>) {
+        let State::Leader(mut leader) = self.state else { return (self.log, None) };
         let mut from = self.log.written_offset();
         // Unwritten batches are always in memory. One read ends with its segment.
         while from < leader.pushed_offset
@@ -435,7 +435,7 @@ impl<M: Memory> Partition<M> {
             from = ringlog_wire::batch::end_offset(slices.iter().map(AsRef::as_ref))
                 .expect("a read returns whole batches");
         }
-        Some(leader)
+        (self.log, Some(leader))
     }
 
     /// Appends the batches again that the leader `before` had pushed when its log failed, as far as
@@ -468,7 +468,7 @@ impl<M: Memory> Partition<M> {
         }
     }
 
-    /// Continues from [`Partition::into_leader`]. Call it before [`Partition::apply_metadata`].
+    /// Continues from [`Partition::into_parts`]. Call it before [`Partition::apply_metadata`].
     pub fn resume(&mut self, mut before: Leader) {
         self.leader_epoch = before.epoch;
         // Followers may have confirmed an earlier leader's records that were never written here.

@@ -5,6 +5,7 @@
 //! a new replica ─────────────────────────────────────► opening ──► in service
 //! a failed write ──► one second later ───────────────► opening ──► in service
 //! a divergence ────► the checkpoints are lowered ────► truncating ──► in service
+//! a move ──────────► the checkpoints are saved ──────► switching ──► opening
 //! a failed attempt ► one second later, or a restart ─► opening
 //! ```
 //!
@@ -30,7 +31,7 @@ pub const REOPEN_AFTER_MS: i64 = 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// An attempt is running or queued, or a truncation waits for its checkpoints.
+    /// An attempt is running or queued, or it waits for its checkpoints.
     Opening,
     /// The next attempt begins at this time, or only after a restart.
     Failed { retry_ms: Option<i64> },
@@ -47,9 +48,12 @@ struct ClosedLog<M: Memory> {
     is_new: bool,
     /// Whether [`ClosedLogs::take_unreported`] has returned the hint since the last attempt.
     is_reported: bool,
+    /// Whether an [`Attempt::Switch`] has closed the log since the last attempt to open it.
+    was_switched: bool,
     /// The state of a leader whose log has failed.
     leader: Option<Leader>,
-    truncating: Option<Box<(Log<M>, Truncation)>>,
+    /// The attempt that has the log, and waits for the checkpoints.
+    prepared: Option<Attempt<M>>,
 }
 
 impl<M: Memory> ClosedLog<M> {
@@ -61,9 +65,24 @@ impl<M: Memory> ClosedLog<M> {
             promised_offset: hint.high_watermark.max(hint.recovery_point),
             is_new: false,
             is_reported: false,
+            was_switched: false,
             leader: None,
-            truncating: None,
+            prepared: None,
         }
+    }
+
+    /// A log that leaves its service, and will return with all of its records.
+    fn of(partition: Partition<M>) -> (ClosedLog<M>, Log<M>) {
+        let hint = RecoveryHint {
+            clean: false,
+            cleaner_offset: partition.log.cleaner_offset(),
+            recovery_point: partition.log.recovery_point(),
+            log_start: partition.log.log_start_offset(),
+            high_watermark: partition.high_watermark(),
+        };
+        let (promised_offset, (log, leader)) =
+            (partition.promised_offset(), partition.into_parts());
+        (ClosedLog { promised_offset, leader, ..ClosedLog::new(State::Opening, hint) }, log)
     }
 }
 
@@ -78,6 +97,8 @@ pub enum Attempt<M: Memory> {
     },
     /// Truncate this follower's log, which also reopens it.
     Truncate(Box<(Log<M>, Truncation)>),
+    /// Close this log, and complete its copy in another directory. That does not reopen it.
+    Switch(Box<Log<M>>),
 }
 
 /// The logs of one shard that are not in service.
@@ -158,16 +179,24 @@ impl<M: Memory> ClosedLogs<M> {
 
     /// Queues a failed log, which [may be reopened](Partition::may_reopen).
     pub fn reopen(&mut self, of: TopicPartition, partition: Partition<M>) {
-        let hint = RecoveryHint {
-            clean: false,
-            cleaner_offset: partition.log.cleaner_offset(),
-            recovery_point: partition.log.recovery_point(),
-            log_start: partition.log.log_start_offset(),
-            high_watermark: partition.high_watermark(),
-        };
-        let (promised_offset, leader) = (partition.promised_offset(), partition.into_leader());
-        let log = ClosedLog::new(State::Opening, hint);
-        self.queue_attempt(of, ClosedLog { promised_offset, leader, ..log });
+        self.queue_attempt(of, ClosedLog::of(partition).0);
+    }
+
+    /// Takes a log for the last step of its move. The caller must save the checkpoints of the
+    /// directory that gets it, and then call [`ClosedLogs::checkpoints_saved`].
+    pub fn switch(&mut self, of: TopicPartition, partition: Partition<M>) {
+        let (closed, log) = ClosedLog::of(partition);
+        self.logs
+            .insert(of, ClosedLog { prepared: Some(Attempt::Switch(Box::new(log))), ..closed });
+    }
+
+    /// Queues a log that an [`Attempt::Switch`] has closed. If it has moved, `target` has the logs
+    /// of its new directory.
+    pub fn switched(&mut self, of: TopicPartition, target: Option<&mut ClosedLogs<M>>) {
+        if let Some(mut log) = self.logs.remove(&of) {
+            (log.hint.clean, log.was_switched) = (true, true);
+            target.unwrap_or(self).queue_attempt(of, log);
+        }
     }
 
     /// Takes a follower's log for a truncation, and lowers its `checkpoints`. The caller must save
@@ -187,18 +216,19 @@ impl<M: Memory> ClosedLogs<M> {
             matches!(truncation, Truncation::To(_)) && offset >= checkpoints.high_watermark;
         let promised_offset = if keeps_committed { offset.min(log.durable_offset()) } else { 0 };
         let closed = ClosedLog::new(State::Opening, checkpoints.lower_to(offset));
-        let truncating = Some(Box::new((log, truncation)));
-        self.logs.insert(of, ClosedLog { promised_offset, truncating, ..closed });
+        let prepared = Some(Attempt::Truncate(Box::new((log, truncation))));
+        self.logs.insert(of, ClosedLog { promised_offset, prepared, ..closed });
     }
 
-    /// Queues a truncation whose checkpoints are saved. If they could not be saved, the log is only
-    /// reopened, and its leader asks for the truncation again.
+    /// Queues an attempt whose checkpoints are saved. If they could not be saved, a log that was to
+    /// be truncated is only reopened, and its leader asks for the truncation again. A log that was
+    /// to be moved still has to be closed.
     pub fn checkpoints_saved(&mut self, now_ms: i64, of: TopicPartition, is_saved: bool) {
-        let Some(log) = self.logs.get_mut(&of).filter(|it| it.truncating.is_some()) else { return };
-        if is_saved {
+        let Some(log) = self.logs.get_mut(&of).filter(|it| it.prepared.is_some()) else { return };
+        if is_saved || matches!(log.prepared, Some(Attempt::Switch(_))) {
             self.queue.push_back(of);
         } else {
-            log.truncating = None;
+            log.prepared = None;
             log.state = State::Failed { retry_ms: Some(now_ms + REOPEN_AFTER_MS) };
         }
     }
@@ -215,7 +245,7 @@ impl<M: Memory> ClosedLogs<M> {
         let is_alone = self.attempts.insert(of, None).is_none();
         assert!(is_alone, "only one attempt works on a log at a time");
         let open = Attempt::Open { hint: log.hint, promised_offset: log.promised_offset };
-        Some(log.truncating.take().map_or(open, Attempt::Truncate))
+        Some(log.prepared.take().unwrap_or(open))
     }
 
     /// Ends an attempt. If the log was deleted meanwhile, returns its topic: the caller must remove
@@ -228,6 +258,8 @@ impl<M: Memory> ClosedLogs<M> {
     pub fn fail(&mut self, of: TopicPartition, hint: RecoveryHint, retry_ms: Option<i64>) {
         let log = self.logs.entry(of).or_insert(ClosedLog::new(State::Opening, hint));
         log.state = State::Failed { retry_ms };
+        // The attempt may have changed the files.
+        log.hint.clean &= !std::mem::take(&mut log.was_switched);
         self.changing -= usize::from(std::mem::take(&mut log.is_new));
     }
 

@@ -13,6 +13,7 @@ mod failover;
 pub(super) mod harness;
 mod history;
 mod image;
+mod log_dirs;
 mod migrate;
 mod monitoring;
 pub(super) mod relay;
@@ -76,6 +77,8 @@ pub enum Experiment {
     Versions,
     /// Wrong ids, foreign directories, absent controllers, takeovers
     BadInput,
+    /// Take over an Apache broker with three log directories, compare the tools, and hand it back
+    LogDirs,
 }
 
 /// Runs an experiment. Returns an error if a check failed.
@@ -98,6 +101,7 @@ pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
         Experiment::Stalls(it) => ("stalls", stalls::run(place, it, &mut promises)),
         Experiment::Versions => ("versions", versions::run(place, &mut promises)),
         Experiment::BadInput => ("bad-input", bad_input::run(place, &mut promises)),
+        Experiment::LogDirs => ("log-dirs", log_dirs::run(place, &mut promises)),
     };
     outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;
     promises.report(place, &Machine::read(place)?, &format!("cluster-{name}"))

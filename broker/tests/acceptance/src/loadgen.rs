@@ -43,6 +43,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     } else {
         failover(place, &mut promises)?;
         compare(place)?;
+        self_test(place)?;
     }
     promises.report(place, &Machine::read(place)?, "loadgen")
 }
@@ -94,6 +95,18 @@ fn compare(place: &Place) -> Result<(), Failure> {
     let page = std::fs::read_to_string(folder.path().join("page/index.html"))?;
     require(page.contains("3 brokers, 1 topic, 4 partitions, 3 replicas"), "it ran on one node")?;
     require(folder.path().read_dir()?.count() == 1, "compare has left files behind")
+}
+
+/// Checks that the self-test uses two directories, and leaves nothing in them.
+fn self_test(place: &Place) -> Result<(), Failure> {
+    let folder = TemporaryFolder::new(place.work(), "self-test")?;
+    let disks = ["a", "b"].map(|name| folder.path().join(name));
+    disks.iter().try_for_each(std::fs::create_dir)?;
+    let line = "self-test single --duration 1 --data-dir a,b";
+    let (is_good, text) = process::everything_of(loadgen(place, line).current_dir(folder.path()))?;
+    require(is_good && text.contains("writing to b") && text.contains("| ####"), text)?;
+    let is_empty = |disk: &std::path::PathBuf| disk.read_dir().is_ok_and(|it| it.count() == 0);
+    require(disks.iter().all(is_empty), "the self-test has left files behind")
 }
 
 /// Runs `load`, and returns how many messages the broker has seen per request and per batch.

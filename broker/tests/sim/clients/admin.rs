@@ -1,6 +1,8 @@
-//! An admin client that creates, grows, deletes and recreates topics, and deletes records.
+//! An admin client that creates, grows, deletes and recreates topics, deletes records, and moves
+//! replicas between log directories.
 
 use ringlog_client::requests;
+use ringlog_wire::api::alter_replica_log_dirs::{self, AlterReplicaLogDirsResponse};
 use ringlog_wire::api::create_partitions::{self, CreatePartitionsResponse};
 use ringlog_wire::api::create_topics::{self, CreateTopicsResponse};
 use ringlog_wire::api::delete_records::{self, DeleteRecordsResponse};
@@ -9,6 +11,7 @@ use ringlog_wire::api::delete_topics::{
 };
 
 use super::{Client, Failure, Outcome, TOPICS};
+use crate::cluster::broker::log_dir;
 use crate::history::{Partition, RecordDeletion};
 use crate::node::PORT;
 
@@ -103,4 +106,15 @@ pub async fn delete_records(client: &mut Client, partition: Partition, divisor: 
     history.record_deletions[index] =
         RecordDeletion { partition, before, is_topic_certain, acknowledged };
     response.map(drop)
+}
+
+/// Asks the node to move any replica, also a coordinator's, to one of its `disks`.
+pub async fn move_replica(client: &mut Client, disks: usize) -> Outcome {
+    let Partition { topic, index, .. } = client.pick_partition(&TOPICS).await?;
+    let others = [(topic, index), ("__consumer_offsets", 0), ("__transaction_state", 0)];
+    let (topic, index) = others[client.random.pick(&[0, 0, 0, 0, 1, 2])];
+    let request = requests::move_replica(topic, index, &log_dir(client.random.index(disks)));
+    let response: AlterReplicaLogDirsResponse =
+        client.call(PORT, &alter_replica_log_dirs::API, 2, &request).await?;
+    Failure::of(response.results[0].partitions[0].error_code)
 }

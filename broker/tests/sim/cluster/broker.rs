@@ -39,10 +39,17 @@ pub struct Broker {
     pub shards: Option<usize>,
     /// Whether a story runs this broker. If so, the story decides which exits are acceptable.
     pub is_in_story: bool,
+    /// Whether a disk is not mounted. After a move, that can be a reason to refuse a start.
+    pub lacks_disk: Cell<bool>,
     /// The error message of the last process that exited with an error.
     pub exit_error: RefCell<Option<String>>,
     /// Whether the last process has returned from its `main`, which a crashed process has not.
     pub has_exited: Cell<bool>,
+}
+
+/// The path of the log directory on the disk with this number, which is also its mount point.
+pub fn log_dir(disk: usize) -> String {
+    if disk == 0 { format!("/{DATA_DIR}") } else { format!("/disk{disk}") }
 }
 
 /// Gives the seed a share group, and its brokers the settings for that.
@@ -112,9 +119,32 @@ impl Broker {
             flags: RefCell::new(flags),
             shards: None,
             is_in_story: false,
+            lacks_disk: Cell::default(),
             exit_error: RefCell::default(),
             has_exited: Cell::default(),
         }
+    }
+
+    /// Gives the broker this many disks in all, each with a [log directory](log_dir).
+    pub fn set_disks(&self, count: usize) {
+        for disk in 1..count {
+            self.machine.add_disk(log_dir(disk).as_ref());
+            self.flush_disk(disk);
+        }
+        let paths: Vec<_> = (0..count).map(log_dir).collect();
+        self.flags.borrow_mut().data_dir = Some(paths.join(",").into());
+    }
+
+    /// Flushes a disk, with its mount point.
+    fn flush_disk(&self, disk: usize) {
+        // The flush reports the errors of earlier faults, which the broker has seen too.
+        let _ = self.machine.inspect(|| DataDir::create(log_dir(disk))?.volume()?.sync());
+    }
+
+    /// Unmounts a disk while no process runs.
+    pub fn unmount(&self, disk: usize) {
+        self.flush_disk(disk);
+        self.machine.disk(disk).set_mounted(false);
     }
 
     /// Whether the process has opened its logs, and has neither died nor been asked to stop.
@@ -241,12 +271,15 @@ impl Broker {
     fn exit(&self, result: Result<(), String>) {
         if let Err(why) = result {
             tracing::info!(broker = self.id, why, "the broker exits with an error");
-            assert!(self.may_fail(), "liveness: broker {} fails: {why}", self.id);
+            let is_refused = self.lacks_disk.get() && why.contains("is absent and may have newer");
+            assert!(self.may_fail() || is_refused, "liveness: broker {} fails: {why}", self.id);
             self.exit_error.replace(Some(why));
         }
         self.has_exited.set(true);
         // A clean stop has flushed everything, so a power loss right after it must lose nothing.
         let is_flushed = !self.had_disk_errors() && sim::random().percent(50);
+        // A start that is refused has not flushed what the process before it has left.
+        let is_flushed = is_flushed && !self.lacks_disk.get();
         self.crash(if is_flushed { Crash::PowerLoss } else { Crash::Kill });
     }
 }

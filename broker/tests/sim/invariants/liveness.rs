@@ -2,7 +2,8 @@
 //! cleanly. This check also reads all of the node's data, for the other invariants to verify.
 //!
 //! The node is restarted only after disk errors, because a failed flush or a failed metadata log
-//! stays failed by design. Partitions must recover from all other disk errors without a restart,
+//! stays failed by design, and so does a log directory that could not be opened.
+//! Partitions must recover from all other disk errors without a restart,
 //! and everything must recover from a full disk.
 
 use std::rc::Rc;
@@ -34,7 +35,10 @@ pub async fn check(node: &Rc<Node>) {
     client.timeout = SPAN_MAX;
     if node.broker.had_disk_errors() && node.had_disk_faults.get() {
         // With `memory` durability, reopening a log needs the controller, which may have failed.
-        if !node.had_flush_faults.get() && client.history().durability != Durability::Memory {
+        let needs_restart = node.had_flush_faults.get()
+            || client.history().durability == Durability::Memory
+            || node.disks > 1 && node.had_errors_at_start.get();
+        if !needs_restart {
             eventually(client, "producing without a restart", produce_everywhere).await;
         }
         node.stop().await;

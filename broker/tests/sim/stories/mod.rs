@@ -26,6 +26,7 @@ mod health;
 mod journal;
 mod links;
 mod listeners;
+mod log_dirs;
 mod outages;
 mod queues;
 mod reconciliation;
@@ -79,6 +80,8 @@ pub struct Setup {
     pub brokers: i32,
     /// The number of shards of each broker.
     pub shards: usize,
+    /// The number of disks of each broker.
+    pub disks: usize,
     /// The network round-trip time between two brokers.
     pub round_trip: Duration,
     /// Static settings of every node, each as `name=value`.
@@ -94,6 +97,7 @@ impl Setup {
     pub const DEFAULT: Setup = Setup {
         brokers: 3,
         shards: 2,
+        disks: 1,
         round_trip: Duration::ZERO,
         settings: &[],
         controller_settings: &[],
@@ -104,6 +108,7 @@ impl Setup {
         let mut broker = Broker::new(id);
         (broker.shards, broker.is_in_story) = (Some(self.shards), true);
         broker.flags.get_mut().set = self.settings.iter().map(|it| it.to_string()).collect();
+        broker.set_disks(self.disks);
         broker.machine.set_speed(Duration::from_micros(200), Duration::from_micros(20));
         broker
     }

@@ -207,7 +207,7 @@ fn one_of_two_log_directories_is_refused() {
             });
         });
         set(&story, 1, &[TWO_WEEKS]);
-        assert_refused(&story, 1, "not in this data directory: there-0.").await;
+        assert_refused(&story, 1, "not in its log directories: there-0.").await;
     });
 }
 

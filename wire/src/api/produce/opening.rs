@@ -8,7 +8,7 @@ use crate::api::elements::Element;
 use crate::codec::{Reader, Result};
 use crate::uuid::Uuid;
 
-/// The fields of a Produce request that precede its records.
+/// The fields of a Produce request that precede the records of its first partition.
 #[derive(Clone, Debug)]
 pub struct Opening<'a> {
     /// The topic's name; empty from v13 on.
@@ -21,11 +21,13 @@ pub struct Opening<'a> {
     pub length: Range<usize>,
     /// The number of bytes of records that follow the length field.
     pub records_bytes: usize,
+    /// Whether the request has no further partition.
+    pub is_only: bool,
 }
 
 impl<'a> Opening<'a> {
-    /// Parses the first bytes of a body. Returns `None` unless the request has exactly one
-    /// partition with non-null records.
+    /// Parses the first bytes of a body. Returns `None` unless the request begins with a
+    /// partition whose records are not null.
     ///
     /// # Errors
     /// If `body` is too short, or is not a Produce request.
@@ -38,7 +40,7 @@ impl<'a> Opening<'a> {
         input.i32()?;
         let topics = input.count(flexible)?;
         let topic = TopicView::head(version, &mut input)?;
-        if topics != 1 || topic.partitions().len() != 1 {
+        if topics == 0 || topic.partitions().len() == 0 {
             return Ok(None);
         }
         let index = input.i32()?;
@@ -50,6 +52,7 @@ impl<'a> Opening<'a> {
             index,
             length: start..body.len() - input.remaining(),
             records_bytes,
+            is_only: topics == 1 && topic.partitions().len() == 1,
         }))
     }
 

@@ -35,10 +35,10 @@ fn led_by(leader: i32, directory: Uuid, isr: &[i32]) -> Image {
 
 #[test]
 fn a_replaced_disk_and_a_lasting_failure_are_reported() {
-    let mut directories = Directories::new(NODE, DIRECTORY, false);
+    let mut directories = Directories::new(NODE, vec![DIRECTORY], false);
     directories.watch(FIRST);
     let mut reported = |now_ms, image: &Image, is_offline| {
-        directories.missing(now_ms, image, |_| is_offline).first().map(|it| it.id)
+        directories.missing(now_ms, image, |_| is_offline, |_| Some(0)).first().map(|it| it.id)
     };
     let recorded = leading(DIRECTORY, &[NODE, 5]);
     assert_eq!(reported(0, &leading(Uuid([9; 16]), &[NODE, 5]), false), Some(DIRECTORY));
@@ -51,10 +51,10 @@ fn a_replaced_disk_and_a_lasting_failure_are_reported() {
 
 #[test]
 fn a_failed_follower_is_reported_while_it_is_in_sync() {
-    let mut directories = Directories::new(NODE, DIRECTORY, false);
+    let mut directories = Directories::new(NODE, vec![DIRECTORY], false);
     directories.watch(FIRST);
     let mut reported = |now_ms, image: &Image, is_offline| {
-        directories.missing(now_ms, image, |_| is_offline).first().map(|it| it.id)
+        directories.missing(now_ms, image, |_| is_offline, |_| Some(0)).first().map(|it| it.id)
     };
     assert_eq!(reported(0, &led_by(5, DIRECTORY, &[5, NODE]), true), None);
     assert_eq!(reported(5000, &led_by(5, DIRECTORY, &[5, NODE]), true), Some(DIRECTORY_LOST));
@@ -80,9 +80,12 @@ fn a_tiered_replica_is_reported_at_once_if_another_one_is_eligible() {
         let topic =
             std::sync::Arc::make_mut(image.topics.get_mut(&FIRST.topic).expect("it is there"));
         topic.partitions.get_mut(&0).expect("it is there").elr = elr;
-        let mut directories = Directories::new(NODE, DIRECTORY, false);
+        let mut directories = Directories::new(NODE, vec![DIRECTORY], false);
         directories.watch(FIRST);
-        assert_eq!(directories.missing(0, &image, |_| true).first().map(|it| it.id), expected);
+        assert_eq!(
+            directories.missing(0, &image, |_| true, |_| Some(0)).first().map(|it| it.id),
+            expected
+        );
     }
 }
 

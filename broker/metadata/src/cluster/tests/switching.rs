@@ -52,7 +52,7 @@ fn config(resource_type: i8, resource: &str, name: &str, value: &str) -> Metadat
 
 fn applicant() -> Applicant {
     let listener = "PLAINTEXT".into();
-    Applicant { node_id: NODE, directory: DIRECTORY, listener, ..Applicant::default() }
+    Applicant { node_id: NODE, directories: vec![DIRECTORY], listener, ..Applicant::default() }
 }
 
 #[test]

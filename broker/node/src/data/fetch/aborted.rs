@@ -10,6 +10,7 @@ use ringlog_metadata::Isolation;
 use ringlog_partition::replica::read_error;
 use ringlog_partition::slab::Key;
 use ringlog_partition::topics::Place;
+use ringlog_shard::Queue;
 use ringlog_storage::{AbortedPlan, AbortedSearch};
 use ringlog_wire::error::ErrorCode;
 
@@ -153,8 +154,8 @@ impl Fetches {
 /// Reads the index that a search wants next, on the helper thread.
 pub(super) fn read_index(cx: &mut Context<'_>, entry_ref: EntryRef, slot: Key, step: Next) {
     let path = cx.logs.get(slot).map(|it| it.partition.log.dir().join(&step.1.path));
-    let data = cx.shared.data.clone();
-    cx.spawn(move || {
+    let data = cx.log_dir(slot).data.clone();
+    cx.spawn(cx.logs.dir_of(slot), Queue::Ordered, move || {
         let bytes = path.map_or(Err(io::ErrorKind::NotFound.into()), |path| data.read_file(path));
         Completion::AbortedIndex { entry_ref, slot, step, bytes }
     });

@@ -1,10 +1,35 @@
-//! The last steps before a fetch is answered: its limit of bytes, and its metrics.
+//! The limit on the bytes of a fetch's response, and its metrics.
 
 use ringlog_partition::topics::Place;
 use ringlog_wire::error::ErrorCode;
+use smallvec::SmallVec;
 
 use crate::api::fetch::{Fetched, PartitionFetch, Requester, Tiered};
 use crate::context::Context;
+
+/// The least that a shard may read for a fetch, in bytes. A fetch with a lower limit is filled in
+/// the order of its request, as in Kafka, however many shards it has.
+const SHARD_BYTES_MIN: usize = 1 << 20;
+
+/// How many bytes each shard may read. The shards of a fetch read at the same time, so they divide
+/// its limit `bytes_max`. Otherwise most of what they read would be dropped.
+pub(super) fn bytes_per_shard(
+    fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
+    bytes_max: usize,
+) -> usize {
+    let mut shards = SmallVec::<[Option<usize>; 8]>::new();
+    for (_, place) in fetches {
+        let other = match place {
+            Ok(Place::OtherShard(shard)) => Some(*shard),
+            Ok(_) => None,
+            Err(_) => continue,
+        };
+        if !shards.contains(&other) {
+            shards.push(other);
+        }
+    }
+    (bytes_max / shards.len().max(1)).max(SHARD_BYTES_MIN).min(bytes_max)
+}
 
 /// Trims the response to `bytes_max`, in request order. The first partition with records keeps all
 /// of them (rule 47 of `wire/PROTOCOL.md`). The limit can only be exceeded when several shards read

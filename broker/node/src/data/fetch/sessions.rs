@@ -193,13 +193,9 @@ impl Fetches {
         }
     }
 
-    /// Activates the session's partitions that have changed.
-    pub fn session_moved(&mut self, cx: &mut Context<'_>, session: Key, places: &[u32]) {
-        let mut waiting = None;
-        for place in places {
-            waiting = self.sessions.activate(session, *place);
-        }
-        if let Some(fetch) = waiting {
+    /// Activates a partition of the session, because it has changed.
+    pub fn session_moved(&mut self, cx: &mut Context<'_>, session: Key, place: u32) {
+        if let Some(fetch) = self.sessions.activate(session, place) {
             self.wake_fetch(cx, fetch);
         }
     }

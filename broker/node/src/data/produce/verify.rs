@@ -198,11 +198,8 @@ impl Produces {
         let is_here = shard == cx.world.shard;
         match on_behalf {
             ProduceFor::Request(request, _) => {
-                let results = vec![Produced::failed(entry, error, Some(Box::new(refusal)))];
-                match is_here {
-                    true => self.produced(cx, request, results),
-                    false => cx.post(shard, Message::Produced { request, results }),
-                }
+                let result = Produced::failed(entry, error, Some(Box::new(refusal)));
+                self.answer(cx, shard, request, result);
             }
             ProduceFor::Nobody(conn) if is_here => fail_unacked(cx, conn, error),
             ProduceFor::Nobody(conn) => cx.post(shard, Message::UnackedFailed { conn, error }),

@@ -20,6 +20,7 @@ use ringlog_storage::journal::{Kind, Name};
 
 use self::writing::Journal;
 use crate::context::Context;
+use crate::disk::log_dirs::LogDir;
 use crate::disk::space_monitor::PREALLOCATION_KEEP_BYTES;
 use crate::metrics::DiskKindOf;
 
@@ -27,35 +28,46 @@ use crate::metrics::DiskKindOf;
 /// segments are complete within a second, and many slow logs cost few disk operations.
 const LOGS_PER_TICK: usize = 64;
 
-/// The journals of a shard, by their [`Kind`].
+/// The journals of a shard, by their log directory and their [`Kind`].
 #[derive(Default)]
-pub struct Journals([Option<Journal>; 2]);
+pub struct Journals(Vec<[Option<Journal>; 2]>);
 
 impl Journals {
+    /// No journals yet, for this many log directories.
+    pub fn new(dirs: usize) -> Journals {
+        Journals((0..dirs).map(|_| Default::default()).collect())
+    }
+
     /// Begins to use an empty journal.
-    pub fn open(&mut self, cx: &Context<'_>, name: Name, file: File) {
-        let bytes = cx.shared.config.journal_bytes;
-        self.0[name.kind as usize] = Some(Journal::new(name, file, bytes));
+    pub fn open(&mut self, cx: &Context<'_>, dir: usize, name: Name, file: File) {
+        self.0[dir][name.kind as usize] = Some(Journal::new(&cx.shared.dirs, dir, name, file));
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Journal> {
+        self.0.iter().flatten().flatten()
     }
 
     fn each(&mut self) -> impl Iterator<Item = &mut Journal> {
-        self.0.iter_mut().flatten()
+        self.0.iter_mut().flatten().flatten()
     }
 
     /// Before the logs of a turn are committed: journals their new records, so that the same commit
     /// can acknowledge them.
     pub fn begin_commit(&mut self, cx: &mut Context<'_>) {
-        let config = &cx.shared.config;
         let is_short = std::mem::take(&mut cx.disk.is_short_of_memory)
             || cx.logs.held_bytes > cx.core.pool().budget_bytes() as u64 / 2;
-        // Without preallocation, another process could take the space of acknowledged records. The
-        // files of all journals may also still grow.
-        let needed = PREALLOCATION_KEEP_BYTES + 2 * config.journal_bytes * config.shards as u64;
-        let has_space = cx.shared.space.available() > needed;
-        // No pin keeps the entries of a stranded log from being overwritten.
-        let may_write = !cx.world.stopping && cx.disk.fences.stranded.is_empty();
-        for journal in self.each() {
-            journal.prepare(cx, may_write && has_space && !is_short);
+        for (dir, journals) in self.0.iter_mut().enumerate() {
+            let LogDir { journal_bytes, space, .. } = &cx.shared.dirs.open[dir];
+            let is_short = is_short || cx.logs.by_dir[dir].held_bytes > cx.memory_per_dir() / 2;
+            // Without preallocation, another process could take the space of acknowledged records.
+            // The files of all journals may also still grow.
+            let growth = 2 * journal_bytes * cx.shared.config.shards as u64;
+            let has_space = space.available() > PREALLOCATION_KEEP_BYTES + growth;
+            // No pin keeps the entries of a stranded log from being overwritten.
+            let may_write = !cx.world.stopping && cx.disk.dirs[dir].fences.stranded.is_empty();
+            for journal in journals.iter_mut().flatten() {
+                journal.prepare(cx, may_write && has_space && !is_short);
+            }
         }
         for index in 0..cx.logs.dirty().len() {
             cx.logs.prefetch_ahead(cx.logs.dirty()[index..].iter());
@@ -68,9 +80,11 @@ impl Journals {
     pub fn offer(&mut self, cx: &mut Context<'_>, slot: Key) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         // A log can leave the table only when its segments have all records.
-        let is_leaving = hosted.deleted || hosted.partition.requested_truncation().is_some();
+        let is_leaving = hosted.deleted
+            || hosted.is_switching
+            || hosted.partition.requested_truncation().is_some();
         let log = &hosted.partition.log;
-        let journal = self.0[log.journal_kind() as usize].as_mut();
+        let journal = self.0[hosted.dir][log.journal_kind() as usize].as_mut();
         let journal = journal.filter(|_| !is_leaving && !log.is_failed());
         let is_behind = journal.is_some_and(|journal| journal.accepts(slot, hosted));
         hosted.partition.log.write_behind(is_behind);
@@ -81,15 +95,21 @@ impl Journals {
         self.each().fold(false, |has_written, journal| journal.write(cx) | has_written)
     }
 
-    /// A write or a flush of the flushed journal has ended.
-    pub fn disk_done(&mut self, cx: &mut Context<'_>, kind: DiskKindOf, result: io::Result<()>) {
-        let journal = self.0[Kind::Flushed as usize].as_mut().expect("it began the operation");
-        journal.disk_done(cx, kind, result);
+    /// An operation of a journal on the ring has ended.
+    pub fn disk_done(
+        &mut self,
+        cx: &mut Context<'_>,
+        (dir, kind): (usize, Kind),
+        operation: DiskKindOf,
+        result: io::Result<()>,
+    ) {
+        let journal = self.0[dir][kind as usize].as_mut().expect("it began the operation");
+        journal.disk_done(cx, operation, result);
     }
 
     /// When [`Journals::write`] has something to do.
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
-        self.0.iter().flatten().filter_map(|journal| journal.deadline(cx)).min()
+        self.all().filter_map(|journal| journal.deadline(cx)).min()
     }
 
     /// Once a second.
@@ -97,13 +117,14 @@ impl Journals {
         self.each().for_each(|journal| journal.room.demand(cx.logs, u64::MAX, LOGS_PER_TICK));
     }
 
-    /// The bytes of the fuller journal that cannot be reused yet.
+    /// The bytes of the fullest journal that cannot be reused yet.
     pub fn used_bytes(&self) -> u64 {
-        self.0.iter().flatten().map(|journal| journal.room.used()).max().unwrap_or(0)
+        self.all().map(|journal| journal.room.used()).max().unwrap_or(0)
     }
 
-    /// Whether the shard has journals, and their last writes have succeeded.
+    /// Whether every log directory has journals, and their last writes have succeeded.
     pub fn is_sound(&self) -> bool {
-        self.0.iter().any(Option::is_some) && self.0.iter().flatten().all(|it| !it.has_failed)
+        self.0.iter().all(|it| it.iter().any(Option::is_some))
+            && self.all().all(|it| !it.has_failed)
     }
 }

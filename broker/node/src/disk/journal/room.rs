@@ -32,6 +32,8 @@ struct Pin {
 
 /// The space of one journal.
 pub struct Room {
+    /// The log directory.
+    pub dir: usize,
     kind: Kind,
     /// The bytes of one lap.
     pub size: u64,
@@ -48,8 +50,8 @@ pub struct Room {
 }
 
 impl Room {
-    pub fn new(kind: Kind, size: u64) -> Room {
-        Room { kind, size, head: 0, pins: VecDeque::new(), first: 0, demanded: 0, lead: 0 }
+    pub fn new(dir: usize, kind: Kind, size: u64) -> Room {
+        Room { dir, kind, size, head: 0, pins: VecDeque::new(), first: 0, demanded: 0, lead: 0 }
     }
 
     /// Where the oldest needed frame begins.
@@ -136,13 +138,18 @@ impl Room {
         std::iter::from_fn(|| self.demand_next(logs, sequence)).take(count).for_each(drop);
     }
 
+    /// The bytes that depend on this journal.
+    fn unstored(&self, logs: &Logs) -> u64 {
+        logs.by_dir[self.dir].dependent_bytes[self.kind as usize]
+    }
+
     /// Keeps the segments in step with a write of `bytes`.
     ///
     /// While more than 1/4 of the journal is not stored, the oldest logs write as much as comes in.
     /// So logs that began together take turns after the first lap. Their entries then span twice
     /// as many bytes as are not stored, because the average log is halfway to its next write.
     pub fn pace(&mut self, logs: &mut Logs, bytes: u64) {
-        let (unstored, quarter) = (logs.dependent_bytes[self.kind as usize], self.size / 4);
+        let (unstored, quarter) = (self.unstored(logs), self.size / 4);
         if unstored > quarter {
             while self.lead < bytes
                 && let Some(demanded) = self.demand_next(logs, self.head.saturating_sub(quarter))
@@ -159,7 +166,7 @@ impl Room {
     /// the producers are as slow as the disk. Without it, they would alternate between full speed
     /// and a standstill.
     pub fn delay(&self, logs: &Logs, bytes: u64) -> Duration {
-        let span = self.used().max(2 * logs.dependent_bytes[self.kind as usize]);
+        let span = self.used().max(2 * self.unstored(logs));
         let excess = span.saturating_sub(self.size / 8 * 5);
         let left = (self.spare() + self.used()).saturating_sub(span).max(1);
         Duration::from_nanos((bytes * DELAY_NS_PER_BYTE).saturating_mul(excess) / left)

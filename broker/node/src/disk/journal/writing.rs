@@ -1,6 +1,7 @@
 //! Writes one journal. The records of all logs that wait form a *group*, which is acknowledged as a
 //! whole. The shard writes the cached journal itself, because io_uring would wake a thread for each
-//! buffered write. The flushed journal has one group on the ring while the next one accumulates.
+//! buffered write. The flushed journal has one group on the ring while the next one accumulates. So
+//! has the cached journal of one of several disks, because a hanging disk would stop the shard.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use ringlog_storage::{BLOCK_BYTES, Extent, LogConfig};
 
 use super::room::Room;
 use crate::context::Context;
+use crate::disk::log_dirs::LogDirs;
 use crate::disk::scheduler::Class;
 use crate::disk::state::DiskWork;
 use crate::logs::table::Hosted;
@@ -51,6 +53,8 @@ struct Group {
 pub struct Journal {
     name: Name,
     file: File,
+    /// Whether the journal is written through the ring.
+    is_on_ring: bool,
     pub room: Room,
     frame: FrameBuilder,
     /// A buffer for one log's extents; only its capacity is kept.
@@ -71,11 +75,12 @@ pub struct Journal {
 }
 
 impl Journal {
-    pub fn new(name: Name, file: File, bytes: u64) -> Journal {
+    pub fn new(dirs: &LogDirs, dir: usize, name: Name, file: File) -> Journal {
         Journal {
             name,
             file,
-            room: Room::new(name.kind, bytes),
+            is_on_ring: name.kind == Kind::Flushed || dirs.are_several(),
+            room: Room::new(dir, name.kind, dirs.open[dir].journal_bytes),
             frame: FrameBuilder::default(),
             extents: Vec::new(),
             waiting: Vec::new(),
@@ -117,7 +122,9 @@ impl Journal {
     /// If a failed log holds the oldest pin, queues all failed logs for a new copy of their
     /// records. If they have too many, the journal fills up and the other logs do without it.
     fn carry_failed_logs(&mut self, cx: &mut Context<'_>) {
-        let failed = |slot| cx.logs.get(slot).filter(|it| it.partition.log.is_failed());
+        let dir = self.room.dir;
+        let failed =
+            |slot| cx.logs.get(slot).filter(|it| it.dir == dir && it.partition.log.is_failed());
         if self.room.oldest().and_then(failed).is_none() || !self.group.carried.is_empty() {
             return;
         }
@@ -173,7 +180,7 @@ impl Journal {
         self.end_frame(cx);
         self.last_write = Some((now, self.room.head - head));
         self.room.pace(cx.logs, self.room.head - head);
-        cx.disk.scheduler.note_write(now);
+        cx.disk.dirs[self.room.dir].scheduler.note_write(now);
         if self.group.in_flight == 0 {
             self.end_group(cx);
         }
@@ -192,7 +199,7 @@ impl Journal {
             return cx.logs.touch(slot);
         }
         if usage.last_pin.is_none() {
-            cx.disk.fences.note_entries(hosted.of);
+            cx.disk.dirs[self.room.dir].fences.note_entries(hosted.of);
         }
         if log.is_failed() {
             usage.last_pin = None;
@@ -240,7 +247,10 @@ impl Journal {
         let (Name { salt, kind, .. }, size) = (self.name, self.frame.size());
         let at = self.room.head % self.room.size;
         let mut end = at + size as u64;
-        if end > at.next_multiple_of(BLOCK_BYTES) {
+        // Only the last frame of a group is not full. Zeros behind it overlap no write in flight.
+        let is_last = size + ENTRY_HEADER_BYTES < FRAME_BYTES_MAX;
+        let may_pad = is_last || kind == Kind::Flushed || !self.is_on_ring;
+        if may_pad && end > at.next_multiple_of(BLOCK_BYTES) {
             // The kernel would have to read a page that is not cached and is only partly written.
             end = end.next_multiple_of(BLOCK_BYTES);
         }
@@ -250,16 +260,16 @@ impl Journal {
         }
         if kind == Kind::Flushed && end > self.file_bytes {
             // A flush is slower when the file has grown, so it grows by the largest possible write.
-            // Only the last frame of a group is not full, so its zeros overlap no write in flight.
-            if end - at < FRAME_BYTES_MAX as u64 {
+            if is_last {
                 end = (at + CHUNK_BYTES_MAX as u64).min(self.room.size).max(end);
             }
             self.file_bytes = end;
         }
         let (sequence, needed_from) = (self.room.head, self.room.tail());
-        let header = FrameHeader { sequence, needed_from, era: cx.disk.fences.era };
+        let header =
+            FrameHeader { sequence, needed_from, era: cx.disk.dirs[self.room.dir].fences.era };
         let bytes = self.frame.finish(salt, header, (end - at) as usize - size);
-        if kind == Kind::Cached {
+        if !self.is_on_ring {
             let begun = cx.counters.disk_begun(DiskKindOf::Journal, cx.core.read_clock());
             let result = self.file.write_at(at, bytes);
             cx.counters.disk_ended(
@@ -274,7 +284,7 @@ impl Journal {
             let mut chunk = chunk.ok_or(Setback::Shortage)?;
             chunk.append(bytes);
             let token = self.begin_operation(cx, DiskKindOf::Journal);
-            cx.core.write(&self.file, at, chunk.write(0..chunk.len()), token);
+            cx.core.write(&self.file, at, chunk.into(), token);
         }
         self.room.head += kind.span(size);
         Ok(())
@@ -283,11 +293,11 @@ impl Journal {
     fn begin_operation(&mut self, cx: &mut Context<'_>, kind: DiskKindOf) -> u64 {
         self.group.in_flight += 1;
         let begun = cx.counters.disk_begun(kind, cx.core.now());
-        let ticket = cx.disk.scheduler.begin(begun.at, Class::Commit, 0);
-        cx.disk.in_flight.insert(DiskWork::Journal(begun, ticket)).to_u64()
+        let ticket = cx.disk.dirs[self.room.dir].scheduler.begin(begun.at, Class::Commit, 0);
+        cx.disk.in_flight.insert(DiskWork::Journal(self.name.kind, begun, ticket)).to_u64()
     }
 
-    /// An operation of the group has ended. The flush follows the last write.
+    /// An operation of the group has ended. In the flushed journal, a flush follows the last write.
     pub fn disk_done(&mut self, cx: &mut Context<'_>, kind: DiskKindOf, result: io::Result<()>) {
         self.group.in_flight -= 1;
         if let Err(error) = result {
@@ -296,7 +306,8 @@ impl Journal {
         if self.group.in_flight > 0 {
             return;
         }
-        if kind == DiskKindOf::Flush || self.group.setback.is_some() {
+        let is_complete = kind == DiskKindOf::Flush || self.name.kind == Kind::Cached;
+        if is_complete || self.group.setback.is_some() {
             return self.end_group(cx);
         }
         let token = self.begin_operation(cx, DiskKindOf::Flush);
@@ -326,7 +337,8 @@ impl Journal {
                 if !std::mem::replace(&mut self.has_failed, true) {
                     let what =
                         "a journal cannot be written, so producers are slower: check the disk";
-                    tracing::error!(shard = self.name.shard, kind = kind.name(), %error, "{what}");
+                    let (dir, shard) = (&cx.shared.dirs.open[self.room.dir].path, self.name.shard);
+                    tracing::error!(dir, shard, kind = kind.name(), %error, "{what}");
                 }
                 ERROR_PAUSE
             }

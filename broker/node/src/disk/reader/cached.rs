@@ -67,7 +67,8 @@ impl DiskReader {
         else {
             return;
         };
-        let is_idle = cx.disk.scheduler.is_free(cx.core.now(), Class::Read);
+        let is_idle =
+            cx.disk.dirs[cx.logs.dir_of(read.slot)].scheduler.is_free(cx.core.now(), Class::Read);
         if !is_idle || !may_read_ahead(cx) || cx.world.stopping {
             return;
         }

@@ -16,7 +16,7 @@ struct Bench {
 
 impl Bench {
     fn new() -> Bench {
-        Bench { queue: Scheduler::default(), volume: VolumeLoad::default(), now: Instant::now() }
+        Bench { queue: Scheduler::new(0), volume: VolumeLoad::default(), now: Instant::now() }
     }
 
     fn push(&mut self, class: Class) {

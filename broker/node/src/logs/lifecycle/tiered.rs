@@ -9,12 +9,12 @@ use std::sync::Arc;
 use ringlog_metadata::image::RESOURCE_TOPIC;
 use ringlog_metadata::{Delta, TopicPartition, tiering};
 use ringlog_partition::topics::Place;
+use ringlog_shard::Queue;
 use ringlog_storage::RecoveryHint;
 use ringlog_wire::ErrorCode;
 
 use super::Lifecycle;
 use crate::context::Context;
-use crate::disk::blocking::BlockingDisk;
 use crate::logs::table::Hosted;
 use crate::message::Completion;
 use crate::offline::Cause;
@@ -32,10 +32,14 @@ impl Lifecycle {
     pub(super) fn withhold(
         &mut self,
         cx: &mut Context<'_>,
+        dir: usize,
         of: TopicPartition,
         hint: RecoveryHint,
     ) {
-        self.closed.withhold(of, hint);
+        if self.moves.decided(of).is_none() {
+            self.moves.abandon(cx, of);
+        }
+        self.closed[dir].withhold(of, hint);
         self.outages.went_offline(cx, of, Cause::Tiered, &"Ringlog cannot read remote segments");
         cx.world.set_place(of, Place::Failed);
     }
@@ -52,23 +56,19 @@ impl Lifecycle {
             let is_given_up = tiering::is_given_up(&delta.new, name);
             for (index, &place) in (0..).zip(&topic.places) {
                 let of = TopicPartition { topic: topic.name.id, index };
+                let Some(dir) = cx.shared.dirs.dir_of(of) else { continue };
                 match place {
                     Place::Leader(slot) | Place::Follower(slot) if is_withheld => {
                         let Some(hosted) = cx.logs.get_mut(slot) else { continue };
                         let hint = hosted.report_offsets().1.lower_to(i64::MAX);
-                        self.drop_log(
-                            cx,
-                            &topic.name,
-                            index,
-                            place,
-                            ErrorCode::NotLeaderOrFollower,
-                        );
-                        self.withhold(cx, of, hint);
+                        let code = ErrorCode::NotLeaderOrFollower;
+                        self.drop_log(cx, (dir, of), &topic.name, place, code);
+                        self.withhold(cx, dir, of, hint);
                     }
                     Place::Leader(_) | Place::Follower(_) if is_switched => self.apply_role(cx, of),
-                    Place::Failed if is_given_up && self.closed.release(of) => {
+                    Place::Failed if is_given_up && self.closed[dir].release(of) => {
                         cx.world.set_place(of, Place::Opening);
-                        self.open_next(cx);
+                        self.open_next(cx, dir);
                     }
                     _ => {}
                 }
@@ -78,13 +78,13 @@ impl Lifecycle {
 
     /// Closes the log of a withheld replica as a clean stop does. Nothing of it is in flight.
     pub(super) fn close_withheld(cx: &mut Context<'_>, hosted: Hosted) {
-        let (of, log) = (hosted.of, hosted.partition.log);
-        let mut disk = BlockingDisk(cx.shared.data.clone());
-        cx.spawn(move || Completion::LogClosed(of, log.close(&mut disk)));
+        let (dir, of, log) = (hosted.dir, hosted.of, hosted.partition.log);
+        let mut disk = cx.shared.dirs.open[dir].blocking();
+        cx.spawn(dir, Queue::Ordered, move || Completion::LogClosed(dir, of, log.close(&mut disk)));
     }
 
     /// The log of a withheld replica is closed.
-    pub fn log_closed(&mut self, of: TopicPartition, is_clean: bool) {
-        self.closed.end_closing(of, is_clean);
+    pub fn log_closed(&mut self, dir: usize, of: TopicPartition, is_clean: bool) {
+        self.closed[dir].end_closing(of, is_clean);
     }
 }

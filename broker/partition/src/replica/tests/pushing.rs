@@ -123,7 +123,7 @@ fn a_follower_cannot_confirm_what_it_was_not_sent() {
 fn a_reopened_leader_appends_what_it_had_pushed_and_nothing_else() {
     let mut leading = Leading::new(&[true]);
     leading.push();
-    let before = leading.benches.remove(0).partition.into_leader().expect("it led");
+    let before = leading.benches.remove(0).partition.into_parts().1.expect("it led");
     let Bench { mut memory, mut partition, .. } =
         Bench::open(SimDisk::new(1), Durability::Written, 0);
     assert!(partition.restore_pushed(0, &mut SimMemory::new(0), &before, 3).is_err());

@@ -222,7 +222,7 @@ fn offsets_that_a_reopened_leader_has_lost_are_confirmed_again() {
     // The new leader's own write of that record fails.
     let reopened = Bench::open(SimDisk::new(1), Durability::Written, 0);
     let failed = std::mem::replace(&mut cluster.nodes[1], reopened);
-    cluster.nodes[1].partition.resume(failed.partition.into_leader().expect("it led"));
+    cluster.nodes[1].partition.resume(failed.partition.into_parts().1.expect("it led"));
     cluster.set_isr(&[1, 2]);
     cluster.produce(Acks::All);
     assert_eq!(cluster.high_watermarks()[1], 0, "only the leader has the new record");

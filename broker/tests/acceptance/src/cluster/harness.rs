@@ -122,8 +122,8 @@ pub struct Options {
     pub apache_settings: Vec<&'static str>,
     /// The release to format the cluster for, such as `3.3-IV3`. `None` means the newest.
     pub release: Option<&'static str>,
-    /// Each Apache broker has a second log directory beside its data directory.
-    pub has_two_log_dirs: bool,
+    /// The number of log directories that each broker has beside its data directory.
+    pub further_log_dirs: usize,
     /// Each broker has a network namespace and a file system of its own.
     pub is_sandboxed: bool,
     /// The combined Ringlog nodes of a sandbox reach each other by [`sandbox::name`]. Clients
@@ -308,7 +308,7 @@ impl<'a> Cluster<'a> {
         let mut command = self.options.s3.map_or(Vec::new(), s3::command_prefix);
         command.push(program.display().to_string());
         command.extend(flags.split(' ').map(String::from));
-        command.extend(["--data-dir".into(), self.data(id).display().to_string()]);
+        command.extend(["--data-dir".into(), self.log_dirs(id).join(",")]);
         command.extend(self.settings(id).into_iter().flat_map(|it| ["--set".into(), it]));
         command
     }
@@ -351,10 +351,6 @@ impl<'a> Cluster<'a> {
             listeners.push(format!("CONTROLLER://{}", self.controller_address(id)));
         }
         let is_dynamic = matches!(self.quorum, Quorum::Ringlog | Quorum::Combined);
-        let mut log_dirs = vec![self.data(id)];
-        if is_broker && self.options.has_two_log_dirs {
-            log_dirs.push(self.disk(id).join("second"));
-        }
         let mut settings = self.settings(id);
         settings.extend([
             format!("process.roles={}", roles.join(",")),
@@ -366,7 +362,7 @@ impl<'a> Cluster<'a> {
                 }
                 false => format!("controller.quorum.voters={}", self.voters()),
             },
-            format!("log.dirs={}", comma_separated(log_dirs.iter().map(|it| it.display()))),
+            format!("log.dirs={}", self.log_dirs(id).join(",")),
         ]);
         settings.extend(
             APACHE_SETTINGS
@@ -532,6 +528,13 @@ impl Cluster<'_> {
     /// A node's data directory.
     pub fn data(&self, id: u8) -> PathBuf {
         self.disk(id).join("data")
+    }
+
+    /// The paths of a node's log directories. The first is its data directory.
+    pub fn log_dirs(&self, id: u8) -> Vec<String> {
+        let count = if id < FIRST_CONTROLLER { self.options.further_log_dirs } else { 0 };
+        let further = (1..=count).map(|number| self.disk(id).join(format!("further-{number}")));
+        [self.data(id)].into_iter().chain(further).map(|it| it.display().to_string()).collect()
     }
 
     /// The network and the disks of a cluster with [`Options::is_sandboxed`].

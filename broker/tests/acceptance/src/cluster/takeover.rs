@@ -18,14 +18,17 @@ const RINGLOG_ID: u8 = 2;
 pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "takeover";
     let apache_settings = vec![LONGER_RETENTION];
-    let options = Options { apache_settings, has_two_log_dirs: true, ..Options::default() };
+    let options = Options { apache_settings, further_log_dirs: 1, ..Options::default() };
     let mut cluster = Cluster::start(place, &Topology::of(&[Kind::Kafka]), options)?;
     cluster.create_topic("spread", "--partitions 4 --replication-factor 1")?;
     cluster.stop_broker(APACHE_ID)?;
     let command = without_retention(cluster.ringlog_command(APACHE_ID));
     expect_refusal("unknown retention", &command, "--config server.properties", promises)?;
-    let command = cluster.ringlog_command(APACHE_ID);
-    expect_refusal("one of two log.dirs", &command, "one of several log.dirs", promises)?;
+    let mut command = cluster.ringlog_command(APACHE_ID);
+    let dirs = cluster.log_dirs(APACHE_ID);
+    let both = command.iter_mut().find(|word| **word == dirs.join(","));
+    both.expect("it names its directories").clone_from(&dirs[0]);
+    expect_refusal("one of two log.dirs", &command, "all log.dirs that the broker had", promises)?;
     // Kafka does not start if it finds a partition in both of its directories.
     cluster.start_broker(APACHE_ID, Kind::Kafka)?;
 

@@ -20,6 +20,7 @@ pub const FEATURES: &str = "org.apache.kafka.tools.FeatureCommand";
 pub const GROUPS: &str = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand";
 /// This one is ours, in `broker/tests/clients/kafka-cli`.
 pub const IMAGE: &str = "MetadataImageDump";
+pub const LOG_DIRS: &str = "org.apache.kafka.tools.LogDirsCommand";
 pub const OFFSETS: &str = "org.apache.kafka.tools.GetOffsetShell";
 pub const QUORUM: &str = "org.apache.kafka.tools.MetadataQuorumCommand";
 pub const REASSIGN: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";

@@ -39,6 +39,14 @@ fn complete_reassignment(partition: &mut PartitionRecord) {
     }
 }
 
+/// The directory of a replica whose broker has not chosen one yet.
+const UNASSIGNED: Uuid = Uuid(1u128.to_be_bytes());
+
+/// What is recorded for a new replica on a broker that has these directories.
+pub(super) fn first_directory(log_dirs: &[Uuid]) -> Option<Uuid> {
+    if log_dirs.len() > 1 { Some(UNASSIGNED) } else { log_dirs.first().copied() }
+}
+
 impl Controller {
     fn partition(&self, topic: Uuid, index: i32) -> Result<PartitionRecord, ErrorCode> {
         let topic = self.topics.get(&topic).ok_or(ErrorCode::UnknownTopicId)?;
@@ -49,7 +57,10 @@ impl Controller {
         let Some(at) = partition.replicas.iter().position(|it| *it == id) else { return false };
         let broker = &self.brokers[&id];
         broker.is_active()
-            && partition.directories.get(at).is_none_or(|it| broker.record.log_dirs.contains(it))
+            && partition
+                .directories
+                .get(at)
+                .is_none_or(|it| *it == UNASSIGNED || broker.record.log_dirs.contains(it))
     }
 
     /// Keeps the leader if it may lead, and otherwise elects one that has all committed records.
@@ -225,7 +236,7 @@ impl Controller {
             partition.removing_replicas = vec![self.random.pick(&partition.replicas)];
             partition.adding_replicas = vec![id];
             partition.replicas.push(id);
-            partition.directories.extend(&spare.record.log_dirs);
+            partition.directories.extend(first_directory(&spare.record.log_dirs));
             self.change(partition, None);
         }
     }

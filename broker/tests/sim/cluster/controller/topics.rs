@@ -13,6 +13,7 @@ use ringlog_wire::api::delete_topics::{
 use ringlog_wire::records::{ConfigRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
 use ringlog_wire::{ErrorCode, Uuid};
 
+use super::partitions::first_directory;
 use super::{Controller, MIN_ISR, REPLICAS, Topic};
 
 impl Controller {
@@ -34,12 +35,12 @@ impl Controller {
 
     /// Adds a partition to a topic, with the first of `replicas` as its leader.
     pub fn add_partition(&mut self, topic_id: Uuid, replicas: Vec<i32>) {
-        let directory = |id| self.brokers[id].record.log_dirs.clone();
+        let directory = |id| first_directory(&self.brokers[id].record.log_dirs);
         let partition = PartitionRecord {
             partition_id: self.topics[&topic_id].partitions.len() as i32,
             topic_id,
             isr: replicas.iter().copied().filter(|id| self.brokers[id].is_active()).collect(),
-            directories: replicas.iter().flat_map(directory).collect(),
+            directories: replicas.iter().filter_map(directory).collect(),
             leader: replicas[0],
             leader_epoch: 0,
             partition_epoch: 0,

@@ -1,0 +1,526 @@
+//! Moves logs between the broker's log directories (KIP-113).
+//!
+//! A log stays in service while helper threads [copy](LogCopy) its segments. When the copy has
+//! nearly caught up, the log is closed, the rest is copied, and the copy is opened in its place.
+//! Clients get NOT_LEADER_OR_FOLLOWER for that moment, and retry. [`MoveNames`] shows the steps on
+//! the two disks.
+//!
+//! Invariants:
+//! - The renaming of the log's directory decides a move. Before that, any failure leaves the log
+//!   where it is. After that, the move is only ever completed.
+//! - The target's checkpoint files have the log's offsets, and its journals have a fence for the
+//!   log, before the move is decided.
+//! - A copy belongs to one opening of its log. It begins anew after a truncation or a failure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringlog_metadata::TopicPartition;
+use ringlog_metadata::cluster::directories::move_rate;
+use ringlog_partition::datadir::homes::{Future, Home};
+use ringlog_partition::datadir::several::MoveNames;
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+use ringlog_shard::Queue;
+use ringlog_storage::{CopyError, Disk, DiskError, DiskErrorKind, Log, LogCopy, Stored};
+use ringlog_wire::ErrorCode;
+
+use super::{Lifecycle, REOPEN_AFTER_MS, fence, take_out};
+use crate::cluster::handle::MembershipMessage;
+use crate::context::{Context, random_uuid};
+use crate::disk::blocking::disk_error;
+use crate::disk::log_dirs::{LogDirs, Visit};
+use crate::event::Event;
+use crate::memory::LogMemory;
+use crate::message::{AfterCheckpoint, Completion, Message, MoveJob, Route};
+use crate::offline::Cause;
+
+/// The most bytes that one step copies. The log is closed when its copy lacks less than a step.
+const STEP_BYTES_MAX: u64 = 4 << 20;
+/// The fewest bytes of a step, however low the throttle is.
+const STEP_BYTES_MIN: u64 = 16 << 10;
+/// How many steps a shard runs at a time. The other moves wait, so that some end early.
+const STEPS_MAX: usize = 2;
+/// How soon a throttled shard looks again whether it may copy.
+const THROTTLE_POLL: Duration = Duration::from_millis(20);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// The log is in service, and no job runs.
+    Idle,
+    /// The log is in service, and a job copies some of it.
+    Copying,
+    /// The log is in service until it has no operation in flight.
+    Draining,
+    /// The log is out of service. It waits for the target's checkpoints, or else has their result.
+    Saving(Option<bool>),
+    /// A job closes the log, and completes the copy.
+    Switching,
+    /// The copy is the log now, but has not been opened yet.
+    Decided,
+    /// The log could not be flushed, or it is unknown whether the move is decided. The next start
+    /// finds that out, so everything stays as it is.
+    Stuck,
+}
+
+impl Stage {
+    fn is_switching(self) -> bool {
+        matches!(self, Stage::Saving(_) | Stage::Switching | Stage::Decided)
+    }
+}
+
+struct Move {
+    route: Route,
+    slot: Key,
+    copy: LogCopy,
+    stage: Stage,
+    /// Present while a helper of one directory works, or is about to work, in the other one.
+    visit: Option<Visit>,
+    /// Whether the log can be recovered if its closing fails. That is not so if consumers have read
+    /// records that are only in memory.
+    may_reopen: bool,
+}
+
+/// The moves of one shard.
+#[derive(Default)]
+pub(super) struct Moves {
+    /// The replicas that are not in the directory that was asked for them.
+    wanted: BTreeSet<TopicPartition>,
+    /// The number of requests that `wanted` reflects.
+    requests_seen: u64,
+    running: BTreeMap<TopicPartition, Move>,
+    throttled_until: Option<Instant>,
+}
+
+impl Moves {
+    /// Once a second: finds the new requests, and goes on with all moves.
+    pub(super) fn tick(&mut self, cx: &mut Context<'_>) {
+        let homes = cx.shared.dirs.homes();
+        if std::mem::replace(&mut self.requests_seen, homes.requests) != homes.requests {
+            let own = homes.all().filter(|(_, it)| it.shard == cx.world.shard);
+            self.wanted.extend(own.filter(|(_, it)| it.wanted != it.dir).map(|(of, _)| of));
+        }
+        drop(homes);
+        self.poll(cx);
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) {
+        self.throttled_until = None;
+        if cx.world.stopping {
+            return;
+        }
+        let wanted: Vec<_> = self.wanted.iter().copied().collect();
+        // A job on a disk that is down may never end, and must not hold up the other moves.
+        let is_working = |it: &&Move| {
+            !matches!(it.stage, Stage::Idle | Stage::Stuck) && it.route.is_up(&cx.shared.dirs)
+        };
+        let mut free_steps =
+            STEPS_MAX.saturating_sub(self.running.values().filter(is_working).count());
+        // Every move first gets its directories, by which a restart knows of it.
+        for of in &wanted {
+            free_steps -= usize::from(self.reconcile(cx, *of, free_steps > 0));
+        }
+        for of in wanted {
+            free_steps -= usize::from(free_steps > 0 && self.advance(cx, of));
+        }
+    }
+
+    /// Gives up a move that no longer fits its request or its log, and begins one that is missing.
+    /// Returns whether that has started a job.
+    fn reconcile(&mut self, cx: &mut Context<'_>, of: TopicPartition, may_begin: bool) -> bool {
+        let home = cx.shared.dirs.homes().get(of).filter(|it| it.wanted != it.dir);
+        let slot = match cx.world.place(of) {
+            Some(Place::Leader(slot) | Place::Follower(slot)) => Some(slot),
+            _ => None,
+        };
+        let slot =
+            slot.filter(|it| cx.logs.get(*it).is_some_and(|it| !it.partition.log.is_failed()));
+        match self.running.get(&of) {
+            Some(it) if it.stage.is_switching() || it.stage == Stage::Stuck => return false,
+            Some(it)
+                if slot == Some(it.slot) && home.is_some_and(|h| h.wanted == it.route.target) =>
+            {
+                return false;
+            }
+            _ => self.abandon(cx, of),
+        }
+        match (home, slot) {
+            (None, _) => _ = self.wanted.remove(&of),
+            (Some(home), Some(slot)) if may_begin => return self.begin(cx, of, home, slot),
+            _ => {}
+        }
+        false
+    }
+
+    fn begin(&mut self, cx: &mut Context<'_>, of: TopicPartition, home: Home, slot: Key) -> bool {
+        let topic = &cx.logs.get(slot).expect("it is in service").partition.topic;
+        let names = MoveNames::new(&topic.name, of.index, random_uuid());
+        let names = names.expect("a request for a topic with so long a name is refused");
+        let route = Route { of, source: home.dir, target: home.wanted, names };
+        if !route.is_up(&cx.shared.dirs) {
+            return false;
+        }
+        let MoveNames { live, discarded, .. } = &route.names;
+        let copy = LogCopy::new(live.into(), discarded.into());
+        cx.shared
+            .dirs
+            .homes()
+            .set_future(of, Some(Future { dir: route.target, ..Future::default() }));
+        start_step(cx, &route, copy.clone(), None, 0);
+        let (stage, visit, may_reopen) = (Stage::Copying, None, false);
+        self.running.insert(of, Move { route, slot, copy, stage, visit, may_reopen });
+        true
+    }
+
+    /// Takes the next step of an idle move. Returns whether it has.
+    fn advance(&mut self, cx: &mut Context<'_>, of: TopicPartition) -> bool {
+        let (dirs, now_ms) = (&cx.shared.dirs, cx.core.steady_ms());
+        let is_ready = |it: &&mut Move| it.stage == Stage::Idle && it.route.is_up(dirs);
+        let Some(it) = self.running.get_mut(&of).filter(is_ready) else { return false };
+        let rate = move_rate(cx.world.config_sources());
+        if rate.is_some_and(|rate| dirs.move_throttle.is_exceeded(now_ms, rate)) {
+            self.throttled_until = Some(cx.core.now() + THROTTLE_POLL);
+            return false;
+        }
+        let hosted = cx.logs.get_mut(it.slot).expect("it was just reconciled");
+        let segments = hosted.partition.log.stored_segments();
+        let missing = hosted.partition.log.size_bytes().saturating_sub(it.copy.bytes(&segments));
+        if missing >= dirs.open[it.route.target].space.available() {
+            let route = it.route.clone();
+            self.cancel(cx, &route, &"the target has too little free space");
+            return false;
+        }
+        let step_bytes =
+            rate.map_or(u64::MAX, |rate| rate as u64 / 4).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
+        let is_last = it.copy.is_nearly_complete(&segments, step_bytes);
+        it.visit = dirs.open[if is_last { it.route.target } else { it.route.source }].visit();
+        if it.visit.is_none() {
+            self.throttled_until = Some(cx.core.now() + THROTTLE_POLL);
+            return false;
+        }
+        if let Some(rate) = rate {
+            dirs.move_throttle.record(now_ms, missing.min(step_bytes) as usize, rate);
+        }
+        if is_last {
+            (it.stage, hosted.is_switching) = (Stage::Draining, true);
+            cx.logs.touch(it.slot);
+            return true;
+        }
+        it.stage = Stage::Copying;
+        start_step(cx, &it.route, it.copy.clone(), it.copy.next(&segments), step_bytes);
+        true
+    }
+
+    fn copied(
+        &mut self,
+        cx: &mut Context<'_>,
+        route: &Route,
+        segment: Option<Stored>,
+        result: Result<LogCopy, CopyError>,
+    ) {
+        let Some(it) = self.running.get_mut(&route.of).filter(|it| it.route == *route) else {
+            return discard(cx, route.clone());
+        };
+        (it.stage, it.visit) = (Stage::Idle, None);
+        // Without its log, the next poll gives the move up.
+        let Some(log) = cx.logs.get(it.slot).map(|hosted| &hosted.partition.log) else { return };
+        let segments = log.stored_segments();
+        match result {
+            Ok(copy) => it.copy = copy,
+            // Retention or compaction has taken the file away, or is just replacing it.
+            Err(_) if segment.is_some_and(|it| LogCopy::is_outdated(it, &segments)) => {}
+            Err(_) if segment.is_some_and(|it| log.is_retired(it.file) || log.is_cleaning()) => {}
+            Err(error) => return self.cancel(cx, route, &error),
+        }
+        let (bytes, end_offset) = (it.copy.bytes(&segments), it.copy.end_offset);
+        let future = Future { dir: route.target, bytes, end_offset };
+        cx.shared.dirs.homes().set_future(route.of, Some(future));
+    }
+
+    /// Gives up a move that has failed, and its request.
+    fn cancel(&mut self, cx: &mut Context<'_>, route: &Route, why: &dyn Display) {
+        let (partition, to) = (&route.names.live, &cx.shared.dirs.open[route.target].path);
+        tracing::error!(partition, to, %why, "the replica cannot be moved, and stays where it is");
+        cx.counters.faults.moves_failed += 1;
+        self.abandon(cx, route.of);
+        let mut homes = cx.shared.dirs.homes();
+        if homes.get(route.of).is_some_and(|home| home.wanted == route.target) {
+            homes.request(route.of, route.source);
+        }
+    }
+
+    /// Ends a move, and has what it leaves removed. A decided move may only end once its log is
+    /// open or deleted.
+    pub(super) fn abandon(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
+        let Some(Move { route, slot, stage, .. }) = self.running.remove(&of) else { return };
+        cx.shared.dirs.homes().set_future(of, None);
+        if let Some(hosted) = cx.logs.get_mut(slot) {
+            hosted.is_switching = false;
+            cx.logs.touch(slot);
+        }
+        // A job that is running does that when it has ended.
+        if !matches!(stage, Stage::Copying | Stage::Switching) {
+            discard(cx, route);
+        }
+    }
+
+    /// Starts the job that closes a log, completes its copy and decides its move.
+    pub(super) fn switch(
+        &mut self,
+        cx: &mut Context<'_>,
+        of: TopicPartition,
+        mut log: Log<LogMemory>,
+    ) {
+        let it = self.running.get_mut(&of).expect("a log that is dropped leaves the queue");
+        let is_saved =
+            std::mem::replace(&mut it.stage, Stage::Switching) == Stage::Saving(Some(true));
+        let (route, mut copy, dirs) =
+            (it.route.clone(), it.copy.clone(), Arc::clone(&cx.shared.dirs));
+        let may_reopen = it.may_reopen;
+        let fence = fence(cx, route.target, of, route.names.live.clone(), 0);
+        cx.spawn(route.source, Queue::Unordered, move || {
+            let source = &dirs.open[route.source];
+            let (segments, mut disk) = (log.segments_when_closed(), source.blocking());
+            source.space.release_if_short();
+            let closed = log.try_close(&mut disk);
+            // A failed flush is never repeated.
+            let may_reopen = may_reopen && !log.failure().is_some_and(|it| it.is_flush());
+            let result = closed.map_err(|error| (error, may_reopen)).and_then(|()| {
+                let mut target = dirs.open[route.target].blocking();
+                let decided = match is_saved && fence().is_ok() {
+                    true => copy.finish((&mut disk, &mut target), &segments),
+                    false => Err(DiskError::new(DiskErrorKind::Io).into()),
+                };
+                let decided =
+                    decided.and_then(|()| Ok(route.decide(&dirs).map_err(|it| disk_error(&it))?));
+                // A rename can take effect and still report an error.
+                if decided.is_err() {
+                    disk.size(route.names.live.as_ref()).map_err(|error| (error, false))?;
+                }
+                Ok(decided)
+            });
+            Completion::Move(Box::new(MoveJob::Switched(route, result)))
+        });
+    }
+
+    /// The move whose copy has to be given the log's name before the log is opened, if any.
+    pub(super) fn decided(&self, of: TopicPartition) -> Option<Route> {
+        self.running.get(&of).filter(|it| it.stage == Stage::Decided).map(|it| it.route.clone())
+    }
+
+    /// A log has been opened. That completes its move, if one was decided.
+    pub(super) fn opened(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
+        let Some(Route { target, names, .. }) = self.decided(of) else { return };
+        tracing::info!(
+            partition = names.live,
+            to = cx.shared.dirs.open[target].path,
+            "moved a replica"
+        );
+        self.abandon(cx, of);
+        // The next move may begin at once.
+        self.throttled_until = Some(cx.core.now());
+    }
+}
+
+impl Lifecycle {
+    /// When [`Lifecycle::resume_moves`] has something to do.
+    pub fn moves_deadline(&self) -> Option<Instant> {
+        self.moves.throttled_until
+    }
+
+    /// Whether a log is out of service for its move. A stop waits for that, to close it cleanly.
+    pub fn is_switching(&self) -> bool {
+        self.moves.running.values().any(|it| it.stage.is_switching())
+    }
+
+    /// Goes on with the moves that the throttle has held back.
+    pub fn resume_moves(&mut self, cx: &mut Context<'_>) {
+        if self.moves.throttled_until.is_some_and(|until| until <= cx.core.now()) {
+            self.moves.poll(cx);
+        }
+    }
+
+    /// Takes a drained log out of service, and saves its offsets in the directory that gets it.
+    pub(super) fn begin_switch(&mut self, cx: &mut Context<'_>, slot: Key) {
+        cx.emit(Event::Resigned(slot));
+        let Some(mut hosted) = take_out(cx, slot, ErrorCode::NotLeaderOrFollower) else { return };
+        let (of, end) = hosted.report_offsets();
+        let it = self.moves.running.get_mut(&of).expect("only a move drains a log");
+        (it.stage, it.may_reopen) =
+            (Stage::Saving(None), !hosted.partition.has_exposed_unwritten());
+        self.closed[hosted.dir].switch(of, hosted.partition);
+        cx.post(0, Message::RecoveryPoints(vec![(of, end)]));
+        cx.post(0, Message::SaveCheckpoints(it.route.target, AfterCheckpoint::Move(slot)));
+    }
+
+    /// Takes the result of the checkpoint write for which the log that had `slot` has waited. If
+    /// that has failed, the log is closed and opened again where it is.
+    pub fn move_prepared(&mut self, cx: &mut Context<'_>, slot: Key, is_saved: bool) {
+        let waits = |it: &&mut Move| it.slot == slot && it.stage == Stage::Saving(None);
+        let Some(it) = self.moves.running.values_mut().find(waits) else { return };
+        it.stage = Stage::Saving(Some(is_saved));
+        let Route { of, source, .. } = it.route;
+        self.checkpoints_saved(cx, source, of, is_saved);
+    }
+
+    /// Keeps the logs from waiting for a target that is down. A stop does not wait for any target.
+    pub(super) fn leave_failed_targets(&mut self, cx: &mut Context<'_>) {
+        let is_down = |it: &&Move| cx.shared.dirs.open[it.route.target].is_down();
+        let affected = self.moves.running.values().filter(|it| cx.world.stopping || is_down(it));
+        let affected: Vec<_> = affected.map(|it| (it.route.of, it.slot, it.stage)).collect();
+        for (of, slot, stage) in affected {
+            match stage {
+                Stage::Draining => self.moves.abandon(cx, of),
+                Stage::Saving(None) => self.move_prepared(cx, slot, false),
+                // The job cannot be taken back, so another broker has to lead.
+                Stage::Switching if !cx.world.stopping => {
+                    self.outages.went_offline(cx, of, Cause::Io, &"the target of its move hangs");
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Whether a log has left its service for a move, and has not been closed yet.
+    pub fn has_unclosed_logs(&self) -> bool {
+        self.moves
+            .running
+            .values()
+            .any(|it| matches!(it.stage, Stage::Saving(_) | Stage::Switching))
+    }
+
+    /// A job of a move has ended.
+    pub fn move_job_done(&mut self, cx: &mut Context<'_>, job: MoveJob) {
+        match job {
+            MoveJob::Copied(route, segment, result) => {
+                self.moves.copied(cx, &route, segment, result)
+            }
+            MoveJob::Switched(route, result) => self.switched(cx, route, result),
+            MoveJob::Discarded => return,
+        }
+        self.moves.poll(cx);
+    }
+
+    fn switched(
+        &mut self,
+        cx: &mut Context<'_>,
+        route: Route,
+        result: Result<Result<(), CopyError>, (DiskError, bool)>,
+    ) {
+        let Route { of, source, target, .. } = route;
+        self.end_attempt(cx, source, of);
+        let Some(it) = self.moves.running.get_mut(&of).filter(|it| it.route == route) else {
+            // The replica has left this node meanwhile.
+            self.closed[source].forget(of);
+            return discard(cx, route);
+        };
+        (it.stage, it.visit) = (Stage::Idle, None);
+        match result {
+            Ok(Ok(())) => {
+                it.stage = Stage::Decided;
+                let both = self.closed.get_disjoint_mut([source, target]);
+                let [from, to] = both.expect("a move has two directories");
+                from.switched(of, Some(to));
+                cx.shared.dirs.homes().moved(of, target);
+                cx.shared.cluster.post(MembershipMessage::Moved(of));
+                self.open_next(cx, target);
+            }
+            Ok(Err(error)) => {
+                self.moves.cancel(cx, &route, &error);
+                self.closed[source].switched(of, None);
+                self.open_next(cx, source);
+            }
+            Err((error, true)) => {
+                self.moves.cancel(cx, &route, &error);
+                self.outages.went_offline(cx, of, Cause::of_error(error), &error);
+                let retry_ms = cx.core.steady_ms() + REOPEN_AFTER_MS;
+                self.closed[source].fail(of, Default::default(), Some(retry_ms));
+                cx.world.set_place(of, Place::Failed);
+            }
+            Err((error, false)) => {
+                it.stage = Stage::Stuck;
+                cx.counters.faults.moves_failed += 1;
+                self.outages.went_offline(cx, of, Cause::FlushFailed, &error);
+                self.closed[source].fail(of, Default::default(), None);
+                cx.world.set_place(of, Place::Failed);
+            }
+        }
+    }
+}
+
+/// Starts a job that copies from `segment`. Without a segment, it makes the move's directories.
+fn start_step(
+    cx: &mut Context<'_>,
+    route: &Route,
+    mut copy: LogCopy,
+    segment: Option<Stored>,
+    bytes: u64,
+) {
+    let (route, dirs) = (route.clone(), Arc::clone(&cx.shared.dirs));
+    cx.spawn(route.target, Queue::Unordered, move || {
+        let [mut source, mut target] =
+            [route.source, route.target].map(|it| dirs.open[it].blocking());
+        let result = match segment {
+            Some(segment) => copy.step((&mut source, &mut target), segment, bytes),
+            None => route.prepare(&dirs).map_err(|error| disk_error(&error).into()),
+        };
+        Completion::Move(Box::new(MoveJob::Copied(route, segment, result.map(|()| copy))))
+    });
+}
+
+/// Has the directories removed that a move leaves: the copy of one that was given up, and the old
+/// log of one that was decided.
+fn discard(cx: &mut Context<'_>, route: Route) {
+    let dirs = Arc::clone(&cx.shared.dirs);
+    cx.spawn(route.target, Queue::Ordered, move || {
+        let (names, target) = (&route.names, &dirs.open[route.target]);
+        target.deleted.remove(&names.future, names.given_up(random_uuid()));
+        target.deleted.sweep(names.discarded.clone());
+        dirs.open[route.source].deleted.sweep(names.discarded.clone());
+        Completion::Move(Box::new(MoveJob::Discarded))
+    });
+}
+
+/// The steps on the disks, which all block. [`MoveNames`] numbers them.
+impl Route {
+    fn is_up(&self, dirs: &LogDirs) -> bool {
+        !dirs.open[self.source].is_down() && dirs.open[self.target].takes_logs()
+    }
+
+    /// Step 1.
+    fn prepare(&self, dirs: &LogDirs) -> io::Result<()> {
+        let target = &dirs.open[self.target];
+        target.check_mounted()?;
+        target.data.create_dir(&self.names.future)?;
+        target.data.create_dir(&self.names.discarded)?;
+        target.data.sync_dir("")
+    }
+
+    /// The end of step 2, and step 3.
+    fn decide(&self, dirs: &LogDirs) -> io::Result<()> {
+        let (source, target) = (&dirs.open[self.source], &dirs.open[self.target]);
+        let MoveNames { live, future, discarded } = &self.names;
+        target.deleted.free_name(live)?;
+        if target.data.exists(live)? {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        target.data.rename(discarded, future)?;
+        target.data.sync_dir("")?;
+        source.space.with_reserve(|| source.data.rename(live, discarded))
+    }
+
+    /// Step 4. It may be repeated.
+    pub(super) fn promote(&self, dirs: &LogDirs) -> io::Result<()> {
+        let (target, MoveNames { live, future, .. }) = (&dirs.open[self.target].data, &self.names);
+        if target.exists(future)? {
+            // Otherwise a power loss could leave two logs.
+            dirs.open[self.source].data.sync_dir("")?;
+            target.rename(future, live)?;
+        }
+        target.size(live)?;
+        target.sync_dir("")
+    }
+}

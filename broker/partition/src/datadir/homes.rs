@@ -1,0 +1,165 @@
+//! Which log directory has each replica of this broker, and where it is to be moved (KIP-113).
+//!
+//! Directories are named by their positions among those that the broker has opened.
+
+use std::collections::BTreeMap;
+
+use ringlog_metadata::TopicPartition;
+use ringlog_wire::Uuid;
+
+/// Where one replica is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Home {
+    /// The directory that has the log.
+    pub dir: usize,
+    /// The shard that owns the log.
+    pub shard: usize,
+    /// The directory in which the operator wants the log. Usually it is `dir`.
+    pub wanted: usize,
+    /// The copy that is being made.
+    pub future: Option<Future>,
+}
+
+/// The copy of a log that is being moved. Kafka calls it a future replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Future {
+    /// The directory that gets the copy.
+    pub dir: usize,
+    /// The bytes that were copied.
+    pub bytes: u64,
+    /// The offset up to which the log is copied.
+    pub end_offset: i64,
+}
+
+impl Home {
+    /// Whether the checkpoint files of a directory need the replica's offsets. During a move, both
+    /// directories do, because either may have the log after a crash.
+    pub fn concerns(&self, dir: usize) -> bool {
+        self.dir == dir || self.future.is_some_and(|future| future.dir == dir)
+    }
+}
+
+/// The homes of all replicas.
+#[derive(Debug)]
+pub struct Homes {
+    homes: BTreeMap<TopicPartition, Home>,
+    /// The number of logs, by directory and by shard.
+    counts: Vec<Vec<usize>>,
+    /// The directories that were asked for before their replicas came to this broker.
+    preferred: BTreeMap<TopicPartition, usize>,
+    /// Counts the changes of [`Home::wanted`], so that a shard need not look for moves otherwise.
+    pub requests: u64,
+}
+
+impl Homes {
+    /// An empty table.
+    pub fn new(dirs: usize, shards: usize) -> Homes {
+        let (homes, preferred) = Default::default();
+        Homes { homes, counts: vec![vec![0; shards]; dirs], preferred, requests: 0 }
+    }
+
+    /// Where a replica is, unless it has no directory.
+    pub fn get(&self, of: TopicPartition) -> Option<Home> {
+        self.homes.get(&of).copied()
+    }
+
+    /// All replicas that have a directory.
+    pub fn all(&self) -> impl Iterator<Item = (TopicPartition, Home)> {
+        self.homes.iter().map(|(of, home)| (*of, *home))
+    }
+
+    /// The number of logs in a directory.
+    pub fn count(&self, dir: usize) -> usize {
+        self.counts[dir].iter().sum()
+    }
+
+    /// Records a replica that has no entry.
+    pub fn insert(&mut self, of: TopicPartition, dir: usize, shard: usize) {
+        self.counts[dir][shard] += 1;
+        let earlier = self.homes.insert(of, Home { dir, shard, wanted: dir, future: None });
+        assert!(earlier.is_none(), "a replica has one home");
+    }
+
+    /// Gives a new replica one of the `candidates`, if there are any. As in Kafka, that is the one
+    /// that was asked for, or the one with the fewest logs. Of those, it is the one that the
+    /// replica's shard uses least, so that every shard uses every disk.
+    pub fn choose(
+        &mut self,
+        of: TopicPartition,
+        shard: usize,
+        candidates: &[usize],
+    ) -> Option<usize> {
+        let preferred = self.preferred.get(&of).copied();
+        let rank =
+            |&dir: &usize| (preferred != Some(dir), self.count(dir), self.counts[dir][shard]);
+        let dir = candidates.iter().copied().min_by_key(rank)?;
+        self.preferred.remove(&of);
+        self.insert(of, dir, shard);
+        Some(dir)
+    }
+
+    /// Forgets a replica that has left this broker, and returns where it was.
+    pub fn remove(&mut self, of: TopicPartition) -> Option<Home> {
+        let home = self.homes.remove(&of)?;
+        self.counts[home.dir][home.shard] -= 1;
+        Some(home)
+    }
+
+    /// Forgets the directories that were asked for a deleted topic.
+    pub fn forget_topic(&mut self, topic: Uuid) {
+        self.preferred.retain(|of, _| of.topic != topic);
+    }
+
+    /// Asks for a replica to be in `dir`. Naming its present directory cancels a move. A replica
+    /// that is not here yet will be created there.
+    pub fn request(&mut self, of: TopicPartition, dir: usize) {
+        match self.homes.get_mut(&of) {
+            Some(home) => home.wanted = dir,
+            None => _ = self.preferred.insert(of, dir),
+        }
+        self.requests += 1;
+    }
+
+    /// Records the state of a replica's copy.
+    pub fn set_future(&mut self, of: TopicPartition, future: Option<Future>) {
+        if let Some(home) = self.homes.get_mut(&of) {
+            home.future = future;
+        }
+    }
+
+    /// A replica's copy in `dir` has become its log.
+    pub fn moved(&mut self, of: TopicPartition, dir: usize) {
+        if let Some(Home { shard, wanted, .. }) = self.remove(of) {
+            self.insert(of, dir, shard);
+            self.request(of, wanted);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn partition(index: i32) -> TopicPartition {
+        TopicPartition { topic: Uuid::ZERO, index }
+    }
+
+    #[test]
+    fn every_shard_uses_every_directory() {
+        let mut homes = Homes::new(2, 2);
+        for index in 0..40 {
+            homes.choose(partition(index), index as usize % 2, &[0, 1]);
+        }
+        assert_eq!(homes.counts, [[10, 10], [10, 10]]);
+    }
+
+    #[test]
+    fn a_directory_that_was_asked_for_is_chosen_only_if_it_is_a_candidate() {
+        let mut homes = Homes::new(3, 1);
+        (0..3).for_each(|index| homes.request(partition(index), 2));
+        assert_eq!(homes.choose(partition(0), 0, &[0, 1, 2]), Some(2));
+        assert_eq!(homes.choose(partition(1), 0, &[]), None);
+        assert_eq!(homes.choose(partition(1), 0, &[0, 1, 2]), Some(2));
+        assert_eq!(homes.choose(partition(2), 0, &[1]), Some(1));
+    }
+}

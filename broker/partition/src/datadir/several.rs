@@ -1,0 +1,127 @@
+//! The start of a broker that has several log directories (KIP-858): which of them are absent, and
+//! which copy of a replica counts after a move.
+//!
+//! An empty directory may be a new disk, or the mount point of a disk that is not mounted. To tell
+//! the two apart, each directory has a [list](Listed) of all of them.
+//!
+//! Invariants:
+//! - While a listed directory is absent, no replica that is missing at the start is created anew,
+//!   and no `-delete` directory is removed: it may be the only copy after an interrupted move.
+//! - A copy replaces its log only if the log's directory was renamed for that very copy.
+
+use std::collections::BTreeMap;
+
+use ringlog_storage::checkpoint::MetaProperties;
+use ringlog_storage::checkpoint::meta::META_PROPERTIES;
+use ringlog_wire::Uuid;
+
+use super::stop::{DELETE_SUFFIX, FUTURE_SUFFIX, NAME_BYTES_MAX, delete_dir};
+use super::{Identity, Step};
+
+/// The private file that lists the directories of a broker that has several.
+pub const DIRECTORIES: &str = "ringlog.directories";
+
+/// One line of [`DIRECTORIES`]. The first line is the directory that has the broker's metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// The `directory.id`.
+    pub id: Uuid,
+    /// Where the directory was seen last.
+    pub path: String,
+}
+
+impl Listed {
+    /// Parses the file.
+    ///
+    /// # Errors
+    /// The line that is malformed.
+    pub fn parse(bytes: &[u8]) -> Result<Vec<Listed>, String> {
+        let parse = |line: &str| {
+            let (id, path) = line.split_once(' ')?;
+            Some(Listed { id: id.parse().ok()?, path: path.into() })
+        };
+        let or_error = |line| parse(line).ok_or_else(|| format!("malformed line {line:?}"));
+        String::from_utf8_lossy(bytes).lines().map(or_error).collect()
+    }
+
+    /// The step that stores the list. A broker with one directory needs none.
+    pub fn step(list: &[Listed]) -> Step {
+        let lines =
+            list.iter().map(|Listed { id, path }| format!("{id} {}\n", path.replace('\n', " ")));
+        match list {
+            [] | [_] => Step::Remove(DIRECTORIES.into()),
+            _ => Step::Replace(DIRECTORIES.into(), lines.collect::<String>().into_bytes()),
+        }
+    }
+}
+
+/// The step that formats an empty directory which only holds logs.
+pub fn further_format_step(node_id: i32, identity: Identity) -> Step {
+    let (cluster_id, directory_id) = (identity.cluster_id, Some(identity.directory.to_string()));
+    let meta = MetaProperties { cluster_id, node_id, directory_id, others: BTreeMap::new() };
+    Step::Replace(META_PROPERTIES.into(), meta.render().into_bytes())
+}
+
+/// The directories of one move. A crash between any two of its steps leaves one complete log.
+///
+/// ```text
+///                                 source              target
+/// 1. the move begins              topic-0             future (empty), discarded (filling)
+/// 2. the closed log is copied     topic-0             future (complete)
+/// 3. the move is decided          discarded           future
+/// 4. the log is opened            discarded           topic-0
+/// 5. the old log is removed                           topic-0
+/// ```
+///
+/// The unfinished copy has a name that every start removes, also Apache Kafka's. The empty
+/// directory beside it makes Ringlog begin the move again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MoveNames {
+    /// `topic-0`.
+    pub live: String,
+    /// `topic-0.<id>-future`.
+    pub future: String,
+    /// `topic-0.<id>-delete`.
+    pub discarded: String,
+}
+
+impl MoveNames {
+    /// The names for a move with a random `id`, or `None` if the topic's name is too long for them.
+    pub fn new(topic: &str, partition: i32, id: Uuid) -> Option<MoveNames> {
+        let live = format!("{topic}-{partition}");
+        let future = format!("{live}.{:032x}{FUTURE_SUFFIX}", u128::from_be_bytes(id.0));
+        let discarded = delete_dir(topic, partition, id);
+        (future.len() <= NAME_BYTES_MAX).then_some(MoveNames { live, future, discarded })
+    }
+
+    /// A name with which the directory `future` can be removed. It is neither that of the
+    /// unfinished copy, nor could a start take it for the log that another copy has replaced.
+    pub fn given_up(&self, id: Uuid) -> String {
+        format!("{}.{:032x}{DELETE_SUFFIX}", self.live, u128::from_be_bytes(id.0))
+    }
+
+    /// The names that belong to the directory `future`.
+    pub fn of_future(future: &str) -> Option<MoveNames> {
+        let stem = future.strip_suffix(FUTURE_SUFFIX)?;
+        let (live, discarded) = (stem.rsplit_once('.')?.0.into(), format!("{stem}{DELETE_SUFFIX}"));
+        Some(MoveNames { live, future: future.into(), discarded })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_list_and_the_names_are_read_as_they_were_written() {
+        let id = Uuid([7; 16]);
+        let list = ["/a", "/with space"].map(|path| Listed { id, path: path.into() });
+        let Step::Replace(_, bytes) = Listed::step(&list) else { panic!("two need a list") };
+        assert_eq!(Listed::parse(&bytes).unwrap(), list);
+        assert!(Listed::parse(b"/a\n").is_err());
+
+        let names = MoveNames::new("a.b-c", 3, id).unwrap();
+        assert_eq!(MoveNames::of_future(&names.future), Some(names));
+        assert_eq!(MoveNames::new(&"x".repeat(214), 0, id), None);
+    }
+}

@@ -1,0 +1,236 @@
+//! At a start, leaves one copy of each replica: it completes the moves between log directories that
+//! were decided, and gives up the others. [`MoveNames`] shows what a crash can leave.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+
+use ringlog_metadata::{Image, TopicPartition};
+use ringlog_node::{LogDir, random_uuid};
+use ringlog_partition::datadir::several::{Listed, MoveNames};
+use ringlog_partition::datadir::{self, Found, Step};
+use ringlog_shard::fs::DataDir;
+use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
+use ringlog_wire::Uuid;
+
+use super::inspect::list;
+use super::steps::run_steps;
+
+/// What a log directory has.
+pub(super) struct Listing {
+    pub found: Found,
+    /// The topic of each partition's directory that says which it is.
+    pub ids: BTreeMap<String, Uuid>,
+}
+
+impl Listing {
+    pub fn read(data: &DataDir) -> Result<Listing, String> {
+        let entries = list(data).map_err(|error| error.to_string())?;
+        let found = Found::sort(&entries).map_err(|refusal| refusal.to_string())?;
+        Ok(Listing { ids: topic_ids(data, &found)?, found })
+    }
+
+    fn has_log(&self, name: &str) -> bool {
+        self.found.partitions.iter().any(|(dir, ..)| dir == name)
+    }
+}
+
+/// What each directory says of its topic. One that cannot be read is not one that says nothing: its
+/// partition would begin anew beside it.
+fn topic_ids(data: &DataDir, found: &Found) -> Result<BTreeMap<String, Uuid>, String> {
+    let mut ids = BTreeMap::new();
+    for (dir, _, _) in found.partitions.iter().chain(&found.futures) {
+        let path = Path::new(dir).join(PARTITION_METADATA);
+        let bytes = match data.read_file(&path) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            Err(error) => return Err(format!("{}: {error}", path.display())),
+        };
+        if let Ok(metadata) = PartitionMetadata::parse(&bytes) {
+            ids.extend(metadata.topic_id.parse().ok().map(|id: Uuid| (dir.clone(), id)));
+        }
+    }
+    Ok(ids)
+}
+
+/// What has become of the moves.
+#[derive(Default)]
+pub(super) struct Settled {
+    /// The moves that begin again, each with its target.
+    pub resumed: Vec<(TopicPartition, usize)>,
+    /// The replicas of which there is only a copy, which may be incomplete. They stay offline.
+    pub unproven: BTreeSet<String>,
+}
+
+fn rename(dir: &LogDir, from: &str, to: &str) -> Result<(), String> {
+    let renamed = run_steps(&dir.data, &[Step::Rename(from.into(), to.into())]);
+    renamed.map_err(|error| format!("{}/{error}", dir.path))
+}
+
+/// Settles the copies in all `dirs`, and updates their `listings`.
+///
+/// # Errors
+/// A disk fails, or a replica has two logs and nothing tells which one counts.
+pub(super) fn settle(
+    dirs: &[LogDir],
+    listings: &mut [Listing],
+    image: &Image,
+    node_id: i32,
+) -> Result<Settled, String> {
+    let mut settled = Settled::default();
+    (0..dirs.len()).try_for_each(|target| complete_decided(dirs, listings, target))?;
+    for (target, dir) in dirs.iter().enumerate() {
+        for (future, topic, index) in std::mem::take(&mut listings[target].found.futures) {
+            let names = MoveNames::of_future(&future).expect("it has such a name");
+            let of = image.topic_named(&topic).map(|it| TopicPartition { topic: it.id, index });
+            let own = of.filter(|of| recorded_dir(image, *of, node_id).is_some());
+            let id = listings[target].ids.remove(&future);
+            let has_log = listings.iter().any(|it| it.has_log(&names.live));
+            if has_log || dir.data.list(&future).map_err(|it| format!("{future}: {it}"))?.is_empty()
+            {
+                let given_up = names.given_up(random_uuid());
+                rename(dir, &future, &given_up)?;
+                listings[target].found.deleted.push(given_up);
+                settled.resumed.extend(own.filter(|_| has_log).map(|of| (of, target)));
+            } else if own.is_some_and(|of| id.is_none_or(|id| id == of.topic)) {
+                let what = "a replica stays offline, because only a copy of it was found, which \
+                            may be incomplete. To use the copy, give it the replica's name and \
+                            restart";
+                tracing::error!(partition = names.live, copy = future, dir = dir.path, "{what}");
+                settled.unproven.insert(names.live);
+            } else {
+                rename(dir, &future, &datadir::stray_dir(&topic, index, random_uuid()))?;
+            }
+        }
+    }
+    set_duplicates_aside(dirs, listings, image, node_id).map(|()| settled)
+}
+
+/// Gives the copies in `target` their logs' names, if those logs were renamed for them.
+fn complete_decided(
+    dirs: &[LogDir],
+    listings: &mut [Listing],
+    target: usize,
+) -> Result<(), String> {
+    for (future, topic, index) in listings[target].found.futures.clone() {
+        let MoveNames { live, discarded, .. } =
+            MoveNames::of_future(&future).expect("it has such a name");
+        let has_old_log =
+            |at: &usize| *at != target && listings[*at].found.deleted.contains(&discarded);
+        let Some(source) = (0..dirs.len()).find(has_old_log) else { continue };
+        let listing = &mut listings[target];
+        let Some(&id) = listing.ids.get(&future).filter(|_| !listing.has_log(&live)) else {
+            continue;
+        };
+        // Otherwise a power loss could leave two logs.
+        dirs[source]
+            .data
+            .sync_dir("")
+            .map_err(|error| format!("{}: {error}", dirs[source].path))?;
+        rename(&dirs[target], &future, &live)?;
+        tracing::info!(partition = live, to = dirs[target].path, "completed the move of a replica");
+        listing.ids.remove(&future);
+        listing.ids.insert(live.clone(), id);
+        listing.found.futures.retain(|(name, ..)| *name != future);
+        listing.found.partitions.push((live, topic, index));
+    }
+    Ok(())
+}
+
+/// The directory in which the metadata has this broker's replica, if it has one.
+pub(super) fn recorded_dir(image: &Image, of: TopicPartition, node_id: i32) -> Option<Uuid> {
+    let partition = image.partition(of.topic, of.index)?;
+    partition.replicas.iter().position(|id| *id == node_id).map(|at| partition.directories[at])
+}
+
+/// Of several logs of one replica, keeps the one that the metadata names. A disk that was absent
+/// can bring an outdated log back, and a crash of Apache Kafka during a move can leave one.
+fn set_duplicates_aside(
+    dirs: &[LogDir],
+    listings: &mut [Listing],
+    image: &Image,
+    node_id: i32,
+) -> Result<(), String> {
+    let mut logs = BTreeMap::<_, Vec<_>>::new();
+    for (at, Listing { found, ids }) in listings.iter().enumerate().filter(|_| dirs.len() > 1) {
+        for (name, topic, index) in &found.partitions {
+            let of = ids.get(name).map(|id| TopicPartition { topic: *id, index: *index });
+            if let Some(recorded) = of.and_then(|of| recorded_dir(image, of, node_id)) {
+                logs.entry((name.clone(), topic.clone(), *index, recorded)).or_default().push(at);
+            }
+        }
+    }
+    for ((name, topic, index, recorded), places) in logs.into_iter().filter(|it| it.1.len() > 1) {
+        if places.iter().all(|at| dirs[*at].id != recorded) {
+            let paths: Vec<_> = places.iter().map(|at| dirs[*at].path.as_str()).collect();
+            return Err(format!(
+                "{name} is in {}, and the metadata does not say which log counts. Compare them \
+                 with `ringlog log verify`, and add -stray to the name of the outdated one",
+                paths.join(" and in ")
+            ));
+        }
+        for at in places.into_iter().filter(|at| dirs[*at].id != recorded) {
+            let what = "the metadata has this replica in another directory: renaming it to *-stray";
+            tracing::warn!(partition = name, dir = dirs[at].path, "{what}");
+            rename(&dirs[at], &name, &datadir::stray_dir(&topic, index, random_uuid()))?;
+            listings[at].found.partitions.retain(|(other, ..)| *other != name);
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no log was found for a replica that the metadata has in a `missing` directory. Such
+/// a log may be the result of a move, or an outdated one on a disk that has returned.
+pub(super) fn check_absent(
+    dirs: &[LogDir],
+    listings: &[Listing],
+    missing: &[Listed],
+    image: &Image,
+    node_id: i32,
+) -> Result<(), String> {
+    for (dir, Listing { found, ids }) in dirs.iter().zip(listings) {
+        for (name, _, index) in &found.partitions {
+            let of = ids.get(name).map(|id| TopicPartition { topic: *id, index: *index });
+            let recorded = of.and_then(|of| recorded_dir(image, of, node_id));
+            if let Some(Listed { id, path }) = missing.iter().find(|it| Some(it.id) == recorded) {
+                return Err(format!(
+                    "{name} is in {}, but the metadata has it in {path}, which is absent and may \
+                     have newer records. Bring it back, or give it up with --lost-dirs {id}",
+                    dir.path
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// After a directory was given up, keeps the `-delete` directories of the replicas that have no
+/// log. One of them may be a complete log that a copy on the lost disk was to replace.
+pub(super) fn keep_replaced_logs(
+    dirs: &[LogDir],
+    listings: &mut [Listing],
+    image: &Image,
+    node_id: i32,
+) -> Result<(), String> {
+    for (at, dir) in dirs.iter().enumerate() {
+        for name in listings[at].found.deleted.clone() {
+            let live = name.rsplit_once('.').map_or("", |(live, _)| live);
+            let replica = live.rsplit_once('-').and_then(|(topic, index)| {
+                let of = TopicPartition {
+                    topic: image.topic_named(topic)?.id,
+                    index: index.parse().ok()?,
+                };
+                recorded_dir(image, of, node_id).map(|_| (topic, of.index))
+            });
+            let Some((topic, index)) = replica else { continue };
+            if !listings.iter().any(|it| it.has_log(live)) {
+                let kept = datadir::stray_dir(topic, index, random_uuid());
+                let what = "a replica begins empty, but an earlier log of it was found and is kept";
+                tracing::error!(partition = live, kept, dir = dir.path, "{what}");
+                rename(dir, &name, &kept)?;
+                listings[at].found.deleted.retain(|it| *it != name);
+            }
+        }
+    }
+    Ok(())
+}

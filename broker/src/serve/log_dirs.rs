@@ -1,0 +1,339 @@
+//! Inspects and takes a broker's further log directories, beside the one that has its metadata.
+//!
+//! A directory that cannot be read, or whose disk is not mounted, is *absent*. The broker starts
+//! without it. A directory that is readable and not this broker's stops the start, before anything
+//! is changed. [`ringlog_partition::datadir::several`] has the rules.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use ringlog_config::{Config, absolute};
+use ringlog_metadata::ids;
+use ringlog_node::{AbsentDir, BlockingDisk, random_uuid};
+use ringlog_partition::datadir::several::{DIRECTORIES, Listed, MoveNames};
+use ringlog_partition::datadir::{self, DataDirError, Found, Kind, Root};
+use ringlog_shard::fs::{DataDir, Lock};
+use ringlog_storage::journal::Files;
+use ringlog_wire::Uuid;
+
+use super::copies::Listing;
+use super::inspect::{Contents, list, parse_root, read, read_root_files};
+
+/// A further log directory that can be used.
+pub(super) struct Further {
+    /// Its position in `log.dirs`.
+    pub disk: usize,
+    pub data: DataDir,
+    /// Its id, which is new if it has to be formatted.
+    pub id: Uuid,
+    /// `None` if it has to be formatted.
+    pub root: Option<Root>,
+    pub found: Found,
+    pub lock: Option<Arc<Lock>>,
+}
+
+/// What a start knows about the further log directories.
+#[derive(Default)]
+pub(super) struct FurtherDirs {
+    pub usable: Vec<Further>,
+    /// The directories of `log.dirs` that are absent.
+    pub absent: Vec<AbsentDir>,
+    /// All directories of the last start, if there were several.
+    pub listed: Vec<Listed>,
+    /// Those of them that were not found, and were not declared lost.
+    pub missing: Vec<Listed>,
+}
+
+/// Why a directory cannot be used.
+enum Trouble {
+    /// The operating system reports an error.
+    Unreadable(String),
+    /// It has files, but is not formatted. They may lie in the mount point of its disk.
+    Foreign(DataDirError),
+    Refused(String),
+}
+
+fn name(path: &Path) -> String {
+    absolute(path).display().to_string()
+}
+
+fn refusal(path: &Path, why: impl std::fmt::Display) -> String {
+    format!("the log directory {}: {why}", path.display())
+}
+
+impl FurtherDirs {
+    /// Reads all directories without changing them. `first` is the one that has the metadata.
+    ///
+    /// # Errors
+    /// Why the broker must not start.
+    pub fn inspect(
+        config: &Config,
+        first: &DataDir,
+        contents: Option<&Contents>,
+    ) -> Result<FurtherDirs, String> {
+        let (mut dirs, mut troubled) = (FurtherDirs::default(), Vec::new());
+        if !config.is_broker && contents.is_none() {
+            check_no_metadata_elsewhere(config)?;
+        }
+        let paths = config.log_dirs.iter().enumerate().filter(|_| config.is_broker);
+        for (disk, path) in paths.filter(|(_, path)| **path != config.data_dir) {
+            match inspect_one(config, disk, path) {
+                Ok(further) => dirs.usable.push(further),
+                Err(Trouble::Refused(why)) => return Err(refusal(path, why)),
+                Err(trouble) => troubled.push((path, trouble)),
+            }
+        }
+        dirs.read_list(config, first, contents)?;
+        for (path, trouble) in troubled {
+            match trouble {
+                Trouble::Unreadable(why) => dirs.note_absent(path, &why),
+                Trouble::Foreign(why) if !dirs.is_missing(path) => return Err(refusal(path, why)),
+                _ => dirs.note_absent(path, NOT_MOUNTED),
+            }
+        }
+        for further in std::mem::take(&mut dirs.usable) {
+            match further.root.is_none() && dirs.is_missing(further.data.root()) {
+                true => dirs.note_absent(further.data.root(), NOT_MOUNTED),
+                false => dirs.usable.push(further),
+            }
+        }
+        dirs.check_given_up(config)?;
+        dirs.check_first(config, contents)?;
+        dirs.check_identities(config, first, contents)?;
+        Ok(dirs)
+    }
+
+    fn read_list(
+        &mut self,
+        config: &Config,
+        first: &DataDir,
+        contents: Option<&Contents>,
+    ) -> Result<(), String> {
+        for data in [first].into_iter().chain(self.usable.iter().map(|it| &it.data)) {
+            let in_dir = |why| refusal(data.root(), why);
+            if let Some(bytes) = read(data, DIRECTORIES).map_err(in_dir)? {
+                let damaged = |why| DataDirError::Damaged { file: DIRECTORIES, why }.to_string();
+                self.listed = Listed::parse(&bytes).map_err(damaged).map_err(in_dir)?;
+                break;
+            }
+        }
+        let is_found = |id: Uuid| {
+            contents.is_some_and(|it| it.root.directory == id)
+                || self.usable.iter().any(|it| it.id == id)
+        };
+        let is_missing = |it: &&Listed| !is_found(it.id) && !config.lost_dirs.contains(&it.id);
+        self.missing = self.listed.iter().filter(is_missing).cloned().collect();
+        Ok(())
+    }
+
+    fn is_missing(&self, path: &Path) -> bool {
+        self.missing.iter().any(|it| it.path == name(path))
+    }
+
+    fn note_absent(&mut self, path: &Path, why: &str) {
+        let id = self.missing.iter().find(|it| it.path == name(path)).map(|it| it.id);
+        self.absent.push(absent(name(path), why, id));
+    }
+
+    /// Checks that no directory which the operator has given up is still in the way.
+    fn check_given_up(&self, config: &Config) -> Result<(), String> {
+        let mut lost = self.listed.iter().filter(|it| config.lost_dirs.contains(&it.id));
+        let why =
+            "it is given up, and cannot be used. Replace its disk, or take it out of log.dirs";
+        match lost.find(|lost| self.absent.iter().any(|it| it.path == lost.path)) {
+            Some(lost) => Err(refusal(lost.path.as_ref(), why)),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that the directory for the metadata is the one that had it before.
+    fn check_first(&self, config: &Config, contents: Option<&Contents>) -> Result<(), String> {
+        let own = contents.map(|it| it.root.directory);
+        let is_used = self.usable.iter().any(|it| it.root.is_some());
+        let why = match self.listed.first() {
+            _ if own.is_none() && is_used && (self.listed.is_empty() || config.is_own_quorum()) => {
+                "it is empty, but other log directories are in use, so it should have this node's \
+                 metadata. Mount its disk, or correct metadata.log.dir"
+                    .into()
+            }
+            Some(Listed { id, path }) if own != Some(*id) && !config.lost_dirs.contains(id) => {
+                format!(
+                    "this node's metadata was in {path}. Mount that disk, or name its directory in \
+                 metadata.log.dir. If it is lost for good, and the cluster has other controllers, \
+                 start with --lost-dirs {id}"
+                )
+            }
+            _ if config.log_dirs.contains(&config.data_dir) || !config.is_broker => return Ok(()),
+            _ if contents.is_some_and(|it| !it.found.partitions.is_empty()) => {
+                "it has replicas, so it has to be one of log.dirs".into()
+            }
+            _ if self.usable.is_empty() => "none of log.dirs can be used".into(),
+            _ => return Ok(()),
+        };
+        Err(format!("--data-dir {}: {why}. Nothing was touched.", config.data_dir.display()))
+    }
+
+    /// Checks that the directories are different ones, and belong together.
+    fn check_identities(
+        &self,
+        config: &Config,
+        first: &DataDir,
+        contents: Option<&Contents>,
+    ) -> Result<(), String> {
+        let cluster_id = contents.map(|it| &it.root.cluster_id).or(config.cluster_id.as_ref());
+        let cluster_id = cluster_id.or(self.cluster_id());
+        let mut seen = vec![(first, contents.map(|it| it.root.directory))];
+        for Further { data, id, root, .. } in &self.usable {
+            let twin = seen.iter().find(|(it, other)| it.is_same_as(data) || *other == Some(*id));
+            let why = match (twin, root.as_ref().map(|it| &it.cluster_id)) {
+                (Some((twin, _)), _) => format!("it is {}, or a copy of it", twin.root().display()),
+                (_, Some(own)) if Some(own) != cluster_id => format!("it belongs to cluster {own}"),
+                _ => {
+                    seen.push((data, Some(*id)));
+                    continue;
+                }
+            };
+            return Err(refusal(data.root(), why + ". Nothing was touched."));
+        }
+        // Only Apache Kafka can know whether a copy that it has left is complete.
+        let all = || {
+            contents.map(|it| &it.found).into_iter().chain(self.usable.iter().map(|it| &it.found))
+        };
+        let has_log = |future: &str| {
+            let live = MoveNames::of_future(future).map(|names| names.live);
+            all().flat_map(|it| &it.partitions).any(|(name, ..)| Some(name) == live.as_ref())
+        };
+        match all().flat_map(|it| &it.futures).find(|(name, ..)| !has_log(name)) {
+            Some((name, ..))
+                if self.listed.is_empty() || contents.is_some_and(|it| it.is_takeover) =>
+            {
+                Err(DataDirError::UnfinishedMove { name: name.clone() }.to_string())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The cluster to which the formatted directories belong.
+    pub fn cluster_id(&self) -> Option<&String> {
+        self.usable.iter().find_map(|it| Some(&it.root.as_ref()?.cluster_id))
+    }
+
+    /// Locks the directories. One that cannot be written is absent from now on.
+    ///
+    /// # Errors
+    /// Another broker has one of them, or no log directory is left.
+    pub fn lock(&mut self, config: &Config) -> Result<(), String> {
+        for mut further in std::mem::take(&mut self.usable) {
+            match try_writing(&further.data).and_then(|()| further.data.lock(datadir::LOCK)) {
+                Ok(None) => return Err(refusal(further.data.root(), LOCKED)),
+                Ok(lock) => {
+                    further.lock = lock.map(Arc::new);
+                    self.usable.push(further);
+                }
+                Err(error) => {
+                    let path = name(further.data.root());
+                    let listed = further.root.map(|_| Listed { id: further.id, path });
+                    self.missing.extend(listed);
+                    self.note_absent(
+                        further.data.root(),
+                        &format!("it cannot be written ({error})"),
+                    );
+                }
+            }
+        }
+        self.check_given_up(config)?;
+        let has_none = self.usable.is_empty() && !config.log_dirs.contains(&config.data_dir);
+        match self.absent.first().filter(|_| has_none) {
+            Some(AbsentDir { path, problem }) => Err(refusal(path.as_ref(), problem)),
+            None => Ok(()),
+        }
+    }
+
+    /// The ids of the usable log directories, in the order of `log.dirs`.
+    pub fn ids(&self, config: &Config, first: Uuid) -> Vec<Uuid> {
+        let id = |(disk, path): (usize, &std::path::PathBuf)| match *path == config.data_dir {
+            true => Some(first),
+            false => self.usable.iter().find(|it| it.disk == disk).map(|it| it.id),
+        };
+        config.log_dirs.iter().enumerate().filter_map(id).collect()
+    }
+
+    /// The broker epoch of the last stop, if that was clean in every directory.
+    pub fn clean_epoch(&self, config: &Config, first: Option<&Root>) -> Option<i64> {
+        let first =
+            config.log_dirs.contains(&config.data_dir).then(|| first.and_then(|it| it.clean));
+        let further = self.usable.iter().filter_map(|it| Some(it.root.as_ref()?.clean));
+        let epochs: Vec<_> = first.into_iter().chain(further).collect();
+        epochs
+            .first()
+            .copied()
+            .flatten()
+            .filter(|it| epochs.iter().all(|other| *other == Some(*it)))
+    }
+}
+
+/// Keeps a controller from beginning anew in `metadata.log.dir`, while its log is in `log.dirs`.
+fn check_no_metadata_elsewhere(config: &Config) -> Result<(), String> {
+    let has_metadata = |path| DataDir::create(path).and_then(|it| it.exists(datadir::METADATA_DIR));
+    let mut others = config.log_dirs.iter().filter(|path| **path != config.data_dir);
+    match others.find(|path| has_metadata(*path).unwrap_or(false)) {
+        Some(path) => Err(refusal(path, HAS_METADATA)),
+        None => Ok(()),
+    }
+}
+
+pub(super) const LOCKED: &str =
+    "another broker has it locked; stop that broker or use another directory";
+const HAS_METADATA: &str = "it has this node's metadata, so put it first in log.dirs, or name it \
+    in metadata.log.dir. Nothing was touched.";
+const NOT_MOUNTED: &str = "it has lost its files, or its disk is not mounted";
+
+/// Describes an absent directory, which had this `id` if that is known.
+pub(super) fn absent(path: String, why: &str, id: Option<Uuid>) -> AbsentDir {
+    let give_up = id.map(|id| format!(". If it is lost for good, start with --lost-dirs {id}"));
+    let problem =
+        format!("{why}. Bring it back, and restart the broker{}", give_up.unwrap_or_default());
+    AbsentDir { path, problem }
+}
+
+fn inspect_one(config: &Config, disk: usize, path: &Path) -> Result<Further, Trouble> {
+    let unreadable = |error| Trouble::Unreadable(format!("it cannot be read ({error})"));
+    let data = DataDir::create(path).map_err(unreadable)?;
+    let entries = list(&data).map_err(unreadable)?;
+    let (root, found) = match datadir::classify_further(&entries).map_err(Trouble::Foreign)? {
+        Kind::Blank => (None, Found::default()),
+        Kind::Ours => {
+            let files = read_root_files(&data).map_err(Trouble::Unreadable)?;
+            let root = parse_root(config, &files).map_err(Trouble::Refused)?;
+            let own = [datadir::METADATA_DIR, datadir::RINGLOG_PROPERTIES];
+            if entries.iter().any(|entry| own.contains(&entry.name.as_str())) {
+                return Err(Trouble::Refused(HAS_METADATA.into()));
+            }
+            let found = Found::sort(&entries).map_err(|it| Trouble::Refused(it.to_string()))?;
+            // Later in the start, an error of this disk would stop the whole broker.
+            Listing::read(&data).map_err(Trouble::Unreadable)?;
+            let journals = Files::find(&mut BlockingDisk(data.clone()));
+            journals.map_err(|error| Trouble::Unreadable(error.to_string()))?;
+            super::journals::find(&data).map_err(Trouble::Refused)?;
+            (Some(root), found)
+        }
+    };
+    let id =
+        root.as_ref().map_or_else(|| ids::draw(&mut random_uuid, |_| false), |it| it.directory);
+    Ok(Further { disk, data, id, root, found, lock: None })
+}
+
+/// Finds a disk that fails, by a write that changes nothing. A full disk is no failure.
+fn try_writing(data: &DataDir) -> std::io::Result<()> {
+    if data.size(datadir::RESERVE).is_ok_and(|bytes| bytes > 0) {
+        use std::io::ErrorKind::{QuotaExceeded, StorageFull};
+        let written = data.write_at(datadir::RESERVE, 0, &[0]);
+        match written.and_then(|()| data.sync_file(datadir::RESERVE)) {
+            Err(error) if !matches!(error.kind(), QuotaExceeded | StorageFull) => {
+                return Err(error);
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,478 @@
+//! Opens the log of every replica at a start, in whichever log directory it is.
+//!
+//! First the moves that a crash has interrupted are [settled](super::copies). Then each directory
+//! finishes its deletions and replays its journals. A replica that is in none of them is created,
+//! unless it may be in a directory that is absent.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use ringlog_config::{Config, Io, absolute};
+use ringlog_metadata::placement::Placement;
+use ringlog_metadata::topic_config::ConfigSources;
+use ringlog_metadata::{Image, TopicPartition, ids};
+use ringlog_node::{
+    DeletedDirs, DiskSpace, Growth, LogDir, LogDirs, OpenedLog, carry_out, random_uuid,
+};
+use ringlog_partition::datadir::homes::Homes;
+use ringlog_partition::datadir::several::{self, DIRECTORIES, Listed};
+use ringlog_partition::datadir::{
+    self, Identity, LivePartition, PRODUCER_HISTORIES, PartitionEnd, Root, Step,
+};
+use ringlog_shard::fs::{DataDir, Lock, Volume};
+use ringlog_shard::probe::{self, Level};
+use ringlog_storage::producer::{ProducerHistory, history};
+use ringlog_storage::{Log, LookBack, OpenError, RecoveryHint};
+use ringlog_wire::Uuid;
+
+use super::copies::{self, Listing};
+use super::inspect::{self, read_root};
+use super::journals::{self, Replayed};
+use super::log_dirs::{Further, FurtherDirs, absent};
+use super::progress::{CountingDisk, Progress};
+use super::steps::run_steps;
+
+/// Logs that are opened at a time, where there are no more shards than that. After a crash each of
+/// them flushes a few files, and its thread mostly waits for the disk.
+const OPENING_THREADS_MIN: usize = 8;
+
+/// Bytes of all logs together that are read once more at a start for what the snapshots of their
+/// producers leave out: a second or two. A clean stop leaves a file that says it.
+const LOOK_BACK_BYTES_MAX: u64 = 1 << 30;
+
+/// By topic and partition.
+type Histories = HashMap<(Uuid, i32), ProducerHistory>;
+
+/// A formatted directory that the broker has locked.
+pub(super) struct Locked {
+    pub data: DataDir,
+    pub root: Root,
+    pub volume: Arc<Volume>,
+    pub space: Arc<DiskSpace>,
+    pub lock: Arc<Lock>,
+}
+
+/// The logs with which the shards begin.
+pub(super) struct Opened {
+    pub dirs: LogDirs,
+    /// By shard.
+    pub logs: Vec<Vec<OpenedLog>>,
+    /// What the checkpoint files say now.
+    pub ends: Vec<(TopicPartition, PartitionEnd)>,
+    /// Whether the logs have all records that the broker is known to have had.
+    pub is_intact: bool,
+}
+
+/// A log directory whose journals have been replayed.
+struct Recovered {
+    root: Root,
+    histories: Histories,
+    replayed: Replayed,
+    /// The topic of each partition's directory that was found.
+    ids: BTreeMap<String, Uuid>,
+    /// The replicas that are here, and those that are not, which do not `exist`.
+    live: Vec<LivePartition>,
+}
+
+fn in_dir<E: std::fmt::Display>(dir: &LogDir) -> impl Fn(E) -> String {
+    |error| format!("{}: {error}", dir.path)
+}
+
+fn partition_of(live: &LivePartition) -> TopicPartition {
+    TopicPartition { topic: live.topic_id, index: live.partition }
+}
+
+/// Opens the logs that `image` gives this node. `first` is the directory that has its metadata.
+pub(super) fn open(
+    config: &mut Config,
+    (first, mut further): (Locked, FurtherDirs),
+    (image, placement): (&Image, &Placement),
+    progress: &Progress<'_>,
+) -> Result<Opened, String> {
+    let (metadata, first_id) = (first.data.clone(), first.root.directory);
+    let (open, roots) = prepare(config, first, std::mem::take(&mut further.usable), image)?;
+    let homes = Homes::new(open.len(), config.shards);
+    let mut dirs = LogDirs::new(open, std::mem::take(&mut further.absent), homes);
+    let has_absent = !dirs.absent.is_empty() || !further.missing.is_empty();
+    let listings = dirs.open.iter().map(|dir| Listing::read(&dir.data).map_err(in_dir(dir)));
+    let mut listings = listings.collect::<Result<Vec<_>, _>>()?;
+    let settled = copies::settle(&dirs.open, &mut listings, image, config.node_id)?;
+    copies::check_absent(&dirs.open, &listings, &further.missing, image, config.node_id)?;
+    let has_given_up = gives_up_directories(config, &further.listed, &dirs);
+    if has_given_up {
+        copies::keep_replaced_logs(&dirs.open, &mut listings, image, config.node_id)?;
+    }
+    let recover = |((dir, root), mut listing): ((&LogDir, Root), Listing)| {
+        if has_absent {
+            listing.found.deleted.clear();
+        }
+        recover(config, dir, root, listing, (image, &metadata)).map_err(in_dir(dir))
+    };
+    let recovered = dirs.open.iter().zip(roots).zip(listings).map(recover);
+    let mut recovered = recovered.collect::<Result<Vec<_>, _>>()?;
+
+    let shard_of = |of: TopicPartition| {
+        let topic = image.topic(of.topic).expect("only the logs of the image are opened");
+        placement.place(topic, &[], |_| false)[of.index as usize]
+    };
+    let may_create = |live: &LivePartition| !has_absent && !settled.unproven.contains(&live.dir);
+    let homeless = give_homes(config, &dirs, &mut recovered, image, shard_of, may_create);
+    let mut is_intact = !has_given_up;
+    let first = Listed { id: first_id, path: absolute(&config.data_dir).display().to_string() };
+    save_list(&mut dirs, (first, &metadata), further.missing, homeless.is_empty())?;
+    for (dir, it) in dirs.open.iter().zip(&mut recovered) {
+        is_intact &= forget_lost_logs(&dir.data, it).map_err(in_dir(dir))?;
+    }
+
+    let opened = open_logs(config, &dirs, &recovered, image, progress)?;
+    is_intact &= opened.iter().all(|log| has_all_records(log, image));
+    let mut ends = Vec::new();
+    for (at, (dir, it)) in dirs.open.iter().zip(&recovered).enumerate() {
+        let here = opened.iter().filter(|log| log.dir == Some(at));
+        ends.extend(write_recovery_points(&dir.data, &it.root, image, here).map_err(in_dir(dir))?);
+        dir.space.measure(false);
+    }
+    for (of, dir) in settled.resumed {
+        dirs.homes().request(of, dir);
+    }
+    let mut logs: Vec<Vec<_>> = (0..config.shards).map(|_| Vec::new()).collect();
+    opened.into_iter().chain(homeless).for_each(|log| logs[shard_of(log.of)].push(log));
+    Ok(Opened { dirs, logs, ends, is_intact })
+}
+
+/// Whether `--lost-dirs` names a directory that the last start had, and that is gone.
+fn gives_up_directories(config: &Config, listed: &[Listed], dirs: &LogDirs) -> bool {
+    let is_gone = |id: &&Uuid| {
+        listed.iter().any(|it| it.id == **id) && dirs.open.iter().all(|it| it.id != **id)
+    };
+    let (gone, others): (Vec<&Uuid>, Vec<&Uuid>) = config.lost_dirs.iter().partition(is_gone);
+    for id in others {
+        tracing::warn!(%id, "--lost-dirs has no effect: no directory with this id is absent");
+    }
+    !gone.is_empty()
+}
+
+/// Formats the empty directories, and removes the markers of a clean stop. Returns the directories
+/// in the order of `log.dirs`.
+fn prepare(
+    config: &mut Config,
+    first: Locked,
+    further: Vec<Further>,
+    image: &Image,
+) -> Result<(Vec<LogDir>, Vec<Root>), String> {
+    let mut all = BTreeMap::new();
+    for it in further {
+        let (disk, path) = (it.disk, it.data.root().display().to_string());
+        all.insert(
+            disk,
+            prepare_further(config, it, image).map_err(|why| format!("{path}: {why}"))?,
+        );
+    }
+    match config.log_dirs.iter().position(|path| *path == config.data_dir) {
+        Some(disk) => _ = all.insert(disk, first),
+        // The metadata log draws on the reserve.
+        None => first.space.measure(false),
+    }
+    let log_dir = |(disk, Locked { data, root, volume, space, lock })| {
+        let dir = LogDir {
+            id: root.directory,
+            disk,
+            path: absolute(data.root()).display().to_string(),
+            growth: probe_volume(config, &data),
+            journal_bytes: journals::fit_to_volume(config, &data),
+            deleted: Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space))),
+            condition: Default::default(),
+            data,
+            volume,
+            space,
+            lock,
+        };
+        (dir, root)
+    };
+    Ok(all.into_iter().map(log_dir).unzip())
+}
+
+fn prepare_further(config: &Config, further: Further, image: &Image) -> Result<Locked, String> {
+    let Further { data, id, root, lock, .. } = further;
+    let volume = data.volume().map(Arc::new).map_err(|error| error.to_string())?;
+    let space = Arc::new(DiskSpace::new(data.clone()));
+    space.release_if_short();
+    let root = match root {
+        Some(root) if root.cluster_id != *image.cluster_id => {
+            return Err(format!("it belongs to cluster {}", root.cluster_id));
+        }
+        Some(root) => run_steps(&data, &root.steps).map(|()| root)?,
+        None => {
+            let identity = Identity { cluster_id: image.cluster_id.to_string(), directory: id };
+            run_steps(&data, &[several::further_format_step(config.node_id, identity)])?;
+            tracing::info!(dir = %data.root().display(), %id, "formatted a new log directory");
+            read_root(&data, config)?
+        }
+    };
+    Ok(Locked { data, root, volume, space, lock: lock.expect("a start locks its directories") })
+}
+
+/// Adapts the way of writing to the file system; says how segments grow on it.
+fn probe_volume(config: &mut Config, data: &DataDir) -> Growth {
+    let findings = probe::directory(data.root());
+    if config.io != Io::Buffered && probe::loses_direct_writes(&findings) {
+        tracing::warn!("btrfs before Linux 6.14 can lose direct writes: using --io buffered");
+        config.io = Io::Buffered;
+    }
+    if probe::is_in_memory(&findings) {
+        Growth::ByWrites
+    } else if findings.iter().all(|it| it.name != "fallocate" || it.level == Level::Ok) {
+        Growth::Allocated
+    } else {
+        Growth::Resized
+    }
+}
+
+/// Finishes a directory's deletions, replays its journals, and sets aside what is not this node's.
+fn recover(
+    config: &Config,
+    dir: &LogDir,
+    root: Root,
+    Listing { mut found, ids }: Listing,
+    (image, metadata): (&Image, &DataDir),
+) -> Result<Recovered, String> {
+    dir.deleted
+        .finish_deletions(&mut found, &ids, (image, metadata))
+        .map_err(|error| format!("the directory of a deleted topic cannot be removed: {error}"))?;
+    let replayed = journals::replay(&dir.data, &root, &found, &ids, |&(topic, index)| {
+        image.partition(topic, index).is_some_and(|it| it.replicas.contains(&config.node_id))
+    })?;
+    let placed = datadir::place(&found, &ids, image, config.node_id, &mut random_uuid);
+    for step in &placed.steps {
+        tracing::warn!(
+            ?step,
+            "a directory belongs to no partition of this broker: renaming it to *-stray"
+        );
+        carry_out(&dir.data, step).map_err(|error| format!("{step:?}: {error}"))?;
+    }
+    let histories = inspect::read(&dir.data, PRODUCER_HISTORIES)?
+        .map_or_else(Histories::new, |bytes| history::decode(&bytes));
+    Ok(Recovered { root, histories, replayed, ids, live: placed.live })
+}
+
+/// Records the directory of each replica, and chooses one for those that are in none and that the
+/// broker `may_create`. Returns the others. Afterwards, each directory's list of replicas has its
+/// own ones, and all that are created.
+fn give_homes(
+    config: &Config,
+    dirs: &LogDirs,
+    recovered: &mut [Recovered],
+    image: &Image,
+    shard_of: impl Fn(TopicPartition) -> usize,
+    may_create: impl Fn(&LivePartition) -> bool,
+) -> Vec<OpenedLog> {
+    for (dir, it) in recovered.iter().enumerate() {
+        for of in it.live.iter().filter(|live| live.exists).map(partition_of) {
+            dirs.homes().insert(of, dir, shard_of(of));
+        }
+    }
+    let sources = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
+    let (mut created, mut homeless) = (BTreeSet::new(), Vec::new());
+    for live in recovered[0].live.iter().filter(|it| dirs.dir_of(partition_of(it)).is_none()) {
+        let of = partition_of(live);
+        if may_create(live) && dirs.choose(of, shard_of(of), sources).is_some() {
+            created.insert(of);
+            // A broker with several directories reports a replica only after it has created it.
+            let recorded = copies::recorded_dir(image, of, config.node_id);
+            let has_existed =
+                dirs.are_several() && recorded.is_some_and(|it| !ids::is_reserved(&it));
+            if has_existed || !config.lost_dirs.is_empty() {
+                let what = "a replica begins empty, because its log is in no log directory. If a \
+                            disk was replaced or restored, only other brokers have its records";
+                tracing::error!(partition = live.dir, "{what}");
+            }
+        } else {
+            let (dir, hint, opened, leftover, is_suspect) = Default::default();
+            homeless.push(OpenedLog { of, dir, hint, opened, leftover, is_suspect });
+        }
+    }
+    for it in recovered {
+        it.live.retain(|live| live.exists || created.contains(&partition_of(live)));
+    }
+    homeless
+}
+
+/// Stores the list of directories in each of them. A `missing` one that has left `log.dirs` is
+/// forgotten if all replicas were found. Otherwise it counts as absent.
+fn save_list(
+    dirs: &mut LogDirs,
+    (first, metadata): (Listed, &DataDir),
+    mut missing: Vec<Listed>,
+    has_all_replicas: bool,
+) -> Result<(), String> {
+    missing.retain(|Listed { id, path }| {
+        let is_configured = dirs.absent.iter().any(|it| it.path == *path);
+        if !is_configured && !has_all_replicas {
+            dirs.absent.push(absent(path.clone(), "it is no longer in log.dirs", Some(*id)));
+        }
+        is_configured || !has_all_replicas
+    });
+    for dir in &dirs.absent {
+        tracing::error!(dir = dir.path, "a log directory is offline: {}", dir.problem);
+    }
+    let further = dirs.open.iter().filter(|dir| dir.id != first.id);
+    let listed = further.clone().map(|dir| Listed { id: dir.id, path: dir.path.clone() });
+    let step = Listed::step(&[vec![first.clone()], listed.collect(), missing].concat());
+    let wanted = if let Step::Replace(_, bytes) = &step { Some(bytes) } else { None };
+    for data in [metadata].into_iter().chain(further.map(|dir| &dir.data)) {
+        if inspect::read(data, DIRECTORIES)?.as_ref() != wanted {
+            run_steps(data, std::slice::from_ref(&step))?;
+        }
+    }
+    Ok(())
+}
+
+fn open_logs(
+    config: &Config,
+    dirs: &LogDirs,
+    recovered: &[Recovered],
+    image: &Image,
+    progress: &Progress<'_>,
+) -> Result<Vec<OpenedLog>, String> {
+    let mut work = Vec::new();
+    for (dir, (LogDir { data, .. }, it)) in dirs.open.iter().zip(recovered).enumerate() {
+        let own = it.live.iter().filter(|live| dirs.dir_of(partition_of(live)) == Some(dir));
+        for (rank, live) in own.enumerate() {
+            let is_tiered = inspect::is_tiered(data, image, live, config.has_bucket())?;
+            work.push((data, (rank, dir, live, is_tiered)));
+        }
+    }
+    // The disks take turns, so that they are read at the same time.
+    work.sort_by_key(|(_, (rank, ..))| *rank);
+    let one = LookBack::default();
+    let bytes_max = one.bytes_max.min(LOOK_BACK_BYTES_MAX / work.len().max(1) as u64);
+    let open = |disk: &mut CountingDisk<'_>, (_, dir, live, is_tiered): (usize, usize, _, _)| {
+        let look_back = LookBack { bytes_max, ..one };
+        open_log(config, disk, image, (dir, &recovered[dir]), look_back, live, is_tiered)
+    };
+    let threads = config.shards.max(OPENING_THREADS_MIN);
+    let is_clean = recovered.iter().all(|it| it.root.clean.is_some() || it.live.is_empty());
+    Ok(progress.open_all(threads, is_clean, work, open))
+}
+
+/// Whether a log has all that its checkpoints know of.
+fn has_all_records(log: &OpenedLog, image: &Image) -> bool {
+    let Some(Ok((opened, report))) = &log.opened else { return true };
+    // An epoch that has not begun yet comes from a damaged batch header.
+    let epochs = opened.epochs().latest().zip(image.partition(log.of.topic, log.of.index));
+    !report.lost_below_recovery_point
+        && opened.end_offset() >= log.hint.high_watermark
+        && epochs.is_none_or(|(latest, known)| latest.epoch <= known.leader_epoch)
+}
+
+/// Drops the checkpoints of partitions that have no directory. Returns false if one had records.
+fn forget_lost_logs(data: &DataDir, recovered: &mut Recovered) -> Result<bool, String> {
+    let Recovered { root, live, replayed, ids, .. } = recovered;
+    for lost in
+        live.iter().filter(|it| !it.exists && replayed.logs.contains(&(it.topic_id, it.partition)))
+    {
+        let what = "a partition has lost its directory, so its records in the journal are dropped";
+        tracing::error!(partition = lost.dir, "{what}");
+    }
+    let is_lost = |live: &LivePartition| {
+        let key = (live.topic.clone(), live.partition);
+        !ids.contains_key(&live.dir) && root.high_watermarks.offsets.get(&key) > Some(&0)
+    };
+    let missing: Vec<_> = live.iter().filter(|it| is_lost(it)).map(|it| &it.dir).collect();
+    let rewrites = root.drop_stale_checkpoints(live);
+    if !rewrites.is_empty() {
+        tracing::warn!(
+            ?missing,
+            "checkpointed partitions have no directory and start empty: their topic was deleted \
+             and created again just before the last stop, or the directory was lost"
+        );
+    }
+    for step in &rewrites {
+        carry_out(data, step)
+            .map_err(|error| format!("an offset-checkpoint file cannot be rewritten: {error}"))?;
+    }
+    Ok(missing.is_empty())
+}
+
+/// What was recovered is flushed: said at once, so that a crash loop never scans the same bytes
+/// twice. What is said of topics that are gone ends here. Returns what the files say now.
+fn write_recovery_points<'a>(
+    data: &DataDir,
+    root: &Root,
+    image: &Image,
+    logs: impl Iterator<Item = &'a OpenedLog>,
+) -> Result<Vec<(TopicPartition, PartitionEnd)>, String> {
+    let end = |opened: &OpenedLog| {
+        let topic = &image.topic(opened.of.topic)?.name;
+        let Some(Ok((log, _))) = &opened.opened else {
+            let end = PartitionEnd::unopened(topic, opened.of.index, opened.hint);
+            return Some((opened.of, end));
+        };
+        let end = PartitionEnd {
+            topic: topic.to_string(),
+            partition: opened.of.index,
+            high_watermark: opened.hint.high_watermark.min(log.end_offset()),
+            flushed: log.recovery_point(),
+            log_start: log.log_start_offset(),
+            implied_start: log.implied_start_offset(),
+            cleaner_offset: log.cleaner_offset(),
+        };
+        Some((opened.of, end))
+    };
+    let ends: Vec<_> = logs.filter_map(end).collect();
+    let is_blank = root.recovery_points.offsets.is_empty() && root.log_starts.offsets.is_empty();
+    if ends.is_empty() && is_blank {
+        return Ok(ends);
+    }
+    let said: Vec<_> = ends.iter().map(|(_, end)| end.clone()).collect();
+    for step in datadir::checkpoint_steps(&said) {
+        carry_out(data, &step).map_err(|error| format!("{step:?}: {error}"))?;
+    }
+    Ok(ends)
+}
+
+fn open_log(
+    config: &Config,
+    disk: &mut CountingDisk<'_>,
+    image: &Image,
+    (dir, Recovered { root, histories, replayed, .. }): (usize, &Recovered),
+    look_back: LookBack<'_>,
+    live: &LivePartition,
+    is_tiered: bool,
+) -> OpenedLog {
+    let sources = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
+    let key = (live.topic.clone(), live.partition);
+    let hint = RecoveryHint {
+        clean: root.clean.is_some() || (is_tiered && !live.exists),
+        recovery_point: root.recovery_points.offsets.get(&key).copied().unwrap_or(0),
+        high_watermark: root.high_watermarks.offsets.get(&key).copied().unwrap_or(0),
+        cleaner_offset: root.cleaner_offsets.offsets.get(&key).copied().unwrap_or(0),
+        log_start: root.log_starts.offsets.get(&key).copied().unwrap_or(0),
+    };
+    let log_config = config.log_config(sources, &live.topic);
+    let history = histories.get(&(live.topic_id, live.partition));
+    let look_back = LookBack { history, ..look_back };
+    let id = live.topic_id;
+    let has_copies = image.partition(id, live.partition).is_some_and(|it| it.replicas.len() > 1);
+    let open = || {
+        if live.exists && has_copies {
+            ringlog_node::check_start(disk, &live.dir, &log_config, hint, id)?;
+        }
+        Log::open_with(disk, &live.dir, log_config, hint, id, look_back)
+    };
+    let of = TopicPartition { topic: id, index: live.partition };
+    let leftover = replayed.stranded.get(&(id, live.partition)).cloned();
+    let opened = match leftover {
+        Some(_) => Some(Err(OpenError::Stranded)),
+        None => (!is_tiered).then(open),
+    };
+    let is_suspect = replayed.is_damaged;
+    OpenedLog {
+        of,
+        dir: Some(dir),
+        hint,
+        opened,
+        leftover: leftover.filter(|_| !is_tiered),
+        is_suspect,
+    }
+}

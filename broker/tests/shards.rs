@@ -1,0 +1,75 @@
+//! What requests cost when they cross between shards, and how evenly the shards share the work.
+
+use ringlog_testkit::metrics::Page;
+
+use crate::common::process::{Launch, Process};
+use crate::common::records::{batch, batch_of_size};
+use crate::common::wait_until;
+
+const COPIED: &str = "ringlog_shard_copied_bytes_total";
+const CONNECTIONS: &str = "kafka_server_socketservermetrics_connections";
+
+/// Starts a broker whose shards share the machine's cores.
+fn start(flags: &'static str) -> Process {
+    Launch { flags, ..Launch::default() }.start()
+}
+
+/// The values of a metric for four shards, which `label` tells apart.
+fn by_shard(page: &Page, name: &str, label: &str) -> Vec<f64> {
+    (0..4).map(|shard| page.sum(name, &[(label, &shard.to_string())])).collect()
+}
+
+#[test]
+#[ignore = "needs io_uring"]
+fn a_large_request_is_copied_only_into_the_logs() {
+    let broker = start("--shards 4 --memory 512M --io-backend io_uring");
+    let mut client = broker.client();
+    let topic = client.create("t", 16);
+    let (small, large) = (batch_of_size(60_000), batch_of_size(900_000));
+    for index in 0..16 {
+        client.append_to_all(&topic, 0..16, &small);
+        client.append(&topic, index, large.clone());
+    }
+    let sent = (16 * (16 * small.len() + large.len())) as f64;
+    let page = broker.metrics();
+    let copied = |to| page.sum(COPIED, &[("to", to)]) / sent;
+    // The beginning of a request arrives before its size is known, so that part is copied.
+    assert!(copied("buffer") + copied("bus") < 0.3, "{} {}", copied("buffer"), copied("bus"));
+    assert!((0.5..=1.0).contains(&copied("log")), "{}", copied("log"));
+    for index in 0..16 {
+        let stored = client.fetch(&topic, index, 0).records.unwrap();
+        assert!(stored[16..small.len()] == small[16..]);
+    }
+}
+
+#[test]
+fn a_request_costs_one_message_and_one_answer_for_each_shard_that_it_touches() {
+    const REQUESTS: usize = 200;
+    for (flags, shards) in [("--shards 2 --memory 128M", 2), ("--shards 8 --memory 512M", 8)] {
+        let broker = start(flags);
+        let mut client = broker.client();
+        let topic = client.create("t", 64);
+        client.append_to_all(&topic, 0..64, &batch(&[b"first"]));
+        let messages = || broker.metrics().sum("ringlog_shard_bus_messages_total", &[]);
+        let (before, began) = (messages(), std::time::Instant::now());
+        (0..REQUESTS).for_each(|_| client.append_to_all(&topic, 0..64, &batch(&[b"more"])));
+        // The shards also report to each other a few times a second.
+        let reports = (began.elapsed().as_secs_f64() + 1.0) * 10.0 * shards as f64;
+        let each = (messages() - before - reports) / REQUESTS as f64;
+        assert!(each <= 2.0 * (shards - 1) as f64, "{each} messages with {shards} shards");
+    }
+}
+
+#[test]
+fn connections_and_leaders_are_spread_over_the_shards() {
+    let broker = start("--shards 4 --memory 256M");
+    let mut clients: Vec<_> = (0..40).map(|_| broker.client()).collect();
+    for (number, client) in clients.iter_mut().enumerate() {
+        client.create(&format!("t{number}"), 1);
+    }
+    wait_until("10 leaders each", || {
+        by_shard(&broker.metrics(), "ringlog_shard_leaders", "shard") == [10.0; 4]
+    });
+    let connections = by_shard(&broker.metrics(), CONNECTIONS, "networkprocessor");
+    assert!(connections.iter().all(|count| *count > 0.0), "{connections:?}");
+}

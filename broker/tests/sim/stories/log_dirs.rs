@@ -1,0 +1,188 @@
+//! Brokers with three disks: replicas move between them, and one disk hangs, fills or is absent.
+
+use ringlog_client::requests;
+use ringlog_shard::fs::DataDir;
+use ringlog_shard::sim::{self, Crash, DiskFault};
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::alter_replica_log_dirs::{self, AlterReplicaLogDirsResponse};
+
+use super::health::{assert_logged, assert_problems, tell_with_log};
+use super::records::record;
+use super::{Setup, Story, seconds, tell};
+use crate::cluster::broker::log_dir;
+
+const DISKS: usize = 3;
+const CLUSTER: Setup = Setup { disks: DISKS, ..Setup::DEFAULT };
+const ALONE: Setup = Setup { brokers: 1, ..CLUSTER };
+
+impl Story {
+    /// The directories of a topic's first partition on a broker, each with the number of its disk.
+    fn directories(&self, id: i32, topic: &str) -> Vec<(usize, String)> {
+        let on_disk = |disk| {
+            let entries = DataDir::create(log_dir(disk)).and_then(|it| it.list("")).unwrap();
+            entries.into_iter().map(move |entry| (disk, entry.name))
+        };
+        let all = || (0..DISKS).flat_map(on_disk).filter(|it| it.1.starts_with(topic)).collect();
+        self.broker(id).machine.inspect(all)
+    }
+
+    fn is_only_on(&self, id: i32, topic: &str, disk: usize) -> bool {
+        self.directories(id, topic) == [(disk, format!("{topic}-0"))]
+    }
+
+    async fn ask_to_move(&self, id: i32, topic: &str, disk: usize) -> ErrorCode {
+        let request = requests::move_replica(topic, 0, &log_dir(disk));
+        let response = self.call(id, &alter_replica_log_dirs::API, 2, &request).await;
+        let response: AlterReplicaLogDirsResponse = response.expect("the broker answers");
+        response.results[0].partitions[0].error_code
+    }
+
+    /// Moves a topic's first partition, and waits until nothing is left on the other disks.
+    async fn move_to(&self, id: i32, topic: &str, disk: usize) {
+        assert_eq!(self.ask_to_move(id, topic, disk).await, ErrorCode::None);
+        self.wait_until("the move has ended", || self.is_only_on(id, topic, disk)).await;
+    }
+
+    /// Creates a topic with a record, whose leader, broker 1, has it on this disk.
+    async fn create_on(&self, topic: &str, replicas: &[i32], disk: usize) {
+        self.create_topic(topic, 1, replicas, &[]).await;
+        self.produce(topic, "first").await;
+        self.move_to(1, topic, disk).await;
+    }
+}
+
+#[test]
+fn leaders_and_followers_move_while_records_arrive() {
+    tell(CLUSTER, async |story| {
+        story.create_on("orders", &[1, 2, 3], 0).await;
+        let mut written = vec!["first".to_string()];
+        for (id, disk) in [(1, 1), (2, 2), (1, 2), (2, 1), (1, 0)] {
+            let recorded = || story.partitions("orders")[0].directories[id as usize - 1];
+            let (before, stays) = (recorded(), story.is_only_on(id, "orders", disk));
+            assert_eq!(story.ask_to_move(id, "orders", disk).await, ErrorCode::None);
+            for _ in 0..100 {
+                written.push(written.len().to_string());
+                story.produce("orders", written.last().unwrap()).await;
+                sim::sleep(seconds(3) / 100).await;
+            }
+            story.wait_until("the move has ended", || story.is_only_on(id, "orders", disk)).await;
+            assert_eq!(recorded() == before, stays, "the controller knows the directory");
+        }
+        story.wait_for_isr("orders", &[1, 2, 3]).await;
+        for leader in [1, 2] {
+            story.elect("orders", leader).await;
+            written.push(format!("led by {leader}"));
+            story.produce("orders", written.last().unwrap()).await;
+            // This producer is not idempotent, so a retry may repeat its record.
+            let mut found = story.consume("orders", 0).await;
+            found.dedup();
+            assert_eq!(found, written);
+        }
+    });
+}
+
+#[test]
+#[ignore = "slow: .ci/run runs it"]
+fn a_crash_at_any_step_of_a_move_leaves_one_complete_copy() {
+    for (durability, crash) in [("written", Crash::Kill), ("synced", Crash::PowerLoss)] {
+        tell(ALONE, async move |story| {
+            story.create_topic("orders", 1, &[1], &[("ringlog.durability", durability)]).await;
+            let (machine, mut written) = (story.broker(1).machine, Vec::new());
+            for operations in 0.. {
+                written.push(operations.to_string());
+                story.produce("orders", written.last().unwrap()).await;
+                story.move_to(1, "orders", 1).await;
+                let process = machine.crashes();
+                assert_eq!(story.ask_to_move(1, "orders", 2).await, ErrorCode::None);
+                machine.crash_after(operations, crash);
+                let has_crashed = || machine.crashes() > process;
+                story
+                    .wait_until("the end", || has_crashed() || story.is_only_on(1, "orders", 2))
+                    .await;
+                if !has_crashed() {
+                    assert!(operations > 20, "a move has many steps");
+                    return machine.cancel_crash();
+                }
+                story.start(1).await;
+                story.wait_until("there is a leader", || story.leader("orders") == 1).await;
+                assert_eq!(story.consume("orders", 0).await, written, "step {operations}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_frozen_or_failing_disk_costs_only_its_own_leaderships() {
+    for is_frozen in [true, false] {
+        tell_with_log(CLUSTER, async move |story, log| {
+            story.create_on("unlucky", &[1, 2, 3], 1).await;
+            story.create_on("lucky", &[1, 2, 3], 2).await;
+            let (disk, until) = (story.broker(1).machine.disk(1), sim::elapsed() + seconds(60));
+            match is_frozen {
+                true => disk.stall(seconds(60)),
+                false => disk.fail(DiskFault::Write, 100, seconds(60)),
+            }
+            let writer = story.clone();
+            sim::spawn(async move { _ = writer.produce("unlucky", "second").await });
+            while sim::elapsed() + seconds(10) < until {
+                assert!(story.produce("lucky", "more").await < seconds(1));
+                sim::sleep(seconds(1) / 5).await;
+            }
+            assert!(story.leader("lucky") == 1 && story.leader("unlucky") != 1);
+            assert_logged(&log.take(), &["ERROR", "a log directory is offline", "/disk1"]);
+            story.create_topic("new", 1, &[1], &[]).await;
+            assert!(story.produce("new", "first").await < seconds(2));
+
+            story.wait_for_isr("unlucky", &[1, 2, 3]).await;
+            story.elect("unlucky", 1).await;
+            story.produce("unlucky", "third").await;
+            let mut found = story.consume("unlucky", 0).await;
+            found.dedup();
+            assert_eq!(found, ["first", "second", "third"]);
+            sim::sleep(seconds(20)).await;
+            assert_problems(&story, 1, &[]).await;
+        });
+    }
+}
+
+#[test]
+fn a_full_disk_refuses_only_its_own_producers() {
+    tell(ALONE, async |story| {
+        story.create_on("unlucky", &[1], 1).await;
+        story.create_on("lucky", &[1], 2).await;
+        story.broker(1).machine.disk(1).fill(1 << 20, seconds(30));
+        sim::sleep(seconds(5)).await;
+        let codes = story.try_produce(1, ("unlucky", &[0]), 1, &record(None, Some("no"))).await;
+        assert_eq!(codes, [ErrorCode::KafkaStorageError]);
+        assert!(story.produce("lucky", "second").await < seconds(1));
+        assert_problems(&story, 1, &["/disk1"]).await;
+        // A move is the way out.
+        story.move_to(1, "unlucky", 0).await;
+        assert!(story.produce("unlucky", "second").await < seconds(1));
+        assert_eq!(story.consume("unlucky", 0).await, ["first", "second"]);
+    });
+}
+
+#[test]
+fn a_replica_is_not_created_anew_while_its_disk_is_not_mounted() {
+    tell(ALONE, async |story| {
+        story.create_on("unlucky", &[1], 1).await;
+        story.create_on("lucky", &[1], 2).await;
+        story.produce("unlucky", "only in the journal").await;
+        story.kill(1);
+        story.broker(1).unmount(1);
+        story.start(1).await;
+        story.produce("lucky", "second").await;
+        let codes = story.try_produce(1, ("unlucky", &[0]), 1, &record(None, Some("no"))).await;
+        assert_ne!(codes, [ErrorCode::None]);
+        assert_eq!(story.directories(1, "unlucky"), []);
+        assert_eq!(story.ask_to_move(1, "lucky", 1).await, ErrorCode::KafkaStorageError);
+        story.stop(1).await;
+
+        story.broker(1).machine.disk(1).set_mounted(true);
+        story.start(1).await;
+        story.wait_until("there is a leader", || story.leader("unlucky") == 1).await;
+        assert_eq!(story.consume("unlucky", 0).await, ["first", "only in the journal"]);
+        assert_eq!(story.consume("lucky", 0).await, ["first", "second"]);
+    });
+}

@@ -1,0 +1,106 @@
+//! Measures how busy a shard is, and finds the shard that should serve a new connection.
+//!
+//! The kernel gives a new connection to any shard's listener, by a hash. That shard passes it on to
+//! the least busy one. A connection never moves after that.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicUsize};
+use std::time::{Duration, Instant};
+
+/// The shortest time over which a shard's load is measured.
+const WINDOW: Duration = Duration::from_millis(500);
+/// Loads are compared in steps of this many percent, so that noise does not decide. A connection
+/// that is newer than the measurement is assumed to add one step, which spreads a burst.
+const STEP_PERCENT: u32 = 10;
+
+/// What a shard tells the others about its load.
+#[derive(Debug, Default)]
+pub(crate) struct Load {
+    busy_percent: AtomicU32,
+    /// The shard's connections at the last measurement.
+    connections: AtomicUsize,
+    /// The connections that it was given since then. A stuck shard never resets this number, so it
+    /// soon gets no more of them.
+    recent: AtomicU32,
+}
+
+impl Load {
+    pub(crate) fn busy_percent(&self) -> u32 {
+        self.busy_percent.load(Relaxed)
+    }
+
+    /// The shard with the lowest rank gets the next connection.
+    pub(crate) fn rank(&self) -> (u32, usize) {
+        let steps = self.busy_percent() / STEP_PERCENT + self.recent.load(Relaxed);
+        (steps, self.connections.load(Relaxed))
+    }
+
+    /// Counts a connection that the shard is given.
+    pub(crate) fn add_connection(&self) {
+        self.recent.fetch_add(1, Relaxed);
+    }
+}
+
+/// Adds up the time of a shard's busy turns. That includes the time in which the shard was blocked
+/// or had no CPU, because its clients wait for that too.
+pub(crate) struct Meter {
+    window_began: Instant,
+    busy: Duration,
+    /// When the last turn began, if it was busy. The next turn then follows at once.
+    pub(crate) busy_since: Option<Instant>,
+}
+
+impl Meter {
+    pub(crate) fn new(now: Instant) -> Meter {
+        Meter { window_began: now, busy: Duration::ZERO, busy_since: None }
+    }
+
+    /// A turn begins. Publishes the measurement in `load` when a window has ended.
+    pub(crate) fn begin_turn(&mut self, now: Instant, load: &Load, connections: usize) {
+        self.busy += self.busy_since.take().map_or(Duration::ZERO, |since| now - since);
+        let span = now - self.window_began;
+        if span >= WINDOW {
+            load.busy_percent.store((self.busy * 100).div_duration_f32(span) as u32, Relaxed);
+            load.connections.store(connections, Relaxed);
+            load.recent.store(0, Relaxed);
+            *self = Meter::new(now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The load of a shard that has one busy turn of `busy_ms` in a second.
+    fn load(busy_ms: u64, connections: usize) -> Load {
+        let (start, load) = (Instant::now(), Load::default());
+        let mut meter = Meter::new(start);
+        let turn = start + Duration::from_millis(1000 - busy_ms);
+        meter.busy_since = Some(turn);
+        meter.begin_turn(start + Duration::from_secs(1), &load, connections);
+        load
+    }
+
+    /// The shards that get a burst of connections.
+    fn burst(loads: &[Load], count: usize) -> Vec<usize> {
+        let next = |_| {
+            let shard = (0..loads.len()).min_by_key(|it| loads[*it].rank()).unwrap();
+            loads[shard].add_connection();
+            shard
+        };
+        (0..count).map(next).collect()
+    }
+
+    #[test]
+    fn a_burst_begins_with_the_least_busy_shard_and_then_spreads() {
+        let loads = [load(350, 1), load(20, 500)];
+        assert_eq!(loads[0].busy_percent(), 35);
+        assert_eq!(burst(&loads, 7), [1, 1, 1, 0, 1, 0, 1]);
+    }
+
+    #[test]
+    fn of_idle_shards_the_one_with_the_fewest_connections_comes_first() {
+        assert_eq!(burst(&[load(0, 9), load(40, 2), load(10, 5)], 4), [1, 2, 0, 1]);
+    }
+}
