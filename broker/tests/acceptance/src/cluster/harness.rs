@@ -124,6 +124,8 @@ pub struct Options {
     pub release: Option<&'static str>,
     /// The number of log directories that each broker has beside its data directory.
     pub further_log_dirs: usize,
+    /// Each node has a `metadata.log.dir` that is none of its log directories.
+    pub has_metadata_dir: bool,
     /// Each broker has a network namespace and a file system of its own.
     pub is_sandboxed: bool,
     /// The combined Ringlog nodes of a sandbox reach each other by [`sandbox::name`]. Clients
@@ -333,7 +335,9 @@ impl<'a> Cluster<'a> {
     fn settings(&self, id: u8) -> Vec<String> {
         let shared = SETTINGS.iter().chain(&self.options.settings).map(ToString::to_string);
         let secured = self.options.secrets.iter().flat_map(|secrets| secrets.settings());
-        shared.chain(secured).chain([format!("broker.rack=rack-{id}")]).collect()
+        let metadata = format!("metadata.log.dir={}", self.disk(id).join("metadata").display());
+        let metadata = self.options.has_metadata_dir.then_some(metadata);
+        shared.chain(secured).chain(metadata).chain([format!("broker.rack=rack-{id}")]).collect()
     }
 
     /// Writes an Apache node's configuration, formats its directory if it is new, and returns its

@@ -1,5 +1,6 @@
 //! Runs one script of Kafka's tools against an Apache broker with three log directories, against a
 //! Ringlog that has taken them over, and against Apache Kafka again. All answers must be the same.
+//! The metadata has a fourth directory, and each broker stops in the middle of a move.
 
 use ringlog_testkit::place::Place;
 use ringlog_testkit::{Failure, process};
@@ -12,20 +13,22 @@ use crate::promises::Promises;
 const ID: u8 = 1;
 const PARTITIONS: usize = 6;
 const RECORDS: u64 = 64_000;
+const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// Runs the experiment.
 pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "log directories";
-    let options = Options { further_log_dirs: 2, ..Options::default() };
+    let options = Options { further_log_dirs: 2, has_metadata_dir: true, ..Options::default() };
     let mut cluster = Cluster::start(place, &Topology::of(&[Kind::Kafka]), options)?;
     cluster.create_topic("moved", &format!("--partitions {PARTITIONS} --replication-factor 1"))?;
     let produce = format!("--topic moved --verify --messages {RECORDS}");
     cluster.loadgen.run("produce", cluster.any_address(), &words(&produce))?;
     let expected = script(&mut cluster)?;
     for (kind, name) in [(Kind::Ringlog, "Ringlog"), (Kind::Kafka, "Apache Kafka again")] {
-        cluster.stop_broker(ID)?;
+        stop_during_moves(&mut cluster)?;
         cluster.start_broker(ID, kind)?;
         cluster.await_full_isrs()?;
+        cluster.tool(tools::CONFIGS, &format!("--alter --broker {ID} --delete-config {RATE}"))?;
         for ((step, found), (_, expected)) in script(&mut cluster)?.iter().zip(&expected) {
             let is_same = found == expected;
             let text = if is_same { "the same".into() } else { format!("{found} for {expected}") };
@@ -36,6 +39,22 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
         promises.exactly(&format!("{name}: records kept"), read.messages, RECORDS);
     }
     Ok(())
+}
+
+/// Begins moves that are too slow to end, and stops the broker, which must leave a copy behind.
+fn stop_during_moves(cluster: &mut Cluster<'_>) -> Result<(), Failure> {
+    let dirs = cluster.log_dirs(ID);
+    write_plan(cluster, (0..PARTITIONS).map(|index| &*dirs[(index + 2) % dirs.len()]))?;
+    cluster.tool(tools::CONFIGS, &format!("--alter --broker {ID} --add-config {RATE}=1"))?;
+    reassign(cluster, "--execute");
+    let has_copy = || {
+        let mut entries = dirs.iter().flat_map(std::fs::read_dir).flatten().flatten();
+        let found = entries.any(|it| it.file_name().to_string_lossy().ends_with("-future"));
+        require(found, "no log directory has a -future copy")
+    };
+    cluster.wait_until("a move has begun", |_| has_copy())?;
+    cluster.stop_broker(ID)?;
+    has_copy()
 }
 
 /// Returns the name and the answer of each step. The replicas end in the same places each time.
