@@ -326,7 +326,7 @@ fn shortage(topics: &[Topic], what: &str, test: fn(&Partition) -> bool) -> Optio
             1 => format!("The partition {names} has {what}. It waits"),
             _ => format!("{count} partitions have {what}, among them {names}. They wait"),
         };
-        format!("{subject} for these brokers: {brokers}.")
+        format!("{subject} for the replicas on these brokers: {brokers}.")
     })
 }
 

@@ -28,7 +28,10 @@ pub(super) fn place(
         Err((ErrorCode::InvalidReplicationFactor, text))
     };
     if active.is_empty() {
-        return refuse("All brokers are currently fenced.".into());
+        return refuse(match image.brokers.values().any(BrokerImage::is_active) {
+            true => "All running brokers have all their log directories cordoned.".into(),
+            false => "All brokers are currently fenced.".into(),
+        });
     }
     if factor > active.len() + fenced.len() {
         return refuse(format!(
