@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ringlog_metadata::access::STANDARD_AUTHORIZER;
+use ringlog_metadata::cluster::balance;
 use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::{access, broker_config, defaults, group_config, no_effect};
 
@@ -11,6 +12,7 @@ use crate::sources::Sources;
 use crate::{providers, sasl, tls};
 
 const UNKNOWN: &str = "Kafka 4.3 has no broker setting of this name";
+const ONLY_DYNAMIC: &str = "has no effect here: it works only as a dynamic default of the cluster";
 const NO_CONTROLLER: &str = "has no effect in this broker: it is not a controller of a cluster";
 
 /// Pairs of settings of which the first must not exceed the second.
@@ -42,7 +44,9 @@ pub(crate) fn resolve(
             warn_of_stronger_synonym(sources, setting, report);
         }
         let is_idle = !is_controller && broker_config::OF_CONTROLLERS.contains(&name.as_str());
-        if let Some(reason) = no_effect::of_broker(name).or(is_idle.then_some(NO_CONTROLLER)) {
+        let is_state = [balance::PENDING, balance::THROTTLE].contains(&name.as_str());
+        let misplaced = is_idle.then_some(NO_CONTROLLER).or(is_state.then_some(ONLY_DYNAMIC));
+        if let Some(reason) = no_effect::of_broker(name).or(misplaced) {
             without_effect.entry(reason).or_default().push(&given.origin.place);
         }
     }

@@ -79,7 +79,7 @@ const HEALTH_CHECKS: &[Check] = &[
 ];
 
 /// What `/health` mentions without failing, because clients are only slower.
-const WARNINGS: &[Check] = &[saturated_shards];
+const WARNINGS: &[Check] = &[saturated_shards, waiting_balancing];
 
 /// The states in which `/ready` answers 503.
 const READINESS_CHECKS: &[Check] =
@@ -181,6 +181,11 @@ fn saturated_shards(survey: &Survey) -> Vec<String> {
         ))
     };
     survey.snapshots.iter().filter_map(warning).collect()
+}
+
+fn waiting_balancing(survey: &Survey) -> Vec<String> {
+    let obstacle = survey.status.controller.as_ref().and_then(|it| it.balancing?.obstacle());
+    Vec::from_iter(obstacle.map(|why| format!("The balancing of the cluster has to wait. {why}")))
 }
 
 fn stalled(survey: &Survey) -> Vec<String> {
@@ -458,6 +463,18 @@ mod tests {
             assert!(health(&survey).line().contains("The controller has stopped."));
             assert_eq!(ready(&survey).is_good, voters > 1);
         }
+    }
+
+    #[test]
+    fn a_saturated_shard_is_a_warning_that_names_its_busiest_partitions() {
+        let saturated_by = Some(vec![("orders-3".into(), 9000)]);
+        let busy = Snapshot { busy_percent: 97, saturated_by, ..shard(1) };
+        let idle = Snapshot { busy_percent: 4, ..shard(0) };
+        let health =
+            health(&Survey { shards: 2, snapshots: vec![idle, busy], ..Survey::default() });
+        let expected = "Shard 1 is 97 % busy, while another shard is 4 % busy. Its busiest \
+            partitions are orders-3 (9000 records/s).";
+        assert!(health.is_good && health.body["warnings"].to_string().contains(expected));
     }
 
     #[test]

@@ -2,9 +2,11 @@
 //!
 //! - [`quorum`]: the KRaft protocol, which replicates the metadata log among the controllers.
 //! - [`decisions`]: what the active controller writes to that log.
+//! - [`plan`]: where replicas should be, so that the brokers carry even loads.
 #![forbid(unsafe_code)]
 
 pub mod decisions;
+pub mod plan;
 pub mod quorum;
 #[cfg(test)]
 mod tests;

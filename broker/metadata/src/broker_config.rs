@@ -43,6 +43,7 @@ pub const NAME_BYTES_MAX: usize = 1000;
 /// because they never expire.
 pub const UNKNOWN_MAX: usize = 1000;
 
+const OF_BALANCING: &str = "ringlog.auto.balance.";
 const NONE: &str = "\0";
 const MIGRATIONS: &[&str] = &["bidirectional", "disabled", "downgrade", "upgrade"];
 const GROUP_PROTOCOLS: &[&str] = &["classic", "consumer", "share", "streams"];
@@ -69,13 +70,14 @@ use Kind::*;
 pub const CREATION_RATE: &str = "max.connection.creation.rate";
 
 /// The settings that have an effect only on a controller of a cluster.
-pub const OF_CONTROLLERS: [&str; 6] = [
+pub const OF_CONTROLLERS: [&str; 7] = [
     "auto.leader.rebalance.enable",
     "broker.session.timeout.ms",
     "controller.quorum.auto.join.enable",
     "controller.quorum.election.timeout.ms",
     "controller.quorum.fetch.timeout.ms",
     "leader.imbalance.check.interval.seconds",
+    crate::cluster::balance::RATE,
 ];
 
 /// Every broker setting that Ringlog uses, ascending by name.
@@ -243,6 +245,9 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "replica.lag.time.max.ms", Long(1, LONG_MAX), "30000", Static;
     "replica.selector.class", Text, NONE, Static;
     "replica.socket.timeout.ms", Int(1, INT_MAX), "30000", Static;
+    "ringlog.auto.balance.bytes.per.second", Long(0, LONG_MAX), "0", Dynamic;
+    "ringlog.auto.balance.pending", Boolean, "false", Dynamic;
+    "ringlog.auto.balance.throttled.rate", Long(1, LONG_MAX), NONE, Dynamic;
     "ringlog.durability", Word(DURABILITIES), "written", Dynamic;
     "ringlog.remote.storage", Text, NONE, Static;
     "ringlog.validation", Word(VALIDATIONS), "records", Dynamic;
@@ -329,7 +334,7 @@ pub fn without_listener(name: &str) -> Option<&str> {
 ///
 /// # Errors
 /// A message for the user that lists the settings that need a listener prefix, one in lower
-/// case, or a broker id.
+/// case, a broker id or none.
 pub fn check_scope(broker: &str, asked: &[&str]) -> Result<(), String> {
     let refuse = |text: &str, is_refused: fn(&str) -> bool| {
         let names: Vec<&str> = asked.iter().copied().filter(|name| is_refused(name)).collect();
@@ -339,6 +344,8 @@ pub fn check_scope(broker: &str, asked: &[&str]) -> Result<(), String> {
     refuse("These configs need their listener's name in lower case", has_listener_in_capitals)?;
     if broker.is_empty() {
         refuse("These configs need a broker id, they have no cluster default", is_per_broker)?;
+    } else {
+        refuse("These configs apply only to the whole cluster", |it| it.starts_with(OF_BALANCING))?;
     }
     Ok(())
 }

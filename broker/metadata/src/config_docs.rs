@@ -387,6 +387,16 @@ const BROKERS: &[(&str, &str)] = &[
       own rack."),
     ("replica.socket.timeout.ms",
      "A follower reconnects to a leader that has been silent for this many milliseconds."),
+    ("ringlog.auto.balance.bytes.per.second",
+     "If this is not 0, the active controller balances the cluster when a new broker joins. Each \
+      broker then copies about this many bytes per second, besides the new records."),
+    ("ringlog.auto.balance.pending",
+     "The controller sets this default of the cluster when a new broker joins, and removes it when \
+      the moves begin. It has no effect in a configuration file."),
+    ("ringlog.auto.balance.throttled.rate",
+     "The controller sets this default of the cluster while it balances. It is the bytes per \
+      second that each broker may send and receive for the moves. It has no effect in a \
+      configuration file."),
     ("ringlog.remote.storage",
      "The bucket of tiered storage. This is --remote-storage for a properties file."),
     ("security.inter.broker.protocol",

@@ -46,6 +46,7 @@ use crate::logs::lifecycle::Lifecycle;
 use crate::logs::producers::ProducerUpkeep;
 use crate::logs::pulse::Pulse;
 use crate::logs::retention::RetentionChecks;
+use crate::logs::usage::UsageMeter;
 use crate::message::{Answered, Completion, CoordinatorCaller, LinkMessage, Message};
 use crate::offline::Cause;
 use crate::outbox::Unfinished;
@@ -67,6 +68,7 @@ pub struct DiskParts {
     /// One for each log directory.
     pub spaces: Vec<SpaceMonitor>,
     pub pulse: Pulse,
+    pub usage: UsageMeter,
 }
 
 impl DiskParts {
@@ -668,6 +670,7 @@ impl Parts {
         self.replication.repairs.tick(cx);
         self.disk.spaces.iter_mut().for_each(|space| space.tick(cx));
         self.disk.pulse.tick(cx);
+        self.disk.usage.tick(cx);
         self.tier.upkeep.poll(cx);
         self.disk.writer.tick(cx);
         self.disk.journals.tick(cx);

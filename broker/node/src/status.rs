@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use ringlog_controller::decisions::Balancing;
 use ringlog_metadata::cluster::fitness::Fitness;
 use ringlog_shard::Backend;
 use ringlog_wire::api::quorum::SharedCommit;
@@ -69,6 +70,8 @@ pub struct ControllerStatus {
     pub refusals: u64,
     /// What is wrong, and what to do about it.
     pub problem: Option<String>,
+    /// How far it has come, if it is active and balances the cluster.
+    pub balancing: Option<Balancing>,
 }
 
 /// A certificate that a listener uses.

@@ -2,7 +2,7 @@
 //! Their times are simulated, so they do not depend on the speed of this machine.
 
 mod disks;
-
+mod large;
 mod restored;
 
 use std::rc::Rc;

@@ -41,6 +41,8 @@ pub use task::{Listener, Signal, Stream, sleep, spawn};
 const EPOCH_MS: i64 = 1_767_225_600_000;
 /// The maximum number of events in one simulation. Reaching it counts as a livelock.
 const EVENTS_MAX: u64 = 5_000_000;
+/// In a large cluster, each pair of machines may have this many events instead.
+const EVENTS_PER_PAIR_MAX: u64 = 20_000;
 
 /// Simulated time since the beginning, or a span of it, in microseconds.
 type Micros = u64;
@@ -105,7 +107,8 @@ impl World {
         NOW.set(time);
         self.trace.add(time);
         self.trace.events += 1;
-        assert!(self.trace.events < EVENTS_MAX, "livelock: more than {EVENTS_MAX} events");
+        let limit = EVENTS_MAX.max(EVENTS_PER_PAIR_MAX * self.machines.len().pow(2) as u64);
+        assert!(self.trace.events < limit, "livelock: more than {limit} events");
         Some(event)
     }
 }

@@ -31,6 +31,33 @@ messages! {
         /// Ringlog's own field, which Kafka ignores: the broker's replicas of the partitions whose
         /// in-sync replicas have all crashed.
         log_ends: Vec<LogEnd> => 0+ ignorable, tag 10000;
+        /// Ringlog's own field, which Kafka ignores: what the controller needs to balance the
+        /// cluster. It is present only now and then, while a balancing is pending.
+        usage: BrokerUsage => 0+ ignorable, tag 10001, default BrokerUsage::default();
+    }
+
+    /// How much a broker stores and receives.
+    BrokerUsage, flexible 0 {
+        /// Whether the other fields have values.
+        is_present: bool => 0+;
+        /// The size of the log directories that take new replicas, in bytes, or -1 if it is unknown.
+        total_bytes: i64 => 0+;
+        /// The free bytes of those directories.
+        free_bytes: i64 => 0+;
+        /// The partitions that the broker leads. Those that are left out count as empty and idle.
+        partitions: Vec<PartitionUsage> => 0+;
+    }
+
+    /// How much a partition stores and receives.
+    PartitionUsage, flexible 0 {
+        /// The topic's id.
+        topic_id: Uuid => 0+;
+        /// The partition's index.
+        partition_index: i32 => 0+;
+        /// The size of the leader's log.
+        bytes: i64 => 0+;
+        /// What producers have written in the last seconds.
+        bytes_per_second: i64 => 0+;
     }
 
     /// Where the log of a replica without a leader ends.

@@ -82,9 +82,11 @@ fn envelope_agrees() {
 
 #[test]
 fn broker_heartbeat_agrees() {
-    let without_own_field = |it: &mut broker_heartbeat::BrokerHeartbeatRequest| it.log_ends.clear();
+    let without_own_fields = |it: &mut broker_heartbeat::BrokerHeartbeatRequest| {
+        (it.log_ends, it.usage) = Default::default();
+    };
     for version in 0..=1 {
-        check_with::<_, theirs::BrokerHeartbeatRequest>(version, without_own_field);
+        check_with::<_, theirs::BrokerHeartbeatRequest>(version, without_own_fields);
         check::<broker_heartbeat::BrokerHeartbeatResponse, theirs::BrokerHeartbeatResponse>(
             version,
         );

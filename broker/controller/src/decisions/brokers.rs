@@ -200,6 +200,9 @@ impl Controller {
         check_registration(image, &broker)?;
         if amended.is_none() {
             let is_unclean = previous.is_none_or(|it| it.epoch != request.previous_broker_epoch);
+            if previous.is_none() {
+                self.request_balancing(now_ms, out);
+            }
             if is_unclean {
                 self.note_last_pairs(id);
             }
@@ -250,6 +253,7 @@ impl Controller {
             (_, false) => false,
         };
         self.compare_logs(now_ms, request, out);
+        self.sessions.balancer.note_usage(id, &request.usage);
         let (end, is_fenced) = (self.next_offset(), self.image().brokers[&id].fenced);
         let waits = end > before || should_shut_down;
         if should_shut_down {

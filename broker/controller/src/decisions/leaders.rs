@@ -307,6 +307,11 @@ impl Controller {
         {
             return;
         }
+        self.elect_preferred_leaders(now_ms, out);
+    }
+
+    /// Returns all partitions to their preferred leaders now, as far as those are in sync.
+    pub(super) fn elect_preferred_leaders(&mut self, now_ms: i64, out: &mut Batches) {
         self.sessions.rebalanced_ms = now_ms;
         let mut batch = Batch::default();
         let everything = ElectLeadersRequest { topic_partitions: None, ..Default::default() };

@@ -134,6 +134,7 @@ impl ControllerNode {
             if is_due {
                 controller.check_sessions(now_ms, out);
                 controller.rebalance(now_ms, out);
+                controller.balance(now_ms, out);
             }
             is_due
         });

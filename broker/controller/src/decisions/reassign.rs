@@ -74,7 +74,7 @@ impl Controller {
         }
     }
 
-    fn plan_move(
+    pub(super) fn plan_move(
         &self,
         name: &str,
         asked: &ReassignablePartition,

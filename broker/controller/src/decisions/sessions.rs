@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use ringlog_metadata::TopicPartition;
 
+use super::balance::{Balancer, Obstacle};
 use super::outage::Report;
 
 /// Something that the operator should read in the controller's log.
@@ -20,6 +21,19 @@ pub enum Notice {
     ElectionsWait(usize),
     /// This many partitions went back to their preferred leaders.
     Rebalanced(usize),
+    /// A broker has joined, but the cluster cannot be balanced yet.
+    BalancingWaits(Obstacle),
+    /// The controller has begun the moves that balance the cluster.
+    BalancingBegins {
+        /// The partitions that get other replicas or another preferred leader.
+        partitions: usize,
+        /// The size of the replicas that are copied.
+        bytes: u64,
+        /// The throttle of each broker.
+        bytes_per_second: i64,
+    },
+    /// Those moves are finished or cancelled.
+    Balanced,
 }
 
 /// A broker that has been heard from recently.
@@ -63,5 +77,6 @@ pub(super) struct Sessions {
     pub checked_ms: i64,
     /// When partitions were last returned to their preferred leaders.
     pub rebalanced_ms: i64,
+    pub balancer: Balancer,
     pub notices: Vec<Notice>,
 }

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringlog_wire::api::broker_heartbeat::{
-    BrokerHeartbeatRequest, BrokerHeartbeatResponse, LogEnd,
+    BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerUsage, LogEnd,
 };
 use ringlog_wire::api::broker_registration::{
     BrokerRegistrationRequest, BrokerRegistrationResponse,
@@ -95,6 +95,8 @@ pub struct Membership {
     pub offline_dirs: Vec<Uuid>,
     /// The ids of the cordoned log directories, once the broker knows them (KIP-1066).
     pub cordoned: Option<Vec<Uuid>>,
+    /// A report for the [balancing](super::balance) controller. The next heartbeat takes it along.
+    pub usage: Option<BrokerUsage>,
 }
 
 impl Membership {
@@ -117,6 +119,7 @@ impl Membership {
             stands_aside: false,
             offline_dirs: Vec::new(),
             cordoned: None,
+            usage: None,
         }
     }
 
@@ -219,6 +222,7 @@ impl Membership {
             log_ends: self.wanted_log_ends(image),
             offline_log_dirs: self.offline_dirs.clone(),
             cordoned_log_dirs: self.changed_cordons(image),
+            usage: self.usage.take().unwrap_or_default(),
         })
     }
 

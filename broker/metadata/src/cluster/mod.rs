@@ -3,6 +3,7 @@
 
 pub mod admission;
 pub mod availability;
+pub mod balance;
 pub mod changes;
 pub mod directories;
 pub mod fair_queue;

@@ -3,6 +3,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use super::balance;
 use crate::Image;
 
 /// The token bucket's size: unused rate accumulates for at most this many microseconds. This must
@@ -22,8 +23,15 @@ pub enum Side {
     Follower,
 }
 
-/// The bytes per second that apply to broker `node_id`'s replica of a partition, if it is listed.
-pub fn rate(image: &Image, side: Side, node_id: i32, topic: &str, index: i32) -> Option<i64> {
+/// The bytes per second at which broker `node_id` may copy a partition for `follower`, which is not
+/// in sync. The limit applies if the operator has listed the replica, or if the controller
+/// [balances](balance) the cluster and adds the follower.
+pub fn rate(
+    image: &Image,
+    (side, node_id): (Side, i32),
+    (topic, index): (&str, i32),
+    follower: i32,
+) -> Option<i64> {
     let (replicas, rate) = match side {
         Side::Leader => {
             ("leader.replication.throttled.replicas", "leader.replication.throttled.rate")
@@ -32,11 +40,18 @@ pub fn rate(image: &Image, side: Side, node_id: i32, topic: &str, index: i32) ->
             ("follower.replication.throttled.replicas", "follower.replication.throttled.rate")
         }
     };
-    let mut listed = image.topic_config(topic, replicas)?.split(',').map(str::trim);
-    let replica = format!("{index}:{node_id}");
-    listed.find(|it| *it == "*" || *it == replica)?;
-    let rate = image.broker_config(node_id, rate).or_else(|| image.cluster_config(rate))?;
-    rate.trim().parse().ok()
+    let is_listed = image.topic_config(topic, replicas).is_some_and(|listed| {
+        let replica = format!("{index}:{node_id}");
+        listed.split(',').map(str::trim).any(|it| it == "*" || it == replica)
+    });
+    let is_added = image.topic_named(topic)?.partitions.get(&index)?.adding.contains(&follower);
+    let of_controller = if is_added { balance::throttle(image) } else { None };
+    if !is_listed && of_controller.is_none() {
+        return None;
+    }
+    // Each side has one token bucket, so it must have one rate. The operator's comes first.
+    let of_operator = image.broker_config(node_id, rate).or_else(|| image.cluster_config(rate));
+    of_operator.and_then(|it| it.trim().parse().ok()).or(of_controller)
 }
 
 /// A token bucket that all shards share.

@@ -11,7 +11,7 @@ use ringlog_metadata::{Image, TopicPartition};
 use ringlog_partition::replica::IsrChange;
 use ringlog_partition::slab::Key;
 use ringlog_shard::{Remote, ShardId};
-use ringlog_wire::api::broker_heartbeat::LogEnd;
+use ringlog_wire::api::broker_heartbeat::{LogEnd, PartitionUsage};
 
 use crate::api::outcome::Wrapped;
 use crate::disk::log_dirs::LogDirs;
@@ -64,6 +64,13 @@ pub enum MembershipMessage {
     ChangeIsr(TopicPartition, IsrChange),
     /// Where a log ends whose partition has no leader.
     LogEnd(LogEnd),
+    /// What the controller needs to know about a shard to balance the cluster.
+    Usage {
+        /// The shard's number.
+        shard: usize,
+        /// The partitions that it leads.
+        partitions: Vec<PartitionUsage>,
+    },
     /// This shard needs a block of producer ids.
     WantProducerIds(usize),
     /// A client's request for the controller.

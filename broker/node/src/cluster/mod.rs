@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::cluster::admission::Applicant;
+use ringlog_metadata::cluster::balance::{self, Collector};
 use ringlog_metadata::cluster::directories::{Directories, is_cordoned};
 use ringlog_metadata::cluster::fitness::Fitness;
 use ringlog_metadata::cluster::membership::{Membership, Phase, Request};
@@ -28,6 +29,7 @@ use ringlog_metadata::{Delta, DeltaQueue, Image, TopicPartition};
 use ringlog_shard::buf::ReadBuf;
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::{CloseReason, ConnId, Remote, Service, ShardId};
+use ringlog_wire::api::broker_heartbeat::PartitionUsage;
 use ringlog_wire::api::broker_registration::BrokerRegistrationResponse;
 use ringlog_wire::api::{broker_heartbeat, broker_registration};
 use ringlog_wire::{ErrorCode, Uuid};
@@ -98,6 +100,7 @@ struct Shards {
     unfenced_offset: Option<i64>,
     /// Whether the shards were told to stop. They get no more metadata.
     are_stopping: bool,
+    usage: Collector,
 }
 
 impl Shards {
@@ -328,11 +331,25 @@ impl MembershipThread {
             self.directories.missing(core.steady_ms(), image, is_offline, dir_of);
     }
 
+    /// Takes a shard's part of the report for a controller that balances the cluster.
+    fn measured(&mut self, shard: usize, partitions: Vec<PartitionUsage>) {
+        let Some(Shards { dirs, usage, .. }) = &mut self.shards else { return };
+        let cordoned = self.membership.cordoned.as_deref().unwrap_or_default();
+        let open = dirs.open.iter().filter(|dir| !dir.is_down() && !cordoned.contains(&dir.id));
+        let disks = open.map(|dir| dir.space.figures()).map(|it| (it.total_bytes, it.free_bytes));
+        if let Some(report) = usage.add((shard, self.start.shards), partitions, disks) {
+            self.membership.usage = Some(report);
+        }
+    }
+
     /// The part of a turn that needs the shards.
     fn poll_serving(&mut self, core: &mut MembershipCore, is_tick: bool) {
         let (applied_offset, outage) = (self.applied_offset(), self.outage());
         let (Some(shards), cluster) = (&mut self.shards, &self.start.cluster) else { return };
         cluster.set_broker_epoch(self.membership.epoch());
+        if is_tick && !balance::is_pending(&self.image) {
+            shards.usage = Collector::default();
+        }
         if let Some(delta) = self.unsent.take().filter(|_| !shards.are_stopping) {
             shards.broadcast(|| Message::Delta(Arc::clone(&delta)));
         }
@@ -464,6 +481,7 @@ impl Service for MembershipThread {
                     on_ready,
                     unfenced_offset,
                     are_stopping: false,
+                    usage: Collector::default(),
                 };
                 (self.shards, self.next_tick) = (Some(shards), None);
                 if self.membership.loaded(is_intact) {
@@ -488,6 +506,7 @@ impl Service for MembershipThread {
                 self.requests.isr_changes.propose(of, change)
             }
             (MembershipMessage::LogEnd(end), _) => self.membership.note_log_end(end),
+            (MembershipMessage::Usage { shard, partitions }, _) => self.measured(shard, partitions),
             (MembershipMessage::WantProducerIds(shard), _) => {
                 self.requests.wanting_ids.push_back(shard)
             }

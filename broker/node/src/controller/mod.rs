@@ -37,7 +37,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringlog_config::Config;
-use ringlog_controller::decisions::{ControllerNode, Notice};
+use ringlog_controller::decisions::{Controller, ControllerNode, Notice};
 use ringlog_metadata::image::NO_LEADER;
 use ringlog_metadata::snapshot::SnapshotId;
 use ringlog_metadata::{BrokerImage, Position};
@@ -288,6 +288,13 @@ impl ControllerThread {
                 Notice::Rebalanced(partitions) => {
                     tracing::info!(partitions, "returned partitions to their preferred leaders")
                 }
+                Notice::BalancingWaits(obstacle) => {
+                    tracing::warn!(why = %obstacle, "the balancing of the cluster has to wait")
+                }
+                Notice::BalancingBegins { partitions, bytes, bytes_per_second } => {
+                    tracing::info!(partitions, bytes, bytes_per_second, "balancing the cluster")
+                }
+                Notice::Balanced => tracing::info!("the moves that balance the cluster have ended"),
             }
         }
         let (quorum, is_active) = (&self.node.quorum, self.node.active().is_some());
@@ -379,6 +386,7 @@ impl ControllerThread {
             snapshot_bytes: quorum.snapshot_bytes(),
             refusals: self.requests.audit.refusals(),
             problem: self.problem(now_ms),
+            balancing: self.node.active().and_then(Controller::balancing),
         };
         let is_stuck = |it: &ControllerStatus| it.problem.as_deref() == Some(NO_FIRST_LEADER);
         let is_stuck_now = is_stuck(&status);

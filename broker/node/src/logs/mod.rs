@@ -11,3 +11,4 @@ pub mod producers;
 pub mod pulse;
 pub mod retention;
 pub mod table;
+pub mod usage;

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use ringlog_controller::decisions::Balancing;
 use ringlog_metadata::quota::Quota;
 use ringlog_shard::process::ProcessStats;
 use ringlog_wire::api;
@@ -154,6 +155,14 @@ fn quorum(text: &mut Text, it: &ControllerStatus) {
     text.gauge("ringlog_quorum_has_leader", help, u64::from(it.leader.is_some()));
     let help = "1 while this controller is a voter and has not failed.";
     text.gauge("ringlog_quorum_is_voting", help, u64::from(it.is_voter && !it.has_failed));
+    let (is_pending, moving) = match it.balancing {
+        Some(Balancing::Moves(partitions)) => (false, partitions),
+        other => (other.is_some(), 0),
+    };
+    let help = "1 while the active controller prepares to balance the cluster, or has to wait.";
+    text.gauge("ringlog_balance_pending", help, u64::from(is_pending));
+    let help = "Partitions that are still being moved while the controller balances the cluster.";
+    text.gauge("ringlog_balance_moving_partitions", help, moving);
 }
 
 /// The broker's place in its cluster, and the progress of its start.

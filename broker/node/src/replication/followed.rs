@@ -71,7 +71,7 @@ pub fn throttled_rate(cx: &Context<'_>, of: TopicPartition) -> Option<i64> {
     let (image, node_id) = (&cx.world.image, cx.shared.config.node_id);
     let topic = image.topic(of.topic)?;
     topic.partitions.get(&of.index).filter(|partition| !partition.isr.contains(&node_id))?;
-    throttle::rate(image, Side::Follower, node_id, &topic.name, of.index)
+    throttle::rate(image, (Side::Follower, node_id), (&topic.name, of.index), node_id)
 }
 
 impl Followed {

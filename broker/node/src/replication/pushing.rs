@@ -57,8 +57,8 @@ pub fn leader_throttle<'a>(
     if partition.is_in_sync(id) {
         return None;
     }
-    let (node_id, topic) = (cx.shared.config.node_id, &partition.topic.name);
-    let rate = throttle::rate(&cx.world.image, Side::Leader, node_id, topic, partition.index)?;
+    let own = (Side::Leader, cx.shared.config.node_id);
+    let rate = throttle::rate(&cx.world.image, own, (&partition.topic.name, partition.index), id)?;
     Some((&cx.shared.cluster.leader_throttle, rate))
 }
 

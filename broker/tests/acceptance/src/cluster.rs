@@ -10,6 +10,7 @@ mod bench;
 pub(super) mod chaos;
 mod clients;
 mod failover;
+mod grow;
 pub(super) mod harness;
 mod history;
 mod image;
@@ -55,6 +56,8 @@ pub enum Experiment {
     Replace(replace::Arguments),
     /// Upgrade three nodes from an older Ringlog under load, one at a time, and roll them back
     Upgrade(upgrade::Arguments),
+    /// Add a fourth node under load, and check that the cluster balances itself
+    Grow,
     /// How soon writes go on after a leader is killed or paused
     Failover(failover::Arguments),
     /// Time, memory and CPU for creating many partitions, failing over and restarting
@@ -90,6 +93,7 @@ pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
         Experiment::Migrate => ("migrate", migrate::run(place, &mut promises)),
         Experiment::Replace(it) => ("replace", replace::run(place, it, &mut promises)),
         Experiment::Upgrade(it) => ("upgrade", upgrade::run(place, it, &mut promises)),
+        Experiment::Grow => ("grow", grow::run(place, &mut promises)),
         Experiment::Failover(it) => ("failover", failover::run(place, it, &mut promises)),
         Experiment::Scale(it) => ("scale", failover::scale(place, it, &mut promises)),
         Experiment::Image => ("image", image::run(place, &mut promises)),

@@ -3,7 +3,6 @@
 
 mod forced;
 mod moves;
-mod plan;
 mod status;
 mod usage;
 
@@ -55,7 +54,8 @@ pub enum ClusterCommand {
         #[command(flatten)]
         moves: moves::MoveArgs,
     },
-    /// Cancel all moves of partitions that are in progress, and remove their throttle
+    /// Cancel all moves of partitions that are in progress or that the controller is about to
+    /// begin, and remove their throttle
     Cancel,
     /// Give each partition without a leader the running replica with the newest records as its
     /// leader. Records that this replica lacks are then lost

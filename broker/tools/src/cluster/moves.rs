@@ -11,6 +11,8 @@ use clap::Args;
 use ringlog_client::view::{Partition, Quorum, View, address_of};
 use ringlog_client::{Bootstrap, Client, Error, Result, check, counted};
 use ringlog_config::parse_bytes;
+use ringlog_controller::plan::Plan;
+use ringlog_metadata::cluster::balance;
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_wire::ErrorCode;
@@ -31,7 +33,6 @@ use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
 use ringlog_wire::api::unregister_broker::{self, UnregisterBrokerRequest};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use super::plan::Plan;
 use super::usage;
 use crate::output::{is_confirmed, numbers, say};
 use crate::table;
@@ -66,8 +67,12 @@ type Targets = BTreeMap<(String, i32), Option<Vec<i32>>>;
 
 /// Reads the cluster, which must not be moving partitions.
 fn read_at_rest(client: &mut Client) -> Result<View> {
+    check_at_rest(client).and_then(|()| View::read(client))
+}
+
+fn check_at_rest(client: &mut Client) -> Result<()> {
     match in_progress(client)?.len() {
-        0 => View::read(client),
+        0 => Ok(()),
         count => Err(Error::refused(format!(
             "{} being moved. Wait for that, or run `ringlog cluster cancel`",
             counted(count, "partition is", "partitions are")
@@ -75,8 +80,12 @@ fn read_at_rest(client: &mut Client) -> Result<View> {
     }
 }
 
-fn racks(view: &View) -> BTreeMap<i32, Option<String>> {
-    view.running().map(|broker| (broker.broker_id, broker.rack.clone())).collect()
+/// Measures the cluster, and begins a plan for its running brokers, except for a `leaving` one.
+fn begin_plan(bootstrap: &Bootstrap, view: &View, leaving: Option<i32>) -> Plan {
+    let staying = view.running().filter(|it| Some(it.broker_id) != leaving);
+    let racks = staying.map(|it| (it.broker_id, it.rack.clone())).collect();
+    let replicas = view.partitions.iter().map(|it| it.replicas.clone()).collect();
+    Plan::new(replicas, racks, &usage::measure(bootstrap, view))
 }
 
 pub fn balance(
@@ -100,14 +109,17 @@ pub fn balance(
             return Err(Error::invalid(format!("{flag}: the cluster has only {brokers}")));
         }
     }
-    let mut plan = Plan::new(&view.partitions, racks(&view), &usage::measure(bootstrap, &view));
-    plan.replicate(|it| if it.is_internal { factor.max(INTERNAL_REPLICAS) } else { factor })
-        .map_err(Error::refused)?;
-    plan.spread_replicas();
-    plan.spread_leaders();
+    let mut plan = begin_plan(bootstrap, &view, None);
+    let factor_of =
+        |it: &Partition| if it.is_internal { factor.max(INTERNAL_REPLICAS) } else { factor };
+    plan.replicate(|at| factor_of(&view.partitions[at])).map_err(|at| {
+        let name = view.partitions[at].name();
+        Error::refused(format!("no broker has room for a replica of {name}"))
+    })?;
+    plan.spread(usize::MAX);
     let mut last_step = "At the end, all partitions get their preferred leaders".to_string();
     last_step.extend(min_isr.map(|it| format!(", and min.insync.replicas becomes {it}")));
-    if carry_out(bootstrap, &view, plan.into_moves(), Some(&last_step), args)? {
+    if carry_out(bootstrap, &view, (plan, true), Some(&last_step), args)? {
         let everything = ElectLeadersRequest { topic_partitions: None, ..Default::default() };
         let elected: ElectLeadersResponse =
             Client::connect(bootstrap)?.call(&elect_leaders::API, &everything)?;
@@ -167,11 +179,17 @@ pub fn decommission(bootstrap: &Bootstrap, id: i32, args: &MoveArgs) -> Result<(
             lost.name()
         )));
     }
-    let mut others = racks(&view);
-    others.remove(&id);
-    let mut plan = Plan::new(&view.partitions, others, &usage::measure(bootstrap, &view));
-    plan.evacuate(id).map_err(Error::refused)?;
-    if !carry_out(bootstrap, &view, plan.into_moves(), None, args)? {
+    let mut plan = begin_plan(bootstrap, &view, Some(id));
+    plan.evacuate(id).map_err(|at| {
+        let (name, count) = (view.partitions[at].name(), view.partitions[at].replicas.len());
+        Error::refused(format!(
+            "{name} has {count} replicas, and the other running brokers are too few, too full or \
+             cordoned. Add a broker first"
+        ))
+    })?;
+    // A pending balancing would fill a running broker again. For a stopped one, it waits.
+    let is_running = broker.is_some_and(|it| !it.is_fenced);
+    if !carry_out(bootstrap, &view, (plan, is_running), None, args)? {
         return Ok(());
     }
     let is_gone = |view: &View| view.partitions.iter().all(|it| !it.replicas.contains(&id));
@@ -224,9 +242,18 @@ fn await_view(bootstrap: &Bootstrap, is_done: impl Fn(&View) -> bool) -> Result<
         .into())
 }
 
+/// Removes one of the settings in which the controller keeps its own balancing.
+fn remove_default(bootstrap: &Bootstrap, name: &str) -> Result<()> {
+    let (resource_name, configs) = (String::new(), vec![change(name.into(), None)]);
+    let cluster = AlterConfigsResource { resource_type: RESOURCE_BROKER, resource_name, configs };
+    configure(bootstrap, vec![cluster])
+}
+
 pub fn cancel(bootstrap: &Bootstrap) -> Result<()> {
+    let dismissed = remove_default(bootstrap, balance::PENDING);
     let view = View::read(&mut Client::connect(bootstrap)?)?;
-    cancel_moves(bootstrap, &view, &view.partitions.iter().collect::<Vec<_>>())
+    cancel_moves(bootstrap, &view, &view.partitions.iter().collect::<Vec<_>>())?;
+    remove_default(bootstrap, balance::THROTTLE).and(dismissed)
 }
 
 /// Cancels the moves of these partitions, and removes their throttle even if that fails.
@@ -267,25 +294,35 @@ fn show(moves: &[(&Partition, Vec<i32>)], args: &MoveArgs) {
 }
 
 /// Shows the moves and the caller's `last_step`, and makes the moves if the user agrees. Returns
-/// whether they are done.
+/// whether they are done. With `overrules`, the controller gives up a balancing that is pending.
 fn carry_out(
     bootstrap: &Bootstrap,
     view: &View,
-    moves: Vec<(&Partition, Vec<i32>)>,
+    (plan, overrules): (Plan, bool),
     last_step: Option<&str>,
     args: &MoveArgs,
 ) -> Result<bool> {
     let rate =
         parse_bytes(&args.throttle).map_err(|why| Error::invalid(format!("--throttle: {why}")))?;
+    let moves = plan.into_moves().into_iter();
+    let moves: Vec<_> = moves.map(|(at, target)| (&view.partitions[at], target)).collect();
     match (moves.is_empty(), last_step) {
-        (true, None) => return Ok(true),
+        (true, None) => {}
         (true, Some(_)) => say("No replica has to move."),
         (false, _) => show(&moves, args),
     }
     last_step.into_iter().for_each(|step| say(&format!("{step}.")));
-    let is_agreed = is_confirmed("Carry it out?", args.yes);
-    if !is_agreed || moves.is_empty() {
-        return Ok(is_agreed);
+    let has_steps = !moves.is_empty() || last_step.is_some();
+    if has_steps && !is_confirmed("Carry it out?", args.yes) {
+        return Ok(false);
+    }
+    if overrules {
+        remove_default(bootstrap, balance::PENDING)?;
+    }
+    // The controller or another operator may have begun moves since the plan was made.
+    check_at_rest(&mut Client::connect(bootstrap)?)?;
+    if moves.is_empty() {
+        return Ok(true);
     }
     // The first signal cancels the moves. Afterwards, a signal ends the command as usual.
     let interrupted = Arc::new(AtomicBool::new(false));

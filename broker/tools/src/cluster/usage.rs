@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use ringlog_client::view::{View, address_of};
 use ringlog_client::{Bootstrap, Client, Result, check, now};
+use ringlog_controller::plan::{BYTES_MIN, Disks, Usage};
 use ringlog_shard::threads;
 use ringlog_wire::api::describe_log_dirs::{
     self, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
 };
 
-use super::plan::{BYTES_MIN, Disks, Usage};
 use crate::output::say;
 
 /// How long the growth of the partitions is watched.

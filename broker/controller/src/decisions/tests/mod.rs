@@ -1,6 +1,7 @@
 //! The active controller of a cluster: brokers, elections, placement and moves. The tests of topics
 //! and settings are in `crate::tests`.
 
+mod balance;
 mod outage;
 mod seeds;
 
@@ -132,6 +133,7 @@ impl Cluster {
             }
             self.controller.check_sessions(self.now_ms, &mut self.out);
             self.controller.rebalance(self.now_ms, &mut self.out);
+            self.controller.balance(self.now_ms, &mut self.out);
         }
     }
 

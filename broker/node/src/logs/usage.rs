@@ -1,0 +1,58 @@
+//! Measures the partitions that a shard leads, while the controller wants to
+//! [balance](ringlog_metadata::cluster::balance) the cluster.
+
+use std::collections::BTreeMap;
+
+use ringlog_metadata::cluster::balance;
+use ringlog_partition::slab::Key;
+use ringlog_partition::topics::Place;
+use ringlog_wire::api::broker_heartbeat::PartitionUsage;
+
+use crate::cluster::handle::MembershipMessage;
+use crate::context::Context;
+
+/// Over how many milliseconds the traffic is measured.
+const SPAN_MS: i64 = 5000;
+
+/// The measurement that is running.
+#[derive(Default)]
+pub struct UsageMeter {
+    /// When it began, in steady-clock milliseconds.
+    began_ms: Option<i64>,
+    /// What producers had written to each log by then.
+    bytes_in: BTreeMap<Key, u64>,
+}
+
+impl UsageMeter {
+    /// Once a second.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        if !balance::is_pending(&cx.world.image) {
+            *self = UsageMeter::default();
+            return;
+        }
+        let now_ms = cx.core.steady_ms();
+        match self.began_ms.map(|at| now_ms - at) {
+            Some(..SPAN_MS) => return,
+            Some(span_ms) => self.report(cx, span_ms as u64),
+            None => {}
+        }
+        let counted = |slot| Some((slot, cx.logs.get(slot)?.counts.bytes_in));
+        self.bytes_in = cx.logs.keys().filter_map(counted).collect();
+        self.began_ms = Some(now_ms);
+    }
+
+    fn report(&self, cx: &Context<'_>, span_ms: u64) {
+        let usage = |(slot, before): (&Key, &u64)| {
+            let hosted = cx.logs.get(*slot)?;
+            let written = hosted.counts.bytes_in.saturating_sub(*before);
+            (cx.world.place(hosted.of) == Some(Place::Leader(*slot))).then(|| PartitionUsage {
+                topic_id: hosted.of.topic,
+                partition_index: hosted.of.index,
+                bytes: hosted.partition.log.size_bytes() as i64,
+                bytes_per_second: (written * 1000 / span_ms) as i64,
+            })
+        };
+        let partitions = self.bytes_in.iter().filter_map(usage).collect();
+        cx.shared.cluster.post(MembershipMessage::Usage { shard: cx.world.shard, partitions });
+    }
+}
