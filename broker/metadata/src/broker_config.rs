@@ -77,7 +77,7 @@ pub const OF_CONTROLLERS: [&str; 7] = [
     "controller.quorum.election.timeout.ms",
     "controller.quorum.fetch.timeout.ms",
     "leader.imbalance.check.interval.seconds",
-    crate::cluster::balance::RATE,
+    "ringlog.auto.balance.bytes.per.second",
 ];
 
 /// Every broker setting that Ringlog uses, ascending by name.

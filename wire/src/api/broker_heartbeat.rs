@@ -40,7 +40,7 @@ messages! {
     BrokerUsage, flexible 0 {
         /// Whether the other fields have values.
         is_present: bool => 0+;
-        /// The size of the log directories that take new replicas, in bytes, or -1 if it is unknown.
+        /// The size of the log directories that take new replicas, in bytes, or -1 if unknown.
         total_bytes: i64 => 0+;
         /// The free bytes of those directories.
         free_bytes: i64 => 0+;

@@ -19,8 +19,15 @@ use crate::records::control;
 
 const SEEDS: u64 = 20;
 /// The tagged fields that only Ringlog has.
-const OWN: [&str; 6] =
-    ["metadata_offset", "log_ends", "fitness", "expected_cluster_id", "node_id", "shared_commit"];
+const OWN: [&str; 7] = [
+    "metadata_offset",
+    "log_ends",
+    "fitness",
+    "expected_cluster_id",
+    "node_id",
+    "shared_commit",
+    "usage",
+];
 
 fn check<Ours, Theirs>(version: i16)
 where

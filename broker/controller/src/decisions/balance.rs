@@ -9,7 +9,7 @@
 //! - The two settings in the metadata log are the only state that must survive. A new controller
 //!   collects the reports and makes the plan again.
 //! - [`balance::THROTTLE`] is written before the moves, and [`balance::PENDING`] is removed after
-//!   them. So whichever records survive a failover, no move is unthrottled and no join is forgotten.
+//!   them. So whichever records survive a failover, no move is unthrottled and no join is lost.
 //! - The moves begin only while all brokers run, all replicas are in sync, and no other move is in
 //!   progress.
 

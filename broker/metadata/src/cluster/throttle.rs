@@ -44,7 +44,8 @@ pub fn rate(
         let replica = format!("{index}:{node_id}");
         listed.split(',').map(str::trim).any(|it| it == "*" || it == replica)
     });
-    let is_added = image.topic_named(topic)?.partitions.get(&index)?.adding.contains(&follower);
+    let partition = image.topic_named(topic).and_then(|it| it.partitions.get(&index));
+    let is_added = partition.is_some_and(|it| it.adding.contains(&follower));
     let of_controller = if is_added { balance::throttle(image) } else { None };
     if !is_listed && of_controller.is_none() {
         return None;
