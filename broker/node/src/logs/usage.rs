@@ -1,5 +1,5 @@
 //! Measures the partitions that a shard leads, while the controller wants to
-//! [balance](ringlog_metadata::cluster::balance) the cluster.
+//! [balance] the cluster.
 
 use std::collections::BTreeMap;
 
