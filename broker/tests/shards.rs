@@ -71,6 +71,5 @@ fn connections_and_leaders_are_spread_over_the_shards() {
         by_shard(&broker.metrics(), "ringlog_shard_leaders", "shard") == [10.0; 4]
     });
     let connections = by_shard(&broker.metrics(), CONNECTIONS, "networkprocessor");
-    // A shard that a busy machine has starved rightly gets none.
-    assert!(connections.iter().filter(|count| **count > 0.0).count() > 1, "{connections:?}");
+    assert!(connections.iter().all(|count| *count > 0.0), "{connections:?}");
 }
