@@ -259,7 +259,7 @@ impl<'a> Context<'a> {
         // A request larger than the pool must not wait for ever. The log refuses records that do
         // not fit.
         let wanted = (bytes + MEMORY_RESERVE).min(self.core.pool().budget_bytes() / 2);
-        caches::avoid_page_faults(self.core.pool(), self.logs, wanted);
+        caches::avoid_page_faults(self, wanted);
         self.make_room(wanted) && !self.has_backlogged_dir()
     }
 

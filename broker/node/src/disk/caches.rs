@@ -7,20 +7,24 @@
 //! of the pool; see [`avoid_page_faults`].
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use ringlog_partition::slab::Key;
-use ringlog_shard::buf::Pool;
 
 use crate::context::Context;
 use crate::disk::read::READING_SHARE;
-use crate::logs::table::{Hosted, Logs};
+use crate::logs::table::Hosted;
 
 /// A pool of at most this many bytes is always claimed as it is used. Its page faults add up to a
 /// fraction of a second, and small brokers often share their machine.
 const SMALL_POOL_BYTES: usize = 256 << 20;
 
-/// Written records may take one in this many bytes of the pool, even if that costs page faults.
+/// While consumers miss the cache, written records may take one in this many bytes of the pool,
+/// even if that costs page faults.
 const BUSY_SHARE: usize = 4;
+
+/// How long a read from the disk counts as a sign that the cache is too small.
+const MISS_COUNTS_FOR: Duration = Duration::from_secs(60);
 
 /// A segment is rolled to free index memory only if its indexes take at least this many bytes. At
 /// Kafka's default index interval, such a segment has at least 5 MiB. Without this minimum, a shard
@@ -35,16 +39,20 @@ pub fn claim_granted_memory(cx: &mut Context<'_>) {
     }
 }
 
-/// Evicts written records until `bytes` of pre-faulted memory are free. It evicts nothing while
-/// written records take less than [`BUSY_SHARE`] of the pool.
+/// Evicts written records until `bytes` of pre-faulted memory are free. It always keeps
+/// [`SMALL_POOL_BYTES`] of them, or [`BUSY_SHARE`] of the pool if somebody has recently had to read
+/// from the disk.
 ///
 /// Pre-faulted memory runs out only if the core has no idle time. A shard that then takes the page
 /// faults itself writes at 0.4 of its rate on a virtual machine (`perf/DECISIONS.md`).
-pub fn avoid_page_faults(pool: &mut Pool, logs: &mut Logs, bytes: usize) {
-    let kept = SMALL_POOL_BYTES.max(pool.budget_bytes() / BUSY_SHARE) + logs.held_bytes as usize;
+pub fn avoid_page_faults(cx: &mut Context<'_>, bytes: usize) {
+    let has_missed = cx.disk.read_at.is_some_and(|at| cx.core.now() < at + MISS_COUNTS_FOR);
+    let pool = cx.core.pool();
+    let wanted = if has_missed { pool.budget_bytes() / BUSY_SHARE } else { 0 };
+    let kept = SMALL_POOL_BYTES.max(wanted) + cx.logs.held_bytes as usize;
     while !pool.has_touched_room(bytes)
         && pool.used_bytes() - pool.reading_bytes() > kept
-        && logs.evict_oldest()
+        && cx.logs.evict_oldest()
     {}
 }
 

@@ -57,8 +57,9 @@ impl DiskReader {
     /// Takes the next step of a read.
     pub fn start_read(&mut self, cx: &mut Context<'_>, read: ColdRead) {
         let Some(read) = self.share(cx, read) else { return };
+        cx.disk.read_at = Some(cx.core.now());
         if let Some(hosted) = cx.logs.get_mut(read.slot) {
-            hosted.read_at = Some(cx.core.now());
+            hosted.read_at = cx.disk.read_at;
         }
         match &read.plan {
             ReadPlan::Disk(plan) if plan.bytes > READ_BYTES_MAX => {

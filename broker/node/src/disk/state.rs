@@ -70,6 +70,8 @@ pub struct DiskState {
     /// Since the last commit, memory was needed and no cache had any to give.
     pub is_short_of_memory: bool,
     pub read_cache: ReadCache,
+    /// When records were last read from a disk.
+    pub read_at: Option<Instant>,
     /// A read was refused for lack of memory since the last tick.
     pub has_refused_reads: bool,
 }
