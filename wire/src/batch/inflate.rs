@@ -1,8 +1,8 @@
 //! Streaming decompression: a decompressed batch is never in memory as a whole.
 //!
 //! Invariants: decompressed data passes through bounded buffers, which [`Codecs`] holds for each
-//! shard and reuses for every batch. They are a window of 64 KiB, one block of LZ4 (at most 4 MiB)
-//! or of snappy (at most 22 times the batch's size, because snappy cannot stream a block), and
+//! shard and reuses for every batch. They are a window of 128 KiB, one block of LZ4 (at most 4
+//! MiB) or of snappy (at most 22 times the batch's size, because snappy cannot stream a block), and
 //! zstd's window (at most 128 MiB, touched only as far as it is written). Buffers larger than
 //! [`KEPT_BYTES_MAX`] are freed after the batch that needed them.
 //!
@@ -28,8 +28,8 @@ pub(super) use snappy::{Snappy, XERIAL_HEAD};
 pub const INFLATED_BYTES_MAX: u64 = 100 << 20;
 
 /// The size in bytes of the window through which decompressed records are read. Larger records are
-/// scanned in pieces.
-const WINDOW_BYTES: usize = 64 << 10;
+/// scanned in pieces. The usual LZ4 block of 64 KiB fits behind the rest of the previous one.
+const WINDOW_BYTES: usize = 128 << 10;
 /// A buffer or codec context larger than this many bytes is freed between batches.
 const KEPT_BYTES_MAX: usize = 8 << 20;
 
@@ -300,11 +300,20 @@ impl<'a> Opened<'a> {
         &mut self.block[..bytes]
     }
 
-    /// Records the result of decompressing a block into a buffer of `bytes` bytes. `end` is the
-    /// block's length. A corrupt block is charged as the whole buffer.
-    fn filled(&mut self, bytes: usize, end: Result<usize, BatchError>) -> Result<(), BatchError> {
+    /// Counts a block that was decompressed into a buffer of `bytes` bytes, and passes on `end`,
+    /// which is its length. A corrupt block is charged as the whole buffer.
+    fn counted(
+        &mut self,
+        bytes: usize,
+        end: Result<usize, BatchError>,
+    ) -> Result<usize, BatchError> {
         self.total += *end.as_ref().unwrap_or(&bytes) as u64;
-        (self.at, self.end) = (0, end?);
+        end
+    }
+
+    /// The same for a block in [`Opened::room`], which is read next.
+    fn filled(&mut self, bytes: usize, end: Result<usize, BatchError>) -> Result<(), BatchError> {
+        (self.at, self.end) = (0, self.counted(bytes, end)?);
         Ok(())
     }
 

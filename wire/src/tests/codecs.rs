@@ -38,8 +38,9 @@ fn walk(bytes: &[u8], codecs: &mut Codecs) -> Result<WalkSummary, BatchError> {
 #[test]
 fn what_is_compressed_opens_to_the_same_bytes() {
     let mut codecs = Codecs::new();
-    // Records smaller than, about as large as, and larger than the window of 64 KiB.
-    for (count, bytes) in [(1, 0), (1000, 10), (50, 5000), (7, 65_520), (3, 65_536), (2, 300_000)] {
+    // Records smaller than, about as large as, and larger than the window of 128 KiB.
+    for (count, bytes) in [(1, 0), (1000, 10), (50, 5000), (7, 65_520), (3, 131_072), (2, 300_000)]
+    {
         let plain = sample(count, bytes);
         let expected = walk(&plain, &mut codecs).expect("good");
         for codec in CODECS {

@@ -39,6 +39,24 @@ pub struct Lz4<'a> {
 
 const CORRUPT: BatchError = BatchError::Corrupt("lz4");
 
+/// One block of a frame, as it was sent.
+struct Block<'a> {
+    bytes: &'a [u8],
+    /// Whether the block is not compressed.
+    is_stored: bool,
+}
+
+impl Block<'_> {
+    /// Decompresses the block into `room`, which has the frame's block size. Returns its length.
+    fn open_into(&self, room: &mut [u8]) -> Result<usize, BatchError> {
+        if self.is_stored {
+            room[..self.bytes.len()].copy_from_slice(self.bytes);
+            return Ok(self.bytes.len());
+        }
+        lz4_flex::block::decompress_into(self.bytes, room).map_err(|_| CORRUPT)
+    }
+}
+
 impl<'a> Lz4<'a> {
     pub fn new(body: &'a [u8], block: &'a mut Vec<u8>) -> Result<Lz4<'a>, BatchError> {
         let (magic, rest) = body.split_first_chunk::<4>().ok_or(CORRUPT)?;
@@ -67,12 +85,23 @@ impl<'a> Lz4<'a> {
     /// Decompresses the next bytes into `out`, and returns their number, or 0 at the end.
     pub fn read(&mut self, out: &mut [u8]) -> Result<usize, BatchError> {
         while self.opened.is_read() && !self.ended {
-            self.next_block()?;
+            let Some(block) = self.next_block()? else { break };
+            let bytes_max = self.block_bytes_max;
+            // A block that fits into `out` needs no detour through the buffer.
+            if let Some(room) = out.get_mut(..bytes_max) {
+                match self.opened.counted(bytes_max, block.open_into(room))? {
+                    0 => continue,
+                    count => return Ok(count),
+                }
+            }
+            let end = block.open_into(self.opened.room(bytes_max));
+            self.opened.filled(bytes_max, end)?;
         }
         Ok(self.opened.read(out))
     }
 
-    fn next_block(&mut self) -> Result<(), BatchError> {
+    /// The next block, or `None` at the end of the frame.
+    fn next_block(&mut self) -> Result<Option<Block<'a>>, BatchError> {
         let size = self.word()?;
         if size == 0 {
             if self.flags & CONTENT_CHECKSUM != 0 {
@@ -80,7 +109,7 @@ impl<'a> Lz4<'a> {
             }
             self.ended = true;
             // Refuse trailing bytes, because Java's reader would ignore them.
-            return if self.rest.is_empty() { Ok(()) } else { Err(CORRUPT) };
+            return if self.rest.is_empty() { Ok(None) } else { Err(CORRUPT) };
         }
         let bytes = (size & !STORED) as usize;
         if bytes > self.block_bytes_max {
@@ -91,14 +120,7 @@ impl<'a> Lz4<'a> {
         if self.flags & BLOCK_CHECKSUM != 0 && self.word()? != XxHash32::oneshot(0, block) {
             return Err(CORRUPT);
         }
-        let room = self.opened.room(self.block_bytes_max);
-        let end = if size & STORED != 0 {
-            room[..bytes].copy_from_slice(block);
-            Ok(bytes)
-        } else {
-            lz4_flex::block::decompress_into(block, room).map_err(|_| CORRUPT)
-        };
-        self.opened.filled(self.block_bytes_max, end)
+        Ok(Some(Block { bytes: block, is_stored: size & STORED != 0 }))
     }
 
     /// The decompressed bytes of all blocks so far.
