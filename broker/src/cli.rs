@@ -15,7 +15,9 @@ use ringlog_tools::log::LogArgs;
 use ringlog_tools::probe::ProbeArgs;
 use ringlog_tools::produce::ProduceArgs;
 use ringlog_tools::quota::QuotaArgs;
+use ringlog_tools::settings::{LogLevelArgs, SettingsArgs};
 use ringlog_tools::topic::TopicArgs;
+use ringlog_tools::transaction::TransactionArgs;
 use ringlog_tools::user::UserArgs;
 
 /// What `--version` prints after the program's name.
@@ -62,18 +64,28 @@ pub enum Command {
     Probe(ProbeArgs),
     /// Create, list, describe, alter and delete topics on Ringlog or any other Kafka broker
     Topic(TopicArgs),
-    /// Write the lines of standard input to a topic
+    /// Write the lines of standard input to a topic. The broker creates a missing topic if its
+    /// settings allow that
     Produce(ProduceArgs),
     /// Print the messages of a topic. This joins no group, and creates no topic
     Consume(ConsumeArgs),
     /// List, describe, reset and delete consumer groups
     Group(GroupArgs),
+    /// Show and change the settings of a broker, the cluster, a topic or a group
+    Settings(SettingsArgs),
+    /// Show or change how much the running brokers log
+    LogLevel(LogLevelArgs),
+    /// List open transactions, and abort those that hang
+    Transaction(TransactionArgs),
     /// Add, list and delete the users who log in with SCRAM, and change their passwords
     User(UserArgs),
     /// Add, list and delete the ACLs that say who may do what
     Acl(Box<AclArgs>),
     /// Set, list and delete the quotas of users, client ids and addresses
     Quota(QuotaArgs),
+    /// The child process in which `consume` and the console decode messages
+    #[command(hide = true, name = ringlog_schemas::COMMAND)]
+    DecodeSchemas,
     /// Show the health of a cluster, balance it, or take a broker out of it
     Cluster(ClusterArgs),
     /// Run a cluster on this machine until you press Ctrl-C

@@ -25,7 +25,8 @@ use ringlog_node::loggers;
 use ringlog_node::{carry_out, random_uuid};
 use ringlog_shard::placement::Cpus;
 use ringlog_tools::{
-    acl, cluster, consume, group, local, log, output, probe, produce, quota, restore, topic, user,
+    acl, cluster, consume, group, local, log, output, probe, produce, quota, restore, settings,
+    topic, transaction, user,
 };
 use rustix::process::{Signal, set_parent_process_death_signal};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -59,11 +60,17 @@ fn main() -> ExitCode {
         Some(Command::Produce(args)) => Ok(run_tool(|_| produce::run(&args))),
         Some(Command::Consume(args)) => Ok(run_tool(|_| consume::run(&args))),
         Some(Command::Group(args)) => Ok(run_tool(|out| group::run(&args, out))),
+        Some(Command::Settings(args)) => Ok(run_tool(|out| settings::run(&args, out))),
+        Some(Command::LogLevel(args)) => Ok(run_tool(|out| settings::run_log_level(&args, out))),
+        Some(Command::Transaction(args)) => Ok(run_tool(|out| transaction::run(&args, out))),
         Some(Command::User(args)) => Ok(run_tool(|out| user::run(&args, out))),
         Some(Command::Acl(args)) => Ok(run_tool(|out| acl::run(&args, out))),
         Some(Command::Quota(args)) => Ok(run_tool(|out| quota::run(&args, out))),
         Some(Command::Cluster(args)) => {
             Ok(cluster::run(&args).unwrap_or_else(|error| output::report(&error)))
+        }
+        Some(Command::DecodeSchemas) => {
+            Ok(ringlog_schemas::serve().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS))
         }
         Some(Command::Local(args)) => local::run(&args).map(|()| ExitCode::SUCCESS),
         Some(Command::ForceQuorum { yes, node }) => with_config(*node, matches, |config| {

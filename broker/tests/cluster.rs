@@ -10,6 +10,7 @@ use ringlog_client::requests;
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use ringlog_node::api::table::{ListenerKind, TABLE};
 use ringlog_storage::journal;
+use ringlog_testkit::http;
 use ringlog_wire::api::create_topics::{
     self, CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
 };
@@ -25,7 +26,7 @@ use crate::common::exposition::Page;
 use crate::common::process::spawn;
 use crate::common::records::{batch, values};
 use crate::common::tls::Authority;
-use crate::common::{Client, TIMEOUT, eventually, free_ports};
+use crate::common::{Client, TIMEOUT, eventually, free_ports, wait_until};
 use crate::configs::alter;
 use crate::monitoring::commit_all;
 
@@ -334,6 +335,40 @@ fn balance_removes_all_throttles_although_the_broker_that_it_asks_has_died() {
     assert!(!cluster.is_throttled(2, RESOURCE_BROKER, "2"));
 }
 
+/// A topic whose only replica is on broker 2.
+pub fn on_broker_2(name: &str) -> CreatableTopic {
+    CreatableTopic {
+        name: name.into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![2] }],
+        ..Default::default()
+    }
+}
+
+#[test]
+fn a_node_has_caught_up_only_when_its_replicas_are_in_sync() {
+    let mut cluster = Cluster::of_three();
+    cluster.cli(1).out("topic create t --partitions 3");
+    cluster.running.remove(&3).expect("it runs").terminate().expect("a clean stop");
+    // At this rate, the node cannot fetch what it has missed.
+    cluster.cli(1).out("settings set --topic t follower.replication.throttled.replicas=*");
+    cluster.cli(1).out("settings set --cluster follower.replication.throttled.rate=1");
+    for _ in 0..3 {
+        cluster.cli(1).feed("produce t --key k", "x\n".repeat(500_000).as_bytes());
+    }
+    cluster.start(3, &[1, 2, 3]);
+    let answers = |path, expected| {
+        eventually(path, || {
+            http::get(cluster.http_address(3), path).ok().filter(|it| it.0 == expected)
+        })
+    };
+    answers("/ready", 200);
+    wait_until("the reason", || answers("/caught-up", 503).1.contains("not in sync yet: t-"));
+    cluster.cli(1).out("settings delete --cluster follower.replication.throttled.rate");
+    answers("/caught-up", 200);
+}
+
 #[test]
 #[ignore = "slow: .ci/run runs it"]
 fn a_broker_with_more_topics_than_one_request_may_change_is_decommissioned() {
@@ -341,13 +376,7 @@ fn a_broker_with_more_topics_than_one_request_may_change_is_decommissioned() {
     cluster.session_ms = 600_000;
     cluster.start(1, &[1]);
     cluster.start_broker(2);
-    let topic = |number| CreatableTopic {
-        name: format!("t{number}"),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![2] }],
-        ..Default::default()
-    };
+    let topic = |number| on_broker_2(&format!("t{number}"));
     for numbers in [0..2500, 2500..5001] {
         let request =
             CreateTopicsRequest { topics: numbers.map(topic).collect(), ..Default::default() };

@@ -91,7 +91,7 @@ fn rule_63_described_in_every_version() {
     set(&mut client, TOPIC, "t", &["retention.ms=5"]);
     for version in describe_configs::API.versions() {
         let result = describe(&mut client, version, TOPIC, "t", None);
-        assert_eq!((result.error_code, result.configs.len()), (ErrorCode::None, 35));
+        assert_eq!((result.error_code, result.configs.len()), (ErrorCode::None, 39));
         assert_eq!(result.error_message.as_deref(), Some(""));
         let found = result.configs.iter().find(|entry| entry.name == "retention.ms");
         let found = found.expect("every setting is told");
@@ -103,7 +103,7 @@ fn rule_63_described_in_every_version() {
         assert_eq!(documentation.contains("milliseconds"), version >= 3);
     }
     // An empty list of keys selects all keys. Unknown keys are ignored.
-    assert_eq!(describe(&mut client, 4, TOPIC, "t", Some(&[])).configs.len(), 35);
+    assert_eq!(describe(&mut client, 4, TOPIC, "t", Some(&[])).configs.len(), 39);
     assert_eq!(describe(&mut client, 4, TOPIC, "t", Some(&["nope"])).configs.len(), 0);
 }
 
@@ -132,7 +132,7 @@ fn rule_63_what_is_not_there_is_not_described() {
     }
     for (kind, name, count) in [
         (CLIENT_METRICS, "x", 0),
-        (GROUP, "x", 17),
+        (GROUP, "x", 19),
         (BROKER, "01", ringlog_metadata::broker_config::SETTINGS.len()),
     ] {
         let result = describe(&mut client, 4, kind, name, None);

@@ -219,12 +219,21 @@ fn a_user_has_exactly_their_own_rights() {
     node.post(&root, "topic/create", new_topic("secret")).ok();
     node.post(&root, "produce", json!({"topic": "secret", "value": "x"})).ok();
     assert_eq!(node.get(&bob, "topics").ok(), json!([]));
-    let about =
-        json!({"name": "secret", "topic": "secret", "set": {"retention.ms": "1"}, "delete": []});
-    for name in ["topic/create", "topic/change", "topic/delete", "messages", "produce"] {
+    let about = json!({
+        "name": "secret", "topic": "secret", "scope": {"topic": "secret"}, "delete": [],
+        "set": {"retention.ms": "1"}, "plan": [{"partition": 0, "start": 0, "before": 1}],
+        "partition": 0, "start_offset": 0, "password": "p", "is_new": false,
+    });
+    let of_topics = ["topic/create", "topic/delete", "topic/trim", "messages", "produce"];
+    let others = ["settings/change", "transaction/abort", "user/save", "user/delete"];
+    for name in of_topics.into_iter().chain(others) {
         assert_eq!(node.post(&bob, name, about.clone()).status, 403, "{name}");
     }
-    for name in ["overview?minutes=5", "topic?name=secret", "topic/settings?name=secret"] {
+    let of_topic = ["topic?name=secret", "topic/consumers?name=secret"];
+    let settings =
+        ["settings?scope=%7B%22topic%22:%22secret%22%7D", "settings?scope=%22cluster%22"];
+    let of_cluster = ["overview?minutes=5", "users", "acls", "quotas"];
+    for name in [&of_topic[..], &settings, &of_cluster].concat() {
         assert_eq!(node.get(&bob, name).status, 403, "{name}");
         node.get(&root, name).ok();
     }

@@ -7,6 +7,7 @@ mod common;
 
 mod acls;
 mod admin;
+mod admin_commands;
 mod backends;
 mod bucket;
 mod busy_machine;
@@ -20,6 +21,7 @@ mod configs;
 mod console;
 mod consumer_groups;
 mod costs;
+mod dead_letters;
 mod deleting;
 mod descriptors;
 mod directory;

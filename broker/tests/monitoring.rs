@@ -144,6 +144,20 @@ fn the_limit_keeps_the_active_groups_with_the_largest_lag() {
 }
 
 #[test]
+fn the_partitions_with_the_largest_lag_get_the_series_that_the_groups_leave() {
+    let groups = [group("g", true, &[90, 10])];
+    let lags = |series_max| {
+        let page = page_of(&groups, series_max);
+        let labels = |index| [("consumergroup", "g"), ("topic", "t"), ("partition", index)];
+        let lags = ["0", "1"].map(|index| page.get("kafka_consumergroup_lag", &labels(index)));
+        (lags, page.sum("ringlog_group_partitions_not_listed", &[]))
+    };
+    assert_eq!(lags(9), ([Some(10.0), Some(90.0)], 0.0));
+    assert_eq!(lags(8), ([None, Some(90.0)], 1.0));
+    assert_eq!(lags(6), ([None, None], 2.0));
+}
+
+#[test]
 fn offsets_beyond_the_end_and_unknown_ends_add_no_lag() {
     let groups = [group("beyond", true, &[i64::MAX, 90, i64::MAX])];
     assert_eq!(page_of(&groups, 100).sum(LAG, &[]), 10.0);

@@ -10,6 +10,7 @@ use ringlog_metadata::{
     broker_config, config_docs, group_config, no_effect, topic_config, unused_config,
 };
 use ringlog_node::api::table::{Forwarding, ListenerKind, Row, TABLE};
+use ringlog_node::metrics::recent::Recent;
 use ringlog_node::metrics::report;
 use ringlog_node::metrics::report::ProcessInfo;
 use ringlog_node::status::ProcessStatus;
@@ -112,7 +113,7 @@ fn command_sections(command: &Command, path: &str) -> String {
         let rows = group.map(|argument| flag_row(argument));
         out += &table(["Argument", "Variable", "Default", "Description"], rows);
     }
-    for subcommand in command.get_subcommands() {
+    for subcommand in command.get_subcommands().filter(|it| !it.is_hide_set()) {
         out += &command_sections(subcommand, &format!("{path} {}", subcommand.get_name()));
     }
     out
@@ -224,10 +225,12 @@ fn metrics_of_the_process() -> String {
     let mut process = ringlog_shard::process::stats();
     (process.resident_bytes, process.virtual_bytes) = (Some(0), Some(0));
     (process.open_files, process.open_files_max) = (Some(0), Some(0));
+    (process.disk_read_bytes, process.disk_written_bytes) = (Some(0), Some(0));
     (process.threads, process.cpu_seconds) = (Some(0), Some(0.0));
     let status = ProcessStatus { controller: Some(Default::default()), ..Default::default() };
     let info = ProcessInfo { process, started_seconds: 0.0, node_id: 1, is_healthy: true, status };
-    report::page(&[], &info)
+    let now = ringlog_client::now();
+    report::page(&[], &info) + &Recent::new(now).page(now, &[], &info.status)
 }
 
 #[test]

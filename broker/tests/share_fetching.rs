@@ -63,7 +63,11 @@ pub struct Worker {
 
 impl Worker {
     pub fn new(broker: &Broker, name: &'static str, topic: &Topic, partitions: i32) -> Worker {
-        Worker { client: broker.client(), name, topic: topic.clone(), partitions, epoch: 0 }
+        Worker::over(broker.client(), name, topic, partitions)
+    }
+
+    pub fn over(client: Client, name: &'static str, topic: &Topic, partitions: i32) -> Worker {
+        Worker { client, name, topic: topic.clone(), partitions, epoch: 0 }
     }
 
     fn topics(&self, partitions: Vec<FetchPartition>) -> Vec<FetchTopic> {
@@ -104,7 +108,7 @@ impl Worker {
     }
 
     /// What a fetch gets that waits only briefly.
-    fn glance(&mut self) -> Vec<Job> {
+    pub fn glance(&mut self) -> Vec<Job> {
         jobs(&self.call(|it| it.max_wait_ms = 100))
     }
 
@@ -151,7 +155,7 @@ fn jobs(response: &ShareFetchResponse) -> Vec<Job> {
 }
 
 /// These offsets of partition 0, at this delivery.
-fn delivery(count: i16, offsets: impl IntoIterator<Item = i64>) -> Vec<Job> {
+pub fn delivery(count: i16, offsets: impl IntoIterator<Item = i64>) -> Vec<Job> {
     offsets.into_iter().map(|offset| (0, offset, count)).collect()
 }
 
@@ -160,7 +164,7 @@ fn batch(records: usize) -> Vec<u8> {
 }
 
 /// A broker with two shards, and a queue that starts at offset 0 and has these group settings.
-fn start(partitions: i32, settings: &[&str]) -> (Broker, Client, Topic) {
+pub fn start(partitions: i32, settings: &[&str]) -> (Broker, Client, Topic) {
     let set = vec![
         "share.coordinator.state.topic.num.partitions=2",
         "group.share.min.record.lock.duration.ms=1000",

@@ -209,7 +209,7 @@ fn a_changed_file_is_taken_in_and_a_bad_one_is_refused() {
     let broker = site.launch(&[REQUIRED]).start();
     let (first, mut open) = (site.shown(broker.address), connect(broker.address, &site.user("a")));
     for (store, words) in [
-        ("garbage".to_string(), "neither a PEM file"),
+        ("garbage".to_string(), "not a PEM file"),
         (site.authority.issue("other", 3000), "the subject would change"),
         (site.authority.issue("broker", 2001), "has expired"),
     ] {
@@ -246,7 +246,7 @@ fn a_request_changes_the_store_and_resolves_no_placeholder_and_shows_no_secret()
     let (first, mut admin) = (site.shown(broker.address), connect(broker.address, &site.user("a")));
     let mut set = |changes: &[&str]| alter(&mut admin, BROKER, "1", changes);
     for (path, words) in
-        [(&*secrets, "neither a PEM"), ("/dev/zero", "not a file"), (&*location, "${file:")]
+        [(&*secrets, "not a PEM"), ("/dev/zero", "not a file"), (&*location, "${file:")]
     {
         let (code, text) = set(&[&format!("{KEY_STORE}={path}")]);
         let text = text.unwrap();

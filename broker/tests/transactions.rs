@@ -451,7 +451,7 @@ fn the_coordinators_write_what_apache_kafka_can_write_again() {
 }
 
 #[test]
-fn the_consume_command_can_leave_out_aborted_and_open_transactions() {
+fn the_commands_tell_aborted_and_open_transactions_from_committed_ones() {
     let broker = Broker::start();
     let (topic, cli) = (broker.client().create("t", 1), Cli::of(&broker));
     let mut producer = init(&broker, "one");
@@ -460,7 +460,13 @@ fn the_consume_command_can_leave_out_aborted_and_open_transactions() {
         assert_eq!(producer.produce(&broker, 11, &topic, 0, value), ErrorCode::None);
         assert!(end.is_none_or(|committed| producer.end(&broker, 4, committed).is_none()));
     }
-    assert_eq!(cli.out("consume --topic t"), "a\nb\nc\nd\n");
+    let marked = cli.out("consume t --print value,transaction");
+    assert_eq!(marked, "a\t-\nb\taborted\nc\t-\nd\tundecided\n");
+    // The coordinator knows the open transaction, so nobody else may end it.
+    let open = &cli.json("transaction list --silent-for 0")[0];
+    assert!(open["transactional_id"] == "one" && open["is_hanging"] == false, "{open}");
+    let abort = "transaction abort t --partition 0 --start-offset 6 --silent-for 0";
+    cli.fails(abort, 7, "does not hang");
     assert_eq!(cli.out("consume --topic t --read-committed"), "a\nc\n");
     assert_eq!(cli.out("consume --topic t --read-committed --last 2"), "a\nc\n");
 }

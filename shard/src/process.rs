@@ -17,12 +17,17 @@ pub struct ProcessStats {
     pub open_files: Option<u64>,
     /// The soft limit of open file descriptors.
     pub open_files_max: Option<u64>,
+    /// The bytes that the process has caused to be read from disks.
+    pub disk_read_bytes: Option<u64>,
+    /// The bytes that it has caused to be written to disks.
+    pub disk_written_bytes: Option<u64>,
 }
 
 /// Reads the current statistics of this process.
 pub fn stats() -> ProcessStats {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let limits = fs::read_to_string("/proc/self/limits").unwrap_or_default();
+    let io = fs::read_to_string("/proc/self/io").unwrap_or_default();
     let page_bytes = rustix::param::page_size() as u64;
     let ticks = rustix::param::clock_ticks_per_second().max(1) as f64;
     let cpu_ticks = field(&stat, 14).zip(field(&stat, 15)).map(|(user, system)| user + system);
@@ -32,7 +37,9 @@ pub fn stats() -> ProcessStats {
         cpu_seconds: cpu_ticks.map(|count| count as f64 / ticks),
         threads: field(&stat, 20),
         open_files: fs::read_dir("/proc/self/fd").ok().map(|found| found.count() as u64),
-        open_files_max: limit(&limits, "Max open files"),
+        open_files_max: number_after(&limits, "Max open files"),
+        disk_read_bytes: number_after(&io, "read_bytes:"),
+        disk_written_bytes: number_after(&io, "write_bytes:"),
     }
 }
 
@@ -43,8 +50,8 @@ fn field(stat: &str, number: usize) -> Option<u64> {
     rest.split_ascii_whitespace().nth(number.checked_sub(3)?)?.parse().ok()
 }
 
-fn limit(limits: &str, name: &str) -> Option<u64> {
-    let line = limits.lines().find_map(|line| line.strip_prefix(name))?;
+fn number_after(text: &str, name: &str) -> Option<u64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_ascii_whitespace().next()?.parse().ok()
 }
 

@@ -92,6 +92,7 @@ pub mod streams_group_heartbeat;
 pub mod sync_group;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
+pub mod unregister_controller;
 pub mod update_features;
 pub mod update_raft_voter;
 pub mod vote;
@@ -179,6 +180,7 @@ pub const API_LIST: &[Api] = &[
     describe_share_group_offsets::API,
     alter_share_group_offsets::API,
     delete_share_group_offsets::API,
+    unregister_controller::API,
 ];
 
 /// The API with this key, if it is served.

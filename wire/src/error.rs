@@ -1,4 +1,4 @@
-//! All of Kafka's error codes up to 4.3.1, with Kafka's names. Their numbers appear only here.
+//! All of Kafka's error codes up to 4.4.0, with Kafka's names. Their numbers appear only here.
 //!
 //! Invariant: the numbers are Kafka's and never change. Converting a number that this build does
 //! not know gives [`UnknownCode`]. Inside a message, such a number is read as
@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-/// A number that is not an error code of Kafka 4.3.
+/// A number that is not an error code of Kafka 4.4.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownCode(pub i16);
 
@@ -225,6 +225,9 @@ error_codes! {
     131 StreamsInvalidTopologyEpoch STREAMS_INVALID_TOPOLOGY_EPOCH
     132 StreamsTopologyFenced STREAMS_TOPOLOGY_FENCED
     133 ShareSessionLimitReached SHARE_SESSION_LIMIT_REACHED
+    134 GroupDeletionFailed GROUP_DELETION_FAILED
+    135 StreamsTopologyDescriptionUpdateFailed STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED
+    136 ControllerIdNotRegistered CONTROLLER_ID_NOT_REGISTERED
 }
 
 #[cfg(test)]

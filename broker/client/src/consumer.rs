@@ -238,17 +238,23 @@ impl Consumer {
         let wait = wait.min(admin.timeout() / 2) / by_leader.len().max(1) as u32;
         self.round = self.round.wrapping_add(1);
         let (mut codecs, bytes_max) = (std::mem::take(&mut self.codecs), self.options.bytes_max);
-        let mut delivery =
-            Delivery { codecs: &mut codecs, bytes_max, each, is_stopped: false, has_moved: false };
+        let mut delivery = Delivery {
+            codecs: &mut codecs,
+            bytes_max,
+            each,
+            is_stopped: false,
+            has_moved: false,
+            read_committed: self.options.read_committed,
+            is_unstable: false,
+            held_back: Vec::new(),
+        };
         let mut codes = BTreeMap::new();
         for (leader, mut indexes) in by_leader {
             let first = self.round % indexes.len();
             indexes.rotate_left(first);
             let may_wait = self.is_idle && !delivery.has_moved;
-            let request = self.request(&indexes, if may_wait { wait } else { Duration::ZERO });
-            let answer = admin.with_broker(leader, |client| {
-                client.stream(&FETCH, &request, |it| delivery.response(it, &mut self.cursors))
-            });
+            let wait = if may_wait { wait } else { Duration::ZERO };
+            let answer = self.fetch(admin, (leader, &indexes), wait, &mut delivery);
             match answer {
                 Ok(answer) => codes.extend(answer),
                 Err(error) => failures.push(error),
@@ -264,13 +270,38 @@ impl Consumer {
         codes.values().any(|code| code.is_none())
     }
 
+    /// Fetches from one leader. Only a request for committed messages learns which transactions
+    /// were aborted, so the messages behind an open transaction need a second request.
+    fn fetch(
+        &mut self,
+        admin: &mut Admin,
+        (leader, indexes): (i32, &[i32]),
+        wait: Duration,
+        delivery: &mut Delivery<'_>,
+    ) -> Result<BTreeMap<i32, ErrorCode>> {
+        let mut ask = |consumer: &mut Consumer, delivery: &mut Delivery<'_>, request| {
+            delivery.held_back.clear();
+            admin.with_broker(leader, |client| {
+                client.stream(&FETCH, &request, |it| delivery.response(it, &mut consumer.cursors))
+            })
+        };
+        delivery.is_unstable = false;
+        let stable = FetchRequest { isolation_level: 1, ..self.request(indexes, wait) };
+        let mut codes = ask(self, delivery, stable)?;
+        if !delivery.read_committed && !delivery.is_stopped && !delivery.held_back.is_empty() {
+            delivery.is_unstable = true;
+            let unstable = self.request(&delivery.held_back, Duration::ZERO);
+            codes.extend(ask(self, delivery, unstable)?);
+        }
+        Ok(codes)
+    }
+
     fn request(&self, indexes: &[i32], wait: Duration) -> FetchRequest {
         let from = indexes.iter().map(|index| (*index, self.cursors[index].position));
         FetchRequest {
             max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: 1,
             max_bytes: FETCH_BYTES,
-            isolation_level: self.options.read_committed.into(),
             ..requests::fetch(&self.options.topic, from, FETCH_BYTES)
         }
     }

@@ -13,7 +13,7 @@ use ringlog_wire::api::{Api, fetch};
 use ringlog_wire::batch::{Batch, BatchHeader, Codecs, Compression, HEADER_BYTES, OVERHEAD_BYTES};
 
 use crate::client::{array, invalid_data, skip};
-use crate::message::{Message, prefix};
+use crate::message::{Message, Uncommitted, prefix};
 
 /// The one version that is read here. It has zstd and no tagged fields. Kafka has it since 2.3.
 pub(crate) const FETCH: Api = Api { min: 11, max: 11, ..fetch::API };
@@ -45,6 +45,13 @@ pub(crate) struct Delivery<'a> {
     pub is_stopped: bool,
     /// Whether a position has moved.
     pub has_moved: bool,
+    /// Whether the reader wants no messages that are not committed.
+    pub read_committed: bool,
+    /// Whether the response is to a request with the isolation level `read_uncommitted`. Such a
+    /// response does not tell which transactions were aborted.
+    pub is_unstable: bool,
+    /// The partitions that have further messages behind an open transaction.
+    pub held_back: Vec<i32>,
 }
 
 /// The aborted transactions that a response names for one partition (KIP-98).
@@ -57,16 +64,15 @@ struct Aborted {
 }
 
 impl Aborted {
-    /// Whether a consumer sees the records of the next batch.
-    fn is_visible(&mut self, batch: &BatchHeader) -> bool {
+    /// Whether the next batch has records of an aborted transaction.
+    fn contains(&mut self, batch: &BatchHeader) -> bool {
         while self.ahead.first().is_some_and(|(first, _)| *first <= batch.last_offset()) {
             self.producers.extend(self.ahead.pop_first().map(|(_, producer)| producer));
         }
         if batch.is_control() {
             self.producers.remove(&batch.producer_id);
-            return false;
         }
-        !(batch.is_transactional() && self.producers.contains(&batch.producer_id))
+        batch.is_transactional() && self.producers.contains(&batch.producer_id)
     }
 }
 
@@ -114,8 +120,9 @@ impl Delivery<'_> {
         index: i32,
         cursor: &mut Cursor,
     ) -> io::Result<()> {
-        // The high watermark, the last stable offset and the log start offset.
-        skip(input, 24)?;
+        let (high_watermark, last_stable) = (long(input)?, long(input)?);
+        // The log start offset.
+        skip(input, 8)?;
         let mut aborted = Aborted::default();
         for _ in 0..count(input)? {
             let (producer, first_offset) = (long(input)?, long(input)?);
@@ -140,8 +147,11 @@ impl Delivery<'_> {
             let mut body = batch.into_inner().1;
             let header = BatchHeader::parse(&head);
             let done = match &header {
-                Ok(header) if !aborted.is_visible(header) => Ok(()),
-                Ok(header) => self.batch(&mut body, header, index, cursor),
+                Ok(header) => match self.outcome(&mut aborted, header) {
+                    _ if header.is_control() => Ok(()),
+                    Some(_) if self.read_committed => Ok(()),
+                    outcome => self.batch(&mut body, (header, outcome), index, cursor),
+                },
                 Err(error) => Err(invalid_data(error)),
             };
             // If the connection has ended, this fails too, and the batch is fetched again.
@@ -151,7 +161,17 @@ impl Delivery<'_> {
             self.finish(done, index, offset..next, cursor)?;
             self.has_moved |= cursor.position != before;
         }
+        if (last_stable..high_watermark).contains(&cursor.position) && !cursor.is_done() {
+            self.held_back.push(index);
+        }
         skip(input, left)
+    }
+
+    fn outcome(&self, aborted: &mut Aborted, batch: &BatchHeader) -> Option<Uncommitted> {
+        match self.is_unstable {
+            true => batch.is_transactional().then_some(Uncommitted::Undecided),
+            false => aborted.contains(batch).then_some(Uncommitted::Aborted),
+        }
     }
 
     /// Moves the cursor behind a batch, and reports the batch if it could not be read.
@@ -182,7 +202,7 @@ impl Delivery<'_> {
     fn batch(
         &mut self,
         body: &mut dyn BufRead,
-        header: &BatchHeader,
+        (header, transaction): (&BatchHeader, Option<Uncommitted>),
         partition: i32,
         cursor: &mut Cursor,
     ) -> io::Result<()> {
@@ -193,7 +213,7 @@ impl Delivery<'_> {
                 let message = Message::read(records, partition, header, bytes_max)?;
                 if (cursor.position..cursor.end).contains(&message.offset) {
                     cursor.position = message.offset + 1;
-                    self.is_stopped = (self.each)(message).is_break();
+                    self.is_stopped = (self.each)(Message { transaction, ..message }).is_break();
                 }
                 if self.is_stopped {
                     break;

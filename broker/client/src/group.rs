@@ -115,6 +115,33 @@ pub struct GroupPartition {
     pub member: Option<String>,
 }
 
+/// A group that reads a certain topic.
+#[derive(Clone, Debug, Serialize)]
+pub struct Reader {
+    /// The group id.
+    pub name: String,
+    /// The group's state, such as `Stable`.
+    pub state: String,
+    /// The group's type, such as `consumer`.
+    pub kind: String,
+    /// How many members have partitions of the topic.
+    pub members: usize,
+    /// The group's lag in the topic, if it is known in any partition.
+    pub lag: Option<i64>,
+}
+
+impl Reader {
+    /// The group as a reader of `topic`, if it has offsets or assignments there.
+    pub(crate) fn of(group: Group, topic: &str) -> Option<Reader> {
+        let members = group.members.iter().filter(|it| it.assignment.contains_key(topic)).count();
+        let mut partitions = group.partitions.iter().filter(|it| it.topic == topic).peekable();
+        let is_reader = members > 0 || partitions.peek().is_some();
+        let lag = partitions.filter_map(|it| Some(it.lag?.max(0))).reduce(i64::saturating_add);
+        let Group { name, state, kind, .. } = group;
+        is_reader.then_some(Reader { name, state, kind, members, lag })
+    }
+}
+
 /// What a coordinator says of a group's progress.
 #[derive(Default)]
 pub(crate) struct Progress {

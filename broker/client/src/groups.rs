@@ -31,8 +31,8 @@ use ringlog_wire::api::streams_group_describe::{
 use crate::client::address;
 use crate::error::{Error, ErrorKind, Result, check, only};
 use crate::group::{
-    ASSIGNMENTS_BYTES_MAX, CLASSIC, Group, GroupPartition, GroupSummary, Progress, check_group,
-    missing,
+    ASSIGNMENTS_BYTES_MAX, CLASSIC, Group, GroupPartition, GroupSummary, Progress, Reader,
+    check_group, missing,
 };
 use crate::handle::{Admin, by_topic, name_of};
 
@@ -162,6 +162,20 @@ impl Admin {
         let mut groups: Vec<Group> = groups.collect();
         self.add_lag(&mut groups)?;
         Ok(groups)
+    }
+
+    /// The groups that read a topic, among those that the user may describe, sorted by name.
+    ///
+    /// # Errors
+    /// The topic does not exist, or a running broker does not answer.
+    pub fn readers_of(&mut self, topic: &str) -> Result<Vec<Reader>> {
+        self.topic_metadata(topic, false)?;
+        let mut readers = Vec::new();
+        for listed in self.list_groups()?.chunks(GROUPS_PER_REQUEST_MAX) {
+            let groups = self.describe_listed(listed.to_vec())?;
+            readers.extend(groups.into_iter().filter_map(|group| Reader::of(group, topic)));
+        }
+        Ok(readers)
     }
 
     /// Deletes a group and its committed offsets.

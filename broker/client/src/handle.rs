@@ -111,10 +111,10 @@ impl Admin {
 
     /// Runs `action` on a connection to any broker. A broker that does not answer is replaced with
     /// another one, which need not be among the bootstrap addresses.
-    pub(crate) fn with_any<T>(
-        &mut self,
-        action: impl FnMut(&mut Client) -> Result<T>,
-    ) -> Result<T> {
+    ///
+    /// # Errors
+    /// No broker answers, or `action` fails.
+    pub fn with_any<T>(&mut self, action: impl FnMut(&mut Client) -> Result<T>) -> Result<T> {
         self.with_client(&self.home.clone(), action, |admin| {
             let mut all: Vec<&str> = admin.bootstrap.addresses.split(',').map(str::trim).collect();
             let others = admin.brokers.values().map(String::as_str);

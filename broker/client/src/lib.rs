@@ -3,8 +3,9 @@
 //! any Kafka broker from version 3.0 on.
 //!
 //! [`Admin`] is the handle. Its operations are spread over the files `cluster`, `topics`,
-//! `settings`, `groups` and `reset`. [`Consumer`] and [`Producer`] read and write messages through
-//! it. [`Client`] talks to a single broker, for requests that have no operation here. Below it is
+//! `settings`, `groups`, `reset`, `trim` and `transactions`. [`Consumer`] and [`Producer`] read and
+//! write messages through it.
+//! [`Client`] talks to a single broker, for requests that have no operation here. Below it is
 //! [`Connection`], which the load generator and the tests also use to choose versions, to pipeline
 //! and to reach the socket. [`requests`] builds the requests that all of them send.
 //!
@@ -30,6 +31,8 @@ mod reset;
 mod security;
 mod settings;
 mod topics;
+mod transactions;
+mod trim;
 pub mod view;
 mod words;
 
@@ -38,13 +41,15 @@ pub use self::cluster::{Broker, ClusterStatus, QuorumStatus, UnhealthyPartition,
 pub use self::connection::{CallError, Cause, Connection, open_stream, read_frame};
 pub use self::consumer::{Consumer, ReadOptions, Start};
 pub use self::error::{Error, ErrorKind, Result, check};
-pub use self::group::{Group, GroupPartition, GroupSummary, Member, Tasks};
+pub use self::group::{Group, GroupPartition, GroupSummary, Member, Reader, Tasks};
 pub use self::handle::{Admin, now, wall_ms};
 pub use self::health::Health;
-pub use self::message::{Header, Message, Payload};
+pub use self::message::{Decoded, Header, Message, Payload, Uncommitted};
 pub use self::producer::{Identity, NewMessage, Producer, Written};
 pub use self::reset::{ResetPartition, ResetPlan, ResetTarget, Selection};
 pub use self::security::Security;
-pub use self::settings::{Setting, SettingSource};
+pub use self::settings::{Scope, Setting, SettingSource};
 pub use self::topics::{CreatedTopic, NewTopic, Partition, Topic, TopicSummary};
+pub use self::transactions::{HANGS_AFTER_MS, OpenTransaction};
+pub use self::trim::Trim;
 pub use self::words::counted;

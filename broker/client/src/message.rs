@@ -4,8 +4,8 @@ use std::io::{self, BufRead, Read};
 
 use ringlog_wire::batch::{BatchHeader, TimestampType};
 use ringlog_wire::codec::VARLONG_BYTES_MAX;
-use serde::Serialize;
 use serde::ser::{SerializeMap, Serializer};
+use serde::{Deserialize, Serialize};
 
 use crate::client::{array, invalid_data, skip};
 
@@ -32,6 +32,28 @@ pub struct Message {
     pub headers_omitted: usize,
     /// If this is set, the message only stands for messages that cannot be read, and this is why.
     pub problem: Option<String>,
+    /// Set if a reader with `read_committed` would not get this message.
+    pub transaction: Option<Uncommitted>,
+}
+
+/// Why a message of a transaction does not count as committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Uncommitted {
+    /// Its transaction was aborted.
+    Aborted,
+    /// Its transaction is open, or an earlier one is, so that the broker does not tell the outcome.
+    Undecided,
+}
+
+impl Uncommitted {
+    /// The word for people.
+    pub fn name(self) -> &'static str {
+        match self {
+            Uncommitted::Aborted => "aborted",
+            Uncommitted::Undecided => "undecided",
+        }
+    }
 }
 
 /// A header of a message.
@@ -44,12 +66,25 @@ pub struct Header {
 }
 
 /// A key or a value, or its beginning. It is serialized as `size`, `is_cut`, and `text` or `hex`.
+/// If a schema was tried, it also has `schema` or `problem`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Payload {
     /// The bytes, up to the reader's limit.
     pub bytes: Vec<u8>,
     /// The size in bytes before the cut.
     pub size: usize,
+    /// What the schema that the bytes name has made of them, or why it has failed. The crate
+    /// `ringlog-schemas` sets this.
+    pub decoded: Option<Result<Decoded, String>>,
+}
+
+/// A payload that was decoded with its schema.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decoded {
+    /// Names the schema, such as `Avro schema 12`.
+    pub schema: String,
+    /// The content as one line of JSON.
+    pub json: String,
 }
 
 impl Payload {
@@ -68,6 +103,16 @@ impl Payload {
         }
     }
 
+    /// The payload for people: its decoded form, or else its text. `None` means that it is binary,
+    /// which also holds for UTF-8 with control characters other than white space.
+    pub fn readable(&self) -> Option<&str> {
+        let is_binary = |it: char| it.is_control() && !it.is_whitespace();
+        match &self.decoded {
+            Some(decoded) => decoded.as_ref().ok().map(|it| it.json.as_str()),
+            None => self.text().filter(|text| !text.contains(is_binary)),
+        }
+    }
+
     /// The bytes as 2 hexadecimal digits each.
     pub fn hex(&self) -> String {
         let digits = self.bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
@@ -77,10 +122,15 @@ impl Payload {
 
 impl Serialize for Payload {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(Some(3))?;
+        let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("size", &self.size)?;
         map.serialize_entry("is_cut", &self.is_cut())?;
-        match self.text() {
+        match &self.decoded {
+            Some(Ok(decoded)) => map.serialize_entry("schema", &decoded.schema)?,
+            Some(Err(why)) => map.serialize_entry("problem", why)?,
+            None => {}
+        }
+        match self.readable() {
             Some(text) => map.serialize_entry("text", text)?,
             None => map.serialize_entry("hex", &self.hex())?,
         }
@@ -162,7 +212,7 @@ fn length(input: &mut dyn BufRead) -> io::Result<Option<usize>> {
 fn payload(input: &mut dyn BufRead, bytes_max: usize) -> io::Result<Option<Payload>> {
     let Some(size) = length(input)? else { return Ok(None) };
     let bytes = prefix(input, size, bytes_max)?;
-    Ok(Some(Payload { bytes, size }))
+    Ok(Some(Payload { bytes, size, decoded: None }))
 }
 
 /// Reads `size` bytes and keeps the first `bytes_max`. It allocates only for bytes that arrive.

@@ -1,20 +1,72 @@
-//! Describes and changes the settings of topics.
+//! Describes and changes the settings of topics, groups and brokers, and the levels of loggers.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::Api;
 use ringlog_wire::api::describe_configs::{
     self, DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult,
     RESOURCE_TOPIC,
 };
 use ringlog_wire::api::incremental_alter_configs::{self, IncrementalAlterConfigsResponse};
-use serde::Serialize;
+use ringlog_wire::message::Message;
+use serde::{Deserialize, Serialize};
 
-use crate::error::{Result, check_topic, only};
+use crate::error::{Result, check, check_topic, only};
 use crate::handle::Admin;
 use crate::requests;
 
 /// The most topics whose settings one request asks for. Each takes about 2 KB of the response.
 const TOPICS_PER_REQUEST_MAX: usize = 2000;
+
+/// Whose settings are meant.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Scope {
+    /// The topic with this name.
+    Topic(String),
+    /// The group with this id.
+    Group(String),
+    /// The broker with this id.
+    Broker(i32),
+    /// The dynamic defaults of all brokers.
+    Cluster,
+    /// The loggers of the broker with this id. Their values are levels, such as `INFO`.
+    Loggers(i32),
+}
+
+impl Scope {
+    /// Kafka's type and name of the resource.
+    fn resource(&self) -> (i8, String) {
+        match self {
+            Scope::Topic(name) => (RESOURCE_TOPIC, name.clone()),
+            Scope::Broker(id) => (4, id.to_string()),
+            Scope::Cluster => (4, String::new()),
+            Scope::Loggers(id) => (8, id.to_string()),
+            Scope::Group(id) => (32, id.clone()),
+        }
+    }
+
+    fn check(&self, code: ErrorCode, message: &Option<String>) -> Result<()> {
+        match self {
+            Scope::Topic(name) => check_topic(name, code, message),
+            _ => check(code, message),
+        }
+    }
+}
+
+impl fmt::Display for Scope {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Scope::Topic(name) => write!(out, "topic {name}"),
+            Scope::Group(id) => write!(out, "group {id}"),
+            Scope::Broker(id) => write!(out, "broker {id}"),
+            Scope::Cluster => write!(out, "the cluster"),
+            Scope::Loggers(id) => write!(out, "the log of broker {id}"),
+        }
+    }
+}
 
 /// Where the value of a setting comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -22,6 +74,10 @@ const TOPICS_PER_REQUEST_MAX: usize = 2000;
 pub enum SettingSource {
     /// The value is set on the topic.
     Topic,
+    /// The value is set on the group.
+    Group,
+    /// The value is the present level of a logger.
+    Logger,
     /// The value is a dynamic setting of the broker that has answered.
     Broker,
     /// The value is a dynamic default of the cluster.
@@ -34,7 +90,7 @@ pub enum SettingSource {
     Unknown,
 }
 
-/// A setting of a topic.
+/// A setting and its effective value.
 #[derive(Clone, Debug, Serialize)]
 pub struct Setting {
     /// The name, such as `retention.ms`.
@@ -60,6 +116,8 @@ impl Setting {
             3 => SettingSource::Cluster,
             4 => SettingSource::BrokerFile,
             5 => SettingSource::Default,
+            6 => SettingSource::Logger,
+            8 => SettingSource::Group,
             _ => SettingSource::Unknown,
         };
         Setting {
@@ -74,13 +132,18 @@ impl Setting {
 }
 
 impl Admin {
-    /// All settings of a topic with their documentation, sorted by name.
+    /// All settings of a scope with their documentation, sorted by name.
     ///
     /// # Errors
-    /// The topic does not exist, or the user lacks DescribeConfigs on it.
-    pub fn topic_settings(&mut self, topic: &str) -> Result<Vec<Setting>> {
-        let result = only(self.describe_configs(&[topic], None, true)?)?;
-        check_topic(topic, result.error_code, &result.error_message)?;
+    /// The topic does not exist, the broker does not run, or the user lacks DescribeConfigs.
+    pub fn settings(&mut self, scope: &Scope) -> Result<Vec<Setting>> {
+        let (kind, name) = scope.resource();
+        let mut request = requests::describe_configs(kind, &[&name], None);
+        request.include_documentation = true;
+        let response: DescribeConfigsResponse =
+            self.call_for(scope, &describe_configs::API, &request)?;
+        let result = only(response.results)?;
+        scope.check(result.error_code, &result.error_message)?;
         let mut settings: Vec<Setting> = result.configs.into_iter().map(Setting::of).collect();
         settings.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(settings)
@@ -95,7 +158,7 @@ impl Admin {
     ) -> Result<BTreeMap<String, Vec<Setting>>> {
         let mut found = BTreeMap::new();
         for topics in topics.chunks(TOPICS_PER_REQUEST_MAX) {
-            for result in self.describe_configs(topics, name, false)? {
+            for result in self.describe_configs(topics, name)? {
                 let settings = result.configs.into_iter().map(Setting::of);
                 found.insert(result.resource_name, settings.collect());
             }
@@ -107,31 +170,55 @@ impl Admin {
         &mut self,
         topics: &[&str],
         name: Option<&str>,
-        include_documentation: bool,
     ) -> Result<Vec<DescribeConfigsResult>> {
         let keys = name.as_ref().map(std::slice::from_ref);
-        let mut request = requests::describe_configs(RESOURCE_TOPIC, topics, keys);
-        request.include_documentation = include_documentation;
+        let request = requests::describe_configs(RESOURCE_TOPIC, topics, keys);
         let response: DescribeConfigsResponse = self.call(&describe_configs::API, &request)?;
         Ok(response.results)
     }
 
-    /// Sets and deletes settings of a topic. If any change is refused, none is made.
+    /// Sets and deletes settings of a scope. If any change is refused, none is made.
     ///
     /// # Errors
     /// The topic does not exist, a setting is not valid, or the user lacks AlterConfigs.
     pub fn change_settings(
         &mut self,
-        topic: &str,
+        scope: &Scope,
         set: &BTreeMap<String, String>,
         delete: &[String],
     ) -> Result<()> {
         let set = set.iter().map(|(name, value)| (name.trim(), Some(value.as_str())));
         let changes = set.chain(delete.iter().map(|name| (name.trim(), None)));
-        let request = requests::alter_configs(RESOURCE_TOPIC, &[topic], changes);
+        let (kind, name) = scope.resource();
+        let request = requests::alter_configs(kind, &[name], changes);
         let response: IncrementalAlterConfigsResponse =
-            self.call(&incremental_alter_configs::API, &request)?;
+            self.call_for(scope, &incremental_alter_configs::API, &request)?;
         let result = only(response.responses)?;
-        check_topic(topic, result.error_code, &result.error_message)
+        scope.check(result.error_code, &result.error_message)
+    }
+
+    /// The ids of the running brokers, in ascending order.
+    ///
+    /// # Errors
+    /// No broker answers.
+    pub fn running_brokers(&mut self) -> Result<Vec<i32>> {
+        self.metadata(Some(&[]))?;
+        Ok(self.brokers.keys().copied().collect())
+    }
+
+    /// Sends a request about a broker to that broker, and any other request to any broker.
+    fn call_for<Q: Message, R: Message>(
+        &mut self,
+        scope: &Scope,
+        api: &Api,
+        request: &Q,
+    ) -> Result<R> {
+        match scope {
+            Scope::Broker(id) | Scope::Loggers(id) => {
+                self.running_brokers()?;
+                self.call_at(*id, api, request)
+            }
+            _ => self.call(api, request),
+        }
     }
 }

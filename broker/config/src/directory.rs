@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use ringlog_metadata::cluster::directories::{CORDONED, check_cordoned};
 use ringlog_wire::Uuid;
 
-use crate::origin::{Given, Origin, Report};
+use crate::origin::{Given, Level, Origin, Report};
 use crate::sources::{Sources, overrides};
+use crate::volumes;
 
 const DEFAULT: &str = "./ringlog-data";
 /// A `server.properties` that names no directory means this one.
@@ -59,6 +60,15 @@ fn log_dirs(sources: &Sources, report: &mut Report) -> (Vec<PathBuf>, Option<Ori
         && overrides(&option, setting.as_ref(), report)
     {
         let is_plain = !option.value.is_empty() && !option.value.contains(',');
+        let is_default = option.origin.level == Level::File;
+        if is_default && sources.flags.find_kafka_volume == Some(true) {
+            let found = report.check(&option.origin, volumes::find(Path::new("/"), path));
+            if let Some(other) = found.as_ref().filter(|found| *found != path) {
+                let why = format!("Kafka's volume at {} is used instead", other.display());
+                report.warn(&option.origin, why);
+            }
+            return (vec![found.unwrap_or(path.clone())], Some(option.origin));
+        }
         let paths = if is_plain { vec![path.clone()] } else { paths_of(&option, report) };
         // A flag that picks some of a broker's directories would leave the others' partitions out.
         let is_picked = |item: &str| paths.iter().any(|path| path == Path::new(item));

@@ -174,7 +174,8 @@ pub struct Flags {
     #[arg(help_heading = CLUSTER)]
     pub cluster_id: Option<String>,
     /// Give a new cluster this first SCRAM user, with the password in RINGLOG_ADD_USER_PASSWORD.
-    /// Give it to every controller. It has no effect once the cluster exists
+    /// A SCRAM user with which the nodes log in to each other is added too. Give it to every
+    /// controller. It has no effect once the cluster exists
     #[arg(long, env = "RINGLOG_ADD_USER", value_name = "NAME", help_heading = CLUSTER)]
     pub add_user: Option<String>,
     /// Read the password for --add-user from this file instead
@@ -188,6 +189,10 @@ pub struct Flags {
     /// locks them, so that no other process can use them [default: ./ringlog-data]
     #[arg(long, env = "RINGLOG_DATA_DIR", value_name = "DIR", help_heading = STORAGE)]
     pub data_dir: Option<PathBuf>,
+    /// If only the configuration file names the data directory, prefer a volume at the place where
+    /// the container images of Apache, Confluent or Bitnami keep their data [default: false]
+    #[arg(long, env = "RINGLOG_FIND_KAFKA_VOLUME", value_name = "BOOL", help_heading = STORAGE)]
+    pub find_kafka_volume: Option<bool>,
     /// Give up the directories with these ids, because their disks are lost for good. Their
     /// replicas begin empty, and fetch what other brokers have
     #[arg(long, env = "RINGLOG_LOST_DIRS", value_name = "ID,...", help_heading = STORAGE)]
@@ -250,6 +255,11 @@ pub struct Flags {
     /// has SASL if users log in, and otherwise the one between brokers or the first without SASL]
     #[arg(long, env = "RINGLOG_CONSOLE_LISTENER", value_name = "NAME", help_heading = MONITORING)]
     pub console_listener: Option<String>,
+    /// The address of a schema registry, with which the console decodes Avro, Protobuf and JSON
+    /// Schema. It may have the form https://USER:PASSWORD@HOST/PATH
+    #[arg(long, env = "RINGLOG_SCHEMA_REGISTRY", value_name = "URL", help_heading = MONITORING)]
+    #[arg(hide_env_values = true)]
+    pub schema_registry: Option<String>,
     /// The most series in /metrics that name a consumer group. Active groups with the largest lag
     /// come first. With 0, /metrics shows nothing about groups [default: 10000]
     #[arg(long, env = "RINGLOG_GROUP_SERIES", value_name = "COUNT", help_heading = MONITORING)]
@@ -277,6 +287,7 @@ impl Flags {
             controller_listen: self.controller_listen.or(weaker.controller_listen),
             join: self.join.or(weaker.join),
             cluster_id: self.cluster_id.or(weaker.cluster_id),
+            find_kafka_volume: self.find_kafka_volume.or(weaker.find_kafka_volume),
             add_user: self.add_user.or(weaker.add_user),
             add_user_password_file: self.add_user_password_file.or(weaker.add_user_password_file),
             replication: self.replication.or(weaker.replication),
@@ -296,6 +307,7 @@ impl Flags {
             console: self.console.or(weaker.console),
             console_hosts: self.console_hosts.or(weaker.console_hosts),
             console_listener: self.console_listener.or(weaker.console_listener),
+            schema_registry: self.schema_registry.or(weaker.schema_registry),
             group_series: self.group_series.or(weaker.group_series),
             set: [weaker.set, self.set].concat(),
         }

@@ -5,12 +5,15 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use ringlog_wire::sasl::Secret;
+
 use crate::flags::ConsoleFlag;
 use crate::listeners;
 use crate::listeners::{Listener, ListenerId};
 use crate::origin::Report;
 use crate::sources::Sources;
 use crate::tls::Tls;
+use crate::web;
 
 /// The name under which the HTTP port has TLS settings, as in `listener.name.https.ssl.…`.
 pub const HTTPS_LISTENER: &str = "HTTPS";
@@ -65,6 +68,8 @@ pub struct ConsoleConfig {
     pub is_automatic: bool,
     /// The host names, in lower case, under which a browser may open it.
     pub hosts: Vec<String>,
+    /// The address of the schema registry, which may hold a password.
+    pub schema_registry: Option<Secret>,
 }
 
 /// Whether the operator has asked for TLS on the HTTP port.
@@ -132,7 +137,14 @@ pub(crate) fn resolve(
     let own = [sources.network.host_name.as_str(), "localhost"];
     let hosts = listed.chain(bound).chain(advertised).chain(own);
     let hosts = hosts.map(|it| it.trim().to_lowercase()).filter(|it| !it.is_empty()).collect();
-    (listen, ConsoleConfig { access, is_automatic: flag == ConsoleFlag::Auto, hosts })
+    let (is_automatic, schema_registry) = (flag == ConsoleFlag::Auto, registry(sources, report));
+    (listen, ConsoleConfig { access, is_automatic, hosts, schema_registry })
+}
+
+fn registry(sources: &Sources, report: &mut Report) -> Option<Secret> {
+    let url = sources.flags.schema_registry.as_ref().filter(|url| !url.is_empty())?;
+    report.check(sources.origins.of("--schema-registry"), web::check_url(url))?;
+    Some(url.into())
 }
 
 fn listen(text: Option<&str>, has_tls: bool) -> Result<Option<HttpListen>, String> {

@@ -23,6 +23,8 @@ mod source_tests;
 mod sources;
 mod tier;
 pub mod tls;
+mod volumes;
+pub mod web;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -31,6 +33,7 @@ use std::time::Duration;
 
 use ringlog_metadata::access::Authorizer;
 use ringlog_metadata::defaults::BrokerDefaults;
+use ringlog_metadata::describe;
 use ringlog_metadata::rules;
 use ringlog_metadata::topic_config::{ConfigSources, DURABILITY};
 use ringlog_partition::datadir::User;
@@ -355,6 +358,11 @@ fn static_settings(
         && sources::overrides(&option, sources.setting(DURABILITY).as_ref(), report)
     {
         statics.insert(DURABILITY.into(), option.value);
+    }
+    // These are only for DescribeConfigs, so secrets are left out.
+    for setting in sources.effective_settings().filter(|it| describe::is_for_security(&it.name)) {
+        let value = if describe::is_secret(&setting.name) { "" } else { &setting.given.value };
+        statics.entry(setting.name.clone()).or_insert(value.into());
     }
     statics
 }

@@ -223,7 +223,8 @@ fn is_wildcard(host: &str) -> bool {
 
 fn bind_address(address: &Address, network: &Network) -> Result<SocketAddr, String> {
     match (address.host.as_str(), network.has_ipv6) {
-        ("", true) => Ok((Ipv6Addr::UNSPECIFIED, address.port).into()),
+        // Java binds 0.0.0.0 to both kinds of address.
+        ("" | "0.0.0.0", true) => Ok((Ipv6Addr::UNSPECIFIED, address.port).into()),
         ("", false) => Ok((Ipv4Addr::UNSPECIFIED, address.port).into()),
         (host, _) => look_up((host, address.port))
             .map_err(|why| format!("the host {host} cannot be looked up: {why}")),

@@ -11,7 +11,7 @@ use crate::origin::{Report, Setting, WrittenFor};
 use crate::sources::Sources;
 use crate::{providers, sasl, tls};
 
-const UNKNOWN: &str = "Kafka 4.3 has no broker setting of this name";
+const UNKNOWN: &str = "Kafka 4.4 has no broker setting of this name";
 const ONLY_DYNAMIC: &str = "has no effect here: it works only as a dynamic default of the cluster";
 const NO_CONTROLLER: &str = "has no effect in this broker: it is not a controller of a cluster";
 

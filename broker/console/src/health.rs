@@ -66,6 +66,7 @@ const HEALTH_CHECKS: &[Check] = &[
     damaged_replicas,
     stalled_tiers,
     stalled_shares,
+    stuck_letters,
     internal_errors,
     full_disk,
     lacking_journal,
@@ -139,6 +140,17 @@ pub fn health(survey: &Survey) -> Verdict {
 /// Whether this process serves clients, if only with reads.
 pub fn ready(survey: &Survey) -> Verdict {
     Verdict::of(survey, READINESS_CHECKS, "ready")
+}
+
+/// Whether this process is ready, and its replicas are in sync. Then the next node may restart.
+pub fn caught_up(survey: &Survey) -> Verdict {
+    Verdict::of(survey, &[READINESS_CHECKS, &[replicas_behind]].concat(), "caught up")
+}
+
+fn replicas_behind(survey: &Survey) -> Vec<String> {
+    let behind = survey.snapshots.iter().map(|shard| &shard.unavailable.behind);
+    let problem = |all| format!("This broker's replicas are not in sync yet: {all}.");
+    behind.filter(|it| it.count() > 0).map(problem).collect()
 }
 
 fn problem_if(is_present: bool, text: &str) -> Vec<String> {
@@ -291,6 +303,17 @@ fn stalled_shares(survey: &Survey) -> Vec<String> {
          available. Look at the leaders and replicas of the topic __share_group_state."
     );
     problem_if(count > 0, &problem)
+}
+
+fn stuck_letters(survey: &Survey) -> Vec<String> {
+    let stuck = survey.snapshots.iter().find_map(|shard| shard.stuck_letters.as_ref());
+    Vec::from_iter(stuck.map(|(group, why)| {
+        format!(
+            "The share group {group} cannot write dead letters, because {why}. Its partitions \
+             stand still when too many records wait. Correct that, or delete the group's setting \
+             errors.deadletterqueue.topic.name."
+        )
+    }))
 }
 
 fn lacking_journal(survey: &Survey) -> Vec<String> {

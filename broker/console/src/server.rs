@@ -199,9 +199,10 @@ async fn route(site: &Site, request: Request<Incoming>, peer: IpAddr) -> Reply {
         (None, Some(console)) if Console::serves(path) => {
             return console.answer(request, peer).await;
         }
-        (None, _) => {
-            reply::text(StatusCode::NOT_FOUND, "Not found. Use /metrics, /health or /ready.")
-        }
+        (None, _) => reply::text(
+            StatusCode::NOT_FOUND,
+            "Not found. Use /metrics, /health, /ready or /caught-up.",
+        ),
     };
     // Only browsers keep their connection. A probe that is a shell script reads until the end.
     reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

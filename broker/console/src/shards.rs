@@ -1,4 +1,5 @@
-//! The thread that answers `/metrics`, `/health` and `/ready` from a snapshot of each shard.
+//! The thread that answers `/metrics`, `/health`, `/ready` and `/caught-up` from a snapshot of each
+//! shard.
 //!
 //! Invariant: results are cached for [`CACHE_TIME`], so HTTP requests cannot flood the shards
 //! with snapshot requests, and concurrent scrapes share one copy of the page.
@@ -13,6 +14,7 @@ use hyper::body::Bytes;
 use ringlog_config::Config;
 use ringlog_node::Message;
 use ringlog_node::clocks::Clocks;
+use ringlog_node::metrics::recent::Recent;
 use ringlog_node::metrics::report::{PARTITIONS_MAX, ProcessInfo};
 use ringlog_node::metrics::{Detail, Snapshot, report};
 use ringlog_node::status::SharedStatus;
@@ -39,6 +41,7 @@ pub(crate) enum Endpoint {
     Metrics,
     Health,
     Ready,
+    CaughtUp,
 }
 
 impl Endpoint {
@@ -47,6 +50,7 @@ impl Endpoint {
             "/metrics" => Some(Endpoint::Metrics),
             "/health" => Some(Endpoint::Health),
             "/ready" => Some(Endpoint::Ready),
+            "/caught-up" => Some(Endpoint::CaughtUp),
             _ => None,
         }
     }
@@ -86,6 +90,7 @@ impl Endpoints {
                     Endpoint::Metrics => shards.metrics(),
                     Endpoint::Health => shards.health(),
                     Endpoint::Ready => shards.ready(),
+                    Endpoint::CaughtUp => shards.caught_up(),
                 });
             }
         })?;
@@ -116,6 +121,8 @@ pub(crate) struct Shards {
     page: Option<Cached<Bytes>>,
     survey: Option<Cached<Survey>>,
     was_ready: bool,
+    has_caught_up: bool,
+    recent: Recent,
     groups: Option<GroupMetrics>,
 }
 
@@ -128,8 +135,19 @@ impl Shards {
     ) -> Shards {
         let started_seconds = (clocks.wall_ms)() as f64 / 1e3;
         let (node_id, groups) = (config.node_id, GroupMetrics::start(config, clocks));
-        let (page, survey, was_ready) = (None, None, false);
-        Shards { remote, status, clocks, node_id, started_seconds, page, survey, was_ready, groups }
+        Shards {
+            remote,
+            status,
+            clocks,
+            node_id,
+            started_seconds,
+            page: None,
+            survey: None,
+            was_ready: false,
+            has_caught_up: false,
+            recent: Recent::new((clocks.now)()),
+            groups,
+        }
     }
 
     fn is_fresh<T>(&self, cached: &Cached<T>) -> bool {
@@ -155,6 +173,7 @@ impl Shards {
             status: survey.status,
         };
         let mut page = report::page(&survey.snapshots, &info);
+        page += &self.recent.page((self.clocks.now)(), &survey.snapshots, &info.status);
         if let (Some(groups), Some(remote)) = (&mut self.groups, self.remote.get()) {
             page += &groups.page(remote);
         }
@@ -170,6 +189,18 @@ impl Shards {
     fn ready(&mut self) -> Answer {
         let verdict = health::ready(self.fresh_survey());
         self.was_ready |= verdict.is_good;
+        answer_of(&verdict)
+    }
+
+    /// Once the broker has caught up, this answers like `/ready`. Otherwise a burst that makes all
+    /// followers lag would take all brokers out of service.
+    fn caught_up(&mut self) -> Answer {
+        let ready = self.ready();
+        if self.has_caught_up {
+            return ready;
+        }
+        let verdict = health::caught_up(self.fresh_survey());
+        self.has_caught_up = verdict.is_good;
         answer_of(&verdict)
     }
 

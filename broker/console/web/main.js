@@ -1,6 +1,8 @@
 // The console's frame: the session, the navigation, and the choice of the page.
 
 import { call, useData } from './api.js';
+import { Access } from './pages/access.js';
+import { Broker } from './pages/broker.js';
 import { Cluster } from './pages/cluster.js';
 import { Group } from './pages/group.js';
 import { Groups } from './pages/groups.js';
@@ -8,12 +10,20 @@ import { Closed, Entrance, Login } from './pages/login.js';
 import { Overview } from './pages/overview.js';
 import { Topic } from './pages/topic.js';
 import { Topics } from './pages/topics.js';
+import { Transactions } from './pages/transactions.js';
 import { Failure, Toasts, toast } from './parts/basics.js';
 import { Icon } from './parts/icons.js';
 import { html, render, useEffect, useRef } from './preact.js';
 import { link, useRoute } from './route.js';
 
-const SECTIONS = { overview: 'Overview', topics: 'Topics', groups: 'Groups', cluster: 'Cluster' };
+const SECTIONS = {
+  overview: 'Overview',
+  topics: 'Topics',
+  groups: 'Groups',
+  transactions: 'Transactions',
+  access: 'Access',
+  cluster: 'Cluster',
+};
 const systemIsDark = matchMedia('(prefers-color-scheme: dark)');
 
 function applyTheme() {
@@ -44,6 +54,9 @@ function page(section, name, tab, session) {
   if (section === 'groups') {
     return name ? html`<${Group} key=${name} name=${name} />` : html`<${Groups} />`;
   }
+  if (section === 'transactions') return html`<${Transactions} />`;
+  if (section === 'access') return html`<${Access} tab=${name} />`;
+  if (section === 'cluster' && name) return html`<${Broker} key=${name} id=${name} tab=${tab} />`;
   return html`<${section === 'cluster' ? Cluster : Overview} nodeId=${session.node_id} />`;
 }
 

@@ -109,6 +109,8 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "cordoned.log.dirs", List, "", Dynamic;
     "default.replication.factor", Int(1, 32_767), "1", Static;
     "delete.topic.enable", Boolean, "true", Static;
+    "errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", Dynamic;
+    "errors.deadletterqueue.topic.name.prefix", Text, "dlq.", Dynamic;
     "fetch.max.bytes", Int(1024, INT_MAX), "57671680", Static;
     "group.consumer.assignment.interval.ms", Int(0, INT_MAX), "1000", Dynamic;
     "group.consumer.assignors", List, "uniform,range", Static;
@@ -196,6 +198,8 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "log.message.timestamp.before.max.ms", Long(0, LONG_MAX), LONG_MAX_TEXT, Dynamic;
     "log.message.timestamp.type", Word(TIMESTAMPS), "CreateTime", Dynamic;
     "log.preallocate", Boolean, "false", Dynamic;
+    "log.remote.copy.lag.bytes", Long(-1, LONG_MAX), "-1", Dynamic;
+    "log.remote.copy.lag.ms", Long(-1, LONG_MAX), "0", Dynamic;
     "log.retention.bytes", Long(i64::MIN, LONG_MAX), "-1", Dynamic;
     "log.retention.check.interval.ms", Long(1, LONG_MAX), "300000", Static;
     "log.retention.hours", Int(i32::MIN, INT_MAX), "168", Static;
@@ -211,6 +215,7 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "max.connections", Int(1, 1_000_000), "16384", Dynamic;
     "max.connections.per.ip", Int(0, INT_MAX), "2147483647", Dynamic;
     "max.connections.per.ip.overrides", AddressLimits, "", Dynamic;
+    "max.decompressed.message.bytes", Int(1, 2_147_483_639), "2147483639", Dynamic;
     "max.incremental.fetch.session.cache.slots", Int(0, INT_MAX), "1000", Static;
     "message.max.bytes", Int(0, INT_MAX), "1048588", Dynamic;
     "metadata.log.dir", Text, NONE, Static;

@@ -23,6 +23,8 @@ const TOPICS: &[(&str, &str)] = &[
     ("delete.retention.ms",
      "How long compaction keeps a tombstone or a transaction marker, so that slow consumers still \
       see it, in milliseconds."),
+    ("errors.deadletterqueue.group.enable",
+     "Whether share groups may use this topic as their dead-letter topic."),
     ("file.delete.delay.ms",
      "How long the files of a deleted segment stay on the disk before they are removed, in \
       milliseconds."),
@@ -51,6 +53,9 @@ const TOPICS: &[(&str, &str)] = &[
     ("max.compaction.lag.ms",
      "A partition is due for compaction once it has an uncompacted record that is older than \
       this, in milliseconds."),
+    ("max.decompressed.message.bytes",
+     "The largest decompressed record that Kafka accepts, in bytes. Ringlog has a fixed limit of \
+      100 MiB for all records of a request."),
     ("max.message.bytes",
      "The size of the largest record batch that the broker accepts, in bytes."),
     ("message.timestamp.after.max.ms",
@@ -71,6 +76,12 @@ const TOPICS: &[(&str, &str)] = &[
     ("preallocate",
      "Whether Kafka allocates the whole file when it creates a segment. Ringlog decides by itself \
       when to allocate space."),
+    ("remote.copy.lag.bytes",
+     "How many newer bytes Kafka waits for before it uploads a segment. Ringlog uploads a \
+      segment as soon as it is closed."),
+    ("remote.copy.lag.ms",
+     "How many milliseconds Kafka waits before it uploads a segment. Ringlog uploads a segment \
+      as soon as it is closed."),
     ("remote.log.copy.disable",
      "Whether uploads to the bucket are paused. The records in the bucket stay readable."),
     ("remote.log.delete.on.disable",
@@ -157,6 +168,10 @@ const BROKERS: &[(&str, &str)] = &[
     ("default.replication.factor",
      "The number of replicas of a topic that is created without a replication factor."),
     ("delete.topic.enable", "Whether clients may delete topics."),
+    ("errors.deadletterqueue.auto.create.topics.enable",
+     "Whether the broker creates a share group's dead-letter topic if it is missing."),
+    ("errors.deadletterqueue.topic.name.prefix",
+     "How the names of dead-letter topics must begin. If it is empty, every name is allowed."),
     ("fetch.max.bytes",
      "The most bytes of records in one fetch response, even if the client asks for more."),
     ("group.consumer.assignment.interval.ms",
@@ -452,6 +467,12 @@ const BROKERS: &[(&str, &str)] = &[
 /// The groups' settings that have no broker setting, ascending by name.
 #[rustfmt::skip]
 const GROUPS: &[(&str, &str)] = &[
+    ("errors.deadletterqueue.copy.record.enable",
+     "Whether a dead letter has the key and the value of its record. Otherwise it only says \
+      where the record is."),
+    ("errors.deadletterqueue.topic.name",
+     "The topic that gets the records which a share group has rejected or delivered too often. \
+      If it is empty, the group has no dead-letter topic."),
     ("share.auto.offset.reset",
      "Where a share group begins in a partition that is new to it: earliest, latest, or a time \
       ago, such as by_duration:PT1H."),

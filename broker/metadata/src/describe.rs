@@ -154,14 +154,15 @@ impl ConfigSources<'_> {
             .collect()
     }
 
-    /// This broker's settings, limited to `wanted`: those that Ringlog knows, and any others that
-    /// were set dynamically.
+    /// This broker's settings, limited to `wanted`: those that Ringlog knows, those for TLS and
+    /// SASL that it was started with, and any others that were set dynamically.
     pub fn describe_broker(&self, wanted: &Wanted<'_>) -> Vec<Entry> {
         let node = self.node_id.to_string();
         let dynamic = [self.dynamic(&node), self.dynamic("")];
         let served = broker_config::SETTINGS.iter().map(|setting| setting.name);
         let set = dynamic.into_iter().flatten().flat_map(|configs| configs.keys());
-        let names: BTreeSet<&str> = served.chain(set.map(String::as_str)).collect();
+        let security = self.statics.keys().filter(|name| is_for_security(name));
+        let names: BTreeSet<&str> = served.chain(set.chain(security).map(String::as_str)).collect();
         let names = names.into_iter().filter(|name| wanted.has(name));
         names.map(|name| self.broker_entry(name, self.broker_synonyms(name))).collect()
     }
@@ -189,7 +190,7 @@ impl ConfigSources<'_> {
                 None => unused_config::dynamic(name).is_none(),
             },
             source: synonyms.first().map_or(Source::Default, |first| first.source),
-            is_sensitive: shown_kind(name).is_none(),
+            is_sensitive: is_secret(name),
             synonyms,
             config_type: kind.map_or(0, Kind::config_type),
             documentation: config_docs::of_broker(name),
@@ -201,6 +202,17 @@ impl ConfigSources<'_> {
 /// so are unknown settings, which could be passwords.
 fn shown_kind(name: &str) -> Option<Kind> {
     broker_config::kind_of(name).filter(|kind| *kind != Kind::Password)
+}
+
+/// Whether DescribeConfigs hides the value of this broker setting.
+pub fn is_secret(name: &str) -> bool {
+    shown_kind(name).is_none()
+}
+
+/// Whether this is a broker setting for TLS or SASL, of all listeners or of one.
+pub fn is_for_security(name: &str) -> bool {
+    let base = broker_config::without_listener(name).unwrap_or(name);
+    base.starts_with("ssl.") || base.starts_with("sasl.") || broker_config::is_for_sasl(name)
 }
 
 /// Which settings were asked for.

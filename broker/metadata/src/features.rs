@@ -9,10 +9,12 @@ use crate::image::{FeatureRange, Image};
 
 /// The feature that gates record and request versions.
 pub const METADATA_VERSION: &str = "metadata.version";
-/// The `metadata.version` level that this build's controller writes: 4.3-IV0.
-pub const METADATA_VERSION_LEVEL: i16 = 30;
+/// The newest `metadata.version` that this build knows, and that a new cluster gets: 4.4-IV2.
+pub const METADATA_VERSION_LEVEL: i16 = 33;
 /// From this metadata version (4.4-IV1), the host of an ACL may be a range of addresses.
 pub const ACL_RANGES_FROM: i16 = 32;
+/// From this metadata version (4.4-IV2), a controller's registration can be removed.
+pub const UNREGISTER_CONTROLLERS_FROM: i16 = 33;
 /// The feature of the KRaft quorum. Its level is stored in control records, not FeatureLevel
 /// records.
 pub const KRAFT_VERSION: &str = "kraft.version";
@@ -28,6 +30,8 @@ pub const GROUP_VERSION: &str = "group.version";
 
 /// The feature that enables share groups (KIP-932).
 pub const SHARE_VERSION: &str = "share.version";
+/// The level of [`SHARE_VERSION`] from which share groups have dead-letter topics (KIP-1191).
+pub const DEAD_LETTERS_FROM: i16 = 2;
 
 /// The feature that enables streams groups (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
@@ -44,9 +48,19 @@ pub const ELR_FROM: i16 = 23;
 pub const CORDONS_FROM: i16 = 30;
 /// The metadata versions that have added records or fields, according to Kafka. A cluster that has
 /// reached one of them never goes below it.
-pub const RECORDS_CHANGED_IN: [i16; 8] =
-    [8, 11, TRANSACTIONS_FROM, 14, CONTROLLERS_FROM, DIRECTORIES_FROM, ELR_FROM, CORDONS_FROM];
-const _: () = assert!(METADATA_VERSION_LEVEL == 30, "check RECORDS_CHANGED_IN for the new levels");
+pub const RECORDS_CHANGED_IN: [i16; 10] = [
+    8,
+    11,
+    TRANSACTIONS_FROM,
+    14,
+    CONTROLLERS_FROM,
+    DIRECTORIES_FROM,
+    ELR_FROM,
+    CORDONS_FROM,
+    ACL_RANGES_FROM,
+    UNREGISTER_CONTROLLERS_FROM,
+];
+const _: () = assert!(METADATA_VERSION_LEVEL == 33, "check RECORDS_CHANGED_IN for the new levels");
 
 /// A feature that is never enabled, and only marks a registration. A broker that has it sends a
 /// heartbeat every 250 ms while any controller has it. Such a controller fences it after 2 s.
@@ -100,7 +114,7 @@ pub const FRESH: &[(&str, i16)] = &[
     (METADATA_VERSION, METADATA_VERSION_LEVEL),
     (ELR_VERSION, 1),
     (GROUP_VERSION, 1),
-    (SHARE_VERSION, 1),
+    (SHARE_VERSION, DEAD_LETTERS_FROM),
     (STREAMS_VERSION, 1),
     (TRANSACTION_VERSION, 2),
 ];
@@ -111,7 +125,7 @@ pub const SUPPORTED: &[(&str, i16, i16)] = &[
     (KRAFT_VERSION, 0, 1),
     (ELR_VERSION, 0, 1),
     (GROUP_VERSION, 0, 1),
-    (SHARE_VERSION, 0, 1),
+    (SHARE_VERSION, 0, DEAD_LETTERS_FROM),
     (STREAMS_VERSION, 0, 1),
     (TRANSACTION_VERSION, 0, 2),
 ];
@@ -121,38 +135,34 @@ pub fn supported() -> Vec<FeatureRange> {
     SUPPORTED.iter().map(|&(name, min, max)| FeatureRange { name: name.into(), min, max }).collect()
 }
 
-/// The newest metadata.version whose records this build reads: 4.4-IV2. Its own controller writes
-/// them only up to [`METADATA_VERSION_LEVEL`].
-pub const METADATA_VERSION_READ_MAX: i16 = 33;
-
-/// The feature ranges of a broker whose controllers run elsewhere.
-pub fn supported_as_broker() -> Vec<FeatureRange> {
-    let widen = |range: FeatureRange| match range.name.as_str() {
-        METADATA_VERSION => FeatureRange { max: METADATA_VERSION_READ_MAX, ..range },
-        _ => range,
-    };
-    supported().into_iter().map(widen).collect()
+/// The highest level of a feature that this build supports. It is 0 for an unknown feature.
+fn highest_level(name: &str) -> i16 {
+    SUPPORTED.iter().find(|(known, ..)| *known == name).map_or(0, |(_, _, max)| *max)
 }
 
-fn supports_as_broker(name: &str, level: i16) -> bool {
-    supported_as_broker().iter().any(|it| it.name == name && (it.min..=it.max).contains(&level))
+fn supports(name: &str, level: i16) -> bool {
+    SUPPORTED.iter().any(|&(known, min, max)| known == name && (min..=max).contains(&level))
 }
 
 /// Whether this build can replay a log with this `metadata.version` level.
 pub fn knows_metadata_version(level: i16) -> bool {
-    supports_as_broker(METADATA_VERSION, level)
+    supports(METADATA_VERSION, level)
 }
 
-/// Tells the operator which of a cluster's features keep this broker out, if any do.
+/// Tells the operator which of a cluster's features keep this node out, if any do. The text names
+/// the smallest downgrade that lets the node in.
 pub fn unsupported(image: &Image) -> Option<String> {
-    let lacking = image.features.iter().filter(|(name, level)| !supports_as_broker(name, **level));
+    let lacking = image.features.iter().filter(|(name, level)| !supports(name, **level));
     let (levels, flags): (String, String) = lacking
-        .map(|(name, level)| (format!(" {name}={level}"), format!(" --feature {name}")))
+        .map(|(name, level)| {
+            (format!(" {name}={level}"), format!(" --feature {name}={}", highest_level(name)))
+        })
         .unzip();
     (!levels.is_empty()).then(|| {
         format!(
-            "the cluster has features that this version of Ringlog does not support:{levels}. If \
-         nothing uses them, run: kafka-features.sh --bootstrap-controller HOST:PORT disable{flags}"
+            "the cluster has features that this version of Ringlog does not support:{levels}. Use \
+             a newer Ringlog. Or, if nothing needs these levels, run: kafka-features.sh \
+             --bootstrap-controller HOST:PORT downgrade{flags}"
         )
     })
 }

@@ -159,7 +159,7 @@ impl fmt::Display for FoldError {
                 f,
                 "metadata record {offset}: metadata.version {level} is not known to this version \
                  of Ringlog (up to {})",
-                features::METADATA_VERSION_READ_MAX
+                features::METADATA_VERSION_LEVEL
             ),
             Transaction { offset } => {
                 write!(

@@ -1,4 +1,4 @@
-//! Settings of single groups (KIP-848): Kafka 4.3.1's names, defaults and checks.
+//! Settings of single groups (KIP-848): Kafka 4.4's names, defaults and checks.
 //!
 //! They are `Config` records of the metadata log, so they can be set before their group exists and
 //! outlive it. Most take their default from the broker setting of the same name with `group.` in
@@ -10,6 +10,7 @@ use Kind::*;
 
 use crate::broker_config::Mode;
 use crate::config_value::{INT_MAX, Kind, check_size, check_value, is_true, trim};
+use crate::features::{DEAD_LETTERS_FROM, SHARE_VERSION};
 use crate::image::{Image, RESOURCE_GROUP};
 pub use crate::offset_reset::OffsetReset;
 use crate::topic_config::ConfigSources;
@@ -51,6 +52,8 @@ const fn setting(name: &'static str, kind: Kind, default: &'static str) -> Group
     GroupSetting { name, kind, default }
 }
 
+const DEAD_LETTER_COPIES: &str = "errors.deadletterqueue.copy.record.enable";
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 const OFFSET_RESET: &str = "share.auto.offset.reset";
 const ISOLATION_LEVEL: &str = "share.isolation.level";
 const RENEW_ENABLE: &str = "share.renew.acknowledge.enable";
@@ -61,6 +64,8 @@ pub const SETTINGS: &[GroupSetting] = &[
     setting(ASSIGNMENT_INTERVAL, Int(0, INT_MAX), "1000"),
     setting(HEARTBEAT_INTERVAL, Int(1, INT_MAX), "5000"),
     setting(SESSION_TIMEOUT, Int(1, INT_MAX), "45000"),
+    setting(DEAD_LETTER_COPIES, Boolean, "false"),
+    setting(DEAD_LETTER_TOPIC, Text, ""),
     setting("share.assignment.interval.ms", Int(0, INT_MAX), "1000"),
     setting(OFFSET_RESET, Text, "latest"),
     setting("share.delivery.count.limit", Int(2, INT_MAX), "5"),
@@ -104,6 +109,9 @@ pub fn check(sources: ConfigSources<'_>, configs: &BTreeMap<&str, &str>) -> Resu
             "Invalid value {value} for configuration {OFFSET_RESET}: expected earliest, latest, or \
              by_duration: with a duration in ISO 8601, such as by_duration:P1DT2H"
         ));
+    }
+    if configs.get(DEAD_LETTER_TOPIC).is_some_and(|name| trim(name).starts_with("__")) {
+        return Err(format!("{DEAD_LETTER_TOPIC}: DLQ topic name must not start with '__'"));
     }
     let millis = |name: &str| match configs.get(name) {
         Some(value) => number(value),
@@ -172,6 +180,8 @@ pub struct ShareSettings {
     pub isolation_level: Isolation,
     /// Where the group begins in a partition for which it has no start offset.
     pub auto_offset_reset: OffsetReset,
+    /// Whether the group has a [`dead_letter_topic`].
+    pub has_dead_letters: bool,
 }
 
 /// The settings of a streams group: its own, else the broker's (KIP-1071). Durations are in
@@ -207,6 +217,16 @@ impl Default for StreamsSettings {
 /// The settings that apply to the share group with this id now.
 pub fn share_settings(sources: ConfigSources<'_>, group_id: &str) -> ShareSettings {
     Values::of(sources, group_id).share()
+}
+
+/// The name of a share group's dead-letter topic (KIP-1191), and whether the letters have the keys
+/// and values of their records. Below `share.version` 2, no group has such a topic.
+pub fn dead_letter_topic<'a>(
+    sources: ConfigSources<'a>,
+    group_id: &str,
+) -> Option<(&'a str, bool)> {
+    let values = Values::of(sources, group_id);
+    Some((values.dead_letter_topic()?, values.own(DEAD_LETTER_COPIES).is_some_and(is_true)))
 }
 
 /// The settings that apply to the streams group with this id now.
@@ -254,6 +274,11 @@ impl<'a> Values<'a> {
         usize::try_from(self.int(name)).unwrap_or(0)
     }
 
+    fn dead_letter_topic(self) -> Option<&'a str> {
+        let is_enabled = self.sources?.image.feature_level(SHARE_VERSION) >= DEAD_LETTERS_FROM;
+        self.own(DEAD_LETTER_TOPIC).filter(|name| is_enabled && !name.is_empty())
+    }
+
     fn share(self) -> ShareSettings {
         let retry_ms = self.int("group.share.initialize.retry.interval.ms");
         let deliveries = self.int("group.share.delivery.count.limit");
@@ -274,6 +299,7 @@ impl<'a> Values<'a> {
                 _ => Isolation::Uncommitted,
             },
             auto_offset_reset: reset.unwrap_or(OffsetReset::Latest),
+            has_dead_letters: self.dead_letter_topic().is_some(),
         }
     }
 

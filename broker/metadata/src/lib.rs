@@ -25,6 +25,7 @@ pub mod broker_config;
 pub mod cluster;
 pub mod config_docs;
 pub mod config_value;
+pub mod dead_letters;
 pub mod defaults;
 mod delta;
 mod delta_queue;

@@ -19,11 +19,18 @@ const NO_PLUGINS: &str = "has no effect: tiered storage needs no plugin, only --
 const OF_PLUGINS: [&str; 4] =
     ["remote.log.metadata.", "remote.log.storage.manager.", "rlmm.config.", "rsm.config."];
 const UNUSED: &str = "has no effect in this broker";
-const UNKNOWN: &str = "has no effect: Kafka 4.3 has no broker setting of this name";
+const UNKNOWN: &str = "has no effect: Kafka 4.4 has no broker setting of this name";
 
 /// Why a topic setting has no effect; `None` if the broker behaves as it says.
 pub fn of_topic(name: &str) -> Option<&'static str> {
-    matches!(name, "compression.lz4.level" | "preallocate").then_some(UNUSED)
+    const NAMES: [&str; 5] = [
+        "compression.lz4.level",
+        "max.decompressed.message.bytes",
+        "preallocate",
+        "remote.copy.lag.bytes",
+        "remote.copy.lag.ms",
+    ];
+    NAMES.contains(&name).then_some(UNUSED)
 }
 
 /// Why a broker setting has no effect; `None` if the broker behaves as it says.

@@ -1,4 +1,4 @@
-//! Topic settings: Kafka 4.3's names, defaults and checks, plus Ringlog's own `ringlog.durability`
+//! Topic settings: Kafka 4.4's names, defaults and checks, plus Ringlog's own `ringlog.durability`
 //! and `ringlog.validation`.
 //!
 //! The table and the error messages were printed from Kafka 4.3.1's running `LogConfig` class.
@@ -59,6 +59,7 @@ pub const SETTINGS: &[Setting] = settings! {
     "compression.type", Word(CODECS), "producer", ["compression.type" * 1];
     "compression.zstd.level", Int(-131_072, 22), "3", ["compression.zstd.level" * 1];
     "delete.retention.ms", Long(0, LONG_MAX), "86400000", ["log.cleaner.delete.retention.ms" * 1];
+    "errors.deadletterqueue.group.enable", Boolean, "false", [];
     "file.delete.delay.ms", Long(0, LONG_MAX), "60000", ["log.segment.delete.delay.ms" * 1];
     "flush.messages", Long(1, LONG_MAX), LONG_MAX_TEXT, ["log.flush.interval.messages" * 1];
     "flush.ms", Long(0, LONG_MAX), LONG_MAX_TEXT,
@@ -70,6 +71,8 @@ pub const SETTINGS: &[Setting] = settings! {
     "local.retention.ms", Long(-2, LONG_MAX), "-2", ["log.local.retention.ms" * 1];
     "max.compaction.lag.ms", Long(1, LONG_MAX), LONG_MAX_TEXT,
         ["log.cleaner.max.compaction.lag.ms" * 1];
+    "max.decompressed.message.bytes", Int(1, 2_147_483_639), "2147483639",
+        ["max.decompressed.message.bytes" * 1];
     "max.message.bytes", Int(0, INT_MAX), "1048588", ["message.max.bytes" * 1];
     "message.timestamp.after.max.ms", Long(0, LONG_MAX), "3600000",
         ["log.message.timestamp.after.max.ms" * 1];
@@ -80,6 +83,8 @@ pub const SETTINGS: &[Setting] = settings! {
     "min.compaction.lag.ms", Long(0, LONG_MAX), "0", ["log.cleaner.min.compaction.lag.ms" * 1];
     "min.insync.replicas", Int(1, INT_MAX), "1", ["min.insync.replicas" * 1];
     "preallocate", Boolean, "false", ["log.preallocate" * 1];
+    "remote.copy.lag.bytes", Long(-1, LONG_MAX), "-1", ["log.remote.copy.lag.bytes" * 1];
+    "remote.copy.lag.ms", Long(-1, LONG_MAX), "0", ["log.remote.copy.lag.ms" * 1];
     "remote.log.copy.disable", Boolean, "false", [];
     "remote.log.delete.on.disable", Boolean, "false", [];
     "remote.storage.enable", Boolean, "false", [];

@@ -13,6 +13,7 @@ use ringlog_partition::replica::Advanced;
 use ringlog_partition::slab::Key;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
+use ringlog_wire::api::create_topics::CreatableTopic;
 
 use crate::api::fetch::Fetched;
 use crate::api::partitions::{Found, OffsetFound};
@@ -70,6 +71,16 @@ pub struct RemoteStateCall {
     pub expires_at: Instant,
 }
 
+/// A batch of dead letters on its way to their topic (KIP-1191).
+pub struct DeadLetters {
+    /// The key of the share partition that gets [`Event::DeadLettersWritten`].
+    pub sender: Key,
+    /// The name of the dead-letter topic.
+    pub topic: String,
+    pub to: TopicPartition,
+    pub batch: Vec<u8>,
+}
+
 /// Something that another part of the same shard has to act on.
 pub enum Event {
     /// A partition has waiters or watchers to notify, outside of a commit.
@@ -110,6 +121,14 @@ pub enum Event {
     ShareRead(Key, i64, Box<Fetched>),
     /// The share partition with this key gets the result of its search for a start offset.
     ShareStartFound(Key, OffsetFound),
+    /// Some share partition may be able to write dead letters now.
+    DeadLettersDue,
+    /// Dead letters must be written, on this broker or on another one.
+    WriteDeadLetters(DeadLetters),
+    /// The write of this share partition's dead letters has ended, with `acks=all`.
+    DeadLettersWritten(Key, ErrorCode),
+    /// The controller must create a dead-letter topic.
+    CreateDeadLetterTopic(CreatableTopic),
     /// A read of the log in this slot has found a damaged batch at this offset. The read has ended.
     Damaged(Key, i64, ReadFor),
     /// A read has found no records before the next segment, which begins at this offset.

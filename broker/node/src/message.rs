@@ -321,6 +321,8 @@ pub enum Completion {
     Checked(Key, Wrapped, Result<(), String>),
     /// A produced batch has been checked.
     BatchChecked(CheckedBatch),
+    /// The batch of dead letters for a share partition, with the offsets of their records.
+    DeadLetters(Key, Vec<u8>, Vec<i64>),
     /// A step of a read from the disk.
     Read(ColdRead, BlockingRead),
     /// An index of aborted transactions was read for the log in `slot`. `entry_ref` is (fetch,

@@ -15,7 +15,7 @@ use ringlog_wire::ErrorCode;
 
 use crate::api;
 use crate::api::fetch::Grant;
-use crate::api::outcome::{AfterForward, Failure};
+use crate::api::outcome::{AfterForward, Failure, Wrapped};
 use crate::api::partitions::Answer;
 use crate::api::right::{self, Screened};
 use crate::api::table::{Handler, Row};
@@ -85,6 +85,8 @@ pub enum Forwarder {
     Client(ReplyTo, AfterForward),
     /// A streams group that needs its internal topics.
     Group(AskedTopics),
+    /// The share partitions that need the dead-letter topic with this name.
+    DeadLetters(String),
 }
 
 /// All components of a shard except its client connections.
@@ -204,8 +206,12 @@ impl Parts {
 
     /// Forwards the request of the coordinator in `slot` for a streams group's internal topics.
     fn create_topics(&mut self, cx: &mut Context<'_>, slot: Key, creation: TopicCreation) {
-        let key = self.forwarded.insert(Forwarder::Group(AskedTopics::new(slot, &creation)));
-        let (shard, wrapped) = (cx.world.shard, api::forward::for_streams_group(creation));
+        let asker = Forwarder::Group(AskedTopics::new(slot, &creation));
+        self.forward(cx, asker, api::forward::for_streams_group(creation));
+    }
+
+    fn forward(&mut self, cx: &mut Context<'_>, asker: Forwarder, wrapped: Wrapped) {
+        let (shard, key) = (cx.world.shard, self.forwarded.insert(asker));
         cx.shared.cluster.post(MembershipMessage::Forward(Forward { shard, key, wrapped }));
     }
 
@@ -377,6 +383,7 @@ impl Parts {
                     self.carry_out(cx, to, after(cx.world, &envelope, result));
                 }
                 Some(Forwarder::Group(asked)) => coordinators.topics_created(cx, asked, result),
+                Some(Forwarder::DeadLetters(topic)) => self.shares.post.created(topic, result),
                 None => {}
             },
             Message::IsrChangeRefused(of, change) => upkeep::isr_change_refused(cx, of, &change),
@@ -424,6 +431,9 @@ impl Parts {
                 self.message(cx, cx.world.shard, failed);
             }
             Completion::BatchChecked(checked) => self.produces.batch_checked(cx, checked),
+            Completion::DeadLetters(key, batch, offsets) => {
+                self.shares.post.built(cx, key, batch, offsets)
+            }
             Completion::Rescued(slot, result) => self.lifecycle.rescued(cx, slot, result.ok()),
             Completion::Background { ticket, bytes, result } => {
                 cx.end_ticket(ticket, bytes);
@@ -511,12 +521,12 @@ impl Parts {
                 Event::LogFailed(slot) => self.produces.log_failed(cx, slot),
                 Event::Read(read) => self.disk.reader.start_read(cx, read),
                 Event::ReadDone(purpose, slices) => self.read_done(cx, purpose, slices),
-                Event::ShareRead(key, from, read) => {
-                    self.shares.partitions.read_done(cx, key, from, read)
-                }
-                Event::ShareStartFound(key, found) => {
-                    self.shares.partitions.start_found(cx, key, found)
-                }
+                event @ (Event::ShareRead(..)
+                | Event::ShareStartFound(..)
+                | Event::DeadLettersDue
+                | Event::WriteDeadLetters(_)
+                | Event::DeadLettersWritten(..)
+                | Event::CreateDeadLetterTopic(_)) => self.share_event(cx, event),
                 Event::Damaged(slot, offset, purpose) => {
                     let waits = self.replication.repairs.found(cx, slot, offset);
                     let slices =
@@ -541,6 +551,26 @@ impl Parts {
                 }
                 Event::OutOfDescriptors => self.lifecycle.outages.out_of_descriptors(cx.core.now()),
             }
+        }
+    }
+
+    /// The events of share partitions.
+    fn share_event(&mut self, cx: &mut Context<'_>, event: Event) {
+        let Shares { partitions, post, .. } = &mut self.shares;
+        match event {
+            Event::ShareRead(key, from, read) => partitions.read_done(cx, key, from, read),
+            Event::ShareStartFound(key, found) => partitions.start_found(cx, key, found),
+            Event::DeadLettersDue => post.begin(cx, partitions, &mut self.fetches),
+            Event::WriteDeadLetters(letters) => match cx.world.remote_leader(letters.to) {
+                Some(leader) => self.peers.send_letters(cx, leader, letters),
+                None => self.produces.write_letters(cx, letters),
+            },
+            Event::DeadLettersWritten(key, error) => post.written(cx, partitions, key, error),
+            Event::CreateDeadLetterTopic(topic) => {
+                let asker = Forwarder::DeadLetters(topic.name.clone());
+                self.forward(cx, asker, api::forward::for_broker(topic));
+            }
+            _ => unreachable!("the caller takes the others"),
         }
     }
 
@@ -664,6 +694,7 @@ impl Parts {
         self.produces.saturation.tick(cx);
         self.offsets.tick(cx);
         self.shares.partitions.tick(cx);
+        self.shares.post.tick();
         self.partition_calls.tick(cx, &mut self.coordinators);
         upkeep::tick(cx);
         self.replication.links.tick(cx);

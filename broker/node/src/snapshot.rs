@@ -18,7 +18,7 @@ use crate::disk::read::READING_SHARE;
 use crate::logs::outages::Outages;
 use crate::logs::producers::ProducerUpkeep;
 use crate::metrics::groups::GroupQuery;
-use crate::metrics::snapshot::{Figures, HeldBack, MemoryUse};
+use crate::metrics::snapshot::{Figures, HeldBack, MemoryUse, ReplicaCounts};
 use crate::metrics::{
     Detail, DiskKindOf, PartitionFigures, Snapshot, TopicCounters, TopicFigures, Totals,
 };
@@ -69,12 +69,11 @@ pub fn snapshot(
             Some(Box::new(figures))
         }
     };
-    let (shard, stopping) = (cx.world.shard, cx.world.stopping);
     let own = cx.world.image.brokers.get(&cx.shared.config.node_id);
     Snapshot {
         refusals: cx.world.audit.refusals(),
-        shard,
-        stopping,
+        shard: cx.world.shard,
+        stopping: cx.world.stopping,
         is_fenced: own.is_none_or(|broker| broker.fenced),
         is_leaving: own.is_some_and(|broker| broker.in_controlled_shutdown),
         logs_opening,
@@ -85,6 +84,7 @@ pub fn snapshot(
         unrepaired: parts.replication.repairs.unrepaired(cx),
         stalled_tiers,
         stalled_shares: parts.shares.partitions.stalled(),
+        stuck_letters: parts.shares.partitions.stuck_letters(),
         has_internal_error: cx.counters.internal_errors.is_recent(cx.core.steady_ms()),
         lacks_journal: cx.shared.config.journal_bytes > 0 && !parts.disk.journals.is_sound(),
         busy_percent: cx.core.busy_percent(cx.core.shard()),
@@ -153,7 +153,8 @@ fn figures(
         apis: counters.apis.clone(),
         errors: counters.errors.clone(),
         disk: counters.disk.to_vec(),
-        connections_opened: counters.connections_opened,
+        connections: clients.figures(&cx.shared.config),
+        fetches: parts.fetches.figures(),
         connections_closed: counters.connections_closed,
         connections_refused: counters.connections_refused.to_vec(),
         held_back: HeldBack {
@@ -217,6 +218,7 @@ fn walk_logs(
                 start_offset: partition.log.log_start_offset(),
                 size_bytes: partition.log.size_bytes(),
                 segments: partition.log.segments_count(),
+                replicas: ReplicaCounts::of(partition),
             });
         }
     }

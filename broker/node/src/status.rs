@@ -9,6 +9,8 @@ use ringlog_metadata::cluster::fitness::Fitness;
 use ringlog_shard::Backend;
 use ringlog_wire::api::quorum::SharedCommit;
 
+use crate::metrics::quorum::QuorumFigures;
+
 /// The broker cannot reach an active controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerOutage {
@@ -58,8 +60,8 @@ pub struct ControllerStatus {
     pub end_offset: i64,
     /// The number of registered brokers that are fenced.
     pub fenced_brokers: usize,
-    /// The number of partitions that have no leader.
-    pub offline_partitions: usize,
+    /// What only the metrics need.
+    pub figures: QuorumFigures,
     /// The number of topics.
     pub topics: usize,
     /// The number of partitions.

@@ -263,6 +263,8 @@ pub struct Sessions {
     partitions: usize,
     sessions_max: usize,
     partitions_max: usize,
+    /// How many sessions were evicted for others.
+    pub evictions: u64,
 }
 
 impl Default for Sessions {
@@ -278,7 +280,7 @@ impl Sessions {
     /// An empty cache with limits on sessions and on their total partitions.
     pub fn new(sessions_max: usize, partitions_max: usize) -> Sessions {
         let (table, by_id) = (Slab::default(), HashMap::new());
-        Sessions { table, by_id, partitions: 0, sessions_max, partitions_max }
+        Sessions { table, by_id, partitions: 0, sessions_max, partitions_max, evictions: 0 }
     }
 
     /// The number of sessions.
@@ -368,7 +370,7 @@ impl Sessions {
             let freed: usize = self.yielding(now_ms, owner).map(|(_, it)| it.entries.len()).sum();
             match self.evictable(now_ms, owner) {
                 Some(key) if self.partitions - freed + size <= self.partitions_max => {
-                    self.remove(key)
+                    self.evict(key)
                 }
                 _ => return false,
             }
@@ -403,8 +405,13 @@ impl Sessions {
         let small = small.filter(|(_, session)| session.count() < size);
         let small = small.map(|(key, _)| key);
         let Some(key) = self.evictable(now_ms, owner).or(small) else { return false };
-        self.remove(key);
+        self.evict(key);
         true
+    }
+
+    fn evict(&mut self, key: Key) {
+        self.evictions += 1;
+        self.remove(key);
     }
 
     /// Removes the session with this key.

@@ -12,10 +12,11 @@ use ringlog_controller::quorum::founding::Verdict;
 use ringlog_controller::quorum::{Quorum, QuorumConfig, ReplicaKey, SUPERSEDED, force};
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::{Endpoint, Image, Node, bootstrap, ids};
+use ringlog_node::api::topology;
 use ringlog_node::clocks::Clocks;
 use ringlog_node::controller::founding::FoundingThread;
 use ringlog_node::controller::load::{Loaded, START_EMPTY};
-use ringlog_node::controller::logins::{Logins, first_user};
+use ringlog_node::controller::logins::{Logins, first_users};
 use ringlog_node::controller::{ControllerMessage, ControllerThread};
 use ringlog_node::{BrokerMessage, OwnController, Resolver, random_uuid};
 use ringlog_partition::datadir;
@@ -303,7 +304,7 @@ pub(super) fn run(
     let mut loaded =
         load(config, controller, data, (contents, &starting.further)).map_err(in_dir(config))?;
     // The controller writes these records only to a log that has no metadata.
-    loaded.initial.extend(first_user(config));
+    loaded.initial.extend(first_users(config));
     let mut logins = Logins::new(config, &loaded.initial, Arc::clone(status));
     // A single node's log has been checked already.
     if !config.is_single_node() {
@@ -323,7 +324,7 @@ pub(super) fn run(
         num_partitions: config.defaults.num_partitions,
         replication_factor: config.defaults.default_replication_factor,
         delete_topic_enable: config.defaults.delete_topic_enable,
-        statics: config.statics.clone(),
+        statics: topology::statics(config),
         tokens: config.logins.tokens.clone(),
     };
     let (node, joins_voters) =

@@ -7,9 +7,8 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use ringlog_config::{Config, KeySource};
+use ringlog_config::{Config, KeySource, web};
 use ringlog_node::status::SharedStatus;
-use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 
 /// How long one fetch may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,13 +19,6 @@ const KEY_SET_BYTES_MAX: u64 = 1 << 20;
 const MISSING_KEY_INTERVAL: Duration = Duration::from_secs(10);
 /// How often a thread looks whether a fetch is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Where Linux distributions keep the certificates of the authorities that the system trusts.
-const CA_BUNDLES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 /// Fetches each key set once, and starts the threads that keep them current. The threads end when
 /// `status` is dropped.
@@ -91,33 +83,12 @@ fn load(source: &KeySource) -> Result<(), String> {
     let json = match source.url.strip_prefix("file:") {
         Some(path) => std::fs::read(path.strip_prefix("//").unwrap_or(path))
             .map_err(|error| format!("the file cannot be read: {error}"))?,
-        None => fetch(&source.url).map_err(|error| match error {
-            // The text of this error has the address, which may hold a password.
-            ureq::Error::BadUri(_) | ureq::Error::RequireHttpsOnly(_) => {
-                "the address is malformed, or redirects from https to http".into()
-            }
-            error => error.to_string(),
-        })?,
+        None => fetch(&source.url).map_err(web::explain)?,
     };
     source.keys.replace(&json).map(drop).map_err(str::to_string)
 }
 
 fn fetch(url: &str) -> Result<Vec<u8>, ureq::Error> {
-    let bundle = CA_BUNDLES.iter().find_map(|path| std::fs::read(path).ok()).unwrap_or_default();
-    let authorities = parse_pem(&bundle).filter_map(|item| match item {
-        Ok(PemItem::Certificate(certificate)) => Some(certificate),
-        _ => None,
-    });
-    let tls = TlsConfig::builder()
-        .root_certs(RootCerts::Specific(Arc::new(authorities.collect())))
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-        .build();
-    let agent = ureq::Agent::config_builder()
-        .tls_config(tls)
-        .https_only(url.starts_with("https:"))
-        .proxy(None)
-        .timeout_global(Some(TIMEOUT))
-        .build()
-        .new_agent();
+    let agent = web::agent(url, TIMEOUT);
     agent.get(url).call()?.body_mut().with_config().limit(KEY_SET_BYTES_MAX).read_to_vec()
 }

@@ -38,14 +38,29 @@ fn an_invalid_acl_fails_alone_and_an_equal_one_is_stored_once() {
         AclCreation { resource_name: String::new(), ..good.clone() },
         AclCreation { resource_pattern_type: MATCH, ..good.clone() },
         AclCreation { principal: "alice".into(), ..good.clone() },
+        AclCreation { host: "10.0.0.0/33".into(), ..good.clone() },
         AclCreation { operation: ANY, ..good.clone() },
         AclCreation { permission_type: ANY, ..good.clone() },
     ];
     let creations = [&invalid[..], &[good.clone(), good.clone()]].concat();
-    assert_eq!(errors_of(&mut broker.client(), creations), [InvalidRequest; 7]);
+    assert_eq!(errors_of(&mut broker.client(), creations), [InvalidRequest; 8]);
     create(&mut broker.client(), vec![good]);
     let broker = broker.restart();
     assert_eq!(delete_all(&mut broker.client()).filter_results[0].matching_acls.len(), 1);
+}
+
+#[test]
+fn an_acl_applies_to_a_range_of_addresses() {
+    let broker = start();
+    let topic = broker.client().create("t", 1);
+    let may_read = |host: [u8; 4]| {
+        connect(host.into(), broker.address()).offset_as(4, &topic, 0, -1).error_code.is_none()
+    };
+    create(
+        &mut broker.client(),
+        vec![AclCreation { host: "127.9.0.0/16".into(), ..reader_of("t") }],
+    );
+    assert_eq!([[127, 9, 200, 1], [127, 8, 0, 1]].map(may_read), [true, false]);
 }
 
 #[test]

@@ -675,6 +675,8 @@ fn cluster() -> Vec<Case> {
             |_| UpdateFeaturesRequest::default()),
         case!(unregister_broker StatusResponse "" [(Alter, CLUSTER)]
             |_| UnregisterBrokerRequest { broker_id: 77 }),
+        case!(unregister_controller StatusResponse "" [(Alter, CLUSTER)]
+            |_| UnregisterControllerRequest { controller_id: 77 }),
         case!(add_raft_voter StatusResponse "" [(Alter, CLUSTER)]
             |_| with!(AddRaftVoterRequest { cluster_id: Some("other".into()), timeout_ms: 1000 })),
         case!(remove_raft_voter StatusResponse "" [(Alter, CLUSTER)]

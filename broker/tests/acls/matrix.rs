@@ -1,5 +1,5 @@
 //! Sends every API in every version, as clients with different rights, and compares the answers
-//! with those of Apache Kafka 4.3.1.
+//! with those of Apache Kafka 4.4.0.
 //!
 //! `cargo acceptance oracle` checks the recorded answers against a real Kafka. With the variable
 //! `UPDATE_REFERENCE`, it records them again.
@@ -20,7 +20,7 @@ use super::cases::{self, Case, SECRETS, Scene};
 use super::{acl, close_to_others, connect, create, start};
 use crate::common::{Client, eventually};
 
-const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/kafka-4.3.1-rights.txt");
+const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/kafka-4.4.0-rights.txt");
 
 const LISTENERS: [ListenerKind; 2] = [ListenerKind::Broker, ListenerKind::Controller];
 

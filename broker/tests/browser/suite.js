@@ -284,6 +284,67 @@ test('a user without rights is refused', async (t) => {
   await you.front.getByRole('alert').getByText(/authoriz/i).waitFor();
 });
 
+test('look after users, ACLs and quotas', async (t) => {
+  const broker = await own(t, ['--console', 'open', '--set', 'super.users=User:ANONYMOUS', '--set',
+    'authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer']);
+  const you = await Visitor.open(t, browser, `${broker.url}#/access`);
+  for (const [tab, add, fields, save, command, remove, none] of [
+    ['Users', 'Add a user', { Name: 'ann', Password: 'x' }, 'Save', 'user', 'Delete', 'SCRAM users'],
+    ['ACLs', 'Add an ACL', { Principal: 'User:ann', Name: 't' }, 'Add', 'acl', 'Delete', 'ACLs'],
+    ['Quotas', 'Set a quota', { User: 'ann', Value: '5000' }, 'Save', 'quota', 'Remove', 'quotas'],
+  ]) {
+    await you.follow(tab);
+    await you.press(add);
+    await you.fill(fields);
+    await you.inspects(`${command}-dialog`);
+    await you.press(save);
+    await you.page.getByRole('row', { name: /ann/ }).waitFor();
+    await you.inspects(`${command}s`);
+    assert.match(await broker.command(command, 'list'), /ann/);
+    await you.press(remove);
+    await you.press(remove);
+    await you.sees(`No ${none}`);
+  }
+});
+
+test("change a broker's setting and its log level", async (t) => {
+  const broker = await own(t, ['--set', 'message.max.bytes=5000000']);
+  const you = await Visitor.open(t, browser, `${broker.url}#/cluster`);
+  await you.follow('Broker 1');
+  await you.press('Edit message.max.bytes');
+  await you.fill({ Value: '6000000' });
+  await you.press('Save');
+  await you.page.getByRole('row', { name: /message.max.bytes.*6000000.*Broker/ }).waitFor();
+  await you.inspects('broker');
+  await you.follow('Log levels');
+  await you.page.getByLabel('Level of root').selectOption('WARN');
+  await you.sees('root logs at WARN');
+  await you.inspects('loggers');
+  assert.match(await broker.command('log-level'), /root +WARN/);
+});
+
+test("see a topic's consumers, and delete its oldest records", async (t) => {
+  await create(broker, 'audit', 1);
+  await produce('audit', orders(0, 30));
+  await broker.consume('auditors', 'audit');
+  const you = await Visitor.open(t, browser, `${broker.url}#/topics/audit/consumers`);
+  await you.page.getByRole('row', { name: /auditors/ }).waitFor();
+  await you.inspects('consumers');
+  await you.follow('Partitions');
+  await you.press('Delete records');
+  await you.press('Before an offset');
+  await you.fill({ 'The first offset': '20' });
+  await you.inspects('trim');
+  await you.press('Preview');
+  await you.sees('This deletes 20 offsets in 1 partition');
+  await you.press('Delete');
+  await you.sees('Deleted 20 offsets');
+  assert.match(await broker.command('consume', 'audit', '--print', 'offset'), /^20\n/);
+  await you.follow('Transactions');
+  await you.sees('No transaction is open');
+  await you.inspects('transactions-empty');
+});
+
 test('a closed console says what to set', async (t) => {
   const broker = new Broker();
   t.after(() => broker.remove());

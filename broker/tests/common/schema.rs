@@ -125,6 +125,7 @@ schemas! {
     describe_share_group_offsets DescribeShareGroupOffsetsRequest DescribeShareGroupOffsetsResponse
     alter_share_group_offsets AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse
     delete_share_group_offsets DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse
+    unregister_controller UnregisterControllerRequest UnregisterControllerResponse
     vote VoteRequest VoteResponse
     begin_quorum_epoch BeginQuorumEpochRequest EpochResponse
     end_quorum_epoch EndQuorumEpochRequest EpochResponse

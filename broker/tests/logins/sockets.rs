@@ -142,7 +142,7 @@ fn a_flood_of_failed_logins_leaves_few_log_lines_and_no_connections() {
     assert!((1..=20 * (begun.elapsed().as_secs() + 2)).contains(&lines), "{lines}");
     assert_eq!(process.lines_with("-secret"), [""; 0]);
     assert!(process.get("/metrics").1.contains("failed_authentication_total 1000\n"));
-    let none_open = "socketservermetrics_connections{networkprocessor=\"0\"} 0\n";
+    let none_open = "connection_count{listener=\"PLAINTEXT\"} 0\n";
     eventually("the closes", || process.get("/metrics").1.contains(none_open).then_some(()));
 }
 

@@ -270,8 +270,7 @@ fn a_voter_without_an_address_for_the_controllers_listener_is_refused() {
     });
 }
 
-/// KAFKA-20865. UnregisterBroker is the only way to unregister a node, and it concerns only the
-/// node's broker.
+/// KAFKA-20865. UnregisterBroker concerns only the node's broker.
 #[test]
 fn a_voter_keeps_its_vote_when_its_broker_is_unregistered() {
     tell(Duration::ZERO, async |story| {

@@ -12,6 +12,7 @@ use ringlog_wire::api::delete_acls::{
     self, DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse,
 };
 use ringlog_wire::api::describe_acls::{self, DescribeAclsRequest, DescribeAclsResponse};
+use serde::{Deserialize, Serialize};
 
 use crate::connect::ConnectArgs;
 use crate::table;
@@ -50,7 +51,7 @@ pub enum AclCommand {
 }
 
 /// The resources of a command.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub struct Resources {
     /// The name of a topic, or * for all. You can repeat this flag
     #[arg(long)]
@@ -91,7 +92,8 @@ pub struct Selection {
     /// Deny the operations to this principal. You can repeat this flag
     #[arg(long, value_name = "PRINCIPAL", value_parser = principal)]
     deny_principal: Vec<String>,
-    /// Apply only to clients with this IP address. You can repeat this flag
+    /// Apply only to clients with this IP address, or in a range such as 10.0.0.0/8. You can repeat
+    /// this flag
     #[arg(long, value_parser = host)]
     host: Vec<String>,
     /// An operation, such as Read, Write, Describe or All. You can repeat this flag
@@ -122,8 +124,9 @@ fn principal(text: &str) -> Result<String, String> {
 fn host(text: &str) -> Result<String, String> {
     match text.parse() {
         Ok(address) => Ok(ringlog_metadata::access::acls::host_text(address)),
-        Err(_) if text == WILDCARD => Ok(text.into()),
-        Err(_) => Err("expected an IP address or *. A host name would never match".into()),
+        // The controller checks a range.
+        Err(_) if text == WILDCARD || text.contains('/') => Ok(text.into()),
+        Err(_) => Err("expected an IP address, a range or *. A host name would never match".into()),
     }
 }
 
@@ -221,33 +224,107 @@ impl Selection {
 pub fn run(args: &AclArgs, out: &mut String) -> Result<(), Error> {
     let client = &mut Client::connect(&args.connect.bootstrap()?)?;
     let mut rows = BTreeSet::new();
+    let filters = |selection: &Selection| selection.filters().map_err(Error::invalid);
     let done = match &args.command {
-        AclCommand::Add(selection) => add(client, selection, &mut rows),
+        AclCommand::Add(selection) => add(client, filters(selection)?, &mut rows),
         AclCommand::List { principal, resources } => list(client, principal, resources, &mut rows),
-        AclCommand::Delete(selection) => delete(client, selection, &mut rows),
+        AclCommand::Delete(selection) => delete(client, filters(selection)?, &mut rows),
     };
     if done.is_ok() || !rows.is_empty() {
-        out.push_str(&table::render(&HEAD, &Vec::from_iter(rows)));
+        out.push_str(&table::render(&HEAD, &Vec::from_iter(rows.into_iter().map(Acl::cells))));
     }
     done
 }
 
-type Rows = BTreeSet<Vec<String>>;
+/// One ACL, in the words of `ringlog acl list`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Acl {
+    /// The type of the resource, such as `Topic`.
+    pub resource: String,
+    /// The resource's name, its prefix, or `*`.
+    pub name: String,
+    /// `literal` or `prefixed`.
+    pub pattern: String,
+    /// The principal, such as `User:alice`.
+    pub principal: String,
+    /// An IP address, a range of addresses, or `*`.
+    pub host: String,
+    /// The operation, such as `Read`.
+    pub operation: String,
+    /// `allow` or `deny`.
+    pub permission: String,
+}
+
+impl Acl {
+    /// All ACLs, sorted.
+    ///
+    /// # Errors
+    /// The cluster has no authorizer, or the caller lacks Describe on the cluster.
+    pub fn all(client: &mut Client) -> Result<Vec<Acl>, Error> {
+        let mut rows = Rows::new();
+        list(client, &None, &Resources::default(), &mut rows).map(|()| Vec::from_iter(rows))
+    }
+
+    /// Adds this ACL.
+    ///
+    /// # Errors
+    /// A field is not valid, or the caller lacks Alter on the cluster.
+    pub fn add(&self, client: &mut Client) -> Result<(), Error> {
+        let host_filter = Some(host(&self.host).map_err(Error::invalid)?);
+        add(client, vec![DeleteAclsFilter { host_filter, ..self.filter()? }], &mut Rows::new())
+    }
+
+    /// Deletes exactly this ACL.
+    ///
+    /// # Errors
+    /// As for [`Acl::add`].
+    pub fn delete(&self, client: &mut Client) -> Result<(), Error> {
+        delete(client, vec![self.filter()?], &mut Rows::new())
+    }
+
+    fn filter(&self) -> Result<DeleteAclsFilter, Error> {
+        let choose = |word: &str, choices: [(&str, i8); 2]| {
+            let found = choices.into_iter().find(|(name, _)| *name == word);
+            found.map(|it| it.1).ok_or_else(|| Error::invalid(format!("{word:?} is not valid")))
+        };
+        let kind = ResourceKind::EACH.into_iter().find(|it| format!("{it:?}") == self.resource);
+        Ok(DeleteAclsFilter {
+            resource_type_filter: kind.ok_or(Error::invalid("the resource has no valid type"))?
+                as i8,
+            resource_name_filter: Some(self.name.clone()),
+            pattern_type_filter: choose(
+                &self.pattern,
+                [("literal", LITERAL), ("prefixed", PREFIXED)],
+            )?,
+            principal_filter: Some(principal(&self.principal).map_err(Error::invalid)?),
+            host_filter: Some(self.host.clone()),
+            operation: operation(&self.operation).map_err(Error::invalid)? as i8,
+            permission_type: choose(&self.permission, [("allow", ALLOW), ("deny", DENY)])?,
+        })
+    }
+
+    fn cells(self) -> Vec<String> {
+        let Acl { resource, name, pattern, principal, host, operation, permission } = self;
+        vec![resource, name, pattern, principal, host, operation, permission]
+    }
+}
+
+type Rows = BTreeSet<Acl>;
 
 /// One line of the table. `numbers` are the resource type, the pattern type, the operation and the
 /// permission, and `texts` are the name, the principal and the host.
-fn row(numbers: [i8; 4], texts: [&str; 3]) -> Vec<String> {
-    let [kind, pattern_type, operation, permission] = numbers;
+fn row(numbers: [i8; 4], texts: [&str; 3]) -> Acl {
+    let [kind, pattern_type, code, permission] = numbers;
     let [name, principal, host] = texts.map(String::from);
-    vec![
-        ResourceKind::from_code(kind).map_or(kind.to_string(), |it| format!("{it:?}")),
+    Acl {
+        resource: ResourceKind::from_code(kind).map_or(kind.to_string(), |it| format!("{it:?}")),
         name,
-        if pattern_type == PREFIXED { "prefixed" } else { "literal" }.into(),
+        pattern: if pattern_type == PREFIXED { "prefixed" } else { "literal" }.into(),
         principal,
         host,
-        Operation::from_code(operation).map_or(operation.to_string(), |it| format!("{it:?}")),
-        if permission == ALLOW { "allow" } else { "deny" }.into(),
-    ]
+        operation: Operation::from_code(code).map_or(code.to_string(), |it| format!("{it:?}")),
+        permission: if permission == ALLOW { "allow" } else { "deny" }.into(),
+    }
 }
 
 fn check(code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
@@ -263,7 +340,7 @@ fn check(code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
     Err(error)
 }
 
-fn add(client: &mut Client, selection: &Selection, rows: &mut Rows) -> Result<(), Error> {
+fn add(client: &mut Client, filters: Vec<DeleteAclsFilter>, rows: &mut Rows) -> Result<(), Error> {
     let creation = |it: DeleteAclsFilter| {
         Ok(AclCreation {
             resource_type: it.resource_type_filter,
@@ -277,8 +354,7 @@ fn add(client: &mut Client, selection: &Selection, rows: &mut Rows) -> Result<()
             permission_type: it.permission_type,
         })
     };
-    let creations: Result<_, &str> =
-        selection.filters().map_err(Error::invalid)?.into_iter().map(creation).collect();
+    let creations: Result<_, &str> = filters.into_iter().map(creation).collect();
     let request = CreateAclsRequest { creations: creations.map_err(Error::invalid)? };
     let response: CreateAclsResponse = client.call(&create_acls::API, &request)?;
     let results = request.creations.iter().zip(&response.results);
@@ -318,8 +394,11 @@ fn list(
     Ok(())
 }
 
-fn delete(client: &mut Client, selection: &Selection, rows: &mut Rows) -> Result<(), Error> {
-    let filters = selection.filters().map_err(Error::invalid)?;
+fn delete(
+    client: &mut Client,
+    filters: Vec<DeleteAclsFilter>,
+    rows: &mut Rows,
+) -> Result<(), Error> {
     if filters.iter().any(|it| it.resource_name_filter.is_none() && it.principal_filter.is_none()) {
         return Err(Error::invalid("name a resource or a principal whose ACLs are to be deleted"));
     }

@@ -5,28 +5,31 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use ringlog_client::{Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Result, Start};
-use ringlog_config::parse_bytes;
+use ringlog_client::{
+    Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Result, Start, Uncommitted, counted,
+};
+use ringlog_config::{parse_bytes, web};
+use ringlog_schemas::Decoder;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::connect::ConnectArgs;
 use crate::line::Line;
-use crate::output::{json_line, printable_bytes, warn};
+use crate::names::TopicName;
+use crate::output::{json_line, printable, warn};
 use crate::time;
 
 /// How long the brokers may hold the fetches of one poll that finds nothing.
 const WAIT: Duration = Duration::from_millis(500);
 /// What stands for a key or a value that is null, as in Kafka's console consumer.
-const NULL: &[u8] = b"null";
+const NULL: &str = "null";
 
 /// The arguments of `ringlog consume`.
 #[derive(Args, Clone, Debug)]
 pub struct ConsumeArgs {
     #[command(flatten)]
     connect: ConnectArgs,
-    /// The name of the topic
-    #[arg(long)]
-    topic: String,
+    #[command(flatten)]
+    topic: TopicName,
     /// Read only this partition. You can repeat this flag
     #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
     partition: Vec<i32>,
@@ -51,6 +54,10 @@ pub struct ConsumeArgs {
     /// Cut each key and value to this size, such as 1K
     #[arg(long, value_name = "SIZE", value_parser = parse_bytes)]
     max_bytes: Option<u64>,
+    /// Decode Avro, Protobuf and JSON Schema with this schema registry. The address may have the
+    /// form https://USER:PASSWORD@HOST/PATH
+    #[arg(long, env = "RINGLOG_SCHEMA_REGISTRY", value_name = "URL", hide_env_values = true)]
+    schema_registry: Option<String>,
     /// What to print of each message, separated by tabs
     #[arg(long, value_name = "FIELDS", value_delimiter = ',', default_value = "value")]
     print: Vec<Field>,
@@ -67,6 +74,8 @@ enum Field {
     Key,
     Headers,
     Value,
+    /// `aborted` or `undecided` if the message's transaction is not committed, and `-` otherwise
+    Transaction,
 }
 
 /// Writes messages to standard output, and knows when to stop.
@@ -74,6 +83,9 @@ struct Printer<'a> {
     args: &'a ConsumeArgs,
     out: BufWriter<StdoutLock<'static>>,
     is_terminal: bool,
+    decoder: Option<Decoder>,
+    /// How many messages of aborted transactions went into a pipe or a file without a mark.
+    unmarked: u64,
     /// How many more messages may be printed.
     left: u64,
     /// The number of reports about messages that cannot be read.
@@ -82,13 +94,14 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    fn take(&mut self, message: Message) -> ControlFlow<()> {
+    fn take(&mut self, mut message: Message) -> ControlFlow<()> {
         match &message.problem {
             Some(why) => {
                 warn(&format!("partition {}: {why}", message.partition));
                 self.gaps += 1;
             }
             None => {
+                self.decoder.iter().for_each(|decoder| decoder.decode(&mut message));
                 self.failure = self.write(&message).err();
                 self.left -= 1;
             }
@@ -104,6 +117,11 @@ impl Printer<'_> {
         if self.args.json {
             return self.out.write_all(json_line(&Line::of(message)).as_bytes());
         }
+        let has_field = self.args.print.iter().any(|field| matches!(field, Field::Transaction));
+        match message.transaction.filter(|_| !has_field) {
+            Some(outcome) if self.is_terminal => write!(self.out, "[{}] ", outcome.name())?,
+            outcome => self.unmarked += u64::from(outcome == Some(Uncommitted::Aborted)),
+        }
         for (place, field) in self.args.print.iter().enumerate() {
             if place > 0 {
                 self.out.write_all(b"\t")?;
@@ -112,24 +130,39 @@ impl Printer<'_> {
                 Field::Partition => write!(self.out, "{}", message.partition)?,
                 Field::Offset => write!(self.out, "{}", message.offset)?,
                 Field::Time => write!(self.out, "{}", time::format(message.timestamp))?,
-                Field::Key => self.write_bytes(bytes(&message.key))?,
-                Field::Value => self.write_bytes(bytes(&message.value))?,
-                Field::Headers => {
-                    let headers = message.headers.iter();
-                    let pairs =
-                        headers.map(|it| [it.name.as_bytes(), bytes(&it.value)].join(&b'='));
-                    self.write_bytes(&pairs.collect::<Vec<_>>().join(&b','))?;
+                Field::Key => self.write_payload(&message.key)?,
+                Field::Value => self.write_payload(&message.value)?,
+                Field::Headers => self.write_headers(message)?,
+                Field::Transaction => {
+                    write!(self.out, "{}", message.transaction.map_or("-", Uncommitted::name))?
                 }
             }
         }
         self.out.write_all(b"\n")
     }
 
-    /// A file or a pipe gets the exact bytes, and a terminal gets escapes for control characters.
-    fn write_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match self.is_terminal {
-            true => self.out.write_all(printable_bytes(bytes).as_bytes()),
-            false => self.out.write_all(bytes),
+    fn write_headers(&mut self, message: &Message) -> io::Result<()> {
+        for (place, header) in message.headers.iter().enumerate() {
+            let comma = if place > 0 { "," } else { "" };
+            match self.is_terminal {
+                true => write!(self.out, "{comma}{}=", printable(&header.name))?,
+                false => write!(self.out, "{comma}{}=", header.name)?,
+            }
+            self.write_payload(&header.value)?;
+        }
+        Ok(())
+    }
+
+    /// A file or a pipe gets the exact bytes, unless a schema applies to them. A terminal gets
+    /// escapes in text, and hex in place of binary data.
+    fn write_payload(&mut self, payload: &Option<Payload>) -> io::Result<()> {
+        let Some(payload) = payload else { return write!(self.out, "{NULL}") };
+        match (payload.readable(), &payload.decoded) {
+            (_, None) if !self.is_terminal => self.out.write_all(&payload.bytes),
+            (Some(text), _) if self.is_terminal => write!(self.out, "{}", printable(text)),
+            (Some(json), _) => write!(self.out, "{json}"),
+            (None, Some(Err(why))) => write!(self.out, "0x{} ({})", payload.hex(), printable(why)),
+            (None, _) => write!(self.out, "0x{}", payload.hex()),
         }
     }
 
@@ -145,17 +178,18 @@ impl Printer<'_> {
     }
 }
 
-fn bytes(payload: &Option<Payload>) -> &[u8] {
-    payload.as_ref().map_or(NULL, |payload| &payload.bytes)
-}
-
 /// Prints the messages. A reader that has seen enough (`| head`) is no failure.
 ///
 /// # Errors
 /// The topic cannot be read, some of its messages cannot, or the output cannot be written.
 pub fn run(args: &ConsumeArgs) -> Result<()> {
+    let url = args.schema_registry.as_deref().filter(|url| !url.is_empty());
+    let checked = url.map_or(Ok(()), web::check_url);
+    checked.map_err(|why| Error::invalid(format!("--schema-registry: {why}")))?;
     let mut printer = Printer {
         args,
+        decoder: url.map(Decoder::new),
+        unmarked: 0,
         out: BufWriter::with_capacity(64 << 10, io::stdout().lock()),
         is_terminal: io::stdout().is_terminal(),
         left: args.max_messages.unwrap_or(u64::MAX),
@@ -164,6 +198,10 @@ pub fn run(args: &ConsumeArgs) -> Result<()> {
     };
     let done = read(args, &mut printer);
     printer.flush();
+    if printer.unmarked > 0 {
+        let messages = counted(printer.unmarked as i64, "message", "messages");
+        warn(&format!("{messages} came from aborted transactions. See --read-committed"));
+    }
     match printer.failure {
         Some(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         Some(error) => Err(format!("standard output: {error}").into()),
@@ -179,7 +217,7 @@ fn read(args: &ConsumeArgs, printer: &mut Printer<'_>) -> Result<()> {
     let admin = &mut args.connect.admin()?;
     let start = args.offset.map(Start::Offset).or(args.since.map(Start::Time));
     let mut options = ReadOptions {
-        topic: args.topic.clone(),
+        topic: args.topic.get().into(),
         partitions: args.partition.clone(),
         start: start.unwrap_or(Start::Beginning),
         follow: args.follow,

@@ -2,7 +2,9 @@
 //! for users who do not have Kafka's tools. They only read flags and print, and leave the protocol
 //! to [`ringlog_client`]. [`cluster`] reports on a cluster and moves its partitions, and [`local`]
 //! runs one. [`log`] reads a data directory, and [`restore`] rebuilds one from the bucket. [`acl`],
-//! [`user`] and [`quota`] manage what clients may do.
+//! [`user`] and [`quota`] manage what clients may do, and the console shares their functions.
+//! [`settings`] shows and changes settings and log levels, and [`transaction`] ends hanging
+//! transactions.
 //!
 //! Invariant: a command prints only its result on standard output. A failure gives the exit code of
 //! its kind ([`output::report`]) and one sentence that says what to do.
@@ -16,12 +18,15 @@ pub mod group;
 mod line;
 pub mod local;
 pub mod log;
+pub mod names;
 pub mod output;
 pub mod probe;
 pub mod produce;
 pub mod quota;
 pub mod restore;
+pub mod settings;
 pub mod table;
 pub mod time;
 pub mod topic;
+pub mod transaction;
 pub mod user;

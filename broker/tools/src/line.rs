@@ -3,8 +3,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringlog_client::{Error, Message, NewMessage, Payload, Result};
+use ringlog_client::{Error, Message, NewMessage, Payload, Result, Uncommitted};
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 /// A message. Bytes that are not UTF-8 are in the field whose name ends with `_base64`.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -20,6 +21,16 @@ pub struct Line {
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
     headers: Vec<LineHeader>,
+    /// What the schemas have made of the key and the value. It has no effect on a write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_decoded: Option<Box<RawValue>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_decoded: Option<Box<RawValue>>,
+    /// Why the key or the value could not be decoded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transaction: Option<Uncommitted>,
     /// Whether a part of the message is missing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_cut: bool,
@@ -62,7 +73,16 @@ impl Line {
             LineHeader { name: header.name.clone(), value, value_base64 }
         });
         let all = message.headers.iter().map(|it| &it.value).chain([&message.key, &message.value]);
+        let [of_key, of_value] =
+            [&message.key, &message.value].map(|it| it.as_ref().and_then(|it| it.decoded.clone()));
+        let problem = [&of_value, &of_key].into_iter().find_map(|it| it.clone()?.err());
+        let [key_decoded, value_decoded] =
+            [of_key, of_value].map(|it| RawValue::from_string(it?.ok()?.json).ok());
         Line {
+            key_decoded,
+            value_decoded,
+            problem,
+            transaction: message.transaction,
             partition: Some(message.partition),
             offset: Some(message.offset),
             timestamp: Some(message.timestamp),

@@ -70,12 +70,6 @@ pub fn printable(text: &str) -> String {
     escape_controls(text, |character| character.escape_default().collect())
 }
 
-/// Like [`printable`], and writes the bytes that are not UTF-8 as escapes such as `\xff`.
-pub fn printable_bytes(bytes: &[u8]) -> String {
-    let chunks = bytes.utf8_chunks();
-    chunks.map(|it| format!("{}{}", printable(it.valid()), it.invalid().escape_ascii())).collect()
-}
-
 /// One line of JSON, with its line end. It escapes more control characters than JSON demands.
 pub fn json_line(value: &impl Serialize) -> String {
     let text = serde_json::to_string(value).expect("the commands' maps have strings as keys");

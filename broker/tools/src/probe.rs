@@ -1,5 +1,5 @@
-//! `ringlog probe` asks a broker's `/ready` or `/health`. It is the health check of the container
-//! image, which has neither a shell nor curl.
+//! `ringlog probe` asks a broker's `/ready`, `/caught-up` or `/health`. It is the health check of
+//! the container image, which has no curl.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -29,6 +29,8 @@ pub struct ProbeArgs {
 enum Question {
     /// Does this process serve clients?
     Ready,
+    /// Is it ready, and have its replicas been in sync since its start?
+    CaughtUp,
     /// Does everything work, also in the rest of the cluster? Never restart a broker for this
     Health,
 }
@@ -43,6 +45,7 @@ pub fn run(args: &ProbeArgs, out: &mut String) -> Result<(), String> {
     }
     let (path, state) = match args.question {
         Question::Ready => ("ready", "ready"),
+        Question::CaughtUp => ("caught-up", "caught up"),
         Question::Health => ("health", "healthy"),
     };
     let (scheme, listen) =

@@ -10,6 +10,7 @@ use ringlog_wire::frame::FRAME_BYTES_MAX;
 
 use crate::connect::ConnectArgs;
 use crate::line::Line;
+use crate::names::TopicName;
 use crate::output::{json_line, say, warn};
 
 /// The most bytes of input, and of messages, that are collected before they are sent.
@@ -22,9 +23,8 @@ const LINE_BYTES_MAX: u64 = 2 * FRAME_BYTES_MAX as u64;
 pub struct ProduceArgs {
     #[command(flatten)]
     connect: ConnectArgs,
-    /// The name of the topic. The broker creates a missing topic if its settings allow that
-    #[arg(long)]
-    topic: String,
+    #[command(flatten)]
+    topic: TopicName,
     /// The key of every message
     #[arg(long)]
     key: Option<String>,
@@ -124,7 +124,7 @@ pub fn run(args: &ProduceArgs) -> Result<()> {
         Codec::Lz4 => Compression::Lz4,
         Codec::Zstd => Compression::Zstd,
     };
-    let mut producer = Producer::open(admin, &args.topic, compression, true)?;
+    let mut producer = Producer::open(admin, args.topic.get(), compression, true)?;
     if io::stdin().is_terminal() {
         warn("type the messages, and press Ctrl-D at the end");
     }
@@ -132,7 +132,7 @@ pub fn run(args: &ProduceArgs) -> Result<()> {
     let done = write(args, admin, &mut producer, &mut count);
     if !args.json && (done.is_ok() || count > 0) {
         let plural = if count == 1 { "" } else { "s" };
-        say(&format!("wrote {count} message{plural} to topic {}", args.topic));
+        say(&format!("wrote {count} message{plural} to topic {}", args.topic.get()));
     }
     done
 }

@@ -165,7 +165,10 @@ fn delete(
 }
 
 /// The quotas of the entities that have all parts of `filter`, as (entity, name, value).
-fn describe(client: &mut Client, filter: &Entity) -> Result<Vec<(Entity, String, f64)>, Error> {
+///
+/// # Errors
+/// The caller lacks DescribeConfigs on the cluster.
+pub fn describe(client: &mut Client, filter: &Entity) -> Result<Vec<(Entity, String, f64)>, Error> {
     let components = filter.parts().map(|(kind, name)| ComponentData {
         entity_type: kind.into(),
         match_type: if name.is_some() { MATCH_EXACT } else { MATCH_DEFAULT },
@@ -184,7 +187,11 @@ fn describe(client: &mut Client, filter: &Entity) -> Result<Vec<(Entity, String,
     Ok(found)
 }
 
-fn alter(
+/// Sets and removes quotas of one entity, and adds a line about each to `out`.
+///
+/// # Errors
+/// A quota does not suit the entity, or the caller lacks AlterConfigs on the cluster.
+pub fn alter(
     client: &mut Client,
     entity: &Entity,
     ops: Vec<OpData>,

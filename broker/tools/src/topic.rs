@@ -2,16 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use ringlog_client::{
-    Admin, Error, ErrorKind, Health, NewTopic, Partition, Result, Topic, TopicSummary, counted,
+    Admin, Error, ErrorKind, Health, NewTopic, Partition, Reader, Result, Scope, Start, Topic,
+    TopicSummary, Trim, counted,
 };
 use ringlog_wire::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::connect::ConnectArgs;
-use crate::output::{each, json_line, numbers, or_dash, printable, size};
-use crate::table;
+use crate::names::{TopicName, TopicNames};
+use crate::output::{each, is_confirmed, json_line, numbers, or_dash, printable, say, size};
+use crate::settings::pairs;
+use crate::{table, time};
 
 /// Which broker, and what to do.
 #[derive(Args, Clone, Debug)]
@@ -44,9 +47,9 @@ pub enum TopicCommand {
     /// Show the replicas, offsets, size and health of each partition of the named topics, or of all
     /// topics
     Describe {
-        /// The name of a topic. You can repeat this flag
-        #[arg(long)]
-        topic: Vec<String>,
+        /// The topics.
+        #[command(flatten)]
+        topics: TopicNames,
         /// Show only the partitions that are not healthy. The exit code is 1 if there are any
         #[arg(long)]
         unhealthy: bool,
@@ -55,21 +58,49 @@ pub enum TopicCommand {
     Alter(AlterArgs),
     /// Delete a topic and all its records
     Delete {
-        /// The name of a topic. You can repeat this flag
-        #[arg(long, required = true)]
-        topic: Vec<String>,
+        /// The topics.
+        #[command(flatten)]
+        topics: TopicNames,
         /// Do not fail if the topic does not exist
         #[arg(long)]
         if_exists: bool,
     },
+    /// List the groups that read a topic, with their lag
+    Consumers(TopicName),
+    /// Delete the oldest messages of a topic, after showing how many these are
+    DeleteRecords(TrimArgs),
+}
+
+/// The arguments of `ringlog topic delete-records`.
+#[derive(Args, Clone, Debug)]
+#[command(group = ArgGroup::new("limit").required(true))]
+pub struct TrimArgs {
+    #[command(flatten)]
+    topic: TopicName,
+    /// Delete only in this partition. You can repeat this flag
+    #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Vec<i32>,
+    /// Delete the messages below this offset in each partition
+    #[arg(long, group = "limit", value_name = "OFFSET")]
+    #[arg(value_parser = clap::value_parser!(i64).range(0..))]
+    before_offset: Option<i64>,
+    /// Delete the messages before this time: 2026-12-24T18:00:00Z, or 7d for 7 days ago
+    #[arg(long, group = "limit", value_name = "TIME", value_parser = time::parse)]
+    before: Option<i64>,
+    /// Delete all messages that the topic has now
+    #[arg(long, group = "limit")]
+    all: bool,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
 }
 
 /// The arguments of `ringlog topic create`.
 #[derive(Args, Clone, Debug)]
 pub struct CreateArgs {
-    /// The name of the topic
-    #[arg(long)]
-    pub topic: String,
+    /// The topic.
+    #[command(flatten)]
+    pub topic: TopicName,
     /// The number of partitions [default: the broker's num.partitions]
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
     pub partitions: Option<i32>,
@@ -87,9 +118,9 @@ pub struct CreateArgs {
 /// The arguments of `ringlog topic alter`.
 #[derive(Args, Clone, Debug)]
 pub struct AlterArgs {
-    /// The name of the topic
-    #[arg(long)]
-    pub topic: String,
+    /// The topic.
+    #[command(flatten)]
+    pub topic: TopicName,
     /// The new number of partitions, which must be larger than the present one
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
     pub partitions: Option<i32>,
@@ -125,34 +156,61 @@ pub fn run(args: &TopicArgs, out: &mut String) -> Result<()> {
             out.extend(names.iter().map(|name| printable(name) + "\n"));
             Ok(())
         }
-        TopicCommand::Describe { topic, unhealthy } => {
-            describe(admin, topic, *unhealthy, &mut tell)
+        TopicCommand::Describe { topics, unhealthy } => {
+            describe(admin, &topics.get(), *unhealthy, &mut tell)
         }
         TopicCommand::Alter(args) => alter(admin, args, &mut tell),
-        TopicCommand::Delete { topic, if_exists } => {
-            each(topic, |name| delete(admin, name, *if_exists, &mut tell))
+        TopicCommand::Delete { topics, .. } if topics.get().is_empty() => {
+            Err(Error::invalid("name the topics to delete"))
         }
+        TopicCommand::Delete { topics, if_exists } => {
+            each(&topics.get(), |name| delete(admin, name, *if_exists, &mut tell))
+        }
+        TopicCommand::Consumers(topic) => {
+            let readers = admin.readers_of(topic.get())?;
+            tell(consumers(&readers), json!(readers));
+            Ok(())
+        }
+        TopicCommand::DeleteRecords(trim) => delete_records(admin, trim, args.json, &mut tell),
     }
 }
 
 /// Takes a result as text and as JSON, and prints the form that the user has chosen.
 type Tell<'a> = &'a mut dyn FnMut(String, Value);
 
-/// Reads the `KEY=VALUE` of each `--config`.
-fn settings(texts: &[String]) -> Result<BTreeMap<String, String>> {
-    let setting = |text: &String| match text.split_once('=') {
-        Some((key, value)) if !key.trim().is_empty() => {
-            Ok((key.trim().into(), value.trim().into()))
-        }
-        _ => Err(Error::invalid(format!("--config: expected KEY=VALUE, found {text:?}"))),
+fn consumers(readers: &[Reader]) -> String {
+    let row = |Reader { name, state, kind, members, lag }: &Reader| {
+        vec![name.clone(), kind.clone(), state.clone(), members.to_string(), or_dash(*lag)]
     };
-    texts.iter().map(setting).collect()
+    let head = ["GROUP", "TYPE", "STATE", "MEMBERS", "LAG"];
+    table::render(&head, &readers.iter().map(row).collect::<Vec<_>>())
+}
+
+fn delete_records(admin: &mut Admin, args: &TrimArgs, is_json: bool, tell: Tell<'_>) -> Result<()> {
+    if is_json && !args.yes {
+        return Err(Error::invalid("with --json the command cannot ask, so it needs --yes"));
+    }
+    let first_kept = args.before_offset.map(Start::Offset).or(args.before.map(Start::Time));
+    let name = args.topic.get();
+    let plan = admin.plan_trim(name, &args.partition, first_kept.unwrap_or(Start::End))?;
+    let offsets = plan.iter().map(|it| it.before - it.start).sum::<i64>();
+    let offsets = counted(offsets, "offset", "offsets");
+    if !plan.is_empty() && !is_json {
+        let row = |it: &Trim| vec![it.partition.to_string(), span(Some(it.start), Some(it.before))];
+        let rows: Vec<_> = plan.iter().map(row).collect();
+        say(table::render(&["PARTITION", "OFFSETS TO DELETE"], &rows).trim_end());
+    }
+    if plan.is_empty() || is_confirmed(&format!("Delete {offsets} for good?"), args.yes) {
+        admin.trim(name, &plan)?;
+        tell(format!("deleted {offsets} of topic {name}\n"), json!(plan));
+    }
+    Ok(())
 }
 
 fn create(admin: &mut Admin, args: &CreateArgs, tell: Tell<'_>) -> Result<()> {
-    let (name, settings) = (&args.topic, settings(&args.settings)?);
+    let (name, settings) = (args.topic.get(), pairs(&args.settings)?);
     let CreateArgs { partitions, replication_factor, .. } = *args;
-    let new = NewTopic { name: name.clone(), partitions, replication_factor, settings };
+    let new = NewTopic { name: name.into(), partitions, replication_factor, settings };
     match admin.create_topic(&new) {
         Ok(created) => {
             let counts = created.partitions.zip(created.replication_factor);
@@ -279,7 +337,7 @@ fn description(topic: &Topic, whole: &TopicSummary) -> String {
 }
 
 fn alter(admin: &mut Admin, args: &AlterArgs, tell: Tell<'_>) -> Result<()> {
-    let (name, set, delete) = (&args.topic, settings(&args.settings)?, &args.delete_config);
+    let (name, set, delete) = (args.topic.get(), pairs(&args.settings)?, &args.delete_config);
     if args.partitions.is_none() && set.is_empty() && delete.is_empty() {
         return Err(Error::invalid(
             "nothing to alter: give --partitions, --config or --delete-config",
@@ -291,7 +349,7 @@ fn alter(admin: &mut Admin, args: &AlterArgs, tell: Tell<'_>) -> Result<()> {
         tell(format!("topic {name} has {}\n", counted(count, "partition", "partitions")), object);
     }
     if !set.is_empty() || !delete.is_empty() {
-        admin.change_settings(name, &set, delete)?;
+        admin.change_settings(&Scope::Topic(name.into()), &set, delete)?;
         let object = json!({"name": name, "set": set, "deleted": delete});
         tell(format!("updated the settings of topic {name}\n"), object);
     }
@@ -308,22 +366,4 @@ fn delete(admin: &mut Admin, name: &str, if_exists: bool, tell: Tell<'_>) -> Res
     };
     tell(printable(&text) + "\n", json!({"name": name, "is_deleted": is_deleted}));
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::settings;
-
-    #[test]
-    fn settings_are_read_or_refused() {
-        let read = |text: &str| settings(&[text.into()]).map(Vec::from_iter);
-        let pair = |key: &str, value: &str| Ok(vec![(key.to_string(), value.to_string())]);
-        assert_eq!(read("retention.ms=5"), pair("retention.ms", "5"));
-        assert_eq!(read("cleanup.policy = compact"), pair("cleanup.policy", "compact"));
-        assert_eq!(read("x=a=b"), pair("x", "a=b"));
-        assert_eq!(read("x="), pair("x", ""));
-        for bad in ["retention.ms", "=5", ""] {
-            assert!(read(bad).unwrap_err().message.contains("KEY=VALUE"), "{bad}");
-        }
-    }
 }

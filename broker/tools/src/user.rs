@@ -71,18 +71,18 @@ pub fn run(args: &UserArgs, out: &mut String) -> Result<(), Error> {
     let client = &mut Client::connect(&args.connect.bootstrap()?)?;
     let text = match &args.command {
         UserCommand::Add(user @ PasswordArgs { name, .. }) => {
-            if existing(client, name)?.is_some() {
-                return Err(Error::refused(format!(
-                    "the user {name} exists. Use `ringlog user password`"
-                )));
-            }
-            set_password(client, user).map(|()| format!("Added the user {name}.\n"))
+            add(client, name, || password(user)).map(|()| format!("Added the user {name}.\n"))
         }
         UserCommand::Password(user @ PasswordArgs { name, .. }) => {
             existing(client, name)?.ok_or_else(|| unknown(name))?;
-            set_password(client, user).map(|()| format!("Changed the password of {name}.\n"))
+            set_password(client, name, &password(user)?)?;
+            Ok(format!("Changed the password of {name}.\n"))
         }
-        UserCommand::List => list(client),
+        UserCommand::List => {
+            let row = |(name, mechanisms): (String, Vec<&str>)| vec![name, mechanisms.join(", ")];
+            let rows: Vec<_> = list(client)?.into_iter().map(row).collect();
+            Ok(table::render(&["USER", "MECHANISMS"], &rows))
+        }
         UserCommand::Delete { name } => {
             delete(client, name).map(|()| format!("Deleted the user {name}.\n"))
         }
@@ -124,12 +124,30 @@ fn alter(client: &mut Client, request: AlterUserScramCredentialsRequest) -> Resu
     response.results.iter().try_for_each(|it| check(it.error_code, &it.error_message))
 }
 
-fn set_password(client: &mut Client, user: &PasswordArgs) -> Result<(), Error> {
-    let password = password(user)?;
+/// Adds a user with the password that `password` returns.
+///
+/// # Errors
+/// The user exists, there is no password, or the caller lacks Alter on the cluster.
+pub fn add(
+    client: &mut Client,
+    name: &str,
+    password: impl FnOnce() -> Result<Secret, Error>,
+) -> Result<(), Error> {
+    if existing(client, name)?.is_some() {
+        return Err(Error::refused(format!("the user {name} exists. Use `ringlog user password`")));
+    }
+    set_password(client, name, &password()?)
+}
+
+/// Sets the password of a new or an existing user, for both SCRAM mechanisms.
+///
+/// # Errors
+/// The caller lacks Alter on the cluster.
+pub fn set_password(client: &mut Client, name: &str, password: &Secret) -> Result<(), Error> {
     [Hash::Sha256, Hash::Sha512].into_iter().try_for_each(|hash| {
         let mut salt = [0; SALT_BYTES];
         ringlog_shard::fs::random(&mut salt).map_err(|error| format!("no salt: {error}"))?;
-        let upsertions = vec![ScramCredentialUpsertion::new(&user.name, hash, &password, &salt)];
+        let upsertions = vec![ScramCredentialUpsertion::new(name, hash, password, &salt)];
         alter(client, AlterUserScramCredentialsRequest { deletions: Vec::new(), upsertions })
     })
 }
@@ -154,18 +172,25 @@ fn password(user: &PasswordArgs) -> Result<Secret, Error> {
     }
 }
 
-fn list(client: &mut Client) -> Result<String, Error> {
-    let mut rows = Vec::new();
+/// The names of all users with their mechanisms, sorted by name.
+///
+/// # Errors
+/// The caller lacks Describe on the cluster.
+pub fn list(client: &mut Client) -> Result<Vec<(String, Vec<&'static str>)>, Error> {
+    let mut users = Vec::new();
     for user in describe(client, &[])? {
         let hashes = user.credential_infos.iter().filter_map(|it| Hash::with_id(it.mechanism));
-        let mechanisms: Vec<_> = hashes.map(|hash| Mechanism::Scram(hash).name()).collect();
-        rows.push(vec![user.user, mechanisms.join(", ")]);
+        users.push((user.user, hashes.map(|hash| Mechanism::Scram(hash).name()).collect()));
     }
-    rows.sort();
-    Ok(table::render(&["USER", "MECHANISMS"], &rows))
+    users.sort();
+    Ok(users)
 }
 
-fn delete(client: &mut Client, name: &str) -> Result<(), Error> {
+/// Deletes a user.
+///
+/// # Errors
+/// There is no such user, or the caller lacks Alter on the cluster.
+pub fn delete(client: &mut Client, name: &str) -> Result<(), Error> {
     let user = existing(client, name)?.ok_or_else(|| unknown(name))?;
     user.credential_infos.iter().try_for_each(|it| {
         let deletions =

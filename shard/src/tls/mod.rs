@@ -14,6 +14,7 @@ pub(crate) mod channel;
 mod client;
 mod failure;
 pub(crate) mod handshakes;
+mod jks;
 mod material;
 mod server;
 #[cfg(all(test, feature = "sim"))]

@@ -10,10 +10,12 @@ use pkcs8::der::{Encode, Tag, TagNumber};
 use pkcs8::{EncryptedPrivateKeyInfoRef, ObjectIdentifier};
 use rustls::pki_types::PrivateKeyDer;
 
+use super::jks;
+
 /// The size of the largest store in bytes. A bundle of all public authorities has 250 KiB.
 const FILE_BYTES_MAX: u64 = 4 << 20;
-/// The first bytes of Java's own formats, JKS and JCEKS.
-const JAVA_MAGICS: [[u8; 4]; 2] = [[0xfe, 0xed, 0xfe, 0xed], [0xce; 4]];
+/// The first bytes of Java's rare format JCEKS.
+const JCEKS_MAGIC: [u8; 4] = [0xce; 4];
 const PEM_DASHES: &str = "-----";
 const PEM_BEGIN: &str = "-----BEGIN ";
 const CONVERT_KEY: &str = "Convert it with: openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD -out NEW";
@@ -30,9 +32,9 @@ pub(super) struct Store {
 /// The passwords of a store. An empty one is the same as none.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Passwords<'a> {
-    /// Opens a PKCS12 file and its keys.
+    /// Opens a JKS or PKCS12 file and its keys.
     pub store: &'a str,
-    /// Opens an encrypted PEM key. `None` means that keys are skipped.
+    /// Opens an encrypted key in a PEM or JKS file. `None` means that keys are skipped.
     pub key: Option<&'a str>,
 }
 
@@ -49,16 +51,16 @@ pub(super) fn read_file(path: &str) -> Result<Vec<u8>, String> {
 impl Store {
     pub fn of_file(path: &str, passwords: Passwords<'_>) -> Result<Store, String> {
         let bytes = read_file(path)?;
-        if JAVA_MAGICS.iter().any(|magic| bytes.starts_with(magic)) {
+        if bytes.starts_with(&JCEKS_MAGIC) {
             return Err(format!(
-                "{path} is in Java's own format (JKS), which Ringlog cannot read. Apache Kafka \
-                 also reads the file that this line makes: keytool -importkeystore -srckeystore \
-                 {path} -destkeystore {}.p12 -deststoretype PKCS12",
-                path.trim_end_matches(".jks")
+                "{path} is in Java's format JCEKS, which Ringlog cannot read. Apache Kafka also \
+                 reads the file that this line makes: keytool -importkeystore -srckeystore {path} \
+                 -srcstoretype JCEKS -destkeystore {path}.p12 -deststoretype PKCS12"
             ));
         }
         let text = String::from_utf8_lossy(&bytes);
         let store = match text.contains(PEM_BEGIN) {
+            _ if bytes.starts_with(&jks::MAGIC) => Store::of_jks(&bytes, passwords),
             true => Store::of_pem(&text, passwords),
             false => Store::of_pkcs12(&bytes, passwords.store),
         };
@@ -99,6 +101,22 @@ impl Store {
         Ok(store)
     }
 
+    fn of_jks(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store, String> {
+        let jks::Entries { keys, trusted } = jks::read(bytes, passwords.store)?;
+        let mut store = Store::default();
+        if let (Some((key, _)), Some(own)) = (keys.first(), passwords.key) {
+            let key = jks::decrypt(key, if own.is_empty() { passwords.store } else { own });
+            let why = "the key cannot be decrypted. ssl.key.password is wrong or missing";
+            store.keys.push(PrivateKeyDer::Pkcs8(key.ok_or(why)?.into()));
+        }
+        let chains = keys.iter().flat_map(|(_, chain)| chain);
+        store.certificates = chains.chain(&trusted).map(|der| der.to_vec()).collect();
+        // Java also trusts the first certificate of each key's chain.
+        let own = keys.iter().filter_map(|(_, chain)| chain.first());
+        store.trusted = trusted.iter().chain(own).map(|der| der.to_vec()).collect();
+        Ok(store)
+    }
+
     fn of_pkcs12(bytes: &[u8], password: &str) -> Result<Store, String> {
         let archive = Pkcs12Archive::from_pkcs12(bytes, password).map_err(|error| match error {
             Pkcs12Error::MacError(_) => "the store's password is wrong or missing",
@@ -108,7 +126,7 @@ impl Store {
             Pkcs12Error::UnsupportedEncryptionScheme | Pkcs12Error::UnsupportedMacAlgorithm => {
                 "this PKCS12 file uses an algorithm that is not supported"
             }
-            _ => "this is neither a PEM file nor a complete PKCS12 file",
+            _ => "this is not a PEM file, a JKS file or a complete PKCS12 file",
         })?;
         // Java does not trust the authorities that are only part of a key's chain. A file of bare
         // certificates, as OpenSSL writes it, can only be meant as a list of trusted ones.

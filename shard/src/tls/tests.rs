@@ -1,5 +1,5 @@
 //! Tests of stores, names and handshakes, without sockets. The files in `tests/data` were made by
-//! `openssl` and `keytool`. They all have the same key, which protects nothing.
+//! `openssl` and `keytool`. Their keys protect nothing.
 
 use std::io::Write;
 
@@ -113,11 +113,30 @@ fn the_stores_of_openssl_and_keytool_are_read_with_their_password_only() {
     assert!(with("other").map(drop).unwrap_err().contains("password is wrong"));
 }
 
+/// `java.jks` has a key with its chain, and a trusted certificate. Its passwords are not ASCII.
+#[test]
+fn a_jks_store_is_read_with_its_two_passwords() {
+    let path = data("java.jks");
+    let with = |store, key| {
+        let passwords = [("ssl.keystore.password", store), ("ssl.key.password", key)];
+        let places = [("ssl.keystore.location", &*path), ("ssl.truststore.location", &*path)];
+        load(&[passwords, places].concat())
+    };
+    let material = with("sésame", "schlüssel").unwrap();
+    let subjects = |all: &[Certificate]| Vec::from_iter(all.iter().map(|it| it.subject.clone()));
+    assert_eq!(subjects(&material.chain), ["CN=broker", "CN=authority"]);
+    assert_eq!(subjects(&material.trusted), ["CN=authority", "CN=broker"]);
+    assert!(with("other", "schlüssel").map(drop).unwrap_err().contains("password is wrong"));
+    assert!(with("sésame", "").map(drop).unwrap_err().contains("ssl.key.password is wrong"));
+    let file = std::fs::read(&path).unwrap();
+    assert!((0..file.len()).all(|end| super::jks::read(&file[..end], "").is_err()));
+}
+
 #[test]
 fn a_store_that_cannot_work_is_refused_with_advice() {
     let ([own, _], [_, other]) = (stores("a", &[]), stores("b", &[]));
     let key = own.split("-----BEGIN ").nth(2).map(|it| format!("-----BEGIN {it}")).unwrap();
-    let java = data("java.jks");
+    let java = data("java.jceks");
     let mismatched = [("ssl.keystore.key", &*key), ("ssl.keystore.certificate.chain", &other)];
     let trustless =
         [(mismatched[0].0, &*own), (mismatched[1].0, &own), ("ssl.client.auth", "requested")];

@@ -132,6 +132,7 @@ bodies! {
     alter_share_group_offsets AlterShareGroupOffsetsRequest AlterShareGroupOffsetsResponse;
     delete_share_group_offsets DeleteShareGroupOffsetsRequest DeleteShareGroupOffsetsResponse;
     unregister_broker UnregisterBrokerRequest UnregisterBrokerResponse;
+    unregister_controller UnregisterControllerRequest UnregisterControllerResponse;
     add_raft_voter AddRaftVoterRequest AddRaftVoterResponse;
     remove_raft_voter RemoveRaftVoterRequest RemoveRaftVoterResponse;
 }

@@ -63,7 +63,8 @@ messages! {
         leader_epoch: i32 => 0+;
     }
 
-    /// The response to AddRaftVoter, RemoveRaftVoter, ControllerRegistration and UnregisterBroker.
+    /// The response to AddRaftVoter, RemoveRaftVoter, ControllerRegistration, UnregisterBroker and
+    /// UnregisterController.
     StatusResponse, flexible 0 {
         /// For how many milliseconds the sender is throttled.
         throttle_time_ms: i32 => 0+;

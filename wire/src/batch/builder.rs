@@ -95,6 +95,40 @@ impl BatchBuilder {
         self.bytes.len()
     }
 
+    /// The size that the batch would have after [`BatchBuilder::push`] with these arguments.
+    pub fn size_with(
+        &self,
+        timestamp: i64,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        headers: &[(&str, Option<&[u8]>)],
+    ) -> usize {
+        let delta = if self.count == 0 { 0 } else { timestamp.wrapping_sub(self.base_timestamp) };
+        let record_bytes = self.record_bytes(delta, key, value, headers);
+        self.size() + varint_length(length(record_bytes).into()) + record_bytes
+    }
+
+    /// The bytes of the next record, without its length.
+    fn record_bytes(
+        &self,
+        timestamp_delta: i64,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        headers: &[(&str, Option<&[u8]>)],
+    ) -> usize {
+        let headers_bytes: usize = headers
+            .iter()
+            .map(|(name, value)| bytes_length(Some(name.as_bytes())) + bytes_length(*value))
+            .sum();
+        size_of::<i8>()
+            + varint_length(timestamp_delta)
+            + varint_length(self.count.into())
+            + bytes_length(key)
+            + bytes_length(value)
+            + varint_length(length(headers.len()).into())
+            + headers_bytes
+    }
+
     /// Appends a record. The first one's timestamp is the batch's base timestamp.
     pub fn push(
         &mut self,
@@ -108,17 +142,7 @@ impl BatchBuilder {
         }
         self.max_timestamp = self.max_timestamp.max(timestamp);
         let delta = timestamp.wrapping_sub(self.base_timestamp);
-        let headers_bytes: usize = headers
-            .iter()
-            .map(|(name, value)| bytes_length(Some(name.as_bytes())) + bytes_length(*value))
-            .sum();
-        let record_bytes = size_of::<i8>()
-            + varint_length(delta)
-            + varint_length(self.count.into())
-            + bytes_length(key)
-            + bytes_length(value)
-            + varint_length(length(headers.len()).into())
-            + headers_bytes;
+        let record_bytes = self.record_bytes(delta, key, value, headers);
         let out = &mut self.bytes;
         out.put_varint(length(record_bytes));
         let start = out.len();

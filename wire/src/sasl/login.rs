@@ -79,6 +79,12 @@ impl Credentials {
         Credentials::of_password(Mechanism::OAuthBearer, "", token)
     }
 
+    /// The name and the password, if these are the credentials of a SCRAM user.
+    pub fn scram_user(&self) -> Option<(&str, &Secret)> {
+        let is_user = matches!(self.mechanism, Mechanism::Scram(_)) && !self.is_delegation_token;
+        is_user.then_some((&self.user, &self.secret))
+    }
+
     fn salted_password(&self, hash: Hash, salt: Vec<u8>, iterations: u32) -> Vec<u8> {
         let last = || self.salted.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(same) =

@@ -310,8 +310,8 @@ fn headers_agree() {
             bytes.push(99);
             assert_eq!(RequestHeader::parse(api, &bytes), Ok((header, &[99][..])));
 
-            // The oracle's schemas are older than streams groups.
-            if api.name.starts_with("Streams") {
+            // The oracle's schemas are older than these APIs.
+            if api.name.starts_with("Streams") || api.name == "UnregisterController" {
                 continue;
             }
             let key = theirs::ApiKey::try_from(api.key).expect("a key of Kafka's");

@@ -130,4 +130,5 @@ responses! {
     describe_share_group_offsets describe_share_group_offsets::DescribeShareGroupOffsetsResponse,
     alter_share_group_offsets alter_share_group_offsets::AlterShareGroupOffsetsResponse,
     delete_share_group_offsets delete_share_group_offsets::DeleteShareGroupOffsetsResponse,
+    unregister_controller quorum::StatusResponse,
 }

@@ -50,7 +50,7 @@ pub(super) fn check(sources: &Sources, is_used: bool, report: &mut Report) {
         let protocol = listener.as_ref().map(|name| listeners::protocol_of(sources, name));
         let has_capitals = name.chars().any(char::is_uppercase);
         if !broker_config::is_known(base) || has_capitals {
-            let why = "Kafka 4.3 has no broker setting of this name. The names of listeners and \
+            let why = "Kafka 4.4 has no broker setting of this name. The names of listeners and \
                        mechanisms are written in lower case here";
             report.problem(&given.origin, why);
         } else if listener.as_ref().is_some_and(|it| !listeners::all_names(sources).contains(it)) {

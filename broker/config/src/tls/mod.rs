@@ -162,7 +162,7 @@ fn check(sources: &Sources, setting: &Setting) -> Result<(), String> {
     if name == "security.providers" {
         return value.is_empty().then_some(()).ok_or("Ringlog cannot run Java's providers".into());
     }
-    let known = tls_part(name).ok_or("Kafka 4.3 has no TLS setting of this name")?;
+    let known = tls_part(name).ok_or("Kafka 4.4 has no TLS setting of this name")?;
     let prefix = &name[..name.len() - known.len()];
     let mut names = listeners::all_names(sources);
     names.extend(http::has_tls(sources).then(|| HTTPS_LISTENER.to_string()));

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use regex::bytes::{Regex, RegexBuilder};
 use ringlog_client::{Admin, Consumer, Error, ErrorKind, Message, Payload, ReadOptions, Start};
 use ringlog_node::clocks::Clocks;
+use ringlog_schemas::Decoder;
 use serde::{Deserialize, Serialize};
 
 use super::problem::Problem;
@@ -18,7 +19,7 @@ use super::problem::Problem;
 const PAGE: usize = 100;
 /// How many bytes of a key and of a value a list shows.
 const PREVIEW_BYTES: usize = 512;
-/// How many bytes of a key, of a value and of the headers a filter searches.
+/// How many bytes of a key, of a value and of the headers a filter searches, and a list decodes.
 const SEARCHED_BYTES: usize = 64 << 10;
 /// How many bytes of a key, of a value and of the headers the view of one message shows.
 const SHOWN_BYTES: usize = 256 << 10;
@@ -66,7 +67,8 @@ pub(super) struct Found {
 }
 
 /// One search in progress.
-struct Scan {
+struct Scan<'a> {
+    decoder: Option<&'a Decoder>,
     topic: String,
     filter: Option<Regex>,
     wants_newest: bool,
@@ -84,8 +86,8 @@ struct Scan {
     clocks: Clocks,
 }
 
-impl Scan {
-    fn new(search: &Search, clocks: Clocks) -> Result<Scan, Problem> {
+impl<'a> Scan<'a> {
+    fn new(search: &Search, clocks: Clocks, decoder: Option<&'a Decoder>) -> Result<Self, Problem> {
         let too_long = || Problem::invalid("The text of the filter is too long.");
         let filter = match search.text.len() {
             0 => None,
@@ -97,6 +99,7 @@ impl Scan {
         };
         let share = if search.after.is_some() { LIVE_SHARE } else { 1 };
         Ok(Scan {
+            decoder,
             topic: search.topic.clone(),
             filter,
             wants_newest: search.start.is_none(),
@@ -115,10 +118,23 @@ impl Scan {
         self.bytes_left == 0 || (self.clocks.now)() >= self.until
     }
 
-    fn offer(&mut self, message: Message) {
+    /// Decodes a message, unless the time of the search is up. One fetch can bring thousands of
+    /// messages, and each may need its own schema.
+    fn decode(&mut self, message: &mut Message) {
+        if let Some(decoder) = self.decoder
+            && (self.clocks.now)() < self.until + SCAN_TIME_MAX
+        {
+            decoder.decode(message);
+        }
+    }
+
+    fn offer(&mut self, mut message: Message) {
         self.searched += 1;
         self.bytes_left =
             self.bytes_left.saturating_sub(payloads(&message).map(|it| it.size).sum());
+        if self.filter.is_some() {
+            self.decode(&mut message);
+        }
         if self.filter.as_ref().is_some_and(|filter| !matches(filter, &message)) {
             return;
         }
@@ -127,7 +143,7 @@ impl Scan {
         *latest = message.timestamp.max(*latest);
         let time = if self.wants_newest { message.timestamp } else { *latest };
         let time = if self.is_merged { time } else { 0 };
-        self.kept.insert((time, message.partition, message.offset), preview(message));
+        self.kept.insert((time, message.partition, message.offset), self.kept_form(message));
         if self.kept.len() <= PAGE {
             return;
         }
@@ -138,6 +154,25 @@ impl Scan {
         }
     }
 
+    /// Without a filter, only the messages of the final page are decoded, so they keep their bytes.
+    fn kept_form(&self, message: Message) -> Message {
+        match self.decoder.is_some() && self.filter.is_none() {
+            true => message,
+            false => preview(message),
+        }
+    }
+
+    fn into_page(mut self) -> Vec<Message> {
+        let kept = std::mem::take(&mut self.kept).into_values();
+        let finish = |mut message| {
+            if self.filter.is_none() {
+                self.decode(&mut message);
+            }
+            preview(message)
+        };
+        kept.map(finish).collect()
+    }
+
     /// Reads each partition from its offset in `next` towards its offset in `ends`, and moves
     /// `next` along. Returns false if the limits have ended that.
     fn forwards(
@@ -146,7 +181,8 @@ impl Scan {
         next: &mut Offsets,
         ends: &Offsets,
     ) -> Result<bool, Error> {
-        let bytes_max = if self.filter.is_some() { SEARCHED_BYTES } else { PREVIEW_BYTES };
+        let needs_more = self.filter.is_some() || self.decoder.is_some();
+        let bytes_max = if needs_more { SEARCHED_BYTES } else { PREVIEW_BYTES };
         let end_of = |partition: &i32| ends.get(partition).copied().unwrap_or_default();
         let mut is_first = true;
         loop {
@@ -202,7 +238,11 @@ fn payloads(message: &Message) -> impl Iterator<Item = &Payload> {
 }
 
 fn matches(filter: &Regex, message: &Message) -> bool {
-    payloads(message).any(|payload| filter.is_match(&payload.bytes))
+    let searched = |payload: &Payload| match &payload.decoded {
+        Some(Ok(decoded)) => filter.is_match(decoded.json.as_bytes()),
+        _ => filter.is_match(&payload.bytes),
+    };
+    payloads(message).any(searched)
         || message.headers.iter().any(|header| filter.is_match(header.name.as_bytes()))
 }
 
@@ -210,14 +250,22 @@ fn preview(mut message: Message) -> Message {
     for payload in [&mut message.key, &mut message.value].into_iter().flatten() {
         payload.bytes.truncate(PREVIEW_BYTES);
         payload.bytes.shrink_to_fit();
+        if let Some(Ok(decoded)) = &mut payload.decoded {
+            decoded.json = decoded.json.chars().take(PREVIEW_BYTES).collect();
+        }
     }
     message.headers_omitted += std::mem::take(&mut message.headers).len();
     message
 }
 
 /// Partitions that have no leader are left out.
-pub(super) fn search(admin: &mut Admin, search: Search, clocks: Clocks) -> Result<Found, Problem> {
-    let mut scan = Scan::new(&search, clocks)?;
+pub(super) fn search(
+    admin: &mut Admin,
+    search: Search,
+    clocks: Clocks,
+    decoder: Option<&Decoder>,
+) -> Result<Found, Problem> {
+    let mut scan = Scan::new(&search, clocks, decoder)?;
     let Search { topic, partitions, start, after, .. } = search;
     let options = ReadOptions { partitions, ..ReadOptions::new(&topic) };
     let mut offsets_at = |start| {
@@ -236,8 +284,8 @@ pub(super) fn search(admin: &mut Admin, search: Search, clocks: Clocks) -> Resul
         floors.extend(ends);
         (floors, is_complete)
     };
-    let messages = scan.kept.into_values().collect();
-    Ok(Found { messages, searched: scan.searched, next, is_complete })
+    let searched = scan.searched;
+    Ok(Found { messages: scan.into_page(), searched, next, is_complete })
 }
 
 /// One message, with much more of its key and value than a list shows.

@@ -1,6 +1,8 @@
 //! What the console's pages can ask for. Each operation runs with a Kafka client that has logged in
 //! as the user, so the cluster checks the user's rights.
 
+mod access;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -9,11 +11,14 @@ use std::sync::{Arc, Mutex};
 
 use hyper::Method;
 use ringlog_client::{
-    Admin, Error, ErrorKind, NewMessage, NewTopic, ResetPlan, ResetTarget, Selection,
+    Admin, Error, ErrorKind, HANGS_AFTER_MS, NewMessage, NewTopic, ResetPlan, ResetTarget, Scope,
+    Selection, Start, Trim,
 };
 use ringlog_config::Config;
 use ringlog_node::clocks::Clocks;
 use ringlog_node::status::{Election, SharedStatus};
+use ringlog_schemas::Decoder;
+use ringlog_tools::acl::Acl;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -45,19 +50,27 @@ const fn post(name: &'static str, run: fn(&mut Admin, &Call<'_>) -> Answer) -> O
     Operation { method: Method::POST, name, needs_health: false, run }
 }
 
-static OPERATIONS: [Operation; 17] = [
+static OPERATIONS: &[Operation] = &[
     Operation { method: Method::GET, name: "overview", needs_health: true, run: overview },
     get("cluster", cluster),
     get("topics", |admin, _| json(admin.list_topics()?)),
     get("topic", |admin, call| json(admin.describe_topic(&call.parameter::<String>("name")?)?)),
-    get("topic/settings", topic_settings),
+    get("topic/consumers", |admin, call| {
+        json(admin.readers_of(&call.parameter::<String>("name")?)?)
+    }),
+    post("topic/plan-trim", plan_trim),
+    post("topic/trim", trim),
     post("topic/create", create_topic),
-    post("topic/change", change_topic),
     post("topic/grow", grow_topic),
     post("topic/delete", delete_topic),
     // This changes nothing, but the offsets of 10,000 partitions do not fit into an address.
     post("messages", |admin, call| {
-        json(messages::search(admin, parse(call.body)?, call.node.clocks)?)
+        json(messages::search(
+            admin,
+            parse(call.body)?,
+            call.node.clocks,
+            call.node.decoder.as_ref(),
+        )?)
     }),
     get("message", message),
     post("produce", produce),
@@ -66,6 +79,18 @@ static OPERATIONS: [Operation; 17] = [
     post("group/plan", plan_reset),
     post("group/reset", reset_group),
     post("group/delete", delete_group),
+    get("settings", settings),
+    post("settings/change", change_settings),
+    get("transactions", |admin, _| json(admin.open_transactions(None, HANGS_AFTER_MS)?)),
+    post("transaction/abort", abort_transaction),
+    get("users", access::users),
+    post("user/save", access::save_user),
+    post("user/delete", access::delete_user),
+    get("acls", |admin, _| json(admin.with_any(Acl::all)?)),
+    post("acl/add", access::add_acl),
+    post("acl/delete", access::delete_acl),
+    get("quotas", access::quotas),
+    post("quota/change", access::change_quota),
 ];
 
 pub(super) fn find(method: &Method, name: &str) -> Result<&'static Operation, Error> {
@@ -81,6 +106,7 @@ pub(super) struct Node {
     log_dirs: Vec<PathBuf>,
     started_ms: i64,
     clocks: Clocks,
+    decoder: Option<Decoder>,
 }
 
 impl Node {
@@ -92,6 +118,7 @@ impl Node {
             log_dirs: config.log_dirs.clone(),
             started_ms: (clocks.wall_ms)(),
             clocks,
+            decoder: config.console.schema_registry.as_ref().map(|url| Decoder::new(url.expose())),
         }
     }
 }
@@ -167,8 +194,9 @@ fn cluster(admin: &mut Admin, call: &Call<'_>) -> Answer {
     json(json!({ "status": status, "elections": Value::from_iter(elections) }))
 }
 
-fn topic_settings(admin: &mut Admin, call: &Call<'_>) -> Answer {
-    json(admin.topic_settings(&call.parameter::<String>("name")?)?)
+/// The parameter `scope` is a [`Scope`] in JSON.
+fn settings(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    json(admin.settings(&parse(call.parameter::<String>("scope")?.as_bytes())?)?)
 }
 
 fn create_topic(admin: &mut Admin, call: &Call<'_>) -> Answer {
@@ -176,16 +204,51 @@ fn create_topic(admin: &mut Admin, call: &Call<'_>) -> Answer {
     call.done("create a topic", &topic.name, admin.create_topic(&topic)?)
 }
 
-fn change_topic(admin: &mut Admin, call: &Call<'_>) -> Answer {
+fn change_settings(admin: &mut Admin, call: &Call<'_>) -> Answer {
     #[derive(Deserialize)]
     struct Change {
-        name: String,
+        scope: Scope,
         set: BTreeMap<String, String>,
         delete: Vec<String>,
     }
-    let Change { name, set, delete } = parse(call.body)?;
-    admin.change_settings(&name, &set, &delete)?;
-    call.done("change a topic's settings", &name, ())
+    let Change { scope, set, delete } = parse(call.body)?;
+    admin.change_settings(&scope, &set, &delete)?;
+    call.done("change settings", &scope.to_string(), ())
+}
+
+fn plan_trim(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    #[derive(Deserialize)]
+    struct Wish {
+        name: String,
+        partitions: Vec<i32>,
+        first_kept: Start,
+    }
+    let Wish { name, partitions, first_kept } = parse(call.body)?;
+    json(admin.plan_trim(&name, &partitions, first_kept)?)
+}
+
+/// Deletes exactly the messages that the user has seen in the preview.
+fn trim(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    #[derive(Deserialize)]
+    struct Plan {
+        name: String,
+        plan: Vec<Trim>,
+    }
+    let Plan { name, plan } = parse(call.body)?;
+    admin.trim(&name, &plan)?;
+    call.done("delete records", &name, ())
+}
+
+fn abort_transaction(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    #[derive(Deserialize)]
+    struct Place {
+        topic: String,
+        partition: i32,
+        start_offset: i64,
+    }
+    let Place { topic, partition, start_offset } = parse(call.body)?;
+    admin.abort_transaction((&topic, partition, start_offset), HANGS_AFTER_MS)?;
+    call.done("abort a transaction", &format!("{topic}-{partition} at {start_offset}"), ())
 }
 
 fn grow_topic(admin: &mut Admin, call: &Call<'_>) -> Answer {
@@ -212,7 +275,10 @@ fn delete_topic(admin: &mut Admin, call: &Call<'_>) -> Answer {
 
 fn message(admin: &mut Admin, call: &Call<'_>) -> Answer {
     let topic: String = call.parameter("topic")?;
-    json(messages::one(admin, &topic, call.parameter("partition")?, call.parameter("offset")?)?)
+    let mut message =
+        messages::one(admin, &topic, call.parameter("partition")?, call.parameter("offset")?)?;
+    call.node.decoder.iter().for_each(|decoder| decoder.decode(&mut message));
+    json(message)
 }
 
 fn produce(admin: &mut Admin, call: &Call<'_>) -> Answer {

@@ -20,7 +20,8 @@ const brokerColumns = (nodeId) => [
   {
     title: 'Broker',
     show: ({ id }) => html`
-      <strong>${id}</strong>${id === nodeId && html`<span class="quiet"> (this node)</span>`}`,
+      <a href=${link('cluster', id)}><strong>Broker ${id}</strong></a>
+      ${id === nodeId && html`<span class="quiet"> (this node)</span>`}`,
   },
   {
     title: 'State',

@@ -8,6 +8,10 @@ import { Payload, Preview } from '../parts/payload.js';
 import { html, useEffect, useState } from '../preact.js';
 
 const MODES = { latest: 'Latest', live: 'Live', offset: 'From offset', time: 'From time' };
+const OUTCOMES = {
+  aborted: 'Its transaction was aborted. Consumers with `read_committed` never get this message.',
+  undecided: 'Its transaction, or an earlier one, is still open. It may yet be aborted.',
+};
 /** The most rows that the live view keeps. */
 const LIVE_ROWS_MAX = 200;
 
@@ -54,6 +58,7 @@ function Details({ topic, partition, offset }) {
   if (!data) return error ? html`<${Failure} error=${error} />` : html`<${Loading} />`;
   return html`
     ${data.problem && html`<${Notice} tone="bad" lines=${[data.problem]} />`}
+    ${data.transaction && html`<${Notice} tone="warn" lines=${[OUTCOMES[data.transaction]]} />`}
     <${Payload} title="Key" of=${data.key} />
     <${Payload} title="Value" of=${data.value} />
     ${!data.value && !data.problem && html`<p class="quiet">The value is null.</p>`}
@@ -73,7 +78,7 @@ function Details({ topic, partition, offset }) {
 
 function Row({ topic, message }) {
   const [isOpen, setOpen] = useState(false);
-  const { partition, offset, timestamp, key, value, problem } = message;
+  const { partition, offset, timestamp, key, value, problem, transaction } = message;
   // The button's click, also from the keyboard, reaches the row.
   return html`
     <tr class="message" onClick=${() => getSelection().isCollapsed && setOpen(!isOpen)}>
@@ -85,7 +90,10 @@ function Row({ topic, message }) {
       <td class="number">${partition}</td>
       <td class="number">${count(offset)}</td>
       <td class="bytes"><${Preview} of=${key} /></td>
-      <td class="bytes">${problem ?? html`<${Preview} of=${value} />`}</td>
+      <td class="bytes">
+        ${transaction && html`<span class="tag uncommitted">${transaction}</span>`}
+        ${problem ?? html`<${Preview} of=${value} />`}
+      </td>
       <td class="number quiet">${bytes(value?.size)}</td>
     </tr>
     ${isOpen && html`

@@ -1,15 +1,18 @@
-// The settings of a topic, with their meaning.
+// The settings of a topic, a broker or the cluster, with their meaning.
 
 import { call, query, useData } from '../api.js';
 import { bytes, duration } from '../format.js';
 import { Badge, Card, Check, Empty, Loaded, Search, matches, toast } from '../parts/basics.js';
 import { Dialog, Field } from '../parts/forms.js';
-import { Table } from '../parts/table.js';
+import { Table, actions } from '../parts/table.js';
 import { html, useState } from '../preact.js';
 
-const SOURCES = { topic: 'Topic', broker: 'Broker', cluster: 'Cluster', broker_file: 'Broker' };
-
-const isOwn = (setting) => setting.source === 'topic';
+const SOURCES = {
+  topic: 'Topic',
+  broker: 'Broker',
+  cluster: 'Cluster',
+  broker_file: 'Start of the broker',
+};
 
 /** What a number of milliseconds or bytes means. */
 function inWords({ name, value }) {
@@ -18,14 +21,16 @@ function inWords({ name, value }) {
   return format && Number(value) >= 1000 ? format(Number(value)) : null;
 }
 
-function EditDialog({ topic, setting, onDone, onClose }) {
+function EditDialog({ scope, setting, onDone, onClose }) {
   const [usesDefault, setUsesDefault] = useState(false);
+  const [isForAll, setForAll] = useState(setting.source === 'cluster');
   const [value, setValue] = useState(setting.value ?? '');
+  const target = scope.topic ? 'topic' : isForAll ? 'cluster' : 'broker';
   async function save() {
-    const change = usesDefault
+    const change = usesDefault && setting.source === target
       ? { set: {}, delete: [setting.name] }
       : { set: { [setting.name]: value }, delete: [] };
-    await call('topic/change', { name: topic, ...change });
+    await call('settings/change', { scope: target === 'cluster' ? target : scope, ...change });
     toast(`${setting.name} was changed.`);
     onDone();
   }
@@ -36,12 +41,16 @@ function EditDialog({ topic, setting, onDone, onClose }) {
         <input value=${value} disabled=${usesDefault} autocomplete="off"
           onInput=${(event) => setValue(event.target.value)} />
       <//>
-      ${isOwn(setting) && html`
+      ${!scope.topic && html`
+        <${Check} label="For all brokers" value=${isForAll} onChange=${setForAll} />`}
+      ${setting.source === target && html`
         <${Check} label="Use the default" value=${usesDefault} onChange=${setUsesDefault} />`}
     <//>`;
 }
 
-const columns = (edit) => [
+const absent = (it) => html`<span class="absent">${it.is_sensitive ? 'hidden' : 'not set'}</span>`;
+
+const columns = (edit, isOwn) => [
   {
     title: 'Setting',
     kind: 'wide',
@@ -51,7 +60,7 @@ const columns = (edit) => [
     title: 'Value',
     kind: 'value',
     show: (it) => html`
-      ${it.value ? html`<code>${it.value}</code>` : html`<span class="absent">not set</span>`}
+      ${it.value ? html`<code>${it.value}</code>` : absent(it)}
       <p class="why">${inWords(it)}</p>`,
   },
   {
@@ -59,15 +68,14 @@ const columns = (edit) => [
     show: (it) => html`
       <${Badge} tone=${isOwn(it) ? 'own' : 'plain'}>${SOURCES[it.source] ?? 'Default'}<//>`,
   },
-  {
-    title: html`<span class="unseen">Action</span>`,
-    show: (it) => !it.is_read_only && html`
-      <button class="button" aria-label="Edit ${it.name}" onClick=${() => edit(it)}>Edit</button>`,
-  },
+  actions((it) => !it.is_read_only && html`
+    <button class="button" aria-label="Edit ${it.name}" onClick=${() => edit(it)}>Edit</button>`),
 ];
 
-export function Settings({ name }) {
-  const settings = useData(query('topic/settings', { name }), 15);
+/** `scope` is `{topic: name}` or `{broker: id}`. */
+export function Settings({ scope }) {
+  const settings = useData(query('settings', { scope: JSON.stringify(scope) }), 15);
+  const isOwn = (it) => (scope.topic ? it.source === 'topic' : it.source !== 'default');
   const [filter, setFilter] = useState('');
   const [edited, setEdited] = useState();
   const isWanted = (it) => matches(`${it.name} ${it.documentation}`, filter);
@@ -76,12 +84,12 @@ export function Settings({ name }) {
     <${Loaded} from=${settings}>${(all) => html`
       <${Card} actions=${html`
         <${Search} label="Filter settings" value=${filter} onInput=${setFilter} />`}>
-        <${Table} label="Settings" columns=${columns(setEdited)} pageSize=${100}
+        <${Table} label="Settings" columns=${columns(setEdited, isOwn)} pageSize=${100}
           rows=${all.filter(isWanted).sort(ownFirst)}
           empty=${html`<${Empty} icon="search" title="No setting matches" />`} />
       <//>`}
     <//>
     ${edited && html`
-      <${EditDialog} topic=${name} setting=${edited} onDone=${settings.reload}
+      <${EditDialog} scope=${scope} setting=${edited} onDone=${settings.reload}
         onClose=${() => setEdited()} />`}`;
 }

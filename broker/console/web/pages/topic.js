@@ -1,19 +1,26 @@
-// One topic: its figures, and the tabs with its messages, partitions and settings.
+// One topic: its figures, and the tabs with its messages, partitions, consumers and settings.
 
 import { call, query, useData } from '../api.js';
 import { bytes, count, plural } from '../format.js';
 import { Card, Check, Empty, Figures, Heading, Health, Loaded, Notice } from '../parts/basics.js';
-import { prose, toast, urgency, worstFirst } from '../parts/basics.js';
+import { Tabs, prose, tabOf, toast, urgency, worstFirst } from '../parts/basics.js';
 import { DeleteDialog, Dialog, DialogButton, Field } from '../parts/forms.js';
 import { Icon } from '../parts/icons.js';
 import { Table, numbers } from '../parts/table.js';
 import { html, useState } from '../preact.js';
 import { link } from '../route.js';
+import { State } from './groups.js';
 import { Messages } from './messages.js';
 import { ProduceDialog } from './produce.js';
 import { Settings } from './settings.js';
+import { TrimDialog } from './trim.js';
 
-const TABS = { messages: 'Messages', partitions: 'Partitions', settings: 'Settings' };
+const TABS = {
+  messages: 'Messages',
+  partitions: 'Partitions',
+  consumers: 'Consumers',
+  settings: 'Settings',
+};
 
 const isUnhealthy = (partition) => partition.health !== 'healthy';
 
@@ -82,14 +89,44 @@ function Partitions({ topic, reload }) {
   const [onlyUnhealthy, setOnlyUnhealthy] = useState(false);
   const dialog = (close) => html`
     <${GrowDialog} topic=${topic} onDone=${reload} onClose=${close} />`;
+  const trim = (close) => html`<${TrimDialog} topic=${topic} onDone=${reload} onClose=${close} />`;
   const tools = html`
     <${Check} label="Only unhealthy" value=${onlyUnhealthy} onChange=${setOnlyUnhealthy} />
-    <${DialogButton} dialog=${dialog}>Add partitions<//>`;
+    <div class="actions">
+      <${DialogButton} dialog=${trim}>Delete records<//>
+      <${DialogButton} dialog=${dialog}>Add partitions<//>
+    </div>`;
   return html`
     <${Card} actions=${tools}>
       <${Table} label="Partitions" columns=${topic.is_tiered ? TIERED_COLUMNS : PLAIN_COLUMNS}
         rows=${onlyUnhealthy ? topic.partitions.filter(isUnhealthy) : topic.partitions}
         empty=${html`<${Empty} icon="good" title="All partitions are healthy" />`} />
+    <//>`;
+}
+
+const CONSUMER_COLUMNS = [
+  {
+    title: 'Group',
+    kind: 'name',
+    by: (it) => it.name,
+    show: ({ name }) => html`<a href=${link('groups', name)}>${name}</a>`,
+  },
+  { title: 'State', by: (it) => it.state, show: (it) => html`<${State} of=${it.state} />` },
+  { title: 'Type', kind: 'wide', by: (it) => it.kind, show: (it) => it.kind },
+  numbers('Members', 'members'),
+  numbers('Lag', 'lag'),
+];
+
+function Consumers({ name }) {
+  const empty = html`
+    <${Empty} icon="groups" title="No group reads this topic">
+      Consumers without a group, and groups that you may not describe, are not listed.
+    <//>`;
+  return html`
+    <${Loaded} from=${useData(query('topic/consumers', { name }), 10)}>${(groups) => html`
+      <${Card}>
+        <${Table} label="Consumers" columns=${CONSUMER_COLUMNS} rows=${groups} empty=${empty} />
+      <//>`}
     <//>`;
 }
 
@@ -122,7 +159,7 @@ function Summary({ topic: { partitions, is_tiered: isTiered } }) {
 export function Topic({ name, tab: wantedTab }) {
   const topic = useData(query('topic', { name }), 5);
   const [produced, setProduced] = useState(0);
-  const tab = Object.hasOwn(TABS, wantedTab) ? wantedTab : 'messages';
+  const tab = tabOf(TABS, wantedTab);
   function onProduced() {
     setProduced(produced + 1);
     topic.reload();
@@ -143,14 +180,10 @@ export function Topic({ name, tab: wantedTab }) {
     <//>
     <${Loaded} from=${topic}>${(data) => html`
       <${Summary} topic=${data} />
-      <nav class="tabs" aria-label="Topic">
-        ${Object.entries(TABS).map(([id, label]) => html`
-          <a href=${link('topics', name, id)} aria-current=${id === tab ? 'page' : null}>
-            ${label}
-          </a>`)}
-      </nav>
+      <${Tabs} label="Topic" tabs=${TABS} current=${tab} above=${['topics', name]} />
       ${tab === 'messages' && html`<${Messages} topic=${data} version=${produced} />`}
       ${tab === 'partitions' && html`<${Partitions} topic=${data} reload=${topic.reload} />`}
-      ${tab === 'settings' && html`<${Settings} name=${name} />`}`}
+      ${tab === 'consumers' && html`<${Consumers} name=${name} />`}
+      ${tab === 'settings' && html`<${Settings} scope=${{ topic: name }} />`}`}
     <//>`;
 }

@@ -129,6 +129,17 @@ export const Choice = ({ label, options, value, onChange }) => html`
       </button>`)}
   </div>`;
 
+/** Links to the tabs of a page. `tabs` has the label of each, and `above` is the page's address. */
+export const Tabs = ({ label, tabs, current, above }) => html`
+  <nav class="tabs" aria-label=${label}>
+    ${Object.entries(tabs).map(([id, text]) => html`
+      <a href=${link(...above, id)} aria-current=${id === current ? 'page' : null}>${text}</a>`)}
+  </nav>`;
+
+/** The tab that the address names, or else the first one. */
+export const tabOf = (tabs, wanted) =>
+  (Object.hasOwn(tabs, wanted) ? wanted : Object.keys(tabs)[0]);
+
 /** Says for a few seconds that something has happened. */
 export const toast = (text) => dispatchEvent(new CustomEvent('toast', { detail: text }));
 

@@ -84,6 +84,24 @@ export function DeleteDialog({ kind, name, onClose, children }) {
     <//>`;
 }
 
+/** A button that asks `question`, and then posts `body` to the operation `path`. */
+export function ConfirmButton({ action, question, path, body, onDone, children }) {
+  const confirm = () => call(path, body).then(onDone);
+  const dialog = (close) => html`
+    <${Dialog} title=${question} action=${action} isDangerous onSubmit=${confirm} onClose=${close}>
+      <p>${children}</p>
+    <//>`;
+  return html`<${DialogButton} dialog=${dialog}>${action}<//>`;
+}
+
+/** A field that offers these values. */
+export const Select = ({ label, options, ...select }) => html`
+  <${Field} label=${label}>
+    <select ...${select}>
+      ${options.map((it) => html`<option value=${it}>${it}</option>`)}
+    </select>
+  <//>`;
+
 /** Reads lines of the form `name=value`. */
 export function pairs(text) {
   return text.split('\n').filter((line) => line.trim()).map((line) => {

@@ -44,13 +44,14 @@ function hexDump(hex) {
 /** The beginning of a payload, for one line. */
 export function Preview({ of }) {
   if (!of || !of.size) return html`<span class="absent">${of ? 'empty' : 'null'}</span>`;
-  return of.text ?? html`<span class="tag">hex</span>${pairs(of.hex.slice(0, 128)).join(' ')}`;
+  return of.text ?? html`
+    <span class="tag" title=${of.problem}>hex</span>${pairs(of.hex.slice(0, 128)).join(' ')}`;
 }
 
 export function Payload({ title, of }) {
   if (!of) return null;
   const tokens = of.text != null && isJson(of.text) && of.text.match(TOKEN);
-  const kind = tokens ? 'JSON' : of.text == null ? 'binary' : 'text';
+  const kind = of.schema ?? (tokens ? 'JSON' : of.text == null ? 'binary' : 'text');
   const isColoured = tokens && tokens.length <= TOKENS_MAX;
   const body = isColoured ? indented(tokens) : of.text ?? hexDump(of.hex);
   const isCut = of.is_cut || (of.text == null && of.size > HEX_BYTES_MAX);
@@ -58,6 +59,7 @@ export function Payload({ title, of }) {
   return html`
     <div class="payload">
       <p><strong>${title}</strong> <span class="quiet">${facts}</span></p>
+      ${of.problem && html`<p class="why">This is not decoded: ${of.problem}.</p>`}
       <pre tabindex="0">${body}</pre>
     </div>`;
 }

@@ -65,3 +65,9 @@ export function Table({ label, columns, rows, empty, pageSize = 50 }) {
 /** A column of the numbers in the field `name`. */
 export const numbers = (title, name, format = count) =>
   ({ title, kind: 'number', by: (row) => row[name], show: (row) => format(row[name]) });
+
+/** The last column, with the buttons that `show(row)` returns. */
+export const actions = (show) => ({
+  title: html`<span class="unseen">Action</span>`,
+  show: (row) => html`<div class="actions">${show(row)}</div>`,
+});

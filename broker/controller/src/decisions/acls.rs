@@ -4,10 +4,12 @@
 //! of them. No two ACLs are equal.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use ringlog_metadata::access::acls::{ALLOW, Acl, Acls, DENY, LITERAL, PREFIXED};
 use ringlog_metadata::access::{Operation, Resource, ResourceKind, filter};
 use ringlog_metadata::batches::BATCH_RECORDS_MAX;
+use ringlog_metadata::features::ACL_RANGES_FROM;
 use ringlog_metadata::{MetadataError, ids};
 use ringlog_wire::api::create_acls::{
     AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse,
@@ -37,8 +39,10 @@ impl Controller {
         out: &mut Batches,
     ) -> CreateAclsResponse {
         let (mut planned, mut records) = (Acls::clone(&self.image().acls), Vec::new());
+        let version = self.image().written_version();
         let mut plan = |creation| {
             let mut acl = checked(creation)?;
+            check_host(&acl.host, version)?;
             if records.len() <= BATCH_RECORDS_MAX && !planned.has_equal(&acl) {
                 acl.id = ids::draw(ids, |id| planned.has_id(id));
                 planned.add(acl.clone(), false);
@@ -102,6 +106,23 @@ impl Controller {
         }
         let records = ids.iter().map(|&id| RemoveAccessControlEntryRecord { id }.into()).collect();
         (ids.is_empty() || self.append_atomic(now_ms, records, out).is_ok()).then_some(results)
+    }
+}
+
+/// Refuses a range of addresses that is malformed, or that this `metadata.version` does not have.
+/// Such an ACL would apply to nobody, which is dangerous if it denies something.
+fn check_host(host: &str, version: i16) -> Result<(), MetadataError> {
+    let Some((address, bits)) = host.split_once('/') else { return Ok(()) };
+    if version < ACL_RANGES_FROM {
+        let why = "A range of addresses in an ACL needs metadata.version 4.4-IV1 or newer.";
+        return Err((ErrorCode::UnsupportedVersion, why.into()));
+    }
+    match (address.parse(), bits.parse::<u32>()) {
+        (Ok(IpAddr::V4(_)), Ok(..=32)) | (Ok(IpAddr::V6(_)), Ok(..=128)) => Ok(()),
+        _ => {
+            let why = "The host is not a valid range of addresses, such as 10.0.0.0/8.";
+            Err((ErrorCode::InvalidRequest, why.into()))
+        }
     }
 }
 

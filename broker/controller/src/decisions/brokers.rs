@@ -4,6 +4,7 @@
 //! Invariant: a broker's partitions get other leaders before the record that fences it or registers
 //! it again. So a broker that sees itself fenced knows that it leads nothing.
 
+use ringlog_metadata::features::UNREGISTER_CONTROLLERS_FROM;
 use ringlog_metadata::features::{CONTROLLERS_FROM, CORDONS_FROM, DIRECTORIES_FROM};
 use ringlog_metadata::image::{ControllerImage, FeatureRange, RECOVERING};
 use ringlog_metadata::{BrokerImage, Endpoint, Image, features, ids, snapshot};
@@ -12,6 +13,7 @@ use ringlog_wire::api::broker_registration::{BrokerRegistrationRequest, Feature,
 use ringlog_wire::api::controller_registration::ControllerRegistrationRequest;
 use ringlog_wire::records::{
     BrokerRegistrationChangeRecord, MetadataRecord, UnregisterBrokerRecord,
+    UnregisterControllerRecord,
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
@@ -335,6 +337,28 @@ impl Controller {
         records.push(UnregisterBrokerRecord { broker_id: id, broker_epoch }.into());
         self.append_split(now_ms, records, out);
         self.sessions.by_broker.remove(&id);
+        Ok(())
+    }
+
+    /// Removes a controller's registration, so that its feature ranges no longer limit upgrades.
+    ///
+    /// # Errors
+    /// INVALID_REQUEST if it `is_voter` (KAFKA-20865), UNSUPPORTED_VERSION if the metadata version
+    /// has no such record, and CONTROLLER_ID_NOT_REGISTERED.
+    pub fn unregister_controller(
+        &mut self,
+        now_ms: i64,
+        (controller_id, is_voter): (i32, bool),
+        out: &mut Batches,
+    ) -> Result<(), ErrorCode> {
+        if is_voter {
+            return Err(ErrorCode::InvalidRequest);
+        } else if self.image().written_version() < UNREGISTER_CONTROLLERS_FROM {
+            return Err(ErrorCode::UnsupportedVersion);
+        } else if !self.image().controllers.contains_key(&controller_id) {
+            return Err(ErrorCode::ControllerIdNotRegistered);
+        }
+        self.append_split(now_ms, vec![UnregisterControllerRecord { controller_id }.into()], out);
         Ok(())
     }
 

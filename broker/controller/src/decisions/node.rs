@@ -5,7 +5,8 @@
 //! holds each response back until [`ControllerNode::is_committed`], and drops the response if the
 //! controller is no longer active in the same epoch.
 
-use ringlog_metadata::features::{CONTROLLERS_FROM, METADATA_VERSION_LEVEL};
+use ringlog_metadata::features::CONTROLLERS_FROM;
+use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{Endpoint, Fold, Image, MetadataError, Node, Position, bootstrap, features};
 use ringlog_wire::api::add_raft_voter::AddRaftVoterRequest;
 use ringlog_wire::api::broker_registration::{Feature, Listener};
@@ -91,6 +92,15 @@ impl ControllerNode {
         self.is_loaded
     }
 
+    /// The settings of this node and of the committed metadata.
+    pub fn config_sources(&self) -> ConfigSources<'_> {
+        ConfigSources {
+            image: self.image(),
+            statics: &self.settings.statics,
+            node_id: self.node.id,
+        }
+    }
+
     /// The active controller, if this node is it.
     pub fn active(&self) -> Option<&Controller> {
         self.active
@@ -170,12 +180,9 @@ impl ControllerNode {
         let registration = self.registration();
         let activated = self.decide(now_ms, |controller, out| {
             controller.prepare_log(now_ms, initial, out);
-            let level = controller.image().written_version();
-            if level > METADATA_VERSION_LEVEL {
+            if let Some(why) = features::unsupported(controller.image()) {
                 out.clear();
-                return Err(format!(
-                    "metadata.version {level} is too new for this version of Ringlog"
-                ));
+                return Err(why);
             }
             // This fails only at a metadata version in which controllers do not register.
             let _ = controller.register_controller(now_ms, registration, out);

@@ -219,6 +219,24 @@ impl Quorum {
         matches!(self.role, Role::Leader(_))
     }
 
+    /// Kafka's word for this node's role.
+    pub fn state_name(&self) -> &'static str {
+        match self.role {
+            Role::Leader(_) => "leader",
+            Role::Resigned { .. } => "resigned",
+            Role::Candidate { is_pre_vote: true, .. } => "prospective",
+            Role::Candidate { .. } => "candidate",
+            Role::Follower if !self.is_voter() => "observer",
+            Role::Follower if self.leader().is_none() => "unattached",
+            Role::Follower => "follower",
+        }
+    }
+
+    /// The node id of the candidate that has this node's vote in the present epoch.
+    pub fn voted(&self) -> Option<i32> {
+        self.election.voted.map(|candidate| candidate.id)
+    }
+
     /// Whether this node leads, and has committed a record of its own epoch. Only then does it know
     /// everything that earlier leaders have committed.
     pub fn is_established(&self) -> bool {

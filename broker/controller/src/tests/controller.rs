@@ -32,10 +32,10 @@ fn a_new_log_begins_as_kafkas_does() {
         lines[3..],
         [
             "3 v0 BeginTransaction",
-            "4 v0 FeatureLevel metadata.version 30",
+            "4 v0 FeatureLevel metadata.version 33",
             "5 v0 FeatureLevel eligible.leader.replicas.version 1",
             "6 v0 FeatureLevel group.version 1",
-            "7 v0 FeatureLevel share.version 1",
+            "7 v0 FeatureLevel share.version 2",
             "8 v0 FeatureLevel streams.version 1",
             "9 v0 FeatureLevel transaction.version 2",
             "10 v0 Config 4: min.insync.replicas=Some(\"1\")",

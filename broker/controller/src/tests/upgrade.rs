@@ -45,9 +45,9 @@ fn refusals() {
     let negative = "A feature version cannot be less than 0.";
     let range = |range: &str| format!("Local controller 1 only supports versions {range}");
     for (feature, level, direction, why) in [
-        ("metadata.version", 6, UP, range("7-30")),
-        ("metadata.version", 31, UP, range("7-30")),
-        ("metadata.version", 0, UNSAFE, range("7-30")),
+        ("metadata.version", 6, UP, range("7-33")),
+        ("metadata.version", 34, UP, range("7-33")),
+        ("metadata.version", 0, UNSAFE, range("7-33")),
         ("metadata.version", 29, UP, down.into()),
         ("metadata.version", -1, UP, negative.into()),
         ("transaction.version", 3, UP, range("0-2")),
@@ -64,7 +64,7 @@ fn refusals() {
         ("kraft.version", 0, UNSAFE, "Can't downgrade the version of this feature.".into()),
         ("nope", 0, UP, "Feature nope not found.".into()),
         ("nope", 1, UP, "Local controller 1 does not support this feature.".into()),
-        ("share.version", 2, UP, range("0-1")),
+        ("share.version", 3, UP, range("0-2")),
         ("streams.version", 2, UP, range("0-1")),
     ] {
         let (mut controller, _) = serving();

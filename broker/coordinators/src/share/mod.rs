@@ -7,6 +7,7 @@
 //!   `__share_group_state`, so that it outlives a change of the leader.
 
 pub mod coordinator;
+pub mod letters;
 pub mod partition;
 pub mod session;
 pub mod state;

@@ -8,6 +8,9 @@
 //!          reject, or a release at the delivery limit     └─────────────────► Archived
 //! ```
 //!
+//! If the group has a dead-letter topic, a record is *Archiving* before it is archived, until its
+//! dead letter is written (KIP-1191).
+//!
 //! Records below the *start offset* are done, and records from the *end offset* on were never
 //! delivered. The offsets in between are *in flight*. They are kept as runs of offsets that have
 //! the same state.
@@ -23,6 +26,8 @@
 //!   would choose a later one, and skip records.
 //! - S6. New records are delivered only while fewer than `partition_max_record_locks` offsets are
 //!   in flight, and a batch exceeds that limit by at most [`OVERSHOOT_MAX`].
+//! - S7. A dead letter is written only after the state Archiving is stored, and the record is
+//!   archived only after that. So a crash may repeat a letter, but never loses one.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -31,7 +36,8 @@ use std::sync::Arc;
 use ringlog_metadata::group_config::ShareSettings;
 use ringlog_wire::ErrorCode;
 
-use super::state::{ACKNOWLEDGED, ARCHIVED, AVAILABLE, StateBatch, StoredState};
+use super::letters::{Cause, Letter};
+use super::state::{ACKNOWLEDGED, ARCHIVED, ARCHIVING, AVAILABLE, StateBatch, StoredState};
 
 /// By how many offsets the rest of a batch may exceed the limit on records in flight.
 pub const OVERSHOOT_MAX: i64 = 16_384;
@@ -113,6 +119,8 @@ pub struct Tally {
     pub expired: u64,
     /// Archived at the delivery limit.
     pub exhausted: u64,
+    /// Written to a dead-letter topic.
+    pub dead_lettered: u64,
 }
 
 /// What a change of a share partition needs to know, and where it counts the records.
@@ -130,13 +138,26 @@ impl Turn<'_> {
     fn lock_end_ms(&self) -> i64 {
         self.now_ms + i64::from(self.settings.record_lock_duration_ms)
     }
+
+    /// The status of records that will not be delivered again.
+    fn given_up(&self, cause: Cause) -> Status {
+        match self.settings.has_dead_letters {
+            true => Status::Archiving(Some(cause)),
+            false => Status::Archived,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Status {
     Available,
-    Acquired { holder: Holder, until_ms: i64 },
+    Acquired {
+        holder: Holder,
+        until_ms: i64,
+    },
     Acknowledged,
+    /// The cause is not stored, so it is unknown after a load.
+    Archiving(Option<Cause>),
     Archived,
 }
 
@@ -214,6 +235,8 @@ pub struct SharePartition {
     runs: BTreeMap<i64, Run>,
     /// No run below this offset is available.
     available_from: i64,
+    /// False only if no run is archiving.
+    may_have_letters: bool,
     /// No lock runs out before this time.
     expiry_ms: Option<i64>,
     writes: Writes,
@@ -230,6 +253,7 @@ impl SharePartition {
             end: start,
             runs: BTreeMap::new(),
             available_from: start,
+            may_have_letters: true,
             expiry_ms: None,
             writes: Writes::default(),
         };
@@ -241,6 +265,7 @@ impl SharePartition {
             }
             let status = match batch.delivery_state {
                 ACKNOWLEDGED => Status::Acknowledged,
+                ARCHIVING => Status::Archiving(None),
                 ARCHIVED => Status::Archived,
                 _ => Status::Available,
             };
@@ -435,6 +460,45 @@ impl SharePartition {
         self.expiry_ms = ends.min();
     }
 
+    /// The first `count` dead letters that can be written now (S7), in ascending order.
+    pub fn letters(&mut self, settings: &ShareSettings, count: usize) -> Vec<Letter> {
+        let mut letters = Vec::new();
+        if !std::mem::take(&mut self.may_have_letters) {
+            return letters;
+        }
+        for (&first, run) in &self.runs {
+            let Status::Archiving(cause) = run.status else { continue };
+            self.may_have_letters = true;
+            if letters.len() == count || !self.is_stored(run.write) {
+                break;
+            }
+            let delivery_count = run.delivery_count;
+            let cause = cause.unwrap_or(match delivery_count < settings.delivery_count_limit {
+                true => Cause::Rejected,
+                false => Cause::Exhausted,
+            });
+            let offsets = (first..run.end).take(count - letters.len());
+            letters.extend(offsets.map(|offset| Letter { offset, delivery_count, cause }));
+        }
+        letters
+    }
+
+    /// Archives the records at these offsets, whose dead letters are written or no longer wanted.
+    pub fn letters_done(&mut self, offsets: &[i64]) {
+        for stretch in offsets.chunk_by(|offset, next| offset + 1 == *next) {
+            let offsets = stretch[0]..stretch[stretch.len() - 1] + 1;
+            self.split_at(offsets.start);
+            self.split_at(offsets.end);
+            for (_, run) in self.runs.range_mut(offsets.clone()) {
+                if let Status::Archiving(_) = run.status {
+                    (run.status, run.write) = (Status::Archived, self.writes.change());
+                }
+            }
+            self.merge_done(offsets);
+        }
+        self.advance_start();
+    }
+
     /// Gives up the records below `log_start`, which the log no longer has.
     pub fn skip_to(&mut self, log_start: i64) {
         if log_start > self.start {
@@ -459,6 +523,7 @@ impl SharePartition {
             last_offset: run.end - 1,
             delivery_state: match run.status {
                 Status::Acknowledged => ACKNOWLEDGED,
+                Status::Archiving(_) => ARCHIVING,
                 Status::Archived => ARCHIVED,
                 Status::Available | Status::Acquired { .. } => AVAILABLE,
             },
@@ -595,10 +660,12 @@ impl SharePartition {
                 }
                 (Verdict::Renew, _) => unreachable!("the offsets are locked"),
                 (Verdict::Accept, _) => Status::Acknowledged,
-                (Verdict::Gap | Verdict::Reject, _) => Status::Archived,
+                (Verdict::Gap, _) => Status::Archived,
+                (Verdict::Reject, _) => turn.given_up(Cause::Rejected),
                 (Verdict::Release, _) => released(turn, run.delivery_count, count),
             };
             run.write = self.writes.change();
+            self.may_have_letters |= matches!(run.status, Status::Archiving(_));
         }
         let count = (offsets.end - offsets.start) as u64;
         match verdict {
@@ -627,6 +694,7 @@ impl SharePartition {
                 let count = (run.end - first) as u64;
                 run.status = released(turn, run.delivery_count, count);
                 run.write = self.writes.change();
+                self.may_have_letters |= matches!(run.status, Status::Archiving(_));
                 self.available_from = self.available_from.min(*first);
                 total += count;
             }
@@ -673,5 +741,5 @@ fn released(turn: &mut Turn<'_>, delivery_count: i16, count: u64) -> Status {
         return Status::Available;
     }
     turn.tally.exhausted += count;
-    Status::Archived
+    turn.given_up(Cause::Exhausted)
 }

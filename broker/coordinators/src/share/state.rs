@@ -47,6 +47,8 @@ impl FromStr for ShareKey {
 pub const AVAILABLE: i8 = 0;
 /// The `delivery_state` of records that a member has accepted.
 pub const ACKNOWLEDGED: i8 = 2;
+/// The `delivery_state` of records that wait for their dead letters to be written (KIP-1191).
+pub const ARCHIVING: i8 = 3;
 /// The `delivery_state` of records that were rejected, or delivered too often.
 pub const ARCHIVED: i8 = 4;
 
@@ -57,7 +59,7 @@ pub struct StateBatch {
     pub first_offset: i64,
     /// The last offset, inclusive.
     pub last_offset: i64,
-    /// [`AVAILABLE`], [`ACKNOWLEDGED`] or [`ARCHIVED`].
+    /// [`AVAILABLE`], [`ACKNOWLEDGED`], [`ARCHIVING`] or [`ARCHIVED`].
     pub delivery_state: i8,
     /// How often each of the records was delivered.
     pub delivery_count: i16,

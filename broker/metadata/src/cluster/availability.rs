@@ -59,6 +59,9 @@ pub struct Unavailable {
     pub leaderless: Shortage,
     /// The partitions that this broker leads with fewer in-sync replicas than their minimum.
     pub under_min_isr: Shortage,
+    /// The partitions that have a leader, and whose replica on this broker is not in sync. Replicas
+    /// that a reassignment is adding do not count.
+    pub behind: PartitionList,
 }
 
 impl Unavailable {
@@ -77,6 +80,8 @@ impl Unavailable {
                     let absent = partition.replicas.iter().filter(|id| !partition.isr.contains(id));
                     found.under_min_isr.partitions.push(name);
                     found.under_min_isr.brokers.extend(absent);
+                } else if is_behind(partition, &sources.node_id) {
+                    found.behind.push(name);
                 }
             }
         }
@@ -92,6 +97,12 @@ pub fn is_under_min_isr(
 ) -> bool {
     let in_sync = partition.isr.len();
     in_sync < partition.replicas.len() && in_sync < TopicRules::of(sources, topic).min_isr
+}
+
+fn is_behind(partition: &PartitionImage, broker: &i32) -> bool {
+    partition.replicas.contains(broker)
+        && !partition.isr.contains(broker)
+        && !partition.adding.contains(broker)
 }
 
 /// The replicas from which the controller would elect a leader if they were running.

@@ -143,4 +143,4 @@ fn the_tables_of_broker_settings_are_sound() {
 }
 
 /// The number of settings in `KafkaConfig`, plus the three rates that only `DynamicConfig` has.
-const KAFKA_SETTINGS: usize = 363;
+const KAFKA_SETTINGS: usize = 382;

@@ -15,7 +15,7 @@ fn a_setting_without_effect_is_named_when_it_is_set_or_changed() {
         (BROKER, "", "log.preallocate", "of every broker: has no effect"),
         (BROKER, "1", "num.io.threads", "of broker \"1\": has no effect in this broker"),
         (BROKER, "1", "listener.name.a.ssl.key.pasword", "of broker \"1\": has no effect: Kafka"),
-        (BROKER, "1", "num.io.treads", "of broker \"1\": has no effect: Kafka 4.3 has no"),
+        (BROKER, "1", "num.io.treads", "of broker \"1\": has no effect: Kafka 4.4 has no"),
         (BROKER, "1", "rsm.config.dir", "of broker \"1\": has no effect: tiered storage needs no"),
     ] {
         let with = |value| image(&[(kind, resource, name, value)]);

@@ -1,4 +1,4 @@
-//! Compares Ringlog's tables of settings with the full lists of Apache Kafka 4.3.1.
+//! Compares Ringlog's tables of settings with the full lists of Apache Kafka 4.4.0.
 
 use crate::config_value::Kind;
 use crate::{broker_config, group_config, topic_config};
@@ -7,9 +7,18 @@ use crate::{broker_config, group_config, topic_config};
 const TYPES: [&str; 10] =
     ["UNKNOWN", "BOOLEAN", "STRING", "INT", "SHORT", "LONG", "DOUBLE", "LIST", "CLASS", "PASSWORD"];
 
+/// The settings of streams groups that need assignors which Ringlog lacks.
+const REFUSED: [&str; 5] = [
+    "streams.acceptable.recovery.lag",
+    "streams.assignor.name",
+    "streams.num.warmup.replicas",
+    "streams.rack.aware.assignment.tags",
+    "streams.task.offset.interval.ms",
+];
+
 /// Name and type of each of Kafka's settings in a scope.
 fn kafka(scope: &str) -> Vec<(&'static str, &'static str)> {
-    let lines = include_str!("data/kafka-4.3.1-settings.txt").lines();
+    let lines = include_str!("data/kafka-4.4.0-settings.txt").lines();
     let found: Vec<_> =
         lines.filter_map(|line| line.strip_prefix(scope)?.trim().split_once(' ')).collect();
     assert!(!found.is_empty(), "no settings of scope {scope}");
@@ -26,6 +35,8 @@ fn every_topic_and_group_setting_is_known_with_its_type() {
         assert_eq!(type_of(topic_config::find(name).map(|setting| setting.kind)), kind, "{name}");
     }
     for (name, kind) in kafka("group") {
+        let is_refused = name.ends_with(".assignor.offload.enable") || REFUSED.contains(&name);
+        let kind = if is_refused { "UNKNOWN" } else { kind };
         assert_eq!(type_of(group_config::find(name).map(|setting| setting.kind)), kind, "{name}");
     }
 }

@@ -22,11 +22,7 @@ pub fn handle(
     request: &Request<'_>,
     served: impl Iterator<Item = &'static Api>,
 ) -> Outcome {
-    let supported = match world.config.controller {
-        Some(_) => features::supported(),
-        None => features::supported_as_broker(),
-    };
-    let node_id = world.config.node_id;
+    let (node_id, supported) = (world.config.node_id, features::supported());
     request.answer(|view| respond(&world.image, node_id, supported, (request, view), served))
 }
 

@@ -28,6 +28,7 @@ use ringlog_wire::api::incremental_alter_configs::IncrementalAlterConfigsRequest
 use ringlog_wire::api::quorum::{Listener, StatusResponse};
 use ringlog_wire::api::remove_raft_voter::RemoveRaftVoterRequest;
 use ringlog_wire::api::unregister_broker::UnregisterBrokerRequest;
+use ringlog_wire::api::unregister_controller::UnregisterControllerRequest;
 use ringlog_wire::api::update_raft_voter::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
 use ringlog_wire::message::Message;
 use ringlog_wire::{DecodeError, ErrorCode, Uuid, throttle};
@@ -319,6 +320,17 @@ pub(super) fn unregister_broker(call: &mut Call<'_>, request: &Request<'_>) -> H
     let UnregisterBrokerRequest { broker_id } = read(request)?;
     let done = call.try_decide(|it, now_ms, out| it.unregister_broker(now_ms, broker_id, out));
     call.decided(request, &status(done.map_err(|code| (code, code.name().into()))))
+}
+
+pub(super) fn unregister_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+    let UnregisterControllerRequest { controller_id: id } = read(request)?;
+    let asked = (id, call.node.quorum.voters().iter().any(|voter| voter.id == id));
+    let done = call.try_decide(|it, now_ms, out| it.unregister_controller(now_ms, asked, out));
+    let explained = |code: ErrorCode| match code {
+        ErrorCode::InvalidRequest => (code, "Remove the controller from the voters first.".into()),
+        _ => (code, code.name().into()),
+    };
+    call.decided(request, &status(done.map_err(explained)))
 }
 
 pub(super) fn register_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {

@@ -220,6 +220,7 @@ requests! {
     describe_share_group_offsets DescribeShareGroupOffsetsRequest
     alter_share_group_offsets AlterShareGroupOffsetsRequest
     delete_share_group_offsets DeleteShareGroupOffsetsRequest
+    unregister_controller UnregisterControllerRequest
     vote VoteRequest
     begin_quorum_epoch BeginQuorumEpochRequest
     end_quorum_epoch EndQuorumEpochRequest

@@ -1,7 +1,8 @@
 //! DescribeConfigs · key 32 · v1–4.  v1: sources and synonyms.  v3: types and documentation.
 //!
-//! Any shard answers, from its image and the configuration. Broker loggers are those of
-//! [`crate::loggers`]. There are no client metrics subscriptions, so these have no settings.
+//! Any shard answers, from its image and the configuration. So does a controller, for itself
+//! (KIP-919). Broker loggers are those of [`crate::loggers`]. There are no client metrics
+//! subscriptions, so these have no settings.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
@@ -13,12 +14,13 @@ use ringlog_metadata::names;
 use ringlog_metadata::topic_config::{ConfigSources, Source};
 use ringlog_wire::api::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
-    DescribeConfigsResult, DescribeConfigsSynonym,
+    DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use ringlog_wire::codec::Writer;
 use ringlog_wire::error::ErrorCode;
-use ringlog_wire::message::{Form, Wire};
+use ringlog_wire::message::{Form, Message, Wire};
 
+use super::controller::{Answer, Call, Handled};
 use super::guard::message_of;
 use super::{ELEMENTS_MAX, Outcome, Reply, ReplyTo, Request, View, World, screens, topology};
 
@@ -49,6 +51,25 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeConfigsReque
     encoded.put_i32(0);
     encoded.put_count(request.api.is_flexible(request.version), Some(asked.len()));
     step(view, Progress { to: request.reply_to(), body, asked, encoded, errors: Vec::new() })
+}
+
+/// Answers a DescribeConfigs request on a controller's listener. The quorum runs on the same
+/// thread, so only the first [`RESOURCES_PER_TURN`] resources are described.
+pub fn handle_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
+    let body = DescribeConfigsRequest::read(request.version, request.body)?;
+    let (guard, sources) = (call.policy.guard(request), call.node.config_sources());
+    let describe = |(at, resource): (usize, &DescribeConfigsResource)| {
+        let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
+        let entries = match guard.check(DescribeConfigs, guarded) {
+            Err(code) => Err((code, message_of(code).into())),
+            Ok(()) if at < RESOURCES_PER_TURN => entries_of(sources, resource),
+            Ok(()) => Err((ErrorCode::InvalidRequest, "Ask a broker for so many.".into())),
+        };
+        result_of(&body, resource, entries)
+    };
+    let results = body.resources.iter().enumerate().map(describe).collect();
+    let response = DescribeConfigsResponse { throttle_time_ms: 0, results };
+    Ok(Answer::Now(request.reply_to().answer(&response).bytes))
 }
 
 /// A response that is being built.
@@ -98,11 +119,34 @@ fn describe(
 ) -> DescribeConfigsResult {
     let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
     let world = view.open(DescribeConfigs, guarded).map_err(|code| (code, message_of(code).into()));
-    let (error_code, error_message, configs) =
-        match world.and_then(|it| entries_of(it, resource, statics)) {
-            Ok(entries) => (ErrorCode::None, String::new(), entries),
-            Err((code, text)) => (code, text, Vec::new()),
-        };
+    let entries = world.and_then(|world| {
+        let mut sources = world.config_sources();
+        if resource.resource_type == RESOURCE_BROKER && !resource.resource_name.is_empty() {
+            sources.statics = statics.get_or_insert_with(|| statics_of(world));
+        }
+        entries_of(sources, resource)
+    });
+    result_of(body, resource, entries)
+}
+
+/// All that the broker tells about the settings with which it was started.
+fn statics_of(world: &World) -> BTreeMap<String, String> {
+    // A broker that joins after the last Apache broker has left learns from this one.
+    let mut statics = topology::statics(&world.config);
+    let learned = world.holds.unresolved(world.config_sources());
+    statics.extend(learned.map(|(_, it)| (it.name.to_string(), it.value.clone())));
+    statics
+}
+
+fn result_of(
+    body: &DescribeConfigsRequest,
+    resource: &DescribeConfigsResource,
+    entries: Result<Vec<Entry>, ResourceError>,
+) -> DescribeConfigsResult {
+    let (error_code, error_message, configs) = match entries {
+        Ok(entries) => (ErrorCode::None, String::new(), entries),
+        Err((code, text)) => (code, text, Vec::new()),
+    };
     DescribeConfigsResult {
         error_code,
         error_message: Some(error_message),
@@ -113,9 +157,8 @@ fn describe(
 }
 
 fn entries_of(
-    world: &World,
+    sources: ConfigSources<'_>,
     resource: &DescribeConfigsResource,
-    statics: &mut Statics,
 ) -> Result<Vec<Entry>, ResourceError> {
     let name = resource.resource_name.as_str();
     let wanted = Wanted::new(resource.configuration_keys.as_deref());
@@ -124,34 +167,26 @@ fn entries_of(
         RESOURCE_TOPIC => {
             names::check_topic_name(name)
                 .map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
-            if world.image.topic_named(name).is_none() {
+            if sources.image.topic_named(name).is_none() {
                 return Err((ErrorCode::UnknownTopicOrPartition, String::new()));
             }
-            Ok(world.config_sources().describe_topic(name, &wanted))
+            Ok(sources.describe_topic(name, &wanted))
         }
-        RESOURCE_BROKER if name.is_empty() => Ok(world.config_sources().describe_brokers(&wanted)),
+        RESOURCE_BROKER if name.is_empty() => Ok(sources.describe_brokers(&wanted)),
         RESOURCE_BROKER => {
-            let own = world.config.node_id;
-            check_broker_id(world, name, |id| {
+            let own = sources.node_id;
+            check_broker_id(own, name, |id| {
                 format!("Unexpected broker id, expected {own} or empty string, but received {id}")
             })
             .map_err(invalid)?;
-            let statics = statics.get_or_insert_with(|| {
-                // A broker that joins after the last Apache broker has left learns from this one.
-                let mut statics = topology::statics(&world.config);
-                let learned = world.holds.unresolved(world.config_sources());
-                statics.extend(learned.map(|(_, it)| (it.name.to_string(), it.value.clone())));
-                statics
-            });
-            let sources = ConfigSources { statics, ..world.config_sources() };
             Ok(sources.describe_broker(&wanted))
         }
         RESOURCE_BROKER_LOGGER if name.is_empty() => {
             Err(invalid("Broker id must not be empty".into()))
         }
         RESOURCE_BROKER_LOGGER => {
-            let own = world.config.node_id;
-            check_broker_id(world, name, |id| {
+            let own = sources.node_id;
+            check_broker_id(own, name, |id| {
                 format!("Unexpected broker id, expected {own} but received {id}")
             })
             .map_err(invalid)?;
@@ -163,21 +198,17 @@ fn entries_of(
             Err(invalid("Client metrics subscription name must not be empty".into()))
         }
         RESOURCE_GROUP if name.is_empty() => Err(invalid("Group name must not be empty".into())),
-        RESOURCE_GROUP => Ok(world.config_sources().describe_group(name, &wanted)),
+        RESOURCE_GROUP => Ok(sources.describe_group(name, &wanted)),
         RESOURCE_CLIENT_METRICS => Ok(Vec::new()),
         kind => Err(invalid(format!("Unknown resource type {kind}"))),
     }
 }
 
 /// Checks that `name` is this broker's id; the error is for the user.
-fn check_broker_id(
-    world: &World,
-    name: &str,
-    unexpected: impl Fn(i32) -> String,
-) -> Result<(), String> {
+fn check_broker_id(own: i32, name: &str, unexpected: impl Fn(i32) -> String) -> Result<(), String> {
     let not_a_number = || format!("Broker id must be an integer, but it is: {name}");
     let id = name.parse::<i32>().map_err(|_| not_a_number())?;
-    if id == world.config.node_id { Ok(()) } else { Err(unexpected(id)) }
+    if id == own { Ok(()) } else { Err(unexpected(id)) }
 }
 
 fn told(

@@ -128,8 +128,21 @@ pub fn for_streams_group(creation: TopicCreation) -> Wrapped {
     wrap_parts((api, header), &body, &subject.principal, subject.host)
 }
 
-/// The topics that [`for_streams_group`] asked for by these `names` and that do not exist now, each
-/// with the reason.
+/// The request with which the broker creates a topic for its own use, with its own rights.
+pub fn for_broker(topic: CreatableTopic) -> Wrapped {
+    Wrapped {
+        envelope: Default::default(),
+        principal: Principal::ANONYMOUS,
+        wait: WAIT_MIN,
+        is_optional: false,
+        own: Some(CreateTopicsRequest { topics: vec![topic], ..Default::default() }),
+        check: None,
+        bytes: 0,
+    }
+}
+
+/// The topics that [`for_streams_group`] or [`for_broker`] asked for by these `names` and that do
+/// not exist now, each with the reason.
 pub fn not_created(names: Vec<String>, result: Result<Vec<u8>, Failure>) -> Vec<(String, String)> {
     match decoded::<CreateTopicsResponse>((&create_topics::API, CREATE_TOPICS_VERSION), result) {
         Ok(response) => (response.topics.into_iter())

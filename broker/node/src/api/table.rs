@@ -94,6 +94,8 @@ pub enum Forwarding {
     AfterChecks,
 }
 
+const DESCRIBES_SETTINGS: &str = "DescribeConfigs on the topic, the group or the cluster";
+
 /// One API that Ringlog serves.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
@@ -322,9 +324,10 @@ pub static TABLE: &[Row] = &[
         .and_controllers(acls::create).forwarded_after_checks(),
     row(&wire::delete_acls::API, cluster(&[Alter], denied::forwarded), Plain(acls::change))
         .and_controllers(acls::delete).forwarded_after_checks().large_reply(),
-    row(&wire::describe_configs::API,
-        Viewed("DescribeConfigs on the topic, the group or the cluster"),
-        Viewing(decoded!(describe_configs::handle))).large_reply(),
+    row(&wire::describe_configs::API, Viewed(DESCRIBES_SETTINGS),
+        Viewing(decoded!(describe_configs::handle))).large_reply()
+        .and_controllers_with(Right::Checked(DESCRIBES_SETTINGS),
+            describe_configs::handle_on_controller),
     row(&wire::alter_configs::API, Screened("AlterConfigs on the topic, the group or the cluster",
         screens::replace_configs), Plain(alter_configs::replace))
         .and_controllers(controller::replace_configs).forwarded_after_checks(),
@@ -454,6 +457,8 @@ pub static TABLE: &[Row] = &[
     row(&wire::delete_share_group_offsets::API,
         Viewed("Delete on the group, and Read on the topic"),
         Viewing(decoded!(share_group_offsets::delete))).large_reply(),
+    forwarded(&wire::unregister_controller::API, cluster(&[Alter], denied::forwarded),
+        controller::unregister_controller),
 ];
 
 /// The row of an API of the share coordinator.

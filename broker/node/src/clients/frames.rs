@@ -169,6 +169,9 @@ impl Clients {
         let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
         let sequence = session.begin(Started { key: api.key, at: cx.core.now() });
         cx.counters.request(api.key, header.version);
+        if api.key == ringlog_wire::api::api_versions::API.key {
+            session.software = super::census::software_in(header.version, body);
+        }
         let principal = session.principal.clone();
         let request = Request {
             conn,

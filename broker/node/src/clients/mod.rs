@@ -3,6 +3,7 @@
 //! much. [`pacing`] and [`output`] bound the time of costly requests and the memory of unread
 //! responses. [`throttles`] enforces quotas.
 
+mod census;
 pub mod fair;
 mod frames;
 pub mod input;
@@ -17,11 +18,12 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use ringlog_config::ListenerId;
+use ringlog_config::{Config, ListenerId};
 use ringlog_shard::buf::{Landing, Slice};
 use ringlog_shard::{CloseReason, ConnId};
 use rustc_hash::FxHashMap;
 
+use self::census::Census;
 use self::fair::Rotation;
 use self::input::Input;
 use self::logins::Logins;
@@ -30,6 +32,7 @@ use self::throttles::Throttles;
 use crate::clients::session::{Session, Stall};
 use crate::context::Context;
 use crate::metrics::Refused;
+use crate::metrics::snapshot::ConnectionFigures;
 use crate::parts::Parts;
 
 /// The connections of one shard.
@@ -45,6 +48,7 @@ pub struct Clients {
     input: Input,
     logins: Logins,
     pacing: Pacing,
+    census: Census,
     /// The bytes of the replies since [`output`] last checked its budget.
     unchecked_output: usize,
     /// The quotas of the connections.
@@ -56,6 +60,11 @@ pub struct Clients {
 }
 
 impl Clients {
+    /// The metrics of the connections. This visits all of them.
+    pub fn figures(&self, config: &Config) -> ConnectionFigures {
+        self.census.figures(config, self.sessions.values().map(|it| it.software.as_deref()))
+    }
+
     /// Takes a new connection in, unless a limit is reached; says whether it did.
     pub fn accepted(
         &mut self,
@@ -78,7 +87,7 @@ impl Clients {
             self.count_rejected(cx, peer, why);
             return false;
         }
-        cx.counters.connections_opened += 1;
+        self.census.of(listener).opened += 1;
         self.sessions.insert(conn, Session::new(peer, listener, cx.core.steady_ms()));
         if self.throttles.is_throttled(conn) {
             self.stall(cx, conn, Stall::Admission);
@@ -178,6 +187,7 @@ impl Clients {
         if let Some(session) = self.sessions.remove(&conn) {
             cx.shared.connections.leave(session.peer.ip());
             cx.counters.connections_closed.all += 1;
+            self.census.of(session.listener).closed += 1;
             self.input.left(&session);
             if matches!(why, CloseReason::Tls(_)) && cx.lines.allow() {
                 tracing::warn!(peer = %session.peer, why = why.to_string(), "connection refused");

@@ -156,6 +156,8 @@ pub struct Session<S> {
     pub principal: Rc<Principal>,
     /// The listener that accepted the connection.
     pub listener: ListenerId,
+    /// The name and the version of the client's software, if it has told them.
+    pub software: Option<Box<(String, String)>>,
     /// The shard's clock when bytes last arrived, milliseconds.
     pub active_ms: i64,
 }
@@ -183,6 +185,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
             peer,
             principal: Rc::new(Principal::ANONYMOUS),
             listener,
+            software: None,
             active_ms: now_ms,
         }
     }

@@ -24,7 +24,7 @@ use ringlog_wire::api::{Api, sasl_authenticate, sasl_handshake, vote};
 use ringlog_wire::{Address, Uuid};
 
 use super::inbound::{Inbound, Parsed};
-use super::logins::{Logins, first_user};
+use super::logins::{Logins, first_users};
 use crate::status::{ControllerStatus, SharedStatus};
 use crate::{Link, Resolver, api};
 
@@ -72,7 +72,7 @@ impl FoundingThread {
         };
         let others =
             controller.voters.values().chain(&controller.bootstrap).filter(|it| !is_own(it));
-        let logins = Logins::new(config, &first_user(config), Arc::clone(&status));
+        let logins = Logins::new(config, &first_users(config), Arc::clone(&status));
         FoundingThread {
             own: FoundQuorumResponse {
                 node_id,

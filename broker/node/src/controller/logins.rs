@@ -7,7 +7,7 @@
 //! Invariant: the users of `--add-user` and of `kafka-storage format` never count on a node whose
 //! log has metadata. A restart therefore revives no deleted user and no old password.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -26,10 +26,14 @@ use rustc_hash::FxHashMap;
 use crate::status::SharedStatus;
 use crate::{LogLimiter, random_uuid, record_login};
 
-/// The records of the user in `--add-user`, if there is one.
-pub fn first_user(config: &Config) -> Vec<MetadataRecord> {
-    let user = config.logins.first_user.iter();
-    user.flat_map(|(name, password)| users::first_user(name, password, random_uuid)).collect()
+/// The records of the user in `--add-user`, if there is one. The SCRAM users with which this node
+/// logs in to others come with it, because no cluster could form without them.
+pub fn first_users(config: &Config) -> Vec<MetadataRecord> {
+    let Some((name, password)) = &config.logins.first_user else { return Vec::new() };
+    let own = [&config.cluster.broker_login, &config.cluster.controller_login];
+    let own = own.into_iter().flatten().filter_map(|login| login.scram_user());
+    let all = BTreeMap::from_iter(own.chain([(name.as_str(), password)])).into_iter();
+    all.flat_map(|(name, password)| users::first_user(name, password, random_uuid)).collect()
 }
 
 /// What becomes of a frame.

@@ -38,7 +38,6 @@ use std::time::Duration;
 
 use ringlog_config::Config;
 use ringlog_controller::decisions::{Controller, ControllerNode, Notice};
-use ringlog_metadata::image::NO_LEADER;
 use ringlog_metadata::snapshot::SnapshotId;
 use ringlog_metadata::{BrokerImage, Position};
 use ringlog_shard::buf::ReadBuf;
@@ -51,6 +50,7 @@ use self::peers::Peers;
 use self::probes::Probes;
 use self::requests::Requests;
 pub use self::store::Store;
+use crate::metrics::quorum::Meter;
 use crate::status::{ControllerStatus, SharedStatus};
 use crate::{BrokerMessage, Resolver};
 
@@ -93,12 +93,6 @@ struct LoggedQuorum {
     voters: Vec<i32>,
 }
 
-/// The number of partitions without a leader, and the position at which they were counted.
-struct OfflineCount {
-    partitions: usize,
-    at: Position,
-}
-
 /// The state of the controller thread.
 pub struct ControllerThread {
     node: ControllerNode,
@@ -121,7 +115,7 @@ pub struct ControllerThread {
     /// When the quorum last had a leader, and when a broker was last seen shutting down.
     led_ms: i64,
     leaving_ms: i64,
-    offline: OfflineCount,
+    meter: Meter,
     /// The position of the metadata that the status shows.
     published: Position,
     tick_ms: i64,
@@ -158,7 +152,7 @@ impl ControllerThread {
             was_active: false,
             led_ms: 0,
             leaving_ms: 0,
-            offline: OfflineCount { partitions: 0, at: Position::START },
+            meter: Meter::new(),
             published: Position::START,
             tick_ms: 0,
             stop: None,
@@ -271,10 +265,13 @@ impl ControllerThread {
         for notice in self.node.take_notices() {
             match notice {
                 Notice::Fenced(broker, why) => tracing::warn!(broker, why, "fenced a broker"),
-                Notice::UncleanElections(partitions) => tracing::warn!(
-                    partitions,
-                    "elected leaders that are not known to be in sync, so records may be lost"
-                ),
+                Notice::UncleanElections(partitions) => {
+                    self.meter.figures.unclean_elections += partitions as u64;
+                    tracing::warn!(
+                        partitions,
+                        "elected leaders that are not known to be in sync, so records may be lost"
+                    )
+                }
                 Notice::LastLeadersReplaced(partitions) => tracing::warn!(
                     partitions,
                     "elected the replicas that have the records which the last leaders had lost"
@@ -359,11 +356,10 @@ impl ControllerThread {
         if let Some(tls) = self.requests.inbound.tls.as_ref().filter(|_| is_current) {
             tls.reconfigure(image, quorum.config().me.id);
         }
-        if is_tick && self.offline.at != image.applied {
-            let partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
-            self.offline.partitions = partitions.filter(|it| it.leader == NO_LEADER).count();
-            self.offline.at = image.applied;
+        if is_tick {
+            self.meter.count_partitions(image);
         }
+        self.meter.figures.traffic.add(self.peers.take_traffic());
         let status = ControllerStatus {
             is_alone: self.is_alone,
             is_active: self.was_active,
@@ -380,7 +376,7 @@ impl ControllerThread {
             high_watermark: quorum.high_watermark(),
             end_offset: quorum.log().end_offset(),
             fenced_brokers: image.brokers.values().filter(|it| it.fenced).count(),
-            offline_partitions: self.offline.partitions,
+            figures: self.meter.figures,
             topics: image.topics.len(),
             partitions: image.partition_count(),
             snapshot_bytes: quorum.snapshot_bytes(),
@@ -523,6 +519,7 @@ impl Service for ControllerThread {
         if self.node.quorum.has_live_leader() {
             self.led_ms = now_ms;
         }
+        self.meter.observe(now_ms, &self.node.quorum);
         if self.log_changes() || is_tick || self.published != self.node.image().applied {
             self.publish_status(now_ms, is_tick);
             if self.node.is_loaded() {

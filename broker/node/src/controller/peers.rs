@@ -18,6 +18,7 @@ use ringlog_wire::api::{
 use ringlog_wire::{Address, ErrorCode};
 
 use super::ControllerCore;
+use crate::metrics::quorum::LinkTraffic;
 use crate::{Destination, Link, Resolver};
 
 /// The pause between two requests in which a controller tells the active one about itself.
@@ -61,6 +62,14 @@ impl Peers {
     pub fn deadlines(&self) -> impl Iterator<Item = Instant> {
         let links = self.voters.values().map(|(link, _)| link).chain([&self.fetches, &self.own]);
         links.filter_map(Link::deadline)
+    }
+
+    /// What has passed over these connections since the last call.
+    pub fn take_traffic(&mut self) -> LinkTraffic {
+        let (mut sum, voters) = (LinkTraffic::default(), self.voters.values_mut());
+        let links = voters.map(|(link, _)| link).chain([&mut self.fetches, &mut self.own]);
+        links.for_each(|link| sum.add(std::mem::take(&mut link.traffic)));
+        sum
     }
 
     /// Sends the requests that are due. A node that is not `working` only announces its

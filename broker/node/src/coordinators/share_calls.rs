@@ -13,16 +13,13 @@ use std::time::{Duration, Instant};
 
 use ringlog_coordinators::CoordinatorRequest;
 use ringlog_coordinators::share::state::{ShareKey, StateError, StateRequest, StateResult};
-use ringlog_metadata::access::Principal;
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_partition::slab::{Key, Slab};
-use ringlog_wire::api::create_topics::{self, CreateTopicsRequest, CreateTopicsResponse};
-use ringlog_wire::message::Message as _;
-use ringlog_wire::{ErrorCode, header};
+use ringlog_wire::ErrorCode;
 
 use crate::api::find_coordinator::topic_of;
-use crate::api::forward::CREATE_TOPICS_VERSION;
-use crate::api::outcome::{Failure, Wrapped};
+use crate::api::forward;
+use crate::api::outcome::Failure;
 use crate::cluster::handle::{Forward, MembershipMessage};
 use crate::context::Context;
 use crate::event::{Event, RemoteStateCall, StateCaller};
@@ -189,16 +186,7 @@ impl ShareStateCalls {
             Creation::PausedUntil(until) if cx.core.now() < until => return,
             _ => self.creation = Creation::InFlight,
         }
-        let topics = vec![topic_of(&cx.world.config, Kind::Shares)];
-        let wrapped = Wrapped {
-            envelope: Default::default(),
-            principal: Principal::ANONYMOUS,
-            wait: RETRY_SPAN / 2,
-            is_optional: false,
-            own: Some(CreateTopicsRequest { topics, ..Default::default() }),
-            check: None,
-            bytes: 0,
-        };
+        let wrapped = forward::for_broker(topic_of(&cx.world.config, Kind::Shares));
         let forward = Forward { shard: cx.world.shard, key: CREATION, wrapped };
         cx.shared.cluster.post(MembershipMessage::Forward(forward));
     }
@@ -206,8 +194,8 @@ impl ShareStateCalls {
     /// The attempt to create the topic has ended. The calls find the topic by their retries.
     pub fn creation_ended(&mut self, cx: &mut Context<'_>, result: Result<Vec<u8>, Failure>) {
         self.creation = Creation::PausedUntil(cx.core.now() + CREATION_PAUSE);
-        let why = result.map_or_else(|failure| Some(format!("{failure:?}")), |it| refusal(&it));
-        if let Some(why) = why.filter(|_| cx.lines.allow()) {
+        let failure = forward::not_created(vec![Kind::Shares.topic().into()], result).pop();
+        if let Some((_, why)) = failure.filter(|_| cx.lines.allow()) {
             tracing::warn!(
                 why,
                 "__share_group_state cannot be created, so share groups cannot consume: see \
@@ -215,13 +203,4 @@ impl ShareStateCalls {
             );
         }
     }
-}
-
-/// Why the controller has refused to create the topic, if it has.
-fn refusal(response: &[u8]) -> Option<String> {
-    let version = CREATE_TOPICS_VERSION;
-    let (_, body) = header::parse_response(&create_topics::API, version, response).ok()?;
-    let topic = CreateTopicsResponse::read(version, body).ok()?.topics.pop()?;
-    let is_there = matches!(topic.error_code, ErrorCode::None | ErrorCode::TopicAlreadyExists);
-    (!is_there).then(|| topic.error_message.unwrap_or_else(|| topic.error_code.to_string()))
 }

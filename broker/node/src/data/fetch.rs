@@ -44,6 +44,7 @@ use crate::data::PARTS_WAIT_MAX;
 use crate::disk::read::{ColdRead, ReadFor, within_a_read};
 use crate::event::Event;
 use crate::message::{FetchPart, Message};
+use crate::metrics::snapshot::FetchFigures;
 use crate::outbox::OUTPUT_PER_CONNECTION_MAX;
 use crate::replication::pushing::leader_throttle;
 use crate::tier::reads;
@@ -293,11 +294,19 @@ pub struct Fetches {
     /// The end of the [`NEW_LEADER_PERIOD`].
     is_new_leader_until: Option<Instant>,
     sessions: Sessions,
+    /// How many requests have come from followers.
+    of_followers: u64,
     /// The fetches that wait for their session. Their parts are the other shards.
     parked: Gathers<Parked>,
 }
 
 impl Fetches {
+    /// The metrics.
+    pub fn figures(&self) -> FetchFigures {
+        let (sessions, evictions) = (self.sessions.count() as u64, self.sessions.evictions);
+        FetchFigures { sessions, evictions, of_followers: self.of_followers }
+    }
+
     /// Begins a client's fetch.
     pub fn begin(
         &mut self,
@@ -308,6 +317,7 @@ impl Fetches {
     ) {
         let (to, claimant) =
             (request.reply_to(), Claimant::of(cx.world, request, view).map(Box::new));
+        self.of_followers += u64::from(view.replica_id() >= 0);
         let client = Client { to, claimant, grant };
         match view.session_id() == 0 || self.sessions.contains(view.session_id()) {
             true => self.begin_here(cx, client, view),

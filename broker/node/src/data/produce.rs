@@ -48,6 +48,7 @@ use crate::api::{ReplyTo, Request};
 use crate::context::Context;
 use crate::disk::log_dirs::LogDir;
 use crate::disk::space::SpaceAccount;
+use crate::event::{DeadLetters, Event};
 use crate::logs::table::Hosted;
 use crate::memory::{LogChunk, LogMemory, PoolMemory};
 use crate::message::{Forwarded, Message, ProduceFor, ProducePart, Produced};
@@ -55,11 +56,22 @@ use crate::metrics::snapshot::MemoryUse;
 use crate::outbox::ToClient;
 use crate::saturation::Saturation;
 
+/// How long the broker waits for the replication of records that it has produced itself.
+pub const OWN_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Who gets the results of a produce request.
+#[derive(Clone, Copy, Debug)]
+enum Producer {
+    Client(ReplyTo),
+    /// The share partition with this key, which writes dead letters.
+    Share(Key),
+}
+
 /// A produce request that waits for its partitions; each waiting entry is one part. Most requests
 /// have one partition and need no extra allocation.
 #[derive(Debug)]
 struct PendingProduce {
-    to: ReplyTo,
+    to: Producer,
     acks: Acks,
     /// Each topic, with the number of entries that belong to it.
     topics: SmallVec<[(Arc<TopicName>, usize); 1]>,
@@ -164,11 +176,17 @@ fn topic_of<'a>(cx: &'a Context<'_>, view: &TopicView<'_>, version: i16) -> Opti
 }
 
 fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
+    let to = match pending.to {
+        Producer::Client(to) => to,
+        Producer::Share(key) => {
+            return cx.emit(Event::DeadLettersWritten(key, pending.entries[0].error));
+        }
+    };
     for entry in pending.entries.iter().filter(|entry| !entry.error.is_none()) {
-        cx.counters.error(pending.to.api.key, entry.error);
+        cx.counters.error(to.api.key, entry.error);
     }
-    let bytes = produce::reply(cx.world, pending.to, &pending.topics, &pending.entries);
-    cx.reply(pending.to, bytes.into());
+    let bytes = produce::reply(cx.world, to, &pending.topics, &pending.entries);
+    cx.reply(to, bytes.into());
 }
 
 /// Whether a producer sends a batch again after the log refused it with this error.
@@ -282,7 +300,7 @@ impl Produces {
             None => (None, None),
         };
         let pending = PendingProduce {
-            to: request.reply_to(),
+            to: Producer::Client(request.reply_to()),
             acks: acks_of(view.acks()).unwrap_or(Acks::Leader),
             topics: SmallVec::with_capacity(view.topics().len()),
             entries: SmallVec::new(),
@@ -324,6 +342,26 @@ impl Produces {
         terms.allowance.inflated as usize
     }
 
+    /// Appends dead letters to a partition that this broker leads, like a client's batch.
+    pub fn write_letters(&mut self, cx: &mut Context<'_>, letters: DeadLetters) {
+        let DeadLetters { sender, to, batch, .. } = letters;
+        let (key, acks) = (self.pending.next_key(), Acks::All);
+        let (topics, entries) = (SmallVec::new(), [Entry::waiting(to.index)].into());
+        let pending = PendingProduce { to: Producer::Share(sender), acks, topics, entries };
+        self.park(cx, pending, key, OWN_TIMEOUT);
+        let owner = match cx.world.place(to) {
+            Some(Place::OtherShard(shard)) => shard,
+            _ => cx.world.shard,
+        };
+        let forwarded = Forwarded {
+            on_behalf: ProduceFor::Request(key, acks),
+            version: TOPIC_ID_VERSION,
+            transactional_id: None,
+            parts: vec![ProducePart { entry: 0, to, records: batch.into(), is_overtaking: false }],
+        };
+        cx.post(owner, Message::Produce(forwarded));
+    }
+
     /// Whether further requests have to wait, because this turn has decompressed enough.
     pub fn has_spent_turn(&self) -> bool {
         self.client_work >= TURN_WORK
@@ -338,8 +376,9 @@ impl Produces {
     /// Lets the request wait, or answers it when nothing is left to wait for.
     fn park(&mut self, cx: &mut Context<'_>, pending: PendingProduce, key: Key, timeout: Duration) {
         let waiting = pending.entries.iter().filter(|entry| !entry.done).count();
-        let ReplyTo { conn, sequence, .. } = pending.to;
-        if pending.acks == Acks::None {
+        if let (Acks::None, Producer::Client(ReplyTo { conn, sequence, .. })) =
+            (pending.acks, pending.to)
+        {
             match pending.entries.iter().find(|entry| !entry.error.is_none()) {
                 Some(entry) => fail_unacked(cx, conn, entry.error),
                 None => cx.outbox.to_clients.push_back((conn, ToClient::Reply(sequence, None))),

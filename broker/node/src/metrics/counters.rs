@@ -218,8 +218,6 @@ pub struct Counters {
     pub errors: HashMap<(i16, ErrorCode), u64>,
     /// The disk counters, indexed by [`DiskKindOf`].
     pub disk: [DiskCounters; DiskKindOf::ALL.len()],
-    /// Connections that were accepted.
-    pub connections_opened: u64,
     /// Connections that have ended.
     pub connections_closed: Closed,
     /// Refused connections, indexed by [`Refused`].
@@ -291,7 +289,6 @@ impl Default for Counters {
             apis: vec![ApiCounters::default(); API_KEYS_MAX].into(),
             errors: HashMap::new(),
             disk: Default::default(),
-            connections_opened: 0,
             connections_closed: Closed::default(),
             connections_refused: [0; Refused::ALL.len()],
             throttled: Default::default(),

@@ -69,9 +69,13 @@ pub enum GroupQuery {
     Shares(Vec<ShareKey>, Sender<ShareProgress>),
 }
 
+/// A partition's index, the committed offset, and the lag if the end is known.
+type PartitionProgress = (i32, i64, Option<i64>);
+
 /// A group's progress in one topic.
 struct Progress<'a> {
     topic: &'a str,
+    partitions: Vec<PartitionProgress>,
     /// The sum of the committed offsets.
     committed: i64,
     /// The lag in the partitions whose ends are known. `None` if no end is known.
@@ -81,15 +85,16 @@ struct Progress<'a> {
 impl<'a> Progress<'a> {
     fn of(topic: &'a TopicOffsets, ends: &EndOffsets) -> Progress<'a> {
         // A client can commit any offset, also one beyond the end.
-        let lags = topic.offsets.iter().filter_map(|&(index, offset)| {
-            let end = ends.get(&TopicPartition { topic: topic.id, index })?;
-            Some(end.saturating_sub(offset).max(0))
-        });
-        let committed = topic.offsets.iter().map(|(_, offset)| *offset);
+        let with_lag = |&(index, offset): &(i32, i64)| {
+            let end = ends.get(&TopicPartition { topic: topic.id, index });
+            (index, offset, end.map(|end| end.saturating_sub(offset).max(0)))
+        };
+        let partitions: Vec<_> = topic.offsets.iter().map(with_lag).collect();
         Progress {
             topic: &topic.name,
-            committed: committed.fold(0, i64::saturating_add),
-            lag: lags.reduce(i64::saturating_add),
+            committed: partitions.iter().map(|it| it.1).fold(0, i64::saturating_add),
+            lag: partitions.iter().filter_map(|it| it.2).reduce(i64::saturating_add),
+            partitions,
         }
     }
 
@@ -108,12 +113,12 @@ fn is_printable(id: &str) -> bool {
 }
 
 /// Chooses at most `series_max` series: active groups before abandoned ones, and then by lag. Also
-/// returns the number of series that are left out.
+/// returns the numbers of series that are chosen and that are left out.
 fn choose<'a>(
     groups: &'a [GroupSummary],
     ends: &EndOffsets,
     series_max: usize,
-) -> (Listed<'a>, usize) {
+) -> (Listed<'a>, usize, usize) {
     let (mut candidates, mut series_all) = (Vec::new(), 0);
     for group in groups {
         let topics: Vec<_> = group.topics.iter().map(|topic| Progress::of(topic, ends)).collect();
@@ -136,7 +141,7 @@ fn choose<'a>(
         series_listed += series;
         listed.entry(&*group.id).or_insert((group, Vec::new())).1.extend(progress);
     }
-    (listed, series_all - series_listed)
+    (listed, series_listed, series_all - series_listed)
 }
 
 /// Renders the metrics of `groups`, whose ids must differ. At most `series_max` series name a
@@ -147,7 +152,7 @@ pub fn page(
     unanswered: usize,
     series_max: usize,
 ) -> String {
-    let (listed, left_out) = choose(groups, ends, series_max);
+    let (listed, chosen, left_out) = choose(groups, ends, series_max);
     let mut text = Text::default();
     let help = "Groups that this broker coordinates, by state.";
     text.family("ringlog_groups", Kind::Gauge, help);
@@ -161,6 +166,8 @@ pub fn page(
     text.gauge("ringlog_group_lag_unknown_partitions", help, unanswered);
     states(&mut text, &listed);
     lags(&mut text, &listed);
+    partitions(&mut text, &listed, series_max - chosen);
+    classic_groups(&mut text, groups);
     text.finish()
 }
 
@@ -205,5 +212,54 @@ fn lags(text: &mut Text, listed: &Listed<'_>) {
                 text.sample(&[("group", id), ("topic", progress.topic)], value);
             }
         }
+    }
+}
+
+/// Writes the offset and the lag of each partition under the names of kafka_exporter, in at most
+/// `room` series. The partitions with the largest lag come first.
+fn partitions(text: &mut Text, listed: &Listed<'_>, room: usize) {
+    let mut all = Vec::new();
+    for (id, (_, topics)) in listed {
+        for Progress { topic, partitions, .. } in topics {
+            all.extend(partitions.iter().map(|partition| (*id, *topic, partition)));
+        }
+    }
+    let help = "Partitions of listed groups that have no series, because of --group-series.";
+    text.gauge("ringlog_group_partitions_not_listed", help, all.len().saturating_sub(room / 2));
+    all.sort_by_key(|(.., (_, _, lag))| Reverse(*lag));
+    all.truncate(room / 2);
+    let mut family = |name, help, figure: fn(&PartitionProgress) -> Option<i64>| {
+        text.family(name, Kind::Gauge, help);
+        for (id, topic, partition) in &all {
+            let index = partition.0.to_string();
+            let labels = [("consumergroup", *id), ("topic", topic), ("partition", &index)];
+            figure(partition).into_iter().for_each(|value| text.sample(&labels, value));
+        }
+    };
+    let help = "The group's committed offset in the partition.";
+    family("kafka_consumergroup_current_offset", help, |(_, offset, _)| Some(*offset));
+    family("kafka_consumergroup_lag", "The group's lag in the partition.", |(.., lag)| *lag);
+}
+
+/// Kafka counts only the groups of the classic protocol under these names.
+fn classic_groups(text: &mut Text, groups: &[GroupSummary]) {
+    let classic = || groups.iter().filter(|group| group.kind == "classic");
+    let help = "Groups of the classic protocol that this broker coordinates.";
+    text.gauge("kafka_coordinator_group_groupmetadatamanager_numgroups", help, classic().count());
+    for (name, state) in [
+        ("kafka_coordinator_group_groupmetadatamanager_numgroupsstable", "Stable"),
+        ("kafka_coordinator_group_groupmetadatamanager_numgroupsempty", "Empty"),
+        ("kafka_coordinator_group_groupmetadatamanager_numgroupsdead", "Dead"),
+        (
+            "kafka_coordinator_group_groupmetadatamanager_numgroupspreparingrebalance",
+            "PreparingRebalance",
+        ),
+        (
+            "kafka_coordinator_group_groupmetadatamanager_numgroupscompletingrebalance",
+            "CompletingRebalance",
+        ),
+    ] {
+        let count = classic().filter(|group| group.state == state).count();
+        text.gauge(name, "Groups of the classic protocol in this state.", count);
     }
 }

@@ -82,6 +82,22 @@ impl Histogram {
             Some(*total)
         }))
     }
+
+    /// Estimates the duration in milliseconds below which `share` of the durations lie that were
+    /// recorded after `earlier`. It is 0 if there are none.
+    pub fn quantile_ms(&self, earlier: &Histogram, share: f64) -> f64 {
+        let mut rank = share * self.count().saturating_sub(earlier.count()) as f64;
+        let mut lower = 0.0;
+        for (index, (now, before)) in self.counts.iter().zip(&earlier.counts).enumerate() {
+            let count = now.saturating_sub(*before) as f64;
+            let upper = Histogram::bound_micros(index.min(BOUNDS - 1)) as f64 / 1e3;
+            if count > 0.0 && rank <= count {
+                return lower + (upper - lower) * rank / count;
+            }
+            (rank, lower) = (rank - count, upper);
+        }
+        0.0
+    }
 }
 
 #[cfg(test)]

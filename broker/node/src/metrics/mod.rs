@@ -11,11 +11,15 @@
 
 mod backups;
 pub mod bucket;
+mod connections;
 pub mod counters;
+mod exporter_names;
 pub mod groups;
 pub mod histogram;
 pub mod internal_errors;
 mod log_dirs;
+pub mod quorum;
+pub mod recent;
 pub mod replication;
 pub mod report;
 pub mod share_state;

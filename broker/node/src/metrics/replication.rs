@@ -3,6 +3,7 @@
 use ringlog_partition::replica::Partition;
 use ringlog_storage::Memory;
 
+use super::snapshot::{PartitionFigures, ReplicaCounts};
 use super::text::{Kind, Row, Text};
 
 /// One shard's figures. The counters run all the time; the gauges are filled for a snapshot.
@@ -38,6 +39,7 @@ pub struct ReplicationFigures {
     pub leaders: u64,
     under_replicated: u64,
     under_min_isr: u64,
+    at_min_isr: u64,
     lag_max: u64,
 }
 
@@ -47,19 +49,60 @@ impl ReplicationFigures {
         self.leaders += u64::from(partition.is_leader());
         self.under_replicated += u64::from(partition.followers().iter().any(|it| !it.is_in_sync));
         self.under_min_isr += u64::from(partition.is_under_min_isr());
+        self.at_min_isr += u64::from(ReplicaCounts::of(partition).is_some_and(|it| it.is_at_min()));
         self.lag_max = self.lag_max.max(partition.follower_lag());
+    }
+}
+
+impl ReplicaCounts {
+    /// The counts of a partition, if this broker leads it.
+    pub fn of<M: Memory>(partition: &Partition<M>) -> Option<ReplicaCounts> {
+        let all = 1 + partition.followers().len();
+        let in_sync = 1 + partition.followers().iter().filter(|it| it.is_in_sync).count();
+        let needed = partition.rules.min_isr.min(all);
+        partition.is_leader().then_some(ReplicaCounts { all, in_sync, needed })
+    }
+
+    fn is_at_min(&self) -> bool {
+        self.in_sync == self.needed
+    }
+}
+
+/// The metrics of each replica. As in Kafka, they are 0 on a follower.
+#[rustfmt::skip]
+const OF_PARTITIONS: [Row<ReplicaCounts>; 4] = [
+    ("kafka_cluster_partition_replicascount", Kind::Gauge,
+     "The partition's replicas, on its leader.", |it| it.all as u64),
+    ("kafka_cluster_partition_insyncreplicascount", Kind::Gauge,
+     "Its replicas that are in sync, on its leader.", |it| it.in_sync as u64),
+    ("kafka_cluster_partition_atminisr", Kind::Gauge,
+     "1 on its leader if exactly min.insync.replicas are in sync.", |it| it.is_at_min().into()),
+    ("kafka_cluster_partition_underminisr", Kind::Gauge,
+     "1 on its leader if fewer are in sync.", |it| (it.in_sync < it.needed).into()),
+];
+
+/// Writes the metrics of these replicas.
+pub(super) fn report_each(text: &mut Text, partitions: &[&PartitionFigures]) {
+    for (name, kind, help, figure) in OF_PARTITIONS {
+        text.family(name, kind, help);
+        for it in partitions {
+            let labels = [("topic", &*it.topic.name), ("partition", &it.index.to_string())];
+            text.sample(&labels, it.replicas.as_ref().map_or(0, figure));
+        }
     }
 }
 
 /// The metrics that are sums over the shards.
 #[rustfmt::skip]
-const SUMS: [Row<ReplicationFigures>; 16] = [
+const SUMS: [Row<ReplicationFigures>; 17] = [
     ("kafka_server_replicamanager_leadercount", Kind::Gauge,
      "Partitions led here.", |it| it.leaders),
     ("kafka_server_replicamanager_underreplicatedpartitions", Kind::Gauge,
      "Partitions led here with fewer replicas in sync than they have.", |it| it.under_replicated),
     ("kafka_server_replicamanager_underminisrpartitioncount", Kind::Gauge,
      "Partitions led here with fewer in sync than min.insync.replicas.", |it| it.under_min_isr),
+    ("kafka_server_replicamanager_atminisrpartitioncount", Kind::Gauge,
+     "Partitions led here with exactly min.insync.replicas in sync.", |it| it.at_min_isr),
     ("ringlog_cluster_offline_partitions", Kind::Gauge,
      "Partitions of the cluster without a leader.", |it| it.leaderless),
     ("kafka_server_replicamanager_isrshrinks_total", Kind::Counter,
@@ -96,5 +139,6 @@ pub(super) fn report(text: &mut Text, shards: &[ReplicationFigures]) {
     text.sums(&SUMS, shards);
     let help = "The most records by which a follower here is behind its leader's high watermark.";
     let lag = shards.iter().map(|it| it.lag_max).max().unwrap_or(0);
-    text.gauge("kafka_server_replicafetchermanager_maxlag", help, lag);
+    text.family("kafka_server_replicafetchermanager_maxlag", Kind::Gauge, help);
+    text.sample(&[("clientid", "Replica")], lag);
 }

@@ -1,9 +1,9 @@
 //! Renders the shards' metrics as the page that Prometheus scrapes.
 //!
-//! Metric names follow the usual rules of the Prometheus JMX exporter for Kafka's MBeans (lower
-//! case, `PerSec` counters as `_total`), so that Kafka dashboards work. Metrics that Kafka lacks
-//! begin with `ringlog_`. As in Kafka, each `brokertopicmetrics` family has one sample per topic,
-//! plus an unlabelled sum of all topics.
+//! Metric names follow the usual rules of the Prometheus JMX exporter for Kafka's MBeans, so that
+//! Kafka dashboards work. [`super::exporter_names`] adds the names on which rules differ. Metrics
+//! that Kafka lacks begin with `ringlog_`. As in Kafka, each `brokertopicmetrics` family has one
+//! sample per topic, plus an unlabelled sum of all topics.
 
 use std::collections::BTreeMap;
 
@@ -56,6 +56,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
         .collect();
     topics(&mut text, &shards);
     requests(&mut text, &shards);
+    fetches(&mut text, &shards);
     connections(&mut text, &shards);
     super::tls::families(&mut text, &info.status.tls);
     super::bucket::families(&mut text, info.status.bucket.as_ref());
@@ -88,6 +89,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
         log_dirs::write(&mut text, &snapshot.log_dirs);
     }
     process(&mut text, info);
+    super::exporter_names::repeat(&mut text);
     text.finish()
 }
 
@@ -127,12 +129,7 @@ fn quorum(text: &mut Text, it: &ControllerStatus) {
     );
     let help = "Registered brokers that are fenced.";
     text.gauge("kafka_controller_kafkacontroller_fencedbrokercount", help, it.fenced_brokers);
-    let help = "Partitions that have no leader.";
-    text.gauge(
-        "kafka_controller_kafkacontroller_offlinepartitionscount",
-        help,
-        it.offline_partitions,
-    );
+    super::quorum::report(text, &it.figures, it.leader);
     let help = "Topics of the cluster.";
     text.gauge("kafka_controller_kafkacontroller_globaltopiccount", help, it.topics);
     let help = "Partitions of the cluster.";
@@ -173,6 +170,17 @@ fn membership(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
         help,
         u64::from(status.controller_outage.is_some()),
     );
+    let help = "2 while the broker starts, 3 while it runs, 6 while it hands its partitions over, \
+                and 7 while it stops.";
+    let state = match snapshots.first() {
+        Some(shard) if shard.stopping => 7,
+        Some(shard) if shard.is_leaving => 6,
+        Some(_) => 3,
+        None => 2,
+    };
+    if !status.controller.as_ref().is_some_and(|it| it.is_alone) {
+        text.gauge("kafka_server_kafkaserver_brokerstate", help, state);
+    }
     let help = "1 while this broker is fenced.";
     text.gauge(
         "ringlog_cluster_broker_fenced",
@@ -353,6 +361,17 @@ fn requests(text: &mut Text, shards: &[Shard<'_>]) {
             text.sample(&[("request", api.name), ("version", &version.to_string())], count);
         }
     }
+    let help = "Requests read, by API. Each Fetch also counts as FetchConsumer or FetchFollower.";
+    text.family("kafka_network_requestmetrics_requestspersec", Kind::Untyped, help);
+    for (api, counters) in &apis {
+        let count: u64 = counters.requests.iter().sum();
+        text.sample(&[("request", api.name)], count);
+        if api.key == api::fetch::API.key {
+            let of_followers = total(shards, |figures| figures.fetches.of_followers);
+            text.sample(&[("request", "FetchConsumer")], count.saturating_sub(of_followers));
+            text.sample(&[("request", "FetchFollower")], of_followers);
+        }
+    }
     let mut errors: BTreeMap<(i16, ErrorCode), u64> = BTreeMap::new();
     for (key, count) in shards.iter().flat_map(|shard| &shard.figures.errors) {
         *errors.entry(*key).or_default() += count;
@@ -381,19 +400,27 @@ fn requests(text: &mut Text, shards: &[Shard<'_>]) {
     );
 }
 
+fn fetches(text: &mut Text, shards: &[Shard<'_>]) {
+    let sessions = total(shards, |figures| figures.fetches.sessions);
+    let name = "kafka_server_fetchsessioncache_numincrementalfetchsessions";
+    text.gauge(name, "Fetch sessions.", sessions);
+    let evictions = total(shards, |figures| figures.fetches.evictions);
+    let name = "kafka_server_fetchsessioncache_incrementalfetchsessionevictionspersec";
+    text.untyped(name, "Counts the fetch sessions that were evicted for others.", evictions);
+    let help = "Always 0, because records are never converted to or from older formats.";
+    text.untyped("kafka_server_brokertopicmetrics_producemessageconversionspersec", help, 0);
+    text.untyped("kafka_server_brokertopicmetrics_fetchmessageconversionspersec", help, 0);
+}
+
 fn connections(text: &mut Text, shards: &[Shard<'_>]) {
-    let each: [Row<Figures>; 5] = [
-        (
-            "kafka_server_socketservermetrics_connections",
-            Kind::Gauge,
-            "Connections, by the shard that serves them.",
-            |figures| figures.connections_opened - figures.connections_closed.all,
-        ),
+    let labelled = Vec::from_iter(shards.iter().map(|shard| (&*shard.name, shard.figures)));
+    super::connections::report(text, &labelled);
+    let each: [Row<Figures>; 4] = [
         (
             "kafka_server_socketservermetrics_connection_creation_total",
             Kind::Counter,
             "Connections accepted.",
-            |figures| figures.connections_opened,
+            |figures| figures.connections.by_listener.iter().map(|(_, it)| it.opened).sum(),
         ),
         (
             "kafka_server_socketservermetrics_connection_close_total",
@@ -473,6 +500,7 @@ fn partitions(text: &mut Text, shards: &[Shard<'_>]) {
             text.sample(&labels, figure(partition));
         }
     }
+    super::replication::report_each(text, &all);
     text.gauge(
         "ringlog_partitions_not_listed",
         "Partitions left out of the per-partition metrics, because there are too many.",
@@ -677,6 +705,10 @@ fn process(text: &mut Text, info: &ProcessInfo) {
     gauge("process_open_fds", "Open file descriptors.", process.open_files);
     gauge("process_max_fds", "The limit on open file descriptors.", process.open_files_max);
     gauge("process_threads", "Threads.", process.threads);
+    let help = "Bytes that the process has read from disks since its start.";
+    gauge("kafka_server_kafkaserver_linux_disk_read_bytes", help, process.disk_read_bytes);
+    let help = "Bytes that the process has written to disks since its start.";
+    gauge("kafka_server_kafkaserver_linux_disk_write_bytes", help, process.disk_written_bytes);
     if let Some(seconds) = process.cpu_seconds {
         let help = "Processor time of all threads.";
         text.counter("process_cpu_seconds_total", help, seconds);

@@ -48,4 +48,5 @@ pub(super) fn report(text: &mut Text, shards: &[ShareFigures]) {
     sample("renewed", |it| it.renewed);
     sample("expired", |it| it.expired);
     sample("exhausted", |it| it.exhausted);
+    sample("dead_lettered", |it| it.dead_lettered);
 }

@@ -1,6 +1,6 @@
 //! A copy of a shard's metrics and health.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,6 +60,48 @@ pub struct PartitionFigures {
     pub size_bytes: u64,
     /// The number of segments.
     pub segments: usize,
+    /// The partition's replicas, if this broker leads it.
+    pub replicas: Option<ReplicaCounts>,
+}
+
+/// The replicas of a partition, as its leader sees them.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReplicaCounts {
+    /// All replicas.
+    pub all: usize,
+    /// Those that are in sync, including the leader.
+    pub in_sync: usize,
+    /// How many must be in sync for `acks=all`.
+    pub needed: usize,
+}
+
+/// The connections of one listener, since the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ListenerFigures {
+    /// Connections that were accepted.
+    pub opened: u64,
+    /// Connections that have ended.
+    pub closed: u64,
+}
+
+/// The connections of one shard.
+#[derive(Clone, Debug, Default)]
+pub struct ConnectionFigures {
+    /// Each listener's name, with its counts.
+    pub by_listener: Vec<(String, ListenerFigures)>,
+    /// The number of open connections for each name and version of a client's software.
+    pub by_software: BTreeMap<(String, String), usize>,
+}
+
+/// The fetches of one shard.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FetchFigures {
+    /// The fetch sessions (KIP-227).
+    pub sessions: u64,
+    /// The sessions that were evicted for others, since the start.
+    pub evictions: u64,
+    /// The Fetch requests of followers, since the start.
+    pub of_followers: u64,
 }
 
 /// The connections that a shard does not read.
@@ -86,8 +128,10 @@ pub struct Figures {
     pub errors: HashMap<(i16, ErrorCode), u64>,
     /// The disk counters, by kind of operation.
     pub disk: Vec<DiskCounters>,
-    /// Connections that were accepted.
-    pub connections_opened: u64,
+    /// The connections by listener and by software.
+    pub connections: ConnectionFigures,
+    /// The fetch sessions, and the fetches of followers.
+    pub fetches: FetchFigures,
     /// Connections that have ended.
     pub connections_closed: Closed,
     /// Refused connections, by [`super::Refused`].
@@ -205,6 +249,8 @@ pub struct Snapshot {
     pub stalled_tiers: Vec<(Problem, String)>,
     /// How many share partitions cannot reach their share coordinator.
     pub stalled_shares: usize,
+    /// A share group whose dead letters keep failing, with the reason.
+    pub stuck_letters: Option<(String, String)>,
     /// Whether a coordinator or a share partition has panicked recently.
     pub has_internal_error: bool,
     /// Whether the shard should have journals, and cannot write them.

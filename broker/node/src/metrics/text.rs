@@ -16,6 +16,9 @@ pub enum Kind {
     Gauge,
     /// Durations in buckets.
     Histogram,
+    /// A counter or a gauge whose name comes from the JMX exporter, and breaks Prometheus' rules
+    /// for the names of that type. The exporter has no type for it either.
+    Untyped,
 }
 
 /// A metrics page that is being written.
@@ -38,6 +41,7 @@ impl Text {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",
             Kind::Histogram => "histogram",
+            Kind::Untyped => "untyped",
         };
         self.family = name;
         self.line(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
@@ -59,6 +63,12 @@ impl Text {
     /// A gauge without labels.
     pub fn gauge(&mut self, name: &'static str, help: &'static str, value: impl Display) {
         self.family(name, Kind::Gauge, help);
+        self.sample(&[], value);
+    }
+
+    /// A sample of [`Kind::Untyped`] without labels.
+    pub fn untyped(&mut self, name: &'static str, help: &'static str, value: impl Display) {
+        self.family(name, Kind::Untyped, help);
         self.sample(&[], value);
     }
 
@@ -91,6 +101,16 @@ impl Text {
     /// All that was written.
     pub fn finish(self) -> String {
         self.out
+    }
+
+    /// Writes the gauges or counters of the family `original` once more, under `name`. It does
+    /// nothing if that family was not written.
+    pub fn repeat(&mut self, original: &str, name: &'static str) {
+        let Some(start) = self.out.find(&format!("# TYPE {original} ")) else { return };
+        let family = self.out[start..].split("# HELP ").next().unwrap_or_default();
+        let samples = family.lines().skip(1).map(|line| line.replacen(original, name, 1) + "\n");
+        let (copy, help) = (String::from_iter(samples), format!("The same as `{original}`."));
+        self.line(format_args!("# HELP {name} {help}\n# TYPE {name} untyped\n{copy}"));
     }
 
     fn line(&mut self, text: std::fmt::Arguments<'_>) {

@@ -18,6 +18,7 @@ use ringlog_wire::{Address, ErrorCode, client, frame, header};
 
 use super::resolver::{Dialed, LOOKUP_POLL, Protection, Resolver, Target};
 use crate::api::World;
+use crate::metrics::quorum::LinkTraffic;
 
 /// How long connecting and ApiVersions may take: enough for one lost packet to be sent again.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -140,6 +141,8 @@ pub struct Link {
     /// increments it.
     pub attempt: usize,
     paused_until: Option<Instant>,
+    /// What has passed over the link, since its owner last took these counts.
+    pub traffic: LinkTraffic,
 }
 
 impl Link {
@@ -172,6 +175,7 @@ impl Link {
             failures: 0,
             attempt: 0,
             paused_until: None,
+            traffic: LinkTraffic::default(),
         }
     }
 
@@ -439,10 +443,10 @@ impl Link {
         let Some(conn) = self.conn else { return };
         self.correlation_id = self.correlation_id.wrapping_add(1) & i32::MAX;
         let client_id = Some(&*self.client_id);
-        core.send(
-            conn,
-            &client::encode_request(api, version, self.correlation_id, client_id, body),
-        );
+        let request = client::encode_request(api, version, self.correlation_id, client_id, body);
+        self.traffic.requests += 1;
+        self.traffic.bytes_out += request.len() as u64;
+        core.send(conn, &request);
     }
 
     /// Turns an idle connection into a stream, which fails if the peer is silent for `timeout`. The
@@ -474,6 +478,8 @@ impl Link {
             None
         })?;
         self.state = State::Idle;
+        self.traffic.responses += 1;
+        self.traffic.bytes_in += response.frame.len() as u64;
         if response.api.key == api_versions::API.key {
             let response = self.decode(core, &response)?;
             self.greeted(core, response);

@@ -1,10 +1,12 @@
 //! A shard's requests to other brokers. A [`Follower`] replicates their partitions,
 //! [`transactions`] sends markers and verifications, and [`share_state`] calls their share
-//! coordinators. Requests from other brokers arrive like any client's requests.
+//! coordinators. [`dead_letters`] produces to their dead-letter topics. Requests from other brokers
+//! arrive like any client's requests.
 //!
-//! A shard has at most four connections to each broker, however many partitions they share. Share
+//! A shard has at most five connections to each broker, however many partitions they share. Share
 //! groups add up to 20, depending on how many groups are busy at the same time.
 
+mod dead_letters;
 mod ends;
 pub mod link;
 pub mod resolver;
@@ -23,7 +25,7 @@ use self::link::{Destination, Link};
 use self::share_state::StateSender;
 use self::transactions::Sender;
 use crate::context::Context;
-use crate::event::{EndLookup, RemoteMarker, RemoteStateCall, Verification};
+use crate::event::{DeadLetters, EndLookup, RemoteMarker, RemoteStateCall, Verification};
 use crate::replication::follower::Follower;
 
 /// The connections to one broker. Markers wait for replication, so verifications have their own.
@@ -32,12 +34,14 @@ struct Peer {
     markers: Sender<RemoteMarker>,
     verifications: Sender<Verification>,
     ends: Sender<EndLookup>,
+    letters: Sender<DeadLetters>,
     share_state: StateSender,
 }
 
 impl Peer {
-    fn links(&self) -> [&Link; 4] {
-        [&self.follower.link, &self.markers.link, &self.verifications.link, &self.ends.link]
+    fn links(&self) -> [&Link; 5] {
+        let Peer { follower, markers, verifications, ends, letters, .. } = self;
+        [&follower.link, &markers.link, &verifications.link, &ends.link, &letters.link]
     }
 
     fn all_links(&self) -> impl Iterator<Item = &Link> {
@@ -47,9 +51,14 @@ impl Peer {
     /// Updates the broker's address. A fenced broker has no address, so pending calls fail at once
     /// and their callers look up the new leader.
     fn locate(&mut self, cx: &mut Context<'_>, id: i32) {
-        let Peer { follower, markers, verifications, ends, share_state } = self;
-        let links =
-            [&mut follower.link, &mut markers.link, &mut verifications.link, &mut ends.link];
+        let Peer { follower, markers, verifications, ends, letters, share_state } = self;
+        let links = [
+            &mut follower.link,
+            &mut markers.link,
+            &mut verifications.link,
+            &mut ends.link,
+            &mut letters.link,
+        ];
         for link in links.into_iter().chain(share_state.links_mut()) {
             link.set_destination(cx.core, Destination::broker(cx.world, id));
         }
@@ -71,6 +80,7 @@ impl Peers {
                 markers: Sender::new(link("markers")),
                 verifications: Sender::new(link("verifications")),
                 ends: Sender::new(link("share-lag")),
+                letters: Sender::new(link("dead-letters")),
                 share_state: StateSender::default(),
             };
             peer.locate(cx, id);
@@ -128,6 +138,11 @@ impl Peers {
         self.peer(cx, id).ends.push(cx.core.now(), lookup);
     }
 
+    /// Has `leader` append dead letters.
+    pub fn send_letters(&mut self, cx: &mut Context<'_>, leader: i32, letters: DeadLetters) {
+        self.peer(cx, leader).letters.push(cx.core.now(), letters);
+    }
+
     /// Sends what can be sent, at the end of a turn.
     pub fn poll(&mut self, cx: &mut Context<'_>) {
         let cluster = &cx.shared.cluster;
@@ -136,6 +151,7 @@ impl Peers {
             peer.markers.poll(cx, &cluster.resolver);
             peer.verifications.poll(cx, &cluster.resolver);
             peer.ends.poll(cx, &cluster.resolver);
+            peer.letters.poll(cx, &cluster.resolver);
             peer.share_state.poll(cx, *id);
         }
     }
@@ -160,8 +176,9 @@ impl Peers {
             match peer.links().map(|link| link.owns(conn)) {
                 [true, ..] => peer.follower.received(cx, conn, bytes),
                 [_, true, ..] => peer.markers.received(cx, bytes),
-                [.., true, _] => peer.verifications.received(cx, bytes),
-                [.., true] => peer.ends.received(cx, bytes),
+                [_, _, true, ..] => peer.verifications.received(cx, bytes),
+                [.., true, _] => peer.ends.received(cx, bytes),
+                [.., true] => peer.letters.received(cx, bytes),
                 _ => peer.share_state.received(cx, conn, bytes),
             }
         }
@@ -180,8 +197,9 @@ impl Peers {
             match peer.links().map(|link| link.owns(conn)) {
                 [true, ..] => peer.follower.closed(cx, why),
                 [_, true, ..] => peer.markers.closed(cx, why),
-                [.., true, _] => peer.verifications.closed(cx, why),
-                [.., true] => peer.ends.closed(cx, why),
+                [_, _, true, ..] => peer.verifications.closed(cx, why),
+                [.., true, _] => peer.ends.closed(cx, why),
+                [.., true] => peer.letters.closed(cx, why),
                 _ => peer.share_state.closed(cx, conn, why),
             }
         }

@@ -98,6 +98,18 @@ pub enum DiskRead {
     Done { offsets: Range<i64>, fetched: Box<Fetched>, is_used: bool },
 }
 
+/// How far a share partition is with its dead letters.
+pub enum Mail {
+    /// No letter is due.
+    Idle,
+    /// It is in the shard's queue, or its batch is under way.
+    Busy,
+    /// It waits for the disk, for records to copy.
+    Reading,
+    /// It tries again at the next tick. The text says what has failed.
+    Paused(String),
+}
+
 /// One share partition.
 pub struct Hosted {
     /// The key under which the shard keeps it.
@@ -123,6 +135,9 @@ pub struct Hosted {
     pub is_stalled: bool,
     /// When the last fetch has visited, on the steady clock, in milliseconds.
     pub visited_ms: i64,
+    pub mail: Mail,
+    /// Why its dead letters have last failed, and at how many ticks in a row.
+    pub mail_trouble: Option<(String, u32)>,
 }
 
 impl Hosted {
@@ -197,6 +212,7 @@ impl Hosted {
     /// Whether loading the state again would lose nothing.
     pub fn is_at_rest(&self) -> bool {
         matches!(&self.stage, Stage::Ready(machine) if machine.is_at_rest())
+            && matches!(self.mail, Mail::Idle | Mail::Paused(_))
     }
 
     /// Takes a fetch out of the queue.
@@ -309,12 +325,30 @@ impl Hosted {
         true
     }
 
-    /// The batches from `from` on. Returns `None` if they have to be read from the disk first.
+    /// Reads for a fetch, and notes in its budget whether it waits for a disk or a bucket.
     fn read(
         &mut self,
         cx: &mut Context<'_>,
         fetches: &mut Fetches,
         budget: &mut FetchBudget,
+        range: (i64, usize),
+    ) -> Option<Fetched> {
+        let may_wait = budget.may_read_disk();
+        let fetched = self.read_log(cx, fetches, may_wait, range);
+        budget.awaits_disk |= match &fetched {
+            Some(fetched) => fetched.tiered == Tiered::Awaited && budget.is_slow,
+            None => may_wait,
+        };
+        fetched
+    }
+
+    /// The batches from `from` on. Returns `None` if they have to be read from the disk first. With
+    /// `may_wait`, that read begins, unless another one is under way.
+    pub fn read_log(
+        &mut self,
+        cx: &mut Context<'_>,
+        fetches: &mut Fetches,
+        may_wait: bool,
         (from, bytes_max): (i64, usize),
     ) -> Option<Fetched> {
         if let DiskRead::Done { offsets, fetched, is_used } = &mut self.disk_read
@@ -328,14 +362,24 @@ impl Hosted {
             return Some(fetched);
         }
         let (place, isolation) = ((self.of(), self.slot), self.settings.isolation_level);
-        let waiter = budget.may_read_disk().then_some(self.key);
+        let waiter = (may_wait && !matches!(self.disk_read, DiskRead::Open)).then_some(self.key);
         let fetched = fetches.read_for_share(cx, waiter, place, (from, bytes_max), isolation);
         if fetched.is_none() && waiter.is_some() {
-            (self.disk_read, budget.awaits_disk) = (DiskRead::Open, true);
+            self.disk_read = DiskRead::Open;
         }
-        let is_downloading = fetched.as_ref().is_some_and(|it| it.tiered == Tiered::Awaited);
-        budget.awaits_disk |= is_downloading && budget.is_slow;
         fetched
+    }
+
+    /// Lets dead letters that have failed, or whose read has found nothing, be tried again.
+    pub fn retry_mail(&mut self) {
+        match std::mem::replace(&mut self.mail, Mail::Idle) {
+            Mail::Busy => self.mail = Mail::Busy,
+            Mail::Idle | Mail::Reading => {}
+            Mail::Paused(why) => {
+                let ticks = self.mail_trouble.take().map_or(0, |(_, ticks)| ticks);
+                self.mail_trouble = Some((why, ticks.saturating_add(1)));
+            }
+        }
     }
 
     /// Adds delivered bytes to the metrics.

@@ -18,6 +18,7 @@
 //! share partition serves its waiting fetches in order and wakes only the first. So all members get
 //! work, and a new record costs the same however many of them wait.
 
+mod dead_letters;
 mod hosted;
 mod partitions;
 mod requests;
@@ -28,6 +29,7 @@ use std::time::Instant;
 use ringlog_metadata::group_config::{ShareSettings, share_settings};
 use rustc_hash::FxHashMap;
 
+use self::dead_letters::Post;
 use self::partitions::SharePartitions;
 use self::requests::ShareRequests;
 use crate::api::fetch::Grant;
@@ -45,6 +47,7 @@ const SETTINGS_MAX: usize = 256;
 pub struct Shares {
     pub requests: ShareRequests,
     pub partitions: SharePartitions,
+    pub post: Post,
     /// The settings of groups, since the last change of the metadata.
     settings: FxHashMap<Arc<str>, ShareSettings>,
 }

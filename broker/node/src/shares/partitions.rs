@@ -20,12 +20,13 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 use rustc_hash::FxHashMap;
 
-use super::hosted::{BROKEN, DiskRead, EntryId, Hosted, Stage};
+use super::hosted::{BROKEN, DiskRead, EntryId, Hosted, Mail, Stage};
 use crate::api::fetch::Fetched;
 use crate::api::partitions::{OffsetFound, OffsetLookup};
 use crate::context::Context;
 use crate::data::fetch::Fetches;
 use crate::data::offsets::OffsetLookups;
+use crate::event::Event;
 use crate::metrics::shares::ShareFigures;
 use crate::share_message::{Change, ShareMessage, Visit};
 
@@ -38,6 +39,10 @@ const IDLE_MS: i64 = 60_000;
 /// looks at every share partition.
 const EXPIRY_INTERVAL_MS: i64 = 50;
 
+/// After how many ticks with failures, dead letters are reported as stuck. A new topic or a new
+/// leader needs less time.
+const STUCK_TICKS: u32 = 10;
+
 const NOT_LEADER: Refusal = (ErrorCode::NotLeaderOrFollower, "");
 
 /// The share partitions of one shard.
@@ -48,6 +53,8 @@ pub struct SharePartitions {
     by_log: FxHashMap<Key, BTreeMap<Arc<str>, Key>>,
     /// No lock runs out before this time on the steady clock, in milliseconds.
     expiry_ms: Option<i64>,
+    /// The share partitions that wait for their turn to write dead letters.
+    with_letters: VecDeque<Key>,
     tally: Tally,
     state_errors: u64,
 }
@@ -123,6 +130,8 @@ impl SharePartitions {
             disk_read: DiskRead::None,
             is_stalled: false,
             visited_ms: cx.core.steady_ms(),
+            mail: Mail::Idle,
+            mail_trouble: None,
         };
         hosted.load(cx);
         self.by_log.entry(slot).or_default().insert(Arc::clone(group), key);
@@ -146,7 +155,7 @@ impl SharePartitions {
     }
 
     /// Does what a change of a share partition may have made due.
-    fn settle(&mut self, cx: &mut Context<'_>, key: Key) {
+    pub fn settle(&mut self, cx: &mut Context<'_>, key: Key) {
         let Some(hosted) = self.all.get_mut(key) else { return };
         // An acknowledgement does not wait for the tick.
         if !hosted.is_stalled || !hosted.unconfirmed.is_empty() {
@@ -156,6 +165,52 @@ impl SharePartitions {
         if let Stage::Ready(machine) = &hosted.stage {
             self.expiry_ms = self.expiry_ms.into_iter().chain(machine.expiry_ms()).min();
         }
+        if matches!(hosted.mail, Mail::Idle) {
+            match hosted.call(cx, |machine, settings| machine.letters(settings, 1).is_empty()) {
+                Some(false) => {
+                    hosted.mail = Mail::Busy;
+                    self.with_letters.push_back(key);
+                    cx.emit(Event::DeadLettersDue);
+                }
+                Some(true) => hosted.mail_trouble = None,
+                None => {}
+            }
+        }
+    }
+
+    /// The share partition whose turn it is to write dead letters.
+    pub fn next_with_letters(&mut self) -> Option<&mut Hosted> {
+        let mut keys = std::iter::from_fn(|| self.with_letters.pop_front());
+        let key = keys.find(|key| self.all.get(*key).is_some())?;
+        self.all.get_mut(key)
+    }
+
+    /// The dead letters for these offsets are written, or their write has failed for this reason.
+    pub fn letters_written(
+        &mut self,
+        cx: &mut Context<'_>,
+        key: Key,
+        result: Result<Vec<i64>, String>,
+    ) {
+        self.tally.dead_lettered += result.as_ref().map_or(0, Vec::len) as u64;
+        let Some(hosted) = self.all.get_mut(key) else { return };
+        match result {
+            Ok(offsets) => {
+                hosted.call(cx, |machine, _| machine.letters_done(&offsets));
+                (hosted.mail, hosted.mail_trouble) = (Mail::Idle, None);
+                self.settle(cx, key);
+            }
+            Err(why) => hosted.mail = Mail::Paused(why),
+        }
+    }
+
+    /// The group of a share partition whose dead letters keep failing, with the reason.
+    pub fn stuck_letters(&self) -> Option<(String, String)> {
+        self.all.keys().find_map(|key| {
+            let hosted = self.all.get(key)?;
+            let (why, ticks) = hosted.mail_trouble.as_ref()?;
+            (*ticks >= STUCK_TICKS).then(|| (hosted.name.group.to_string(), why.clone()))
+        })
     }
 
     /// Applies a change that a member has sent from shard `from`.
@@ -348,7 +403,10 @@ impl SharePartitions {
             hosted.read_done(from, fetched);
             // After a read without batches, a fetch would only repeat it. The tick wakes that one.
             if matches!(hosted.disk_read, DiskRead::Done { .. }) {
-                hosted.wake_first(cx);
+                if matches!(hosted.mail, Mail::Reading) {
+                    hosted.mail = Mail::Idle;
+                }
+                self.settle(cx, key);
             }
         }
     }
@@ -402,7 +460,9 @@ impl SharePartitions {
                 hosted.disk_read = DiskRead::None;
             }
             let has_failed = matches!(hosted.stage, Stage::Failed(_));
-            let is_idle = hosted.visited_ms < now_ms - IDLE_MS && hosted.is_at_rest();
+            let is_idle = hosted.visited_ms < now_ms - IDLE_MS
+                && hosted.is_at_rest()
+                && matches!(hosted.mail, Mail::Idle);
             let may_retry =
                 matches!(hosted.stage, Stage::Broken { until_ms } if until_ms <= now_ms);
             if may_retry || (hosted.queue.is_empty() && (has_failed || is_idle)) {
@@ -411,7 +471,14 @@ impl SharePartitions {
                 hosted.load(cx);
             } else {
                 hosted.write(cx);
-                hosted.wake_first(cx);
+                // Stuck letters cause no write, so only a load tells of a reset or a deletion.
+                let ticks = hosted.mail_trouble.as_ref().map_or(0, |(_, ticks)| *ticks);
+                if ticks % STUCK_TICKS == STUCK_TICKS - 1 && hosted.is_at_rest() {
+                    hosted.load(cx);
+                }
+                hosted.retry_mail();
+                log_stuck_letters(cx, hosted);
+                self.settle(cx, key);
             }
         }
     }
@@ -465,5 +532,16 @@ fn log_failure(cx: &mut Context<'_>, hosted: &Hosted, StateError { code, message
         let (partition, why) = (hosted.name.partition, message.as_deref().unwrap_or_default());
         let line = format!("cannot {action} a share partition's state");
         tracing::warn!(group, topic, partition, %code, why, "{line}");
+    }
+}
+
+/// Warns when dead letters have become stuck, and then once a minute.
+fn log_stuck_letters(cx: &mut Context<'_>, hosted: &Hosted) {
+    if let Some((why, ticks)) = &hosted.mail_trouble
+        && ticks % 60 == STUCK_TICKS
+        && cx.lines.allow()
+    {
+        let group: String = hosted.name.group.chars().take(200).collect();
+        tracing::warn!(group, why, "cannot write dead letters, so their records wait");
     }
 }

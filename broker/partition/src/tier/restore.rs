@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_metadata::features::{ACL_RANGES_FROM, METADATA_VERSION, METADATA_VERSION_LEVEL};
+use ringlog_metadata::features;
 use ringlog_metadata::image::{QuorumImage, Voter};
 use ringlog_metadata::internal_topics::{CommittedOffsets, OFFSETS_TOPIC};
 use ringlog_metadata::{
@@ -86,10 +86,8 @@ pub fn fence_backup(head: Head, body: Vec<u8>, generation: u32) -> Backup {
 /// # Errors
 /// Ringlog's controller cannot take over the `old` metadata.
 pub fn seed(old: &Image, remote_logs: &RemoteLogs, new: &NewCluster) -> Result<Image, String> {
-    let level = old.metadata_version().ok_or("it has no metadata.version")?;
-    if level >= ACL_RANGES_FROM && old.acls.all().any(|acl| acl.host.contains('/')) {
-        return Err("it has ACLs for ranges of addresses, which Ringlog's controller lacks".into());
-    }
+    old.metadata_version().ok_or("it has no metadata.version")?;
+    features::unsupported(old).map_or(Ok(()), Err)?;
     let mut fold = Fold::new(old.clone());
     let partitions = old.topics_by_name().flat_map(|topic| {
         (0..partition_count(old, remote_logs, topic)).map(move |index| (topic, index))
@@ -112,7 +110,6 @@ pub fn seed(old: &Image, remote_logs: &RemoteLogs, new: &NewCluster) -> Result<I
         voters: vec![new.founder.clone()],
         leader: None,
     };
-    image.features.insert(METADATA_VERSION.into(), level.min(METADATA_VERSION_LEVEL));
     Ok(image)
 }
 

@@ -20,7 +20,7 @@ import java.util.TreeSet;
 import java.util.function.Function;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
-import org.apache.kafka.common.utils.Exit;
+import org.apache.kafka.common.utils.internals.Exit;
 
 /**
  * Kafka's own command line classes check a broker, all in one JVM.
@@ -226,7 +226,7 @@ public final class KafkaCli {
 
     private void configs() {
         String topic = prefix + "-topic";
-        String name = "kafka.admin.ConfigCommand";
+        String name = "org.apache.kafka.tools.ConfigCommand";
         check("kafka-configs/describe", 0, KafkaCli::text, "", name, "--describe", "--topic", topic);
         check("kafka-configs/alter", 0, KafkaCli::text, "", name, "--alter", "--topic", topic,
                 "--add-config", "compression.type=lz4,cleanup.policy=[compact,delete]",

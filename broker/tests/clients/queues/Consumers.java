@@ -12,6 +12,7 @@ import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
 /** The stories of Java's share consumer and Admin client. "3x2" is offset 3 with a delivery count of 2. */
@@ -20,6 +21,8 @@ final class Consumers {
             Map.entry("implicit", Consumers::implicit),
             Map.entry("explicit", Consumers::explicit),
             Map.entry("delivery-limit", Consumers::deliveryLimit),
+            Map.entry("dead-letters", story -> deadLetters(story, false)),
+            Map.entry("dead-letter-copies", story -> deadLetters(story, true)),
             Map.entry("expiry", Consumers::expiry),
             Map.entry("acquire-modes", Consumers::acquireModes),
             Map.entry("consumer-renewal", Consumers::renewal),
@@ -116,6 +119,41 @@ final class Consumers {
         story.say("reject, accept", worker.commit(REJECT, ACCEPT));
         story.sayLag("none is left", 0);
         story.say("third poll", worker.glance());
+    }
+
+    /** A rejected job and a poisonous one (KIP-1191). Without copies, the broker also creates the topic. */
+    private static void deadLetters(Story story, boolean copies) throws Exception {
+        String letters = "dlq." + story.name;
+        if (copies) {
+            story.createTopic(letters, 1, "errors.deadletterqueue.group.enable=true");
+        }
+        story.createQueue("share.delivery.count.limit=2", "errors.deadletterqueue.topic.name=" + letters,
+                "errors.deadletterqueue.copy.record.enable=" + copies);
+        var producer = story.newProducer();
+        for (String key : List.of("good", "rejected", "poisonous")) {
+            var job = new ProducerRecord<>(story.name, key, "the job " + key);
+            job.headers().add("origin", new byte[] {'x'});
+            producer.send(job);
+        }
+        producer.flush();
+        Worker worker = new Worker(story, story.name, EXPLICIT);
+        story.say("accept, reject, release", worker.take() + " " + worker.commit(ACCEPT, REJECT, RELEASE));
+        story.say("the last delivery is released", worker.take() + " " + worker.commit(RELEASE));
+        Story.await(letters, () -> story.admin.listTopics().names().get().contains(letters));
+        Map<String, Object> settings = Map.of("bootstrap.servers", story.bootstrap, "auto.offset.reset", "earliest");
+        var reader = story.closeLater(new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer()));
+        reader.assign(List.of(new TopicPartition(letters, 0)));
+        List<String> found = new ArrayList<>();
+        Story.await("two letters", () -> {
+            for (var letter : reader.poll(Duration.ofMillis(200))) {
+                List<String> headers = new ArrayList<>();
+                letter.headers().forEach(it -> headers.add(it.key() + "=" + new String(it.value())));
+                found.add(letter.key() + " " + letter.value() + " " + letter.timestampType() + " " + headers);
+            }
+            return found.size() >= 2;
+        });
+        story.say("the letters", found.stream().sorted().toList());
+        story.sayLag("both records are archived", 0);
     }
 
     private static void deliveryLimit(Story story) throws Exception {

@@ -27,7 +27,8 @@ final class Story {
     /** How long a story waits for a state that it then prints, whether it was reached or not. */
     private static final long SETTLE_MS = 15_000;
     private static final Set<String> OMITTED =
-            Set.of("throttleTimeMs", "errorMessage", "acknowledgeErrorMessage", "statusDetail", "host", "port", "endpointInformationEpoch");
+            Set.of("throttleTimeMs", "errorMessage", "acknowledgeErrorMessage", "statusDetail", "host", "port", "endpointInformationEpoch",
+                    "taskOffsetIntervalMs");
     /** These epochs count steps whose number depends on timing. */
     private static final Set<String> EPOCHS =
             Set.of("memberEpoch", "groupEpoch", "assignmentEpoch", "stateEpoch");

@@ -9,6 +9,7 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.message.*;
 import org.apache.kafka.common.message.StreamsGroupHeartbeatRequestData.*;
 import org.apache.kafka.common.protocol.ApiMessage;
+import org.apache.kafka.common.protocol.Errors;
 
 /** The stories of streams groups, as raw requests. */
 final class StreamsGroups {
@@ -96,6 +97,10 @@ final class StreamsGroups {
         return List.of(new TopicInfo().setName(name).setPartitions(partitions));
     }
 
+    private static Errors errorOf(Story story, StreamsGroupHeartbeatRequestData request) throws Exception {
+        return Errors.forCode(story.<StreamsGroupHeartbeatResponseData>call(request).errorCode());
+    }
+
     private static void requests(Story story) throws Exception {
         story.createTopic(story.name, 2);
         Member one = new Member(story, story.name, "one");
@@ -104,12 +109,12 @@ final class StreamsGroups {
         story.ask("an empty group id", one.joining(plain).setGroupId(""));
         story.ask("an empty member id", one.joining(plain).setMemberId(""));
         story.ask("an empty rack", one.joining(plain).setRackId(""));
-        story.ask("an instance id", one.joining(plain).setInstanceId("static"));
+        story.attempt("an instance id", () -> errorOf(story, one.joining(plain).setGroupId(story.name + "-a").setInstanceId("static")));
         story.ask("no rebalance timeout", one.joining(plain).setRebalanceTimeoutMs(-1));
         story.ask("no topology", one.joining(plain).setTopology(null));
         story.ask("join with tasks", one.joining(plain).setActiveTasks(task));
         story.ask("join without a list of tasks", one.joining(plain).setStandbyTasks(null));
-        story.ask("task offsets", one.joining(plain).setTaskOffsets(List.of()));
+        story.attempt("task offsets", () -> errorOf(story, one.joining(plain).setGroupId(story.name + "-b").setTaskOffsets(List.of())));
         story.ask("epoch -2", one.request(-2));
         story.ask("epoch -3", one.request(-3));
         story.ask("an unknown group", one.request(1));
@@ -120,7 +125,7 @@ final class StreamsGroups {
         story.ask("nothing new", one.request(one.epoch));
         story.ask("a topology after the join", one.joining(plain).setMemberEpoch(one.epoch));
         story.ask("only active tasks", one.request(one.epoch).setActiveTasks(task));
-        story.ask("warm-up tasks", one.owning(one.epoch).setWarmupTasks(task));
+        story.attempt("warm-up tasks", () -> errorOf(story, one.owning(one.epoch).setWarmupTasks(task)));
         story.ask("a task of an unknown subtopology", one.owning(one.epoch).setActiveTasks(List.of(new TaskIds().setSubtopologyId("9").setPartitions(List.of(0)))));
         story.ask("a task of an unknown partition", one.owning(one.epoch).setActiveTasks(List.of(new TaskIds().setSubtopologyId("0").setPartitions(List.of(9)))));
         story.ask("an epoch from the future", one.owning(one.epoch + 5));

@@ -42,8 +42,14 @@ final class Wire implements AutoCloseable {
         }
     }
 
+    /** The newest version that both brokers serve. Ringlog lacks those that are new in Kafka 4.4. */
     private static short version(ApiMessage message) {
-        return ApiKeys.forId(message.apiKey()).latestVersion(false);
+        ApiKeys api = ApiKeys.forId(message.apiKey());
+        return switch (api) {
+            case STREAMS_GROUP_HEARTBEAT, STREAMS_GROUP_DESCRIBE -> 0;
+            case DELETE_GROUPS -> 2;
+            default -> api.latestVersion(false);
+        };
     }
 
     @Override

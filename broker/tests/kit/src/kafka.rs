@@ -14,8 +14,8 @@ use crate::place::Place;
 use crate::process::{self, Plan, Server};
 use crate::{Failure, TemporaryFolder};
 
-/// The newest version for which all needed artifacts are in Maven Central.
-pub const VERSION: &str = "4.3.1";
+/// The version that Ringlog is compared with.
+pub const VERSION: &str = "4.4.0";
 const SCALA_VERSION: &str = "2.13";
 const SLF4J_VERSION: &str = "1.7.36";
 /// Any valid id will do; a fixed one keeps runs alike.
@@ -54,19 +54,24 @@ impl Kafka {
         Self { libraries: PathBuf::new(), is_measured: true }
     }
 
-    /// Finds the jars in `perf/cache`, and downloads them with Maven if they are missing.
+    /// Finds the jars of [`VERSION`] in `perf/cache`, and downloads them if they are missing.
     pub fn fetch(place: &Place) -> Result<Self, Failure> {
-        let libraries = place.cache().join(format!("kafka-{VERSION}"));
+        Self::fetch_version(place, VERSION)
+    }
+
+    /// Like [`Kafka::fetch`], for any version in Maven Central.
+    pub fn fetch_version(place: &Place, version: &str) -> Result<Self, Failure> {
+        let libraries = place.cache().join(format!("kafka-{version}"));
         // Another run may be fetching them.
         fs::create_dir_all(place.cache())?;
         let lock = fs::File::create(place.cache().join("kafka.lock"))?;
         lock.lock()?;
         if !libraries.is_dir() {
-            eprintln!("fetching Apache Kafka {VERSION} with Maven ...");
-            let unfinished = place.cache().join(format!("kafka-{VERSION}.unfinished"));
+            eprintln!("fetching Apache Kafka {version} with Maven ...");
+            let unfinished = place.cache().join(format!("kafka-{version}.unfinished"));
             fs::create_dir_all(&unfinished)?;
             let folder = TemporaryFolder::empty();
-            folder.write("pom.xml", pom_text());
+            folder.write("pom.xml", pom_text(version));
             let mut command = Command::new("mvn");
             command.env("MAVEN_OPTS", maven_options()).current_dir(folder.path()).args([
                 "--batch-mode",
@@ -235,7 +240,7 @@ fn maven_options() -> String {
     format!("-XX:TieredStopAtLevel=1 -XX:+UseSerialGC {own}")
 }
 
-fn pom_text() -> String {
+fn pom_text(version: &str) -> String {
     let dependency = |group: &str, artifact: &str, version: &str| {
         format!(
             "<dependency><groupId>{group}</groupId><artifactId>{artifact}</artifactId>\
@@ -244,8 +249,8 @@ fn pom_text() -> String {
     };
     let group = "org.apache.kafka";
     let dependencies = [
-        dependency(group, &format!("kafka_{SCALA_VERSION}"), VERSION),
-        dependency(group, "kafka-tools", VERSION),
+        dependency(group, &format!("kafka_{SCALA_VERSION}"), version),
+        dependency(group, "kafka-tools", version),
         dependency("org.slf4j", "slf4j-simple", SLF4J_VERSION),
     ];
     format!(

@@ -17,6 +17,14 @@ pub struct Page {
     pub samples: BTreeMap<Series, f64>,
 }
 
+/// The naming rules of `promtool check metrics`.
+fn check_name(name: &str, kind: &str) {
+    assert!(["counter", "gauge", "histogram"].contains(&kind), "{name} is {kind}");
+    assert_eq!(name.ends_with("_total"), kind == "counter", "{name} is {kind}");
+    let reserved = ["_bucket", "_sum", "_count"].iter().any(|end| name.ends_with(end));
+    assert!(!reserved, "{name} ends like a histogram's series");
+}
+
 impl Page {
     /// Reads `/metrics` of the HTTP server at this address.
     pub fn scrape(address: SocketAddr) -> Result<Page, Failure> {
@@ -39,11 +47,10 @@ impl Page {
             } else if let Some(rest) = line.strip_prefix("# TYPE ") {
                 let (name, kind) = rest.split_once(' ').expect("a name and a type");
                 assert!(helped.contains(name), "{name}: HELP comes before TYPE");
-                assert!(["counter", "gauge", "histogram"].contains(&kind), "{line}");
-                // The naming rules of `promtool check metrics`.
-                assert_eq!(name.ends_with("_total"), kind == "counter", "{line}");
-                let reserved = ["_bucket", "_sum", "_count"].iter().any(|end| name.ends_with(end));
-                assert!(!reserved, "{name} ends like a histogram's series");
+                // Only a name that Kafka's dashboards dictate may do without a type and its rules.
+                if !(kind == "untyped" && name.starts_with("kafka_")) {
+                    check_name(name, kind);
+                }
                 let before = page.kinds.insert(name.to_string(), kind.to_string());
                 assert_eq!(before, None, "{name} has one TYPE");
                 family = name.to_string();
@@ -105,7 +112,8 @@ impl Page {
     /// Fails if a counter or histogram series of this page is smaller or missing in `later`.
     pub fn check_monotonic(&self, later: &Page) {
         for (series, value) in &self.samples {
-            let is_gauge = self.kinds.get(&series.0).is_some_and(|kind| kind == "gauge");
+            let is_gauge =
+                self.kinds.get(&series.0).is_some_and(|kind| kind == "gauge" || kind == "untyped");
             if !is_gauge {
                 let now = later.samples.get(series).copied();
                 assert!(now.is_some_and(|now| now >= *value), "{series:?}: {value} → {now:?}");

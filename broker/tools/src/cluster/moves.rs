@@ -31,6 +31,7 @@ use ringlog_wire::api::list_partition_reassignments::{
 use ringlog_wire::api::quorum::StatusResponse;
 use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
 use ringlog_wire::api::unregister_broker::{self, UnregisterBrokerRequest};
+use ringlog_wire::api::unregister_controller::{self, UnregisterControllerRequest};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::usage;
@@ -220,6 +221,10 @@ fn remove(bootstrap: &Bootstrap, id: i32) -> Result<()> {
         let status: StatusResponse =
             Client::connect(bootstrap)?.call(&remove_raft_voter::API, &request)?;
         check(status.error_code, &status.error_message)?;
+        // Clusters before metadata version 4.4-IV2 keep the registration. The vote is gone anyway.
+        let request = UnregisterControllerRequest { controller_id: id };
+        let _: Result<StatusResponse> =
+            Client::connect(bootstrap)?.call(&unregister_controller::API, &request);
     }
     let status: StatusResponse = Client::connect(bootstrap)?
         .call(&unregister_broker::API, &UnregisterBrokerRequest { broker_id: id })?;

@@ -81,9 +81,10 @@ fn all_reasons_for_a_refusal_are_told_at_once() {
     let mut peer =
         RegisterBrokerRecord { is_migrating_zk_broker: true, ..broker(PEER, &[DIRECTORY]) };
     peer.end_points[0].security_protocol = 1;
-    let image = image_of(&[feature("share.version", 2), peer.into()]);
+    let image = image_of(&[feature("share.version", 3), peer.into()]);
     for words in [
-        "share.version=2",
+        "share.version=3",
+        "downgrade --feature share.version=2",
         "ZooKeeper",
         "the protocol PLAINTEXT",
         "a copy of a directory of broker 1",

@@ -52,6 +52,7 @@ use ringlog_wire::api::renew_delegation_token::{
     self, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
 };
 use ringlog_wire::api::unregister_broker::{self, UnregisterBrokerRequest};
+use ringlog_wire::api::unregister_controller::{self, UnregisterControllerRequest};
 use ringlog_wire::api::update_features::{self, UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ringlog_wire::codec::DecodeError;
 use ringlog_wire::message::Message;
@@ -144,6 +145,9 @@ impl Forwardable {
                 of_token(Message::read(version, body)?)
             }
             unregister_broker::API => with_status(UnregisterBrokerRequest::read(version, body)?),
+            unregister_controller::API => {
+                with_status(UnregisterControllerRequest::read(version, body)?)
+            }
             add_raft_voter::API => with_status(AddRaftVoterRequest::read(version, body)?),
             remove_raft_voter::API => with_status(RemoveRaftVoterRequest::read(version, body)?),
             _ => unreachable!("{} is not forwarded", api.name),

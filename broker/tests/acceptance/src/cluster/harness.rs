@@ -120,6 +120,8 @@ pub struct Options {
     pub settings: Vec<&'static str>,
     /// Further settings of Apache nodes.
     pub apache_settings: Vec<&'static str>,
+    /// The jars of the Apache nodes, if they differ from the tools' [`kafka::VERSION`].
+    pub apache: Option<Kafka>,
     /// The release to format the cluster for, such as `3.3-IV3`. `None` means the newest.
     pub release: Option<&'static str>,
     /// The number of log directories that each broker has beside its data directory.
@@ -391,14 +393,21 @@ impl<'a> Cluster<'a> {
                     comma_separated(self.controller_ids.iter().map(voter))
                 );
             }
-            self.tools.call(tools::STORAGE, &format!("format {flags}"))?;
+            let line = format!("format {flags}");
+            match self.options.apache.as_ref().map(|it| it.tool(tools::STORAGE)) {
+                Some(mut it) => {
+                    process::output_of(it.current_dir(self.folder()).args(words(&line)))
+                }
+                None => self.tools.call(tools::STORAGE, &line),
+            }?;
         }
         let mut command = match is_broker && self.options.is_benchmark {
             true => kafka::broker_words(3)?,
             false => SMALL_JVM.split(' ').map(String::from).collect(),
         };
         command.extend(JVM_LOGGING.map(|it| format!("-Dorg.slf4j.simpleLogger.{it}")));
-        command.extend(["-cp".into(), self.kafka.class_path(), "kafka.Kafka".into()]);
+        let jars = self.options.apache.as_ref().unwrap_or(&self.kafka).class_path();
+        command.extend(["-cp".into(), jars, "kafka.Kafka".into()]);
         command.push(file.display().to_string());
         Ok(command)
     }

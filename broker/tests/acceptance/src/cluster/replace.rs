@@ -3,6 +3,7 @@
 //! Apache voters on the way.
 
 use ringlog_testkit::Failure;
+use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::place::Place;
 
 use super::harness::{Cluster, Kind, Options, Quorum, Topology, require};
@@ -20,6 +21,9 @@ pub struct Arguments {
     /// Let the configuration name the voters (kraft.version 0)
     #[arg(long)]
     static_voters: bool,
+    /// Run this older version of Apache Kafka, such as 3.9.2. It founds the cluster
+    #[arg(long, value_name = "VERSION", conflicts_with = "first")]
+    kafka: Option<String>,
 }
 
 /// Runs the experiment.
@@ -29,8 +33,13 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     let second = if first == Kind::Kafka { Kind::Ringlog } else { Kind::Kafka };
     let quorum = if arguments.static_voters { Quorum::CombinedStatic } else { Quorum::Combined };
     let topology = Topology { quorum, ..Topology::of(&[first; 3]) };
-    let mut cluster = Cluster::start(place, &topology, Options::default())?;
-    let mut workload = Workload::start(&mut cluster, PROTOCOLS)?;
+    let version = arguments.kafka.as_deref();
+    let apache = version.map(|version| Kafka::fetch_version(place, version)).transpose()?;
+    let mut cluster = Cluster::start(place, &topology, Options { apache, ..Options::default() })?;
+    // By default, Kafka 3 has only the classic protocol of groups.
+    let is_classic = version.is_some_and(|version| version.starts_with("3."));
+    let protocols = if is_classic { &["classic"] } else { PROTOCOLS };
+    let mut workload = Workload::start(&mut cluster, protocols)?;
     for (round, kind) in [second, first].into_iter().enumerate() {
         for id in cluster.ids() {
             cluster.stop_broker(id)?;

@@ -12,7 +12,7 @@ use crate::clients::install;
 
 pub const ACLS: &str = "org.apache.kafka.tools.AclCommand";
 pub const CLUSTER: &str = "org.apache.kafka.tools.ClusterTool";
-pub const CONFIGS: &str = "kafka.admin.ConfigCommand";
+pub const CONFIGS: &str = "org.apache.kafka.tools.ConfigCommand";
 pub const DELETE_RECORDS: &str = "org.apache.kafka.tools.DeleteRecordsCommand";
 pub const DUMP_LOG: &str = "org.apache.kafka.tools.DumpLogSegments";
 pub const ELECTION: &str = "org.apache.kafka.tools.LeaderElectionCommand";

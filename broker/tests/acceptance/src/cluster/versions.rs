@@ -12,7 +12,7 @@ use crate::promises::Promises;
 
 /// Metadata version 7, with transaction version 0.
 const OLDEST_RELEASE: &str = "3.3-IV3";
-const UPGRADES: [&str; 10] = [
+const UPGRADES: [&str; 12] = [
     "metadata.version=19",
     "metadata.version=21",
     "metadata.version=25",
@@ -23,6 +23,8 @@ const UPGRADES: [&str; 10] = [
     "metadata.version=30",
     "share.version=1",
     "streams.version=1",
+    "metadata.version=33",
+    "share.version=2",
 ];
 
 /// Runs the experiment.

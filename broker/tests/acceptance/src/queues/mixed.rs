@@ -32,10 +32,10 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
         cluster.start_broker(id, Kind::Ringlog)?;
     }
     let features = cluster.tool(tools::FEATURES, "describe")?;
-    for feature in ["share.version", "streams.version"] {
+    for (feature, level) in [("share.version", 2), ("streams.version", 1)] {
         let line = features.lines().find(|line| line.contains(feature)).unwrap_or_default();
         let mut words = line.split_whitespace().skip_while(|it| *it != "FinalizedVersionLevel:");
-        promises.exactly(feature, words.nth(1).unwrap_or_default().parse()?, 1);
+        promises.exactly(feature, words.nth(1).unwrap_or_default().parse()?, level);
     }
     let mut workers = Workers::start(&cluster, WORK_MS)?;
     let mut words = WordCount::start(&mut cluster, "streams")?;

@@ -24,12 +24,13 @@ use crate::promises::Promises;
 
 /// Settings of both brokers. They shorten waits, lower the limits so that a script can reach them,
 /// and keep members that send no heartbeats in their groups until the tools have seen them.
-const SETTINGS: [&str; 20] = [
+const SETTINGS: [&str; 21] = [
     "offsets.topic.num.partitions=3",
     "transaction.state.log.num.partitions=3",
     "share.coordinator.state.topic.num.partitions=3",
     "group.initial.rebalance.delay.ms=0",
     "log.cleaner.backoff.ms=500",
+    "errors.deadletterqueue.auto.create.topics.enable=true",
     "group.share.min.heartbeat.interval.ms=500",
     "group.share.heartbeat.interval.ms=500",
     "group.share.max.session.timeout.ms=600000",
@@ -47,14 +48,37 @@ const SETTINGS: [&str; 20] = [
     "group.streams.max.size=3",
 ];
 /// The questions to which Ringlog gives another answer on purpose, with that answer.
-const DIFFERENCES: [(&str, &str); 3] = [
+const DIFFERENCES: [(&str, &str); 9] = [
     // Apache Kafka also delivers the deleted records of the batch that holds the log's start.
     ("deleted-records: after DeleteRecords before offset 6", "[6x1, 7x1, 8x1, 9x1, 10x1, 11x1]"),
-    // Apache Kafka fails the whole request with UNKNOWN_SERVER_ERROR.
-    ("session-partitions: an unknown topic", UNKNOWN_TOPIC),
-    ("session-partitions: a deleted topic in the session", UNKNOWN_TOPIC),
+    // Apache Kafka answers UNKNOWN_TOPIC_OR_PARTITION.
+    (
+        "session-partitions: a deleted topic in the session",
+        "lock 30000 [partition 0 UNKNOWN_TOPIC_ID ack NONE]",
+    ),
+    // Apache Kafka has counted this delivery in some runs, and not in others.
+    (
+        "disconnect: another member, after the connection has closed",
+        "lock 60000 [partition 0 NONE ack NONE batches [0-2] acquired [0-2x2]]",
+    ),
+    // The others are additions of Kafka 4.4 to streams groups.
+    ("streams-requests: an instance id", "INVALID_REQUEST"),
+    ("streams-requests: task offsets", "INVALID_REQUEST"),
+    ("streams-requests: warm-up tasks", "INVALID_REQUEST"),
+    (
+        "streams-members: the first member is told to give up tasks",
+        "2 active, 0 standby, epoch raised: false",
+    ),
+    (
+        "kafka-streams-groups: 6. --describe --group GROUP --state",
+        "GROUP COORDINATOR (ID) ASSIGNOR STATE #MEMBERS | streams-tool ADDRESS (1) Stable 1",
+    ),
+    (
+        "kafka-streams-groups: 7. --describe --group GROUP-idle --state",
+        "Error: Streams group 'streams-tool-idle' has no active members. | GROUP COORDINATOR (ID) \
+         ASSIGNOR STATE #MEMBERS | streams-tool-idle ADDRESS (1) Empty 0",
+    ),
 ];
-const UNKNOWN_TOPIC: &str = "lock 30000 [partition 0 UNKNOWN_TOPIC_ID ack NONE]";
 /// The calls of both tools. `GROUP` has a member, `GROUP-idle` has none, and both read `TOPIC`.
 const TOOL_CALLS: [&str; 14] = [
     "--list",

@@ -1,0 +1,106 @@
+//! Finds the volume of a Kafka container whose image was replaced with Ringlog's. Kafka's images
+//! have their own default directories, so their compose files often name none.
+//!
+//! Invariant: the broker never starts empty beside such a volume. It uses the volume, or refuses.
+#![allow(clippy::disallowed_methods, reason = "this runs before there is a shard")]
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+/// Where the images of Apache, Confluent and Bitnami keep their data. The first path of each pair
+/// does not exist in Ringlog's image, unless a volume is mounted there or below.
+const VOLUMES: [(&str, &str); 4] = [
+    ("var/lib/kafka", "var/lib/kafka/data"),
+    ("bitnami", "bitnami/kafka/data"),
+    ("tmp/kafka-logs", "tmp/kafka-logs"),
+    ("tmp/kraft-combined-logs", "tmp/kraft-combined-logs"),
+];
+
+/// Where those images look for a mounted configuration, which may name any directory.
+const CONFIGURATIONS: [&str; 5] = [
+    "mnt/shared/config/server.properties",
+    "etc/kafka/server.properties",
+    "etc/kafka/kafka.properties",
+    "bitnami/kafka/config/server.properties",
+    "opt/bitnami/kafka/config/server.properties",
+];
+
+/// Whether a directory has files. One that cannot be read counts as having some.
+fn has_data(dir: &Path) -> bool {
+    match std::fs::read_dir(dir) {
+        Ok(mut entries) => entries.any(|it| it.is_ok_and(|it| it.file_name() != "lost+found")),
+        Err(error) => error.kind() != ErrorKind::NotFound,
+    }
+}
+
+/// The data directory to use in place of `own`, which is the image's default. `root` is `/`.
+///
+/// # Errors
+/// There is more than one answer. The text says what to do.
+pub(crate) fn find(root: &Path, own: &Path) -> Result<PathBuf, String> {
+    if let Some(file) = CONFIGURATIONS.iter().map(|it| root.join(it)).find(|it| it.exists()) {
+        let file = file.display();
+        return Err(format!(
+            "Kafka's image would read {file}, which may say where the data is. Set \
+             RINGLOG_CONFIG={file}, or name the directory with KAFKA_LOG_DIRS"
+        ));
+    }
+    let mounted = VOLUMES.iter().filter(|(mount, _)| root.join(mount).exists());
+    let mounted: Vec<_> = mounted.map(|(_, dir)| root.join(dir)).collect();
+    let all = mounted.iter().map(PathBuf::as_path).chain([own]);
+    let mut candidates: Vec<_> = all.filter(|dir| has_data(dir)).collect();
+    if candidates.is_empty() {
+        candidates.extend(mounted.iter().map(PathBuf::as_path));
+    }
+    match candidates[..] {
+        [] => Ok(own.into()),
+        [only] => Ok(only.into()),
+        [one, other, ..] => Err(format!(
+            "the data may be in {} or in {}. Name the right directory with KAFKA_LOG_DIRS",
+            one.display(),
+            other.display()
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The answer in a container that has these files. A path that ends with `/` is a directory.
+    fn answer(paths: &[&str]) -> Result<String, String> {
+        let root = std::env::temp_dir().join(format!("ringlog-volumes-{}", std::process::id()));
+        for path in paths {
+            let (dir, file) = path.rsplit_once('/').unwrap();
+            std::fs::create_dir_all(root.join(dir)).unwrap();
+            if !file.is_empty() {
+                std::fs::write(root.join(path), "").unwrap();
+            }
+        }
+        let found = find(&root, &root.join("own"));
+        std::fs::remove_dir_all(&root).unwrap();
+        found.map(|dir| dir.strip_prefix(&root).unwrap().display().to_string())
+    }
+
+    #[test]
+    fn a_volume_of_kafka_is_used_and_a_doubt_is_refused() {
+        let (confluent, bitnami) = ("var/lib/kafka/data", "bitnami/kafka/data");
+        for (paths, expected) in [
+            (&["own/"][..], "own"),
+            (&["var/lib/kafka/data/meta.properties", "own/"], confluent),
+            (&["var/lib/kafka/data/lost+found/"], confluent),
+            (&["bitnami/"], bitnami),
+            (&["var/lib/kafka/data/", "tmp/kafka-logs/meta.properties"], "tmp/kafka-logs"),
+            (&["var/lib/kafka/data/", "own/meta.properties"], "own"),
+        ] {
+            assert_eq!(answer(paths).as_deref(), Ok(expected), "{paths:?}");
+        }
+        for (paths, advice) in [
+            (&["bitnami/kafka/data/meta.properties", "own/meta.properties"][..], "KAFKA_LOG_DIRS"),
+            (&["bitnami/", "var/lib/kafka/"], "KAFKA_LOG_DIRS"),
+            (&["mnt/shared/config/server.properties"], "RINGLOG_CONFIG="),
+        ] {
+            assert!(answer(paths).unwrap_err().contains(advice), "{paths:?}");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! The operations of the page "Access": users, ACLs and quotas. They do what the commands
+//! `ringlog user`, `ringlog acl` and `ringlog quota` do.
+
+use std::collections::BTreeMap;
+
+use ringlog_client::Admin;
+use ringlog_metadata::quota::Entity;
+use ringlog_tools::acl::Acl;
+use ringlog_tools::{quota, user};
+use ringlog_wire::api::alter_client_quotas::OpData;
+use ringlog_wire::sasl::Secret;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{Answer, Call, Named, json};
+use crate::app::problem::{Problem, parse};
+
+pub(super) fn users(admin: &mut Admin, _: &Call<'_>) -> Answer {
+    let users = admin.with_any(user::list)?.into_iter();
+    json(Value::from_iter(users.map(|(name, all)| json!({"name": name, "mechanisms": all}))))
+}
+
+pub(super) fn save_user(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    #[derive(Deserialize)]
+    struct Form {
+        name: String,
+        password: String,
+        is_new: bool,
+    }
+    let Form { name, password, is_new } = parse(call.body)?;
+    if password.is_empty() {
+        return Err(Problem::invalid("The password must not be empty."));
+    }
+    let password = Secret::from(password);
+    admin.with_any(|client| match is_new {
+        true => user::add(client, &name, || Ok(password.clone())),
+        false => user::set_password(client, &name, &password),
+    })?;
+    call.done(if is_new { "add a user" } else { "change a password" }, &name, ())
+}
+
+pub(super) fn delete_user(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    let Named { name } = parse(call.body)?;
+    admin.with_any(|client| user::delete(client, &name))?;
+    call.done("delete a user", &name, ())
+}
+
+pub(super) fn add_acl(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    let acl: Acl = parse(call.body)?;
+    admin.with_any(|client| acl.add(client))?;
+    call.done("add an ACL", &format!("{acl:?}"), ())
+}
+
+pub(super) fn delete_acl(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    let acl: Acl = parse(call.body)?;
+    admin.with_any(|client| acl.delete(client))?;
+    call.done("delete an ACL", &format!("{acl:?}"), ())
+}
+
+/// An entity is an object with a name for each of its types. Null stands for the type's default.
+pub(super) fn quotas(admin: &mut Admin, _: &Call<'_>) -> Answer {
+    let all = admin.with_any(|client| quota::describe(client, &Entity::new([])))?;
+    json(Value::from_iter(all.iter().map(|(entity, name, value)| {
+        json!({"entity": BTreeMap::from_iter(entity.parts()), "name": name, "value": value})
+    })))
+}
+
+/// Sets a quota, or removes it if the value is null.
+pub(super) fn change_quota(admin: &mut Admin, call: &Call<'_>) -> Answer {
+    #[derive(Deserialize)]
+    struct Change {
+        entity: BTreeMap<String, Option<String>>,
+        name: String,
+        value: Option<f64>,
+    }
+    let Change { entity, name, value } = parse(call.body)?;
+    let entity = Entity::new(entity.iter().map(|(kind, name)| (kind.as_str(), name.as_deref())));
+    let change = OpData { key: name, value: value.unwrap_or_default(), remove: value.is_none() };
+    let mut words = String::new();
+    admin.with_any(|client| quota::alter(client, &entity, vec![change.clone()], &mut words))?;
+    call.done("change a quota", words.trim_end(), ())
+}

@@ -1,0 +1,201 @@
+//! Writes the dead letters of a shard's share partitions (KIP-1191). The steps are to read the
+//! records if the group wants copies, to build a batch on a helper thread, and to produce it.
+//!
+//! Invariants: a share partition has at most one batch under way. A record is archived only when
+//! its letter is acknowledged, or when its group no longer has a dead-letter topic. After any
+//! failure the letters wait for the next tick.
+
+use std::collections::BTreeMap;
+
+use ringlog_coordinators::share::letters::{Letter, Letters};
+use ringlog_metadata::dead_letters::{self, Mailbox, Route};
+use ringlog_partition::slab::Key;
+use ringlog_shard::buf::Slice;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::create_topics::CreatableTopic;
+use ringlog_wire::batch::end_offset;
+
+use super::hosted::{Hosted, Mail};
+use super::partitions::SharePartitions;
+use crate::api::forward::{self, Failure};
+use crate::context::Context;
+use crate::data::fetch::Fetches;
+use crate::disk::read::READ_BYTES_MAX;
+use crate::event::{DeadLetters, Event};
+use crate::message::Completion;
+
+/// The most batches that a shard has under way.
+const BATCHES_MAX: usize = 8;
+/// The most letters in one batch.
+const LETTERS_MAX: usize = 1000;
+
+/// A batch under way.
+struct Parcel {
+    mailbox: Mailbox,
+    /// The offsets of the records whose letters it has. They are known once it is built.
+    offsets: Vec<i64>,
+}
+
+/// The dead letters that one shard is writing.
+#[derive(Default)]
+pub struct Post {
+    /// The batches under way, by the key of their share partition.
+    parcels: BTreeMap<Key, Parcel>,
+    /// The topics that the controller was asked for, each with the reason if it has refused.
+    creations: BTreeMap<String, Creation>,
+}
+
+enum Creation {
+    Asked,
+    /// The controller has answered. The text says why the topic is still missing.
+    Ended {
+        why: String,
+        is_told: bool,
+    },
+}
+
+impl Post {
+    /// Begins the batches of the share partitions that have letters, as far as there is room.
+    pub fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        partitions: &mut SharePartitions,
+        fetches: &mut Fetches,
+    ) {
+        while self.parcels.len() < BATCHES_MAX
+            && let Some(hosted) = partitions.next_with_letters()
+        {
+            let key = hosted.key;
+            hosted.mail = self.begin_batch(cx, hosted, fetches).unwrap_or_else(Mail::Paused);
+            if matches!(hosted.mail, Mail::Idle) {
+                hosted.mail_trouble = None;
+                partitions.settle(cx, key);
+            }
+        }
+    }
+
+    /// Returns the new state of the share partition's mail, or what keeps the letters waiting.
+    fn begin_batch(
+        &mut self,
+        cx: &mut Context<'_>,
+        hosted: &mut Hosted,
+        fetches: &mut Fetches,
+    ) -> Result<Mail, String> {
+        let due = hosted.call(cx, |machine, settings| machine.letters(settings, LETTERS_MAX));
+        let Some(mut all) = due.filter(|all| !all.is_empty()) else { return Ok(Mail::Idle) };
+        let (group, partition) = (hosted.name.group.to_string(), hosted.name.partition);
+        let mailbox = match dead_letters::route(cx.world.config_sources(), &group, partition) {
+            Route::To(mailbox) => mailbox,
+            Route::Blocked(why) => return Err(why),
+            Route::Create(topic) => return Err(self.create(cx, topic)),
+            Route::None => {
+                let offsets: Vec<_> = all.iter().map(|letter| letter.offset).collect();
+                hosted.call(cx, |machine, _| machine.letters_done(&offsets));
+                return Ok(Mail::Idle);
+            }
+        };
+        let originals = match mailbox.wants_copies {
+            true => originals(cx, hosted, fetches, &mut all)?,
+            false => Some(Vec::new()),
+        };
+        let Some(originals) = originals else { return Ok(Mail::Reading) };
+        let topic = cx.world.topics.with_id(hosted.name.topic).ok_or("the topic is gone")?;
+        let letters = Letters {
+            group,
+            topic: topic.name.name.to_string(),
+            partition,
+            all,
+            now_ms: cx.core.wall_ms(),
+            batch_bytes_max: mailbox.batch_bytes_max,
+        };
+        let key = hosted.key;
+        self.parcels.insert(key, Parcel { mailbox, offsets: Vec::new() });
+        cx.spawn_unordered(move || {
+            let pieces: Vec<&[u8]> = originals.iter().map(|slice| &slice[..]).collect();
+            let (batch, offsets) = letters.batch(&pieces.concat());
+            Completion::DeadLetters(key, batch, offsets)
+        });
+        Ok(Mail::Busy)
+    }
+
+    /// Asks the controller for a topic, unless that is under way. Returns why the letters wait.
+    fn create(&mut self, cx: &mut Context<'_>, topic: CreatableTopic) -> String {
+        let name = topic.name.clone();
+        match self.creations.get(&name) {
+            Some(Creation::Ended { why, .. }) => return format!("the topic {name} {why}"),
+            Some(Creation::Asked) => {}
+            None => {
+                self.creations.insert(name.clone(), Creation::Asked);
+                cx.emit(Event::CreateDeadLetterTopic(topic));
+            }
+        }
+        format!("the topic {name} is being created")
+    }
+
+    /// The controller has answered the request for this topic.
+    pub fn created(&mut self, topic: String, result: Result<Vec<u8>, Failure>) {
+        let why = match forward::not_created(vec![topic.clone()], result).pop() {
+            Some((_, why)) => format!("cannot be created: {why}"),
+            None => "is being created".into(),
+        };
+        self.creations.insert(topic, Creation::Ended { why, is_told: false });
+    }
+
+    /// Forgets the controller's answers after a whole tick, so that a creation is tried again.
+    pub fn tick(&mut self) {
+        self.creations.retain(|_, creation| match creation {
+            Creation::Asked => true,
+            Creation::Ended { is_told, .. } => !std::mem::replace(is_told, true),
+        });
+    }
+
+    /// A helper has built the batch of the share partition `sender`.
+    pub fn built(&mut self, cx: &mut Context<'_>, sender: Key, batch: Vec<u8>, offsets: Vec<i64>) {
+        let Some(parcel) = self.parcels.get_mut(&sender) else { return };
+        parcel.offsets = offsets;
+        let (topic, to) = (parcel.mailbox.name.clone(), parcel.mailbox.of);
+        cx.emit(Event::WriteDeadLetters(DeadLetters { sender, topic, to, batch }));
+    }
+
+    /// The write of a batch has ended.
+    pub fn written(
+        &mut self,
+        cx: &mut Context<'_>,
+        partitions: &mut SharePartitions,
+        key: Key,
+        error: ErrorCode,
+    ) {
+        let Some(Parcel { mailbox, offsets }) = self.parcels.remove(&key) else { return };
+        let result = match error {
+            ErrorCode::None => Ok(offsets),
+            _ => Err(format!("{}-{} answers {error}", mailbox.name, mailbox.of.index)),
+        };
+        partitions.letters_written(cx, key, result);
+        cx.emit(Event::DeadLettersDue);
+    }
+}
+
+/// The batches that have the records of the first letters. The letters beyond them are removed from
+/// `all`. Returns `None` while the batches are being read from the disk.
+fn originals(
+    cx: &mut Context<'_>,
+    hosted: &mut Hosted,
+    fetches: &mut Fetches,
+    all: &mut Vec<Letter>,
+) -> Result<Option<Vec<Slice>>, String> {
+    let log_start = cx.logs.get(hosted.slot).map_or(0, |it| it.partition.earliest_offset());
+    if all[0].offset < log_start {
+        all.retain(|letter| letter.offset < log_start);
+        return Ok(Some(Vec::new()));
+    }
+    let from = all[0].offset;
+    let Some(fetched) = hosted.read_log(cx, fetches, true, (from, READ_BYTES_MAX)) else {
+        return Ok(None);
+    };
+    match end_offset(fetched.slices.iter().map(|slice| &slice[..])).filter(|end| *end > from) {
+        Some(end) => all.retain(|letter| letter.offset < end),
+        None if fetched.error.is_none() => return Err("the records cannot be read yet".into()),
+        None => return Err(format!("the records cannot be read: {}", fetched.error)),
+    }
+    Ok(Some(fetched.slices.into_iter().collect()))
+}

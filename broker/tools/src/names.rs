@@ -1,0 +1,39 @@
+//! The arguments that name topics. A name can stand alone, or follow `--topic` as in Kafka's tools.
+
+use clap::Args;
+
+/// The name of one topic.
+#[derive(Args, Clone, Debug)]
+pub struct TopicName {
+    /// The name of the topic
+    #[arg(id = "name", value_name = "TOPIC", required_unless_present = "topic")]
+    name: Option<String>,
+    /// The name of the topic, as Kafka's tools take it
+    #[arg(long, conflicts_with = "name")]
+    topic: Option<String>,
+}
+
+impl TopicName {
+    /// The name.
+    pub fn get(&self) -> &str {
+        self.name.as_deref().or(self.topic.as_deref()).unwrap_or_default()
+    }
+}
+
+/// The names of any number of topics.
+#[derive(Args, Clone, Debug)]
+pub struct TopicNames {
+    /// The names of the topics
+    #[arg(id = "names", value_name = "TOPIC")]
+    names: Vec<String>,
+    /// The name of a topic, as Kafka's tools take it. You can repeat this flag
+    #[arg(long)]
+    topic: Vec<String>,
+}
+
+impl TopicNames {
+    /// The names.
+    pub fn get(&self) -> Vec<String> {
+        [&self.names[..], &self.topic].concat()
+    }
+}

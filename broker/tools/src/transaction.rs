@@ -1,0 +1,92 @@
+//! The commands of `ringlog transaction`, which find and abort hanging transactions (KIP-664).
+
+use clap::{Args, Subcommand};
+use ringlog_client::{HANGS_AFTER_MS, OpenTransaction, Result};
+
+use crate::connect::ConnectArgs;
+use crate::names::TopicName;
+use crate::output::{json_line, or_dash, printable};
+use crate::{table, time};
+
+/// The arguments of `ringlog transaction`.
+#[derive(Args, Clone, Debug)]
+pub struct TransactionArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    /// A transaction hangs only if its producer has been silent for this long. Use at least the
+    /// cluster's transaction.max.timeout.ms
+    #[arg(long, global = true, value_name = "SECONDS")]
+    #[arg(default_value_t = (HANGS_AFTER_MS / 1000) as u32)]
+    silent_for: u32,
+    #[command(subcommand)]
+    command: TransactionCommand,
+}
+
+#[derive(Subcommand, Clone, Debug)]
+enum TransactionCommand {
+    /// List the open transactions of each partition, and say which of them hang
+    List {
+        /// Look only at this topic
+        #[arg(long)]
+        topic: Option<String>,
+        /// List only the hanging transactions. The exit code is 1 if there are any
+        #[arg(long)]
+        hanging: bool,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Abort a hanging transaction in one partition. A transaction that does not hang is refused
+    Abort {
+        #[command(flatten)]
+        topic: TopicName,
+        /// The partition
+        #[arg(long)]
+        partition: i32,
+        /// The transaction's first offset in that partition
+        #[arg(long, value_name = "OFFSET")]
+        start_offset: i64,
+    },
+}
+
+/// Runs a command, and writes its result to `out`.
+///
+/// # Errors
+/// One sentence that says what is wrong.
+pub fn run(args: &TransactionArgs, out: &mut String) -> Result<()> {
+    let (admin, silent_ms) = (&mut args.connect.admin()?, i64::from(args.silent_for) * 1000);
+    match &args.command {
+        TransactionCommand::List { topic, hanging, json } => {
+            let mut open = admin.open_transactions(topic.as_deref(), silent_ms)?;
+            open.retain(|it| it.is_hanging || !hanging);
+            *out += &if *json { json_line(&open) } else { list(&open) };
+            match *hanging && !open.is_empty() {
+                true => Err("some transactions hang. `ringlog transaction abort` ends one".into()),
+                false => Ok(()),
+            }
+        }
+        TransactionCommand::Abort { topic, partition, start_offset } => {
+            admin.abort_transaction((topic.get(), *partition, *start_offset), silent_ms)?;
+            let place = format!("offset {start_offset} of {}-{partition}", topic.get());
+            *out += &format!("aborted the transaction at {}\n", printable(&place));
+            Ok(())
+        }
+    }
+}
+
+fn list(open: &[OpenTransaction]) -> String {
+    let row = |it: &OpenTransaction| {
+        vec![
+            it.topic.clone(),
+            it.partition.to_string(),
+            it.start_offset.to_string(),
+            it.producer_id.to_string(),
+            or_dash(it.transactional_id.as_ref()),
+            time::format(it.last_timestamp),
+            if it.is_hanging { "hanging" } else { "open" }.into(),
+        ]
+    };
+    let head =
+        ["TOPIC", "PARTITION", "START", "PRODUCER", "TRANSACTIONAL ID", "LAST MESSAGE", "STATE"];
+    table::render(&head, &open.iter().map(row).collect::<Vec<_>>())
+}
