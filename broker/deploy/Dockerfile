@@ -1,8 +1,11 @@
 # From the root of the repository: docker build -f broker/deploy/Dockerfile -t ringlog .
 # ../docs/containers.md says how to run the image.
 
-# The base has glibc, the public certificate authorities and no shell.
-ARG BASE=gcr.io/distroless/cc-debian13
+# The base has glibc and bash, which Testcontainers needs. It lacks the public certificate authorities.
+ARG BASE=docker.io/library/debian:13-slim
+ARG AUTHORITIES=gcr.io/distroless/static-debian13
+
+FROM $AUTHORITIES AS authorities
 
 FROM docker.io/library/rust:1-bookworm AS build
 ARG TARGETARCH
@@ -26,6 +29,11 @@ COPY --from=files /$TARGETARCH/ /usr/local/bin/
 # A new volume takes its owner from this directory.
 COPY --from=files --chown=9092:9092 /empty /var/lib/ringlog
 COPY broker/deploy/container.toml /etc/ringlog/container.toml
+COPY --from=authorities /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY broker/deploy/entrypoint.sh /usr/local/bin/entrypoint
+# Testcontainers starts the images of Apache and of Confluent through these paths.
+COPY broker/deploy/run-as-kafka.sh /etc/kafka/docker/run
+COPY broker/deploy/run-as-kafka.sh /etc/confluent/docker/run
 COPY LICENSE /usr/share/doc/ringlog/LICENSE
 USER 9092:9092
 # The HTTP address is a variable and not in the file, because the health check reads it too.
@@ -35,4 +43,4 @@ VOLUME /var/lib/ringlog
 EXPOSE 9092 9644
 # A start after a crash checks the logs first, which can take minutes.
 HEALTHCHECK --interval=5s --timeout=10s --start-period=10m --retries=6 CMD ["/usr/local/bin/ringlog", "probe"]
-ENTRYPOINT ["/usr/local/bin/ringlog"]
+ENTRYPOINT ["/usr/local/bin/entrypoint"]

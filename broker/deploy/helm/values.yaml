@@ -19,6 +19,14 @@ env: []
 # Who may use the console on port 9644: auto, login, open or off.
 console: auto
 
+# Each node's broker.rack. Give at most one of these, and spread the pods with topologySpreadConstraints.
+racks:
+  # The label of the pod that has its rack. From version 1.35, Kubernetes copies the label
+  # topology.kubernetes.io/zone from the machine to the pod.
+  podLabel: ""
+  # A rack for each node, in the order of the pods. Use this only if each volume ties its pod to that rack.
+  names: []
+
 # Ringlog runs one shard for each CPU of the limit, and takes a quarter of the memory limit for records.
 # Without limits, it sizes itself for the whole machine.
 resources:
@@ -32,17 +40,20 @@ storage:
   className: ""
 
 tls:
-  # A Secret with tls.crt, tls.key and ca.crt. With it, every Kafka and controller port uses TLS.
+  # A Secret with tls.crt, tls.key and ca.crt. With it, every port uses TLS, also the console's.
   secretName: ""
   # A key of that Secret that holds both the private key and the certificates, such as cert-manager's
   # tls-combined.pem. With it, a renewed certificate needs no restart.
   combinedKey: ""
 
 sasl:
-  # A Secret with the key `password`. With it, every client logs in with SCRAM-SHA-512, and ACLs apply.
+  # A Secret with the keys `password` and `nodePassword`. With it, every client logs in with SCRAM-SHA-512,
+  # and ACLs apply.
   secretName: ""
-  # The first user, who may do everything. The nodes log in to each other as this user.
+  # The first user, who has the `password` and may do everything.
   user: admin
+  # The user with the `nodePassword`, as whom the nodes log in to each other.
+  nodeUser: ringlog-node
 
 # One Service for each node, for clients outside Kubernetes.
 external:
@@ -63,14 +74,36 @@ external:
   # Allow outside clients without `sasl`. Whoever reaches the port can then read and delete everything.
   allowAnonymous: false
 
+serviceAccount:
+  # Whether the chart makes one. Without a token in the pods, it serves only as their identity, as for a bucket.
+  create: true
+  # Default: the name of the StatefulSet if the chart makes one, and otherwise the namespace's default.
+  name: ""
+  annotations: {}
+
+# Lets only the nodes reach the controllers' port, and only these peers the other ports.
+networkPolicy:
+  enabled: false
+  # Who may reach the Kafka port 9092, as entries of a NetworkPolicy's `from`. Default: the namespace's pods.
+  clients: [{podSelector: {}}]
+  # Who may reach the console and the metrics on port 9644.
+  monitoring: [{podSelector: {}}]
+
+# How Prometheus finds the metrics.
+metrics:
+  # The annotations prometheus.io/scrape, port and scheme on each pod.
+  annotations: true
+  # A PodMonitor for the Prometheus Operator, with the labels by which your Prometheus selects it.
+  podMonitor: {enabled: false, labels: {}}
+
 # How long a start may take before Kubernetes restarts the node. After a crash, a node checks its logs first.
 startupSeconds: 1800
 # How long a stop may take. A stop hands the partitions over and flushes all logs.
 terminationGracePeriodSeconds: 120
 # RollingUpdate, or OnDelete to restart each pod yourself.
 updateStrategy: RollingUpdate
-# How long a rolling update lets a restarted node catch up before it stops the next one.
-minReadySeconds: 30
+# A restarted node is ready when its replicas are in sync. A rolling update then waits this much longer.
+minReadySeconds: 0
 
 podSecurityContext:
   runAsNonRoot: true
@@ -94,4 +127,8 @@ tolerations: []
 topologySpreadConstraints: []
 priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
+# Further volumes of each pod, and their mounts in its container.
+extraVolumes: []
+extraVolumeMounts: []
 clusterDomain: cluster.local

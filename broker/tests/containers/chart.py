@@ -2,13 +2,12 @@
 
 import json
 
-from engine import (HOST_ADDRESS, REPOSITORY, Client, attempt, exchange_records, passed, require, run,
-                    wait_until)
+from engine import (HOST_ADDRESS, REPOSITORY, Client, attempt, exchange_records, http_status, passed,
+                    require, run, wait_until)
 from kubernetes import Kubernetes
 
 CHART = REPOSITORY / "broker/deploy/helm"
-SMALL = {"minReadySeconds": 3, "resources": {"requests": {"cpu": 1, "memory": "1Gi"},
-                                             "limits": {"cpu": 1, "memory": "1Gi"}}}
+SMALL = {"resources": {"requests": {"cpu": 1, "memory": "1Gi"}, "limits": {"cpu": 1, "memory": "1Gi"}}}
 LOAD_BALANCERS = ["127.0.1.1", "127.0.1.2", "127.0.1.3"]
 PASSWORD = "a-secret"
 
@@ -51,17 +50,29 @@ def check_values():
         ("replica=3", "replica"),
         ("external.enabled=true,sasl.secretName=s", "external.hosts needs"),
         ("external.enabled=true,external.type=NodePort", "would need no login"),
+        ("racks.names={a,b}", "a rack for each node"),
     ]:
         done = attempt("helm", "template", CHART, "--set", values)
         require(done.returncode != 0 and words in done.stderr, f"{values}: {done.stderr}")
     run("helm", "install", "defaults", CHART, "--dry-run=server")
+    require("serverName: " in run("helm", "template", CHART, "--set",
+                                  "metrics.podMonitor.enabled=true,tls.secretName=s"), "there is no PodMonitor")
     passed("the chart passes helm lint, and refuses wrong values")
 
 
 def check_plain(cluster):
     cluster.use_namespace("plain")
-    values = {"external": {"enabled": True, "type": "NodePort", "allowAnonymous": True}}
+    values = {"external": {"enabled": True, "type": "NodePort", "allowAnonymous": True},
+              "racks": {"names": ["east", "west", "north"]}, "podLabels": {"team": "data"},
+              "networkPolicy": {"enabled": True},
+              "extraVolumes": [{"name": "more", "configMap": {"name": "ringlog"}}],
+              "extraVolumeMounts": [{"name": "more", "mountPath": "/more"}]}
     deploy(cluster, values)
+    require("north" in await_health(cluster), "the nodes have no racks")
+    pod = cluster.api("GET", "pods/ringlog-0")
+    require(pod["metadata"]["labels"]["team"] == "data" and pod["spec"]["serviceAccountName"] == "ringlog", pod)
+    mounted = cluster.container("ringlog-0").execute("sh", "-c", "test -e /more/ringlog.toml")
+    require(mounted.returncode == 0, "the extra volume is not mounted")
     cluster.container("ringlog-0").require_size(shards=1, memory_mib=256)
     outside = Client(f"{HOST_ADDRESS}:30092")
     exchange_records(cluster.container("ringlog-0"), 3, inside(cluster), outside)
@@ -106,12 +117,15 @@ def check_secured(cluster):
     tls = [f"ssl.ca.location={make_certificates(cluster)}"]
     cluster.api("POST", "secrets", {"metadata": {"name": "sasl"}, "stringData": {
         "password": PASSWORD,
+        "nodePassword": "another-secret",
         "client.properties":
             "security.protocol=SASL_SSL\nssl.truststore.location=/etc/ringlog/tls/ca.crt\n"
             "sasl.mechanism=SCRAM-SHA-512\nsasl.jaas.config=org.apache.kafka.common.security.scram."
             f'ScramLoginModule required username="admin" password="{PASSWORD}";\n'}})
-    deploy(cluster, {"tls": {"secretName": "tls"}, "sasl": {"secretName": "sasl"}, "external": {
-        "enabled": True, "hosts": LOAD_BALANCERS, "annotations": {"address": "{host}"}}})
+    deploy(cluster, {"tls": {"secretName": "tls"}, "sasl": {"secretName": "sasl"},
+                     "settings": {"super.users": "User:boss"},
+                     "external": {"enabled": True, "hosts": LOAD_BALANCERS, "annotations": {"address": "{host}"}}})
+    require(http_status(f"https://{cluster.container('ringlog-0').address}:9644/") == 200, "the console has no TLS")
     login = [*tls, "security.protocol=SASL_SSL", "sasl.mechanism=SCRAM-SHA-512", "sasl.username=admin"]
     admin, bootstrap = [*login, f"sasl.password={PASSWORD}"], f"{LOAD_BALANCERS[0]}:9094"
     exchange_records(cluster.container("ringlog-0"), 3, inside(cluster, admin), Client(bootstrap, (), admin))

@@ -12,6 +12,7 @@ import os
 import re
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import threading
@@ -63,8 +64,10 @@ def wait_until(what, condition):
 
 def http_status(url, headers=()):
     """The status of the answer to a GET request, or None if there is no answer."""
+    request = urllib.request.Request(url, headers=dict(headers))
     try:
-        with urllib.request.urlopen(urllib.request.Request(url, headers=dict(headers)), timeout=30) as response:
+        # Like a probe of Kubernetes, this checks no certificate.
+        with urllib.request.urlopen(request, timeout=30, context=ssl._create_unverified_context()) as response:
             return response.status
     except urllib.error.HTTPError as error:
         return error.code
@@ -174,6 +177,7 @@ class Container:
     def __init__(self, engine, name, *, arguments=(), environment=None, mounts=(), user=None,
                  groups=(), cpus=None, memory_bytes=None, seccomp=None):
         self.name, self.config = name, engine.config
+        self.program = "sh" if "sh" in arguments[:1] else "/ringlog"
         self.namespace, self.address = engine.network.attach()
         folder = engine.work / f"{name}-{self.address}"
         folder.mkdir()
@@ -215,7 +219,7 @@ class Container:
 
     def has_started(self):
         with contextlib.suppress(FileNotFoundError):
-            return os.readlink(f"/proc/{self.pid()}/exe").endswith(self.config["Entrypoint"][0])
+            return os.readlink(f"/proc/{self.pid()}/exe").endswith(self.program)
         return False
 
     def execute(self, *command, **options):

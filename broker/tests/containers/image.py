@@ -8,11 +8,28 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from engine import (REPOSITORY, Client, Container, PublishedPort, http_status, passed, require, run,
-                    wait_until)
+from engine import (REPOSITORY, Client, Container, Failure, PublishedPort, http_status, passed, require,
+                    run, wait_until)
 
 NATIVE = {"x86_64": "amd64", "aarch64": "arm64"}[platform.machine()]
 REGISTRY = "127.0.0.1:5000"
+# The variables that Testcontainers gives to a Kafka container.
+KAFKA_NODE = {
+    "CLUSTER_ID": "4L6g3nShT-eMCtK--X86sw",
+    "KAFKA_NODE_ID": "1",
+    "KAFKA_PROCESS_ROLES": "broker,controller",
+    "KAFKA_LISTENERS": "PLAINTEXT://0.0.0.0:9092,BROKER://0.0.0.0:9093,CONTROLLER://0.0.0.0:9094",
+    "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
+    "KAFKA_INTER_BROKER_LISTENER_NAME": "BROKER",
+    "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+    "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9094",
+    "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": "1",
+    "KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS": "1",
+    "KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR": "1",
+    "KAFKA_TRANSACTION_STATE_LOG_MIN_ISR": "1",
+    "KAFKA_LOG_FLUSH_INTERVAL_MESSAGES": str(2**63 - 1),
+    "KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS": "0",
+}
 
 
 def start_registry(work):
@@ -31,12 +48,14 @@ def start_registry(work):
 
 
 def make_base(files, architectures):
-    """Stands in for the base image, which is on the internet. It has only the program's libraries."""
+    """Stands in for the base image, which is on the internet. It has only what the image needs."""
     for architecture in architectures:
         container = run("buildah", "from", "--arch", architecture, "scratch").strip()
         root = run("buildah", "mount", container).strip()
-        libraries = re.findall(r"/\S+", run("ldd", files / NATIVE / "ringlog"))
-        run("cp", "--parents", "--dereference", *(libraries if architecture == NATIVE else ["/etc/passwd"]), root)
+        programs = ["/bin/sh", "/bin/bash", "/bin/sleep"]
+        libraries = re.findall(r"\s(/\S+) \(", run("ldd", files / NATIVE / "ringlog", *programs))
+        native = {*programs, *libraries} if architecture == NATIVE else []
+        run("cp", "--parents", "--dereference", "/etc/ssl/certs/ca-certificates.crt", *native, root)
         run("buildah", "config", "--arch", architecture, "--env", "PATH=/usr/local/bin:/usr/bin:/bin", container)
         run("buildah", "commit", "--rm", "--manifest", f"{REGISTRY}/base", container)
     run("buildah", "manifest", "push", "--all", f"{REGISTRY}/base", f"docker://{REGISTRY}/base")
@@ -107,3 +126,63 @@ def check(engine):
     wait_until("the container is healthy", container.is_healthy)
     container.stop()
     passed("the health check also works when the HTTP port has TLS")
+    check_testcontainers(engine)
+    check_swap(engine)
+
+
+def check_testcontainers(engine):
+    """Repeats the steps of `KafkaContainer` and `ConfluentKafkaContainer` of Testcontainers 2.0 for Java."""
+    script = "/tmp/testcontainers_start.sh"
+    for vendor in "kafka", "confluent":
+        temporary = engine.work / f"tmp-{vendor}"
+        temporary.mkdir()
+        command = ["sh", "-c", f"while [ ! -f {script} ]; do sleep 0.1; done; {script}"]
+        container = Container(engine, vendor, arguments=command, environment=KAFKA_NODE,
+                              mounts=[(str(temporary), "/tmp", "rw")])
+        engine.network.set_names([(vendor, container.address), ("localhost", "127.0.0.1")])
+        port = PublishedPort("127.0.0.1", 32768, lambda: (container.address, 9092))
+        unfinished = temporary / "unfinished"
+        unfinished.write_text("#!/bin/bash\nexport KAFKA_ADVERTISED_LISTENERS="
+                              f"PLAINTEXT://127.0.0.1:32768,BROKER://{vendor}:9093\n/etc/{vendor}/docker/run\n")
+        unfinished.chmod(0o777)
+        unfinished.rename(temporary / Path(script).name)
+        wait_until("the log has Kafka's line",
+                   lambda: "Transitioning from RECOVERY to RUNNING" in container.log.read_text())
+        require(container.is_healthy(), "the line has come before the broker was ready")
+        client = Client("127.0.0.1:32768")
+        client.write("trial", 1, vendor)
+        client.require_records("trial", 1, [vendor])
+        container.process.kill()
+        port.close()
+    passed("the image starts in the way of Testcontainers")
+
+
+def check_swap(engine):
+    """A compose file for Kafka has its volume at the place of Kafka's image, and names no directory."""
+    variables = KAFKA_NODE | {"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://swap:9092,BROKER://swap:9093"}
+    client = Client("swap:9092", engine.network.inside())
+
+    def start(mounts, user=None, more=None):
+        container = Container(engine, "swap", mounts=mounts, user=user, environment=variables | (more or {}))
+        engine.network.set_names([("swap", container.address), ("localhost", "127.0.0.1")])
+        wait_until("the container is healthy", container.is_healthy)
+        return container
+
+    for number, (target, data) in enumerate([("/var/lib/kafka/data", ""), ("/bitnami", "/kafka/data")]):
+        volume = engine.work / f"swapped-{number}"
+        volume.mkdir(0o750)
+        os.chown(volume, 1000, 1000)
+        mounts, user = [(str(volume), target, "rw")], [1000, 1000]
+        first = start(mounts, user, {"KAFKA_LOG_DIRS": target + data})
+        client.write("trial", 1, "before")
+        first.stop()
+        second = start(mounts, user)
+        client.require_records("trial", 1, ["before"])
+        second.stop()
+        try:
+            start(mounts)
+        except Failure as refusal:
+            require("Permission denied" in str(refusal), refusal)
+        else:
+            raise Failure("the broker has started although it cannot use the volume")
+    passed("it finds the volume of a Kafka image, and refuses to start if it may not use it")

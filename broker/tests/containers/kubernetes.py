@@ -110,7 +110,7 @@ class Kubernetes:
         container.pid()
         ports = {it["name"]: it["containerPort"] for it in specification["ports"]}
         probes = [specification[f"{it}Probe"]["httpGet"] for it in ("startup", "readiness", "liveness")]
-        is_ready = all(http_status(f"http://{container.address}:{ports[it['port']]}{it['path']}") == 200
+        is_ready = all(http_status(f"{it['scheme']}://{container.address}:{ports[it['port']]}{it['path']}") == 200
                        for it in probes)
         if [it["status"] for it in pod["status"].get("conditions", []) if it["type"] == "Ready"] != [str(is_ready)]:
             condition = {"type": "Ready", "status": str(is_ready),

@@ -24,6 +24,15 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ if .Values.sasl.secretName }}SASL_{{ end }}{{ if .Values.tls.secretName }}SSL{{ else }}PLAINTEXT{{ end }}
 {{- end }}
 
+{{/* The scheme of port 9644. */}}
+{{- define "ringlog.scheme" -}}
+{{ if .Values.tls.secretName }}https{{ else }}http{{ end }}
+{{- end }}
+
+{{- define "ringlog.serviceAccount" -}}
+{{ .Values.serviceAccount.name | default (ternary (include "ringlog.name" .) "default" .Values.serviceAccount.create) }}
+{{- end }}
+
 {{/* The broker settings that all nodes share, as YAML. The value `settings` overrides them. */}}
 {{- define "ringlog.settings" -}}
 {{- $protocol := include "ringlog.protocol" . }}
@@ -47,9 +56,8 @@ sasl.mechanism.controller.protocol: SCRAM-SHA-512
 {{- range list "internal" "controller" }}
 listener.name.{{ . }}.scram-sha-512.sasl.jaas.config: >-
   org.apache.kafka.common.security.scram.ScramLoginModule required
-  username="{{ $.Values.sasl.user }}" password="${env:RINGLOG_ADD_USER_PASSWORD}";
+  username="{{ $.Values.sasl.nodeUser }}" password="${env:NODE_PASSWORD}";
 {{- end }}
 authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
-super.users: User:{{ .Values.sasl.user }}
 {{- end }}
 {{- end }}

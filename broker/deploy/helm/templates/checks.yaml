@@ -12,3 +12,9 @@
 {{- if and .Values.tls.combinedKey (not .Values.tls.secretName) }}
 {{- fail "tls.combinedKey needs tls.secretName" }}
 {{- end }}
+{{- if and .Values.racks.names (or .Values.racks.podLabel (lt (len .Values.racks.names) (int .Values.replicas))) }}
+{{- fail "racks.names needs a rack for each node, and excludes racks.podLabel" }}
+{{- end }}
+{{- if eq .Values.sasl.user .Values.sasl.nodeUser }}
+{{- fail "sasl.nodeUser must differ from sasl.user" }}
+{{- end }}

@@ -1,5 +1,11 @@
 {{- $name := include "ringlog.name" . }}
 {{- $external := .Values.external }}
+{{- $settings := mergeOverwrite (include "ringlog.settings" . | fromYaml) .Values.settings }}
+{{- if .Values.sasl.secretName }}
+{{- /* The user's super.users are added to the chart's, without which the nodes could not replicate. */}}
+{{- $users := list (print "User:" .Values.sasl.nodeUser) (print "User:" .Values.sasl.user) (get $settings "super.users") }}
+{{- $_ := set $settings "super.users" (compact $users | join ";") }}
+{{- end }}
 {{- $voters := list }}
 {{- range until (int .Values.replicas) }}
 {{- $voters = append $voters (printf "%d@%s-%d.%s:9093" . $name . (include "ringlog.domain" $)) }}
@@ -17,11 +23,17 @@ data:
     controller-listen = ":9093"
 
     [kafka]
-    {{- range $key, $value := mergeOverwrite (include "ringlog.settings" . | fromYaml) .Values.settings }}
+    {{- range $key, $value := $settings }}
     {{ quote $key }} = {{ toJson $value }}
     {{- end }}
+  {{- with .Values.racks.names }}
+  racks.properties: |
+    {{- range $index, $rack := . }}
+    rack.{{ $index }}={{ $rack }}
+    {{- end }}
+  {{- end }}
   {{- if $external.enabled }}
-  # The image has no shell that could pick a pod's address, so each node looks its own up here.
+  # All pods have the same variables, so each node looks its own address up here.
   external.properties: |
     {{- range until (int .Values.replicas) }}
     {{- if $external.hosts }}

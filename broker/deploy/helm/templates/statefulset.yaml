@@ -1,4 +1,5 @@
 {{- $name := include "ringlog.name" . }}
+{{- $scheme := include "ringlog.scheme" . }}
 {{- $host := printf "$(POD_NAME).%s" (include "ringlog.domain" .) }}
 {{- $advertised := printf "INTERNAL://%s:9092" $host }}
 {{- if .Values.external.enabled }}
@@ -23,14 +24,20 @@ spec:
     matchLabels: {{- include "ringlog.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "ringlog.selector" . | nindent 8 }}
+      labels: {{- merge (include "ringlog.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
       annotations:
         # A node reads its configuration only at its start, so a change must restart the pods.
         checksum/config: {{ (include (print .Template.BasePath "/configmap.yaml") . | fromYaml).data | toJson | sha256sum }}
+        {{- if .Values.metrics.annotations }}
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "9644"
+        prometheus.io/scheme: {{ $scheme }}
+        {{- end }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
+      serviceAccountName: {{ include "ringlog.serviceAccount" . }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
@@ -66,6 +73,17 @@ spec:
               value: /etc/ringlog/chart/ringlog.toml
             - name: KAFKA_ADVERTISED_LISTENERS
               value: {{ quote $advertised }}
+            {{- if .Values.racks.podLabel }}
+            - name: KAFKA_BROKER_RACK
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['{{ .Values.racks.podLabel }}']"}}
+            {{- else if .Values.racks.names }}
+            - name: KAFKA_BROKER_RACK
+              value: ${file:/etc/ringlog/chart/racks.properties:rack.$(RINGLOG_NODE_ID)}
+            {{- end }}
+            {{- if .Values.tls.secretName }}
+            - name: RINGLOG_HTTP_LISTEN
+              value: https://0.0.0.0:9644
+            {{- end }}
             # YAML reads a bare `off` as false.
             - name: RINGLOG_CONSOLE
               value: {{ .Values.console | default "off" | quote }}
@@ -74,6 +92,8 @@ spec:
               value: {{ quote .Values.sasl.user }}
             - name: RINGLOG_ADD_USER_PASSWORD
               valueFrom: {secretKeyRef: {name: {{ quote .Values.sasl.secretName }}, key: password}}
+            - name: NODE_PASSWORD
+              valueFrom: {secretKeyRef: {name: {{ quote .Values.sasl.secretName }}, key: nodePassword}}
             {{- end }}
             # These are for the commands that you run with `kubectl exec`.
             - name: RINGLOG_BOOTSTRAP_SERVER
@@ -94,17 +114,18 @@ spec:
             - {name: http, containerPort: 9644}
           # No probe may use /health, which also fails when other nodes are down.
           startupProbe:
-            httpGet: {path: /ready, port: http}
+            httpGet: {path: /ready, port: http, scheme: {{ upper $scheme }}}
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: {{ div .Values.startupSeconds 5 }}
+          # A rolling update and a drain wait for this, and so for the replicas of the restarted node.
           readinessProbe:
-            httpGet: {path: /ready, port: http}
+            httpGet: {path: /caught-up, port: http, scheme: {{ upper $scheme }}}
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: 2
           livenessProbe:
-            httpGet: {path: /ready, port: http}
+            httpGet: {path: /ready, port: http, scheme: {{ upper $scheme }}}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 12
@@ -119,7 +140,13 @@ spec:
             - {name: {{ $kind }}, mountPath: /etc/ringlog/{{ $kind }}, readOnly: true}
             {{- end }}
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
         - name: chart
           configMap: {name: {{ $name }}}
         {{- range $kind := list "tls" "sasl" }}
