@@ -79,6 +79,15 @@ def read_table(topic):
     return {key: json.loads(value) for key, value in sorted(latest.items()) if value is not None}
 
 
+def ringlog(*arguments):
+    """Runs a command of `ringlog` against the broker, and returns its output."""
+    command = [os.environ["RINGLOG"], *arguments, "--bootstrap-server", BOOTSTRAP]
+    done = subprocess.run(command, capture_output=True, text=True)
+    if done.returncode != 0:
+        raise Failure(f"ringlog {' '.join(arguments)}: {done.stderr}")
+    return done.stdout
+
+
 def free_port():
     with socket.create_server(("127.0.0.1", 0)) as listener:
         return listener.getsockname()[1]
