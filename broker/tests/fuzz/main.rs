@@ -35,8 +35,9 @@ const ACTORS: usize = 12;
 const ROLES_PER_START: usize = 10;
 /// After this many rounds, every API must have succeeded.
 const ROUNDS_FOR_REACH: u64 = 20;
-/// The APIs that can succeed only with a second voter or a snapshot. They must still be answered.
-const ALWAYS_REFUSED: &[&str] = &["AddRaftVoter", "RemoveRaftVoter", "FetchSnapshot"];
+/// The APIs that can succeed only with a second controller or a snapshot. They must be answered.
+const ALWAYS_REFUSED: &[&str] =
+    &["AddRaftVoter", "RemoveRaftVoter", "UnregisterController", "FetchSnapshot"];
 
 /// Security is on, and timers are short enough to fire during a round.
 const SETTINGS: &str = include_str!("server.properties");
