@@ -89,7 +89,7 @@ fn refusals() {
             update_as(&mut controller, 2, &request(&[("metadata.version", 29, direction)]));
         assert_eq!(told.error_code, ErrorCode::InvalidUpdateVersion);
         let words = told.error_message.expect("words");
-        let head = "Unsupported metadata.version downgrade from 30 to 29. ";
+        let head = "Unsupported metadata.version downgrade from 33 to 29. ";
         assert!(words.contains(&format!("{head}{why}")), "{words}");
         assert!(log.is_empty());
     }
