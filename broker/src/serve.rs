@@ -28,8 +28,8 @@ mod steps;
 
 use std::fmt::Display;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use ringlog_config::{Config, FetchPath, Listener};
@@ -43,13 +43,13 @@ pub use ringlog_node::clocks::Clocks;
 use ringlog_node::connections::Connections;
 use ringlog_node::status::SharedStatus;
 use ringlog_node::{
-    BrokerMessage, ClosedLog, Cluster, DiskSpace, MembershipMessage, Message, NodeShard, Shared,
-    Startup, connections,
+    BrokerMessage, ClosedLog, Cluster, DiskSpace, MembershipMessage, Message, Shared, Startup,
+    connections,
 };
 use ringlog_partition::datadir;
 use ringlog_partition::datadir::{PRODUCER_HISTORIES, Root, Step};
 use ringlog_shard::fs::{DataDir, Lock, Volume};
-use ringlog_shard::{Backend, ShardConfig, ShardId, ZeroCopy, probe};
+use ringlog_shard::{Backend, ShardConfig, ZeroCopy, probe};
 use ringlog_storage::producer::history;
 use ringlog_wire::records::PartitionChangeRecord;
 
@@ -301,13 +301,8 @@ fn run_shards(
         disks: config.log_dirs.len(),
         ..ShardConfig::default()
     };
-    let startups: Vec<_> = startups.into_iter().map(Mutex::new).collect();
-    let (shared, image) = (Arc::clone(shared), Arc::clone(image));
-    let make = move |shard: ShardId| {
-        let startup = std::mem::take(&mut *startups[shard.index()].lock().expect("taken once"));
-        NodeShard::new(Arc::clone(&shared), shard.index(), Arc::clone(&image), startup)
-    };
-    ringlog_shard::run::<NodeShard, _>(shard_config, make).map_err(|error| error.to_string())
+    ringlog_node::run_shards(shard_config, Arc::clone(shared), Arc::clone(image), startups)
+        .map_err(|error| error.to_string())
 }
 
 impl Server {

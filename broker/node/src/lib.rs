@@ -63,7 +63,7 @@ mod tier;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use ringlog_config::ListenerId;
@@ -71,7 +71,7 @@ use ringlog_metadata::{Image, TopicPartition};
 use ringlog_partition::datadir::PartitionEnd;
 use ringlog_shard::buf::{Landing, ReadBuf};
 use ringlog_shard::fs::File;
-use ringlog_shard::{CloseReason, ConnId, Service, ShardId};
+use ringlog_shard::{CloseReason, ConnId, Handle, Service, ShardConfig, ShardId, StartError};
 use ringlog_storage::journal;
 
 pub use self::clients::fair::Rotation;
@@ -117,8 +117,29 @@ pub struct Startup {
     pub ends: Vec<(TopicPartition, PartitionEnd)>,
 }
 
+/// Starts the broker's shards, each with the entry of `startups` at its index.
+///
+/// The shard's loop is generic, so it is compiled in the crate that names [`NodeShard`]. That must
+/// be this crate, because the program's crate is not optimised.
+///
+/// # Errors
+/// If a listener cannot be bound, or a shard cannot make its ring or its memory.
+#[inline(never)]
+pub fn run_shards(
+    config: ShardConfig,
+    shared: Arc<Shared>,
+    image: Arc<Image>,
+    startups: Vec<Startup>,
+) -> Result<Handle<Message>, StartError> {
+    let startups: Vec<_> = startups.into_iter().map(Mutex::new).collect();
+    ringlog_shard::run(config, move |shard: ShardId| {
+        let startup = std::mem::take(&mut *startups[shard.index()].lock().expect("taken once"));
+        NodeShard::new(Arc::clone(&shared), shard.index(), Arc::clone(&image), startup)
+    })
+}
+
 /// One shard of the broker.
-pub struct NodeShard {
+struct NodeShard {
     common: Common,
     clients: Clients,
     parts: Parts,
@@ -129,12 +150,7 @@ pub struct NodeShard {
 
 impl NodeShard {
     /// Builds the shard with the number `shard`.
-    pub fn new(
-        shared: Arc<Shared>,
-        shard: usize,
-        image: Arc<Image>,
-        startup: Startup,
-    ) -> NodeShard {
+    fn new(shared: Arc<Shared>, shard: usize, image: Arc<Image>, startup: Startup) -> NodeShard {
         let coordinators = Coordinators::new(image.applied.offset);
         let dirs = shared.dirs.open.len();
         let (disk, lifecycle) = (DiskParts::new(dirs), Lifecycle::new(dirs));
