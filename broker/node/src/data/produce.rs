@@ -324,7 +324,7 @@ impl Produces {
             refusal: refused_first.or_else(|| refuse_all(view)),
             remote: ByShard::default(),
         };
-        prefetch::logs_of(cx, view, request.version);
+        prefetch::for_request(cx, view, request.version);
         for topic in view.topics() {
             self.produce_topic(cx, request, &mut plan, &topic);
         }
@@ -681,6 +681,7 @@ impl Produces {
         };
         let mut terms = Terms::new(on_behalf, version, transactional_id);
         let mut has_refused = false;
+        prefetch::for_parts(cx, &parts);
         for ProducePart { entry, to, records, is_overtaking } in parts {
             terms.is_overtaking = is_overtaking;
             let place = cx.world.place(to);
