@@ -87,7 +87,7 @@ pub use self::disk::log_dirs::{AbsentDir, Growth, LogDir, LogDirs};
 pub use self::disk::space::DiskSpace;
 pub use self::limiter::LogLimiter;
 pub use self::login_events::record_login;
-pub use self::logs::lifecycle::{OpenedLog, check_start};
+pub use self::logs::lifecycle::{OpenedLog, open_at_start};
 pub use self::message::Message;
 pub use self::own_controller::{BrokerMessage, OwnController};
 pub use self::peers::link::{Destination, Link};

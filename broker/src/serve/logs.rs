@@ -12,7 +12,8 @@ use ringlog_metadata::placement::Placement;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{Image, TopicPartition, ids};
 use ringlog_node::{
-    DeletedDirs, DiskSpace, Growth, LogDir, LogDirs, OpenedLog, carry_out, random_uuid,
+    DeletedDirs, DiskSpace, Growth, LogDir, LogDirs, OpenedLog, carry_out, open_at_start,
+    random_uuid,
 };
 use ringlog_partition::datadir::homes::Homes;
 use ringlog_partition::datadir::several::{self, DIRECTORIES, Listed};
@@ -22,7 +23,7 @@ use ringlog_partition::datadir::{
 use ringlog_shard::fs::{DataDir, Lock, Volume};
 use ringlog_shard::probe::{self, Level};
 use ringlog_storage::producer::{ProducerHistory, history};
-use ringlog_storage::{Log, LookBack, OpenError, RecoveryHint};
+use ringlog_storage::{LookBack, OpenError, RecoveryHint};
 use ringlog_wire::Uuid;
 
 use super::copies::{self, Listing};
@@ -453,13 +454,9 @@ fn open_log(
     let history = histories.get(&(live.topic_id, live.partition));
     let look_back = LookBack { history, ..look_back };
     let id = live.topic_id;
-    let has_copies = image.partition(id, live.partition).is_some_and(|it| it.replicas.len() > 1);
-    let open = || {
-        if live.exists && has_copies {
-            ringlog_node::check_start(disk, &live.dir, &log_config, hint, id)?;
-        }
-        Log::open_with(disk, &live.dir, log_config, hint, id, look_back)
-    };
+    let has_copies =
+        live.exists && image.partition(id, live.partition).is_some_and(|it| it.replicas.len() > 1);
+    let open = || open_at_start(disk, &live.dir, log_config, hint, id, look_back, has_copies);
     let of = TopicPartition { topic: id, index: live.partition };
     let leftover = replayed.stranded.get(&(id, live.partition)).cloned();
     let opened = match leftover {

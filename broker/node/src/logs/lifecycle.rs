@@ -20,8 +20,8 @@ use ringlog_partition::slab::Key;
 use ringlog_partition::topics::Place;
 use ringlog_shard::Queue;
 use ringlog_storage::{
-    AppendError, Disk, DiskError, Log, LogConfig, OpenError, RecoveryHint, RecoveryReport,
-    Truncation, journal,
+    AppendError, Disk, DiskError, Log, LogConfig, LookBack, OpenError, RecoveryHint,
+    RecoveryReport, Truncation, journal,
 };
 use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
@@ -656,9 +656,33 @@ fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
     cx.logs.touch(slot);
 }
 
+/// Opens and recovers a log before the shards start. It blocks. `has_copies` says that the log
+/// exists and has other replicas, from which lost segments can be fetched again.
+///
+/// The recovery is generic, so it is compiled in the crate that calls it. That must be this crate,
+/// because the program's crate is not optimised.
+///
+/// # Errors
+/// Those of [`Log::open_with`].
+#[inline(never)]
+pub fn open_at_start(
+    disk: &mut dyn Disk,
+    dir: &str,
+    config: LogConfig,
+    hint: RecoveryHint,
+    topic_id: ringlog_wire::Uuid,
+    look_back: LookBack<'_>,
+    has_copies: bool,
+) -> Opened {
+    if has_copies {
+        check_start(disk, dir, &config, hint, topic_id)?;
+    }
+    Log::open_with(disk, dir, config, hint, topic_id, look_back)
+}
+
 /// Notes the loss of a log's first segments, so that they are fetched again. Call this before
 /// opening an existing log that has other replicas. It blocks, and fails if it cannot tell.
-pub fn check_start(
+fn check_start(
     disk: &mut dyn Disk,
     dir: &str,
     config: &LogConfig,
