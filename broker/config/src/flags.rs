@@ -215,8 +215,9 @@ pub struct Flags {
     /// connections on one core [default: the number of physical cores that the process may use]
     #[arg(long, env = "RINGLOG_SHARDS", value_name = "COUNT", help_heading = PERFORMANCE)]
     pub shards: Option<usize>,
-    /// The cores to pin the shards to, such as 0,2,4-7, or `none` to turn pinning off [default: one
-    /// hyperthread of each allowed core, if there is a shard for each]
+    /// The cores to pin the shards to, such as 0,2,4-7, or `none` to turn pinning off. If there are
+    /// more shards than cores, they share them [default: one hyperthread of each allowed core, if
+    /// there is a shard for each]
     #[arg(long, env = "RINGLOG_CPUS", value_name = "LIST", help_heading = PERFORMANCE)]
     pub cpus: Option<String>,
     /// The memory that all shards may use together, such as 512M, 4G or 4Gi [default: a quarter of

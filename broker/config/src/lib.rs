@@ -110,7 +110,7 @@ pub struct Config {
     pub is_broker: bool,
     /// Number of shards, 1..=[`SHARDS_MAX`].
     pub shards: usize,
-    /// The cores to which the shards are pinned, unless pinning is off.
+    /// The cores to which the shards are pinned in turn, unless pinning is off.
     pub cpus: Option<Vec<usize>>,
     /// When a record is acknowledged, unless its topic says otherwise.
     pub durability: DurabilityFlag,
@@ -205,9 +205,8 @@ impl Machine {
         // With spare cores, pin only if `--cpus` was given: other processes may also pick the first
         // cores.
         let takes_all_cores = flags.cpus.is_none() && shards >= self.cpus.len();
-        let cpus = listed.or(takes_all_cores.then_some(allowed));
-        // More shards than CPUs is legal (tests do it), but pinning two to one CPU would only hurt.
-        (shards, cpus.filter(|cpus| cpus.len() >= shards))
+        // Two shards are pinned to one CPU only if `--cpus` leaves no choice.
+        (shards, listed.or((takes_all_cores && shards <= allowed.len()).then_some(allowed)))
     }
 
     /// The files that may hold the memory limit of a process whose `/proc/self/cgroup` is `text`.
@@ -674,12 +673,13 @@ mod tests {
             let machine = Machine { cpus: vec![2, 0], siblings: vec![1, 3], ..machine() };
             let flags = Flags { shards, cpus: cpus.map(String::from), ..Flags::default() };
             let config = Config::resolve(flags, Flags::default(), &machine).unwrap();
-            config.cpus.map(|cpus| cpus[..config.shards].to_vec())
+            config.cpus.map(|cpus| cpus.into_iter().take(config.shards).collect::<Vec<_>>())
         };
         assert_eq!(of(None, None), Some(vec![2, 0]));
         assert_eq!(of(Some(3), None), Some(vec![2, 0, 1]));
         assert_eq!(of(None, Some("0-3")), Some(vec![0, 1, 2, 3]));
         assert_eq!(of(None, Some("1-2,0-2")), Some(vec![1, 2, 0]));
+        assert_eq!(of(Some(3), Some("1,3")), Some(vec![1, 3]));
         assert_eq!([of(Some(5), None), of(None, Some("none"))], [None, None]);
     }
 
