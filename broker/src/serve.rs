@@ -290,6 +290,7 @@ fn run_shards(
         listeners: config.listeners.iter().map(|listener| listener.address).collect(),
         backend: config.io_backend.demanded(),
         spin: config.spin,
+        coalesce: config.coalesce,
         memory: config.pool_memory_per_shard(),
         zero_copy: match config.fetch_path {
             FetchPath::Auto => ZeroCopy::UntilCopied,

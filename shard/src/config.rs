@@ -64,6 +64,9 @@ pub struct ShardConfig {
     pub listeners: Vec<SocketAddr>,
     /// How long an idle shard polls for work before it sleeps.
     pub spin: Duration,
+    /// How long a shard whose poll has found no work lets new work accumulate. Only its timers end
+    /// that pause early. With zero, new work wakes the shard at once.
+    pub coalesce: Duration,
     /// Bytes of chunk memory of each shard ([`crate::Core::pool`]); taken from the system as used.
     pub memory: usize,
     /// The number of large receive buffers per shard, which busy connections use.
@@ -120,6 +123,7 @@ impl Default for ShardConfig {
             cpus: None,
             listeners: Vec::new(),
             spin: Duration::from_micros(30),
+            coalesce: Duration::ZERO,
             memory: 256 << 20,
             receive_buffers: 8,
             receive_buffer_bytes: 256 << 10,

@@ -61,6 +61,7 @@ pub(crate) struct Limits {
     pub(crate) large_buffers: usize,
     pub(crate) zero_copy: ZeroCopy,
     pub(crate) spin: Duration,
+    pub(crate) coalesce: Duration,
 }
 
 impl Limits {
@@ -71,6 +72,7 @@ impl Limits {
             large_buffers: usize::from(config.receive_buffers),
             zero_copy: config.zero_copy,
             spin: config.spin,
+            coalesce: config.coalesce,
         }
     }
 }

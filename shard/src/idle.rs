@@ -3,11 +3,16 @@
 //! Polling saves the two context switches of a sleep, but wastes CPU if nothing arrives. A shard
 //! therefore polls while most polls find work, and otherwise only occasionally.
 //!
+//! With [`ShardConfig::coalesce`](crate::ShardConfig::coalesce), the sleep begins with a pause that
+//! new work does not end, like the interrupt coalescing of a network card. The shard then handles
+//! several requests in one turn, and nobody has to wake it for them.
+//!
 //! Invariant: an idle shard sleeps in the kernel and costs nothing.
 
 use std::io;
 use std::time::{Duration, Instant};
 
+use crate::core::Limits;
 use crate::service::Service;
 use crate::turn::Shard;
 use crate::uring::Wait;
@@ -51,22 +56,28 @@ pub(crate) fn wait_for_work<S: Service>(
     shard: &mut Shard<S>,
     polls: &mut PollHistory,
 ) -> io::Result<()> {
-    let limit = shard.spin();
-    if !limit.is_zero() && polls.is_due() {
-        let found = poll(shard, limit)?;
+    let Limits { spin, coalesce, .. } = shard.core.limits;
+    if !spin.is_zero() && polls.is_due() {
+        let found = poll(shard, spin)?;
         polls.note(found);
         if found {
             return Ok(());
         }
     }
+    if !coalesce.is_zero() && !shard.has_work() {
+        std::thread::sleep(cut_at_deadline(shard, coalesce));
+    }
     sleep(shard)
 }
 
+/// `time`, or the time until the shard's next timer if that is shorter.
+fn cut_at_deadline<S: Service>(shard: &Shard<S>, time: Duration) -> Duration {
+    shard.until_next_deadline().map_or(time, |left| left.min(time))
+}
+
 /// Polls for at most `limit`; returns whether there is work.
-fn poll<S: Service>(shard: &mut Shard<S>, mut limit: Duration) -> io::Result<bool> {
-    if let Some(timeout) = shard.until_next_deadline() {
-        limit = limit.min(timeout);
-    }
+fn poll<S: Service>(shard: &mut Shard<S>, limit: Duration) -> io::Result<bool> {
+    let limit = cut_at_deadline(shard, limit);
     let begun = Instant::now();
     loop {
         for _ in 0..SPINS_PER_CLOCK_READ {

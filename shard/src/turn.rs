@@ -148,11 +148,6 @@ impl<S: Service> Shard<S> {
         Some(next.saturating_duration_since(seam::now()))
     }
 
-    /// How long the shard looks for work before it sleeps.
-    pub(crate) fn spin(&self) -> Duration {
-        self.core.limits.spin
-    }
-
     /// Sets the shard's sleep flag. Returns `false`, and clears the flag, if there is work after
     /// all.
     pub(crate) fn fall_asleep(&mut self) -> bool {

@@ -253,6 +253,21 @@ fn timers_fire_and_not_early(backend: Backend) {
     }
 }
 
+fn coalescing_delays_messages(backend: Backend) {
+    let coalesce = Duration::from_millis(200);
+    let times = play(backend, |config| config.coalesce = coalesce, 5, Duration::from_millis(10));
+    assert!(times[4] >= coalesce / 2, "{times:?}");
+}
+
+fn coalescing_does_not_delay_timers(backend: Backend) {
+    let coalesce = Duration::from_secs(3);
+    let (handle, reports) = start(backend, |it| (it.shards, it.coalesce) = (1, coalesce));
+    let report = reports.recv_timeout(Duration::from_secs(10)).unwrap();
+    assert!(matches!(report, Report::Timer(after) if after < coalesce), "{report:?}");
+    handle.stop();
+    handle.join().unwrap();
+}
+
 /// What the measurements compare.
 const SETUPS: [(Backend, Host); 3] = [
     (Backend::Epoll, Host::Bare),
@@ -311,4 +326,6 @@ on_each_backend!(
     blocking_jobs_run_in_order_and_answer,
     unordered_jobs_run_beside_each_other,
     timers_fire_and_not_early,
+    coalescing_delays_messages,
+    coalescing_does_not_delay_timers,
 );

@@ -234,6 +234,12 @@ pub struct Flags {
     /// long as polling tends to find work [default: 30]
     #[arg(long, env = "RINGLOG_SPIN_MICROS", value_name = "MICROS", help_heading = PERFORMANCE)]
     pub spin_micros: Option<u64>,
+    /// How many microseconds a shard that has run out of work lets new work accumulate, from 0 to
+    /// 10000. With several shards at a moderate load, this saves CPU time and costs latency
+    /// [default: 0]
+    #[arg(long, env = "RINGLOG_COALESCE_MICROS", value_name = "MICROS")]
+    #[arg(help_heading = PERFORMANCE)]
+    pub coalesce_micros: Option<u64>,
     /// The format of the broker's log lines [default: auto]
     #[arg(long, env = "RINGLOG_LOG_FORMAT", help_heading = MONITORING)]
     pub log_format: Option<LogFormat>,
@@ -302,6 +308,7 @@ impl Flags {
             fetch_path: self.fetch_path.or(weaker.fetch_path),
             memory: self.memory.or(weaker.memory),
             spin_micros: self.spin_micros.or(weaker.spin_micros),
+            coalesce_micros: self.coalesce_micros.or(weaker.coalesce_micros),
             log_format: self.log_format.or(weaker.log_format),
             log: self.log.or(weaker.log),
             http_listen: self.http_listen.or(weaker.http_listen),

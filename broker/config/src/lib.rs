@@ -76,6 +76,8 @@ const DOWNLOAD_CACHE_SHARE: usize = 4;
 /// The default time that an idle shard spins before it sleeps, in microseconds. A client on the
 /// same machine needs about this long to send its next request after a response.
 const SPIN_MICROS: u64 = 30;
+/// The largest value of `--coalesce-micros`, so that a mistaken unit cannot stall the broker.
+const COALESCE_MICROS_MAX: u64 = 10_000;
 /// The default of `--group-series`: enough for 2,000 groups that read one topic each.
 const GROUP_SERIES: usize = 10_000;
 /// The least memory that a shard needs, in bytes. The broker refuses to start with less.
@@ -128,6 +130,8 @@ pub struct Config {
     pub is_memory_granted: bool,
     /// Time an idle shard spins before it sleeps.
     pub spin: Duration,
+    /// How long a shard that has run out of work lets new work accumulate.
+    pub coalesce: Duration,
     /// The address of the console, /metrics, /health and /ready, unless they are off.
     pub http_listen: Option<HttpListen>,
     /// Who may use the console.
@@ -428,6 +432,8 @@ impl Config {
         let memory_per_dir = memory_per_shard / directories.log_dirs.len().max(1) as u64;
         let journal = journal_bytes(flags.journal_size.as_deref(), memory_per_dir);
         let journal_bytes = report.check(origins.of("--journal-size"), journal).unwrap_or_default();
+        let coalesce = coalesce_time(flags.coalesce_micros);
+        let coalesce = report.check(origins.of("--coalesce-micros"), coalesce).unwrap_or_default();
         if !report.problems.is_empty() {
             return Err(report.problems.join("\n"));
         }
@@ -457,6 +463,7 @@ impl Config {
             memory_per_shard,
             is_memory_granted: flags.memory.is_some(),
             spin: Duration::from_micros(flags.spin_micros.unwrap_or(SPIN_MICROS)),
+            coalesce,
             http_listen,
             console,
             group_series: flags.group_series.unwrap_or(GROUP_SERIES),
@@ -546,6 +553,13 @@ impl Config {
     /// The listener with this id.
     pub fn listener(&self, id: ListenerId) -> &Listener {
         &self.listeners[usize::from(id.0)]
+    }
+}
+
+fn coalesce_time(micros: Option<u64>) -> Result<Duration, String> {
+    match micros.unwrap_or(0) {
+        micros @ ..=COALESCE_MICROS_MAX => Ok(Duration::from_micros(micros)),
+        micros => Err(format!("expected 0 to {COALESCE_MICROS_MAX} microseconds, found {micros}")),
     }
 }
 
@@ -735,6 +749,8 @@ mod tests {
         let any = "0.0.0.0:9092".parse().ok();
         assert!(err(Flags { listen: any, ..Flags::default() }).contains("--advertised-host"));
         assert!(err(Flags { cpus: Some("9".into()), ..Flags::default() }).contains("found 9"));
+        let coalesce_micros = Some(10_001);
+        assert!(err(Flags { coalesce_micros, ..Flags::default() }).contains("0 to 10000"));
         assert!(err(Flags { memory: Some("1M".into()), ..Flags::default() }).contains("64 MiB"));
         assert!(err(Flags { memory: Some("9G".into()), ..Flags::default() }).contains("8192 MiB"));
         assert!(err(Flags { memory: Some("lots".into()), ..Flags::default() }).contains("512M"));
