@@ -41,11 +41,13 @@ export class Broker {
     process.on('exit', () => this.remove());
   }
 
-  async start(flags = [], { protocol = 'PLAINTEXT', http = this.http, memory = '512M', env } = {}) {
+  async start(flags = [], options = {}) {
+    const { protocol = 'PLAINTEXT', http = this.http, memory = '512M', env } = options;
+    const dirs = (options.disks ?? ['data']).map((name) => join(this.dir, name));
     const log = openSync(join(OUTPUT, `${this.kafka}.log`), 'w');
     this.process = spawn(join(BINARIES, 'ringlog'), [
       '--listen', `${protocol}://${this.kafka}`, '--http-listen', http, '--memory', memory,
-      '--data-dir', join(this.dir, 'data'), '--cpus', 'none', ...flags,
+      '--data-dir', dirs.join(), '--cpus', 'none', ...flags,
     ], { stdio: ['ignore', log, log], env: { ...process.env, ...env } });
     await eventually('the start', async () => (await fetch(`${this.url}ready`)).ok);
     return this;

@@ -148,6 +148,15 @@ test('the overview has the traffic, and says when the broker is gone', async (t)
   await you.sees('The broker does not answer');
 });
 
+test('the overview shows each disk', async (t) => {
+  const broker = new Broker();
+  t.after(() => broker.remove());
+  await broker.start(['--shards', '1'], { disks: ['first', 'second', 'third'] });
+  const you = await Visitor.open(t, browser, broker.url);
+  for (const disk of ['first', 'second', 'third']) await you.sees(new RegExp(`/${disk} .* free$`));
+  await you.inspects('overview-disks');
+});
+
 test('hostile keys, values, headers and names are shown as text', async (t) => {
   const hostile = '<img src=x onerror=alert(1)></td><script>alert(2)</script>';
   await create(broker, 'hostile', 1);
