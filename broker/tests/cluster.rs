@@ -7,6 +7,7 @@ use std::io::Write;
 use std::net::TcpStream;
 
 use ringlog_client::requests;
+use ringlog_metadata::cluster::balance;
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
 use ringlog_node::api::table::{ListenerKind, TABLE};
 use ringlog_storage::journal;
@@ -333,6 +334,28 @@ fn balance_removes_all_throttles_although_the_broker_that_it_asks_has_died() {
     cluster.start_broker(2);
     eventually("the start", || cluster.log(2).contains("serving").then_some(()));
     assert!(!cluster.is_throttled(2, RESOURCE_BROKER, "2"));
+}
+
+#[test]
+fn cancel_ends_the_moves_and_the_throttle_of_the_controller() {
+    let mut cluster = Cluster::new();
+    cluster.start(1, &[1]);
+    cluster.await_healthy(1);
+    let (client, cli) = (&mut cluster.client(1), cluster.cli(1));
+    let topic = client.try_create_with("orders", 2, &[("min.insync.replicas", "1")]).unwrap();
+    // At one byte a second, these records keep the move from ending.
+    (0..30).for_each(|at| _ = client.append(&topic, at % 2, batch(&[&vec![0; 1_000_000]])));
+    cli.out(&format!("settings set --cluster {}=1", balance::RATE));
+    cluster.start_broker(2);
+
+    let has_setting = |name| cli.out("settings list --cluster").contains(name);
+    eventually("the move", || {
+        (has_setting(balance::THROTTLE) && !has_setting(balance::PENDING)).then_some(())
+    });
+    cluster.expect("cancel", "1 move is cancelled");
+    assert!(!has_setting(balance::THROTTLE) && has_setting(balance::RATE));
+    cluster.await_status("the end of the move", |it| it["is_healthy"] == true);
+    assert!((0..2).all(|index| client.offset_as(7, &topic, index, -1).offset == 15));
 }
 
 /// A topic whose only replica is on broker 2.

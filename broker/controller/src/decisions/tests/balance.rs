@@ -2,6 +2,7 @@
 
 use ringlog_metadata::cluster::balance;
 use ringlog_metadata::cluster::throttle::{self, Side};
+use ringlog_metadata::image::RESOURCE_BROKER;
 use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
 
 use super::*;
@@ -114,6 +115,22 @@ fn a_new_broker_gets_its_share_whenever_the_controller_changes() {
         pass(&mut cluster, 2);
         assert!(ALL.iter().all(|id| cluster.share(*id) == (18, 6)) && cluster.is_at_rest());
     }
+}
+
+#[test]
+fn the_operators_rate_applies_in_place_of_the_controllers() {
+    let mut cluster = joined(3, RATE);
+    cluster.report(20, ALL);
+    let changes = vec![("leader.replication.throttled.rate".into(), Op::Set, Some("7".into()))];
+    let resources = vec![ResourceChange { kind: RESOURCE_BROKER, name: Ok("1".into()), changes }];
+    let changes = ConfigChanges { resources, ..ConfigChanges::default() };
+    cluster.controller.alter_configs(0, &changes, &mut cluster.out);
+
+    let (index, _) = cluster.partitions().find(|(_, it)| it.adding == [4]).unwrap();
+    let rate = |side| throttle::rate(cluster.controller.image(), side, ("t", index), 4);
+    let of_controller = Some(RATE + 18 * TRAFFIC);
+    let sides = [(Side::Leader, 1), (Side::Leader, 2), (Side::Follower, 4)];
+    assert_eq!(sides.map(rate), [Some(7), of_controller, of_controller]);
 }
 
 #[test]
