@@ -94,9 +94,12 @@ impl Member {
     fn describe(&mut self) -> DescribedGroup {
         let request =
             StreamsGroupDescribeRequest { group_ids: vec![APP.into()], ..Default::default() };
-        let mut told: StreamsGroupDescribeResponse =
-            self.client.call(&streams_group_describe::API, 0, &request);
-        told.groups.remove(0)
+        eventually("a loaded coordinator", || {
+            let mut told: StreamsGroupDescribeResponse =
+                self.client.call(&streams_group_describe::API, 0, &request);
+            let group = told.groups.remove(0);
+            (group.error_code != ErrorCode::CoordinatorLoadInProgress).then_some(group)
+        })
     }
 }
 

@@ -119,7 +119,10 @@ impl Producer {
             committed,
         };
         let mut client = coordinator(broker, &self.id);
-        let told: EndTxnResponse = client.call(&end_txn::API, version, &request);
+        let told = eventually("a loaded coordinator", || {
+            let told: EndTxnResponse = client.call(&end_txn::API, version, &request);
+            (told.error_code != ErrorCode::CoordinatorLoadInProgress).then_some(told)
+        });
         if version >= 5 && told.error_code.is_none() {
             assert_eq!((told.producer_id, told.producer_epoch), (self.producer_id, self.epoch + 1));
             (self.epoch, self.sequence) = (told.producer_epoch, 0);
@@ -252,11 +255,8 @@ fn rule_76_a_transaction_outlives_a_restart() {
     assert_eq!(producer.produce(&broker, 12, &topic, 0, "v1"), ErrorCode::None);
     let broker = broker.restart();
     assert_eq!(committed(&broker, &topic, 0), (vec![], 0, 0));
-    let code = eventually("the coordinator", || {
-        let code = producer.produce(&broker, 12, &topic, 0, "v2");
-        (code != ErrorCode::NotEnoughReplicas).then_some(code)
-    });
-    assert_eq!(code, ErrorCode::None);
+    // The partition knows that the transaction is open, so this does not wait for the coordinator.
+    assert_eq!(producer.produce(&broker, 12, &topic, 0, "v2"), ErrorCode::None);
     assert_eq!(producer.end(&broker, 5, true), ErrorCode::None);
     let seen = settled(&broker, &topic, 0, 3);
     assert_eq!(seen, (vec!["v1".to_string(), "v2".to_string()], 0));
@@ -272,9 +272,14 @@ fn commit_offset(
     topic: &Topic,
     offset: i64,
 ) -> ErrorCode {
-    eventually("an answer", || {
+    let loading = match version {
+        // Clients before version 2 do not know COORDINATOR_LOAD_IN_PROGRESS.
+        ..2 => ErrorCode::CoordinatorNotAvailable,
+        _ => ErrorCode::CoordinatorLoadInProgress,
+    };
+    eventually("a loaded coordinator", || {
         let code = try_to_commit_offset(broker, producer, version, topic, offset);
-        (code != ErrorCode::CoordinatorLoadInProgress).then_some(code)
+        (code != loading).then_some(code)
     })
 }
 
