@@ -2,8 +2,8 @@
 //!
 //! An *event* is one message. With `--batch-messages` it is one request's worth of full batches.
 //!
-//! Invariant: with a rate, the time of an event depends only on its number. The events of all
-//! producers together are evenly spaced.
+//! Invariant: with a rate, the time of an event depends only on its number. Each producer's events
+//! are evenly spaced, and the rates of all producers add up to the rate of the run.
 
 use fastrand::Rng;
 use ringlog_wire::batch::HEADER_BYTES;
@@ -22,6 +22,22 @@ const EVENTS_MAX: u64 = 1 << 22;
 const EVENTS_PER_STEP: u64 = 4096;
 /// Events that are given up enter the histogram in at most this many groups.
 const GROUPS_MAX: u64 = 2000;
+/// The largest fraction by which a producer's rate differs from the mean rate.
+const DEVIATION_MAX: f64 = 0.1;
+
+/// The fraction by which the rate of producer `number` of `producers` differs from the mean rate.
+///
+/// Producers with equal rates would fill their batches in step. Their requests would then arrive in
+/// bursts, which cost a broker much less than the requests of independent applications. The
+/// producers form pairs whose deviations cancel. The deviations are the same in every run.
+fn deviation(number: u64, producers: u64) -> f64 {
+    let size = Rng::with_seed(number / 2).f64() * DEVIATION_MAX;
+    match number.is_multiple_of(2) {
+        true if number + 1 == producers => 0.0,
+        true => size,
+        false => -size,
+    }
+}
 
 enum Partitioner {
     /// Full batches go to `width` partitions at once. All partitions take turns in a random order.
@@ -90,22 +106,29 @@ impl Source {
         let in_flight = (producing.inflight * leaders) as u64 * event_messages;
         let buffered = ((BUFFER_BYTES / batches.record_bytes) as u64)
             .min(EVENTS_MAX / producers / width as u64 * event_messages);
+        // Full batches need no deviation, because the producers take turns in sending them.
+        let may_fall_into_step = producing.rate > 0 && producing.batch_messages.is_none();
+        let deviation = if may_fall_into_step { deviation(number, producers) } else { 0.0 };
         let (interval, window) = match (producing.rate, producing.batch_messages) {
             (0, Some(_)) => (0.0, in_flight),
             (0, None) => (0.0, buffered.max(in_flight)),
             (rate, _) => {
-                let seconds = (event_messages * producers) as f64 / rate as f64;
+                let own_rate = rate as f64 / producers as f64 * (1.0 + deviation);
+                let seconds = event_messages as f64 / own_rate;
                 (seconds * SECOND as f64, buffered.max(in_flight))
             }
         };
         let events = options.messages.map_or(u64::MAX, |all| all.div_ceil(event_messages));
+        // A faster producer takes over events from its slower partner, so that both end together.
+        let taken_over = ((events / producers) as f64 * deviation) as i64;
+        let equal_share = events.saturating_sub(number).div_ceil(producers);
         Source {
             partitioner,
             random,
             interval,
             phase: number as f64 / producers as f64,
             next: 0,
-            end: events.saturating_sub(number).div_ceil(producers),
+            end: equal_share.saturating_add_signed(taken_over),
             event_messages,
             window,
             blocked_at: 0,
@@ -190,6 +213,67 @@ impl Source {
                 }
                 let is_new = to.append(now, *partition, due);
                 *bytes += *record_bytes + usize::from(is_new) * HEADER_BYTES;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::measure::meter::MILLISECOND;
+    use crate::produce::accumulator::Limits;
+
+    const PARTITIONS: usize = 100;
+
+    /// The producers of a run with this command line, which has one broker.
+    fn producers(line: &str) -> Vec<(Source, Accumulator)> {
+        let words: Vec<String> = line.split(' ').map(String::from).collect();
+        let options = crate::workload::resolve(&[], &words).unwrap();
+        let batches = Batches::new(&options, PARTITIONS).unwrap();
+        let limits = Limits {
+            batch_messages: batches.capacity as u64,
+            is_oversized: false,
+            linger: 5 * MILLISECOND,
+            request_batches: usize::MAX,
+            request_messages: u64::MAX,
+        };
+        let count = options.producing.producers as u64;
+        let source = |number| Source::new(&options, &batches, (number, count), PARTITIONS, 1);
+        (0..count).map(|it| (source(it), Accumulator::new(limits, &[1; PARTITIONS]))).collect()
+    }
+
+    #[test]
+    fn producers_do_not_send_their_requests_in_step() {
+        for line in ["sticky --rate 100k", "keyed --rate 50k"] {
+            let (mut producers, mut meter) = (producers(line), Meter::default());
+            let mut requests = [0; 500];
+            // The producers begin with a backlog, as they do after any pause of the generator.
+            for now in (20 * MILLISECOND..500 * MILLISECOND).step_by(50_000) {
+                for (source, to) in &mut producers {
+                    source.admit(now, to, &mut meter);
+                    while to.destinations[0].due_at <= now {
+                        to.drain(now, 0, |_| true).iter().for_each(|it| to.acknowledged(it));
+                        requests[(now / MILLISECOND) as usize] += 1;
+                    }
+                }
+            }
+            // A millisecond has 6 or more requests on average.
+            let silent = requests[200..].iter().filter(|count| **count == 0).count();
+            assert!(silent < 15, "{line}: {silent} of 300 milliseconds had no request");
+        }
+    }
+
+    #[test]
+    fn the_producers_share_the_rate_and_the_messages_and_end_together() {
+        for count in [1, 2, 3, 16, 51] {
+            let all = producers(&format!("--rate 10k --messages 100003 --producers {count}"));
+            let sources = || all.iter().map(|(source, _)| source);
+            let rate: f64 = sources().map(|it| SECOND as f64 / it.interval).sum();
+            assert!((rate - 10_000.0).abs() < 0.001, "{count} producers have the rate {rate}");
+            assert_eq!(sources().map(|it| it.end).sum::<u64>(), 100_003);
+            for seconds in sources().map(|it| it.time_of(it.end) as f64 / SECOND as f64) {
+                assert!((seconds - 10.0).abs() < 0.02, "one of {count} ends after {seconds} s");
             }
         }
     }
