@@ -40,7 +40,14 @@ fn resident_bytes() -> u64 {
 
 /// The brokers' permanent threads. Pools of helpers are left out, because their size varies.
 fn threads() -> Vec<Task> {
-    let permanent = ["ringlog-shard", "ringlog-memory", "ringlog-http", "ringlog-metrics"];
+    let permanent = [
+        "shard-",
+        "controller-",
+        "membership-",
+        "ringlog-memory",
+        "ringlog-http",
+        "ringlog-metrics",
+    ];
     let counts = |name: String| permanent.iter().any(|it| name.starts_with(it));
     Task::own().threads().unwrap().into_iter().filter(|task| counts(task.read("comm"))).collect()
 }

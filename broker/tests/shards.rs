@@ -73,3 +73,14 @@ fn connections_and_leaders_are_spread_over_the_shards() {
     let connections = by_shard(&broker.metrics(), CONNECTIONS, "networkprocessor");
     assert!(connections.iter().all(|count| *count > 0.0), "{connections:?}");
 }
+
+#[test]
+fn an_operator_can_tell_the_threads_of_many_shards_apart() {
+    let broker = start("--shards 12 --memory 768M");
+    let threads = broker.task().threads().unwrap();
+    let names: Vec<String> = threads.iter().map(|it| it.read("comm").trim().into()).collect();
+    let shards = (0..12).map(|shard| format!("shard-{shard}"));
+    for expected in shards.chain(["controller-0".into(), "membership-0".into()]) {
+        assert!(names.contains(&expected), "{expected:?} is not among {names:?}");
+    }
+}

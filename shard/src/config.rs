@@ -57,6 +57,9 @@ pub enum ZeroCopy {
 pub struct ShardConfig {
     /// How many shards.
     pub shards: usize,
+    /// The name of the shards' threads, to which each adds a hyphen and its number. Linux shows
+    /// only the first 15 bytes of a thread's name, so this should be short.
+    pub thread_name: &'static str,
     /// The CPUs to pin shards to, assigned round-robin. `None` disables pinning.
     pub cpus: Option<Vec<usize>>,
     /// The addresses to listen on. Every shard has its own socket for each address (SO_REUSEPORT).
@@ -120,6 +123,7 @@ impl Default for ShardConfig {
     fn default() -> Self {
         ShardConfig {
             shards: 1,
+            thread_name: "shard",
             cpus: None,
             listeners: Vec::new(),
             spin: Duration::from_micros(30),

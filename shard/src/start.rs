@@ -233,12 +233,13 @@ where
         let groups = groups.iter().map(group).collect();
         let helpers = Helpers { groups, handshakes: Helper::ordered(&for_tls) };
         let listening = std::mem::take(&mut listening[id.index()]);
+        let name = format!("{}-{id}", config.thread_name);
         let (config, file_threads) = (config.clone(), file_threads.clone());
         let setup = ShardSetup { id, config, bus, mailbox, helpers, file_threads, listening };
         let (gate, opened) = channel();
         let (make, told) = (make.clone(), told.clone());
         let thread = std::thread::Builder::new()
-            .name(format!("ringlog-shard-{id}"))
+            .name(name)
             .spawn(move || shard_thread(setup, &*make, &told, &opened))
             .map_err(|error| StartError::Shard(id, error))?;
         threads.push(thread);

@@ -31,8 +31,9 @@ use super::steps::run_steps;
 use super::{Starting, in_dir};
 
 /// A thread that has its own ring but no logs, and never spins.
-pub(super) fn thread_config(config: &Config) -> ShardConfig {
+pub(super) fn thread_config(config: &Config, thread_name: &'static str) -> ShardConfig {
     ShardConfig {
+        thread_name,
         backend: config.io_backend.demanded(),
         host: Host::Bare,
         spin: Duration::ZERO,
@@ -47,7 +48,8 @@ pub(super) fn thread_config(config: &Config) -> ShardConfig {
 }
 
 fn listening_thread(config: &Config, controller: &ControllerConfig) -> ShardConfig {
-    let Some(address) = controller.address else { return thread_config(config) };
+    let thread = thread_config(config, "controller");
+    let Some(address) = controller.address else { return thread };
     let listeners = vec![address];
     ShardConfig {
         listeners,
@@ -55,7 +57,7 @@ fn listening_thread(config: &Config, controller: &ControllerConfig) -> ShardConf
         connections_max: usize::MAX,
         receive_small_buffers: 128,
         ring_entries: 256,
-        ..thread_config(config)
+        ..thread
     }
 }
 

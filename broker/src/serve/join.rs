@@ -229,7 +229,8 @@ fn start_membership(
         membership.offline_dirs.clone_from(&absent);
         MembershipThread::new(start.clone(), membership)
     };
-    let threads = ShardConfig { disks: config.log_dirs.len(), ..thread_config(config) };
+    let threads =
+        ShardConfig { disks: config.log_dirs.len(), ..thread_config(config, "membership") };
     let thread = ringlog_shard::run(threads, make).map_err(|error| error.to_string())?;
     cluster.attach(thread.remote());
     Ok(Started { thread: Owned::new(thread), reports, cluster, directory })

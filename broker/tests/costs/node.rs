@@ -181,7 +181,7 @@ impl Node {
 /// The shard's directory in `/proc`. Other threads have the same name, but serve no requests.
 fn find_shard(process: &Process) -> Task {
     let threads = process.task().threads().unwrap().into_iter();
-    let named = threads.filter(|it| it.read("comm").starts_with("ringlog-shard"));
+    let named = threads.filter(|it| it.read("comm").starts_with("shard-"));
     let before: Vec<_> = named.map(|it| (cpu_of(&it), it)).collect();
     let (mut client, request) = (process.client(), frame(&api::fetch::API, 4, &mut |_, _| {}));
     loop {
