@@ -25,17 +25,17 @@ const GROUPS_MAX: u64 = 2000;
 /// The largest fraction by which a producer's rate differs from the mean rate.
 const DEVIATION_MAX: f64 = 0.1;
 
-/// The fraction by which the rate of producer `number` of `producers` differs from the mean rate.
+/// How many events producer `number` of `producers` has more than the `mean`, or fewer if negative.
 ///
 /// Producers with equal rates would fill their batches in step. Their requests would then arrive in
-/// bursts, which cost a broker much less than the requests of independent applications. The
-/// producers form pairs whose deviations cancel. The deviations are the same in every run.
-fn deviation(number: u64, producers: u64) -> f64 {
-    let size = Rng::with_seed(number / 2).f64() * DEVIATION_MAX;
+/// bursts, which cost a broker much less than the requests of independent applications. So the
+/// producers form pairs, in which one takes over some events of the other, the same in every run.
+fn events_taken_over(number: u64, producers: u64, mean: u64) -> i64 {
+    let events = (Rng::with_seed(number / 2).f64() * DEVIATION_MAX * mean as f64) as i64;
     match number.is_multiple_of(2) {
-        true if number + 1 == producers => 0.0,
-        true => size,
-        false => -size,
+        true if number + 1 == producers => 0,
+        true => events,
+        false => -events,
     }
 }
 
@@ -106,21 +106,23 @@ impl Source {
         let in_flight = (producing.inflight * leaders) as u64 * event_messages;
         let buffered = ((BUFFER_BYTES / batches.record_bytes) as u64)
             .min(EVENTS_MAX / producers / width as u64 * event_messages);
-        // Full batches need no deviation, because the producers take turns in sending them.
-        let may_fall_into_step = producing.rate > 0 && producing.batch_messages.is_none();
-        let deviation = if may_fall_into_step { deviation(number, producers) } else { 0.0 };
+        let events = options.messages.map_or(u64::MAX, |all| all.div_ceil(event_messages));
+        let seconds = options.seconds().map_or(f64::MAX, |measured| options.warmup + measured);
+        let mean = events.min((producing.rate as f64 * seconds) as u64) / producers;
+        let taken_over = match producing.batch_messages {
+            // Full batches cannot fall into step, because the producers take turns in sending them.
+            Some(_) => 0,
+            None => events_taken_over(number, producers, mean),
+        };
         let (interval, window) = match (producing.rate, producing.batch_messages) {
             (0, Some(_)) => (0.0, in_flight),
             (0, None) => (0.0, buffered.max(in_flight)),
             (rate, _) => {
-                let own_rate = rate as f64 / producers as f64 * (1.0 + deviation);
-                let seconds = event_messages as f64 / own_rate;
+                let pace = 1.0 + taken_over as f64 / mean.max(1) as f64;
+                let seconds = (event_messages * producers) as f64 / rate as f64 / pace;
                 (seconds * SECOND as f64, buffered.max(in_flight))
             }
         };
-        let events = options.messages.map_or(u64::MAX, |all| all.div_ceil(event_messages));
-        // A faster producer takes over events from its slower partner, so that both end together.
-        let taken_over = ((events / producers) as f64 * deviation) as i64;
         let equal_share = events.saturating_sub(number).div_ceil(producers);
         Source {
             partitioner,
@@ -266,15 +268,25 @@ mod tests {
 
     #[test]
     fn the_producers_share_the_rate_and_the_messages_and_end_together() {
-        for count in [1, 2, 3, 16, 51] {
-            let all = producers(&format!("--rate 10k --messages 100003 --producers {count}"));
+        let sizes = [(1, 7), (2, 100_003), (3, 2), (16, 100), (50, 500), (50, 1049), (51, 100_003)];
+        for (count, messages) in sizes {
+            let all = producers(&format!("--rate 100 --messages {messages} --producers {count}"));
             let sources = || all.iter().map(|(source, _)| source);
             let rate: f64 = sources().map(|it| SECOND as f64 / it.interval).sum();
-            assert!((rate - 10_000.0).abs() < 0.001, "{count} producers have the rate {rate}");
-            assert_eq!(sources().map(|it| it.end).sum::<u64>(), 100_003);
-            for seconds in sources().map(|it| it.time_of(it.end) as f64 / SECOND as f64) {
-                assert!((seconds - 10.0).abs() < 0.02, "one of {count} ends after {seconds} s");
-            }
+            assert!((rate - 100.0).abs() < 0.001, "{count} producers have the rate {rate}");
+            assert_eq!(sources().map(|it| it.end).sum::<u64>(), messages);
+            // A later end would count as a rate that the broker has missed.
+            let in_time = messages * SECOND / 100 * 101 / 100;
+            assert_eq!(sources().map(|it| it.due_before(in_time)).sum::<u64>(), messages);
+        }
+    }
+
+    #[test]
+    fn a_short_run_has_as_many_messages_as_its_rate_and_duration_say() {
+        for count in [1, 4, 16, 50] {
+            let all = producers(&format!("--rate 200 --duration 1 --producers {count}"));
+            let due: u64 = all.iter().map(|(source, _)| source.due_before(SECOND - 1)).sum();
+            assert_eq!(due, 200, "with {count} producers");
         }
     }
 }
