@@ -42,6 +42,7 @@ fn resident_bytes() -> u64 {
 fn threads() -> Vec<Task> {
     let permanent = [
         "shard-",
+        "glommio-idle",
         "controller-",
         "membership-",
         "ringlog-memory",

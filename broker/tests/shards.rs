@@ -81,6 +81,7 @@ fn an_operator_can_tell_the_threads_of_many_shards_apart() {
     let names: Vec<String> = threads.iter().map(|it| it.read("comm").trim().into()).collect();
     let shards = (0..12).map(|shard| format!("shard-{shard}"));
     for expected in shards.chain(["controller-0".into(), "membership-0".into()]) {
-        assert!(names.contains(&expected), "{expected:?} is not among {names:?}");
+        let count = names.iter().filter(|name| **name == expected).count();
+        assert_eq!(count, 1, "{expected} among {names:?}");
     }
 }

@@ -8,6 +8,7 @@
 //! the thread loses its core. So the task never yields, and the timer cannot expire before the
 //! first poll. The executor can therefore have no other task.
 
+use std::ffi::CStr;
 use std::io;
 use std::time::Duration;
 
@@ -24,13 +25,25 @@ const PREEMPT_AFTER: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Creates this thread's executor. The error message gives the cause and the remedy.
 pub(crate) fn make() -> Result<LocalExecutor, String> {
     let builder = LocalExecutorBuilder::new(Placement::Unbound).name("shard");
-    builder.io_memory(64 << 10).preempt_timer(PREEMPT_AFTER).make().map_err(|error| {
+    let builder = builder.io_memory(64 << 10).preempt_timer(PREEMPT_AFTER);
+    naming_new_threads(c"glommio-idle", || builder.make()).map_err(|error| {
         format!(
             "glommio cannot start ({error}); it needs {} KiB of locked memory per shard: \
                  raise `ulimit -l` (LimitMEMLOCK= under systemd)",
             MEMLOCK_BYTES_MIN >> 10
         )
     })
+}
+
+/// Calls `start`, whose unnamed threads get `name`. They would otherwise inherit the name of the
+/// shard, and tools such as `top` would show that shard twice. Names do not affect how threads
+/// work, so errors are ignored.
+fn naming_new_threads<T>(name: &CStr, start: impl FnOnce() -> T) -> T {
+    let Ok(own_name) = rustix::thread::name() else { return start() };
+    let _ = rustix::thread::set_name(name);
+    let started = start();
+    let _ = rustix::thread::set_name(&own_name);
+    started
 }
 
 /// Runs until the shard stops.

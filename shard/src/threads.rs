@@ -26,13 +26,17 @@ pub fn map<T: Send, R: Send>(
 }
 
 /// Starts a thread that calls `work` for each item that is sent to it, in order. Nobody waits for
-/// the thread: it ends with the last sender or with the process.
-pub fn background<T: Send + 'static>(mut work: impl FnMut(T) + Send + 'static) -> Sender<T> {
+/// the thread: it ends with the last sender or with the process. `name` is the thread's name.
+pub fn background<T: Send + 'static>(
+    name: &str,
+    mut work: impl FnMut(T) + Send + 'static,
+) -> Sender<T> {
     let (sender, items) = channel();
     simulated!({
         sim::background(Box::new(move || items.try_iter().for_each(&mut work)));
         sender
     });
-    std::thread::spawn(move || items.iter().for_each(&mut work));
+    let thread = std::thread::Builder::new().name(name.into());
+    thread.spawn(move || items.iter().for_each(&mut work)).expect("a thread can be started");
     sender
 }

@@ -178,20 +178,10 @@ impl Node {
     }
 }
 
-/// The shard's directory in `/proc`. Other threads have the same name, but serve no requests.
+/// The shard's directory in `/proc`.
 fn find_shard(process: &Process) -> Task {
-    let threads = process.task().threads().unwrap().into_iter();
-    let named = threads.filter(|it| it.read("comm").starts_with("shard-"));
-    let before: Vec<_> = named.map(|it| (cpu_of(&it), it)).collect();
-    let (mut client, request) = (process.client(), frame(&api::fetch::API, 4, &mut |_, _| {}));
-    loop {
-        client.stream.write_all(&request.repeat(100)).expect("the node reads");
-        (0..100).for_each(|_| drop(client.frame()));
-        let busy = before.iter().find(|(cpu, it)| cpu_of(it) - *cpu > Duration::from_millis(50));
-        if let Some((_, shard)) = busy {
-            return shard.clone();
-        }
-    }
+    let mut threads = process.task().threads().unwrap().into_iter();
+    threads.find(|it| it.read("comm").trim() == "shard-0").expect("the node has a shard")
 }
 
 fn cpu_of(thread: &Task) -> Duration {

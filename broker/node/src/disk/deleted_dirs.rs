@@ -43,7 +43,7 @@ impl DeletedDirs {
     /// Starts the thread, which ends with the process at the latest.
     pub fn start(data: DataDir, space: Arc<DiskSpace>) -> DeletedDirs {
         let root = data.clone();
-        let sweeper = threads::background(move |dir: String| match remove_gradually(&root, &dir) {
+        let sweep = move |dir: String| match remove_gradually(&root, &dir) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::error!(
                     dir,
@@ -53,7 +53,8 @@ impl DeletedDirs {
                 );
             }
             _ => {}
-        });
+        };
+        let sweeper = threads::background("ringlog-sweep", sweep);
         DeletedDirs { data, space, pending: Mutex::default(), sweeper }
     }
 
