@@ -2,6 +2,7 @@
 //! letters with Apache Kafka's.
 
 use ringlog_coordinators::share::letters::{Cause, Letter, Letters};
+use ringlog_coordinators::share::state::{ARCHIVING, StateRequest, StoredState};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{self, CreateTopicsRequest, CreateTopicsResponse};
 use ringlog_wire::api::share_fetch::{ACK_ACCEPT, ACK_REJECT, ACK_RELEASE};
@@ -14,7 +15,8 @@ use crate::common::cluster::Cluster;
 use crate::common::exposition::{get, scrape_fresh};
 use crate::common::records::{batch, batch_at, compressed, values};
 use crate::common::{Broker, eventually, now_ms, wait_until};
-use crate::share_fetching::{Worker, delivery, initialize, start};
+use crate::share_fetching::{GROUP, Worker, delivery, initialize, start};
+use crate::share_state;
 
 const TOPIC: &str = "errors.deadletterqueue.topic.name=dlq.jobs";
 const COPIES: &str = "errors.deadletterqueue.copy.record.enable=true";
@@ -109,6 +111,36 @@ fn a_reset_of_the_group_ends_letters_that_are_stuck() {
     assert_eq!(ann.acknowledge(&[(0..1, &[ACK_REJECT])]), ErrorCode::None);
     initialize(&mut client, &topic, 1, (2, 1));
     await_rest(&broker);
+}
+
+/// Starts a queue with two records, whose stored state says that all possible offsets wait for
+/// their letters. A faulty broker could write that. Returns the next start offset that is stored.
+fn start_with_endless_letters(settings: &[&str]) -> (Broker, i64) {
+    let (broker, mut client, topic) = start(1, settings);
+    Cli::of(&broker).out(CREATE);
+    client.append(&topic, 0, batch_at(now_ms(), &[b"a", b"b"]));
+    let batches = vec![share_state::batch(0, i64::MAX - 1, ARCHIVING)];
+    let state = StoredState { state_epoch: 1, batches, ..StoredState::default() };
+    let mut ask = |request| share_state::ask_of(GROUP, &mut client, &topic, 0, request).unwrap();
+    ask(StateRequest::Write(state));
+    let mut ann = Worker::new(&broker, "ann", &topic, 1);
+    let start_offset = eventually("a new start offset", || {
+        assert_eq!(ann.glance(), []);
+        Some(ask(StateRequest::Summary).start_offset).filter(|it| *it > 0)
+    });
+    (broker, start_offset)
+}
+
+#[test]
+fn any_number_of_letters_is_given_up_at_once_if_the_group_has_no_topic_for_them() {
+    assert_eq!(start_with_endless_letters(&[]).1, i64::MAX);
+}
+
+#[test]
+fn offsets_beyond_the_end_of_the_log_get_no_letters() {
+    let (broker, start_offset) = start_with_endless_letters(&[TOPIC]);
+    assert_eq!(start_offset, 2);
+    assert_eq!(letters(&Cli::of(&broker), 2).len(), 2);
 }
 
 #[test]

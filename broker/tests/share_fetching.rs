@@ -27,7 +27,7 @@ use crate::common::records::{self, batch_at};
 use crate::common::{Broker, LONG_MS, Options, eventually, now_ms};
 use crate::transactional_log::{End, produce, transactional};
 
-const GROUP: &str = "workers";
+pub const GROUP: &str = "workers";
 /// The resource type of a group's settings.
 const GROUP_RESOURCE: i8 = 32;
 

@@ -13,6 +13,7 @@ use crate::common::exposition::scrape_fresh;
 use crate::common::{Broker, Client, Options, eventually};
 
 const STATE_TOPIC: &str = "__share_group_state";
+const GROUP: &str = "a:g";
 
 type Response = Result<StoredState, ErrorCode>;
 
@@ -27,19 +28,20 @@ fn start(set: Vec<&'static str>) -> (Broker, Topic) {
     let broker = Broker::start_with(Options { set, http: "127.0.0.1:0", ..Options::two_shards() });
     let mut client = broker.client();
     let topic = client.create("jobs", 3);
-    let key = format!("a:g:{}:0", topic.id);
+    let key = format!("{GROUP}:{}:0", topic.id);
     eventually("the coordinator", || find(&mut client, &key).is_none().then_some(()));
     (broker, topic)
 }
 
 /// Sends one request for some partitions, and repeats it while a coordinator is loading.
 fn ask_all<A: StateApi>(
+    group: &str,
     client: &mut Client,
     topic: &Topic,
     asked: &[(i32, StateRequest)],
 ) -> Vec<Response> {
     let entries = asked.iter().map(|(index, request)| (topic.id, *index, request.clone()));
-    let request = A::of("a:g", entries.collect());
+    let request = A::of(group, entries.collect());
     eventually("the load", || {
         let results = A::results(client.call(A::API, A::API.max, &request)).into_iter();
         let results: Vec<_> = results.map(|it| it.2.map_err(|error| error.code)).collect();
@@ -49,6 +51,16 @@ fn ask_all<A: StateApi>(
 }
 
 fn ask(client: &mut Client, topic: &Topic, index: i32, request: StateRequest) -> Response {
+    ask_of(GROUP, client, topic, index, request)
+}
+
+pub fn ask_of(
+    group: &str,
+    client: &mut Client,
+    topic: &Topic,
+    index: i32,
+    request: StateRequest,
+) -> Response {
     let call = match request {
         StateRequest::Initialize { .. } => ask_all::<Initialize>,
         StateRequest::Read { .. } => ask_all::<Read>,
@@ -56,10 +68,10 @@ fn ask(client: &mut Client, topic: &Topic, index: i32, request: StateRequest) ->
         StateRequest::Summary => ask_all::<Summary>,
         StateRequest::Delete => ask_all::<Delete>,
     };
-    call(client, topic, &[(index, request)]).remove(0)
+    call(group, client, topic, &[(index, request)]).remove(0)
 }
 
-fn batch(first_offset: i64, last_offset: i64, delivery_state: i8) -> StateBatch {
+pub fn batch(first_offset: i64, last_offset: i64, delivery_state: i8) -> StateBatch {
     StateBatch { first_offset, last_offset, delivery_state, delivery_count: 1 }
 }
 
@@ -75,7 +87,7 @@ fn states_and_fences_survive_a_restart() {
     let client = &mut broker.client();
     assert_eq!(find(client, "g:0"), ErrorCode::InvalidRequest);
     let asked = [0, 1, 2, 3].map(|index| (index, INITIALIZE));
-    let codes = ask_all::<Initialize>(client, &topic, &asked).into_iter().map(Result::err);
+    let codes = ask_all::<Initialize>(GROUP, client, &topic, &asked).into_iter().map(Result::err);
     assert_eq!(Vec::from_iter(codes), [None, None, None, Some(ErrorCode::UnknownTopicOrPartition)]);
     ask(client, &topic, 0, StateRequest::Read { leader_epoch: 7 }).unwrap();
     for (start, new) in [(10, batch(10, 19, AVAILABLE)), (12, batch(14, 15, ACKNOWLEDGED))] {
@@ -110,7 +122,7 @@ fn a_pruned_log_keeps_the_states_of_idle_and_of_busy_share_partitions() {
         "share.coordinator.snapshot.update.records.per.snapshot=3",
     ]);
     let client = &mut broker.client();
-    ask_all::<Initialize>(client, &topic, &[(0, INITIALIZE), (1, INITIALIZE)]);
+    ask_all::<Initialize>(GROUP, client, &topic, &[(0, INITIALIZE), (1, INITIALIZE)]);
     let idle = state(0, 11, vec![batch(12, 12, ACKNOWLEDGED)]);
     ask(client, &topic, 0, StateRequest::Write(idle.clone())).unwrap();
     // Each write has 100 kB, so the log gets a second segment.
@@ -126,7 +138,7 @@ fn a_pruned_log_keeps_the_states_of_idle_and_of_busy_share_partitions() {
 
     let broker = broker.restart();
     let read = [0, 1].map(|index| (index, StateRequest::Read { leader_epoch: 0 }));
-    let states = ask_all::<Read>(&mut broker.client(), &topic, &read).into_iter().flatten();
+    let states = ask_all::<Read>(GROUP, &mut broker.client(), &topic, &read).into_iter().flatten();
     let states: Vec<_> = states.map(|it| (it.start_offset, it.batches)).collect();
     assert!(states == [(11, idle.batches), (32, many)]);
 }

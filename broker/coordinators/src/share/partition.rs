@@ -460,8 +460,9 @@ impl SharePartition {
         self.expiry_ms = ends.min();
     }
 
-    /// The first `count` dead letters that can be written now (S7), in ascending order.
-    pub fn letters(&mut self, settings: &ShareSettings, count: usize) -> Vec<Letter> {
+    /// The first `count` dead letters that can be written now (S7), in ascending order. A stored
+    /// state can name any offsets, so those from `log_end` on wait until they have records.
+    pub fn letters(&mut self, settings: &ShareSettings, count: usize, log_end: i64) -> Vec<Letter> {
         let mut letters = Vec::new();
         if !std::mem::take(&mut self.may_have_letters) {
             return letters;
@@ -477,25 +478,24 @@ impl SharePartition {
                 true => Cause::Rejected,
                 false => Cause::Exhausted,
             });
-            let offsets = (first..run.end).take(count - letters.len());
+            let offsets = (first..run.end.min(log_end)).take(count - letters.len());
             letters.extend(offsets.map(|offset| Letter { offset, delivery_count, cause }));
         }
         letters
     }
 
-    /// Archives the records at these offsets, whose dead letters are written or no longer wanted.
+    /// Archives the records at these offsets, whose dead letters are written.
     pub fn letters_done(&mut self, offsets: &[i64]) {
         for stretch in offsets.chunk_by(|offset, next| offset + 1 == *next) {
-            let offsets = stretch[0]..stretch[stretch.len() - 1] + 1;
-            self.split_at(offsets.start);
-            self.split_at(offsets.end);
-            for (_, run) in self.runs.range_mut(offsets.clone()) {
-                if let Status::Archiving(_) = run.status {
-                    (run.status, run.write) = (Status::Archived, self.writes.change());
-                }
-            }
-            self.merge_done(offsets);
+            self.finish_archiving(stretch[0]..stretch[stretch.len() - 1] + 1);
         }
+        self.advance_start();
+    }
+
+    /// Archives all records that wait for their dead letters, which are no longer wanted. The time
+    /// that this takes depends on the number of runs, and not on the number of offsets.
+    pub fn give_up_letters(&mut self) {
+        self.finish_archiving(self.in_flight());
         self.advance_start();
     }
 
@@ -640,6 +640,18 @@ impl SharePartition {
         }
         self.merge_done(offsets);
         self.advance_start();
+    }
+
+    /// Archives those of these offsets that are archiving.
+    fn finish_archiving(&mut self, offsets: Range<i64>) {
+        self.split_at(offsets.start);
+        self.split_at(offsets.end);
+        for (_, run) in self.runs.range_mut(offsets.clone()) {
+            if let Status::Archiving(_) = run.status {
+                (run.status, run.write) = (Status::Archived, self.writes.change());
+            }
+        }
+        self.merge_done(offsets);
     }
 
     /// Applies a verdict to offsets that are all locked.

@@ -81,7 +81,7 @@ impl Post {
         hosted: &mut Hosted,
         fetches: &mut Fetches,
     ) -> Result<Mail, String> {
-        let due = hosted.call(cx, |machine, settings| machine.letters(settings, LETTERS_MAX));
+        let due = hosted.letters(cx, LETTERS_MAX);
         let Some(mut all) = due.filter(|all| !all.is_empty()) else { return Ok(Mail::Idle) };
         let (group, partition) = (hosted.name.group.to_string(), hosted.name.partition);
         let mailbox = match dead_letters::route(cx.world.config_sources(), &group, partition) {
@@ -89,8 +89,7 @@ impl Post {
             Route::Blocked(why) => return Err(why),
             Route::Create(topic) => return Err(self.create(cx, topic)),
             Route::None => {
-                let offsets: Vec<_> = all.iter().map(|letter| letter.offset).collect();
-                hosted.call(cx, |machine, _| machine.letters_done(&offsets));
+                hosted.call(cx, |machine, _| machine.give_up_letters());
                 return Ok(Mail::Idle);
             }
         };

@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use ringlog_coordinators::share::letters::Letter;
 use ringlog_coordinators::share::partition::{
     Acquired, Holder, LogBatch, Refusal, SharePartition, Tally, Turn,
 };
@@ -368,6 +369,13 @@ impl Hosted {
             self.disk_read = DiskRead::Open;
         }
         fetched
+    }
+
+    /// The first `count` dead letters that can be written now. Returns `None` if the state machine
+    /// or the log is not ready.
+    pub fn letters(&mut self, cx: &mut Context<'_>, count: usize) -> Option<Vec<Letter>> {
+        let log_end = cx.logs.get(self.slot)?.partition.log.end_offset();
+        self.call(cx, |machine, settings| machine.letters(settings, count, log_end))
     }
 
     /// Lets dead letters that have failed, or whose read has found nothing, be tried again.

@@ -166,7 +166,7 @@ impl SharePartitions {
             self.expiry_ms = self.expiry_ms.into_iter().chain(machine.expiry_ms()).min();
         }
         if matches!(hosted.mail, Mail::Idle) {
-            match hosted.call(cx, |machine, settings| machine.letters(settings, 1).is_empty()) {
+            match hosted.letters(cx, 1).map(|due| due.is_empty()) {
                 Some(false) => {
                     hosted.mail = Mail::Busy;
                     self.with_letters.push_back(key);
