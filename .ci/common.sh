@@ -61,6 +61,7 @@ install_suite_tools() {
     need python3 python3 --version
     need python3-venv python_makes_environments
     need strace strace -V
+    need gdb gdb --version
     need faketime faketime --version
     need util-linux setpriv --version
     need iproute2 ip -V

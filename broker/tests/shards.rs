@@ -75,6 +75,17 @@ fn connections_and_leaders_are_spread_over_the_shards() {
 }
 
 #[test]
+#[ignore = "needs gdb"]
+fn the_report_of_a_failed_test_has_the_stack_of_each_shard() {
+    let report = start("--shards 2 --memory 128M").stacks();
+    for shard in ["shard-0", "shard-1"] {
+        assert!(report.contains(&format!("  {shard}: ")), "{report}");
+        let stack = report.split("\nThread ").find(|it| it.contains(&format!("\"{shard}\"")));
+        assert!(stack.is_some_and(|it| it.contains("host_bare::run")), "{report}");
+    }
+}
+
+#[test]
 fn an_operator_can_tell_the_threads_of_many_shards_apart() {
     let broker = start("--shards 12 --memory 768M");
     let threads = broker.task().threads().unwrap();

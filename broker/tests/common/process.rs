@@ -107,6 +107,11 @@ impl Process {
         self.child.task()
     }
 
+    /// What each thread is doing now.
+    pub fn stacks(&self) -> String {
+        ringlog_testkit::stacks::describe(self.child.id())
+    }
+
     pub fn http(&self) -> SocketAddr {
         http_of(self.address)
     }
@@ -170,6 +175,9 @@ impl Drop for Process {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             self.assert_no_panic();
+        } else if let Ok(None) = self.child.exit_status() {
+            // A hang may never happen again, so the evidence is taken before the process is killed.
+            println!("{}", self.stacks());
         }
     }
 }

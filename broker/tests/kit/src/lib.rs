@@ -15,6 +15,7 @@ mod ports;
 pub mod process;
 pub mod procfs;
 pub mod results_folder;
+pub mod stacks;
 pub mod table;
 mod time;
 pub mod warm_up;
