@@ -22,5 +22,6 @@ macro_rules! on_each_backend {
 }
 
 mod disk;
+mod ideal_broker;
 mod shards;
 mod sockets;
