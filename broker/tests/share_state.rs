@@ -142,3 +142,21 @@ fn a_pruned_log_keeps_the_states_of_idle_and_of_busy_share_partitions() {
     let states: Vec<_> = states.map(|it| (it.start_offset, it.batches)).collect();
     assert!(states == [(11, idle.batches), (32, many)]);
 }
+
+#[test]
+fn writes_that_repeat_a_partition_are_all_applied_and_leave_turns_for_other_clients() {
+    let (broker, topic) = start(vec!["share.coordinator.state.topic.num.partitions=1"]);
+    let client = &mut broker.client();
+    ask(client, &topic, 0, INITIALIZE).unwrap();
+    let batches = Vec::from_iter((5..4805).map(|at| batch(2 * at, 2 * at, ACKNOWLEDGED)));
+    let write = |batch: &StateBatch| (0, StateRequest::Write(state(0, 10, vec![*batch])));
+    let writes = Vec::from_iter(batches.iter().map(write));
+
+    let turns = || scrape_fresh(&broker).sum("ringlog_shard_turns_busy_total", &[]);
+    let before = turns();
+    assert!(ask_all::<Write>(GROUP, client, &topic, &writes).iter().all(Result::is_ok));
+    let writes_per_turn = writes.len() as f64 / (turns() - before);
+    assert!(writes_per_turn < 20.0, "{writes_per_turn}");
+    let read = ask(client, &topic, 0, StateRequest::Read { leader_epoch: 0 });
+    assert!(read.unwrap().batches == batches);
+}

@@ -65,7 +65,7 @@ pub struct CoordinatorCall {
     pub respond: Respond<CoordinatorAnswers>,
 }
 
-/// How much memory a [`CoordinatorCall`] can use, which decides how it is limited.
+/// How much memory and time a [`CoordinatorCall`] can use, which decides how it is limited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Weight {
     /// The requests and responses are small and need no limit.
@@ -74,6 +74,9 @@ pub enum Weight {
     LargeAnswers,
     /// A commit holds this many bytes while its offsets wait for the disk.
     Commit(usize),
+    /// Like [`Weight::Commit`], and each of many entries may keep its coordinator busy for
+    /// milliseconds.
+    SlowCommit(usize),
 }
 
 /// Requests to partitions, with the function that builds the client's reply.

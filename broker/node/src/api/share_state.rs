@@ -10,6 +10,7 @@
 //! coordinator. [`StateApi`] converts the messages in both directions, because this broker also
 //! sends them.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::sync::Arc;
 
@@ -237,18 +238,27 @@ fn parse<A: StateApi>(
     Ok((group, entries))
 }
 
+fn has_repeats(partitions: &[(Uuid, i32)]) -> bool {
+    BTreeSet::from_iter(partitions).len() < partitions.len()
+}
+
 /// Answers a request of API `A`.
 pub fn handle<A: StateApi>(world: &World, request: &Request<'_>) -> Outcome {
     let (group, entries) = match parse::<A>(request) {
         Ok(parsed) => parsed,
         Err(outcome) => return outcome,
     };
+    let named: Vec<_> = entries.iter().map(|(topic, index, _)| (*topic, *index)).collect();
     let weight = match entries.first() {
         Some((_, _, StateRequest::Read { .. })) => Weight::LargeAnswers,
+        // A write may have to visit its partition's whole state. The coordinators' memory bounds
+        // that work only if no partition is named twice, which an Apache broker may do.
+        Some((_, _, StateRequest::Write(_))) if has_repeats(&named) => {
+            Weight::SlowCommit(2 * request.body.len())
+        }
         Some((_, _, StateRequest::Write(_))) => Weight::Commit(2 * request.body.len()),
         _ => Weight::Light,
     };
-    let named: Vec<_> = entries.iter().map(|(topic, index, _)| (*topic, *index)).collect();
     let group: Arc<str> = group.into();
     let subrequest = |(topic, partition, asked)| {
         let key = ShareKey { group: Arc::clone(&group), topic, partition };

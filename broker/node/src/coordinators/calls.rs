@@ -29,6 +29,9 @@ const GATHERED_BYTES_MAX: usize = ANSWER_BYTES_MAX;
 const LARGE_AT_ONCE: usize = 4;
 /// After this many entries, a request lets the shard end its turn.
 const ENTRIES_PER_TURN: usize = 2000;
+/// The same for slow entries. No more of them are in flight either, so that they cannot pile up on
+/// the coordinator's shard.
+const SLOW_ENTRIES_PER_TURN: usize = 16;
 
 /// A request to a coordinator, with the coordinator's partition or the error from looking it up.
 type RoutedRequest = (Result<TopicPartition, ErrorCode>, CoordinatorRequest);
@@ -89,6 +92,8 @@ struct Call {
     gathering: Gathering,
     /// The entries that were sent since the request began or was last paused.
     sent: usize,
+    /// The request pauses when it has sent this many entries.
+    per_turn: usize,
     /// This request's contribution to [`CoordinatorCalls::commit_bytes`].
     commit_bytes: usize,
     client: (ReplyTo, Respond<CoordinatorAnswers>),
@@ -98,7 +103,7 @@ struct Call {
 #[derive(Default)]
 pub struct CoordinatorCalls {
     calls: Slab<Call>,
-    /// The requests that have sent [`ENTRIES_PER_TURN`] entries, and go on in a later turn.
+    /// The requests that have sent all entries that one turn allows, and go on in a later turn.
     paused: VecDeque<Key>,
     /// Memory of commits whose offsets wait for the disk, bytes.
     commit_bytes: usize,
@@ -118,10 +123,12 @@ impl CoordinatorCalls {
 
     /// Starts sending a client's request to its coordinators.
     pub fn begin(&mut self, cx: &mut Context<'_>, to: ReplyTo, call: CoordinatorCall) {
-        let (at_once, room, commit_bytes) = match call.weight {
-            Weight::Light => (usize::MAX, usize::MAX, 0),
-            Weight::LargeAnswers => (LARGE_AT_ONCE, GATHERED_BYTES_MAX, 0),
-            Weight::Commit(bytes) => (usize::MAX, usize::MAX, bytes),
+        let (all, slow) = (usize::MAX, SLOW_ENTRIES_PER_TURN);
+        let (at_once, per_turn, room, commit_bytes) = match call.weight {
+            Weight::Light => (all, ENTRIES_PER_TURN, all, 0),
+            Weight::LargeAnswers => (LARGE_AT_ONCE, ENTRIES_PER_TURN, GATHERED_BYTES_MAX, 0),
+            Weight::Commit(bytes) => (all, ENTRIES_PER_TURN, all, bytes),
+            Weight::SlowCommit(bytes) => (slow, slow, all, bytes),
         };
         let MemoryUse { used, budget, .. } = self.memory(&cx.shared.config);
         // A commit that is alone may be larger than the budget.
@@ -134,6 +141,7 @@ impl CoordinatorCalls {
         let key = self.calls.insert(Call {
             gathering,
             sent: 0,
+            per_turn,
             commit_bytes,
             client: (to, call.respond),
         });
@@ -169,11 +177,11 @@ impl CoordinatorCalls {
     /// Sends the entries that may be sent now, and replies to the client once all are answered.
     fn proceed(&mut self, cx: &mut Context<'_>, key: Key) {
         let Some(call) = self.calls.get_mut(key) else { return };
-        while call.sent < ENTRIES_PER_TURN
+        while call.sent < call.per_turn
             && let Some((entry, (of, subrequest))) = call.gathering.next()
         {
             call.sent += 1;
-            self.paused.extend((call.sent == ENTRIES_PER_TURN).then_some(key));
+            self.paused.extend((call.sent == call.per_turn).then_some(key));
             cx.call_coordinator(CoordinatorCaller::Client(key, entry), of, subrequest);
         }
         if call.gathering.is_done()
