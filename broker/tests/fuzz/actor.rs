@@ -152,7 +152,7 @@ impl<'a> Actor<'a> {
         let to = if is_for_broker { target.broker } else { target.controller };
         if !self.connections.contains_key(&to) {
             // The round notices a node that has ended.
-            let Ok(stream) = TcpStream::connect(to) else { return };
+            let Ok(stream) = TcpStream::connect_timeout(&to, WAIT) else { return };
             stream.set_read_timeout(Some(WAIT)).expect("a timeout");
             self.connections.extend([(to, stream)]);
             if is_for_broker {

@@ -20,19 +20,24 @@ mod values;
 
 use std::net::SocketAddr;
 use std::sync::Mutex;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use actor::{Actor, Counts, Target};
 use common::process::{Launch, Process, Signal};
 use common::{Dir, free_ports, schema};
 use fastrand::Rng;
 use ringlog_simulation::seeds;
+use ringlog_testkit::{http, retry};
 use ringlog_wire::api::API_LIST;
 
 /// How many actors run at the same time.
 const ACTORS: usize = 12;
 /// How many roles each actor plays between two starts of the node.
 const ROLES_PER_START: usize = 10;
+/// How often the node's health is checked while the actors play.
+const HEALTH_INTERVAL: Duration = Duration::from_millis(500);
+/// A shard that does not answer for this long has stalled.
+const STALL_MIN: Duration = Duration::from_secs(10);
 /// After this many rounds, every API must have succeeded.
 const ROUNDS_FOR_REACH: u64 = 20;
 /// The APIs that can succeed only with a second controller or a snapshot. They must be answered.
@@ -57,6 +62,22 @@ fn start(dir: &Dir, controller: SocketAddr, shards: usize) -> Process {
     Launch { flags: flags.leak(), environment, ..Launch::default() }.start()
 }
 
+fn do_shards_answer(node: &Process) -> bool {
+    http::get(node.http(), "/health").is_ok_and(|(_, text)| !text.contains("does not answer"))
+}
+
+/// Prints the node's stacks if a shard stalls, because the stall may be over when the actors are
+/// done. A stall that ends does not fail the test, since the machine may be slow.
+fn watch_shards(node: &Process, are_actors_done: impl Fn() -> bool) {
+    while !are_actors_done() {
+        let check = || do_shards_answer(node).then_some(()).ok_or(());
+        if retry(STALL_MIN, HEALTH_INTERVAL, check).is_err() {
+            return println!("A shard does not answer.\n{}", node.stacks());
+        }
+        std::thread::sleep(HEALTH_INTERVAL);
+    }
+}
+
 fn round(seed: u64, counts: &Mutex<Counts>) {
     println!("RINGLOG_SEED={seed}");
     let (mut random, dir, controller) = (Rng::with_seed(seed), Dir::fresh(), free_ports(1));
@@ -65,17 +86,15 @@ fn round(seed: u64, counts: &Mutex<Counts>) {
     for signal in [Some(Signal::KILL), Some(Signal::TERM), None] {
         let target = Target { broker: node.address, controller, is_expendable: signal.is_none() };
         std::thread::scope(|scope| {
-            for actor in &mut actors {
-                scope.spawn(move || (0..ROLES_PER_START).for_each(|_| actor.play(target)));
-            }
+            let play = |actor: &mut Actor| (0..ROLES_PER_START).for_each(|_| actor.play(target));
+            let playing = Vec::from_iter(actors.iter_mut().map(|it| scope.spawn(move || play(it))));
+            watch_shards(&node, || playing.iter().all(|it| it.is_finished()));
         });
         node.assert_no_panic();
         // A scrape also reads all groups.
         assert_eq!(node.metrics().sum("ringlog_internal_errors_total", &[]), 0.0);
         assert_eq!(node.lines_with("internal error"), [""; 0]);
-        common::eventually("an answer of every shard", || {
-            (!node.get("/health").1.contains("does not answer")).then_some(())
-        });
+        common::wait_until("an answer of every shard", || do_shards_answer(&node));
         if let Some(signal) = signal {
             node.restart(signal);
         }
