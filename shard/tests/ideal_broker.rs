@@ -1,10 +1,10 @@
-//! Measures the least CPU time that a second shard can cost on this machine, at a fixed rate.
+//! Estimates the least CPU time that a second shard can cost on this machine, at a fixed rate.
 //!
-//! The *ideal broker* does only what every broker must do whose shards own partitions and never
-//! wait for more work. It receives a request, tells the owners of its batches, writes the batches
-//! of each turn to a journal, and responds. A loop that touches no memory stands for all other
-//! work on a batch, so that work costs the same on every shard. The broker allocates nothing,
-//! moves no records between cores, and never polls.
+//! The *ideal broker* has shards that own partitions and never wait for more work, as Ringlog has.
+//! It does only what that design requires. It receives a request, tells the owners of its batches,
+//! writes the batches of each turn to a journal, and responds. A loop that touches no memory stands
+//! for all other work on a batch, so that work costs the same on every shard. The broker allocates
+//! nothing for a request, moves no records between cores, and never polls.
 //!
 //! Compare Ringlog with the row in which one shard needs as much CPU time as Ringlog's does.
 //! `broker/docs/performance.md` discusses the results.
