@@ -160,3 +160,24 @@ fn writes_that_repeat_a_partition_are_all_applied_and_leave_turns_for_other_clie
     let read = ask(client, &topic, 0, StateRequest::Read { leader_epoch: 0 });
     assert!(read.unwrap().batches == batches);
 }
+
+#[test]
+fn large_reads_of_several_connections_are_all_answered_in_full() {
+    let (broker, topic) = start(vec!["share.coordinator.state.topic.num.partitions=1"]);
+    let client = &mut broker.client();
+    ask(client, &topic, 0, INITIALIZE).unwrap();
+    let batches = Vec::from_iter((5..5005).map(|at| batch(2 * at, 2 * at, ACKNOWLEDGED)));
+    ask(client, &topic, 0, StateRequest::Write(state(0, 10, batches.clone()))).unwrap();
+
+    // Each response has about 3 MB, so the requests of a shard wait for each other.
+    let reads = vec![(0, StateRequest::Read { leader_epoch: 0 }); 24];
+    std::thread::scope(|scope| {
+        for mut client in [(); 6].map(|()| broker.client()) {
+            let (topic, reads, batches) = (&topic, &reads, &batches);
+            scope.spawn(move || {
+                let states = ask_all::<Read>(GROUP, &mut client, topic, reads);
+                assert_eq!(states.iter().flatten().filter(|it| it.batches == *batches).count(), 24);
+            });
+        }
+    });
+}

@@ -4,7 +4,8 @@
 //! A small request can cause a huge response: an id takes only a few bytes, and duplicates are
 //! answered twice, as in Kafka. So entries with large responses are sent a few at a time, and
 //! sending stops once the responses reach [`GATHERED_BYTES_MAX`]. The remaining ids get
-//! UNKNOWN_SERVER_ERROR, which clients do not retry.
+//! UNKNOWN_SERVER_ERROR, which clients do not retry. Only one request of a shard at a time gathers
+//! more than [`SMALL_BYTES_MAX`], or each connection could take that much memory.
 
 use std::collections::VecDeque;
 
@@ -25,6 +26,8 @@ use crate::metrics::snapshot::MemoryUse;
 /// Bytes of memory that the responses for one request may take. The response that crosses this
 /// limit is still kept.
 const GATHERED_BYTES_MAX: usize = ANSWER_BYTES_MAX;
+/// A request whose responses have more bytes than this is large.
+const SMALL_BYTES_MAX: usize = 1 << 20;
 /// How many entries with large responses one request may have in flight.
 const LARGE_AT_ONCE: usize = 4;
 /// After this many entries, a request lets the shard end its turn.
@@ -83,6 +86,12 @@ impl Gathering {
         }
     }
 
+    /// Whether the responses so far exceed [`SMALL_BYTES_MAX`]. Only requests of
+    /// [`Weight::LargeAnswers`] can be large.
+    fn is_large(&self) -> bool {
+        self.room < GATHERED_BYTES_MAX - SMALL_BYTES_MAX
+    }
+
     fn is_done(&self) -> bool {
         self.outstanding == 0 && self.subrequests.is_empty()
     }
@@ -103,8 +112,11 @@ struct Call {
 #[derive(Default)]
 pub struct CoordinatorCalls {
     calls: Slab<Call>,
-    /// The requests that have sent all entries that one turn allows, and go on in a later turn.
+    /// The requests that go on in a later turn. They have sent all entries that one turn allows, or
+    /// have waited for another large request.
     paused: VecDeque<Key>,
+    /// The large requests, in the order in which they became large. Only the first sends entries.
+    large: VecDeque<Key>,
     /// Memory of commits whose offsets wait for the disk, bytes.
     commit_bytes: usize,
     /// The shard's own calls to share coordinators.
@@ -157,7 +169,11 @@ impl CoordinatorCalls {
         answer: Result<Answer, ErrorCode>,
     ) {
         let Some(call) = self.calls.get_mut(key) else { return };
+        let was_large = call.gathering.is_large();
         call.gathering.take(entry, answer);
+        if call.gathering.is_large() && !was_large {
+            self.large.push_back(key);
+        }
         self.proceed(cx, key);
     }
 
@@ -177,7 +193,9 @@ impl CoordinatorCalls {
     /// Sends the entries that may be sent now, and replies to the client once all are answered.
     fn proceed(&mut self, cx: &mut Context<'_>, key: Key) {
         let Some(call) = self.calls.get_mut(key) else { return };
-        while call.sent < call.per_turn
+        let may_send = !call.gathering.is_large() || self.large.front() == Some(&key);
+        while may_send
+            && call.sent < call.per_turn
             && let Some((entry, (of, subrequest))) = call.gathering.next()
         {
             call.sent += 1;
@@ -188,6 +206,10 @@ impl CoordinatorCalls {
             && let Some(call) = self.calls.remove(key)
         {
             self.commit_bytes -= call.commit_bytes;
+            if call.gathering.is_large() {
+                self.large.retain(|it| *it != key);
+                self.paused.extend(self.large.front().filter(|_| may_send));
+            }
             cx.respond(call.client, call.gathering.answers);
         }
     }
