@@ -4,8 +4,8 @@
 //! A small request can cause a huge response: an id takes only a few bytes, and duplicates are
 //! answered twice, as in Kafka. So entries with large responses are sent a few at a time, and
 //! sending stops once the responses reach [`GATHERED_BYTES_MAX`]. The remaining ids get
-//! UNKNOWN_SERVER_ERROR, which clients do not retry. Only one request of a shard at a time gathers
-//! more than [`SMALL_BYTES_MAX`], or each connection could take that much memory.
+//! UNKNOWN_SERVER_ERROR, which clients do not retry. Only one request of a shard at a time goes on
+//! gathering beyond [`SMALL_BYTES_MAX`]. Otherwise each connection could reach the full limit.
 
 use std::collections::VecDeque;
 
