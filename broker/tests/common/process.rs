@@ -167,7 +167,7 @@ impl Process {
     }
 
     pub fn metrics(&self) -> Page {
-        Page::scrape(self.http()).unwrap()
+        super::exposition::scrape_at(self.http())
     }
 }
 
