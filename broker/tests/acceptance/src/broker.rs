@@ -95,12 +95,12 @@ impl<'a> Setup<'a> {
 
 fn start_ringlog(setup: &Setup<'_>, shards: u16) -> Result<Server, Failure> {
     let mut command = vec![setup.place.binaries().join("ringlog").display().to_string()];
-    let options =
-        [("--data-dir", setup.data().display().to_string()), ("--shards", shards.to_string())];
-    for (flag, value) in options {
-        command.extend([flag.to_string(), value]);
+    command.extend(["--shards".to_string(), shards.to_string()]);
+    let is_set = |prefix| setup.settings.iter().any(|setting| setting.starts_with(prefix));
+    if !is_set("log.dirs=") {
+        command.extend(["--data-dir".to_string(), setup.data().display().to_string()]);
     }
-    if !setup.settings.iter().any(|setting| setting.starts_with("listeners=")) {
+    if !is_set("listeners=") {
         command.extend(["--listen".to_string(), setup.address().to_string()]);
     }
     if !setup.cpus.is_empty() {

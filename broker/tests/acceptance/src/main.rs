@@ -12,6 +12,7 @@
 //! | `compaction` | compacts 10 million updates and measures a producer's latency |
 //! | `documents` | runs the commands of the README and of the getting-started page |
 //! | `loadgen` | checks the load generator against real nodes, and beside Kafka's Java clients |
+//! | `large-machine` | checks one broker with up to 64 shards, and with throttled or frozen disks |
 //! | `soak` | runs for an hour at half load; memory, descriptors and latency must not drift |
 //! | `record` | runs a proxy that saves clients' frames as seeds for the fuzz targets |
 //! | `clients` | runs third-party clients and `kafka-dump-log` against each Ringlog configuration |
@@ -38,6 +39,7 @@ mod equality;
 mod exactly_once;
 mod hostile;
 mod kcat;
+mod large_machine;
 mod loadgen;
 mod oracle;
 mod promises;
@@ -101,6 +103,8 @@ enum Suite {
     Soak(soak::Arguments),
     /// Check the load generator against real nodes, and beside Kafka's Java clients
     Loadgen(loadgen::Arguments),
+    /// Count what requests cost with up to 64 shards, and write to throttled or frozen disks
+    LargeMachine(large_machine::Arguments),
     /// Record the frames between clients and a broker, as seeds for the fuzz targets
     Record(record::Arguments),
 }
@@ -124,6 +128,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Suite::Documents => documents::run(&place),
         Suite::Oracle => oracle::run(&place),
         Suite::Loadgen(arguments) => loadgen::run(&place, &arguments),
+        Suite::LargeMachine(arguments) => large_machine::run(&place, &arguments),
         Suite::Soak(arguments) => soak::run(&place, &arguments),
         Suite::Record(arguments) => record::run(&arguments),
     }

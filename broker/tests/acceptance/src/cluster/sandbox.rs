@@ -4,7 +4,7 @@
 //! first moves into its own network and mount namespaces, which the kernel removes even if it
 //! crashes. Inside them, clients and controllers use a bridge. Each broker has its own network
 //! namespace attached to that bridge, and an ext4 file system on a loop device. A limit on CPU
-//! time needs a control group of the machine, which exists only during that fault.
+//! time or on writes needs a control group of the machine, which exists only during that fault.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -77,6 +77,17 @@ impl Disk {
         )?;
         Ok(Self(path.into()))
     }
+
+    /// Blocks all writes to the disk, buffered and direct ones alike.
+    pub fn freeze(&self) -> Result<Held, Failure> {
+        Held::begin(r#"fsfreeze --freeze "$0""#, r#"fsfreeze --unfreeze "$0""#, &self.0)
+    }
+
+    /// The number of the disk's device, as `major:minor`.
+    fn device(&self) -> Result<String, Failure> {
+        let number = process::output_of(Command::new("mountpoint").arg("--fs-devno").arg(&self.0))?;
+        Ok(number.trim().into())
+    }
 }
 
 impl Drop for Disk {
@@ -111,6 +122,22 @@ impl Drop for Held {
 
 /// Limits a process to 5 ms of CPU time in every 200 ms, as a container's quota does.
 pub fn starve(pid: u32) -> Result<Held, Failure> {
+    let version_1 = "echo 200000 >$0/cpu.cfs_period_us && echo 5000 >$0/cpu.cfs_quota_us";
+    confine(pid, "cpu", version_1, "echo 5000 200000 >$0/cpu.max")
+}
+
+/// Limits the rate at which a process writes to each of the disks.
+pub fn throttle_writes(pid: u32, disks: &[Disk], bytes_per_second: u64) -> Result<Held, Failure> {
+    let devices = disks.iter().map(Disk::device).collect::<Result<Vec<_>, _>>()?.join(" ");
+    let for_each = |limit| format!("for device in {devices}; do echo $device {limit}; done");
+    let version_1 = for_each(format!("{bytes_per_second} >$0/blkio.throttle.write_bps_device"));
+    confine(pid, "blkio", &version_1, &for_each(format!("wbps={bytes_per_second} >$0/io.max")))
+}
+
+/// Moves a process into a new control group. One of the two scripts sets the limits of that group,
+/// whose folder is `$0`. Version 1 of control groups has a hierarchy for each `controller`, and
+/// version 2 has one for all.
+fn confine(pid: u32, controller: &str, version_1: &str, version_2: &str) -> Result<Held, Failure> {
     let groups = fs::read_to_string(format!("/proc/{pid}/cgroup"))?;
     let group_of = |controller: &str| {
         groups.lines().find_map(|line| {
@@ -118,19 +145,14 @@ pub fn starve(pid: u32) -> Result<Held, Failure> {
             controllers.split(',').any(|it| it == controller).then_some(path)
         })
     };
-    // Version 1 of control groups has a hierarchy for the CPU, and version 2 has one for all.
-    let (root, former, limit) = match group_of("cpu") {
-        Some(former) => (
-            "/sys/fs/cgroup/cpu",
-            former,
-            "echo 200000 >$0/cpu.cfs_period_us && echo 5000 >$0/cpu.cfs_quota_us",
-        ),
-        None => ("/sys/fs/cgroup", group_of("").unwrap_or("/"), "echo 5000 200000 >$0/cpu.max"),
+    let (root, former, limit) = match group_of(controller) {
+        Some(former) => (format!("/sys/fs/cgroup/{controller}"), former, version_1),
+        None => ("/sys/fs/cgroup".into(), group_of("").unwrap_or("/"), version_2),
     };
     Held::begin(
         &format!("mkdir $0 && {limit} && echo {pid} >$0/cgroup.procs"),
         &format!("echo {pid} >'{root}{former}/cgroup.procs'; rmdir $0"),
-        &Path::new(root).join(format!("ringlog-perf-{pid}")),
+        &Path::new(&root).join(format!("ringlog-perf-{pid}")),
     )
 }
 
@@ -223,9 +245,9 @@ impl Sandbox {
         process::run("nft", ["delete table bridge faults"]).map(drop)
     }
 
-    /// Blocks all writes to a broker's disk, buffered and direct ones alike.
+    /// Blocks all writes to a broker's disk.
     pub fn freeze_disk(&self, id: u8) -> Result<Held, Failure> {
-        Held::begin(r#"fsfreeze --freeze "$0""#, r#"fsfreeze --unfreeze "$0""#, &self.disks[&id].0)
+        self.disks[&id].freeze()
     }
 
     /// Takes all free space of a broker's disk.

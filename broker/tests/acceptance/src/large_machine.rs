@@ -1,0 +1,96 @@
+//! `cargo acceptance large-machine`: checks one broker with many shards or several disks.
+//!
+//! The suite does not need such a machine. Its shards share the cores, so it counts their messages
+//! and copies and does not time them. Its disks are loop devices, so those parts need root.
+
+mod crossing;
+mod disks;
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use ringlog_testkit::load::Loadgen;
+use ringlog_testkit::machine::Machine;
+use ringlog_testkit::metrics::Page;
+use ringlog_testkit::place::Place;
+use ringlog_testkit::process::Server;
+use ringlog_testkit::{Failure, eventually, free_ports, http};
+
+use crate::broker::{Kind, Setup};
+use crate::cluster::harness::{comma_separated, require, words};
+use crate::cluster::sandbox;
+use crate::promises::Promises;
+
+/// The options of `cargo acceptance large-machine`.
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// Parts to run. All but crossing need root
+    #[arg(long, value_delimiter = ',', default_value = "crossing,throttled-disks,frozen-disk")]
+    parts: Vec<Part>,
+    /// The numbers of shards in the part crossing. Each shard may take 64 MiB of memory
+    #[arg(long, value_delimiter = ',', default_value = "2,8,32,64")]
+    #[arg(value_parser = clap::value_parser!(u16).range(2..))]
+    shards: Vec<u16>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    /// Count the bus messages and the copies that a produce request costs
+    Crossing,
+    /// Write to one disk and to two disks that are each limited to the same rate
+    ThrottledDisks,
+    /// Write to three disks while one of them is frozen
+    FrozenDisk,
+}
+
+/// Runs the parts. Returns an error if a check failed.
+pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+    if arguments.parts.iter().any(|part| *part != Part::Crossing) {
+        sandbox::enter(Vec::new())?;
+    }
+    let (machine, mut promises) = (Machine::read(place)?, Promises::default());
+    for part in &arguments.parts {
+        let outcome = match part {
+            Part::Crossing => crossing::count(place, &arguments.shards, &mut promises),
+            Part::ThrottledDisks => disks::throttle(place, &mut promises),
+            Part::FrozenDisk => disks::freeze(place, &mut promises),
+        };
+        outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;
+    }
+    promises.report(place, &machine, "large-machine")
+}
+
+/// A running broker whose shards are not pinned to cores.
+struct Broker {
+    server: Server,
+    http: SocketAddr,
+    loadgen: Loadgen,
+}
+
+impl Broker {
+    /// Starts a broker and waits until it is ready. Its log file goes into `folder`.
+    fn start(
+        place: &Place,
+        folder: &Path,
+        shards: u16,
+        log_dirs: &[impl AsRef<Path>],
+    ) -> Result<Broker, Failure> {
+        let http = free_ports(1);
+        let mebibytes = (64 * u32::from(shards)).max(512);
+        let flags = format!("--cpus none --memory {mebibytes}M --http-listen {http}");
+        let log_dirs = comma_separated(log_dirs.iter().map(|it| it.as_ref().display()));
+        let setup = Setup {
+            settings: &[&format!("log.dirs={log_dirs}")],
+            arguments: &words(&flags),
+            ..Setup::new(place, Kind::Ringlog { shards }, folder)
+        };
+        let server = setup.start()?;
+        eventually(|| require(http::get(http, "/ready")?.0 == 200, "the broker is not ready"))?;
+        Ok(Broker { server, http, loadgen: Loadgen::new(place.binaries(), None) })
+    }
+
+    fn metrics(&self) -> Result<Page, Failure> {
+        // On a slow machine, a shard may miss the HTTP thread's deadline.
+        eventually(|| Page::scrape(self.http))
+    }
+}
