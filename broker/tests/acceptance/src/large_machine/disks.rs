@@ -102,11 +102,14 @@ pub fn freeze(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
 
     for (disk, running) in producers {
         let report = running.finish()?.ok_or("a producer did not start")?;
-        let count = |pointer| report.raw.pointer(pointer).and_then(|it| it.as_u64()).unwrap_or(0);
+        let number = |pointer| {
+            let found = report.raw.pointer(pointer).and_then(|it| it.as_f64());
+            found.ok_or(format!("the load generator's report lacks {pointer}"))
+        };
         let what = format!("disk {disk}: messages read back once and in order");
-        promises.exactly(&what, count("/verification/verified"), report.messages_total);
-        let (what, slowest_ms) =
-            (format!("disk {disk}: the slowest write"), count("/latency/max_us") as f64 / 1e3);
+        promises.exactly(&what, number("/verification/verified")? as u64, report.messages_total);
+        let what = format!("disk {disk}: the slowest write");
+        let slowest_ms = number("/latency/max_us")? / 1e3;
         match disk {
             FROZEN_DISK => promises.at_least(&what, slowest_ms, FROZEN_WRITE_MIN_MS, "ms"),
             _ => promises.at_most(&what, slowest_ms, HEALTHY_WRITE_MAX_MS, "ms"),
