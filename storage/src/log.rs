@@ -80,7 +80,7 @@ use transactions::Decided;
 const MID_SNAPSHOTS_MAX: usize = 2;
 
 /// The name of the leader epochs' file.
-pub(crate) const EPOCHS_NAME: &str = "leader-epoch-checkpoint";
+pub const EPOCHS_NAME: &str = "leader-epoch-checkpoint";
 
 /// The purpose of a disk operation in flight, which decides how its completion is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

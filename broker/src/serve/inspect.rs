@@ -15,6 +15,7 @@ use ringlog_partition::datadir::{
     DataDirError, Found, Kind, OwnedFiles, Root, Step, User, takeover,
 };
 use ringlog_shard::fs::DataDir;
+use ringlog_storage::EPOCHS_NAME;
 use ringlog_storage::checkpoint::{clean_shutdown, meta, offsets, quorum};
 use ringlog_wire::Uuid;
 
@@ -164,7 +165,7 @@ fn has_remains(
     let base_offsets = files
         .iter()
         .filter_map(|it| it.name.trim_end_matches(".deleted").strip_suffix(".log")?.parse().ok());
-    let epochs = read(data, &format!("{}/leader-epoch-checkpoint", live.dir))?;
+    let epochs = read(data, &format!("{}/{EPOCHS_NAME}", live.dir))?;
     let evidence = epochs.zip(base_offsets.min());
     Ok(evidence.is_some_and(|(epochs, first)| tiering::starts_remotely(&epochs, first)))
 }

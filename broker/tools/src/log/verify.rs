@@ -13,6 +13,7 @@ use std::path::Path;
 use ringlog_controller::quorum::recovery;
 use ringlog_controller::quorum::recovery::FLUSHED_FILE;
 use ringlog_partition::datadir::METADATA_DIR;
+use ringlog_storage::EPOCHS_NAME;
 use ringlog_storage::checkpoint::clean_shutdown::CLEAN_SHUTDOWN;
 use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_storage::checkpoint::offsets::{HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
@@ -31,7 +32,6 @@ use super::segment::{Batches, Next, is_zero};
 /// The most open transactions that are tracked in one log. For further transactions, a missing
 /// entry in the transaction index is not detected.
 const TRANSACTIONS_MAX: usize = 1 << 20;
-const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
 /// Half a sector, in bytes. An unwritten sector inside a batch always covers one whole piece of
 /// this size, wherever the batch starts.
 const HOLE_BYTES: usize = 256;
@@ -123,7 +123,7 @@ impl Root {
     fn log(&self, dir: &Path) -> LogCheck {
         let known = files::partition_of(dir).and_then(|it| self.recovery_points.offsets.get(&it));
         let recovery_point = known.copied().or_else(|| metadata_flushed(dir)).unwrap_or(0);
-        let epochs = files::parse(&dir.join(LEADER_EPOCHS), EpochCache::parse).ok();
+        let epochs = files::parse(&dir.join(EPOCHS_NAME), EpochCache::parse).ok();
         LogCheck { stop: self.stop, recovery_point, epochs, ..LogCheck::default() }
     }
 }
@@ -143,7 +143,7 @@ fn metadata_flushed(dir: &Path) -> Option<i64> {
 fn partition(out: &mut Output, root: &Root, dir: &Path) {
     let Some(files) = out.check(dir, files::files_in(dir)) else { return };
     text_file(out, &dir.join(PARTITION_METADATA), PartitionMetadata::parse);
-    text_file(out, &dir.join(LEADER_EPOCHS), EpochCache::parse);
+    text_file(out, &dir.join(EPOCHS_NAME), EpochCache::parse);
     let mut log = root.log(dir);
     for file in &files {
         if !is_index(file) {
@@ -275,7 +275,7 @@ impl LogCheck {
         let found = header.partition_leader_epoch;
         if let Some(epoch) = epoch.filter(|epoch| found != -1 && found != *epoch) {
             return Err(invalid(format!(
-                "offset {first} in leader epoch {found}, but {LEADER_EPOCHS} says {epoch}"
+                "offset {first} in leader epoch {found}, but {EPOCHS_NAME} says {epoch}"
             )));
         }
         let mut previous = -1;
