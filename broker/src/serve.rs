@@ -36,7 +36,7 @@ use ringlog_config::{Config, FetchPath, Listener};
 use ringlog_console::Http;
 use ringlog_console::health::Survey;
 use ringlog_metadata::Image;
-use ringlog_metadata::cluster::admission;
+use ringlog_metadata::cluster::{admission, directories};
 use ringlog_metadata::quota::{Buckets, Window};
 use ringlog_metadata::topic_config::ConfigSources;
 pub use ringlog_node::clocks::Clocks;
@@ -155,7 +155,9 @@ impl Starting {
         config.tls.reconfigure(image, config.node_id);
         self.watcher.iter().try_for_each(Watcher::refresh)?;
         let warnings = admission::warnings(image, config.node_id, config.has_bucket());
-        warnings.iter().for_each(|line| tracing::warn!("{line}"));
+        let sources = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
+        let cordon = directories::cordon_warning(sources, &config.log_dirs);
+        warnings.iter().chain(&cordon).for_each(|line| tracing::warn!("{line}"));
         let progress = Progress::new(&status, clocks);
         let dirs = (Locked { data, root, volume, space, lock }, self.further);
         let Opened { dirs, logs, ends, is_intact } =
@@ -177,6 +179,7 @@ impl Starting {
             cleaning_shards: Default::default(),
             offline: Default::default(),
             tier: Default::default(),
+            taken_producer_ids: logs::taken_producer_ids(&logs, image),
             share_sessions: Default::default(),
             closed: Default::default(),
         });

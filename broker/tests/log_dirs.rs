@@ -3,15 +3,17 @@
 use std::fs;
 
 use ringlog_client::requests;
-use ringlog_wire::ErrorCode;
+use ringlog_testkit::process::run;
 use ringlog_wire::api::alter_replica_log_dirs::{self, AlterReplicaLogDirsResponse};
 use ringlog_wire::api::describe_log_dirs::{
     self, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
 };
+use ringlog_wire::api::init_producer_id::{self, InitProducerIdResponse};
+use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::common::client::Topic;
-use crate::common::process::{Launch, Signal};
-use crate::common::records::{batch, batch_of_size, values};
+use crate::common::process::{Launch, Process, Signal};
+use crate::common::records::{batch, batch_of_size, idempotent, values};
 use crate::common::{Client, Dir, eventually, wait_until};
 use crate::configs::{BROKER, alter, set};
 use crate::log_tool::assert_sound;
@@ -62,6 +64,21 @@ fn read(client: &mut Client, topic: &Topic, index: i32) -> Vec<Vec<u8>> {
 fn names(path: &str, prefix: &str) -> Vec<String> {
     let all = fs::read_dir(path).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
     all.filter(|name| name.starts_with(prefix)).collect()
+}
+
+fn id_of(path: &str) -> Uuid {
+    let properties = fs::read_to_string(format!("{path}/meta.properties")).unwrap();
+    properties.lines().find_map(|it| it.strip_prefix("directory.id=")?.parse().ok()).unwrap()
+}
+
+/// Runs `work`, which puts one replica into `paths[dir]`, and waits until the metadata says so.
+fn with_assignment<T>(paths: &[String], dir: usize, work: impl FnOnce() -> T) -> T {
+    let segment = format!("{}/__cluster_metadata-0/{:020}.log", paths[0], 0);
+    let id = id_of(&paths[dir]);
+    let mentions = || fs::read(&segment).unwrap().windows(16).filter(|it| *it == id.0).count();
+    let (before, result) = (mentions(), work());
+    wait_until("the replica's assignment", || mentions() > before);
+    result
 }
 
 #[test]
@@ -174,8 +191,7 @@ fn an_absent_directory_keeps_its_replicas_offline_until_it_is_back_or_given_up()
     assert_eq!(read(&mut broker.client(), &topic, unlucky), [b"first"]);
     broker.stop(Signal::TERM);
 
-    let properties = fs::read_to_string(format!("{}/meta.properties", paths[1])).unwrap();
-    let id = properties.lines().find_map(|line| line.strip_prefix("directory.id=")).unwrap();
+    let id = id_of(&paths[1]);
     fs::remove_dir_all(&paths[1]).unwrap();
     let environment = vec![("RINGLOG_LOST_DIRS", id.to_string())];
     let broker = Launch { environment, ..launch(&paths) }.start();
@@ -216,4 +232,151 @@ fn the_metadata_can_have_a_directory_of_its_own() {
     broker.restart(Signal::KILL);
     (0..2).for_each(|index| assert_eq!(read(&mut broker.client(), &topic, index), [b"first"]));
     assert!(names(&metadata, "t-").is_empty() && names(&metadata, "__cluster_metadata").len() == 1);
+}
+
+/// Makes a backup of the directory at `path` while the broker is stopped. Then lets `work` use the
+/// broker, stops it, and restores that directory alone.
+fn with_restore(broker: &mut Process, path: &str, work: impl FnOnce(&mut Process)) {
+    let backup = format!("{path}-backup");
+    broker.stop(Signal::TERM);
+    run("cp", ["-a", path, &backup]).unwrap();
+    broker.start_again();
+    work(broker);
+    broker.stop(Signal::TERM);
+    fs::remove_dir_all(path).unwrap();
+    fs::rename(&backup, path).unwrap();
+}
+
+/// Writes a second record to a log that has just been moved, and may not be open yet.
+fn append_after_move(client: &mut Client, topic: &Topic, index: i32) {
+    assert_eq!(read(client, topic, index).len(), 1);
+    client.append(topic, index, batch(&[b"second"]));
+}
+
+/// Writes one record as a new idempotent producer, and returns its offset.
+fn append_as_new_producer(client: &mut Client, topic: &Topic, index: i32) -> i64 {
+    let producer = eventually("a producer id", || {
+        let request = requests::init_producer_id(None, 0);
+        let response: InitProducerIdResponse = client.call(&init_producer_id::API, 4, &request);
+        response.error_code.is_none().then_some(response.producer_id)
+    });
+    client.append(topic, index, idempotent(producer, 0, 0, 1))
+}
+
+#[test]
+fn restored_metadata_gives_out_no_producer_id_that_another_disk_knows() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let mut broker = launch(&paths).start();
+    let topic = broker.client().create("t", 3);
+    let index = placement(&mut broker.client(), "t")[1][0];
+    // Each shard has its own block of ids, so several connections ask for one.
+    let append_four = |broker: &Process, first: i64| {
+        let mut clients = Vec::from_iter((0..4).map(|_| broker.client()));
+        let offsets = clients.iter_mut().map(|it| append_as_new_producer(it, &topic, index));
+        assert_eq!(Vec::from_iter(offsets), Vec::from_iter(first..first + 4));
+    };
+    with_restore(&mut broker, &paths[0], |broker| append_four(broker, 0));
+    broker.start_again();
+    append_four(&broker, 4);
+    assert_eq!(broker.lines_with("producer ids that the metadata has not given out").len(), 1);
+}
+
+#[test]
+fn a_log_that_is_ahead_of_restored_metadata_is_reported_and_takes_writes_after_restarts() {
+    const REPORT: &str = "logs are ahead of the metadata's leader epochs";
+    let root = Dir::empty();
+    let paths = three(&root);
+    let mut broker = launch(&paths).start();
+    let topic = broker.client().create("t", 3);
+    let index = placement(&mut broker.client(), "t")[1][0];
+    with_restore(&mut broker, &paths[0], |broker| {
+        broker.restart(Signal::TERM);
+        assert_eq!(broker.lines_with(REPORT), [""; 0]);
+        broker.client().append(&topic, index, batch(&[b"first"]));
+    });
+    broker.start_again();
+    assert_eq!(broker.lines_with(REPORT).len(), 1);
+    let refused = broker.client().produce(&topic, index, batch(&[b"no"]));
+    assert_eq!(refused.error_code, ErrorCode::KafkaStorageError);
+    broker.restart(Signal::TERM);
+    assert_eq!(broker.client().append(&topic, index, batch(&[b"second"])), 1);
+}
+
+#[test]
+fn restored_metadata_does_not_set_a_newer_log_aside() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let mut broker = launch(&paths).start();
+    let topic = with_assignment(&paths, 0, || broker.client().create("t", 1));
+    broker.client().append(&topic, 0, batch(&[b"first"]));
+    with_restore(&mut broker, &paths[0], |broker| {
+        let client = &mut broker.client();
+        assert_eq!(ask_to_move(client, "t", 0, &paths[2]), ErrorCode::None);
+        wait_until("the move", || names(&paths[0], "t-0").is_empty());
+        append_after_move(client, &topic, 0);
+    });
+    let log = launch(&paths).refusal();
+    assert!(log.contains("it is not clear which log counts"), "{log}");
+
+    let outdated = format!("{}/t-0", paths[0]);
+    fs::rename(&outdated, format!("{outdated}-stray")).unwrap();
+    broker.start_again();
+    assert_eq!(read(&mut broker.client(), &topic, 0), [&b"first"[..], b"second"]);
+}
+
+#[test]
+fn the_outdated_log_of_a_restored_disk_is_set_aside() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let mut broker = launch(&paths).start();
+    let topic = with_assignment(&paths, 2, || broker.client().create("t", 3));
+    let index = placement(&mut broker.client(), "t")[1][0];
+    let name = format!("t-{index}");
+    broker.client().append(&topic, index, batch(&[b"first"]));
+    with_restore(&mut broker, &paths[1], |broker| {
+        let client = &mut broker.client();
+        let asked = with_assignment(&paths, 2, || ask_to_move(client, "t", index, &paths[2]));
+        assert_eq!(asked, ErrorCode::None);
+        wait_until("the move", || names(&paths[1], &name).is_empty());
+        append_after_move(client, &topic, index);
+    });
+    broker.start_again();
+    assert_eq!(read(&mut broker.client(), &topic, index), [&b"first"[..], b"second"]);
+    assert!(names(&paths[1], &name)[0].ends_with("-stray"));
+}
+
+#[test]
+fn a_log_can_be_moved_by_hand_only_after_a_clean_stop() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let mut broker = launch(&paths).start();
+    let topic = with_assignment(&paths, 0, || broker.client().create("t", 1));
+    broker.client().append(&topic, 0, batch(&[b"first"]));
+    broker.stop(Signal::KILL);
+    let (own, other) = (format!("{}/t-0", paths[0]), format!("{}/t-0", paths[1]));
+    fs::rename(&own, &other).unwrap();
+    let log = launch(&paths).refusal();
+    assert!(log.contains("Move it back"), "{log}");
+
+    fs::rename(&other, &own).unwrap();
+    broker.start_again();
+    broker.stop(Signal::TERM);
+    fs::rename(&own, &other).unwrap();
+    broker.start_again();
+    assert_eq!(read(&mut broker.client(), &topic, 0), [b"first"]);
+}
+
+#[test]
+fn a_cordon_whose_directory_has_a_new_path_is_reported() {
+    let root = Dir::empty();
+    let mut paths = three(&root);
+    let mut broker = launch(&paths).start();
+    set(&mut broker.client(), BROKER, "1", &[&format!("cordoned.log.dirs={}", paths[2])]);
+    broker.restart(Signal::TERM);
+    assert_eq!(broker.lines_with("no longer cordoned"), [""; 0]);
+    broker.stop(Signal::TERM);
+    let renamed = format!("{}2", paths[2]);
+    fs::rename(std::mem::replace(&mut paths[2], renamed), &paths[2]).unwrap();
+    assert_eq!(launch(&paths).start().lines_with("no longer cordoned").len(), 1);
 }

@@ -1,5 +1,6 @@
 //! What all shards of a process share. Nothing in it is locked on the data path.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -45,6 +46,9 @@ pub struct Shared {
     pub answering: AtomicUsize,
     /// The state of tiered storage.
     pub tier: SharedTier,
+    /// The producer ids that the logs knew at the start, although the metadata had not given them
+    /// out. There are such ids after the metadata was restored from a backup.
+    pub taken_producer_ids: BTreeSet<i64>,
     /// The share sessions. A connection keeps its session, and uses it without the table's lock.
     pub share_sessions: Sessions,
     /// The closed logs that each shard hands over when it stops.

@@ -5,15 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
+use ringlog_config::Config;
 use ringlog_metadata::{Image, TopicPartition};
 use ringlog_node::{LogDir, random_uuid};
 use ringlog_partition::datadir::several::{Listed, MoveNames};
-use ringlog_partition::datadir::{self, Found, Step};
+use ringlog_partition::datadir::{self, Found, Root, Step};
 use ringlog_shard::fs::DataDir;
+use ringlog_storage::EPOCHS_NAME;
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
+use ringlog_storage::epochs::EpochCache;
 use ringlog_wire::Uuid;
 
-use super::inspect::list;
+use super::inspect::{list, read};
+use super::journals;
 use super::steps::run_steps;
 
 /// What a log directory has.
@@ -75,9 +79,9 @@ pub(super) fn settle(
     dirs: &[LogDir],
     listings: &mut [Listing],
     image: &Image,
-    node_id: i32,
+    config: &Config,
 ) -> Result<Settled, String> {
-    let mut settled = Settled::default();
+    let (mut settled, node_id) = (Settled::default(), config.node_id);
     (0..dirs.len()).try_for_each(|target| complete_decided(dirs, listings, target))?;
     for (target, dir) in dirs.iter().enumerate() {
         for (future, topic, index) in std::mem::take(&mut listings[target].found.futures) {
@@ -103,7 +107,7 @@ pub(super) fn settle(
             }
         }
     }
-    set_duplicates_aside(dirs, listings, image, node_id).map(|()| settled)
+    set_duplicates_aside(dirs, listings, image, config).map(|()| settled)
 }
 
 /// Gives the copies in `target` their logs' names, if those logs were renamed for them.
@@ -145,27 +149,36 @@ pub(super) fn recorded_dir(image: &Image, of: TopicPartition, node_id: i32) -> O
 
 /// Of several logs of one replica, keeps the one that the metadata names. A disk that was absent
 /// can bring an outdated log back, and a crash of Apache Kafka during a move can leave one.
+///
+/// A node that stores the metadata itself may have got it back from a backup, together with an
+/// outdated log. So there the other logs must also end in an older leader epoch.
 fn set_duplicates_aside(
     dirs: &[LogDir],
     listings: &mut [Listing],
     image: &Image,
-    node_id: i32,
+    config: &Config,
 ) -> Result<(), String> {
     let mut logs = BTreeMap::<_, Vec<_>>::new();
     for (at, Listing { found, ids }) in listings.iter().enumerate().filter(|_| dirs.len() > 1) {
         for (name, topic, index) in &found.partitions {
             let of = ids.get(name).map(|id| TopicPartition { topic: *id, index: *index });
-            if let Some(recorded) = of.and_then(|of| recorded_dir(image, of, node_id)) {
+            if let Some(recorded) = of.and_then(|of| recorded_dir(image, of, config.node_id)) {
                 logs.entry((name.clone(), topic.clone(), *index, recorded)).or_default().push(at);
             }
         }
     }
     for ((name, topic, index, recorded), places) in logs.into_iter().filter(|it| it.1.len() > 1) {
-        if places.iter().all(|at| dirs[*at].id != recorded) {
+        let (named, others): (Vec<_>, Vec<_>) =
+            places.iter().map(|at| &dirs[*at]).partition(|dir| dir.id == recorded);
+        let is_clear = match named.first() {
+            Some(named) => config.controller.is_none() || is_newest(&name, named, &others)?,
+            None => false,
+        };
+        if !is_clear {
             let paths: Vec<_> = places.iter().map(|at| dirs[*at].path.as_str()).collect();
             return Err(format!(
-                "{name} is in {}, and the metadata does not say which log counts. Compare them \
-                 with `ringlog log verify`, and add -stray to the name of the outdated one",
+                "{name} is in {}, and it is not clear which log counts. Compare them with \
+                 `ringlog log verify`, and add -stray to the name of the outdated one",
                 paths.join(" and in ")
             ));
         }
@@ -174,6 +187,46 @@ fn set_duplicates_aside(
             tracing::warn!(partition = name, dir = dirs[at].path, "{what}");
             rename(&dirs[at], &name, &datadir::stray_dir(&topic, index, random_uuid()))?;
             listings[at].found.partitions.retain(|(other, ..)| *other != name);
+        }
+    }
+    Ok(())
+}
+
+/// Whether the log `name` ends in a newer leader epoch in `dir` than in each of the `others`.
+fn is_newest(name: &str, dir: &LogDir, others: &[&LogDir]) -> Result<bool, String> {
+    let last_epoch = |dir: &LogDir| {
+        let bytes = read(&dir.data, &format!("{name}/{EPOCHS_NAME}"));
+        let bytes = bytes.map_err(|why| format!("{}/{why}", dir.path))?;
+        Ok(bytes.and_then(|it| EpochCache::parse(&it).ok()?.latest()).map(|it| it.epoch))
+    };
+    let of_others = others.iter().map(|it| last_epoch(it)).collect::<Result<Vec<_>, String>>()?;
+    Ok(last_epoch(dir)? > of_others.into_iter().max().flatten())
+}
+
+/// Checks that nobody has moved a log by hand from a directory whose journals may still have its
+/// newest records. The broker's own moves put the log into the target's checkpoint files first.
+pub(super) fn check_moved_by_hand(
+    dirs: &[LogDir],
+    (roots, listings): (&[Root], &[Listing]),
+    image: &Image,
+    node_id: i32,
+) -> Result<(), String> {
+    for ((dir, root), Listing { found, ids }) in dirs.iter().zip(roots).zip(listings) {
+        for (name, topic, index) in &found.partitions {
+            let of = ids.get(name).map(|id| TopicPartition { topic: *id, index: *index });
+            let recorded = of.and_then(|of| recorded_dir(image, of, node_id));
+            let source = dirs.iter().find(|it| Some(it.id) == recorded && it.id != dir.id);
+            if let Some(LogDir { path, data, .. }) = source
+                && !root.recovery_points.offsets.contains_key(&(topic.clone(), *index))
+                && !journals::find(data)?.journals.is_empty()
+            {
+                return Err(format!(
+                    "{name} was moved from {path} to {} after a crash, and its newest records may \
+                     still be in the journals of {path}. Move it back, and start the broker. \
+                     After a clean stop, you can move it",
+                    dir.path
+                ));
+            }
         }
     }
     Ok(())

@@ -97,7 +97,8 @@ pub(super) fn open(
     let has_absent = !dirs.absent.is_empty() || !further.missing.is_empty();
     let listings = dirs.open.iter().map(|dir| Listing::read(&dir.data).map_err(in_dir(dir)));
     let mut listings = listings.collect::<Result<Vec<_>, _>>()?;
-    let settled = copies::settle(&dirs.open, &mut listings, image, config.node_id)?;
+    let settled = copies::settle(&dirs.open, &mut listings, image, config)?;
+    copies::check_moved_by_hand(&dirs.open, (&roots, &listings), image, config.node_id)?;
     copies::check_absent(&dirs.open, &listings, &further.missing, image, config.node_id)?;
     let has_given_up = gives_up_directories(config, &further.listed, &dirs);
     if has_given_up {
@@ -127,6 +128,7 @@ pub(super) fn open(
 
     let opened = open_logs(config, &dirs, &recovered, image, progress)?;
     is_intact &= opened.iter().all(|log| has_all_records(log, image));
+    report_epochs_ahead(&opened, image);
     let mut ends = Vec::new();
     for (at, (dir, it)) in dirs.open.iter().zip(&recovered).enumerate() {
         let here = opened.iter().filter(|log| log.dir == Some(at));
@@ -139,6 +141,19 @@ pub(super) fn open(
     let mut logs: Vec<Vec<_>> = (0..config.shards).map(|_| Vec::new()).collect();
     opened.into_iter().chain(homeless).for_each(|log| logs[shard_of(log.of)].push(log));
     Ok(Opened { dirs, logs, ends, is_intact })
+}
+
+/// The producer ids that these `logs` know, although `image` has not given them out yet.
+pub(super) fn taken_producer_ids(logs: &[Vec<OpenedLog>], image: &Image) -> BTreeSet<i64> {
+    let open = logs.iter().flatten().filter_map(|it| it.opened.as_ref()?.as_ref().ok());
+    let known = open.flat_map(|(log, _)| log.producers().iter().map(|(id, _)| id));
+    let taken = BTreeSet::from_iter(known.filter(|id| *id >= image.next_producer_id));
+    if let Some(first) = taken.first() {
+        let what = "the logs have producer ids that the metadata has not given out, so the \
+                    metadata may be an older copy. New producers get other ids";
+        tracing::warn!(first, count = taken.len(), "{what}");
+    }
+    taken
 }
 
 /// Whether `--lost-dirs` names a directory that the last start had, and that is gone.
@@ -359,11 +374,31 @@ fn open_logs(
 /// Whether a log has all that its checkpoints know of.
 fn has_all_records(log: &OpenedLog, image: &Image) -> bool {
     let Some(Ok((opened, report))) = &log.opened else { return true };
-    // An epoch that has not begun yet comes from a damaged batch header.
-    let epochs = opened.epochs().latest().zip(image.partition(log.of.topic, log.of.index));
     !report.lost_below_recovery_point
         && opened.end_offset() >= log.hint.high_watermark
-        && epochs.is_none_or(|(latest, known)| latest.epoch <= known.leader_epoch)
+        && epochs_ahead(log, image).is_none()
+}
+
+/// By how many leader epochs a log is ahead of the metadata, if it is. Such an epoch comes from a
+/// damaged batch header, or the metadata was restored from a backup.
+fn epochs_ahead(log: &OpenedLog, image: &Image) -> Option<i32> {
+    let (opened, _) = log.opened.as_ref()?.as_ref().ok()?;
+    let known = image.partition(log.of.topic, log.of.index)?.leader_epoch;
+    Some(opened.epochs().latest()?.epoch.saturating_sub(known)).filter(|ahead| *ahead > 0)
+}
+
+fn report_epochs_ahead(logs: &[OpenedLog], image: &Image) {
+    let ahead =
+        Vec::from_iter(logs.iter().filter_map(|it| Some((epochs_ahead(it, image)?, it.of))));
+    if let Some((epochs, of)) = ahead.iter().max()
+        && let Some(topic) = image.topic(of.topic)
+    {
+        let what = "logs are ahead of the metadata's leader epochs, so the metadata may be an \
+                    older copy. They take no writes as leaders until elections or restarts have \
+                    raised those epochs";
+        let furthest = format!("{}-{}", topic.name, of.index);
+        tracing::error!(count = ahead.len(), furthest, epochs, "{what}");
+    }
 }
 
 /// Drops the checkpoints of partitions that have no directory. Returns false if one had records.

@@ -71,6 +71,16 @@ pub fn check_cordoned(value: &str, log_dirs: &[PathBuf]) -> Result<(), String> {
     }
 }
 
+/// A line for the log if the cordon names a path that is not among the broker's `log_dirs`. That
+/// happens when a cordoned directory gets another path.
+pub fn cordon_warning(sources: ConfigSources<'_>, log_dirs: &[PathBuf]) -> Option<String> {
+    let why = check_cordoned(setting(sources, CORDONED)?, log_dirs).err()?;
+    Some(format!(
+        "{why} If that directory has a new path, it is no longer cordoned: set the cordon again. \
+         Otherwise remove the path from the setting"
+    ))
+}
+
 /// The most bytes per second that a broker may copy between its directories, if there is a limit.
 pub fn move_rate(sources: ConfigSources<'_>) -> Option<i64> {
     let rate = setting(sources, "replica.alter.log.dirs.io.max.bytes.per.second")?;

@@ -59,7 +59,12 @@ impl ProducerIdPool {
     }
 
     /// The controller has allocated a block.
-    pub fn refilled(&mut self, cx: &mut Context<'_>, block: Range<i64>) {
+    pub fn refilled(&mut self, cx: &mut Context<'_>, mut block: Range<i64>) {
+        // A log would take the batches of a second producer with such an id for retries, and drop
+        // them. The earlier ids of the block were given out too, because ids go out in order.
+        if let Some(taken) = cx.shared.taken_producer_ids.range(..block.end).next_back() {
+            block.start = block.start.max(taken + 1);
+        }
         (self.block, self.is_refilling) = (block, false);
         for (_, client) in std::mem::take(&mut self.waiting) {
             self.serve(cx, client);
