@@ -299,8 +299,11 @@ fn a_log_that_is_ahead_of_restored_metadata_is_reported_and_takes_writes_after_r
     assert_eq!(broker.lines_with(REPORT).len(), 1);
     let refused = broker.client().produce(&topic, index, batch(&[b"no"]));
     assert_eq!(refused.error_code, ErrorCode::KafkaStorageError);
+    let reason = format!("leader epochs (1 in all: t-{index})");
+    wait_until("the report in /health", || broker.get("/health").1.contains(&reason));
     broker.restart(Signal::TERM);
     assert_eq!(broker.client().append(&topic, index, batch(&[b"second"])), 1);
+    wait_until("a healthy broker", || broker.get("/health").0 == 200);
 }
 
 #[test]

@@ -64,6 +64,7 @@ const HEALTH_CHECKS: &[Check] = &[
     offline_log_dirs,
     offline_replicas,
     damaged_replicas,
+    outdated_leaders,
     stalled_tiers,
     stalled_shares,
     stuck_letters,
@@ -276,6 +277,18 @@ fn damaged_replicas(survey: &Survey) -> Vec<String> {
         damaged.count()
     );
     problem_if(damaged.count() > 0, &text)
+}
+
+fn outdated_leaders(survey: &Survey) -> Vec<String> {
+    let mut logs = PartitionList::default();
+    survey.snapshots.iter().flat_map(|shard| &shard.outdated_leaders).for_each(|it| logs.push(it));
+    let text = format!(
+        "Logs take no writes, because they are ahead of the metadata's leader epochs ({} in all: \
+         {logs}). The metadata may be an older copy. Restore the newer one, or restart the broker \
+         until this ends, because each restart raises the epochs.",
+        logs.count()
+    );
+    problem_if(logs.count() > 0, &text)
 }
 
 /// One problem for each kind of cause, in the words of the first replica that has it.

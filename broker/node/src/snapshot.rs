@@ -82,6 +82,7 @@ pub fn snapshot(
         logs_open,
         offline: parts.lifecycle.outages.offline_partitions(cx),
         unrepaired: parts.replication.repairs.unrepaired(cx),
+        outdated_leaders: outdated_leaders(cx),
         stalled_tiers,
         stalled_shares: parts.shares.partitions.stalled(),
         stuck_letters: parts.shares.partitions.stuck_letters(),
@@ -134,6 +135,13 @@ fn end_offset(cx: &Context<'_>, of: TopicPartition) -> Option<i64> {
     let partition = &cx.logs.get(slot)?.partition;
     let is_known = !partition.is_high_watermark_stale();
     is_known.then(|| partition.readable_offset(Isolation::Uncommitted))
+}
+
+fn outdated_leaders(cx: &Context<'_>) -> Vec<String> {
+    let hosted = cx.logs.keys().filter_map(|slot| cx.logs.get(slot));
+    let partitions = hosted.filter(|it| !it.deleted).map(|it| &it.partition);
+    let outdated = partitions.filter(|it| it.leads_in_outdated_epoch());
+    outdated.map(|it| it.log.dir().display().to_string()).collect()
 }
 
 fn is_failed(cx: &Context<'_>, slot: Key) -> bool {

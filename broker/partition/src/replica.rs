@@ -266,6 +266,13 @@ impl<M: Memory> Partition<M> {
         matches!(self.state, State::Leader(_))
     }
 
+    /// Whether this node leads in an older epoch than its log ends in, so that the log refuses all
+    /// writes. That can happen after the metadata was restored from a backup.
+    pub fn leads_in_outdated_epoch(&self) -> bool {
+        self.is_leader()
+            && self.log.epochs().latest().is_some_and(|it| it.epoch > self.leader_epoch)
+    }
+
     fn check_leader(&self) -> Result<(), ErrorCode> {
         if self.is_leader() { Ok(()) } else { Err(ErrorCode::NotLeaderOrFollower) }
     }

@@ -245,6 +245,8 @@ pub struct Snapshot {
     pub offline: Vec<(crate::offline::Cause, String)>,
     /// The directories of the logs with damage that could not be repaired.
     pub unrepaired: Vec<String>,
+    /// The directories of the logs that this shard leads in an older epoch than they end in.
+    pub outdated_leaders: Vec<String>,
     /// The tiered replicas whose work keeps failing, each with the cause and its directory name.
     pub stalled_tiers: Vec<(Problem, String)>,
     /// How many share partitions cannot reach their share coordinator.
