@@ -235,14 +235,18 @@ fn the_metadata_can_have_a_directory_of_its_own() {
 }
 
 /// Makes a backup of the directory at `path` while the broker is stopped. Then lets `work` use the
-/// broker, stops it, and restores that directory alone.
-fn with_restore(broker: &mut Process, path: &str, work: impl FnOnce(&mut Process)) {
+/// broker, stops it with `signal`, and restores that directory alone.
+fn with_restore(
+    broker: &mut Process,
+    (path, signal): (&str, Signal),
+    work: impl FnOnce(&mut Process),
+) {
     let backup = format!("{path}-backup");
     broker.stop(Signal::TERM);
     run("cp", ["-a", path, &backup]).unwrap();
     broker.start_again();
     work(broker);
-    broker.stop(Signal::TERM);
+    broker.stop(signal);
     fs::remove_dir_all(path).unwrap();
     fs::rename(&backup, path).unwrap();
 }
@@ -251,6 +255,14 @@ fn with_restore(broker: &mut Process, path: &str, work: impl FnOnce(&mut Process
 fn append_after_move(client: &mut Client, topic: &Topic, index: i32) {
     assert_eq!(read(client, topic, index).len(), 1);
     client.append(topic, index, batch(&[b"second"]));
+}
+
+/// Moves the log t-0, which has one record, and writes a second record to it.
+fn move_and_append(broker: &Process, topic: &Topic, from: &str, to: &str) {
+    let client = &mut broker.client();
+    assert_eq!(ask_to_move(client, "t", 0, to), ErrorCode::None);
+    wait_until("the move", || !names(from, "t-0").contains(&"t-0".to_string()));
+    append_after_move(client, topic, 0);
 }
 
 /// Writes one record as a new idempotent producer, and returns its offset.
@@ -276,7 +288,7 @@ fn restored_metadata_gives_out_no_producer_id_that_another_disk_knows() {
         let offsets = clients.iter_mut().map(|it| append_as_new_producer(it, &topic, index));
         assert_eq!(Vec::from_iter(offsets), Vec::from_iter(first..first + 4));
     };
-    with_restore(&mut broker, &paths[0], |broker| append_four(broker, 0));
+    with_restore(&mut broker, (&paths[0], Signal::TERM), |broker| append_four(broker, 0));
     broker.start_again();
     append_four(&broker, 4);
     assert_eq!(broker.lines_with("producer ids that the metadata has not given out").len(), 1);
@@ -290,7 +302,7 @@ fn a_log_that_is_ahead_of_restored_metadata_is_reported_and_takes_writes_after_r
     let mut broker = launch(&paths).start();
     let topic = broker.client().create("t", 3);
     let index = placement(&mut broker.client(), "t")[1][0];
-    with_restore(&mut broker, &paths[0], |broker| {
+    with_restore(&mut broker, (&paths[0], Signal::TERM), |broker| {
         broker.restart(Signal::TERM);
         assert_eq!(broker.lines_with(REPORT), [""; 0]);
         broker.client().append(&topic, index, batch(&[b"first"]));
@@ -313,17 +325,36 @@ fn restored_metadata_does_not_set_a_newer_log_aside() {
     let mut broker = launch(&paths).start();
     let topic = with_assignment(&paths, 0, || broker.client().create("t", 1));
     broker.client().append(&topic, 0, batch(&[b"first"]));
-    with_restore(&mut broker, &paths[0], |broker| {
-        let client = &mut broker.client();
-        assert_eq!(ask_to_move(client, "t", 0, &paths[2]), ErrorCode::None);
-        wait_until("the move", || names(&paths[0], "t-0").is_empty());
-        append_after_move(client, &topic, 0);
+    with_restore(&mut broker, (&paths[0], Signal::TERM), |broker| {
+        move_and_append(broker, &topic, &paths[0], &paths[2]);
     });
     let log = launch(&paths).refusal();
     assert!(log.contains("it is not clear which log counts"), "{log}");
 
     let outdated = format!("{}/t-0", paths[0]);
     fs::rename(&outdated, format!("{outdated}-stray")).unwrap();
+    broker.start_again();
+    assert_eq!(read(&mut broker.client(), &topic, 0), [&b"first"[..], b"second"]);
+}
+
+#[test]
+fn the_wrong_choice_between_two_logs_can_be_undone_after_a_crash() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let mut broker = launch(&paths).start();
+    let topic = with_assignment(&paths, 0, || broker.client().create("t", 1));
+    broker.client().append(&topic, 0, batch(&[b"first"]));
+    with_restore(&mut broker, (&paths[0], Signal::KILL), |broker| {
+        move_and_append(broker, &topic, &paths[0], &paths[2]);
+    });
+    assert!(launch(&paths).refusal().contains("it is not clear which log counts"));
+
+    let [older, newer] = [0, 2].map(|dir| format!("{}/t-0", paths[dir]));
+    fs::rename(&newer, format!("{newer}-stray")).unwrap();
+    broker.start_again();
+    broker.stop(Signal::TERM);
+    fs::rename(&older, format!("{older}-stray")).unwrap();
+    fs::rename(format!("{newer}-stray"), &newer).unwrap();
     broker.start_again();
     assert_eq!(read(&mut broker.client(), &topic, 0), [&b"first"[..], b"second"]);
 }
@@ -337,7 +368,7 @@ fn the_outdated_log_of_a_restored_disk_is_set_aside() {
     let index = placement(&mut broker.client(), "t")[1][0];
     let name = format!("t-{index}");
     broker.client().append(&topic, index, batch(&[b"first"]));
-    with_restore(&mut broker, &paths[1], |broker| {
+    with_restore(&mut broker, (&paths[1], Signal::TERM), |broker| {
         let client = &mut broker.client();
         let asked = with_assignment(&paths, 2, || ask_to_move(client, "t", index, &paths[2]));
         assert_eq!(asked, ErrorCode::None);
@@ -368,6 +399,27 @@ fn a_log_can_be_moved_by_hand_only_after_a_clean_stop() {
     fs::rename(&own, &other).unwrap();
     broker.start_again();
     assert_eq!(read(&mut broker.client(), &topic, 0), [b"first"]);
+}
+
+/// The metadata learns of a move only later, so it cannot tell where the log was at the crash.
+#[test]
+fn a_log_that_is_moved_by_hand_right_after_the_brokers_move_is_sent_back() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let mut broker = launch(&paths).start();
+    let topic = with_assignment(&paths, 0, || broker.client().create("t", 1));
+    broker.client().append(&topic, 0, batch(&[b"first"]));
+    move_and_append(&broker, &topic, &paths[0], &paths[2]);
+    broker.stop(Signal::KILL);
+    let log_in = |dir: usize| format!("{}/t-0", paths[dir]);
+    for (from, to) in [(2, 0), (0, 1)] {
+        fs::rename(log_in(from), log_in(to)).unwrap();
+        let log = launch(&paths).refusal();
+        assert!(log.contains(&format!("Move it back to {}", paths[2])), "{log}");
+    }
+    fs::rename(log_in(1), log_in(2)).unwrap();
+    broker.start_again();
+    assert_eq!(read(&mut broker.client(), &topic, 0), [&b"first"[..], b"second"]);
 }
 
 #[test]

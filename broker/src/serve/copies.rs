@@ -9,7 +9,7 @@ use ringlog_config::Config;
 use ringlog_metadata::{Image, TopicPartition};
 use ringlog_node::{LogDir, random_uuid};
 use ringlog_partition::datadir::several::{Listed, MoveNames};
-use ringlog_partition::datadir::{self, Found, Root, Step};
+use ringlog_partition::datadir::{self, Found, Step};
 use ringlog_shard::fs::DataDir;
 use ringlog_storage::EPOCHS_NAME;
 use ringlog_storage::checkpoint::partition::{PARTITION_METADATA, PartitionMetadata};
@@ -17,7 +17,6 @@ use ringlog_storage::epochs::EpochCache;
 use ringlog_wire::Uuid;
 
 use super::inspect::{list, read};
-use super::journals;
 use super::steps::run_steps;
 
 /// What a log directory has.
@@ -74,14 +73,14 @@ fn rename(dir: &LogDir, from: &str, to: &str) -> Result<(), String> {
 /// Settles the copies in all `dirs`, and updates their `listings`.
 ///
 /// # Errors
-/// A disk fails, or a replica has two logs and nothing tells which one counts.
+/// A disk fails.
 pub(super) fn settle(
     dirs: &[LogDir],
     listings: &mut [Listing],
     image: &Image,
-    config: &Config,
+    node_id: i32,
 ) -> Result<Settled, String> {
-    let (mut settled, node_id) = (Settled::default(), config.node_id);
+    let mut settled = Settled::default();
     (0..dirs.len()).try_for_each(|target| complete_decided(dirs, listings, target))?;
     for (target, dir) in dirs.iter().enumerate() {
         for (future, topic, index) in std::mem::take(&mut listings[target].found.futures) {
@@ -107,7 +106,7 @@ pub(super) fn settle(
             }
         }
     }
-    set_duplicates_aside(dirs, listings, image, config).map(|()| settled)
+    Ok(settled)
 }
 
 /// Gives the copies in `target` their logs' names, if those logs were renamed for them.
@@ -152,7 +151,10 @@ pub(super) fn recorded_dir(image: &Image, of: TopicPartition, node_id: i32) -> O
 ///
 /// A node that stores the metadata itself may have got it back from a backup, together with an
 /// outdated log. So there the other logs must also end in an older leader epoch.
-fn set_duplicates_aside(
+///
+/// # Errors
+/// A disk fails, or a replica has two logs and nothing tells which one counts.
+pub(super) fn set_duplicates_aside(
     dirs: &[LogDir],
     listings: &mut [Listing],
     image: &Image,
@@ -185,8 +187,10 @@ fn set_duplicates_aside(
         for at in places.into_iter().filter(|at| dirs[*at].id != recorded) {
             let what = "the metadata has this replica in another directory: renaming it to *-stray";
             tracing::warn!(partition = name, dir = dirs[at].path, "{what}");
-            rename(&dirs[at], &name, &datadir::stray_dir(&topic, index, random_uuid()))?;
+            let stray = datadir::stray_dir(&topic, index, random_uuid());
+            rename(&dirs[at], &name, &stray)?;
             listings[at].found.partitions.retain(|(other, ..)| *other != name);
+            listings[at].found.set_aside.push(stray);
         }
     }
     Ok(())
@@ -201,35 +205,6 @@ fn is_newest(name: &str, dir: &LogDir, others: &[&LogDir]) -> Result<bool, Strin
     };
     let of_others = others.iter().map(|it| last_epoch(it)).collect::<Result<Vec<_>, String>>()?;
     Ok(last_epoch(dir)? > of_others.into_iter().max().flatten())
-}
-
-/// Checks that nobody has moved a log by hand from a directory whose journals may still have its
-/// newest records. The broker's own moves put the log into the target's checkpoint files first.
-pub(super) fn check_moved_by_hand(
-    dirs: &[LogDir],
-    (roots, listings): (&[Root], &[Listing]),
-    image: &Image,
-    node_id: i32,
-) -> Result<(), String> {
-    for ((dir, root), Listing { found, ids }) in dirs.iter().zip(roots).zip(listings) {
-        for (name, topic, index) in &found.partitions {
-            let of = ids.get(name).map(|id| TopicPartition { topic: *id, index: *index });
-            let recorded = of.and_then(|of| recorded_dir(image, of, node_id));
-            let source = dirs.iter().find(|it| Some(it.id) == recorded && it.id != dir.id);
-            if let Some(LogDir { path, data, .. }) = source
-                && !root.recovery_points.offsets.contains_key(&(topic.clone(), *index))
-                && !journals::find(data)?.journals.is_empty()
-            {
-                return Err(format!(
-                    "{name} was moved from {path} to {} after a crash, and its newest records may \
-                     still be in the journals of {path}. Move it back, and start the broker. \
-                     After a clean stop, you can move it",
-                    dir.path
-                ));
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Checks that no log was found for a replica that the metadata has in a `missing` directory. Such

@@ -6,7 +6,8 @@ use std::error::Error;
 use std::sync::Arc;
 
 use ringlog_config::{Config, Io};
-use ringlog_node::{BlockingDisk, random_uuid};
+use ringlog_metadata::Image;
+use ringlog_node::{BlockingDisk, LogDir, random_uuid};
 use ringlog_partition::datadir::{Found, Root};
 use ringlog_shard::fs::{DataDir, File, OpenMode};
 use ringlog_shard::threads;
@@ -15,6 +16,8 @@ use ringlog_storage::journal::{
     self, Contents, DIR, Entry, Fence, Files, Kind, LIST, Leftover, Name, Restored,
 };
 use ringlog_wire::Uuid;
+
+use super::copies::Listing;
 
 /// How many logs are restored at a time. Each thread mostly waits for a flush.
 const REPLAY_THREADS: usize = 16;
@@ -41,6 +44,60 @@ pub(super) fn find(data: &DataDir) -> Result<Files, String> {
         ));
     }
     Ok(files)
+}
+
+/// Where the logs of this node's replicas are. They are named by their topic id and partition.
+pub(super) struct Replicas<'a> {
+    /// The log directories that have each log, with the name of the log's own directory.
+    places: BTreeMap<(Uuid, i32), Vec<(&'a LogDir, String)>>,
+}
+
+impl<'a> Replicas<'a> {
+    /// Finds them in the `listings` of `dirs`.
+    pub fn find(dirs: &'a [LogDir], listings: &[Listing], image: &Image, node_id: i32) -> Self {
+        let mut places = BTreeMap::<_, Vec<_>>::new();
+        for (dir, Listing { found, ids }) in dirs.iter().zip(listings) {
+            for (name, _, index) in &found.partitions {
+                let Some(&topic) = ids.get(name) else { continue };
+                if image.partition(topic, *index).is_some_and(|it| it.replicas.contains(&node_id)) {
+                    places.entry((topic, *index)).or_default().push((dir, name.clone()));
+                }
+            }
+        }
+        Replicas { places }
+    }
+
+    /// Checks that a `log` with these `entries` in the journals of `source` has not been moved by
+    /// hand to another directory, where it would lack them. `found` is the listing of `source`.
+    fn check_not_moved(
+        &self,
+        source: &LogDir,
+        found: &Found,
+        log: &(Uuid, i32),
+        entries: &[Entry<'_>],
+    ) -> Result<(), String> {
+        let Some([(dir, name)]) = self.places.get(log).map(Vec::as_slice) else { return Ok(()) };
+        let is_its_stray = |stray: &String| {
+            stray.strip_prefix(name).is_some_and(|rest| rest == "-stray" || rest.starts_with('.'))
+        };
+        if dir.id == source.id || found.set_aside.iter().any(is_its_stray) {
+            return Ok(());
+        }
+        let files = dir.data.list(name).map_err(|why| format!("{}/{name}: {why}", dir.path))?;
+        let mut needed = entries.to_vec();
+        let missing = journal::select(&mut needed, files.iter().map(|it| it.name.as_str()), 0);
+        if needed.is_empty() && missing.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "{name} was moved from here to {} after a crash, and its newest records may be only \
+             in the journals here. Move it back to {source}, and start the broker. After a clean \
+             stop, you can move it. To start without those records, create the empty directory \
+             {source}/{name}-stray",
+            dir.path,
+            source = source.path
+        ))
+    }
 }
 
 /// The outcome of a replay. Logs are named by their topic id and partition.
@@ -78,14 +135,17 @@ impl Replayed {
 }
 
 /// Writes the content of all journals into the segments, and removes the journals unless a log is
-/// stranded. `ids` has the topic of each partition's directory.
+/// stranded.
+///
+/// # Errors
+/// The disk fails, or a log that needs these journals has been moved to another directory.
 pub(super) fn replay(
-    data: &DataDir,
+    dir: &LogDir,
     root: &Root,
-    found: &Found,
-    ids: &BTreeMap<String, Uuid>,
-    is_replica: impl Fn(&(Uuid, i32)) -> bool,
+    Listing { found, ids }: &Listing,
+    replicas: &Replicas<'_>,
 ) -> Result<Replayed, String> {
+    let data = &dir.data;
     let (files, mut replayed) = (find(data)?, Replayed::default());
     let dirs = found.partitions.iter().filter_map(|it| Some(((*ids.get(&it.0)?, it.2), it)));
     for &name in &files.journals {
@@ -106,6 +166,7 @@ pub(super) fn replay(
         }
         replayed.is_damaged |= lost_bytes > 0 || is_torn;
         replayed.logs.extend(logs.keys());
+        logs.iter().try_for_each(|(log, it)| replicas.check_not_moved(dir, found, log, it))?;
         let work = dirs.clone().filter(|(log, _)| logs.contains_key(log)).collect();
         let restored = threads::map(REPLAY_THREADS, work, |(log, (dir, topic, index))| {
             let flushed = root.recovery_points.offsets.get(&(topic.clone(), *index)).unwrap_or(&0);
@@ -120,7 +181,7 @@ pub(super) fn replay(
         }
     }
     // The directory of a replica that is no longer here is set aside, and its name is used again.
-    replayed.stranded.retain(|log, _| is_replica(log));
+    replayed.stranded.retain(|log, _| replicas.places.contains_key(log));
     if replayed.stranded.is_empty() {
         return remove(data).map(|()| replayed);
     }

@@ -28,7 +28,7 @@ use ringlog_wire::Uuid;
 
 use super::copies::{self, Listing};
 use super::inspect::{self, read_root};
-use super::journals::{self, Replayed};
+use super::journals::{self, Replayed, Replicas};
 use super::log_dirs::{Further, FurtherDirs, absent};
 use super::progress::{CountingDisk, Progress};
 use super::steps::run_steps;
@@ -97,18 +97,19 @@ pub(super) fn open(
     let has_absent = !dirs.absent.is_empty() || !further.missing.is_empty();
     let listings = dirs.open.iter().map(|dir| Listing::read(&dir.data).map_err(in_dir(dir)));
     let mut listings = listings.collect::<Result<Vec<_>, _>>()?;
-    let settled = copies::settle(&dirs.open, &mut listings, image, config)?;
-    copies::check_moved_by_hand(&dirs.open, (&roots, &listings), image, config.node_id)?;
+    let settled = copies::settle(&dirs.open, &mut listings, image, config.node_id)?;
+    keep_one_log_each(config, &dirs.open, (&roots, &mut listings), image)?;
     copies::check_absent(&dirs.open, &listings, &further.missing, image, config.node_id)?;
     let has_given_up = gives_up_directories(config, &further.listed, &dirs);
     if has_given_up {
         copies::keep_replaced_logs(&dirs.open, &mut listings, image, config.node_id)?;
     }
+    let replicas = Replicas::find(&dirs.open, &listings, image, config.node_id);
     let recover = |((dir, root), mut listing): ((&LogDir, Root), Listing)| {
         if has_absent {
             listing.found.deleted.clear();
         }
-        recover(config, dir, root, listing, (image, &metadata)).map_err(in_dir(dir))
+        recover(config, dir, root, (listing, &replicas), (image, &metadata)).map_err(in_dir(dir))
     };
     let recovered = dirs.open.iter().zip(roots).zip(listings).map(recover);
     let mut recovered = recovered.collect::<Result<Vec<_>, _>>()?;
@@ -141,6 +142,24 @@ pub(super) fn open(
     let mut logs: Vec<Vec<_>> = (0..config.shards).map(|_| Vec::new()).collect();
     opened.into_iter().chain(homeless).for_each(|log| logs[shard_of(log.of)].push(log));
     Ok(Opened { dirs, logs, ends, is_intact })
+}
+
+/// Sets the outdated logs aside. If the operator has to choose between two logs, the journals are
+/// replayed first. Then both logs can be compared with all their records, and neither loses any.
+fn keep_one_log_each(
+    config: &Config,
+    dirs: &[LogDir],
+    (roots, listings): (&[Root], &mut [Listing]),
+    image: &Image,
+) -> Result<(), String> {
+    let Err(refusal) = copies::set_duplicates_aside(dirs, listings, image, config) else {
+        return Ok(());
+    };
+    let replicas = Replicas::find(dirs, listings, image, config.node_id);
+    for ((dir, root), listing) in dirs.iter().zip(roots).zip(&*listings) {
+        journals::replay(dir, root, listing, &replicas).map_err(in_dir(dir))?;
+    }
+    Err(refusal)
 }
 
 /// The producer ids that these `logs` know, although `image` has not given them out yet.
@@ -249,15 +268,14 @@ fn recover(
     config: &Config,
     dir: &LogDir,
     root: Root,
-    Listing { mut found, ids }: Listing,
+    (mut listing, replicas): (Listing, &Replicas<'_>),
     (image, metadata): (&Image, &DataDir),
 ) -> Result<Recovered, String> {
     dir.deleted
-        .finish_deletions(&mut found, &ids, (image, metadata))
+        .finish_deletions(&mut listing.found, &listing.ids, (image, metadata))
         .map_err(|error| format!("the directory of a deleted topic cannot be removed: {error}"))?;
-    let replayed = journals::replay(&dir.data, &root, &found, &ids, |&(topic, index)| {
-        image.partition(topic, index).is_some_and(|it| it.replicas.contains(&config.node_id))
-    })?;
+    let replayed = journals::replay(dir, &root, &listing, replicas)?;
+    let Listing { found, ids } = listing;
     let placed = datadir::place(&found, &ids, image, config.node_id, &mut random_uuid);
     for step in &placed.steps {
         tracing::warn!(
@@ -394,8 +412,8 @@ fn report_epochs_ahead(logs: &[OpenedLog], image: &Image) {
         && let Some(topic) = image.topic(of.topic)
     {
         let what = "logs are ahead of the metadata's leader epochs, so the metadata may be an \
-                    older copy. They take no writes as leaders until elections or restarts have \
-                    raised those epochs";
+                    older copy. As leaders, they take no writes until elections or restarts have \
+                    raised those epochs. /health shows whether that is still the case";
         let furthest = format!("{}-{}", topic.name, of.index);
         tracing::error!(count = ahead.len(), furthest, epochs, "{what}");
     }

@@ -9,6 +9,9 @@
 //!   below a log's newest producer snapshot, which is written after such a flush.
 //! - A truncation, a reopening and a new replica reuse positions. Each begins with a [`Fence`].
 //!
+//! A log that leaves for another log directory also gets a fence. So if a start finds entries of a
+//! log that lies in another directory, somebody has moved that log by hand.
+//!
 //! ```text
 //! ringlog.journals                        the names of the journals, so that a loss is noticed
 //! ringlog.journal-do-not-move/

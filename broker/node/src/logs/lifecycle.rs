@@ -261,7 +261,7 @@ impl Lifecycle {
 
     fn end_attempt(&mut self, cx: &mut Context<'_>, dir: usize, of: TopicPartition) {
         if let Some(deleted) = self.closed[dir].end_attempt(of) {
-            remove_dir(cx, dir, &deleted, of.index);
+            remove_dir(cx, dir, &deleted, of);
         }
         self.open_next(cx, dir);
     }
@@ -481,7 +481,7 @@ impl Lifecycle {
             Place::Leader(slot) | Place::Follower(slot) => slot,
             Place::Opening | Place::Failed => {
                 if self.closed[dir].begin_removal(of, topic) {
-                    remove_dir(cx, dir, topic, of.index);
+                    remove_dir(cx, dir, topic, of);
                 }
                 return;
             }
@@ -504,7 +504,7 @@ impl Lifecycle {
         cx.counters.gone.add(&hosted.counts);
         match self.closed[hosted.dir].is_withheld(hosted.of) {
             true => Lifecycle::close_withheld(cx, hosted),
-            false => remove_dir(cx, hosted.dir, &hosted.partition.topic, hosted.of.index),
+            false => remove_dir(cx, hosted.dir, &hosted.partition.topic, hosted.of),
         }
     }
 
@@ -545,11 +545,17 @@ impl Lifecycle {
     }
 }
 
-fn remove_dir(cx: &mut Context<'_>, dir: usize, topic: &TopicName, index: i32) {
-    let name = partition_dir(&topic.name, index);
-    let marked = datadir::delete_dir(&topic.name, index, random_uuid());
-    let deleted = Arc::clone(&cx.shared.dirs.open[dir].deleted);
+fn remove_dir(cx: &mut Context<'_>, dir: usize, topic: &TopicName, of: TopicPartition) {
+    let name = partition_dir(&topic.name, of.index);
+    let marked = datadir::delete_dir(&topic.name, of.index, random_uuid());
+    let log_dir = &cx.shared.dirs.open[dir];
+    let (deleted, mut disk) = (Arc::clone(&log_dir.deleted), log_dir.blocking());
+    // The replica may return to another directory, whose log does not need these entries.
+    let fence = cx.disk.dirs[dir].fences.for_removal(of).filter(|_| cx.shared.dirs.are_several());
     cx.spawn(dir, Queue::Ordered, move || {
+        if let Some(Err(error)) = fence.map(|(fence, previous)| fence.write(&mut disk, previous)) {
+            tracing::warn!(partition = name, %error, "a removed log's records stay in the journal");
+        }
         deleted.remove(&name, marked);
         Completion::LogRemoved(dir)
     });

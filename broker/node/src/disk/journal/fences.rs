@@ -44,6 +44,13 @@ impl Fences {
         Some((Fence { topic: of.topic, partition: of.index, era }, eras.previous))
     }
 
+    /// Like [`Fences::next`], for a log that is removed. A stranded log may also have entries in
+    /// the journals of an earlier run, and it makes no new entries until a restart.
+    pub fn for_removal(&mut self, of: TopicPartition) -> Option<(Fence, Option<u64>)> {
+        let last = Fence { topic: of.topic, partition: of.index, era: u64::MAX };
+        self.next(of).or(self.stranded.contains_key(&of).then_some((last, None)))
+    }
+
     /// Forgets a deleted topic. Its entries need no fence, because its id is never used again.
     pub fn forget(&mut self, topic: Uuid) {
         self.stranded.retain(|of, _| of.topic != topic);

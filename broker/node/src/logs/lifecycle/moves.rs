@@ -8,8 +8,8 @@
 //! Invariants:
 //! - The renaming of the log's directory decides a move. Before that, any failure leaves the log
 //!   where it is. After that, the move is only ever completed.
-//! - The target's checkpoint files have the log's offsets, and its journals have a fence for the
-//!   log, before the move is decided.
+//! - The target's checkpoint files have the log's offsets, and the journals of both directories
+//!   have a fence for the log, before the move is decided.
 //! - A copy belongs to one opening of its log. It begins anew after a truncation or a failure.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -280,7 +280,8 @@ impl Moves {
         let (route, mut copy, dirs) =
             (it.route.clone(), it.copy.clone(), Arc::clone(&cx.shared.dirs));
         let may_reopen = it.may_reopen;
-        let fence = fence(cx, route.target, of, route.names.live.clone(), 0);
+        let fences =
+            [route.target, route.source].map(|dir| fence(cx, dir, of, route.names.live.clone(), 0));
         cx.spawn(route.source, Queue::Unordered, move || {
             let source = &dirs.open[route.source];
             let (segments, mut disk) = (log.segments_when_closed(), source.blocking());
@@ -290,7 +291,7 @@ impl Moves {
             let may_reopen = may_reopen && !log.failure().is_some_and(|it| it.is_flush());
             let result = closed.map_err(|error| (error, may_reopen)).and_then(|()| {
                 let mut target = dirs.open[route.target].blocking();
-                let decided = match is_saved && fence().is_ok() {
+                let decided = match is_saved && fences.into_iter().all(|it| it().is_ok()) {
                     true => copy.finish((&mut disk, &mut target), &segments),
                     false => Err(DiskError::new(DiskErrorKind::Io).into()),
                 };
