@@ -56,9 +56,8 @@ pub fn snapshot(
         0 => Unavailable::find(cx.world.config_sources()),
         _ => Unavailable::default(),
     };
-    let stalled_tiers: Vec<_> = stalled_tiers(cx)
-        .map(|(problem, dir)| (problem.clone(), dir.display().to_string()))
-        .collect();
+    let stalled = stalled_tiers(cx).map(|(why, dir)| (why.clone(), dir.display().to_string()));
+    let stalled_tiers = Vec::from_iter(stalled);
     let figures = match detail {
         Detail::Health => None,
         Detail::All { partitions_max } => {
