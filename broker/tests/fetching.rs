@@ -6,12 +6,14 @@ use std::time::{Duration, Instant};
 use crate::common::client::{Client, Topic, fetch_request, produce_request};
 use crate::common::exposition::scrape_fresh;
 use crate::common::records::{self, batch, batch_of_size};
-use crate::common::{Broker, LONG_MS, Options, eventually};
+use crate::common::{Broker, LONG_MS, Options, eventually, wait_until};
+use ringlog_client::Connection;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::ErrorCode::{FencedLeaderEpoch, OffsetOutOfRange, UnknownLeaderEpoch};
 use ringlog_wire::api::fetch::{self, FetchRequest, FetchResponse};
 use ringlog_wire::api::list_offsets::ListOffsetsResponse;
 use ringlog_wire::api::produce::{self, ProduceResponse};
+use ringlog_wire::message::Message;
 
 fn waiting(topic: &Topic, from: &[(i32, i64)], bytes_min: i32, wait_ms: i32) -> FetchRequest {
     let request = fetch_request(topic, from);
@@ -368,37 +370,28 @@ fn a_sequential_reader_is_read_ahead_and_nothing_is_read_twice() {
     assert!(reads == 9.0 && bytes < 2_150_000.0, "{reads} reads of {bytes} bytes");
 }
 
+/// The lazy clients keep asking. So they use up the read memory, however many replies the kernel's
+/// socket buffers take first.
 #[test]
 fn readers_who_read_nothing_leave_the_disk_to_others() {
     let (broker, topic) = cold_partitions(60);
-    let share = |name: &str| scrape_fresh(&broker).sum(name, &[("use", "reads")]);
-    let mut lazy = Vec::new();
-    // Add clients that never read, until their replies hold all but 2 MiB of the read budget.
-    let pinned = || {
-        let page = scrape_fresh(&broker);
-        let used = |name| page.sum("ringlog_memory_used_bytes", &[("use", name)]);
-        used("reads") - used("read_cache")
-    };
-    while pinned() + ((2 << 20) as f64) < share("ringlog_memory_budget_bytes") {
-        assert!(lazy.len() < 100, "they take what there is");
-        let mut client = broker.client();
-        // Clients that read the same partitions would share their memory.
-        let first = lazy.len() as i32 % 6 * 10;
-        let ten: Vec<_> = (first..first + 10).map(|index| (index, 0)).collect();
-        // The socket's buffer takes the first replies whole, unless they are sent without a copy.
-        for _ in 0..4 {
-            client.send(&fetch::API, 12, &fetch_request(&topic, &ten));
+    // Clients that read the same partitions would share their memory.
+    let of_five = |first| Vec::from_iter((first..first + 5).map(|index| (index, 0)));
+    let requests = (0..60).step_by(5).map(|first| fetch_request(&topic, &of_five(first)));
+    let mut lazy = Vec::from_iter(requests.map(|request| (broker.client(), request)));
+    wait_until("the end of a connection that holds the read memory", || {
+        for (client, request) in &mut lazy {
+            // Sending fails once the broker has closed the connection.
+            _ = Connection::send(client, &fetch::API, 12, |out| request.write(12, out));
         }
-        std::thread::sleep(Duration::from_millis(50));
-        lazy.push(client);
-    }
+        let labels = [("reason", "protocol")];
+        scrape_fresh(&broker).sum("ringlog_connections_refused_total", &labels) > 0.0
+    });
     let mut client = broker.client();
-    let begun = Instant::now();
     eventually("a cold read", || {
-        let records = client.fetch_as(12, &fetch_request(&topic, &[(3, 20)])).records;
+        let records = client.fetch_as(12, &fetch_request(&topic, &[(3, 39)])).records;
         records.filter(|records| !records.is_empty())
     });
-    println!("{} lazy ones held it up for {:?}", lazy.len(), begun.elapsed());
 }
 
 #[test]
