@@ -104,7 +104,7 @@ impl Encoded {
 pub struct OutputSeen {
     held: usize,
     sent: u64,
-    /// For how many ticks neither number has changed.
+    /// For how many ticks the client has read none of its output.
     pub stuck_ticks: u32,
 }
 
@@ -194,8 +194,9 @@ impl<S: Deref<Target = [u8]>> Session<S> {
     /// are `held` and that were ever `sent`.
     pub fn is_stuck(&mut self, held: usize, sent: u64) -> bool {
         let seen = self.output_seen;
-        let is_unchanged = held > 0 && held == seen.held && sent == seen.sent;
-        let stuck_ticks = if is_unchanged { seen.stuck_ticks + 1 } else { 0 };
+        // More output is no progress, or a client could keep its memory by sending requests.
+        let has_read_nothing = seen.held > 0 && held >= seen.held && sent == seen.sent;
+        let stuck_ticks = if has_read_nothing { seen.stuck_ticks + 1 } else { 0 };
         self.output_seen = OutputSeen { held, sent, stuck_ticks };
         stuck_ticks >= STUCK_TICKS
     }
@@ -348,6 +349,15 @@ mod tests {
 
     fn reply(n: u8) -> Option<Reply<&'static [u8]>> {
         Some(Reply { splices: vec![(1, &[0; 9])], ..Reply::from(vec![n]) })
+    }
+
+    #[test]
+    fn a_client_is_stuck_until_it_reads_even_if_it_keeps_asking() {
+        let mut s = session();
+        assert!(!(0..10).any(|_| s.is_stuck(0, 0)), "it has nothing to read");
+        let first_stuck = (0..10).position(|tick| s.is_stuck(1000 + 50 * tick, 0));
+        assert_eq!(first_stuck, Some(STUCK_TICKS as usize));
+        assert!(!s.is_stuck(2000, 1));
     }
 
     #[test]
