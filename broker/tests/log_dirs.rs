@@ -381,6 +381,54 @@ fn the_outdated_log_of_a_restored_disk_is_set_aside() {
 }
 
 #[test]
+fn a_log_that_is_set_aside_gets_its_records_from_the_journal() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let mut broker = launch(&paths).start();
+    let topic = with_assignment(&paths, 2, || broker.client().create("t", 3));
+    let index = placement(&mut broker.client(), "t")[1][0];
+    let (name, backup) = (format!("t-{index}"), format!("{}-backup", paths[1]));
+    broker.client().append(&topic, index, batch(&[b"first"]));
+    broker.stop(Signal::KILL);
+    run("cp", ["-a", &paths[1], &backup]).unwrap();
+    broker.start_again();
+    let client = &mut broker.client();
+    let asked = with_assignment(&paths, 2, || ask_to_move(client, "t", index, &paths[2]));
+    assert_eq!(asked, ErrorCode::None);
+    wait_until("the move", || names(&paths[1], &name).is_empty());
+    append_after_move(client, &topic, index);
+    broker.stop(Signal::TERM);
+    fs::remove_dir_all(&paths[1]).unwrap();
+    fs::rename(&backup, &paths[1]).unwrap();
+
+    broker.start_again();
+    assert_eq!(read(&mut broker.client(), &topic, index), [&b"first"[..], b"second"]);
+    let stray = &names(&paths[1], &name)[0];
+    let segment = fs::read(format!("{}/{stray}/{:020}.log", paths[1], 0)).unwrap();
+    assert!(segment.windows(5).any(|it| it == b"first"));
+}
+
+#[test]
+fn only_the_operator_can_give_up_the_journals_records_of_a_moved_log() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let mut broker = launch(&paths).start();
+    let topic = with_assignment(&paths, 0, || broker.client().create("t", 1));
+    broker.client().append(&topic, 0, batch(&[b"first"]));
+    broker.stop(Signal::KILL);
+    fs::rename(format!("{}/t-0", paths[0]), format!("{}/t-0", paths[1])).unwrap();
+    for old in ["t-0-stray", "t-0.0123456789abcdef0123456789abcdef-stray"] {
+        fs::create_dir(format!("{}/{old}", paths[0])).unwrap();
+    }
+    let log = launch(&paths).refusal();
+    let (_, rest) = log.split_once("create the empty file ").expect(&log);
+    let file = rest.split_inclusive(".fence").next().unwrap();
+    fs::write(file, "").unwrap();
+    broker.start_again();
+    assert!(!fs::exists(file).unwrap(), "the consent counts for one crash only");
+}
+
+#[test]
 fn a_log_can_be_moved_by_hand_only_after_a_clean_stop() {
     let root = Dir::empty();
     let paths = three(&root);

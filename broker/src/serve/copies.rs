@@ -190,7 +190,6 @@ pub(super) fn set_duplicates_aside(
             let stray = datadir::stray_dir(&topic, index, random_uuid());
             rename(&dirs[at], &name, &stray)?;
             listings[at].found.partitions.retain(|(other, ..)| *other != name);
-            listings[at].found.set_aside.push(stray);
         }
     }
     Ok(())

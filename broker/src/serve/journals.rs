@@ -8,7 +8,7 @@ use std::sync::Arc;
 use ringlog_config::{Config, Io};
 use ringlog_metadata::Image;
 use ringlog_node::{BlockingDisk, LogDir, random_uuid};
-use ringlog_partition::datadir::{Found, Root};
+use ringlog_partition::datadir::Root;
 use ringlog_shard::fs::{DataDir, File, OpenMode};
 use ringlog_shard::threads;
 use ringlog_storage::DiskError;
@@ -67,22 +67,25 @@ impl<'a> Replicas<'a> {
         Replicas { places }
     }
 
+    /// The logs that are in more than one directory, each with the name of its own directory.
+    pub fn duplicates(&self) -> impl Iterator<Item = (&(Uuid, i32), &str)> {
+        let duplicates = self.places.iter().filter(|(_, places)| places.len() > 1);
+        duplicates.map(|(log, places)| (log, places[0].1.as_str()))
+    }
+
     /// Checks that a `log` with these `entries` in the journals of `source` has not been moved by
-    /// hand to another directory, where it would lack them. `found` is the listing of `source`.
+    /// hand to another directory, where it would lack them.
     fn check_not_moved(
         &self,
         source: &LogDir,
-        found: &Found,
-        log: &(Uuid, i32),
+        log: (Uuid, i32),
         entries: &[Entry<'_>],
     ) -> Result<(), String> {
-        let Some([(dir, name)]) = self.places.get(log).map(Vec::as_slice) else { return Ok(()) };
-        let is_its_stray = |stray: &String| {
-            stray.strip_prefix(name).is_some_and(|rest| rest == "-stray" || rest.starts_with('.'))
-        };
-        if dir.id == source.id || found.set_aside.iter().any(is_its_stray) {
+        let Some(places) = self.places.get(&log) else { return Ok(()) };
+        if places.iter().any(|(dir, _)| dir.id == source.id) {
             return Ok(());
         }
+        let (dir, name) = &places[0];
         let files = dir.data.list(name).map_err(|why| format!("{}/{name}: {why}", dir.path))?;
         let mut needed = entries.to_vec();
         let missing = journal::select(&mut needed, files.iter().map(|it| it.name.as_str()), 0);
@@ -92,9 +95,10 @@ impl<'a> Replicas<'a> {
         Err(format!(
             "{name} was moved from here to {} after a crash, and its newest records may be only \
              in the journals here. Move it back to {source}, and start the broker. After a clean \
-             stop, you can move it. To start without those records, create the empty directory \
-             {source}/{name}-stray",
+             stop, you can move it. If that log did not come from here, or to start without \
+             those records, create the empty file {source}/{}",
             dir.path,
+            Fence::last(log.0, log.1).path().display(),
             source = source.path
         ))
     }
@@ -112,6 +116,13 @@ pub(super) struct Replayed {
 }
 
 impl Replayed {
+    /// Adds the outcome of an `earlier` replay in the same directory. Its stranded logs are left
+    /// out, because this replay has tried them again.
+    pub fn add(&mut self, earlier: Replayed) {
+        self.logs.extend(earlier.logs);
+        self.is_damaged |= earlier.is_damaged;
+    }
+
     /// Takes the result for one log, and returns the bytes that were written.
     fn note(
         &mut self,
@@ -166,7 +177,7 @@ pub(super) fn replay(
         }
         replayed.is_damaged |= lost_bytes > 0 || is_torn;
         replayed.logs.extend(logs.keys());
-        logs.iter().try_for_each(|(log, it)| replicas.check_not_moved(dir, found, log, it))?;
+        logs.iter().try_for_each(|(log, it)| replicas.check_not_moved(dir, *log, it))?;
         let work = dirs.clone().filter(|(log, _)| logs.contains_key(log)).collect();
         let restored = threads::map(REPLAY_THREADS, work, |(log, (dir, topic, index))| {
             let flushed = root.recovery_points.offsets.get(&(topic.clone(), *index)).unwrap_or(&0);
@@ -186,7 +197,7 @@ pub(super) fn replay(
         return remove(data).map(|()| replayed);
     }
     // The other logs go on, so the next start must not replay their entries again.
-    let fence = |&(topic, partition)| Fence { topic, partition, era: u64::MAX };
+    let fence = |&(topic, partition)| Fence::last(topic, partition);
     let fences: Vec<_> = replayed
         .logs
         .iter()

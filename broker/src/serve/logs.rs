@@ -98,7 +98,7 @@ pub(super) fn open(
     let listings = dirs.open.iter().map(|dir| Listing::read(&dir.data).map_err(in_dir(dir)));
     let mut listings = listings.collect::<Result<Vec<_>, _>>()?;
     let settled = copies::settle(&dirs.open, &mut listings, image, config.node_id)?;
-    keep_one_log_each(config, &dirs.open, (&roots, &mut listings), image)?;
+    let replays = keep_one_log_each(config, &dirs.open, (&roots, &mut listings), image)?;
     copies::check_absent(&dirs.open, &listings, &further.missing, image, config.node_id)?;
     let has_given_up = gives_up_directories(config, &further.listed, &dirs);
     if has_given_up {
@@ -113,6 +113,7 @@ pub(super) fn open(
     };
     let recovered = dirs.open.iter().zip(roots).zip(listings).map(recover);
     let mut recovered = recovered.collect::<Result<Vec<_>, _>>()?;
+    recovered.iter_mut().zip(replays).for_each(|(it, earlier)| it.replayed.add(earlier));
 
     let shard_of = |of: TopicPartition| {
         let topic = image.topic(of.topic).expect("only the logs of the image are opened");
@@ -144,22 +145,33 @@ pub(super) fn open(
     Ok(Opened { dirs, logs, ends, is_intact })
 }
 
-/// Sets the outdated logs aside. If the operator has to choose between two logs, the journals are
-/// replayed first. Then both logs can be compared with all their records, and neither loses any.
+/// Sets the outdated logs aside. If a replica has two logs, the journals are replayed first, so
+/// that both have all their records. Returns the outcome of that replay for each directory.
 fn keep_one_log_each(
     config: &Config,
     dirs: &[LogDir],
     (roots, listings): (&[Root], &mut [Listing]),
     image: &Image,
-) -> Result<(), String> {
-    let Err(refusal) = copies::set_duplicates_aside(dirs, listings, image, config) else {
-        return Ok(());
-    };
+) -> Result<Vec<Replayed>, String> {
     let replicas = Replicas::find(dirs, listings, image, config.node_id);
-    for ((dir, root), listing) in dirs.iter().zip(roots).zip(&*listings) {
-        journals::replay(dir, root, listing, &replicas).map_err(in_dir(dir))?;
+    if replicas.duplicates().next().is_none() {
+        return Ok(dirs.iter().map(|_| Replayed::default()).collect());
     }
-    Err(refusal)
+    let mut outcomes = Vec::new();
+    for ((dir, root), listing) in dirs.iter().zip(roots).zip(&*listings) {
+        let replayed = journals::replay(dir, root, listing, &replicas).map_err(in_dir(dir))?;
+        let stranded = replicas.duplicates().find(|(log, _)| replayed.stranded.contains_key(log));
+        if let Some((_, name)) = stranded {
+            return Err(format!(
+                "{name} has two logs, and the journal cannot be replayed into the one in {}. \
+                 Check that disk and its free space",
+                dir.path
+            ));
+        }
+        outcomes.push(replayed);
+    }
+    copies::set_duplicates_aside(dirs, listings, image, config)?;
+    Ok(outcomes)
 }
 
 /// The producer ids that these `logs` know, although `image` has not given them out yet.

@@ -50,7 +50,13 @@ pub struct Fence {
 }
 
 impl Fence {
-    fn path(&self) -> PathBuf {
+    /// The fence that makes all entries of a partition void, whatever their era.
+    pub fn last(topic: Uuid, partition: i32) -> Fence {
+        Fence { topic, partition, era: u64::MAX }
+    }
+
+    /// The path of the fence's empty file in its log directory.
+    pub fn path(&self) -> PathBuf {
         format!("{DIR}/{}.{}.{}.fence", self.topic, self.partition, self.era).into()
     }
 

@@ -153,6 +153,6 @@ impl Leftover {
             }
             restored => restored?,
         };
-        Fence { topic: *topic, partition: *partition, era: u64::MAX }.write(disk, None)
+        Fence::last(*topic, *partition).write(disk, None)
     }
 }

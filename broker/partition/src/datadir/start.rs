@@ -178,12 +178,10 @@ pub struct Found {
     pub deleted: Vec<String>,
     /// The copies that moves have left: the directory's name, topic, number.
     pub futures: Vec<(String, String, i32)>,
-    /// The `-stray` directories, which are left alone.
-    pub set_aside: Vec<String>,
 }
 
 impl Found {
-    /// Classifies the directories of a listing.
+    /// Classifies the directories of a listing. It leaves out the `-stray` ones.
     ///
     /// # Errors
     /// When one is no partition's: Kafka would not start on it either.
@@ -191,14 +189,13 @@ impl Found {
         let mut found = Found::default();
         for entry in entries.iter().filter(|entry| entry.is_dir && entry.name != METADATA_DIR) {
             let name = entry.name.clone();
-            if [REMOTE_INDEX_DIR, LOST_AND_FOUND, ringlog_storage::journal::DIR].contains(&&*name) {
+            let no_logs = [REMOTE_INDEX_DIR, LOST_AND_FOUND, ringlog_storage::journal::DIR];
+            if no_logs.contains(&&*name) || name.ends_with(STRAY_SUFFIX) {
                 continue;
             } else if marked_partition(&name, DELETE_SUFFIX).is_some() {
                 found.deleted.push(name);
             } else if let Some((topic, number)) = marked_partition(&name, FUTURE_SUFFIX) {
                 found.futures.push((name.clone(), topic.to_string(), number));
-            } else if name.ends_with(STRAY_SUFFIX) {
-                found.set_aside.push(name);
             } else if let Some((topic, number)) = topic_and_number(&name) {
                 found.partitions.push((name.clone(), topic.to_string(), number));
             } else {

@@ -250,7 +250,6 @@ fn directories_are_sorted_by_name() {
     let partition = |dir: &str, topic: &str, number| (dir.to_string(), topic.to_string(), number);
     assert_eq!(found.partitions, [partition("a-b-12", "a-b", 12), partition("t-0", "t", 0)]);
     assert_eq!(found.deleted, ["t-1.0123456789abcdef0123456789abcdef-delete"]);
-    assert_eq!(found.set_aside, ["u-0.00-stray"]);
     for name in ["ringlog", "t-", "-0", "t-x", "t-01", "t-+1", "a b-0", "t-4294967296"] {
         let entries = Dir::of(&[&format!("{name}/")]).entries();
         assert_eq!(

@@ -47,7 +47,7 @@ impl Fences {
     /// Like [`Fences::next`], for a log that is removed. A stranded log may also have entries in
     /// the journals of an earlier run, and it makes no new entries until a restart.
     pub fn for_removal(&mut self, of: TopicPartition) -> Option<(Fence, Option<u64>)> {
-        let last = Fence { topic: of.topic, partition: of.index, era: u64::MAX };
+        let last = Fence::last(of.topic, of.index);
         self.next(of).or(self.stranded.contains_key(&of).then_some((last, None)))
     }
 
