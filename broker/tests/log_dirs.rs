@@ -337,6 +337,14 @@ fn restored_metadata_does_not_set_a_newer_log_aside() {
     assert_eq!(read(&mut broker.client(), &topic, 0), [&b"first"[..], b"second"]);
 }
 
+/// Creates the file with which the `log` of a refused start offers to go on, and returns its path.
+fn give_up_journal(log: &str) -> String {
+    let (_, rest) = log.split_once("create the empty file ").expect(log);
+    let file = rest.split_inclusive(".fence").next().unwrap();
+    fs::write(file, "").unwrap();
+    file.to_string()
+}
+
 #[test]
 fn the_wrong_choice_between_two_logs_can_be_undone_after_a_crash() {
     let root = Dir::empty();
@@ -351,6 +359,7 @@ fn the_wrong_choice_between_two_logs_can_be_undone_after_a_crash() {
 
     let [older, newer] = [0, 2].map(|dir| format!("{}/t-0", paths[dir]));
     fs::rename(&newer, format!("{newer}-stray")).unwrap();
+    give_up_journal(&launch(&paths).refusal());
     broker.start_again();
     broker.stop(Signal::TERM);
     fs::rename(&older, format!("{older}-stray")).unwrap();
@@ -420,12 +429,51 @@ fn only_the_operator_can_give_up_the_journals_records_of_a_moved_log() {
     for old in ["t-0-stray", "t-0.0123456789abcdef0123456789abcdef-stray"] {
         fs::create_dir(format!("{}/{old}", paths[0])).unwrap();
     }
-    let log = launch(&paths).refusal();
-    let (_, rest) = log.split_once("create the empty file ").expect(&log);
-    let file = rest.split_inclusive(".fence").next().unwrap();
-    fs::write(file, "").unwrap();
+    let file = give_up_journal(&launch(&paths).refusal());
     broker.start_again();
     assert!(!fs::exists(file).unwrap(), "the consent counts for one crash only");
+}
+
+#[test]
+fn a_log_that_was_moved_by_hand_to_an_absent_disk_keeps_its_journal() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let mut broker = launch(&paths).start();
+    let topic = with_assignment(&paths, 0, || broker.client().create("t", 1));
+    broker.client().append(&topic, 0, batch(&[b"first"]));
+    broker.stop(Signal::KILL);
+    let [own, other] = [0, 2].map(|dir| format!("{}/t-0", paths[dir]));
+    fs::rename(&own, &other).unwrap();
+    let log = launch(&paths[..2]).refusal();
+    assert!(log.contains("t-0 may be in an absent directory"), "{log}");
+
+    fs::rename(&other, &own).unwrap();
+    broker.start_again();
+    assert_eq!(read(&mut broker.client(), &topic, 0), [b"first"]);
+}
+
+#[test]
+fn an_old_copy_in_the_place_of_a_moved_log_does_not_use_up_its_journal() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let mut broker = launch(&paths).start();
+    let topic = with_assignment(&paths, 0, || broker.client().create("t", 1));
+    let [own, other] = [0, 2].map(|dir| format!("{}/t-0", paths[dir]));
+    let copy = format!("{}-copy", paths[0]);
+    run("cp", ["-a", &own, &copy]).unwrap();
+    broker.client().append(&topic, 0, batch(&[b"first"]));
+    broker.restart(Signal::TERM);
+    append_after_move(&mut broker.client(), &topic, 0);
+    broker.stop(Signal::KILL);
+    fs::rename(&own, &other).unwrap();
+    fs::rename(&copy, &own).unwrap();
+    assert!(launch(&paths).refusal().contains("it is not clear which log counts"));
+
+    fs::rename(&own, format!("{own}-stray")).unwrap();
+    assert!(launch(&paths).refusal().contains("Move it back"));
+    fs::rename(&other, &own).unwrap();
+    broker.start_again();
+    assert_eq!(read(&mut broker.client(), &topic, 0), [&b"first"[..], b"second"]);
 }
 
 #[test]

@@ -81,7 +81,7 @@ pub use self::cluster::handle::{Cluster, MembershipMessage};
 pub use self::cluster::{MembershipStart, MembershipThread};
 use self::context::TICK;
 pub use self::context::random_uuid;
-pub use self::disk::blocking::{BlockingDisk, carry_out};
+pub use self::disk::blocking::{BlockingDisk, carry_out, partition_dir};
 pub use self::disk::deleted_dirs::DeletedDirs;
 pub use self::disk::log_dirs::{AbsentDir, Growth, LogDir, LogDirs};
 pub use self::disk::space::DiskSpace;

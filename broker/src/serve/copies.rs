@@ -17,6 +17,7 @@ use ringlog_storage::epochs::EpochCache;
 use ringlog_wire::Uuid;
 
 use super::inspect::{list, read};
+use super::journals;
 use super::steps::run_steps;
 
 /// What a log directory has.
@@ -149,8 +150,9 @@ pub(super) fn recorded_dir(image: &Image, of: TopicPartition, node_id: i32) -> O
 /// Of several logs of one replica, keeps the one that the metadata names. A disk that was absent
 /// can bring an outdated log back, and a crash of Apache Kafka during a move can leave one.
 ///
-/// A node that stores the metadata itself may have got it back from a backup, together with an
-/// outdated log. So there the other logs must also end in an older leader epoch.
+/// The metadata can be wrong, because it learns of a move only later, and because a node that
+/// stores it may have got it back from a backup. So on such a node, and where no other replica is
+/// in sync, the other logs must also end in an older leader epoch.
 ///
 /// # Errors
 /// A disk fails, or a replica has two logs and nothing tells which one counts.
@@ -163,17 +165,21 @@ pub(super) fn set_duplicates_aside(
     let mut logs = BTreeMap::<_, Vec<_>>::new();
     for (at, Listing { found, ids }) in listings.iter().enumerate().filter(|_| dirs.len() > 1) {
         for (name, topic, index) in &found.partitions {
-            let of = ids.get(name).map(|id| TopicPartition { topic: *id, index: *index });
-            if let Some(recorded) = of.and_then(|of| recorded_dir(image, of, config.node_id)) {
-                logs.entry((name.clone(), topic.clone(), *index, recorded)).or_default().push(at);
+            let Some(&id) = ids.get(name) else { continue };
+            let of = TopicPartition { topic: id, index: *index };
+            if let Some(recorded) = recorded_dir(image, of, config.node_id) {
+                logs.entry((name.clone(), topic.clone(), of, recorded)).or_default().push(at);
             }
         }
     }
-    for ((name, topic, index, recorded), places) in logs.into_iter().filter(|it| it.1.len() > 1) {
+    for ((name, topic, of, recorded), places) in logs.into_iter().filter(|it| it.1.len() > 1) {
         let (named, others): (Vec<_>, Vec<_>) =
             places.iter().map(|at| &dirs[*at]).partition(|dir| dir.id == recorded);
+        let partition = image.partition(of.topic, of.index).expect("it has a replica here");
+        let is_elsewhere = partition.isr.iter().any(|id| *id != config.node_id);
+        let may_trust = config.controller.is_none() && is_elsewhere;
         let is_clear = match named.first() {
-            Some(named) => config.controller.is_none() || is_newest(&name, named, &others)?,
+            Some(named) => may_trust || is_newest(&name, named, &others)?,
             None => false,
         };
         if !is_clear {
@@ -187,8 +193,8 @@ pub(super) fn set_duplicates_aside(
         for at in places.into_iter().filter(|at| dirs[*at].id != recorded) {
             let what = "the metadata has this replica in another directory: renaming it to *-stray";
             tracing::warn!(partition = name, dir = dirs[at].path, "{what}");
-            let stray = datadir::stray_dir(&topic, index, random_uuid());
-            rename(&dirs[at], &name, &stray)?;
+            journals::forget(&dirs[at], of)?;
+            rename(&dirs[at], &name, &datadir::stray_dir(&topic, of.index, random_uuid()))?;
             listings[at].found.partitions.retain(|(other, ..)| *other != name);
         }
     }

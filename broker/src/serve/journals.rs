@@ -6,8 +6,8 @@ use std::error::Error;
 use std::sync::Arc;
 
 use ringlog_config::{Config, Io};
-use ringlog_metadata::Image;
-use ringlog_node::{BlockingDisk, LogDir, random_uuid};
+use ringlog_metadata::{Image, TopicPartition};
+use ringlog_node::{BlockingDisk, LogDir, partition_dir, random_uuid};
 use ringlog_partition::datadir::Root;
 use ringlog_shard::fs::{DataDir, File, OpenMode};
 use ringlog_shard::threads;
@@ -50,25 +50,38 @@ pub(super) fn find(data: &DataDir) -> Result<Files, String> {
 pub(super) struct Replicas<'a> {
     /// The log directories that have each log, with the name of the log's own directory.
     places: BTreeMap<(Uuid, i32), Vec<(&'a LogDir, String)>>,
+    image: &'a Image,
+    node_id: i32,
+    /// Whether a log directory is absent, so that a log without a place may still exist.
+    has_absent: bool,
 }
 
 impl<'a> Replicas<'a> {
     /// Finds them in the `listings` of `dirs`.
-    pub fn find(dirs: &'a [LogDir], listings: &[Listing], image: &Image, node_id: i32) -> Self {
-        let mut places = BTreeMap::<_, Vec<_>>::new();
+    pub fn find(
+        (dirs, listings): (&'a [LogDir], &[Listing]),
+        has_absent: bool,
+        image: &'a Image,
+        node_id: i32,
+    ) -> Self {
+        let mut all = Replicas { places: BTreeMap::new(), image, node_id, has_absent };
         for (dir, Listing { found, ids }) in dirs.iter().zip(listings) {
             for (name, _, index) in &found.partitions {
-                let Some(&topic) = ids.get(name) else { continue };
-                if image.partition(topic, *index).is_some_and(|it| it.replicas.contains(&node_id)) {
-                    places.entry((topic, *index)).or_default().push((dir, name.clone()));
+                let log = ids.get(name).map(|topic| (*topic, *index));
+                if let Some(log) = log.filter(|log| all.is_own(*log)) {
+                    all.places.entry(log).or_default().push((dir, name.clone()));
                 }
             }
         }
-        Replicas { places }
+        all
+    }
+
+    fn is_own(&self, (topic, index): (Uuid, i32)) -> bool {
+        self.image.partition(topic, index).is_some_and(|it| it.replicas.contains(&self.node_id))
     }
 
     /// The logs that are in more than one directory, each with the name of its own directory.
-    pub fn duplicates(&self) -> impl Iterator<Item = (&(Uuid, i32), &str)> {
+    fn duplicates(&self) -> impl Iterator<Item = (&(Uuid, i32), &str)> {
         let duplicates = self.places.iter().filter(|(_, places)| places.len() > 1);
         duplicates.map(|(log, places)| (log, places[0].1.as_str()))
     }
@@ -81,27 +94,37 @@ impl<'a> Replicas<'a> {
         log: (Uuid, i32),
         entries: &[Entry<'_>],
     ) -> Result<(), String> {
-        let Some(places) = self.places.get(&log) else { return Ok(()) };
-        if places.iter().any(|(dir, _)| dir.id == source.id) {
-            return Ok(());
-        }
-        let (dir, name) = &places[0];
-        let files = dir.data.list(name).map_err(|why| format!("{}/{name}: {why}", dir.path))?;
-        let mut needed = entries.to_vec();
-        let missing = journal::select(&mut needed, files.iter().map(|it| it.name.as_str()), 0);
-        if needed.is_empty() && missing.is_empty() {
-            return Ok(());
-        }
+        let place = match self.places.get(&log) {
+            Some(places) if places.iter().any(|(dir, _)| dir.id == source.id) => return Ok(()),
+            Some(places) => {
+                let (dir, name) = &places[0];
+                if !needs_entries(dir, name, entries)? {
+                    return Ok(());
+                }
+                format!("is in {}", dir.path)
+            }
+            None if self.has_absent && self.is_own(log) => "may be in an absent directory".into(),
+            None => return Ok(()),
+        };
+        let topic = self.image.topic(log.0).expect("it has a replica here");
         Err(format!(
-            "{name} was moved from here to {} after a crash, and its newest records may be only \
-             in the journals here. Move it back to {source}, and start the broker. After a clean \
-             stop, you can move it. If that log did not come from here, or to start without \
-             those records, create the empty file {source}/{}",
-            dir.path,
-            Fence::last(log.0, log.1).path().display(),
-            source = source.path
+            "{name} {place}, but the journals here have records of it from before a crash. Move \
+             it back to {source} if it came from here. After a clean stop, you can move it. If \
+             you have set another log of it aside here, that one may be newer. To start without \
+             those records, create the empty file {source}/{fence}",
+            name = partition_dir(&topic.name, log.1),
+            source = source.path,
+            fence = Fence::last(log.0, log.1).path().display(),
         ))
     }
+}
+
+/// Whether some of the `entries` lie beyond what the log `name` in `dir` is known to have flushed.
+fn needs_entries(dir: &LogDir, name: &str, entries: &[Entry<'_>]) -> Result<bool, String> {
+    let files = dir.data.list(name).map_err(|why| format!("{}/{name}: {why}", dir.path))?;
+    let mut needed = entries.to_vec();
+    let missing = journal::select(&mut needed, files.iter().map(|it| it.name.as_str()), 0);
+    Ok(!needed.is_empty() || !missing.is_empty())
 }
 
 /// The outcome of a replay. Logs are named by their topic id and partition.
@@ -116,13 +139,6 @@ pub(super) struct Replayed {
 }
 
 impl Replayed {
-    /// Adds the outcome of an `earlier` replay in the same directory. Its stranded logs are left
-    /// out, because this replay has tried them again.
-    pub fn add(&mut self, earlier: Replayed) {
-        self.logs.extend(earlier.logs);
-        self.is_damaged |= earlier.is_damaged;
-    }
-
     /// Takes the result for one log, and returns the bytes that were written.
     fn note(
         &mut self,
@@ -145,12 +161,8 @@ impl Replayed {
     }
 }
 
-/// Writes the content of all journals into the segments, and removes the journals unless a log is
-/// stranded.
-///
-/// # Errors
-/// The disk fails, or a log that needs these journals has been moved to another directory.
-pub(super) fn replay(
+/// Writes the content of all journals into the segments, and keeps the journals.
+fn restore(
     dir: &LogDir,
     root: &Root,
     Listing { found, ids }: &Listing,
@@ -191,6 +203,54 @@ pub(super) fn replay(
             tracing::info!(journal, bytes, "replayed a journal");
         }
     }
+    Ok(replayed)
+}
+
+/// If a replica has two logs, gives the logs in `dir` all their records before one is set aside.
+/// The journals stay, because their records may belong to the other log.
+///
+/// # Errors
+/// As for [`replay`].
+pub(super) fn complete_duplicates(
+    dir: &LogDir,
+    root: &Root,
+    listing: &Listing,
+    replicas: &Replicas<'_>,
+) -> Result<(), String> {
+    if replicas.duplicates().next().is_none() {
+        return Ok(());
+    }
+    let Replayed { stranded, .. } = restore(dir, root, listing, replicas)?;
+    match replicas.duplicates().find(|(log, _)| stranded.contains_key(log)) {
+        None => Ok(()),
+        Some((_, name)) => Err(format!(
+            "{name} has two logs, and the journal cannot be replayed into this one. Check the \
+             disk and its free space"
+        )),
+    }
+}
+
+/// Makes the entries of a log in `dir` void, after [`complete_duplicates`] has written them.
+pub(super) fn forget(dir: &LogDir, of: TopicPartition) -> Result<(), String> {
+    if find(&dir.data)?.journals.is_empty() {
+        return Ok(());
+    }
+    let written = Fence::last(of.topic, of.index).write(&mut dir.blocking(), None);
+    written.map_err(|error| format!("{}/{DIR} cannot be written: {error}", dir.path))
+}
+
+/// Writes the content of all journals into the segments, and removes the journals unless a log is
+/// stranded.
+///
+/// # Errors
+/// The disk fails, or a log that needs these journals has been moved to another directory.
+pub(super) fn replay(
+    dir: &LogDir,
+    root: &Root,
+    listing: &Listing,
+    replicas: &Replicas<'_>,
+) -> Result<Replayed, String> {
+    let (data, mut replayed) = (&dir.data, restore(dir, root, listing, replicas)?);
     // The directory of a replica that is no longer here is set aside, and its name is used again.
     replayed.stranded.retain(|log, _| replicas.places.contains_key(log));
     if replayed.stranded.is_empty() {

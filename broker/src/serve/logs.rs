@@ -98,13 +98,17 @@ pub(super) fn open(
     let listings = dirs.open.iter().map(|dir| Listing::read(&dir.data).map_err(in_dir(dir)));
     let mut listings = listings.collect::<Result<Vec<_>, _>>()?;
     let settled = copies::settle(&dirs.open, &mut listings, image, config.node_id)?;
-    let replays = keep_one_log_each(config, &dirs.open, (&roots, &mut listings), image)?;
+    let replicas = Replicas::find((&dirs.open, &listings), has_absent, image, config.node_id);
+    for ((dir, root), listing) in dirs.open.iter().zip(&roots).zip(&listings) {
+        journals::complete_duplicates(dir, root, listing, &replicas).map_err(in_dir(dir))?;
+    }
+    copies::set_duplicates_aside(&dirs.open, &mut listings, image, config)?;
     copies::check_absent(&dirs.open, &listings, &further.missing, image, config.node_id)?;
     let has_given_up = gives_up_directories(config, &further.listed, &dirs);
     if has_given_up {
         copies::keep_replaced_logs(&dirs.open, &mut listings, image, config.node_id)?;
     }
-    let replicas = Replicas::find(&dirs.open, &listings, image, config.node_id);
+    let replicas = Replicas::find((&dirs.open, &listings), has_absent, image, config.node_id);
     let recover = |((dir, root), mut listing): ((&LogDir, Root), Listing)| {
         if has_absent {
             listing.found.deleted.clear();
@@ -113,7 +117,6 @@ pub(super) fn open(
     };
     let recovered = dirs.open.iter().zip(roots).zip(listings).map(recover);
     let mut recovered = recovered.collect::<Result<Vec<_>, _>>()?;
-    recovered.iter_mut().zip(replays).for_each(|(it, earlier)| it.replayed.add(earlier));
 
     let shard_of = |of: TopicPartition| {
         let topic = image.topic(of.topic).expect("only the logs of the image are opened");
@@ -143,35 +146,6 @@ pub(super) fn open(
     let mut logs: Vec<Vec<_>> = (0..config.shards).map(|_| Vec::new()).collect();
     opened.into_iter().chain(homeless).for_each(|log| logs[shard_of(log.of)].push(log));
     Ok(Opened { dirs, logs, ends, is_intact })
-}
-
-/// Sets the outdated logs aside. If a replica has two logs, the journals are replayed first, so
-/// that both have all their records. Returns the outcome of that replay for each directory.
-fn keep_one_log_each(
-    config: &Config,
-    dirs: &[LogDir],
-    (roots, listings): (&[Root], &mut [Listing]),
-    image: &Image,
-) -> Result<Vec<Replayed>, String> {
-    let replicas = Replicas::find(dirs, listings, image, config.node_id);
-    if replicas.duplicates().next().is_none() {
-        return Ok(dirs.iter().map(|_| Replayed::default()).collect());
-    }
-    let mut outcomes = Vec::new();
-    for ((dir, root), listing) in dirs.iter().zip(roots).zip(&*listings) {
-        let replayed = journals::replay(dir, root, listing, &replicas).map_err(in_dir(dir))?;
-        let stranded = replicas.duplicates().find(|(log, _)| replayed.stranded.contains_key(log));
-        if let Some((_, name)) = stranded {
-            return Err(format!(
-                "{name} has two logs, and the journal cannot be replayed into the one in {}. \
-                 Check that disk and its free space",
-                dir.path
-            ));
-        }
-        outcomes.push(replayed);
-    }
-    copies::set_duplicates_aside(dirs, listings, image, config)?;
-    Ok(outcomes)
 }
 
 /// The producer ids that these `logs` know, although `image` has not given them out yet.

@@ -163,6 +163,35 @@ fn a_full_disk_refuses_only_its_own_producers() {
     });
 }
 
+/// The broker may have moved the log and written to it before the controller heard of the move.
+#[test]
+fn the_metadata_chooses_between_two_logs_only_if_another_replica_is_in_sync() {
+    for replicas in [&[1][..], &[1, 2]] {
+        tell(CLUSTER, async move |story| {
+            story.create_topic("orders", 1, replicas, &[("min.insync.replicas", "1")]).await;
+            story.produce("orders", "first").await;
+            story.move_to(1, "orders", 0).await;
+            story.stop(1).await;
+            let (broker, files) = (story.broker(1), story.broker(1).copy_files());
+            broker.machine.inspect(|| {
+                let other = DataDir::create(log_dir(2)).unwrap();
+                other.create_dir("orders-0").unwrap();
+                for (path, bytes) in files.iter().filter(|it| it.0.starts_with("orders-0/")) {
+                    other.replace(path, bytes).unwrap();
+                }
+            });
+            if replicas.len() > 1 {
+                story.start(1).await;
+                return assert!(story.directories(1, "orders")[1].1.ends_with("-stray"));
+            }
+            story.launch(1);
+            story.wait_until("the start fails", || broker.exit_error.borrow().is_some()).await;
+            let why = broker.exit_error.take().unwrap();
+            assert!(why.contains("it is not clear which log counts"), "{why}");
+        });
+    }
+}
+
 #[test]
 fn a_replica_is_not_created_anew_while_its_disk_is_not_mounted() {
     tell(ALONE, async |story| {
