@@ -257,6 +257,14 @@ fn append_after_move(client: &mut Client, topic: &Topic, index: i32) {
     client.append(topic, index, batch(&[b"second"]));
 }
 
+/// Starts a broker with the log t-0, which has one record and lies in the first directory.
+fn with_one_record(paths: &[String; 3]) -> (Process, Topic) {
+    let broker = launch(paths).start();
+    let topic = with_assignment(paths, 0, || broker.client().create("t", 1));
+    broker.client().append(&topic, 0, batch(&[b"first"]));
+    (broker, topic)
+}
+
 /// Moves the log t-0, which has one record, and writes a second record to it.
 fn move_and_append(broker: &Process, topic: &Topic, from: &str, to: &str) {
     let client = &mut broker.client();
@@ -322,9 +330,7 @@ fn a_log_that_is_ahead_of_restored_metadata_is_reported_and_takes_writes_after_r
 fn restored_metadata_does_not_set_a_newer_log_aside() {
     let root = Dir::empty();
     let paths = three(&root);
-    let mut broker = launch(&paths).start();
-    let topic = with_assignment(&paths, 0, || broker.client().create("t", 1));
-    broker.client().append(&topic, 0, batch(&[b"first"]));
+    let (mut broker, topic) = with_one_record(&paths);
     with_restore(&mut broker, (&paths[0], Signal::TERM), |broker| {
         move_and_append(broker, &topic, &paths[0], &paths[2]);
     });
@@ -349,9 +355,7 @@ fn give_up_journal(log: &str) -> String {
 fn the_wrong_choice_between_two_logs_can_be_undone_after_a_crash() {
     let root = Dir::empty();
     let paths = three(&root);
-    let mut broker = launch(&paths).start();
-    let topic = with_assignment(&paths, 0, || broker.client().create("t", 1));
-    broker.client().append(&topic, 0, batch(&[b"first"]));
+    let (mut broker, topic) = with_one_record(&paths);
     with_restore(&mut broker, (&paths[0], Signal::KILL), |broker| {
         move_and_append(broker, &topic, &paths[0], &paths[2]);
     });
@@ -421,9 +425,7 @@ fn a_log_that_is_set_aside_gets_its_records_from_the_journal() {
 fn only_the_operator_can_give_up_the_journals_records_of_a_moved_log() {
     let root = Dir::empty();
     let paths = three(&root);
-    let mut broker = launch(&paths).start();
-    let topic = with_assignment(&paths, 0, || broker.client().create("t", 1));
-    broker.client().append(&topic, 0, batch(&[b"first"]));
+    let (mut broker, _) = with_one_record(&paths);
     broker.stop(Signal::KILL);
     fs::rename(format!("{}/t-0", paths[0]), format!("{}/t-0", paths[1])).unwrap();
     for old in ["t-0-stray", "t-0.0123456789abcdef0123456789abcdef-stray"] {
@@ -438,9 +440,7 @@ fn only_the_operator_can_give_up_the_journals_records_of_a_moved_log() {
 fn a_log_that_was_moved_by_hand_to_an_absent_disk_keeps_its_journal() {
     let root = Dir::empty();
     let paths = three(&root);
-    let mut broker = launch(&paths).start();
-    let topic = with_assignment(&paths, 0, || broker.client().create("t", 1));
-    broker.client().append(&topic, 0, batch(&[b"first"]));
+    let (mut broker, topic) = with_one_record(&paths);
     broker.stop(Signal::KILL);
     let [own, other] = [0, 2].map(|dir| format!("{}/t-0", paths[dir]));
     fs::rename(&own, &other).unwrap();
@@ -480,9 +480,7 @@ fn an_old_copy_in_the_place_of_a_moved_log_does_not_use_up_its_journal() {
 fn a_log_can_be_moved_by_hand_only_after_a_clean_stop() {
     let root = Dir::empty();
     let paths = three(&root);
-    let mut broker = launch(&paths).start();
-    let topic = with_assignment(&paths, 0, || broker.client().create("t", 1));
-    broker.client().append(&topic, 0, batch(&[b"first"]));
+    let (mut broker, topic) = with_one_record(&paths);
     broker.stop(Signal::KILL);
     let (own, other) = (format!("{}/t-0", paths[0]), format!("{}/t-0", paths[1]));
     fs::rename(&own, &other).unwrap();
@@ -502,9 +500,7 @@ fn a_log_can_be_moved_by_hand_only_after_a_clean_stop() {
 fn a_log_that_is_moved_by_hand_right_after_the_brokers_move_is_sent_back() {
     let root = Dir::empty();
     let paths = three(&root);
-    let mut broker = launch(&paths).start();
-    let topic = with_assignment(&paths, 0, || broker.client().create("t", 1));
-    broker.client().append(&topic, 0, batch(&[b"first"]));
+    let (mut broker, topic) = with_one_record(&paths);
     move_and_append(&broker, &topic, &paths[0], &paths[2]);
     broker.stop(Signal::KILL);
     let log_in = |dir: usize| format!("{}/t-0", paths[dir]);
