@@ -477,6 +477,28 @@ fn an_old_copy_in_the_place_of_a_moved_log_does_not_use_up_its_journal() {
 }
 
 #[test]
+fn neither_of_two_logs_is_set_aside_if_the_journal_cannot_be_replayed() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let (mut broker, topic) = with_one_record(&paths);
+    broker.stop(Signal::KILL);
+    let [own, other] = [0, 2].map(|dir| format!("{}/t-0", paths[dir]));
+    run("cp", ["-a", &own, &other]).unwrap();
+    // A directory in the segment's place makes the replay fail, even for root.
+    let (segment, saved) = (format!("{own}/{:020}.log", 0), format!("{}-segment", paths[0]));
+    fs::rename(&segment, &saved).unwrap();
+    fs::create_dir(&segment).unwrap();
+    let log = launch(&paths).refusal();
+    assert!(log.contains("t-0 has two logs, and the journal cannot be replayed"), "{log}");
+
+    fs::remove_dir(&segment).unwrap();
+    fs::rename(&saved, &segment).unwrap();
+    fs::remove_dir_all(&other).unwrap();
+    broker.start_again();
+    assert_eq!(read(&mut broker.client(), &topic, 0), [b"first"]);
+}
+
+#[test]
 fn a_log_can_be_moved_by_hand_only_after_a_clean_stop() {
     let root = Dir::empty();
     let paths = three(&root);

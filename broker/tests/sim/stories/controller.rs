@@ -152,21 +152,26 @@ impl Story {
 
     /// Makes an in-sync broker the leader of all partitions of a topic.
     pub async fn elect(&self, topic: &str, leader: i32) {
-        use api::alter_partition_reassignments::*;
         if let Controller::Model(model) = &self.controller {
             let id = self.topic_id(topic);
             return model.decide(|controller| controller.move_leaders_to(id, leader));
         }
         // The protocol can elect only the first replica, so the replicas are reordered.
+        self.reassign(topic, |replicas| replicas.sort_by_key(|id| *id != leader)).await;
+        self.order_election(topic, ELECTION_PREFERRED).await;
+    }
+
+    /// Asks Ringlog's controller to `change` the replicas of each partition of a topic.
+    pub async fn reassign(&self, topic: &str, change: impl Fn(&mut Vec<i32>)) {
+        use api::alter_partition_reassignments::*;
         let partitions = (0..).zip(self.partitions(topic)).map(|(partition_index, mut it)| {
-            it.replicas.sort_by_key(|id| *id != leader);
+            change(&mut it.replicas);
             ReassignablePartition { partition_index, replicas: Some(it.replicas) }
         });
         let topics =
             vec![ReassignableTopic { name: topic.into(), partitions: partitions.collect() }];
         let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
         self.order::<AlterPartitionReassignmentsResponse>(&API, request).await;
-        self.order_election(topic, ELECTION_PREFERRED).await;
     }
 
     /// Elects the only running replica of a topic, although it is out of sync.

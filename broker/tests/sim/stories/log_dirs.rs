@@ -8,7 +8,7 @@ use ringlog_wire::api::alter_replica_log_dirs::{self, AlterReplicaLogDirsRespons
 
 use super::health::{assert_logged, assert_problems, tell_with_log};
 use super::records::record;
-use super::{Setup, Story, seconds, tell};
+use super::{Setup, Story, seconds, tell, tell_with_own};
 use crate::cluster::broker::log_dir;
 
 const DISKS: usize = 3;
@@ -160,6 +160,26 @@ fn a_full_disk_refuses_only_its_own_producers() {
         story.move_to(1, "unlucky", 0).await;
         assert!(story.produce("unlucky", "second").await < seconds(1));
         assert_eq!(story.consume("unlucky", 0).await, ["first", "second"]);
+    });
+}
+
+#[test]
+fn a_replica_that_returns_to_another_disk_is_not_taken_for_one_moved_by_hand() {
+    tell_with_own(CLUSTER, async |story| {
+        story.create_on("orders", &[1, 2, 3], 1).await;
+        story.produce("orders", "second").await;
+        story.reassign("orders", |replicas| replicas.retain(|id| *id != 1)).await;
+        story.wait_until("the removal", || story.directories(1, "orders").is_empty()).await;
+        // The broker remembers the directory for a replica that it does not have yet.
+        assert_eq!(story.ask_to_move(1, "orders", 2).await, ErrorCode::ReplicaNotAvailable);
+        story.reassign("orders", |replicas| replicas.push(1)).await;
+        story.wait_for_isr("orders", &[1, 2, 3]).await;
+        assert!(story.is_only_on(1, "orders", 2));
+        story.kill(1);
+        story.start(1).await;
+        story.wait_for_isr("orders", &[1, 2, 3]).await;
+        story.elect("orders", 1).await;
+        assert_eq!(story.consume("orders", 0).await, ["first", "second"]);
     });
 }
 

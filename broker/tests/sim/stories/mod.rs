@@ -143,6 +143,12 @@ impl Setup {
 /// Runs `story` once with each kind of controller, in a cluster whose brokers all serve.
 pub fn tell(setup: Setup, story: impl AsyncFnOnce(Story) + Clone + 'static) {
     let again = story.clone();
+    tell_with_own(setup, story);
+    tell_with_model(setup, "each story runs with both", async |it, _| again(it).await);
+}
+
+/// Runs `story` only with Ringlog's controller.
+fn tell_with_own(setup: Setup, story: impl AsyncFnOnce(Story) + 'static) {
     println!("The story runs with Ringlog's controller.");
     setup.simulate(async move |mut brokers| {
         let own = Rc::new(OwnController::start(&setup));
@@ -151,7 +157,6 @@ pub fn tell(setup: Setup, story: impl AsyncFnOnce(Story) + Clone + 'static) {
         }
         story(setup.start(Nodes::new(brokers), Controller::Own(own)).await).await;
     });
-    tell_with_model(setup, "each story runs with both", async |it, _| again(it).await);
 }
 
 /// Runs `story` only with the model of Kafka's controllers, in which it may forge any record.
