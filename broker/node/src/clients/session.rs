@@ -194,7 +194,8 @@ impl<S: Deref<Target = [u8]>> Session<S> {
     /// are `held` and that were ever `sent`.
     pub fn is_stuck(&mut self, held: usize, sent: u64) -> bool {
         let seen = self.output_seen;
-        // More output is no progress, or a client could keep its memory by sending requests.
+        // Growing output does not count as progress. Otherwise a client that reads nothing could
+        // keep its memory by sending requests.
         let has_read_nothing = seen.held > 0 && held >= seen.held && sent == seen.sent;
         let stuck_ticks = if has_read_nothing { seen.stuck_ticks + 1 } else { 0 };
         self.output_seen = OutputSeen { held, sent, stuck_ticks };
