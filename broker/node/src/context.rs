@@ -17,6 +17,7 @@ use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, Queue};
 use ringlog_wire::{ErrorCode, Uuid};
 
+use crate::account::Account;
 use crate::api::outcome::Respond;
 use crate::api::{Reply, ReplyTo, World};
 use crate::disk::caches;
@@ -31,6 +32,7 @@ use crate::message::{Completion, CoordinatorCaller, Message, ShardCore};
 use crate::metrics::bucket::Asked;
 use crate::metrics::{Counters, TopicCounters};
 use crate::outbox::{Outbox, ToClient};
+use crate::refusals::{Fault, Lack};
 use crate::shared::Shared;
 
 /// Bytes of memory that a request may need beyond its own size: a new chunk of the largest size for
@@ -44,6 +46,7 @@ pub const TICK: Duration = Duration::from_secs(1);
 /// Owns the state that a [`Context`] borrows.
 pub struct Common {
     shared: Arc<Shared>,
+    account: Account,
     world: World,
     logs: Logs,
     disk: DiskState,
@@ -64,6 +67,7 @@ impl Common {
             weight: |bytes| piece_sizes(bytes).sum(),
         };
         Common {
+            account: Account::new(config.memory_per_shard as usize),
             downloads: Cache::new(limits),
             outbox: Outbox::new(config.shards),
             world: World {
@@ -87,8 +91,9 @@ impl Common {
 
     /// Borrows this state as a context, together with the shard's core.
     pub fn context<'a>(&'a mut self, core: &'a mut ShardCore) -> Context<'a> {
-        let Common { shared, world, logs, disk, downloads, outbox, counters, lines } = self;
-        Context { core, shared, world, logs, disk, downloads, outbox, counters, lines }
+        let Common { shared, account, world, logs, disk, downloads, outbox, counters, lines } =
+            self;
+        Context { core, shared, account, world, logs, disk, downloads, outbox, counters, lines }
     }
 }
 
@@ -98,6 +103,8 @@ pub struct Context<'a> {
     pub core: &'a mut ShardCore,
     /// The state of the process.
     pub shared: &'a Shared,
+    /// The account of this shard's memory.
+    pub account: &'a Account,
     /// Metadata, and where partitions are.
     pub world: &'a mut World,
     /// This shard's open logs.
@@ -143,6 +150,13 @@ impl<'a> Context<'a> {
     /// Closes a client's connection, and logs why.
     pub fn close(&mut self, conn: ConnId, why: String) {
         self.outbox.to_clients.push_back((conn, ToClient::Close(why)));
+    }
+
+    /// Reports that `whom` was refused for lack of a resource.
+    pub fn refused(&mut self, lack: Lack, fault: Fault, whom: &dyn std::fmt::Display) {
+        if self.lines.allow() {
+            tracing::warn!(?lack, ?fault, %whom, "refused for lack of a resource");
+        }
     }
 
     /// Runs `job` on a helper thread of the log directory `dir`.

@@ -26,6 +26,7 @@
 //! `disk/writer.rs` writes the segment.
 #![forbid(unsafe_code)]
 
+pub mod account;
 pub mod api;
 mod change_log;
 mod clients;
@@ -51,6 +52,7 @@ mod own_controller;
 mod parts;
 mod peers;
 mod publish;
+pub mod refusals;
 mod replication;
 mod saturation;
 mod share_message;
