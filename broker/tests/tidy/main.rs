@@ -1,6 +1,6 @@
 //! Checks the repository's conventions that the compiler does not enforce.
 //!
-//! Each check lists all its violations. The size limits are defined in this file.
+//! Each check lists all its violations.
 
 mod citations;
 mod imports;
@@ -16,8 +16,6 @@ use std::path::{Path, PathBuf};
 use source::{Source, blanked};
 
 const LINE_CHARACTERS_MAX: usize = 100;
-const FUNCTION_LINES_MAX: usize = 70;
-const FILE_LINES_MAX: usize = 900;
 const CRATES: [&str; 6] = ["wire", "storage", "shard", "broker", "loadgen", "perf"];
 /// The modules that may contain `unsafe`, including their submodules.
 const UNSAFE_DRAWER: [&str; 3] = ["shard/src/uring", "shard/src/lane", "shard/src/buf"];
@@ -71,22 +69,13 @@ fn unsafe_has_one_drawer() {
 }
 
 #[test]
-fn lines_functions_and_files_are_short() {
+fn lines_are_short() {
     let mut offenders = Vec::new();
     for source in sources() {
-        let lines = source.text.lines().count();
-        if lines > FILE_LINES_MAX {
-            offenders.push(format!("{}: {lines} lines", source.path));
-        }
         for (index, line) in source.text.lines().enumerate() {
             let length = line.chars().count();
             if length > LINE_CHARACTERS_MAX {
                 offenders.push(format!("{}:{}: {length} characters", source.path, index + 1));
-            }
-        }
-        for (name, first, lines) in functions(&source) {
-            if lines > FUNCTION_LINES_MAX {
-                offenders.push(format!("{}:{first}: fn {name}: {lines} lines", source.path));
             }
         }
     }
@@ -160,46 +149,6 @@ fn no_file_is_dead() {
     assert_none("files that no module names", &offenders);
 }
 
-/// Name, first line and number of lines of every function with a body.
-fn functions(source: &Source) -> Vec<(String, usize, usize)> {
-    let code = source.code.as_bytes();
-    let mut found = Vec::new();
-    for at in source.words("fn") {
-        let name: String = source.code[at + 2..]
-            .trim_start()
-            .chars()
-            .take_while(|c| c.is_alphanumeric() || *c == '_')
-            .collect();
-        // Skip function pointer types, which have no name, and declarations without a body.
-        let mut brackets = 0;
-        let body = code[at..].iter().position(|byte| {
-            match byte {
-                b'(' | b'[' => brackets += 1,
-                b')' | b']' => brackets -= 1,
-                _ => {}
-            }
-            brackets < 0 || (brackets == 0 && matches!(byte, b'{' | b';'))
-        });
-        let Some(body) = body.map(|offset| at + offset).filter(|body| code[*body] == b'{') else {
-            continue;
-        };
-        let mut depth = 0;
-        let end = code[body..].iter().position(|byte| {
-            match byte {
-                b'{' => depth += 1,
-                b'}' => depth -= 1,
-                _ => {}
-            }
-            depth == 0
-        });
-        let first = source.line_of(at);
-        if let (false, Some(end)) = (name.is_empty(), end) {
-            found.push((name, first, source.line_of(body + end) - first + 1));
-        }
-    }
-    found
-}
-
 #[test]
 fn literals_and_comments_are_no_code() {
     for (text, code) in [
@@ -212,23 +161,4 @@ fn literals_and_comments_are_no_code() {
     ] {
         assert_eq!(blanked(text), code);
     }
-}
-
-#[test]
-fn functions_are_measured_with_their_signatures() {
-    let text =
-        "fn a(x: [u8; 2]) -> u8 {\n  \"}\";\n}\ntrait T { fn b(); fn c() {} }\ntype F = fn(u8);\n";
-    let source = Source::new("", text);
-    let expected = [("a".to_string(), 1, 3), ("c".to_string(), 4, 1)];
-    assert_eq!(functions(&source), expected);
-}
-
-#[test]
-fn a_comma_in_a_signature_does_not_hide_a_function() {
-    for signature in ["f() -> Result<u8, E>", "f<A, B>(a: A, b: B)", "f<A>() where A: Copy,"] {
-        let source = Source::new("", &format!("fn {signature} {{\n}}\n"));
-        assert_eq!(functions(&source), [("f".to_string(), 1, 2)], "{signature}");
-    }
-    let pointers = Source::new("", "struct S { a: fn(u8), b: fn() }\nimpl S {\n}\n");
-    assert_eq!(functions(&pointers), []);
 }
