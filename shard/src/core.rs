@@ -195,6 +195,15 @@ impl<M: Send + 'static> Core<M> {
         &mut self.pool
     }
 
+    /// Returns up to `bytes_max` of the pool's unused memory to the system, in whole huge pages.
+    pub fn release_memory(&mut self, bytes_max: usize) {
+        self.pool.release(bytes_max, |megabyte| {
+            if let Ring::Uring(ring) = &mut self.ring {
+                ring.unregister(megabyte);
+            }
+        });
+    }
+
     /// The number of connections of this shard, including those that are still closing.
     pub fn connections(&self) -> usize {
         self.conns.len()

@@ -91,6 +91,9 @@ impl Service for Writer {
             SYNC => {
                 assert_eq!(result.unwrap(), 0);
                 assert_eq!(core.pool().used_bytes(), 0, "written chunks are back");
+                // The reads get new pages. A registration that was left over would miss them.
+                let resident = core.pool().resident_bytes();
+                core.release_memory(resident);
                 self.read_all(core);
             }
             BAD => {

@@ -2,12 +2,13 @@
 //! one huge page (2 MiB) at a time. On a virtual machine that takes one to two milliseconds, which
 //! would stall the shard.
 //!
-//! Invariant: the pool and the thread claim unused megabytes from one counter, so each has one
+//! Invariant: the pool and the thread claim unused megabytes from one list, so each has one
 //! owner, and the thread holds at most one at a time.
 
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
 use std::time::{Duration, Instant};
 
 use super::pool::Shared;
@@ -20,8 +21,9 @@ const STACK_BYTES: usize = 64 << 10;
 /// The pool's handle to the pre-faulting thread. The thread ends when the pool is dropped.
 #[derive(Debug)]
 pub(super) struct Prefaulter {
-    targets: Sender<usize>,
-    target: usize,
+    wake: SyncSender<()>,
+    /// How many megabytes should have pages.
+    target: Arc<AtomicUsize>,
     /// Receives the index of each megabyte that has been faulted in.
     pub(super) touched: Receiver<u32>,
 }
@@ -29,7 +31,9 @@ pub(super) struct Prefaulter {
 impl Prefaulter {
     /// Starts the thread on the caller's core, so that the memory is local to that core.
     pub(super) fn start(shared: Arc<Shared>, lower_priority: fn()) -> io::Result<Prefaulter> {
-        let (targets, queue) = channel();
+        let (wake, queue) = sync_channel(1);
+        let target = Arc::new(AtomicUsize::new(0));
+        let wanted = Arc::clone(&target);
         let (done, touched) = channel();
         let thread = std::thread::Builder::new().name("ringlog-memory".into());
         thread.stack_size(STACK_BYTES).spawn(move || {
@@ -37,8 +41,8 @@ impl Prefaulter {
             let mut pace = Pace::start();
             // The time without work does not count as time without a core.
             let wait = |pace: &mut Pace| queue.recv().inspect(|_| *pace = Pace::start());
-            while let Ok(target) = queue.try_recv().or_else(|_| wait(&mut pace)) {
-                while let Some(at) = touch_next(&shared, target) {
+            while let Ok(()) = queue.try_recv().or_else(|_| wait(&mut pace)) {
+                while let Some(at) = touch_next(&shared, wanted.load(Relaxed)) {
                     if done.send(at).is_err() {
                         return;
                     }
@@ -46,14 +50,15 @@ impl Prefaulter {
                 }
             }
         })?;
-        Ok(Prefaulter { targets, target: 0, touched })
+        Ok(Prefaulter { wake, target, touched })
     }
 
-    /// Asks the thread to fault in all unclaimed megabytes among the pool's first `target`.
-    pub(super) fn touch_up_to(&mut self, target: usize) {
-        if target > self.target {
-            self.target = target;
-            assert!(self.targets.send(target).is_ok(), "the thread lives as long as its pool");
+    /// Asks the thread to go on until `target` megabytes have pages. `resident` have them now.
+    pub(super) fn touch_up_to(&mut self, target: usize, resident: usize) {
+        self.target.store(target, Relaxed);
+        if target > resident {
+            // A full queue means that the thread will look anyway.
+            _ = self.wake.try_send(());
         }
     }
 }

@@ -1,5 +1,4 @@
-//! Chunk memory. Each pool has a fixed budget, and hands out block-aligned, reference-counted
-//! pieces in 4 sizes.
+//! Chunk memory. A pool hands out block-aligned, reference-counted pieces in 4 sizes.
 //!
 //! ```text
 //! Pool ─ take ─▶ AppendChunk ─ slice ─▶ Slice (Send, Clone)     bytes below len: frozen
@@ -28,7 +27,7 @@ pub use chunk::{AppendChunk, ReadBuf, Slice, WriteRange};
 pub use landing::Landing;
 pub use pool::Pool;
 pub(crate) use pool::PoolMemory;
-pub use region::Region;
+pub use region::{Region, trim_heap};
 
 /// The unit of direct I/O: addresses, lengths and file offsets are multiples of it.
 pub const BLOCK_BYTES: usize = 4096;

@@ -1,17 +1,19 @@
 //! The pool: one region cut into megabytes, each megabyte cut into pieces of one size.
 //!
+//! The region's size is the pool's *capacity*, at which allocations fail. The *budget* is lower, and
+//! can change. The pool does not enforce it: whoever can wait asks [`Pool::has_room`] first.
+//!
 //! Invariant: a megabyte holds pieces of only one size. When its last piece returns, it can serve
 //! any size again, so fragmentation does not permanently reduce the budget.
 
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::chunk::Piece;
 use super::first_touch::Prefaulter;
-use super::region::Region;
+use super::region::{LARGE_PAGE_BYTES, Region};
 use super::returns::Returns;
 use super::{AppendChunk, CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SIZES, Landing, ReadBuf};
 
@@ -25,17 +27,21 @@ const READY_SHARE: usize = 4;
 pub(super) struct Shared {
     pub(super) region: Region,
     pub(super) returns: Returns,
-    /// The first megabyte that neither the pool nor its pre-faulting thread has claimed.
-    unclaimed: AtomicUsize,
+    /// The megabytes that have no pages, and that neither the pool nor its pre-faulting thread has
+    /// claimed. The next one is last.
+    unclaimed: Mutex<Vec<u32>>,
 }
 
 impl Shared {
-    /// Claims a megabyte that was never used, if there is one among the first `limit`.
+    /// Claims a megabyte that has no pages, unless `limit` megabytes are claimed already.
     pub(super) fn claim_below(&self, limit: usize) -> Option<u32> {
-        let limit = limit.min(self.region.bytes() / CHUNK_BYTES_MAX);
-        let next = |at| (at < limit).then_some(at + 1);
-        let claimed = self.unclaimed.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
-        claimed.ok().map(|at| at as u32)
+        let mut unclaimed = self.unclaimed();
+        let claimed = self.region.bytes() / CHUNK_BYTES_MAX - unclaimed.len();
+        unclaimed.pop_if(|_| claimed < limit)
+    }
+
+    fn unclaimed(&self) -> MutexGuard<'_, Vec<u32>> {
+        self.unclaimed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -53,11 +59,15 @@ struct Super {
     listed: [bool; CHUNK_SIZES.len()],
 }
 
-/// A pool of chunk memory with a fixed budget and a single owner.
+/// A pool of chunk memory with a single owner.
 #[derive(Debug)]
 pub struct Pool {
     shared: Arc<Shared>,
     supers: Vec<Super>,
+    /// How many megabytes should be in use at most.
+    budget: usize,
+    /// Whether the whole budget is pre-faulted, and not only what will be needed soon.
+    touches_all: bool,
     /// Megabytes with no piece in use. The most recently used one is at the back.
     empty: VecDeque<u32>,
     /// How many megabytes are unclaimed, or still held by the pre-faulting thread.
@@ -93,21 +103,23 @@ fn all_free(class: usize) -> u64 {
 }
 
 impl Pool {
-    /// A pool of at most `budget` bytes, rounded up to a megabyte. The system gives the memory
-    /// when it is first used.
-    pub fn new(name: &'static str, budget: usize) -> io::Result<Pool> {
-        let count = budget.div_ceil(CHUNK_BYTES_MAX).max(1);
+    /// A pool of `capacity` bytes, rounded up to a megabyte, which is also its first budget. The
+    /// system gives the memory when it is first used.
+    pub fn new(name: &'static str, capacity: usize) -> io::Result<Pool> {
+        let count = capacity.div_ceil(CHUNK_BYTES_MAX).max(1);
         let units = count * (CHUNK_BYTES_MAX / CHUNK_BYTES_MIN);
-        let units = u32::try_from(units)
-            .ok()
-            .filter(|units| *units < u32::MAX)
-            .ok_or_else(|| io::Error::other(format!("pool {name}: {budget} bytes is too much")))?;
-        let region = Region::new(count * CHUNK_BYTES_MAX)?.with_large_pages();
-        let shared =
-            Shared { region, returns: Returns::new(units), unclaimed: AtomicUsize::new(0) };
+        let units =
+            u32::try_from(units).ok().filter(|units| *units < u32::MAX).ok_or_else(|| {
+                io::Error::other(format!("pool {name}: {capacity} bytes is too much"))
+            })?;
+        let region = Region::of_large_pages(count * CHUNK_BYTES_MAX)?;
+        let unclaimed = Mutex::new((0..count as u32).rev().collect());
+        let shared = Shared { region, returns: Returns::new(units), unclaimed };
         Ok(Pool {
             shared: Arc::new(shared),
             supers: vec![Super::default(); count],
+            budget: count,
+            touches_all: false,
             empty: VecDeque::new(),
             untouched: count,
             prefaulter: None,
@@ -126,30 +138,60 @@ impl Pool {
         Ok(())
     }
 
-    /// Requests pre-faulting of the whole pool, as fast as the core's idle time allows.
+    /// Requests pre-faulting of the whole budget, as fast as the core's idle time allows.
     pub fn touch_all(&mut self) {
-        if let Some(prefaulter) = &mut self.prefaulter {
-            prefaulter.touch_up_to(self.supers.len());
+        self.touches_all = true;
+        self.aim_prefaulter();
+    }
+
+    /// Sets the budget to `bytes`, rounded up to a megabyte, but at most to the capacity.
+    pub fn set_budget(&mut self, bytes: usize) {
+        self.budget = bytes.div_ceil(CHUNK_BYTES_MAX).min(self.supers.len());
+        if self.taken > 0 || self.touches_all {
+            self.aim_prefaulter();
         }
     }
 
-    /// Whether `bytes` are free in whole megabytes, which can serve chunks of any size.
+    /// Whether `bytes` of the budget are free in whole megabytes, which can serve any size.
     pub fn has_room(&mut self, bytes: usize) -> bool {
         // The pre-faulting thread may hold one megabyte, and a busy core starves that thread.
-        let untouched = self.untouched.saturating_sub(usize::from(self.prefaulter.is_some()));
-        let wanted = bytes.div_ceil(CHUNK_BYTES_MAX).saturating_sub(untouched);
-        self.empty.len() >= wanted || {
+        let held = usize::from(self.prefaulter.is_some() && self.untouched > 0);
+        let wanted = bytes.div_ceil(CHUNK_BYTES_MAX) + held;
+        self.in_use() + wanted <= self.budget || {
             self.reclaim();
-            self.empty.len() >= wanted
+            self.in_use() + wanted <= self.budget
+        }
+    }
+
+    /// The bytes that the pool has taken from the system, whether they are in use or not.
+    pub fn resident_bytes(&mut self) -> usize {
+        self.collect_touched();
+        (self.supers.len() - self.untouched) * CHUNK_BYTES_MAX
+    }
+
+    /// Returns up to `bytes_max` of unused huge pages to the system. `unregister` first gets the
+    /// index of each of their megabytes.
+    pub(crate) fn release(&mut self, bytes_max: usize, mut unregister: impl FnMut(usize)) {
+        const _: () = assert!(LARGE_PAGE_BYTES == 2 * CHUNK_BYTES_MAX);
+        self.reclaim();
+        let mut empty = Vec::from_iter(self.empty.iter().copied());
+        empty.sort_unstable();
+        let pages = empty.chunk_by(|left, right| left / 2 == right / 2).filter(|it| it.len() == 2);
+        for page in pages.rev().take(bytes_max / LARGE_PAGE_BYTES) {
+            page.iter().for_each(|at| unregister(*at as usize));
+            // SAFETY: an empty megabyte has no piece, and the ring holds a piece for each of its
+            // operations.
+            unsafe { self.shared.region.release(page[0] as usize * CHUNK_BYTES_MAX) };
+            self.empty.retain(|at| !page.contains(at));
+            self.untouched += page.len();
+            self.shared.unclaimed().extend(page);
         }
     }
 
     /// Whether the pool can hand out `bytes` without touching memory for the first time. A pool
     /// that does not pre-fault always says yes.
     pub fn has_touched_room(&mut self, bytes: usize) -> bool {
-        self.collect_touched();
-        let touched_bytes = (self.supers.len() - self.untouched) * CHUNK_BYTES_MAX;
-        self.prefaulter.is_none() || touched_bytes - self.used_bytes() >= bytes
+        self.prefaulter.is_none() || self.resident_bytes() - self.used_bytes() >= bytes
     }
 
     /// A logical clock for comparing ages: the [`AppendChunk::serial`] of the latest piece.
@@ -157,9 +199,9 @@ impl Pool {
         self.taken
     }
 
-    /// Bytes that may be in use at once.
+    /// Bytes that should be in use at most.
     pub fn budget_bytes(&self) -> usize {
-        self.shared.region.bytes()
+        self.budget * CHUNK_BYTES_MAX
     }
 
     /// Bytes in use now.
@@ -176,10 +218,10 @@ impl Pool {
 
     /// The unused bytes of the budget. Some of them may be available in only one chunk size.
     pub fn free_bytes(&mut self) -> usize {
-        self.budget_bytes() - self.used_bytes()
+        self.budget_bytes().saturating_sub(self.used_bytes())
     }
 
-    /// Takes an empty chunk of exactly `bytes`, one of [`CHUNK_SIZES`]. `None`: the budget is
+    /// Takes an empty chunk of exactly `bytes`, one of [`CHUNK_SIZES`]. `None`: the capacity is
     /// used up.
     pub fn take(&mut self, bytes: usize) -> Option<AppendChunk> {
         self.take_piece(class_of(bytes), false).map(AppendChunk::new)
@@ -191,7 +233,7 @@ impl Pool {
     }
 
     /// Allocates a landing that receives into `range` of a future chunk. Returns `None` if the
-    /// budget is exhausted.
+    /// capacity is exhausted.
     pub fn landing(&mut self, range: Range<usize>) -> Option<Landing> {
         self.take_piece(class_for(range.end), false).map(|piece| Landing::new(piece, range))
     }
@@ -244,15 +286,25 @@ impl Pool {
     }
 
     /// Takes an empty megabyte, preferring a used one, then a pre-faulted one. `None` means that
-    /// the budget is exhausted.
+    /// the capacity is exhausted.
     fn take_empty(&mut self) -> Option<u32> {
         self.collect_touched();
         let taken = self.empty.pop_back().or_else(|| self.take_untouched());
-        if let Some(prefaulter) = &mut self.prefaulter {
-            let in_use = self.supers.len() - self.untouched - self.empty.len();
-            prefaulter.touch_up_to(in_use + READY.max(in_use / READY_SHARE));
-        }
+        self.aim_prefaulter();
         taken
+    }
+
+    /// How many megabytes have a piece in use.
+    fn in_use(&self) -> usize {
+        self.supers.len() - self.untouched - self.empty.len()
+    }
+
+    fn aim_prefaulter(&mut self) {
+        let soon = self.in_use() + READY.max(self.in_use() / READY_SHARE);
+        let target = if self.touches_all { self.budget } else { soon.min(self.budget) };
+        if let Some(prefaulter) = &mut self.prefaulter {
+            prefaulter.touch_up_to(target, self.supers.len() - self.untouched);
+        }
     }
 
     fn take_untouched(&mut self) -> Option<u32> {

@@ -8,6 +8,19 @@ use std::ptr::NonNull;
 
 use super::BLOCK_BYTES;
 
+/// The size of a huge page. The kernel frees only whole ones, and fills partial ones up again.
+pub(super) const LARGE_PAGE_BYTES: usize = 2 << 20;
+
+/// Makes the allocator return its free pages to the system. This can take milliseconds.
+pub fn trim_heap() {
+    crate::seam::simulated!(());
+    // SAFETY: the call takes the allocator's own locks, and touches only free memory.
+    #[cfg(all(target_env = "gnu", not(miri)))]
+    unsafe {
+        libc::malloc_trim(0);
+    }
+}
+
 /// A span of zeroed memory.
 #[derive(Debug)]
 pub struct Region {
@@ -47,21 +60,43 @@ impl Region {
         Ok(Region { base, bytes })
     }
 
-    /// Asks for huge pages. A direct write from a huge page reaches the device as one contiguous
-    /// segment, instead of one segment per 4 KiB.
+    /// Like [`Region::new`], but aligned to huge pages and made of them. A direct write from a huge
+    /// page reaches the device as one contiguous segment, instead of one segment per 4 KiB.
     #[cfg(not(miri))]
-    pub fn with_large_pages(self) -> Region {
+    pub(super) fn of_large_pages(bytes: usize) -> io::Result<Region> {
         // Simulated processes are many and use little: zeroing large pages would dominate.
-        crate::seam::simulated!(self);
-        // SAFETY: the range is this region's mapping. Advice may fail: it only costs speed.
-        unsafe { libc::madvise(self.base.as_ptr().cast(), self.bytes, libc::MADV_HUGEPAGE) };
-        self
+        crate::seam::simulated!(Region::new(bytes));
+        let padded = std::mem::ManuallyDrop::new(Region::new(bytes + LARGE_PAGE_BYTES)?);
+        let address = padded.base.addr().get();
+        let before = address.next_multiple_of(LARGE_PAGE_BYTES) - address;
+        let base = padded.at(before);
+        // SAFETY: all three ranges lie in the mapping made above, which nothing uses yet. The new
+        // region owns what stays mapped. A call that fails costs only address space or speed.
+        unsafe {
+            libc::munmap(padded.at(before + bytes).as_ptr().cast(), LARGE_PAGE_BYTES - before);
+            libc::munmap(padded.base.as_ptr().cast(), before);
+            libc::madvise(base.as_ptr().cast(), bytes, libc::MADV_HUGEPAGE);
+        }
+        Ok(Region { base, bytes })
     }
 
     /// Miri has no pages.
     #[cfg(miri)]
-    pub fn with_large_pages(self) -> Region {
-        self
+    pub(super) fn of_large_pages(bytes: usize) -> io::Result<Region> {
+        Region::new(bytes)
+    }
+
+    /// Returns the huge page at `offset` to the system. Its next use finds other contents.
+    ///
+    /// # Safety
+    /// Nothing may refer to those bytes, neither in this process nor in the kernel.
+    pub(super) unsafe fn release(&self, offset: usize) {
+        assert!(offset + LARGE_PAGE_BYTES <= self.bytes, "within the region");
+        // SAFETY: the range stays mapped, and the caller vouches that its contents are dead.
+        #[cfg(not(miri))]
+        unsafe {
+            libc::madvise(self.at(offset).as_ptr().cast(), LARGE_PAGE_BYTES, libc::MADV_DONTNEED);
+        }
     }
 
     /// Takes `bytes` of memory from the allocator: miri knows nothing of mappings.

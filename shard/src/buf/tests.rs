@@ -195,3 +195,20 @@ fn scattered_free_pieces_are_no_room() {
     held.pop();
     assert!(pool.has_room(1 << 20) && !pool.has_room((1 << 20) + 1));
 }
+
+#[test]
+fn only_whole_unused_pages_are_released_and_they_can_be_used_again() {
+    let mut pool = Pool::new("test", 4 << 20).unwrap();
+    let mut held: Vec<_> = std::iter::from_fn(|| pool.take(1 << 20)).collect();
+    held[0].append(b"kept");
+    held.truncate(1);
+    pool.set_budget(1 << 20);
+    let mut unregistered = Vec::new();
+    pool.release(usize::MAX, |megabyte| unregistered.push(megabyte));
+    assert_eq!(unregistered, [2, 3]);
+    assert_eq!(pool.resident_bytes(), 2 << 20);
+    assert_eq!(&*held[0].slice(0..4), b"kept");
+    assert!(!pool.has_room(1));
+    held.extend(std::iter::from_fn(|| pool.take(1 << 20)));
+    assert_eq!(held.len(), 4, "the budget can be overdrawn up to the capacity");
+}

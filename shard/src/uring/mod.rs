@@ -342,6 +342,11 @@ impl Ring {
         self.registered = Registered::new(&self.io, pool, bytes_max);
     }
 
+    /// Ends the registration of the pool's megabyte with this index.
+    pub(crate) fn unregister(&mut self, megabyte: usize) {
+        self.registered.unregister(&self.io, megabyte);
+    }
+
     /// Converts a raw completion into a `Completion`. Returns `None` if there is nothing to report.
     pub fn interpret(&mut self, raw: RawCompletion) -> Option<Completion> {
         let RawCompletion(entry) = raw;

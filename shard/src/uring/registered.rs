@@ -1,6 +1,8 @@
 //! Pool memory registered with the ring, so that writes need not pin their pages each time.
 //!
-//! Invariant: registered memory stays mapped as long as the ring: `_memory` holds it.
+//! Invariant: registered memory stays mapped as long as the ring: `_memory` holds it. A
+//! megabyte is unregistered before its pages are released. Otherwise the ring would go on writing
+//! the old pages to the disk.
 
 use std::os::fd::RawFd;
 
@@ -9,6 +11,9 @@ use io_uring::{IoUring, opcode, squeue};
 
 use crate::buf::PoolMemory;
 use crate::buf::{CHUNK_BYTES_MAX, Pool};
+
+/// The most buffers that the kernel registers with one ring (`IORING_MAX_REG_BUFFERS`).
+const BUFFERS_MAX: usize = 1 << 14;
 
 /// Which megabytes of a pool are registered.
 #[derive(Debug)]
@@ -29,8 +34,8 @@ impl Registered {
     /// Prepares a table for the pool; megabytes are registered when first written from.
     pub(super) fn new(io: &IoUring, pool: &Pool, bytes_max: usize) -> Registered {
         let (base, bytes, memory) = pool.span();
-        let count = bytes / CHUNK_BYTES_MAX;
-        if bytes_max < CHUNK_BYTES_MAX || count > usize::from(u16::MAX) {
+        let count = (bytes / CHUNK_BYTES_MAX).min(BUFFERS_MAX);
+        if bytes_max < CHUNK_BYTES_MAX {
             return Registered::none();
         }
         if let Err(error) = io.submitter().register_buffers_sparse(count as u32) {
@@ -67,6 +72,20 @@ impl Registered {
                 opcode::ReadFixed::new(Fd(fd), to, len, index as u16).offset(at).build()
             }
             _ => opcode::Read::new(Fd(fd), to, len).offset(at).build(),
+        }
+    }
+
+    /// Ends the registration of a megabyte, if it has one.
+    pub(super) fn unregister(&mut self, io: &IoUring, index: usize) {
+        if !self.done.get_mut(index).is_some_and(std::mem::take) {
+            return;
+        }
+        let nothing = [libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 }];
+        // SAFETY: an empty entry refers to no memory.
+        let done = unsafe { io.submitter().register_buffers_update(index as u32, &nothing, None) };
+        // After a failure the old entry is not used either, and the next registration replaces it.
+        if done.is_ok() {
+            self.left_bytes += CHUNK_BYTES_MAX;
         }
     }
 
