@@ -174,8 +174,7 @@ impl Starting {
             status: Arc::clone(&status),
             dirs: Arc::new(dirs),
             connections,
-            slow_checks: Default::default(),
-            short_shards: Default::default(),
+            pressure: Default::default(),
             cleaning_shards: Default::default(),
             offline: Default::default(),
             tier: Default::default(),
@@ -294,7 +293,7 @@ fn run_shards(
         backend: config.io_backend.demanded(),
         spin: config.spin,
         coalesce: config.coalesce,
-        memory: config.pool_memory_per_shard(),
+        memory: config.pool_capacity(),
         zero_copy: match config.fetch_path {
             FetchPath::Auto => ZeroCopy::UntilCopied,
             FetchPath::Copy => ZeroCopy::Never,

@@ -374,22 +374,26 @@ fn a_sequential_reader_is_read_ahead_and_nothing_is_read_twice() {
 /// socket buffers take first.
 #[test]
 fn readers_who_read_nothing_leave_the_disk_to_others() {
-    let (broker, topic) = cold_partitions(60);
+    let broker = Broker::start_with(Options { http: "127.0.0.1:0", ..Options::default() });
+    let topic = broker.client().create("t", 60);
+    // A response has at least one batch, so the broker cannot send these clients less at a time.
+    (0..60)
+        .for_each(|it| _ = broker.client().append(&topic, it, records::batch_of_size(1_000_000)));
+    let broker = broker.restart();
     // Clients that read the same partitions would share their memory.
-    let of_five = |first| Vec::from_iter((first..first + 5).map(|index| (index, 0)));
-    let requests = (0..60).step_by(5).map(|first| fetch_request(&topic, &of_five(first)));
+    let requests = (0..60).map(|index| fetch_request(&topic, &[(index, 0)]));
     let mut lazy = Vec::from_iter(requests.map(|request| (broker.client(), request)));
     wait_until("the end of a connection that holds the read memory", || {
         for (client, request) in &mut lazy {
             // Sending fails once the broker has closed the connection.
             _ = Connection::send(client, &fetch::API, 12, |out| request.write(12, out));
         }
-        let labels = [("reason", "protocol")];
-        scrape_fresh(&broker).sum("ringlog_connections_refused_total", &labels) > 0.0
+        let labels = [("resource", "response_memory")];
+        scrape_fresh(&broker).sum("ringlog_refusals_total", &labels) > 0.0
     });
     let mut client = broker.client();
     eventually("a cold read", || {
-        let records = client.fetch_as(12, &fetch_request(&topic, &[(3, 39)])).records;
+        let records = client.fetch_as(12, &fetch_request(&topic, &[(3, 0)])).records;
         records.filter(|records| !records.is_empty())
     });
 }

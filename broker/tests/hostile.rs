@@ -318,21 +318,18 @@ fn unfinished_frames_are_bounded_together() {
         std::thread::sleep(Duration::from_millis(10));
     }
     let before = resident_bytes();
-    // 40 connections each send 4 MiB of a frame that never ends. The budget is 1/8 of 64 MiB.
+    // 40 connections each send 4 MiB of a frame that never ends. Only one is read at a time.
     let mut held = Vec::new();
-    let mut ended = 0;
     for _ in 0..40 {
         let mut client = broker.client();
         client.stream.write_all(&i32::to_be_bytes(90 << 20)).unwrap();
-        if client.stream.write_all(&begun).is_err() {
-            ended += 1;
-        }
+        client.stream.socket.set_write_timeout(Some(Duration::from_millis(50))).unwrap();
+        _ = client.stream.write_all(&begun);
         held.push(client);
     }
     check_service(&mut good, &topic);
     let grown = resident_bytes().saturating_sub(before);
-    println!("{ended} connections ended, memory grew by {grown} bytes");
-    assert!(grown < GROWTH_BYTES_MAX - PREFAULTED_BYTES, "{grown} bytes, {ended} were ended");
+    assert!(grown < GROWTH_BYTES_MAX - PREFAULTED_BYTES, "{grown} bytes");
 }
 
 /// Requests pile up behind a waiting fetch as they do behind a slow disk.
@@ -358,7 +355,7 @@ fn clients_whose_requests_pile_up_are_slowed_down_and_not_closed() {
         };
         let threads: Vec<_> = (0..clients).map(start).collect();
         while !threads.iter().all(|thread| thread.is_finished()) {
-            let held = scrape(&broker).sum("ringlog_memory_used_bytes", &[("use", "frames")]);
+            let held = scrape(&broker).sum("ringlog_memory_used_bytes", &[("use", "requests")]);
             held_max = held_max.max(held);
             std::thread::sleep(Duration::from_millis(100));
         }

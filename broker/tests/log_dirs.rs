@@ -17,6 +17,7 @@ use crate::common::records::{batch, batch_of_size, idempotent, values};
 use crate::common::{Client, Dir, eventually, wait_until};
 use crate::configs::{BROKER, alter, set};
 use crate::log_tool::assert_sound;
+use crate::waiting::{assert_numbered, pipeline};
 
 const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
@@ -107,6 +108,26 @@ fn replicas_are_spread_and_survive_a_kill_and_a_change_of_paths() {
         assert_sound(path);
         assert_eq!(names(path, ".kafka_cleanshutdown").len(), 1);
     }
+}
+
+#[test]
+fn producers_without_idempotence_or_acknowledgements_do_not_notice_a_move() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let broker = launch(&paths).start();
+    let mut client = broker.client();
+    let topic = client.create("t", 1);
+    let mut next = 0_i64;
+    for (acks, target) in [(-1, 1), (1, 2), (0, 0)] {
+        assert_eq!(ask_to_move(&mut client, "t", 0, &paths[target]), ErrorCode::None);
+        wait_until("the end of the move", || {
+            let batches = (next..next + 50).map(|n| batch(&[&n.to_be_bytes()]));
+            pipeline(&mut client, &topic, 0, acks, next, batches);
+            next += 50;
+            placement(&mut client, "t")[target] == [0]
+        });
+    }
+    assert_numbered(&mut client, &topic, 0, next);
 }
 
 #[test]

@@ -64,4 +64,5 @@ mod tls;
 mod tool;
 mod transactional_log;
 mod transactions;
+mod waiting;
 mod ways_of_writing;

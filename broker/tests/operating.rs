@@ -87,7 +87,7 @@ fn check_the_rest(page: &Page, shards: usize, bytes: usize) {
         assert!(page.get("ringlog_shard_cpu_seconds_total", &of) > Some(0.0));
         assert!(page.get("ringlog_shard_turns_total", &of) > Some(0.0));
         assert!(page.get("ringlog_shard_submissions_total", &of) > Some(0.0));
-        for name in ["frames", "chunks", "tail_cache", "read_cache", "reads", "bus", "offsets"] {
+        for name in ["requests", "chunks", "tail_cache", "read_cache", "reads", "bus", "calls"] {
             let of = [("shard", &*shard), ("use", name)];
             let (used, budget) = (
                 page.get("ringlog_memory_used_bytes", &of),

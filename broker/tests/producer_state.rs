@@ -32,7 +32,7 @@ fn a_clean_restart_knows_five_batches_without_reading_the_log() {
 fn beyond_the_budget_the_longest_silent_are_forgotten_and_counted() {
     const PARTITIONS: i32 = 50;
     const PRODUCERS: i64 = 1000;
-    let flags = "--shards 1 --memory 64M --set log.flush.offset.checkpoint.interval.ms=2000";
+    let flags = "--shards 1 --memory 32M --set log.flush.offset.checkpoint.interval.ms=2000";
     let broker = Launch { flags, ..Launch::default() }.start();
     let mut client = broker.client();
     let topic = client.create("crowded", PARTITIONS);

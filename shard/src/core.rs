@@ -255,9 +255,14 @@ impl<M: Send + 'static> Core<M> {
         self.conns.get(conn).map_or(0, |found| found.lent)
     }
 
-    /// All bytes that a connection has sent, apart from [`Core::lent_bytes`].
-    pub fn sent_bytes(&self, conn: ConnId) -> u64 {
-        self.conns.get(conn).map_or(0, |found| found.sent)
+    /// A number that changes whenever the peer takes some of the connection's output. It includes
+    /// the kernel's send buffer, which a slow peer needs many seconds to empty. That costs a system
+    /// call while output is waiting.
+    pub fn output_progress(&self, conn: ConnId) -> u64 {
+        self.conns.get(conn).map_or(0, |found| match found.is_flushed() {
+            true => found.sent,
+            false => found.sent.wrapping_sub(found.socket.unacknowledged_bytes() as u64),
+        })
     }
 
     /// Receives a connection's next bytes into `landing`, without a copy if possible, and then

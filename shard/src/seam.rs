@@ -102,6 +102,15 @@ impl Socket {
         }
     }
 
+    /// The bytes in the send buffer that the peer has not acknowledged.
+    pub(crate) fn unacknowledged_bytes(&self) -> usize {
+        match self {
+            Socket::Kernel(socket) => crate::uring::unacknowledged_bytes(socket),
+            #[cfg(feature = "sim")]
+            Socket::Simulated(_) => 0,
+        }
+    }
+
     /// Ends both directions, unless they have ended already.
     pub(crate) fn shut_down(&self) {
         match self {

@@ -59,11 +59,6 @@ pub const SHARDS_MAX: usize = 256;
 /// Coordinators may use 1/8 of a shard's memory in addition to `--memory`, and at least 16 MiB.
 const COORDINATOR_MEMORY_SHARE: u64 = 8;
 const COORDINATOR_MEMORY_MIN: u64 = 16 << 20;
-/// The state of idempotent producers may use 1/8 of a shard's memory.
-const PRODUCER_MEMORY_SHARE: u64 = 8;
-/// Segment indexes may use 1/16 of a shard's memory. At Kafka's default index interval, indexes are
-/// at most about 1 % of the size of their records, so this covers far more than the cached records.
-const INDEX_MEMORY_SHARE: u64 = 16;
 /// The parts of uploads to the bucket may use 1/8 of a shard's memory.
 const UPLOAD_MEMORY_SHARE: u64 = 8;
 /// The most parts that a shard uploads at a time. One connection to S3 carries about 80 MB/s.
@@ -71,8 +66,8 @@ const UPLOAD_PARTS_MAX: usize = 8;
 /// The downloads in flight may use 1/16 of a shard's memory, and at most 64 MiB.
 const DOWNLOAD_MEMORY_SHARE: u64 = 16;
 const DOWNLOAD_BYTES_MAX: u64 = 64 << 20;
-/// Downloaded records may use 1/4 of a shard's pool, which is half of what all reads may use.
-const DOWNLOAD_CACHE_SHARE: usize = 4;
+/// Downloaded records may use 1/6 of a shard's memory. They are evicted like other cached records.
+const DOWNLOAD_CACHE_SHARE: usize = 6;
 /// The default time that an idle shard spins before it sleeps, in microseconds. A client on the
 /// same machine needs about this long to send its next request after a response.
 const SPIN_MICROS: u64 = 30;
@@ -489,26 +484,16 @@ impl Config {
             // Other replicas rely on what this one has sent or acknowledged, also after `kill -9`.
             config.durability = config.durability.max(ringlog_storage::Durability::Written);
         }
-        LogConfig { producers_max: self.producers_per_shard(), ..config }
+        // While a shard runs, its account has a lower limit for all of its logs together.
+        LogConfig { producers_max: self.memory_per_shard as usize / 4 / PRODUCER_BYTES, ..config }
     }
 
-    /// How many idempotent producers all logs of a shard may track together.
-    pub fn producers_per_shard(&self) -> usize {
-        (self.memory_per_shard / PRODUCER_MEMORY_SHARE) as usize / PRODUCER_BYTES
-    }
-
-    /// Bytes of a shard's memory for records and requests, after the shares of producer state and
-    /// indexes are subtracted.
-    pub fn pool_memory_per_shard(&self) -> usize {
-        (self.memory_per_shard - self.memory_per_shard / PRODUCER_MEMORY_SHARE) as usize
-            - self.index_memory_per_shard()
-            - if self.has_bucket() { self.bucket_heap_bytes() } else { 0 }
-    }
-
-    /// Bytes of a shard's memory that uploads and downloads need outside the pool.
-    fn bucket_heap_bytes(&self) -> usize {
-        let (part_bytes, parts) = self.upload_parts();
-        part_bytes * parts + self.download_index_bytes() + self.download_in_flight_bytes()
+    /// The address space of a shard's pool, in bytes. Beyond the shard's memory, it has room for
+    /// one batch of the largest size in each direction.
+    pub fn pool_capacity(&self) -> usize {
+        // A log or a leader may have batches that came in under Kafka's default limit.
+        let batch_bytes_max = (self.defaults.socket_request_max_bytes as usize).max(100 << 20);
+        self.memory_per_shard as usize + 2 * batch_bytes_max
     }
 
     /// Bytes of a shard's memory for the downloads in flight.
@@ -523,7 +508,7 @@ impl Config {
 
     /// Bytes of a shard's pool for the cached records from the bucket.
     pub fn download_cache_bytes(&self) -> usize {
-        self.pool_memory_per_shard() / DOWNLOAD_CACHE_SHARE
+        self.memory_per_shard as usize / DOWNLOAD_CACHE_SHARE
     }
 
     /// Whether the broker has `--remote-storage`.
@@ -536,11 +521,6 @@ impl Config {
         let bytes_max = (self.memory_per_shard / UPLOAD_MEMORY_SHARE) as usize;
         let part_bytes = self.tier.part_bytes.min(bytes_max / 2);
         (part_bytes, (bytes_max / part_bytes).min(UPLOAD_PARTS_MAX))
-    }
-
-    /// Bytes of a shard's memory for the indexes of segments.
-    pub fn index_memory_per_shard(&self) -> usize {
-        (self.memory_per_shard / INDEX_MEMORY_SHARE) as usize
     }
 
     /// Bytes that a shard's coordinators may use for their state, in addition to `--memory`. A

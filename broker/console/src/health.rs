@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
+use std::time::Duration;
 
 use ringlog_metadata::cluster::availability::{PartitionList, Shortage};
 use ringlog_metadata::cluster::fitness::Fitness;
@@ -15,6 +16,7 @@ use ringlog_node::metrics::Snapshot;
 use ringlog_node::metrics::snapshot::LogDirFigures;
 use ringlog_node::offline::Cause;
 use ringlog_node::status::{ControllerOutage, ProcessStatus};
+use ringlog_node::waits::{Wait, Waiting};
 use ringlog_partition::tier::replica::Problem;
 use serde_json::{Value, json};
 
@@ -69,6 +71,7 @@ const HEALTH_CHECKS: &[Check] = &[
     stalled_shares,
     stuck_letters,
     internal_errors,
+    failing_waits,
     full_disk,
     lacking_journal,
     configuration_problems,
@@ -81,7 +84,7 @@ const HEALTH_CHECKS: &[Check] = &[
 ];
 
 /// What `/health` mentions without failing, because clients are only slower.
-const WARNINGS: &[Check] = &[saturated_shards, waiting_balancing];
+const WARNINGS: &[Check] = &[long_waits, saturated_shards, waiting_balancing];
 
 /// The states in which `/ready` answers 503.
 const READINESS_CHECKS: &[Check] =
@@ -309,6 +312,35 @@ fn stalled_tiers(survey: &Survey) -> Vec<String> {
     by_cause.into_iter().map(problem).collect()
 }
 
+/// From this time on, a wait for a resource is a warning.
+const LONG_WAIT: Duration = Duration::from_secs(5);
+/// From this time on, it is a problem. Clients give up on a request after 30 seconds.
+const FAILING_WAIT: Duration = Duration::from_secs(15);
+
+fn is_failing(waiting: &Waiting) -> bool {
+    waiting.reason.is_fault_of_broker() && waiting.longest >= FAILING_WAIT
+}
+
+fn failing_waits(survey: &Survey) -> Vec<String> {
+    describe_waits(survey, is_failing)
+}
+
+fn long_waits(survey: &Survey) -> Vec<String> {
+    describe_waits(survey, |it| it.longest >= LONG_WAIT && !is_failing(it))
+}
+
+/// One text for each reason whose longest wait passes the `test`.
+fn describe_waits(survey: &Survey, test: fn(&Waiting) -> bool) -> Vec<String> {
+    let describe = |reason: Wait| {
+        let all = survey.snapshots.iter().flat_map(|shard| &shard.waits);
+        let first = all.filter(|it| it.reason == reason).max_by_key(|it| it.longest)?;
+        let seconds = first.longest.as_secs();
+        let advice = reason.advice();
+        test(first).then(|| format!("Requests of {} have waited {seconds} s. {advice}", first.who))
+    };
+    Wait::ALL.into_iter().filter_map(describe).collect()
+}
+
 fn stalled_shares(survey: &Survey) -> Vec<String> {
     let count = survey.sum(|shard| shard.stalled_shares);
     let problem = format!(
@@ -511,6 +543,24 @@ mod tests {
         let expected = "Shard 1 is 97 % busy, while another shard is 4 % busy. Its busiest \
             partitions are orders-3 (9000 records/s).";
         assert!(health.is_good && health.body["warnings"].to_string().contains(expected));
+    }
+
+    #[test]
+    fn a_long_wait_is_a_problem_unless_a_tenant_can_cause_it_for_itself() {
+        // The reason, the seconds, whether the broker is healthy, and whether the wait is named.
+        let cases = [
+            (Wait::RecordMemory, 1, true, false),
+            (Wait::RecordMemory, 6, true, true),
+            (Wait::RecordMemory, 20, false, true),
+            (Wait::Check, 20, true, true),
+        ];
+        for (reason, seconds, is_good, is_named) in cases {
+            let longest = Duration::from_secs(seconds);
+            let waits = vec![Waiting { reason, count: 1, longest, who: "orders-3".into() }];
+            let snapshots = vec![Snapshot { waits, ..shard(0) }];
+            let health = health(&Survey { shards: 1, snapshots, ..Survey::default() });
+            assert_eq!((health.is_good, health.line().contains("orders-3")), (is_good, is_named));
+        }
     }
 
     #[test]

@@ -23,28 +23,37 @@ pub enum Use {
     Producers,
     /// Work: requests that are incomplete, or that wait on their connection.
     Requests,
-    /// Work: produced batches that are not in their log yet.
+    /// Work: produced batches that wait for their partition.
     Batches,
+    /// Work: produced batches on their way to another shard.
+    Bus,
     /// Work: requests that coordinators or long-running handlers are answering.
     Calls,
-    /// Work: responses that clients have not read.
+    /// Work: responses that clients have not read, without their records.
     Responses,
+    /// Work: copies of the records that slow consumers have not read.
+    SlowReaders,
+    /// Work: reads of batches that are larger than a chunk of the pool.
+    LargeReads,
     /// Work: compaction, and transfers to and from the bucket.
     Background,
-    /// Work: the indexes of segments.
+    /// Cache: the indexes of segments.
     Indexes,
 }
 
 impl Use {
     /// Every use.
-    pub const ALL: [Use; 9] = [
+    pub const ALL: [Use; 12] = [
         Use::Coordinators,
         Use::Sessions,
         Use::Producers,
         Use::Requests,
         Use::Batches,
+        Use::Bus,
         Use::Calls,
         Use::Responses,
+        Use::SlowReaders,
+        Use::LargeReads,
         Use::Background,
         Use::Indexes,
     ];
@@ -57,8 +66,11 @@ impl Use {
             Use::Producers => "producers",
             Use::Requests => "requests",
             Use::Batches => "batches",
+            Use::Bus => "bus",
             Use::Calls => "calls",
             Use::Responses => "responses",
+            Use::SlowReaders => "slow_readers",
+            Use::LargeReads => "large_reads",
             Use::Background => "background",
             Use::Indexes => "indexes",
         }
@@ -105,17 +117,27 @@ impl Account {
             // Idle producers are forgotten to make room, so they do not limit the other state.
             Use::Coordinators => state_beside(self.used(Use::Sessions)),
             Use::Sessions => state_beside(self.used(Use::Coordinators)) / 2,
-            Use::Producers => state_beside(self.used(Use::Coordinators) + self.used(Use::Sessions)),
+            Use::Producers => {
+                state_beside(self.used(Use::Coordinators) + self.used(Use::Sessions)) / 2
+            }
+            // More would make nothing faster, and would only displace cached records.
+            Use::Bus | Use::Indexes => self.total() / 16,
             Use::Requests
             | Use::Batches
             | Use::Calls
             | Use::Responses
-            | Use::Background
-            | Use::Indexes => {
+            | Use::SlowReaders
+            | Use::LargeReads
+            | Use::Background => {
                 let others = self.charged().saturating_sub(self.used(purpose));
                 self.left_by(others) / 2
             }
         }
+    }
+
+    /// How much more `purpose` may hold.
+    pub fn room(&self, purpose: Use) -> usize {
+        self.limit(purpose).saturating_sub(self.used(purpose))
     }
 
     /// Whether `purpose` may take `bytes` more. A use that holds nothing always may, so that the

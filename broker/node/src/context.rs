@@ -3,6 +3,7 @@
 //! [`Outbox`].
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringlog_coordinators::{CoordinatorRequest, txn};
@@ -13,7 +14,7 @@ use ringlog_partition::slab::Key;
 use ringlog_partition::tier::bucket::{Answer, Request};
 use ringlog_partition::tier::read_cache::{Cache, Limits};
 use ringlog_partition::topics::{Place, Topics};
-use ringlog_shard::buf::Slice;
+use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
 use ringlog_shard::{ConnId, Queue};
 use ringlog_wire::{ErrorCode, Uuid};
 
@@ -32,12 +33,16 @@ use crate::message::{Completion, CoordinatorCaller, Message, ShardCore};
 use crate::metrics::bucket::Asked;
 use crate::metrics::{Counters, TopicCounters};
 use crate::outbox::{Outbox, ToClient};
+use crate::readers::{Payload, Readers};
 use crate::refusals::{Fault, Lack};
 use crate::shared::Shared;
 
 /// Bytes of memory that a request may need beyond its own size: a new chunk of the largest size for
 /// each of a few partitions.
 pub const MEMORY_RESERVE: usize = 4 << 20;
+
+/// Unread responses may pin 1/8 of the pool. That leaves room for reads even if the pool shrinks.
+const PINNED_SHARE: usize = 8;
 
 /// The interval of a shard's housekeeping, such as produce timeouts, idle connections and
 /// checkpoints.
@@ -51,6 +56,7 @@ pub struct Common {
     logs: Logs,
     disk: DiskState,
     downloads: Cache<Slice>,
+    readers: Readers,
     outbox: Outbox,
     counters: Counters,
     lines: LogLimiter,
@@ -58,7 +64,7 @@ pub struct Common {
 
 impl Common {
     /// The state of a shard that knows `image` and has no log yet.
-    pub fn new(shared: Arc<Shared>, shard: usize, image: Arc<Image>) -> Common {
+    pub fn new(shared: Arc<Shared>, account: Account, shard: usize, image: Arc<Image>) -> Common {
         let (config, offline) = (shared.config.clone(), Arc::clone(&shared.offline));
         let limits = Limits {
             chunk_bytes: config.download_cache_bytes(),
@@ -67,7 +73,8 @@ impl Common {
             weight: |bytes| piece_sizes(bytes).sum(),
         };
         Common {
-            account: Account::new(config.memory_per_shard as usize),
+            readers: Readers::new(&account),
+            account,
             downloads: Cache::new(limits),
             outbox: Outbox::new(config.shards),
             world: World {
@@ -91,9 +98,31 @@ impl Common {
 
     /// Borrows this state as a context, together with the shard's core.
     pub fn context<'a>(&'a mut self, core: &'a mut ShardCore) -> Context<'a> {
-        let Common { shared, account, world, logs, disk, downloads, outbox, counters, lines } =
-            self;
-        Context { core, shared, account, world, logs, disk, downloads, outbox, counters, lines }
+        let Common {
+            shared,
+            account,
+            world,
+            logs,
+            disk,
+            downloads,
+            readers,
+            outbox,
+            counters,
+            lines,
+        } = self;
+        Context {
+            core,
+            shared,
+            account,
+            world,
+            logs,
+            disk,
+            downloads,
+            readers,
+            outbox,
+            counters,
+            lines,
+        }
     }
 }
 
@@ -113,6 +142,8 @@ pub struct Context<'a> {
     pub disk: &'a mut DiskState,
     /// What this shard has read from the bucket.
     pub downloads: &'a mut Cache<Slice>,
+    /// The records that this shard's consumers have not read.
+    pub readers: &'a mut Readers,
     /// Replies, messages and events on their way.
     pub outbox: &'a mut Outbox,
     /// Metrics.
@@ -139,6 +170,11 @@ impl<'a> Context<'a> {
 
     /// Answers a client's request.
     pub fn reply(&mut self, to: ReplyTo, reply: Reply<Slice>) {
+        if !reply.splices.is_empty() {
+            let records = Payload::of(reply.splices.iter().map(|(_, slice)| slice));
+            let pinnable = self.pinnable_bytes();
+            self.readers.add(to.conn, records, pinnable);
+        }
         self.outbox.to_clients.push_back((to.conn, ToClient::Reply(to.sequence, Some(reply))));
     }
 
@@ -249,32 +285,50 @@ impl<'a> Context<'a> {
         self.post(shard, message);
     }
 
-    /// Frees at least `bytes` of chunk memory by evicting from the caches of written and of read
-    /// records. Returns whether enough is free now. The caches fill the pool, so this must be
-    /// called before every allocation.
+    /// Frees `bytes` of the pool's budget by evicting cached records. Says whether enough is free
+    /// now. The caches fill the budget, so this must be called before every allocation. Work that
+    /// must not wait, such as a transaction marker, ignores the result and overdraws the budget.
     pub fn make_room(&mut self, bytes: usize) -> bool {
-        let now_ms = self.core.steady_ms();
-        let (pool, reads) = (self.core.pool(), &mut self.disk.read_cache);
-        while !pool.has_room(bytes) {
-            let has_evicted = reads.evict(pool.budget_bytes(), self.logs.oldest_serial())
-                || self.logs.evict_oldest()
-                || reads.evict(pool.budget_bytes(), None)
-                || self.downloads.evict(now_ms);
-            if !has_evicted {
+        while !self.core.pool().has_room(bytes) {
+            if !self.evict() {
                 self.disk.is_short_of_memory = true;
-                return pool.free_bytes() >= bytes;
+                return self.core.pool().free_bytes() >= bytes;
             }
         }
         true
     }
 
-    /// Frees memory for a request with `bytes` of records. Returns whether enough is free now.
+    /// Evicts one chunk from the caches of written and of read records. Says whether they had one.
+    pub fn evict(&mut self) -> bool {
+        let budget = self.core.pool().budget_bytes();
+        let reads = &mut self.disk.read_cache;
+        reads.evict(budget, self.logs.oldest_serial())
+            || self.logs.evict_oldest()
+            || reads.evict(budget, None)
+            || self.downloads.evict(self.core.steady_ms())
+    }
+
+    /// Frees memory for a request with `bytes` of records. Returns whether the request may begin.
+    ///
+    /// A large request needs no more free memory than one of a megabyte, and overdraws the budget
+    /// with the rest. So it gets through any shard, and small requests cannot starve it.
     pub fn make_room_for_records(&mut self, bytes: usize) -> bool {
-        // A request larger than the pool must not wait for ever. The log refuses records that do
-        // not fit.
-        let wanted = (bytes + MEMORY_RESERVE).min(self.core.pool().budget_bytes() / 2);
+        let wanted = bytes + MEMORY_RESERVE;
         caches::avoid_page_faults(self, wanted);
-        self.make_room(wanted) && !self.has_backlogged_dir()
+        let has_room = self.make_room(wanted) || {
+            let pool = self.core.pool();
+            pool.free_bytes() >= (CHUNK_BYTES_MAX + MEMORY_RESERVE).min(pool.budget_bytes() / 2)
+        };
+        has_room && !self.has_backlogged_dir()
+    }
+
+    /// How many bytes the unread responses of this shard may [pin](crate::readers). They may have
+    /// records of any shard, so they pin nothing new while any shard is short of memory.
+    pub fn pinnable_bytes(&mut self) -> usize {
+        match self.shared.pressure.short_shards.load(Relaxed) {
+            0 => self.core.pool().budget_bytes() / PINNED_SHARE,
+            _ => 0,
+        }
     }
 
     /// The part of the pool that the unwritten records of one log directory may take, in bytes.

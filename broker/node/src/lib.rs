@@ -32,6 +32,7 @@ mod change_log;
 mod clients;
 pub mod clocks;
 mod cluster;
+mod congestion;
 pub mod connections;
 mod context;
 pub mod controller;
@@ -52,6 +53,7 @@ mod own_controller;
 mod parts;
 mod peers;
 mod publish;
+mod readers;
 pub mod refusals;
 mod replication;
 mod saturation;
@@ -62,6 +64,7 @@ mod shutdown;
 mod snapshot;
 pub mod status;
 mod tier;
+pub mod waits;
 
 use std::io;
 use std::net::SocketAddr;
@@ -78,7 +81,7 @@ use ringlog_storage::journal;
 
 pub use self::clients::fair::Rotation;
 pub use self::clients::input::{INPUT_SMALL, Input};
-pub use self::clients::session::{Session, Stall};
+pub use self::clients::session::{Need, Session, Stall};
 pub use self::cluster::handle::{Cluster, MembershipMessage};
 pub use self::cluster::{MembershipStart, MembershipThread};
 use self::context::TICK;
@@ -96,9 +99,11 @@ pub use self::peers::link::{Destination, Link};
 pub use self::peers::resolver::{Dialed, LOOKUP_POLL, Resolver};
 pub use self::shared::{ClosedLog, Shared};
 use self::shutdown::Shutdown;
+use crate::account::Account;
 use crate::clients::Clients;
 use crate::context::{Common, Context};
 use crate::coordinators::Coordinators;
+use crate::disk::pool_size::{Levels, PoolSize};
 use crate::logs::lifecycle::Lifecycle;
 use crate::message::ShardCore;
 use crate::parts::{DiskParts, Parts};
@@ -145,6 +150,7 @@ struct NodeShard {
     common: Common,
     clients: Clients,
     parts: Parts,
+    pool_size: PoolSize,
     startup: Startup,
     shutdown: Shutdown,
     next_tick: Option<Instant>,
@@ -156,8 +162,10 @@ impl NodeShard {
         let coordinators = Coordinators::new(image.applied.offset);
         let dirs = shared.dirs.open.len();
         let (disk, lifecycle) = (DiskParts::new(dirs), Lifecycle::new(dirs));
+        let account = Account::new(shared.config.memory_per_shard as usize);
         NodeShard {
-            common: Common::new(shared, shard, image),
+            pool_size: PoolSize::new(&account),
+            common: Common::new(shared, account, shard, image),
             clients: Clients::default(),
             parts: Parts { coordinators, disk, lifecycle, ..Parts::default() },
             startup,
@@ -186,9 +194,10 @@ impl NodeShard {
         let polls = cx.outbox.messages_held() > 0
             || parts.produces.has_backlog()
             || parts.disk.writer.has_waiting_segments()
-            || (is_serving && clients.waits_for_memory());
+            || (is_serving && clients.has_lines());
         let is_busy = is_serving && (clients.has_backlog() || parts.tier.replicas.has_work());
-        let soon = [is_busy.then_some(now), polls.then(|| now + POLL_INTERVAL)];
+        let soon =
+            [is_busy.then_some(now), polls.then(|| now + POLL_INTERVAL), self.pool_size.deadline()];
         let upkeep = parts.producers.deadline(now).filter(|_| is_serving);
         let logs = parts.log_timers_deadline(&cx).filter(|_| is_serving);
         let (logins, throttles) = (clients.login_deadline(), clients.throttles.deadline());
@@ -335,7 +344,7 @@ impl Service for NodeShard {
             parts.disk.writer.open_waiting_segments(cx);
             parts.produces.renew_turn(cx);
             parts.produces.resume_backlog(cx);
-            clients.resume_stalled(cx, parts);
+            clients.resume_lines(cx, parts);
             clients.resume_inputs(cx, parts);
             clients.throttle_inputs(cx);
             parts.commit(cx);
@@ -346,6 +355,12 @@ impl Service for NodeShard {
         });
         let cx = &mut self.common.context(core);
         cx.outbox.flush(cx.core);
+        let levels = Levels {
+            requests: self.clients.input_held(cx),
+            responses: self.clients.output_held(),
+            uploads: self.parts.tier.replicas.upload_bytes(cx),
+        };
+        self.pool_size.adjust(cx, levels);
         if cx.world.stopping {
             self.shutdown.try_to_finish(cx, &self.clients, &mut self.parts);
         }

@@ -123,6 +123,8 @@ pub struct FetchPart {
     pub request: Key,
     /// The fetch's current pass over its partitions. Results of an earlier pass are ignored.
     pub pass: u32,
+    /// When the shard must answer, even if some of its disk reads have not ended.
+    pub cut_at: Option<std::time::Instant>,
     /// The most bytes to return for all partitions together.
     pub bytes_max: usize,
     /// The isolation level of the fetch.
@@ -311,6 +313,8 @@ pub struct CheckedBatch {
 
 /// The result of a job on a helper thread. A leading `usize` is a log directory.
 pub enum Completion {
+    /// The allocator has returned its free pages to the system.
+    HeapTrimmed,
     /// A file operation of a log has ended. If it created a segment, the result is the open file.
     LogOp { dir: usize, token: u64, job: FileJob, result: Result<Option<SegmentFile>, DiskError> },
     /// The result of [`ringlog_storage::Rescue::run`] for the log in this slot.

@@ -430,6 +430,7 @@ impl Parts {
                     Message::Forwarded(key, wrapped.envelope.into(), Err(Failure::Invalid(why)));
                 self.message(cx, cx.world.shard, failed);
             }
+            Completion::HeapTrimmed => {}
             Completion::BatchChecked(checked) => self.produces.batch_checked(cx, checked),
             Completion::DeadLetters(key, batch, offsets) => {
                 self.shares.post.built(cx, key, batch, offsets)

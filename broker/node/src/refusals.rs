@@ -13,6 +13,10 @@ pub enum Lack {
     CallMemory,
     /// Memory for unread responses.
     ResponseMemory,
+    /// Memory for batches that wait to be decompressed or compressed.
+    BatchMemory,
+    /// A disk that lets a partition take its waiting batches within a minute.
+    DiskTime,
 }
 
 /// Who has to act on a refusal.

@@ -13,6 +13,7 @@ use ringlog_partition::datadir::PartitionEnd;
 use ringlog_storage::producer::ProducerHistory;
 
 use crate::cluster::handle::Cluster;
+use crate::congestion::Congestion;
 use crate::connections::Connections;
 use crate::disk::log_dirs::LogDirs;
 use crate::metrics::bucket::BucketTraffic;
@@ -33,10 +34,8 @@ pub struct Shared {
     pub connections: Connections,
     /// The use of quotas. A connection keeps its buckets, and records its use without this lock.
     pub quota_buckets: Mutex<Buckets>,
-    /// The produced batches that helper threads check.
-    pub slow_checks: SlowLoad,
-    /// How many shards are short of memory.
-    pub short_shards: AtomicUsize,
+    /// What the shards are short of.
+    pub pressure: Pressure,
     /// How many shards are in a round of compaction.
     pub cleaning_shards: AtomicUsize,
     /// The partitions that take no writes.
@@ -62,23 +61,18 @@ impl Shared {
     }
 }
 
-/// The load of all shards' batches that take too long to check on a shard.
+/// What the shards tell each other about their shortages, because one shard's clients use the
+/// memory of the others.
 #[derive(Debug, Default)]
-pub struct SlowLoad {
-    /// The bytes of the batches that wait.
-    pub bytes: AtomicUsize,
-    /// The checks that are running.
-    pub jobs: AtomicUsize,
-}
-
-impl SlowLoad {
-    /// Whether a producer with `inflight` requests has to wait for an answer. While 4 MiB of
-    /// batches wait, a connection gets the 5 requests of an idempotent producer. That slows the
-    /// producers of those batches down before they are refused, and stops nobody else.
-    #[inline]
-    pub fn holds_back(&self, inflight: usize) -> bool {
-        inflight >= 5 && self.bytes.load(Ordering::Relaxed) > 4 << 20
-    }
+pub struct Pressure {
+    /// The topics whose producers have to wait.
+    pub congestion: Congestion,
+    /// How many batches are being checked on helper threads.
+    pub checks: AtomicUsize,
+    /// How many shards had too little free memory in their pool in the last tick.
+    pub short_shards: AtomicUsize,
+    /// How many of them could not read or append at all.
+    pub starved_shards: AtomicUsize,
 }
 
 /// What the shards share for tiered storage.

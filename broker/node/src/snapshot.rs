@@ -12,11 +12,11 @@ use ringlog_partition::topics::Place;
 use ringlog_wire::Uuid;
 use ringlog_wire::api::{fetch, produce};
 
+use crate::account::Use;
 use crate::clients::Clients;
 use crate::context::Context;
 use crate::disk::read::READING_SHARE;
 use crate::logs::outages::Outages;
-use crate::logs::producers::ProducerUpkeep;
 use crate::metrics::groups::GroupQuery;
 use crate::metrics::snapshot::{Figures, HeldBack, MemoryUse, ReplicaCounts};
 use crate::metrics::{
@@ -89,6 +89,7 @@ pub fn snapshot(
         lacks_journal: cx.shared.config.journal_bytes > 0 && !parts.disk.journals.is_sound(),
         busy_percent: cx.core.busy_percent(cx.core.shard()),
         saturated_by: parts.produces.saturation.busiest_partitions(),
+        waits: [clients.waits(cx), parts.produces.waits(cx)].concat(),
         unavailable,
         configuration_problems: cx.world.configuration_problems(),
         log_dirs: cx.shared.dirs.figures(),
@@ -109,8 +110,8 @@ pub fn totals(cx: &mut Context<'_>) -> Totals {
         latencies: [of_api(produce::API.key), of_api(fetch::API.key), writes],
         cpu: core.cpu,
         connections: core.connections,
-        memory_used: cx.core.pool().used_bytes() as u64,
-        memory_budget: cx.core.pool().budget_bytes() as u64,
+        memory_used: (cx.core.pool().used_bytes() + cx.account.charged()) as u64,
+        memory_budget: cx.account.total() as u64,
     }
 }
 
@@ -188,7 +189,7 @@ fn figures(
         partitions: Vec::new(),
     };
     let cached = walk_logs(cx, &parts.lifecycle.outages, &mut figures, partitions_max);
-    figures.memory = memory(cx, clients, parts, cached);
+    figures.memory = memory(cx, parts, cached);
     figures
 }
 
@@ -240,36 +241,24 @@ fn walk_logs(
     cached
 }
 
-fn memory(
-    cx: &mut Context<'_>,
-    clients: &Clients,
-    parts: &mut Parts,
-    cached: u64,
-) -> Vec<MemoryUse> {
+/// The uses of the account, followed by the pool and its parts.
+fn memory(cx: &mut Context<'_>, parts: &Parts, cached: u64) -> Vec<MemoryUse> {
     let share = |name, used, budget| MemoryUse { name, used, budget };
     let (used, budget) = (cx.core.pool().used_bytes() as u64, cx.core.pool().budget_bytes() as u64);
     let reading = cx.core.pool().reading_bytes() as u64;
     let reading_budget = budget / READING_SHARE as u64;
     let (downloads, downloads_budget) = cx.downloads.memory();
     let journal_bytes = cx.shared.dirs.open.iter().map(|dir| dir.journal_bytes).max();
-    vec![
-        share("frames", clients.input_held(cx) as u64, clients.input_budget(cx) as u64),
-        clients.output_memory(cx),
-        parts.produces.slow_memory(),
+    let account = cx.account;
+    let charged =
+        Use::ALL.map(|it| share(it.name(), account.used(it) as u64, account.limit(it) as u64));
+    let records = [
         share("chunks", used, budget),
         share("tail_cache", cached, budget),
         share("journal", parts.disk.journals.used_bytes(), journal_bytes.unwrap_or(0)),
         share("read_cache", cx.disk.read_cache.memory_bytes() as u64, reading_budget),
-        share(
-            "indexes",
-            cx.logs.index_bytes as u64,
-            cx.shared.config.index_memory_per_shard() as u64,
-        ),
         share("bucket_cache", downloads as u64, downloads_budget as u64),
         share("reads", reading, reading_budget),
-        parts.produces.bus_memory(&cx.shared.config),
-        ProducerUpkeep::memory(cx),
-        parts.coordinator_calls.memory(&cx.shared.config),
-        parts.coordinators.memory(&cx.shared.config),
-    ]
+    ];
+    charged.into_iter().chain(records).collect()
 }

@@ -552,6 +552,11 @@ impl<M: Memory> Partition<M> {
         queue.insert(before.map_or(0, |at| at + 1), (end, waiter));
     }
 
+    /// Whether an appended batch or marker has not been acknowledged yet.
+    pub fn has_waiters(&self) -> bool {
+        !self.leader_waiters.is_empty() || !self.all_waiters.is_empty()
+    }
+
     /// Registers a fetch. [`Partition::advance`] returns `watcher` when the high watermark next
     /// moves.
     pub fn watch(&mut self, watcher: Watcher) {

@@ -164,6 +164,11 @@ pub struct Slice {
 }
 
 impl Slice {
+    /// The size of the chunk that this slice keeps from being reused.
+    pub fn chunk_bytes(&self) -> usize {
+        self.piece.bytes
+    }
+
     /// A part of this slice.
     pub fn slice(&self, range: Range<usize>) -> Slice {
         assert!(range.start <= range.end && range.end <= self.len(), "within the slice");

@@ -1,6 +1,6 @@
 //! The pool: one region cut into megabytes, each megabyte cut into pieces of one size.
 //!
-//! The region's size is the pool's *capacity*, at which allocations fail. The *budget* is lower, and
+//! The region's size is the pool's *capacity*, at which allocations fail. The *budget* is lower and
 //! can change. The pool does not enforce it: whoever can wait asks [`Pool::has_room`] first.
 //!
 //! Invariant: a megabyte holds pieces of only one size. When its last piece returns, it can serve

@@ -29,7 +29,7 @@ pub use registered::Registered;
 pub use send::{OutPiece, Released, SendBatch};
 pub use setup::{RingConfig, try_out, unsupported};
 pub use sys::{EventFd, disconnect, forbid, run_in_background, write_back};
-pub(crate) use sys::{signal, with_descriptor};
+pub(crate) use sys::{signal, unacknowledged_bytes, with_descriptor};
 
 use receive::BufferGroup;
 

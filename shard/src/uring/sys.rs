@@ -147,3 +147,11 @@ pub fn disconnect(socket: RawFd) {
     // SAFETY: the kernel reads the address, which has this size, and nothing else of ours.
     unsafe { libc::connect(socket, &raw const nowhere, size_of_val(&nowhere) as libc::socklen_t) };
 }
+
+/// The bytes in a socket's send buffer that its peer has not acknowledged, or 0 if that is unknown.
+pub(crate) fn unacknowledged_bytes(socket: &impl AsRawFd) -> usize {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: this request (SIOCOUTQ) writes one int, and `bytes` outlives the call.
+    unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+    bytes.max(0) as usize
+}

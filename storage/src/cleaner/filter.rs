@@ -19,7 +19,7 @@ use crate::transaction::{AbortedTxn, Marker};
 
 /// What a round has learned of keys and transactions.
 pub(super) struct Filter {
-    map: OffsetMap,
+    pub map: OffsetMap,
     /// The dirty records below this offset are in the map.
     pub mapped_to: i64,
     /// A key did not fit, so the round ends at `mapped_to`.

@@ -150,6 +150,11 @@ impl Cleaner {
         unfinished.try_for_each(|entry| disk.remove(&self.plan.dir.join(entry.name)))
     }
 
+    /// The memory that the map of keys takes now, in bytes.
+    pub fn map_bytes(&self) -> usize {
+        self.filter.map.bytes()
+    }
+
     fn map(&mut self, disk: &mut dyn Disk) -> Result<(), CleanError> {
         self.read_batches(disk)?;
         let base_offset = self.plan.segments[self.segment].offsets.start;

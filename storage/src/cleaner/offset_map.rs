@@ -31,6 +31,10 @@ impl OffsetMap {
         OffsetMap { hasher, slots: vec![[0; 3]; 2], slots_max, keys: 0, keys_max }
     }
 
+    pub fn bytes(&self) -> usize {
+        size_of_val(&self.slots[..])
+    }
+
     pub fn is_full(&self) -> bool {
         self.keys >= self.keys_max
     }

@@ -145,6 +145,13 @@ impl<M: Memory> Log<M> {
         }
     }
 
+    /// Whether clients' batches should wait until some segments are sealed. The log still has room
+    /// for the markers of their transactions then.
+    pub fn has_many_unsealed_segments(&self) -> bool {
+        const MANY: usize = OPEN_SEGMENTS_MAX / 4 * 3;
+        self.segments.len() >= MANY && self.segments.len() - self.first_open() >= MANY
+    }
+
     /// The bytes used in the log's partial last block. A batch that begins this far into a chunk
     /// can be appended without a copy; see [`Log::lands_at`].
     pub fn last_block_bytes(&self) -> usize {

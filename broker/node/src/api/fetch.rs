@@ -17,6 +17,7 @@ use ringlog_storage::transaction::AbortedTxn;
 use ringlog_wire::api::fetch::{
     API, PartitionResult, PartitionView, RequestView, ResponseWriter, TopicView,
 };
+use ringlog_wire::batch::outlines;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::{Uuid, frame, header};
 
@@ -272,6 +273,20 @@ impl Fetched {
     pub fn clear(&mut self) {
         self.slices.clear();
         self.aborted.clear();
+    }
+
+    /// Keeps the batches that fit into `bytes_max`, and at least the first one.
+    pub fn truncate(&mut self, bytes_max: usize) {
+        let batches = outlines(self.slices.iter().map(|slice| &slice[..]));
+        let kept = batches.take_while(|it| it.bytes.start == 0 || it.bytes.end <= bytes_max);
+        let Some(last) = kept.last() else { return };
+        self.aborted.retain(|it| it.first_offset < last.offsets.end);
+        let mut left = last.bytes.end;
+        self.slices.retain_mut(|slice| {
+            *slice = slice.slice(0..slice.len().min(left));
+            left -= slice.len();
+            !slice.is_empty()
+        });
     }
 
     /// Bytes of records.

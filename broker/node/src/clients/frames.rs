@@ -6,8 +6,6 @@
 //! Stalled connections resume in order. A connection that has used up its share of a turn
 //! ([`super::fair`]) waits until the others have had their shares.
 
-use std::sync::atomic::Ordering;
-
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::frame::{SIZE_BYTES, frame_size};
@@ -16,13 +14,15 @@ use ringlog_wire::header::{self, RequestHeader, RequestPrefix};
 use crate::api::fetch::Grant;
 use crate::api::table::{self, ListenerKind, Row};
 use crate::api::{Reply, Request};
+use crate::clients::output::OUTPUT_SMALL;
 use crate::clients::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall, Started};
-use crate::clients::{Clients, output, pacing};
-use crate::context::{Context, MEMORY_RESERVE};
+use crate::clients::{Clients, input, output, pacing, waiting};
+use crate::context::Context;
 use crate::data::produce::Landed;
 use crate::metrics::Refused;
 use crate::outbox::{OUTPUT_PER_CONNECTION_MAX, ToClient};
 use crate::parts::Parts;
+use crate::refusals::{Fault, Lack};
 use crate::replication::links::windows_bytes_max;
 
 /// What became of a frame.
@@ -33,10 +33,6 @@ pub(super) enum Frame {
     /// The connection is finished.
     Closed,
 }
-
-/// Up to this many bytes of replies may wait behind an unanswered request without the client
-/// counting as stuck.
-const READY_SMALL: usize = 64 << 10;
 
 impl Clients {
     /// Bytes arrived on `conn`.
@@ -149,7 +145,7 @@ impl Clients {
             return Frame::Closed;
         }
         let row = table::find(ListenerKind::Broker, prefix.key);
-        if let Some(why) = self.must_wait(cx, parts, conn, row, frame.len()) {
+        if let Some(why) = self.must_wait(cx, parts, conn, row, frame) {
             return Frame::Held(why);
         }
         let Some(row @ &Row { api, .. }) = row else {
@@ -207,12 +203,17 @@ impl Clients {
         {
             return self.close_frame(cx, conn, &why);
         }
-        let (landed, landed_bytes) = self.take_landed(parts, conn).unzip();
+        let (landed, landed_bytes) = self.take_landed(cx, conn).unzip();
         let body = if let Some(Landed::Body(body)) = &landed { Some(body.clone()) } else { None };
         let request = &Request { body: body.as_deref().unwrap_or(request.body), ..*request };
         let bytes = SIZE_BYTES + frame_bytes + landed_bytes.unwrap_or(0);
         let measured = self.throttles.begin(cx, request, bytes);
-        let grant = measured.map_or(Grant::ALL, |measured| measured.grant);
+        let grant = match measured.map_or(Grant::ALL, |measured| measured.grant) {
+            Grant::Bytes(bytes) if row.reads_records() => {
+                Grant::Bytes(bytes.min(self.begin_reading(cx, conn)))
+            }
+            grant => grant,
+        };
         let decompressed = parts.request(cx, row, request, landed, grant);
         if measured.is_some_and(|measured| self.throttles.end(cx, request, measured)) {
             self.stall(cx, conn, Stall::Throttle);
@@ -247,49 +248,40 @@ impl Clients {
         Frame::Handled
     }
 
-    /// Whether the next request of `conn`, of `bytes`, has to wait, and for what.
+    /// Whether the next request of `conn`, which is in `frame`, has to wait, and for what.
     pub(super) fn must_wait(
         &mut self,
         cx: &mut Context<'_>,
         parts: &mut Parts,
         conn: ConnId,
         row: Option<&Row>,
-        bytes: usize,
+        frame: &[u8],
     ) -> Option<Stall> {
         if self.throttles.is_throttled(conn) {
             return Some(Stall::Throttle);
         }
         let session = self.sessions.get_mut(&conn)?;
-        let bytes = bytes + session.landed_bytes();
+        let bytes = frame.len() + session.landed_bytes();
         // A follower's confirmations must not wait for the pushes that are queued for it.
         let pushes_max = if row.is_some_and(Row::is_link) { windows_bytes_max(cx) } else { 0 };
         if session.inflight() >= INFLIGHT_PER_CONNECTION_MAX
             || session.is_held()
             || cx.core.queued_bytes(conn) + session.ready_bytes()
                 >= OUTPUT_PER_CONNECTION_MAX + pushes_max
+            // A consumer gets more records only when the kernel has taken its earlier ones.
+            || (row.is_some_and(Row::reads_records) && cx.core.queued_bytes(conn) > OUTPUT_SMALL)
         {
             return Some(Stall::Replies);
         }
         if !session.share.take(self.turn, bytes) {
             return Some(Stall::Turn);
         }
-        if row.is_some_and(|row| pacing::applies(row, bytes)) {
-            return (!self.pacing.admit(conn, session.peer.ip(), bytes)).then_some(Stall::Pace);
+        let row = row?;
+        if let Some(need) = self.lines.unmet_need(cx, parts, conn, session, row, frame) {
+            return Some(Stall::Need(need));
         }
-        if !row.is_some_and(Row::waits_for_memory) {
-            return None;
-        }
-        if cx.shared.slow_checks.holds_back(session.inflight()) {
-            return Some(Stall::Replies);
-        }
-        let bus = parts.produces.bus_memory(&cx.shared.config);
-        if bus.used > bus.budget || parts.produces.has_spent_turn() {
-            return Some(Stall::Memory);
-        }
-        // Connections that are already waiting have priority, so others must leave memory for them.
-        let is_next = self.stalled.front().is_none_or(|next| *next == conn);
-        let left = if is_next { 0 } else { MEMORY_RESERVE };
-        (!cx.make_room_for_records(bytes + left)).then_some(Stall::Memory)
+        (pacing::applies(row, bytes) && !self.pacing.admit(conn, session.peer.ip(), bytes))
+            .then_some(Stall::Pace)
     }
 
     /// Holds `conn` back: nothing more is received until its turn comes.
@@ -303,9 +295,12 @@ impl Clients {
                 | Stall::Throttle
                 | Stall::Admission
                 | Stall::Start => {}
-                Stall::Memory => self.stalled.push_back(conn),
+                Stall::Need(need) => {
+                    let line = self.lines.by_need.entry(need).or_default();
+                    line.push(cx.core.now(), session.client(), conn);
+                }
                 Stall::Turn => self.rotation.push(conn),
-                Stall::Input => self.input.waiting.push_back(conn),
+                Stall::Input => self.input.queue(cx.core.now(), conn, session, input::budget(cx)),
             }
         }
     }
@@ -346,32 +341,36 @@ impl Clients {
         self.turn += 1;
     }
 
-    /// Gives connections that wait for memory their turn, first come first served. Requests of many
-    /// megabytes may wait as long as small ones keep coming.
-    pub fn resume_stalled(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
-        for _ in 0..self.stalled.len() {
-            let Some(&conn) = self.stalled.front() else { return };
-            if cx.world.stopping || parts.produces.has_spent_turn() || !cx.make_room(MEMORY_RESERVE)
-            {
-                return;
-            }
-            let waiting = self.stalled.len();
-            self.unstall(cx, parts, conn);
-            self.stalled.pop_front();
-            // The connection stalled again and went to the back of the queue.
-            if self.stalled.len() == waiting {
-                return;
+    /// Gives each waiting connection a turn, as long as what it needs is there.
+    pub fn resume_lines(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
+        if self.lines.by_need.is_empty() || cx.world.stopping {
+            return;
+        }
+        for need in Vec::from_iter(self.lines.by_need.keys().copied()) {
+            for _ in 0..self.lines.by_need[&need].len() {
+                if !waiting::is_available(cx, parts, need) {
+                    break;
+                }
+                let line = self.lines.by_need.get_mut(&need).expect("it is listed");
+                let conn = line.pop(cx.core.now()).expect("it was counted");
+                self.lines.resumed = Some(conn);
+                self.unstall(cx, parts, conn);
+                // Otherwise the whole line would pass before the topic is congested again.
+                parts.produces.publish_congestion(cx);
             }
         }
+        self.lines.resumed = None;
+        self.lines.by_need.retain(|_, line| !line.is_empty());
     }
 
     /// Called when all queued output of `conn` has been sent.
     pub fn on_drained(&mut self, cx: &mut Context<'_>, parts: &mut Parts, conn: ConnId) {
-        match self.sessions.get(&conn) {
-            Some(session) if session.stalled == Some(Stall::Replies) => {
-                self.unstall(cx, parts, conn)
-            }
-            _ => {}
+        let Some(session) = self.sessions.get(&conn) else { return };
+        if cx.readers.holds_memory(conn) {
+            cx.readers.settle(conn, output::unsent(cx, conn, session));
+        }
+        if session.stalled == Some(Stall::Replies) {
+            self.unstall(cx, parts, conn);
         }
     }
 
@@ -445,29 +444,12 @@ impl Clients {
         cx.core.abort(conn);
     }
 
-    /// While any shard is short of memory, closes connections whose queued replies make no
-    /// progress. Replies can pin another shard's memory, because records are sent without a copy.
-    pub fn close_stuck_readers(&mut self, cx: &mut Context<'_>) {
-        let has_refused = std::mem::take(&mut cx.disk.has_refused_reads);
-        let is_short = has_refused || !cx.make_room(2 * MEMORY_RESERVE);
-        if std::mem::replace(&mut self.is_short, is_short) != is_short {
-            match is_short {
-                true => cx.shared.short_shards.fetch_add(1, Ordering::Relaxed),
-                false => cx.shared.short_shards.fetch_sub(1, Ordering::Relaxed),
-            };
-        }
-        let short = cx.shared.short_shards.load(Ordering::Relaxed) > 0;
-        let mut stuck = Vec::new();
-        for (conn, session) in &mut self.sessions {
-            // A few small replies behind a slow write hold too little memory to matter.
-            let ready = Some(session.ready_bytes()).filter(|bytes| *bytes > READY_SMALL);
-            let held = cx.core.queued_bytes(*conn) + cx.core.lent_bytes(*conn) + ready.unwrap_or(0);
-            if session.is_stuck(held, cx.core.sent_bytes(*conn)) && short {
-                stuck.push(*conn);
-            }
-        }
-        for conn in stuck {
-            self.refuse(cx, conn, "the client does not read its responses, and memory is low");
+    /// Closes a connection whose client holds memory that others need. `why` says what it does.
+    pub fn evict(&mut self, cx: &mut Context<'_>, conn: ConnId, lack: Lack, why: &str) {
+        let Some(session) = self.sessions.get_mut(&conn) else { return };
+        if !std::mem::replace(&mut session.closing, true) {
+            cx.refused(lack, Fault::Client, &format_args!("{}, which {why}", session.client()));
+            cx.core.abort(conn);
         }
     }
 
@@ -496,10 +478,14 @@ impl Clients {
 }
 
 fn send(cx: &mut Context<'_>, conn: ConnId, reply: Reply<Slice>) {
+    let is_copied = !reply.splices.is_empty() && cx.readers.is_copied(conn);
     let mut sent = 0;
     for (at, slice) in reply.splices {
         cx.core.send(conn, &reply.bytes[sent..at]);
-        cx.core.send_slice(conn, slice);
+        match is_copied {
+            true => cx.core.send(conn, &slice),
+            false => cx.core.send_slice(conn, slice),
+        }
         sent = at;
     }
     cx.core.send(conn, &reply.bytes[sent..]);

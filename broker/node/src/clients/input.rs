@@ -1,26 +1,31 @@
 //! Backpressure on the memory that a shard's connections hold for unhandled request bytes.
 //!
-//! Invariants: the budget is 1/8 of the shard's memory. Above the budget, each receive is limited
-//! to a small buffer, and a connection that holds more than [`INPUT_SMALL`] is paused. Paused
-//! connections resume in order, each until its request is complete, as long as their missing bytes
-//! fit into twice the budget. One connection always resumes, which prevents deadlock. Load alone
-//! never closes a connection. The broker closes a connection only if it sends slowly while others
-//! wait, or if it starts a second concurrent request that is larger than twice the budget. A
-//! connection that has not logged in never waits: it is closed.
+//! Invariants: above the budget, each receive is limited to a small buffer, and a connection that
+//! holds more than [`INPUT_SMALL`] is paused. Paused connections resume in turn, each until its
+//! request is complete, as long as their missing bytes fit into twice the budget. One connection
+//! always resumes, which prevents deadlock.
+//!
+//! A request that is larger than the budget is *oversized*. Such requests are received one at a
+//! time and outside the budget, so they do not hold up the others.
+//!
+//! Load alone never closes a connection. The broker closes one only if it sends slowly while others
+//! wait for its memory. A connection that has not logged in never waits: it is closed.
 //!
 //! The controller listener applies the same rules through [`Input`].
 
-use std::collections::VecDeque;
+use std::time::Instant;
 
-use ringlog_config::Config;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, Core};
 use rustc_hash::FxHashMap;
 
+use crate::account::Use;
 use crate::clients::Clients;
 use crate::clients::session::{Session, Stall};
-use crate::context::Context;
+use crate::context::{Context, TICK};
 use crate::parts::Parts;
+use crate::refusals::Lack;
+use crate::waits::{Line, Wait, Waiting};
 
 /// A connection that holds at most this many bytes of input is never paused for the budget.
 pub const INPUT_SMALL: usize = 16 << 10;
@@ -35,19 +40,24 @@ pub struct Input {
     /// Bytes that sessions hold.
     pub bytes: usize,
     /// Connections that wait for room.
-    pub waiting: VecDeque<ConnId>,
+    waiting: Line<ConnId>,
+    /// The connection whose oversized request is being received or handled.
+    oversized: Option<ConnId>,
+    /// The other connections that have begun an oversized request.
+    waiting_oversized: Line<ConnId>,
     /// The number of requests whose records have a separate receive chunk; see [`super::landing`].
     pub landings: usize,
     /// Bytes reserved for resumed connections to complete their requests.
     reserved: usize,
 }
 
-impl Clients {
-    /// The bytes of input that all connections together may hold before some are paused.
-    pub fn input_budget(&self, cx: &Context<'_>) -> usize {
-        Input::budget(&cx.shared.config)
-    }
+/// The bytes of input that a shard's connections may hold before some are paused. The rest of the
+/// memory for requests is for completing them, and for an oversized one.
+pub fn budget(cx: &Context<'_>) -> usize {
+    cx.account.limit(Use::Requests) / 4
+}
 
+impl Clients {
     /// The bytes of input that all connections hold, including bytes that arrived after a pause.
     pub fn input_held(&self, cx: &Context<'_>) -> usize {
         self.input.bytes + cx.core.stashed_bytes()
@@ -65,15 +75,11 @@ impl Clients {
         cx.counters.copied.to_buffer += std::mem::take(&mut session.copied) as u64;
         let now = session.input_bytes();
         self.input.bytes = self.input.bytes + now - before;
-        let budget = Input::budget(&cx.shared.config);
-        if now <= before || !self.input.must_wait(session, cx.core.stashed_bytes(), budget) {
-            return;
-        }
-        self.close_unauthenticated_with_input(cx);
-        let Some(session) = self.sessions.get(&conn).filter(|it| !it.closing) else { return };
-        match self.input.check_wait(session, budget) {
-            Ok(()) => self.stall(cx, conn, Stall::Input),
-            Err(why) => self.refuse(cx, conn, why),
+        if now > before
+            && self.input.must_wait(&self.sessions, conn, cx.core.stashed_bytes(), budget(cx))
+        {
+            self.close_unauthenticated_with_input(cx);
+            self.stall(cx, conn, Stall::Input);
         }
     }
 
@@ -82,31 +88,35 @@ impl Clients {
     fn close_unauthenticated_with_input(&mut self, cx: &mut Context<'_>) {
         let large = self.logins.unauthenticated().filter(|conn| self.input_of(*conn) > INPUT_SMALL);
         for conn in large.collect::<Vec<_>>() {
-            self.refuse(cx, conn, "the client has not logged in, and memory for requests is low");
+            self.evict(cx, conn, Lack::RequestMemory, "has not logged in");
         }
     }
 
     /// Releases the memory that was reserved for the request of `conn` that was just handled.
     pub fn input_handled(&mut self, conn: ConnId) {
-        if self.input.reserved > 0
+        if (self.input.reserved > 0 || self.input.oversized.is_some())
             && let Some(session) = self.sessions.get_mut(&conn)
         {
-            self.input.handled(session);
+            self.input.handled(conn, session);
         }
     }
 
     /// See [`Input::throttle`].
     pub fn throttle_inputs(&self, cx: &mut Context<'_>) {
-        let budget = self.input_budget(cx);
-        self.input.throttle(cx.core, budget);
+        let budget = budget(cx);
+        self.input.throttle(cx.core, &self.sessions, budget);
     }
 
     /// Resumes connections that were paused by the input budget.
     pub fn resume_inputs(&mut self, cx: &mut Context<'_>, parts: &mut Parts) {
-        let budget = self.input_budget(cx);
+        let budget = budget(cx);
         while !cx.world.stopping
-            && let Some(conn) =
-                self.input.admit_next(&mut self.sessions, cx.core.stashed_bytes(), budget)
+            && let Some(conn) = self.input.admit_next(
+                cx.core.now(),
+                &mut self.sessions,
+                cx.core.stashed_bytes(),
+                budget,
+            )
         {
             self.unstall(cx, parts, conn);
         }
@@ -114,56 +124,85 @@ impl Clients {
 
     /// Closes the [`Input::slow_writers`]. To be called every second.
     pub fn close_slow_writers(&mut self, cx: &mut Context<'_>) {
-        for (conn, why) in self.input.slow_writers(&mut self.sessions) {
-            self.refuse(cx, conn, why);
+        for conn in self.input.slow_writers(cx.core.now(), &mut self.sessions, budget(cx)) {
+            self.evict(cx, conn, Lack::RequestMemory, "sends its request too slowly");
         }
     }
 }
 
 type Sessions = FxHashMap<ConnId, Session<Slice>>;
 
+fn is_oversized(session: &Session<Slice>, budget: usize) -> bool {
+    session.input_bytes() + session.missing_bytes() > budget
+}
+
+/// In these methods, `stashed` bytes have arrived for connections that are paused.
 impl Input {
-    /// The budget of one thread's clients, in bytes.
-    pub fn budget(config: &Config) -> usize {
-        (config.memory_per_shard / 8) as usize
+    /// The bytes that count against the budget.
+    fn held(&self, sessions: &Sessions, stashed: usize) -> usize {
+        let oversized = self.oversized.and_then(|conn| sessions.get(&conn));
+        self.bytes + stashed - oversized.map_or(0, Session::input_bytes)
     }
 
-    /// Whether a connection whose input has grown must be paused. `stashed` bytes have arrived for
-    /// connections that are paused already.
-    pub fn must_wait(&self, session: &Session<Slice>, stashed: usize, budget: usize) -> bool {
-        let (own, held) = (session.input_bytes(), self.bytes + stashed);
-        let is_exempt = session.reserved > 0 || session.stalled.is_some() || session.closing;
-        // A connection may exceed the budget if it is the only one that holds input.
-        own > INPUT_SMALL && held > budget && held != own && !is_exempt
+    /// Whether a connection whose input has grown must be paused.
+    pub fn must_wait(
+        &self,
+        sessions: &Sessions,
+        conn: ConnId,
+        stashed: usize,
+        budget: usize,
+    ) -> bool {
+        let session = &sessions[&conn];
+        let has_turn = session.reserved > 0 || self.oversized == Some(conn);
+        let is_exempt = has_turn || session.stalled.is_some() || session.closing;
+        session.input_bytes() > INPUT_SMALL
+            && !is_exempt
+            && (self.held(sessions, stashed) > budget || is_oversized(session, budget))
     }
 
-    /// Checks that a connection may wait for room.
-    ///
-    /// # Errors
-    /// Why it has to be closed instead.
-    pub fn check_wait(&self, session: &Session<Slice>, budget: usize) -> Result<(), &'static str> {
-        // Only one such huge request is received at a time: a queue of them would block all others.
-        if session.missing_bytes().min(self.reserved) > 2 * budget {
-            return Err("the shard's memory for unfinished requests is used up");
+    /// Lets a paused connection wait for its turn.
+    pub fn queue(&mut self, now: Instant, conn: ConnId, session: &Session<Slice>, budget: usize) {
+        match is_oversized(session, budget) {
+            true => self.waiting_oversized.push(now, session.client(), conn),
+            false => self.waiting.push(now, session.client(), conn),
         }
-        Ok(())
+    }
+
+    /// Whether any connection waits.
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty() || !self.waiting_oversized.is_empty()
+    }
+
+    /// The connections that wait, for `/health` and `/metrics`.
+    pub fn waits(&self, now: Instant) -> impl Iterator<Item = Waiting> {
+        let ordinary = self.waiting.describe(now, Wait::RequestMemory);
+        ordinary.into_iter().chain(self.waiting_oversized.describe(now, Wait::OversizedRequest))
     }
 
     /// Releases the memory that was reserved for a request that has been handled.
-    pub fn handled(&mut self, session: &mut Session<Slice>) {
+    pub fn handled(&mut self, conn: ConnId, session: &mut Session<Slice>) {
         self.reserved -= std::mem::take(&mut session.reserved);
+        self.oversized.take_if(|it| *it == conn);
     }
 
     /// Releases the input accounting of a closed connection.
-    pub fn left(&mut self, session: &Session<Slice>) {
+    pub fn left(&mut self, conn: ConnId, session: &Session<Slice>) {
         self.bytes -= session.input_bytes();
         self.landings -= usize::from(session.landed.is_some());
         self.reserved -= session.reserved;
+        self.oversized.take_if(|it| *it == conn);
+        self.waiting.remove(&session.client(), conn);
+        self.waiting_oversized.remove(&session.client(), conn);
     }
 
     /// Throttles receives from when the budget is exceeded until half of it is free again.
-    pub fn throttle<M: Send + 'static>(&self, core: &mut Core<M>, budget: usize) {
-        let held = self.bytes + core.stashed_bytes();
+    pub fn throttle<M: Send + 'static>(
+        &self,
+        core: &mut Core<M>,
+        sessions: &Sessions,
+        budget: usize,
+    ) {
+        let held = self.held(sessions, core.stashed_bytes());
         if held > budget || held <= budget / 2 {
             core.throttle_receives(held > budget);
         }
@@ -172,13 +211,21 @@ impl Input {
     /// Reserves room for the next connection that waits, if there is room. The caller resumes it.
     pub fn admit_next(
         &mut self,
+        now: Instant,
         sessions: &mut Sessions,
         stashed: usize,
         budget: usize,
     ) -> Option<ConnId> {
-        let conn = *self.waiting.front()?;
+        if self.oversized.is_none()
+            && let Some(conn) = self.waiting_oversized.pop(now)
+        {
+            self.oversized = sessions.contains_key(&conn).then_some(conn);
+            return Some(conn);
+        }
+        let conn = self.waiting.front()?;
         let missing = sessions.get(&conn).map_or(0, Session::missing_bytes);
-        if self.reserved > 0 && self.bytes + stashed + self.reserved + missing > 2 * budget {
+        let needed = self.held(sessions, stashed) + self.reserved + missing;
+        if self.reserved > 0 && needed > 2 * budget {
             return None;
         }
         if let Some(session) = sessions.get_mut(&conn) {
@@ -186,26 +233,41 @@ impl Input {
             session.reserved = missing.max(1);
             self.reserved += session.reserved;
         }
-        self.waiting.pop_front()
+        self.waiting.pop(now)
     }
 
-    /// The connections that send a request slowly while others wait for the memory, each with the
-    /// reason for closing it. To be called every second.
-    pub fn slow_writers(&self, sessions: &mut Sessions) -> Vec<(ConnId, &'static str)> {
-        let somebody_waits = !self.waiting.is_empty();
+    /// The connections that send a request slowly, and so keep others waiting. To be called every
+    /// second.
+    pub fn slow_writers(
+        &self,
+        now: Instant,
+        sessions: &mut Sessions,
+        budget: usize,
+    ) -> Vec<ConnId> {
         let mut slow = Vec::new();
+        let mut slow_bytes = 0;
         for (conn, session) in sessions {
-            let now = session.input_bytes();
+            let bytes = session.input_bytes();
+            // A client can also keep its turn by sending the request behind a long fetch.
+            let has_turn = session.reserved > 0 || self.oversized == Some(*conn);
+            let is_up_to_client = session.stalled.is_none() || (has_turn && session.is_held());
             let seen = &mut session.input_seen;
-            let is_slow = session.stalled.is_none()
-                && now > INPUT_SMALL
-                && (seen.bytes..seen.bytes + SLOW_BYTES).contains(&now);
+            let is_slow = is_up_to_client
+                && bytes > INPUT_SMALL
+                && (seen.bytes..seen.bytes + SLOW_BYTES).contains(&bytes);
             seen.slow_ticks = if is_slow { seen.slow_ticks + 1 } else { 0 };
-            seen.bytes = now;
-            if somebody_waits && seen.slow_ticks >= SLOW_TICKS {
-                slow.push((*conn, "the client sends its request too slowly while others wait"));
+            seen.bytes = bytes;
+            if seen.slow_ticks >= SLOW_TICKS {
+                slow.push(*conn);
+                slow_bytes += bytes + session.reserved;
             }
         }
+        let are_in_the_way = !self.waiting.is_empty()
+            && (slow_bytes > budget / 2 || self.waiting.longest(now) >= TICK);
+        slow.retain(|conn| match self.oversized == Some(*conn) {
+            true => !self.waiting_oversized.is_empty(),
+            false => are_in_the_way,
+        });
         slow
     }
 }

@@ -165,14 +165,14 @@ impl Clients {
 
     /// The part of the request that is being handled that was received into pool memory, with its
     /// size.
-    pub fn take_landed(&mut self, parts: &Parts, conn: ConnId) -> Option<(Landed, usize)> {
+    pub fn take_landed(&mut self, cx: &Context<'_>, conn: ConnId) -> Option<(Landed, usize)> {
         if self.input.landings == 0 {
             return None; // as for most requests: without a look for the session
         }
         let LandedPart { is_body, bytes, landing } = self.sessions.get_mut(&conn)?.landed.take()?;
         self.input.landings -= 1;
         let landed = match is_body {
-            true => Landed::Body(parts.produces.crossing.share_landed(landing?)),
+            true => Landed::body(cx, landing?),
             false => Landed::Records(landing?),
         };
         Some((landed, bytes))

@@ -101,7 +101,7 @@ impl Clients {
     ) -> Frame {
         let login = self.logins.of.get(&conn).map(|(login, _)| login);
         if login.is_some_and(|login| !login.admits(cx.core.steady_ms(), frame)) {
-            return match self.must_wait(cx, parts, conn, None, frame.len()) {
+            return match self.must_wait(cx, parts, conn, None, frame) {
                 Some(why) => Frame::Held(why),
                 None => self.advance_login(cx, conn, frame),
             };

@@ -1,6 +1,6 @@
 //! The client connections of a shard. [`frames`] turns bytes into requests, [`session`] sends
-//! replies in request order, and [`input`] and [`fair`] apply backpressure to clients that send too
-//! much. [`pacing`] and [`output`] bound the time of costly requests and the memory of unread
+//! replies in request order, and [`input`], [`waiting`] and [`fair`] apply backpressure.
+//! [`pacing`] and [`output`] bound the time of costly requests and the memory of unread
 //! responses. [`throttles`] enforces quotas.
 
 mod census;
@@ -13,8 +13,8 @@ mod output;
 mod pacing;
 pub mod session;
 mod throttles;
+mod waiting;
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -27,20 +27,22 @@ use self::census::Census;
 use self::fair::Rotation;
 use self::input::Input;
 use self::logins::Logins;
+use self::output::Output;
 use self::pacing::Pacing;
 use self::throttles::Throttles;
+use self::waiting::Lines;
 use crate::clients::session::{Session, Stall};
 use crate::context::Context;
 use crate::metrics::Refused;
 use crate::metrics::snapshot::ConnectionFigures;
 use crate::parts::Parts;
+use crate::waits::Waiting;
 
 /// The connections of one shard.
 #[derive(Default)]
 pub struct Clients {
     sessions: FxHashMap<ConnId, Session<Slice>>,
-    /// Connections that wait for memory, first come first served.
-    stalled: VecDeque<ConnId>,
+    lines: Lines,
     /// Connections that have more to handle than their share of a turn.
     rotation: Rotation<ConnId>,
     /// The number of the shard's turn.
@@ -49,12 +51,9 @@ pub struct Clients {
     logins: Logins,
     pacing: Pacing,
     census: Census,
-    /// The bytes of the replies since [`output`] last checked its budget.
-    unchecked_output: usize,
+    output: Output,
     /// The quotas of the connections.
     pub throttles: Throttles,
-    /// This shard is counted in `Shared::short_shards`.
-    is_short: bool,
     /// Whether requests are read. Until then, new connections wait.
     is_ready: bool,
 }
@@ -188,7 +187,8 @@ impl Clients {
             cx.shared.connections.leave(session.peer.ip());
             cx.counters.connections_closed.all += 1;
             self.census.of(session.listener).closed += 1;
-            self.input.left(&session);
+            self.input.left(conn, &session);
+            cx.readers.closed(conn);
             if matches!(why, CloseReason::Tls(_)) && cx.lines.allow() {
                 tracing::warn!(peer = %session.peer, why = why.to_string(), "connection refused");
             }
@@ -203,16 +203,22 @@ impl Clients {
         self.pacing.tick();
         self.close_overdue_logins(cx);
         self.close_idle_connections(cx);
-        self.close_stuck_readers(cx);
+        self.review_output(cx);
         self.close_slow_writers(cx);
         if cx.world.shard == 0 {
             cx.shared.buckets().sweep(cx.core.steady_ms());
         }
     }
 
-    /// Whether a connection waits for memory; nothing signals when some is free.
-    pub fn waits_for_memory(&self) -> bool {
-        !self.stalled.is_empty()
+    /// Whether a connection waits for something that sends no signal when it becomes free.
+    pub fn has_lines(&self) -> bool {
+        !self.lines.by_need.is_empty()
+    }
+
+    /// What the connections wait for.
+    pub fn waits(&self, cx: &Context<'_>) -> Vec<Waiting> {
+        let now = cx.core.now();
+        self.lines.waits(now).chain(self.input.waits(now)).chain(cx.readers.waits(now)).collect()
     }
 
     /// Whether a connection has requests for the next turn.

@@ -14,10 +14,12 @@ use std::time::Instant;
 use ringlog_config::ListenerId;
 use ringlog_metadata::access::Principal;
 use ringlog_shard::buf::Landing;
+use ringlog_wire::Uuid;
 use ringlog_wire::frame::{FrameError, SIZE_BYTES, frame_size};
 
 use super::fair::Share;
 use crate::api::Reply;
+use crate::waits::Client;
 
 /// Requests of one connection that may wait for their replies at once.
 pub const INFLIGHT_PER_CONNECTION_MAX: usize = 64;
@@ -45,14 +47,25 @@ enum Slot<S> {
     Ready(Option<Reply<S>>, usize),
 }
 
+/// What a complete request can lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Need {
+    /// Memory for produced records, and time to decompress them.
+    Records,
+    /// Memory for a call to coordinators or to a long-running handler.
+    Call,
+    /// The end of this topic's [congestion](crate::congestion).
+    Topic(Uuid),
+}
+
 /// Why a connection's next request is not looked at yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stall {
     /// [`INFLIGHT_PER_CONNECTION_MAX`] or the limit on queued replies is reached, or a request with
     /// a possibly large reply, such as a fetch, is unanswered.
     Replies,
-    /// The shard's memory for log chunks or for messages is used up.
-    Memory,
+    /// The request needs something that is scarce; see [`super::waiting`].
+    Need(Need),
     /// The shard's memory for unfinished requests is used up.
     Input,
     /// The connection waits for its next share; see [`super::fair`].
@@ -191,7 +204,7 @@ impl<S: Deref<Target = [u8]>> Session<S> {
     }
 
     /// Whether the client has stopped reading. Call it once a tick, with the bytes of output that
-    /// are `held` and that were ever `sent`.
+    /// are `held`, and with a number that changes when some are `sent`.
     pub fn is_stuck(&mut self, held: usize, sent: u64) -> bool {
         let seen = self.output_seen;
         // Growing output does not count as progress. Otherwise a client that reads nothing could
@@ -200,6 +213,11 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         let stuck_ticks = if has_read_nothing { seen.stuck_ticks + 1 } else { 0 };
         self.output_seen = OutputSeen { held, sent, stuck_ticks };
         stuck_ticks >= STUCK_TICKS
+    }
+
+    /// The client that the connection belongs to.
+    pub fn client(&self) -> Client {
+        Client { principal: Rc::clone(&self.principal), address: self.peer.ip() }
     }
 
     /// The input that is held.
@@ -215,6 +233,11 @@ impl<S: Deref<Target = [u8]>> Session<S> {
     /// The bytes of the first buffered request that were received into a separate chunk.
     pub fn landed_bytes(&self) -> usize {
         self.landed.as_ref().map_or(0, |part| part.bytes)
+    }
+
+    /// The body of the first buffered request, if all of it was received into a separate chunk.
+    pub fn landed_body(&self) -> Option<&[u8]> {
+        self.landed.as_ref().filter(|part| part.is_body)?.landing.as_deref()
     }
 
     /// Bytes that the first frame held lacks; 0 if it is whole, or its size is invalid.

@@ -50,38 +50,31 @@ impl ConnectionGroup {
 
     pub fn remove(&mut self, conn: ConnId) -> Option<Session<Slice>> {
         let session = self.sessions.remove(&conn)?;
-        self.input.left(&session);
-        self.input.waiting.retain(|it| *it != conn);
+        self.input.left(conn, &session);
         Some(session)
     }
 
     /// Pauses a connection whose input has grown, if it holds too much. `stashed` further bytes
     /// count against the budget.
-    ///
-    /// # Errors
-    /// Why the connection has to be closed.
-    pub fn limit<M: Send + 'static>(
-        &mut self,
-        core: &mut Core<M>,
-        conn: ConnId,
-        stashed: usize,
-    ) -> Result<(), &'static str> {
-        let Some(session) = self.sessions.get_mut(&conn) else { return Ok(()) };
-        if is_full(session) {
-            session.stalled = Some(Stall::Replies);
-            core.pause(conn);
-        } else if self.input.must_wait(session, stashed, self.budget) {
-            self.input.check_wait(session, self.budget)?;
-            session.stalled = Some(Stall::Input);
-            self.input.waiting.push_back(conn);
-            core.pause(conn);
-        }
-        Ok(())
+    pub fn limit<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId, stashed: usize) {
+        let Some(session) = self.sessions.get(&conn) else { return };
+        let stall = if is_full(session) {
+            Stall::Replies
+        } else if self.input.must_wait(&self.sessions, conn, stashed, self.budget) {
+            self.input.queue(core.now(), conn, session, self.budget);
+            Stall::Input
+        } else {
+            return;
+        };
+        self.sessions.entry(conn).and_modify(|session| session.stalled = Some(stall));
+        core.pause(conn);
     }
 
     /// Resumes the connections for which the budget has room again.
     pub fn resume<M: Send + 'static>(&mut self, core: &mut Core<M>, stashed: usize) {
-        while let Some(conn) = self.input.admit_next(&mut self.sessions, stashed, self.budget) {
+        while let Some(conn) =
+            self.input.admit_next(core.now(), &mut self.sessions, stashed, self.budget)
+        {
             self.sessions.entry(conn).and_modify(|session| session.stalled = None);
             core.resume(conn);
         }
@@ -101,7 +94,7 @@ impl ConnectionGroup {
         session.keep(&input[from + size..]);
         session.input_seen = Default::default();
         self.input.bytes -= size;
-        self.input.handled(session);
+        self.input.handled(conn, session);
         if !is_full(session) && session.stalled.take_if(|why| *why == Stall::Replies).is_some() {
             core.resume(conn);
         }
@@ -116,10 +109,12 @@ impl ConnectionGroup {
     /// The connections that hold memory which others need, each with the reason. Call it once a
     /// second.
     pub fn overdue<M: Send + 'static>(&mut self, core: &Core<M>) -> Vec<(ConnId, &'static str)> {
-        let is_short = !self.input.waiting.is_empty() || self.unsent_bytes(core) > self.budget;
-        let mut overdue = self.input.slow_writers(&mut self.sessions);
+        let is_short = self.input.has_waiting() || self.unsent_bytes(core) > self.budget;
+        let slow = self.input.slow_writers(core.now(), &mut self.sessions, self.budget);
+        let why = "the client sends its request too slowly while others wait";
+        let mut overdue = Vec::from_iter(slow.into_iter().map(|conn| (conn, why)));
         for (conn, session) in &mut self.sessions {
-            if session.is_stuck(core.queued_bytes(*conn), core.sent_bytes(*conn)) && is_short {
+            if session.is_stuck(core.queued_bytes(*conn), core.output_progress(*conn)) && is_short {
                 overdue.push((*conn, "the client does not read its responses, and memory is low"));
             }
         }

@@ -24,7 +24,7 @@ use super::admission::{Admission, is_for_nodes};
 use super::connections::ConnectionGroup;
 use super::logins::{Guarded, Logins};
 use crate::api::{self, Request};
-use crate::{INPUT_SMALL, Input, LogLimiter, Rotation, Session};
+use crate::{INPUT_SMALL, LogLimiter, Rotation, Session};
 
 /// The most connections that count as those of nodes. A broker needs 4 or 5, and a controller 3.
 const NODE_CONNECTIONS_MAX: usize = 8192;
@@ -111,7 +111,7 @@ impl Inbound {
         Inbound {
             nodes: ConnectionGroup::new(NODE_INPUT_BYTES, FRAME_BYTES_MAX),
             clients: ConnectionGroup::new(
-                Input::budget(config),
+                config.memory_per_shard as usize / 8,
                 request_bytes_max.min(FRAME_BYTES_MAX),
             ),
             admission: Admission::new(config),
@@ -227,11 +227,10 @@ impl Inbound {
         group.input.bytes += bytes.len();
         self.recognize(core, conn);
         let stashed = core.stashed_bytes();
-        let limited = match self.is_node(conn) {
+        match self.is_node(conn) {
             true => self.nodes.limit(core, conn, 0),
             false => self.clients.limit(core, conn, stashed),
-        };
-        limited.unwrap_or_else(|why| self.refuse(core, conn, &why));
+        }
         true
     }
 
@@ -272,7 +271,7 @@ impl Inbound {
         let stashed = core.stashed_bytes();
         self.nodes.resume(core, 0);
         self.clients.resume(core, stashed);
-        self.clients.input.throttle(core, self.clients.budget);
+        self.clients.input.throttle(core, &self.clients.sessions, self.clients.budget);
         frames
     }
 
@@ -288,8 +287,7 @@ impl Inbound {
         for group in [&self.nodes, &self.clients] {
             for (&conn, it) in group.sessions.iter().filter(|(_, it)| it.input_bytes() > 0) {
                 let of_login = self.logins.frame_bytes_max(conn);
-                let is_in_the_way =
-                    it.input_bytes() > INPUT_SMALL && !group.input.waiting.is_empty();
+                let is_in_the_way = it.input_bytes() > INPUT_SMALL && group.input.has_waiting();
                 match frame::frame_size(
                     it.input(),
                     of_login.unwrap_or(group.frame_bytes_max) as u32,

@@ -49,7 +49,7 @@ use crate::message::{CoordinatorCaller, Message};
 use crate::metrics::groups::ProgressCall;
 use crate::metrics::snapshot::MemoryUse;
 
-/// Bytes of the pool that must be free before a coordinator handles a request: enough for a full
+/// Bytes of the pool that are freed before a coordinator handles a request: enough for a full
 /// batch (`max.message.bytes`) plus a margin.
 const ROOM_BYTES: usize = (1 << 20) + (256 << 10);
 /// The largest batch that one decision may write, in bytes. The coordinator is reloaded if a
@@ -230,6 +230,13 @@ impl Coordinators {
     }
 }
 
+/// Whether the coordinator in `slot` may write records. It overdraws a pool that producers or
+/// consumers have filled, unless its own records pile up, as they do on a disk that hangs.
+fn may_append(cx: &mut Context<'_>, slot: Key) -> bool {
+    cx.make_room(ROOM_BYTES)
+        || cx.logs.get(slot).is_some_and(|it| it.partition.log.held_bytes() < 2 * ROOM_BYTES as u64)
+}
+
 fn clock(cx: &Context<'_>) -> Clock {
     Clock { now_ms: cx.core.steady_ms(), wall_ms: cx.core.wall_ms() }
 }
@@ -255,7 +262,7 @@ impl Coordinators {
         if !self.by_log.get(&slot).is_some_and(Coordinator::is_serving) {
             return self.answer_while_loading(cx, slot, ticket, event);
         }
-        if !cx.make_room(ROOM_BYTES) {
+        if !may_append(cx, slot) {
             return self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorLoadInProgress));
         }
         self.keep_query(cx, ticket, &event);
@@ -509,7 +516,7 @@ impl Coordinators {
             if at > now_ms {
                 return;
             }
-            if !cx.make_room(ROOM_BYTES) {
+            if !may_append(cx, slot) {
                 self.set_deadline(slot, Some(now_ms + 100));
                 continue;
             }

@@ -7,18 +7,19 @@
 //! behalf of another shard works the same way with a different [`Origin`]. An incremental fetch
 //! (KIP-227) reads only its session's active partitions ([`sessions`]).
 //!
-//! A fetch does not wait for a slow disk or shard beyond its deadline; see [`Fetches::cut_short`].
+//! A fetch does not wait for a slow disk beyond its deadline; see [`Fetches::cut_short`].
 //! A pass never waits for the bucket: the end of the download wakes the fetch, as new records do.
 
 mod aborted;
 mod enough;
 mod handover;
+mod long_reads;
 mod replicas;
 mod response;
 mod sessions;
 mod shares;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -36,16 +37,16 @@ use ringlog_wire::error::ErrorCode;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use self::handover::{Client, Parked};
-use self::response::{bytes_per_shard, count_fetched, within};
+use self::long_reads::{LongRead, Step};
+use self::response::{bytes_per_shard, count_fetched};
 use crate::api::fetch::{Claimant, Fetched, Grant, Groups, PartitionFetch, Requester, Tiered};
 use crate::api::{ReplyTo, Request, fetch};
 use crate::context::Context;
-use crate::data::PARTS_WAIT_MAX;
+use crate::data::{PARTS_WAIT_MAX, opening};
 use crate::disk::read::{ColdRead, ReadFor, within_a_read};
 use crate::event::Event;
 use crate::message::{FetchPart, Message};
 use crate::metrics::snapshot::FetchFigures;
-use crate::outbox::OUTPUT_PER_CONNECTION_MAX;
 use crate::replication::pushing::leader_throttle;
 use crate::tier::reads;
 use crate::tier::reads::{Blocked, Read};
@@ -63,8 +64,15 @@ const REST_PER_PARTITION: Duration = Duration::from_micros(1);
 /// deadline. Without it, a fetch with `max_wait_ms` = 0 would never get records from the disk.
 pub const PASS_WAIT_MIN: Duration = Duration::from_millis(500);
 
-/// How long a fetch that found no memory for a disk read waits before it tries again.
-const MEMORY_BACKOFF: Duration = Duration::from_millis(20);
+/// How much longer than for its own disk reads a pass waits for the answers of other shards.
+const SHARD_WAIT_MAX: Duration = Duration::from_secs(5);
+const _: () = assert!(SHARD_WAIT_MAX.as_secs() > opening::READ_WAIT_MAX.as_secs());
+
+/// How long a fetch that lacks memory or an open log waits before it tries again.
+const BACKOFF: Duration = Duration::from_millis(20);
+/// A fetch whose records found no room waits 1 ms longer for every this many bytes of them, which
+/// is several times what it takes to read them again.
+const REREAD_BYTES_PER_MS: usize = 100_000;
 
 /// A follower can add a partition to its session only when its last fetch is answered, and the
 /// producers of that partition wait meanwhile. So a broker that has just gained a leadership holds
@@ -137,7 +145,7 @@ pub struct PendingFetch {
     fetches: Vec<(PartitionFetch, Result<Place, ErrorCode>)>,
     results: Vec<Fetched>,
     /// The entries whose disk reads are still open in this pass.
-    reading: BTreeSet<usize>,
+    reading: BTreeMap<usize, Option<LongRead>>,
     pass: u32,
     bytes_min: usize,
     bytes_max: usize,
@@ -147,6 +155,10 @@ pub struct PendingFetch {
     deadline: Instant,
     /// No pass starts before this time, except at the deadline.
     rests_until: Instant,
+    /// When this pass stops waiting for the disk, if it has parts.
+    cut_at: Option<Instant>,
+    /// When the fetch first met a log that was being opened.
+    met_opening_at: Option<Instant>,
     /// Whether a watched partition has changed since this pass began.
     woken: bool,
     /// Whether this pass skipped a read for lack of read memory.
@@ -172,15 +184,34 @@ impl PendingFetch {
             isolation,
             fetches,
             results: Vec::new(),
-            reading: BTreeSet::new(),
+            reading: BTreeMap::new(),
             pass: 0,
             bytes_min: 0,
             began: cx.core.now(),
-            deadline: cx.core.now() + MEMORY_BACKOFF,
+            deadline: cx.core.now() + BACKOFF,
             rests_until: cx.core.now(),
+            cut_at: None,
+            met_opening_at: None,
             woken: false,
             is_short: false,
         }
+    }
+
+    /// Whether this pass has to be repeated, because a leader's log was being [opened](opening).
+    fn waits_for_log(&mut self, cx: &Context<'_>) -> bool {
+        let mut is_opening = false;
+        for ((fetch, place), result) in self.fetches.iter_mut().zip(&self.results) {
+            is_opening |= result.error == ErrorCode::NotLeaderOrFollower
+                && opening::follow(cx, fetch.from, place);
+        }
+        // Producers of other partitions wait for a follower's fetch.
+        let is_of_consumer =
+            self.isolation != Isolation::Replica && !matches!(self.origin, Origin::Share(_));
+        let now = cx.core.now();
+        is_opening
+            && is_of_consumer
+            && !cx.world.stopping
+            && now < *self.met_opening_at.get_or_insert(now) + opening::READ_WAIT_MAX
     }
 
     /// Whether the fetch can be answered now (rules 45 and 46 of `wire/PROTOCOL.md`). The cheap
@@ -225,7 +256,7 @@ fn plan(
         topics: Vec::new(),
         fetches: Vec::new(),
         results: Vec::new(),
-        reading: BTreeSet::new(),
+        reading: BTreeMap::new(),
         pass: 0,
         bytes_min: at_least_0(view.min_bytes()).min(bytes_max),
         bytes_max,
@@ -233,6 +264,8 @@ fn plan(
         began: cx.core.now(),
         deadline: cx.core.now() + wait,
         rests_until: cx.core.now(),
+        cut_at: None,
+        met_opening_at: None,
         woken: false,
         is_short: false,
     };
@@ -379,17 +412,27 @@ impl Fetches {
     }
 
     /// Answers a fetch whose pass is still open at its deadline. A partition whose disk read is
-    /// open gets no records, and one whose shard has not answered gets REPLICA_NOT_AVAILABLE.
+    /// open gets no records. Other shards cut their own parts short. If one of them does not answer
+    /// within [`SHARD_WAIT_MAX`], its partitions get REPLICA_NOT_AVAILABLE.
     ///
     /// The open reads no longer serve this fetch. So that a consumer still makes progress on a disk
     /// that is always this slow, the next fetch of the connection waits for [`PARTS_WAIT_MAX`].
     fn cut_short(&mut self, cx: &mut Context<'_>, key: Key) {
         let Some(pending) = self.pending.get_mut(key) else { return };
-        let Origin::Client(to) = pending.origin else { return };
+        let now = cx.core.now();
+        let lacks_shard =
+            pending.results.iter().any(|it| it.error == ErrorCode::ReplicaNotAvailable);
+        if lacks_shard && pending.cut_at.is_some_and(|at| now < at + SHARD_WAIT_MAX) {
+            return self.pending.set_deadline(key, now + BACKOFF);
+        }
         // These entries may have records whose list of aborted transactions is still missing.
-        pending.reading.iter().for_each(|at| pending.results[*at].clear());
-        self.answer_fetch(cx, key);
-        self.slow.insert(to.conn);
+        pending.reading.keys().for_each(|at| pending.results[*at].clear());
+        match pending.origin {
+            Origin::Shard { shard, request, pass, session } => {
+                self.answer_shard(cx, key, (shard, request, pass), session)
+            }
+            Origin::Client(_) | Origin::Share(_) => self.answer_fetch(cx, key),
+        }
     }
 
     /// At shutdown, answers every waiting fetch with the data that is available.
@@ -463,13 +506,17 @@ impl Fetches {
         pending.fetches = fetches;
         pending.results = results;
         if colds.is_empty() && remote.shards() == 0 {
+            pending.cut_at.take_if(|_| matches!(pending.origin, Origin::Client(_)));
             return self.fetch_pass_done(cx, key);
         }
-        pending.reading.extend(colds.iter().map(|it| it.at));
+        pending.reading.extend(colds.iter().map(|it| (it.at, None)));
         if let Origin::Client(to) = pending.origin {
             let wait = if self.slow.contains(&to.conn) { PARTS_WAIT_MAX } else { PASS_WAIT_MIN };
-            let deadline = pending.deadline.max(cx.core.now() + wait);
-            self.pending.set_deadline(key, deadline);
+            pending.cut_at = Some(pending.deadline.max(cx.core.now() + wait));
+        }
+        let cut_at = pending.cut_at;
+        if let Some(at) = cut_at {
+            self.pending.set_deadline(key, at);
         }
         self.pending.add_parts(key, colds.len() + remote.shards());
         let session = match reader {
@@ -477,8 +524,16 @@ impl Fetches {
             _ => None,
         };
         for (shard, fetches) in remote.into_groups() {
-            let part =
-                FetchPart { request: key, pass, bytes_max, requester, isolation, session, fetches };
+            let part = FetchPart {
+                request: key,
+                pass,
+                cut_at,
+                bytes_max,
+                requester,
+                isolation,
+                session,
+                fetches,
+            };
             cx.post(shard, Message::Fetch(part));
         }
         for ColdEntry { at, bytes_max, cold } in colds {
@@ -536,7 +591,9 @@ impl Fetches {
         bytes_max: usize,
         cold: Cold,
     ) {
-        let Some(pending) = self.pending.get(request).filter(|p| p.pass == pass) else { return };
+        let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
+            return;
+        };
         let ((_, place), result) = (pending.fetches[at], &pending.results[at]);
         let Tiered::Local(from) = result.tiered else { unreachable!("it is read from the disk") };
         let upto = result.readable(pending.isolation);
@@ -544,7 +601,9 @@ impl Fetches {
         match cold {
             Cold::Records(plan) => {
                 let purpose = ReadFor::Fetch { request, pass, at, from, upto, bytes_max };
-                cx.emit(Event::Read(ColdRead { slot, purpose, plan }));
+                let read = ColdRead { slot, purpose, plan: within_a_read(plan) };
+                pending.reading.insert(at, LongRead::of(&read));
+                cx.emit(Event::Read(read));
             }
             Cold::Aborted(next) => {
                 aborted::read_index(cx, (request, pass, at), slot, next);
@@ -608,7 +667,7 @@ impl Fetches {
                 let next = self.add_aborted(cx, fetch, place, isolation, &mut result);
                 (result.bytes(), next.map(Cold::Aborted))
             }
-            Ok(plan) => (bytes_at_most(&plan, bytes_max), Some(Cold::Records(within_a_read(plan)))),
+            Ok(plan) => (bytes_at_most(&plan, bytes_max), Some(Cold::Records(plan))),
             Err(code) => return error(code),
         };
         if let Some((throttle, rate)) = throttle {
@@ -633,14 +692,17 @@ impl Fetches {
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
             return;
         };
-        match slices {
-            Ok(slices) => {
+        match pending.buffer_read(cx, at, slices) {
+            Step::Read(next) => return cx.emit(Event::Read(next)),
+            Step::Done(Ok(slices)) => {
                 // No memory to read into, or the log has changed.
                 pending.is_short |= slices.is_empty();
                 pending.results[at].slices = slices;
                 return self.search_aborted(cx, (request, pass, at));
             }
-            Err(code) => pending.results[at] = Fetched::error(&pending.fetches[at].0, code),
+            Step::Done(Err(code)) => {
+                pending.results[at] = Fetched::error(&pending.fetches[at].0, code)
+            }
         }
         self.entry_read(cx, request, at);
     }
@@ -656,15 +718,22 @@ impl Fetches {
 
     /// Everything was read once: answer, or wait for more.
     fn fetch_pass_done(&mut self, cx: &mut Context<'_>, key: Key) {
-        let Some(pending) = self.pending.get(key) else { return };
         let now = cx.core.now();
+        if let Some(pending) = self.pending.get_mut(key)
+            && pending.waits_for_log(cx)
+        {
+            pending.results.iter_mut().for_each(Fetched::clear);
+            self.deadlines.insert((pending.rests_until.max(now + BACKOFF), key));
+            return;
+        }
+        let Some(pending) = self.pending.get(key) else { return };
         if pending.is_short
             && pending.deadline > now
             && !cx.world.stopping
             && pending.results.iter().all(|result| result.error.is_none() && result.bytes() == 0)
         {
             // An empty response would only make the client retry immediately.
-            let again = pending.rests_until.max(now + MEMORY_BACKOFF);
+            let again = pending.rests_until.max(now + BACKOFF);
             self.deadlines.insert((pending.deadline.min(again), key));
             return;
         }
@@ -783,22 +852,31 @@ impl Fetches {
         }
     }
 
+    /// Answers a client's fetch, unless its records have to wait for room.
     fn answer_fetch(&mut self, cx: &mut Context<'_>, key: Key) {
+        let Some(pending) = self.pending.get_mut(key) else { return };
+        let Origin::Client(to) = pending.origin else { return };
+        let now = cx.core.now();
+        if let Err(bytes) = pending.fit(cx, to.conn)
+            && now < pending.deadline
+            && !cx.world.stopping
+        {
+            let rereading = Duration::from_millis((bytes / REREAD_BYTES_PER_MS) as u64);
+            pending.rests_until = now + BACKOFF + rereading;
+            self.deadlines.insert((pending.deadline.min(pending.rests_until), key));
+            return;
+        }
         self.watch_all(cx, key, Watcher { shard: cx.world.shard, request: key }, false);
         let Some(mut pending) = self.pending.remove(key) else { return };
         self.deadlines.remove(&(pending.deadline, key));
-        let Origin::Client(to) = pending.origin else { return };
         let results = std::mem::take(&mut pending.results);
-        let mut results = within(results, &pending.fetches, pending.bytes_max);
         self.by_connection.remove(&to.conn);
-        self.slow.remove(&to.conn);
+        match pending.cut_at.is_some_and(|at| at <= now) {
+            true => self.slow.insert(to.conn),
+            false => self.slow.remove(&to.conn),
+        };
         if results.iter().any(|it| !matches!(it.tiered, Tiered::Local(_))) {
             self.bucket_readers.insert(to.conn, cx.core.now());
-        }
-        // An empty response is legal, and keeps a client that does not read from pinning more
-        // memory.
-        if cx.core.queued_bytes(to.conn) >= OUTPUT_PER_CONNECTION_MAX {
-            results.iter_mut().for_each(|result| result.clear());
         }
         count_fetched(cx, pending.requester, &pending.fetches, &results);
         let (topics, results, session) = match pending.reader {
@@ -820,7 +898,8 @@ impl Fetches {
 
     /// Another shard's fetch wants these partitions of this shard.
     pub fn serve_shard(&mut self, cx: &mut Context<'_>, shard: usize, part: FetchPart) {
-        let FetchPart { request, pass, bytes_max, requester, isolation, session, fetches } = part;
+        let FetchPart { request, pass, cut_at, bytes_max, requester, isolation, session, fetches } =
+            part;
         let place = |fetch: &PartitionFetch| {
             let topic =
                 cx.world.topics.with_id(fetch.from.topic).ok_or(ErrorCode::UnknownTopicId)?;
@@ -830,7 +909,7 @@ impl Fetches {
         let origin = Origin::Shard { shard, request, pass, session };
         let fetches = fetches.into_iter().zip(places).collect();
         let pending = PendingFetch::part(cx, origin, (requester, isolation), fetches, bytes_max);
-        let key = self.pending.insert(pending);
+        let key = self.pending.insert(PendingFetch { cut_at, ..pending });
         self.fetch_pass(cx, key);
     }
 

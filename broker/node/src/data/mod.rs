@@ -4,6 +4,7 @@
 
 pub mod fetch;
 pub mod offsets;
+mod opening;
 pub mod partition_calls;
 pub mod produce;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ringlog_metadata::Isolation;
 use ringlog_partition::gather::{ByShard, Gathers};
@@ -18,7 +18,7 @@ use crate::api::ReplyTo;
 use crate::api::outcome::Respond;
 use crate::api::partitions::{Found, OffsetFound, OffsetLookup};
 use crate::context::Context;
-use crate::data::PARTS_WAIT_MAX;
+use crate::data::{PARTS_WAIT_MAX, opening};
 use crate::disk::read::{ColdRead, ReadFor};
 use crate::disk::reader::DiskReader;
 use crate::event::{EndLookup, Event};
@@ -46,12 +46,26 @@ struct PendingOffsets {
     if_not_found: Vec<ErrorCode>,
 }
 
+/// A request that has not begun, because one of its logs may be [opening].
+struct Postponed {
+    origin: Origin,
+    lookups: Vec<OffsetLookup>,
+    places: Vec<Result<Place, ErrorCode>>,
+    until: Instant,
+}
+
+/// The most lookups that a shard postpones. Further ones get NOT_LEADER_OR_FOLLOWER at once.
+const POSTPONED_MAX: usize = 100_000;
+
 /// The lookups in progress on one shard.
 #[derive(Default)]
 pub struct OffsetLookups {
     pending: Gathers<PendingOffsets>,
     /// The searches that wait for the bucket, by the key of their log.
     waiting: BTreeMap<Key, Vec<ColdRead>>,
+    postponed: Vec<Postponed>,
+    /// The number of lookups in `postponed`.
+    postponed_count: usize,
 }
 
 impl OffsetLookups {
@@ -112,6 +126,13 @@ impl OffsetLookups {
         for key in self.pending.overdue(cx.core.now()) {
             self.answer(cx, key);
         }
+        self.postponed_count = 0;
+        for mut request in std::mem::take(&mut self.postponed) {
+            for (lookup, place) in request.lookups.iter().zip(&mut request.places) {
+                opening::follow(cx, lookup.of, place);
+            }
+            self.begin_or_postpone(cx, request);
+        }
         // This ends the searches whose request or log is gone.
         for read in std::mem::take(&mut self.waiting).into_values().flatten() {
             cx.emit(Event::Search(read));
@@ -125,6 +146,20 @@ impl OffsetLookups {
         lookups: Vec<OffsetLookup>,
         places: Vec<Result<Place, ErrorCode>>,
     ) {
+        let until = cx.core.now() + opening::READ_WAIT_MAX;
+        self.begin_or_postpone(cx, Postponed { origin, lookups, places, until });
+    }
+
+    fn begin_or_postpone(&mut self, cx: &mut Context<'_>, request: Postponed) {
+        let mut entries = request.lookups.iter().zip(&request.places);
+        if entries.any(|(it, place)| *place == Ok(Place::Opening) && opening::will_lead(cx, it.of))
+            && cx.core.now() < request.until
+            && self.postponed_count < POSTPONED_MAX
+        {
+            self.postponed_count += request.lookups.len();
+            return self.postponed.push(request);
+        }
+        let Postponed { origin, lookups, places, .. } = request;
         let timed_out = |lookup| OffsetFound::error(lookup, ErrorCode::RequestTimedOut);
         let mut results: Vec<_> = lookups.iter().map(timed_out).collect();
         let mut if_not_found = vec![ErrorCode::None; lookups.len()];

@@ -6,19 +6,19 @@
 //! 11 of `wire/PROTOCOL.md`). On each shard, a limit of 100 MiB bounds the decompressed size of
 //! a request's batches, and that size counts against the connection's share of the turn. A batch
 //! that begins a transaction in its partition first waits for the transaction coordinator
-//! ([`verify`]), and one that takes long to check waits for a helper thread ([`slow`]).
+//! ([`verify`]), and one that its log cannot take at once waits in a queue ([`waiting`]).
 
 mod crossing;
 mod prefetch;
 mod slow;
 mod verify;
+mod waiting;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringlog_config::Config;
 use ringlog_metadata::access::{Operation, Resource};
 use ringlog_metadata::rules::TopicRules;
 use ringlog_metadata::{TopicPartition, names};
@@ -32,29 +32,33 @@ use ringlog_partition::validate::{BatchContext, ProduceError};
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::Landing;
 use ringlog_storage::Appended;
+use ringlog_wire::Uuid;
 use ringlog_wire::api::produce::{RequestView, TopicView};
 use ringlog_wire::batch::{Batch, BatchHeader, Codecs, HEADER_BYTES};
 use ringlog_wire::error::ErrorCode;
+use ringlog_wire::header::RequestHeader;
 use smallvec::SmallVec;
 
-use self::crossing::Crossing;
 pub use self::crossing::Landed;
-use self::slow::{Allowance, REQUEST_WORK, SlowChecks, TURN_WORK};
+use self::slow::{Allowance, REQUEST_WORK, TURN_WORK};
 use self::verify::{PendingVerification, Unverified, origin_of};
+use self::waiting::Queues;
+use crate::account::Use;
 use crate::api::produce::{
     self, Entry, RECORD_ERRORS_MAX, acks_of, refuse_all, refuse_transaction,
 };
-use crate::api::{ReplyTo, Request};
+use crate::api::{PARTITIONS_MAX, ReplyTo, Request};
 use crate::context::Context;
+use crate::data::opening::will_lead;
 use crate::disk::log_dirs::LogDir;
 use crate::disk::space::SpaceAccount;
 use crate::event::{DeadLetters, Event};
 use crate::logs::table::Hosted;
 use crate::memory::{LogChunk, LogMemory, PoolMemory};
 use crate::message::{Forwarded, Message, ProduceFor, ProducePart, Produced};
-use crate::metrics::snapshot::MemoryUse;
 use crate::outbox::ToClient;
 use crate::saturation::Saturation;
+use crate::waits::Wait;
 
 /// How long the broker waits for the replication of records that it has produced itself.
 pub const OWN_TIMEOUT: Duration = Duration::from_secs(8);
@@ -85,8 +89,39 @@ enum Stage {
     Received,
     /// The batch is valid, and has the form in which it is stored.
     Checked,
-    /// The batch is checked, and its transaction was verified under this guard.
-    Verified(Guard),
+    /// The batch is checked, and its transaction was verified for the log in this slot.
+    Verified(Key, Guard),
+}
+
+/// A batch on its way to a partition of this shard, without its bytes.
+#[derive(Clone, Copy)]
+struct Offer {
+    to: TopicPartition,
+    /// Who is notified when the batch is durable.
+    waiter: Waiter,
+    stage: Stage,
+}
+
+impl Offer {
+    /// The batch at position `entry` of a `request` that waits on `shard`.
+    fn received(to: TopicPartition, shard: usize, request: Key, entry: u32) -> Offer {
+        let what = WaitsFor::Produce;
+        let waiter = Waiter { what, shard, request, entry, base_offset: -1, log_append_time: -1 };
+        Offer { to, waiter, stage: Stage::Received }
+    }
+}
+
+/// Why a batch is not in its log.
+enum Setback {
+    /// The cause will pass, so the batch has to be offered again.
+    Wait(Wait),
+    Refused(ProduceError),
+}
+
+impl<T: Into<ProduceError>> From<T> for Setback {
+    fn from(refusal: T) -> Setback {
+        Setback::Refused(refusal.into())
+    }
 }
 
 /// The parameters and state shared by all appends of one request.
@@ -122,6 +157,18 @@ impl Terms {
             unverified,
             is_overtaking: false,
             landed: None,
+        }
+    }
+
+    /// Splits off the terms of one batch that has to wait.
+    fn for_later(&mut self) -> Terms {
+        let problems_left = self.problems_left.min(validate::RECORD_PROBLEMS_MAX);
+        self.problems_left -= problems_left;
+        Terms {
+            allowance: self.allowance.for_later(),
+            problems_left,
+            is_overtaking: self.is_overtaking,
+            ..Terms::new(self.on_behalf, self.version, self.transactional_id.clone())
         }
     }
 
@@ -173,6 +220,47 @@ fn topic_of<'a>(cx: &'a Context<'_>, view: &TopicView<'_>, version: i16) -> Opti
         true => cx.world.topics.with_id(view.topic_id),
         false => cx.world.topics.named(view.name),
     }
+}
+
+/// The first [congested](crate::congestion) topic that a Produce request names. `landed_body` is
+/// the request's body if that is not in its `frame`.
+#[cold]
+pub fn congested_topic(cx: &Context<'_>, frame: &[u8], landed_body: Option<&[u8]>) -> Option<Uuid> {
+    let api = &ringlog_wire::api::produce::API;
+    let (header, body) = RequestHeader::parse(api, frame).ok()?;
+    let version = Some(header.version).filter(|version| api.serves(*version))?;
+    let view = RequestView::parse(version, landed_body.unwrap_or(body)).ok()?;
+    let topics = view.topics().take(PARTITIONS_MAX).filter_map(|it| topic_of(cx, &it, version));
+    cx.shared.pressure.congestion.first_of(topics.map(|topic| topic.name.id))
+}
+
+fn count_refusal(cx: &mut Context<'_>, to: TopicPartition) {
+    let place = cx.world.place(to).unwrap_or(Place::Failed);
+    cx.topic_counts(place, to.topic).refused();
+}
+
+/// What a batch of `bytes` has to wait for before the log in `slot` can take it.
+fn passing_obstacle(cx: &mut Context<'_>, slot: Key, stage: Stage, bytes: usize) -> Option<Wait> {
+    // Each partition of a request may begin a chunk, however small its batch is.
+    let has_memory = cx.make_room_for_records(bytes) || cx.core.pool().free_bytes() > 0;
+    let hosted = cx.logs.get(slot)?;
+    let is_moving = match stage {
+        // A verification holds only for this opening of the log.
+        Stage::Verified(..) => hosted.is_switching(),
+        Stage::Received | Stage::Checked => hosted.move_step.is_some(),
+    };
+    let reason = if is_moving {
+        Wait::Log
+    } else if hosted.partition.log.has_many_unsealed_segments() {
+        Wait::Roll
+    } else if !has_memory {
+        Wait::RecordMemory
+    } else {
+        return None;
+    };
+    let is_lasting =
+        hosted.deleted || hosted.partition.log.is_failed() || cx.log_dir(slot).is_down();
+    (!is_lasting).then_some(reason)
 }
 
 fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
@@ -266,19 +354,15 @@ pub struct Produces {
     pending: Gathers<PendingProduce>,
     /// Verifications sent to transaction coordinators, with the records that wait for them.
     verifications: Slab<PendingVerification>,
-    /// The bytes of all records in `verifications`.
-    verifying_bytes: usize,
-    /// The records that were sent to other shards and are not in their logs yet.
-    pub crossing: Crossing,
     /// Records of other shards that wait for memory, oldest first. They count in their senders'
-    /// `crossing`, which bounds this queue and holds their producers back.
+    /// accounts, which bounds this queue and holds their producers back.
     backlog: VecDeque<(usize, Forwarded)>,
     /// Producers whose batches were refused while their log was not open or the disk was full.
     early: EarlyProducers,
     unknown: UnknownPartitions,
     /// Decompresses batches, one at a time.
     codecs: Codecs,
-    slow: SlowChecks,
+    queues: Queues,
     /// The [work](slow) of this turn for this shard's clients.
     client_work: u64,
     /// The same for other shards. It is counted apart, so that neither can starve the other.
@@ -362,15 +446,23 @@ impl Produces {
         cx.post(owner, Message::Produce(forwarded));
     }
 
-    /// Whether further requests have to wait, because this turn has decompressed enough.
-    pub fn has_spent_turn(&self) -> bool {
-        self.client_work >= TURN_WORK
+    /// Whether a client's request with `bytes` of records may begin. This frees memory for it.
+    pub fn admits(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
+        self.client_work < TURN_WORK
+            && cx.account.has_room(Use::Bus, 0)
+            && self.has_memory_for(cx, bytes)
     }
 
-    /// Renews the work that a turn may do, and gives a slow batch to a helper.
+    fn has_memory_for(&self, cx: &mut Context<'_>, bytes: usize) -> bool {
+        let is_full = !cx.account.has_room(Use::Batches, 0)
+            && self.queues.backlog.exceeds(cx.account.limit(Use::Batches));
+        !is_full && cx.make_room_for_records(bytes)
+    }
+
+    /// Renews the work that a turn may do, and lets waiting batches go on.
     pub fn renew_turn(&mut self, cx: &mut Context<'_>) {
         (self.client_work, self.bus_work) = (0, 0);
-        self.slow.start(cx);
+        self.resume_queues(cx);
     }
 
     /// Lets the request wait, or answers it when nothing is left to wait for.
@@ -393,16 +485,9 @@ impl Produces {
         }
     }
 
-    /// Whether no request of this shard's clients waits.
+    /// Whether no request of this shard's clients waits, and no batch for its partitions.
     pub fn is_empty(&self) -> bool {
-        self.pending.is_empty()
-    }
-
-    /// The memory use and budget of records on their way to other shards. Producers wait while the
-    /// budget is exceeded.
-    pub fn bus_memory(&self, config: &Config) -> MemoryUse {
-        let used = self.crossing.lent_bytes() as u64;
-        MemoryUse { name: "bus", used, budget: config.memory_per_shard / 16 }
+        self.pending.is_empty() && self.queues.is_empty()
     }
 
     fn produce_topic(
@@ -476,102 +561,105 @@ impl Produces {
         records: Option<&[u8]>,
     ) -> Entry {
         let entry = plan.pending.entries.len() as u32;
-        let acks = plan.pending.acks;
-        match place {
-            Place::Leader(slot) => {
-                let waiter = Waiter {
-                    what: WaitsFor::Produce,
-                    shard: cx.world.shard,
-                    request: plan.key,
-                    entry,
-                    base_offset: -1,
-                    log_append_time: -1,
-                };
-                match self.append(cx, slot, &mut plan.terms, records, waiter, Stage::Received) {
-                    Ok(()) if acks == Acks::None => Entry::done(to.index),
-                    Ok(()) => Entry::waiting(to.index),
-                    Err(refusal) => {
-                        cx.topic_counts(place, to.topic).refused();
-                        Entry::refused_for(to.index, refusal)
-                    }
-                }
+        if let Place::OtherShard(shard) = place {
+            let records = Self::share_records(cx, plan, records);
+            let part = ProducePart { entry, to, records, is_overtaking: plan.terms.is_overtaking };
+            plan.remote.push(shard, part);
+        } else {
+            let offer = Offer::received(to, cx.world.shard, plan.key, entry);
+            if let Err(refusal) = self.append(cx, offer, Some(place), &mut plan.terms, records) {
+                count_refusal(cx, to);
+                return Entry::refused_for(to.index, refusal);
             }
-            Place::OtherShard(shard) => {
-                let records = self.share_records(cx, plan, records);
-                let part =
-                    ProducePart { entry, to, records, is_overtaking: plan.terms.is_overtaking };
-                plan.remote.push(shard, part);
-                match acks {
-                    Acks::None => Entry::done(to.index),
-                    _ => Entry::waiting(to.index),
-                }
-            }
-            Place::Opening | Place::Failed | Place::Follower(_) | Place::NoReplica => {
-                let records = plan.terms.records(records);
-                Entry::refused(to.index, self.refuse_early(cx, to, Some(place), records))
-            }
+        }
+        match plan.pending.acks {
+            Acks::None => Entry::done(to.index),
+            Acks::Leader | Acks::All => Entry::waiting(to.index),
         }
     }
 
     /// One partition's records, for the shard that owns it.
-    fn share_records(
-        &self,
-        cx: &mut Context<'_>,
-        plan: &mut Plan<'_>,
-        records: Option<&[u8]>,
-    ) -> Bytes {
+    fn share_records(cx: &mut Context<'_>, plan: &mut Plan<'_>, records: Option<&[u8]>) -> Bytes {
         let Some(records) = records else {
-            return self.crossing.copy(cx, plan.terms.records(None).unwrap_or_default());
+            return crossing::copy(cx, plan.terms.records(None).unwrap_or_default());
         };
         if plan.shared_body.is_none() {
-            plan.shared_body = self.crossing.lend(cx, plan.body);
+            plan.shared_body = crossing::lend(cx, plan.body);
         }
         let start = records.as_ptr().addr() - plan.body.as_ptr().addr();
         match &plan.shared_body {
             Some(body) => body.slice(start..start + records.len()),
-            None => self.crossing.copy(cx, records),
+            None => crossing::copy(cx, records),
         }
     }
 
-    /// Rejects records for a log that is not open, and remembers their producer.
-    fn refuse_early(
-        &mut self,
-        cx: &Context<'_>,
-        to: TopicPartition,
-        place: Option<Place>,
-        records: Option<&[u8]>,
-    ) -> ErrorCode {
-        // This node may be the leader by the time that the next batch arrives.
-        if let Some(Ok(header)) = records.map(BatchHeader::parse) {
+    /// Remembers the producer of refused records, so that its next batch cannot overtake them.
+    fn remember_refusal(&mut self, cx: &Context<'_>, to: TopicPartition, records: &[u8]) {
+        if let Ok(header) = BatchHeader::parse(records) {
             self.early.refused(to, &header, cx.core.steady_ms());
         }
-        match place {
-            Some(Place::Failed) if cx.world.role(to) == Role::Leader => {
-                ErrorCode::KafkaStorageError
-            }
-            _ => ErrorCode::NotLeaderOrFollower,
-        }
     }
 
-    /// Validates and appends one partition's records. `waiter` is notified when they are durable.
-    /// Records whose transaction needs verification are stored in `terms` instead.
+    /// Validates and appends one partition's records, now or after they have waited. Records whose
+    /// transaction needs verification are stored in `terms` instead.
     fn append(
         &mut self,
         cx: &mut Context<'_>,
-        slot: Key,
+        offer: Offer,
+        place: Option<Place>,
         terms: &mut Terms,
         records: Option<&[u8]>,
-        waiter: Waiter,
-        stage: Stage,
     ) -> Result<(), ProduceError> {
+        let tried = match self.queues.reason(offer.to) {
+            Some(reason) => Err(Setback::Wait(reason)),
+            None => self.attempt(cx, offer, place, terms, records),
+        };
+        match tried {
+            Ok(()) => Ok(()),
+            Err(Setback::Refused(refusal)) => Err(refusal),
+            Err(Setback::Wait(reason)) => {
+                let landed = terms.landed.take();
+                let records = records.or(landed.as_deref()).unwrap_or_default();
+                self.hold(cx, offer, terms, records, reason)
+            }
+        }
+    }
+
+    /// Tries to append records that no earlier batch is ahead of.
+    fn attempt(
+        &mut self,
+        cx: &mut Context<'_>,
+        offer: Offer,
+        place: Option<Place>,
+        terms: &mut Terms,
+        records: Option<&[u8]>,
+    ) -> Result<(), Setback> {
+        let is_outdated = |slot| matches!(offer.stage, Stage::Verified(of, _) if of != slot);
+        let slot = match place {
+            Some(Place::Leader(slot)) if !is_outdated(slot) => slot,
+            Some(Place::Opening) if will_lead(cx, offer.to) => {
+                return Err(Setback::Wait(Wait::Log));
+            }
+            _ => {
+                // This node may be the leader by the time that the next batch arrives.
+                self.remember_refusal(cx, offer.to, terms.records(records).unwrap_or_default());
+                let code = match place {
+                    Some(Place::Failed) if cx.world.role(offer.to) == Role::Leader => {
+                        ErrorCode::KafkaStorageError
+                    }
+                    _ => ErrorCode::NotLeaderOrFollower,
+                };
+                return Err((code, "").into());
+            }
+        };
         let work = terms.allowance.work;
-        let appended = self.check_and_append(cx, slot, terms, records, waiter, stage);
+        let appended = self.check_and_append(cx, offer, slot, terms, records);
         terms.allowance.settle(&self.codecs);
         if terms.allowance.work != work || appended.is_err() {
             // The log has the batch, so the decompression buffers can be released.
             self.codecs.trim();
         }
-        if let Err(refusal) = &appended {
+        if let Err(Setback::Refused(refusal)) = &appended {
             terms.problems_left -= refusal.records.len();
         }
         appended
@@ -580,29 +668,26 @@ impl Produces {
     fn check_and_append(
         &mut self,
         cx: &mut Context<'_>,
+        Offer { to: of, waiter, stage }: Offer,
         slot: Key,
         terms: &mut Terms,
         records: Option<&[u8]>,
-        waiter: Waiter,
-        stage: Stage,
-    ) -> Result<(), ProduceError> {
+    ) -> Result<(), Setback> {
         let Terms { acks, version: produce_version, .. } = *terms;
-        let landed = terms.landed.take();
-        let records = records.or(landed.as_deref()).unwrap_or_default();
-        // Each partition of a request may begin a chunk, however small its batch is.
-        cx.make_room_for_records(records.len());
+        let records = records.or(terms.landed.as_deref()).unwrap_or_default();
+        if let Some(reason) = passing_obstacle(cx, slot, stage, records.len()) {
+            return Err(Setback::Wait(reason));
+        }
         let gone = (ErrorCode::NotLeaderOrFollower, "The partition is being closed.");
         let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted).ok_or(gone)?;
         let now_ms = cx.core.wall_ms();
-        let (of, context) = (hosted.of, terms.context(&hosted.partition.rules, now_ms));
+        let context = terms.context(&hosted.partition.rules, now_ms);
         let batch = match stage {
-            Stage::Received if self.slow.has_queue(of) => None,
-            Stage::Received => terms.allowance.check(records, context, &mut self.codecs)?,
-            _ => Some(validate::checked_earlier(records, context)),
-        };
-        let Some(batch) = batch else {
-            let rules = hosted.partition.rules;
-            return self.park_slow(cx, (of, rules), terms, records, waiter);
+            Stage::Received => {
+                let checked = terms.allowance.check(records, context, &mut self.codecs)?;
+                checked.ok_or(Setback::Wait(Wait::Check))?
+            }
+            Stage::Checked | Stage::Verified(..) => validate::checked_earlier(records, context),
         };
         let header = *batch.header();
         let (log_dir, state) = (&cx.shared.dirs.open[hosted.dir], &mut cx.disk.dirs[hosted.dir]);
@@ -616,19 +701,24 @@ impl Produces {
             _ if acks == Acks::All && partition.is_under_min_isr() => {
                 Err(ErrorCode::NotEnoughReplicas)
             }
-            Stage::Verified(it) => partition.append_verified((it, origin), now_ms, memory, &batch),
+            Stage::Verified(_, it) => {
+                partition.append_verified((it, origin), now_ms, memory, &batch)
+            }
             _ if partition.needs_verification(&header, origin, claim) => {
                 let why = "Too many transactions are being verified.";
                 let guard = partition.begin_verification(&header, claim).map_err(|it| (it, why))?;
                 let producer = (header.producer_id, header.producer_epoch);
                 let records = slow::copy(&batch);
-                let batch = Unverified { slot, of, waiter, guard, producer, records };
-                return self.park_unverified(terms, batch);
+                let memory =
+                    cx.account.charge(Use::Batches, records.len() + size_of::<Unverified>());
+                let batch = Unverified { slot, of, waiter, guard, producer, records, memory };
+                terms.unverified.push(batch);
+                return Ok(());
             }
-            _ if lies_in_place(partition, now_ms, &batch, landed.as_ref()) => partition
+            _ if lies_in_place(partition, now_ms, &batch, terms.landed.as_ref()) => partition
                 .append_landed(now_ms, &header, |before, head| {
                     copied = before.len() + head.len();
-                    LogChunk::landed(landed.expect("it lies there"), before, head)
+                    LogChunk::landed(terms.landed.take().expect("it lies there"), before, head)
                 }),
             _ => partition.append(now_ms, memory, &batch),
         };
@@ -654,12 +744,12 @@ impl Produces {
         self.resume_backlog(cx);
     }
 
-    /// Appends other shards' records as far as there is memory for them. At a stop, those without
-    /// memory are refused.
+    /// Appends other shards' records as far as there is memory for them. At a stop, it passes all
+    /// of them on to their partitions.
     pub fn resume_backlog(&mut self, cx: &mut Context<'_>) {
         while let Some((from, forwarded)) = self.backlog.pop_front() {
             let bytes = forwarded.parts.iter().map(|part| part.records.len()).sum();
-            let must_wait = self.bus_work >= TURN_WORK || !cx.make_room_for_records(bytes);
+            let must_wait = self.bus_work >= TURN_WORK || !self.has_memory_for(cx, bytes);
             if must_wait && !cx.world.stopping {
                 return self.backlog.push_front((from, forwarded));
             }
@@ -667,10 +757,10 @@ impl Produces {
         }
     }
 
-    /// Whether records of other shards wait for memory or for the next turn, or a slow batch waits
-    /// for a free helper.
+    /// Whether records of other shards wait for memory or for the next turn, or a batch waits for
+    /// its partition.
     pub fn has_backlog(&self) -> bool {
-        !self.backlog.is_empty() || self.slow.needs_helper()
+        !self.backlog.is_empty() || self.queues.needs_polling()
     }
 
     fn append_forwarded(&mut self, cx: &mut Context<'_>, from: usize, forwarded: Forwarded) {
@@ -685,27 +775,13 @@ impl Produces {
         for ProducePart { entry, to, records, is_overtaking } in parts {
             terms.is_overtaking = is_overtaking;
             let place = cx.world.place(to);
-            let waiter = Waiter {
-                what: WaitsFor::Produce,
-                shard: from,
-                request,
-                entry,
-                base_offset: -1,
-                log_append_time: -1,
-            };
-            let appended = match place {
-                Some(Place::Leader(slot)) => {
-                    self.append(cx, slot, &mut terms, Some(&records), waiter, Stage::Received)
-                }
-                _ => Err((self.refuse_early(cx, to, place, Some(&records)), "").into()),
-            };
-            if let Err(refusal) = appended {
-                let place = place.unwrap_or(Place::Failed);
-                cx.topic_counts(place, to.topic).refused();
+            let offer = Offer::received(to, from, request, entry);
+            if let Err(refusal) = self.append(cx, offer, place, &mut terms, Some(&records)) {
                 // With acks=0, the first refusal closes the connection.
                 let is_told = std::mem::replace(&mut has_refused, true);
-                if !(is_told && matches!(on_behalf, ProduceFor::Nobody(_))) {
-                    self.refuse_later(cx, on_behalf, waiter, refusal);
+                match on_behalf {
+                    ProduceFor::Nobody(_) if is_told => count_refusal(cx, to),
+                    _ => self.refuse_later(cx, on_behalf, offer, refusal),
                 }
             }
         }

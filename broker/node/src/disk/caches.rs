@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use ringlog_partition::slab::Key;
 
+use crate::account::Use;
 use crate::context::Context;
-use crate::disk::read::READING_SHARE;
+use crate::disk::read::{READ_BYTES_MAX, READING_SHARE};
 use crate::logs::table::Hosted;
 
 /// A pool of at most this many bytes is always claimed as it is used. Its page faults add up to a
@@ -31,9 +32,11 @@ const MISS_COUNTS_FOR: Duration = Duration::from_secs(60);
 /// with many logs would create tiny files.
 const ROLL_INDEX_BYTES_MIN: usize = 64 << 10;
 
-/// At the start: begins to pre-fault the whole pool if the operator has set `--memory`.
+/// At the start: gives the pool its budget, and begins to pre-fault all of it if
+/// the operator has set `--memory`.
 pub fn claim_granted_memory(cx: &mut Context<'_>) {
     let pool = cx.core.pool();
+    pool.set_budget(cx.account.total());
     if cx.shared.config.is_memory_granted && pool.budget_bytes() > SMALL_POOL_BYTES {
         pool.touch_all();
     }
@@ -56,24 +59,28 @@ pub fn avoid_page_faults(cx: &mut Context<'_>, bytes: usize) {
     {}
 }
 
-/// Whether reads may use this much more memory, after evicting from the read caches if needed. A
-/// single read always may, so that the largest batch can be fetched.
+/// Makes room for a read of `bytes`, and says whether it may begin. A large read needs no more free
+/// memory than one read buffer, and overdraws the budget with the rest.
 pub fn may_read(cx: &mut Context<'_>, bytes: usize) -> bool {
-    let (now_ms, pool) = (cx.core.steady_ms(), cx.core.pool());
+    let now_ms = cx.core.steady_ms();
+    let pool = cx.core.pool();
     let budget = pool.budget_bytes();
-    while pool.reading_bytes() > (budget / READING_SHARE).saturating_sub(bytes) {
-        if !cx.downloads.evict(now_ms) && !cx.disk.read_cache.evict(budget, None) {
-            cx.disk.has_refused_reads = true;
-            return false;
-        }
-    }
-    true
+    let share = budget / READING_SHARE;
+    while pool.reading_bytes() + bytes > share
+        && (cx.downloads.evict(now_ms) || cx.disk.read_cache.evict(budget, None))
+    {}
+    let needed = bytes.min(READ_BYTES_MAX);
+    let may_begin = pool.reading_bytes() + needed <= share
+        && (cx.make_room(bytes) || cx.core.pool().free_bytes() >= needed);
+    cx.disk.has_begun_reads |= may_begin;
+    cx.disk.has_delayed_reads |= !may_begin;
+    may_begin
 }
 
 /// Counts `bytes` of indexes that a read has loaded for the log in `slot`.
 pub fn index_loaded(cx: &mut Context<'_>, slot: Key, bytes: usize) {
     cx.logs.index_bytes += bytes;
-    if cx.logs.index_bytes > cx.shared.config.index_memory_per_shard() {
+    if cx.logs.index_bytes > cx.account.limit(Use::Indexes) {
         evict_indexes(cx, Some(slot));
     }
 }
@@ -82,7 +89,7 @@ pub fn index_loaded(cx: &mut Context<'_>, slot: Key, bytes: usize) {
 pub fn limit_indexes(cx: &mut Context<'_>) {
     evict_indexes(cx, None);
     // Active segments leave a quarter of the budget to the closed ones that consumers read.
-    let allowed = cx.shared.config.index_memory_per_shard() / 4 * 3;
+    let allowed = cx.account.limit(Use::Indexes) / 4 * 3;
     if cx.logs.index_bytes <= allowed || cx.world.stopping {
         return;
     }
@@ -103,7 +110,7 @@ pub fn limit_indexes(cx: &mut Context<'_>) {
 /// Counts all indexes. Beyond the budget, drops those of closed segments, beginning with the log
 /// that was least recently read from the disk.
 fn evict_indexes(cx: &mut Context<'_>, spared: Option<Key>) {
-    let budget = cx.shared.config.index_memory_per_shard();
+    let budget = cx.account.limit(Use::Indexes);
     let mut total: usize = partitions(cx).map(|(_, it)| it.partition.log.index_bytes()).sum();
     if total > budget {
         let mut logs: Vec<_> = partitions(cx).map(|(slot, it)| (it.read_at, slot)).collect();

@@ -9,6 +9,7 @@ pub mod deleted_dirs;
 pub mod handles;
 pub mod journal;
 pub mod log_dirs;
+pub mod pool_size;
 pub mod read;
 pub mod read_cache;
 pub mod reader;

@@ -10,6 +10,7 @@ use ringlog_storage::{DiskPlan, FileId, ReadPlan, TimeAnswer};
 use ringlog_wire::batch::BatchError;
 use ringlog_wire::link::StreamId;
 
+use crate::account::Charge;
 use crate::disk::read_cache::SegmentOffset;
 
 /// Read buffers, including those of the read cache, may use 1/2 of the pool. So clients that fetch
@@ -109,8 +110,8 @@ pub enum BlockingRead {
     File(FileId, io::Result<File>),
     /// The two index files of a segment.
     Index(FileId, io::Result<(Vec<u8>, Vec<u8>)>),
-    /// More bytes than a read buffer holds.
-    Large(DiskPlan, io::Result<Vec<u8>>),
+    /// More bytes than a read buffer holds, with the charge for them.
+    Large(DiskPlan, io::Result<Vec<u8>>, Charge),
     /// The result of a timestamp search in a compressed batch: a match, or the offset at which to
     /// continue.
     Searched(Result<Result<TimeAnswer, i64>, BatchError>),

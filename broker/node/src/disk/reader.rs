@@ -18,6 +18,7 @@ use ringlog_storage::{DiskPlan, FileId, IndexPlan, ReadError, ReadPlan};
 use ringlog_wire::error::ErrorCode;
 
 use self::cached::{SharedRead, sequential_plan};
+use crate::account::Use;
 use crate::context::Context;
 use crate::disk::caches;
 use crate::disk::corruption::Corruptions;
@@ -50,7 +51,6 @@ impl DiskReader {
         if !caches::may_read(cx, bytes) {
             return None;
         }
-        cx.make_room(bytes);
         cx.core.pool().read_buf(bytes)
     }
 
@@ -162,7 +162,7 @@ impl DiskReader {
 
     /// A batch larger than a read buffer: rare enough for the helper thread.
     fn read_large(&mut self, cx: &mut Context<'_>, read: ColdRead, plan: DiskPlan) {
-        if !caches::may_read(cx, plan.bytes) {
+        if !cx.account.has_room(Use::LargeReads, plan.bytes) || !caches::may_read(cx, plan.bytes) {
             return end_read(cx, read.purpose, Ok(Vec::new()));
         }
         let Some(hosted) = cx.logs.get(read.slot) else {
@@ -170,13 +170,14 @@ impl DiskReader {
         };
         let path = hosted.partition.log.dir().join(&plan.path);
         let data = cx.log_dir(read.slot).data.clone();
+        let charge = cx.account.charge(Use::LargeReads, plan.bytes);
         let job = move || {
             let mut bytes = vec![0; plan.bytes];
             let result = data.read_at(&path, plan.at, &mut bytes).map(|count| {
                 bytes.truncate(count);
                 bytes
             });
-            BlockingRead::Large(plan, result)
+            BlockingRead::Large(plan, result, charge)
         };
         read_blocking(cx, read, job);
     }
@@ -215,10 +216,10 @@ impl DiskReader {
                 caches::index_loaded(cx, read.slot, index.len() + timeindex.len());
                 self.read_again(cx, read);
             }
-            BlockingRead::Large(plan, Ok(bytes)) => self.on_large_read(cx, read, &plan, &bytes),
+            BlockingRead::Large(plan, Ok(bytes), _) => self.on_large_read(cx, read, &plan, &bytes),
             BlockingRead::File(_, Err(error))
             | BlockingRead::Index(_, Err(error))
-            | BlockingRead::Large(_, Err(error)) => {
+            | BlockingRead::Large(_, Err(error), _) => {
                 self.read_failed(cx, &read, &error);
             }
         }
@@ -293,7 +294,6 @@ impl DiskReader {
         if !caches::may_read(cx, bytes.len()) {
             return Ok(slices);
         }
-        cx.make_room(bytes.len() + READ_BYTES_MAX);
         for piece in bytes.chunks(READ_BYTES_MAX) {
             let Some(mut chunk) = cx.core.pool().take_for_reading(READ_BYTES_MAX) else {
                 return Ok(Vec::new());

@@ -72,8 +72,10 @@ pub struct DiskState {
     pub read_cache: ReadCache,
     /// When records were last read from a disk.
     pub read_at: Option<Instant>,
-    /// A read was refused for lack of memory since the last tick.
-    pub has_refused_reads: bool,
+    /// A read has found no memory since the last tick.
+    pub has_delayed_reads: bool,
+    /// A read has found memory since the last tick.
+    pub has_begun_reads: bool,
 }
 
 impl DiskState {

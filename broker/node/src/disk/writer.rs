@@ -79,7 +79,7 @@ impl DiskWriter {
     fn submit(&mut self, cx: &mut Context<'_>, slot: Key, queue: Option<Class>) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         // A busy log would never be quiet enough to be moved. Its closing writes the rest.
-        if hosted.is_switching && !hosted.partition.log.needs_journal() && !cx.world.stopping {
+        if hosted.is_switching() && !hosted.partition.log.needs_journal() && !cx.world.stopping {
             return;
         }
         let mut ops = std::mem::take(&mut self.ops);

@@ -21,15 +21,13 @@ use ringlog_shard::Queue;
 use ringlog_storage::cleaner::{CleanError, Cleaner, Progress, STEP_READ_BYTES_MAX, Swap, Traffic};
 use ringlog_storage::{DiskError, DiskErrorKind};
 
+use crate::account::{Charge, Use};
 use crate::context::{Context, random_uuid};
 use crate::disk::blocking::BlockingDisk;
 use crate::disk::space::DiskSpace;
 use crate::event::Event;
 use crate::message::{CleanerJob, Completion, Message};
 
-/// The offset map may use at most 1/8 of a shard's pool. If the keys do not fit, compaction needs
-/// more rounds.
-const MAP_MEMORY_SHARE: usize = 8;
 /// How often a pending swap checks whether its log has been flushed. This is about the duration of
 /// one flush.
 const FLUSH_POLL: Duration = Duration::from_millis(10);
@@ -68,6 +66,8 @@ struct Round {
     paused: Option<(Box<Cleaner>, Option<Swap>)>,
     /// When the next job may begin; while one runs, when it began.
     resumes_at: Instant,
+    /// The memory that the cleaner had before its last job.
+    memory: Charge,
 }
 
 impl LogCleaner {
@@ -138,11 +138,13 @@ impl LogCleaner {
         partition.purged_below = partition.purged_below.max(plan.purges_below());
         cx.shared.cleaning_shards.fetch_add(1, Relaxed);
         let mut limits = settings(cx).limits;
-        limits.map_bytes = limits.map_bytes.min(cx.core.pool().budget_bytes() / MAP_MEMORY_SHARE);
+        // If the keys do not fit, compaction needs more rounds. The other half is for batches.
+        limits.map_bytes = limits.map_bytes.min(cx.account.limit(Use::Background) / 2);
         let cleaner = Cleaner::new(plan, limits, &random_uuid().0);
         let (now, paused) = (cx.core.now(), Some((Box::new(cleaner), None)));
         let traffic = Traffic::default();
-        self.round = Some(Round { slot, began: now, traffic, paused, resumes_at: now });
+        let memory = cx.account.charge(Use::Background, 0);
+        self.round = Some(Round { slot, began: now, traffic, paused, resumes_at: now, memory });
         self.resume(cx);
     }
 
@@ -153,6 +155,7 @@ impl LogCleaner {
         let is_due = is_cancelled || round.resumes_at <= now;
         let Some((cleaner, swap)) = round.paused.take_if(|_| is_due) else { return };
         round.resumes_at = now;
+        round.memory.set(cleaner.map_bytes());
         let (dir, log_dir) = (cx.logs.dir_of(round.slot), cx.log_dir(round.slot));
         let (mut disk, space) = (log_dir.blocking(), Arc::clone(&log_dir.space));
         let may_wait = cx.disk.dirs[dir].deleted_files.hold_space();
@@ -280,7 +283,7 @@ fn is_compacted(cx: &Context<'_>, slot: Key) -> bool {
         log.config().cleanup.compact
             && !log.is_failed()
             && !hosted.deleted
-            && !hosted.is_switching
+            && !hosted.is_switching()
             && !cx.log_dir(slot).is_down()
             && hosted.partition.requested_truncation().is_none()
             && !cx.world.stopping

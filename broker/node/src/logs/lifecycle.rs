@@ -297,7 +297,7 @@ impl Lifecycle {
             _ if hosted.deleted => self.remove_log(cx, slot),
             _ if log.is_failed() || cx.world.stopping => {}
             Some(truncation) => self.truncate(cx, slot, truncation),
-            None if hosted.is_switching => self.begin_switch(cx, slot),
+            None if hosted.is_switching() => self.begin_switch(cx, slot),
             None => {}
         }
     }

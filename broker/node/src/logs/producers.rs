@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use ringlog_partition::slab::Key;
 use ringlog_storage::producer::PRODUCER_BYTES;
 
+use crate::account::Use;
 use crate::context::{Context, TICK};
-use crate::metrics::snapshot::MemoryUse;
 
 /// The most producers that are checked for expiry in one turn, which keeps turns short.
 const LOOKS_PER_TURN: usize = 1024;
@@ -40,14 +40,6 @@ pub struct ProducerUpkeep {
 }
 
 impl ProducerUpkeep {
-    /// The memory use and budget of the shard's producer state.
-    pub fn memory(cx: &Context<'_>) -> MemoryUse {
-        let bytes = |count: usize| (count * PRODUCER_BYTES) as u64;
-        let (used, budget) =
-            (bytes(cx.logs.producers_count), bytes(cx.shared.config.producers_per_shard()));
-        MemoryUse { name: "producers", used, budget }
-    }
-
     /// When [`ProducerUpkeep::step`] has something to do.
     pub fn deadline(&self, now: Instant) -> Option<Instant> {
         match self.encoding.is_empty() {
@@ -79,7 +71,7 @@ impl ProducerUpkeep {
     /// Evicts the longest-idle producers from the largest producer tables until the shard is within
     /// its budget.
     pub fn evict_producers(&mut self, cx: &mut Context<'_>) {
-        let budget = cx.shared.config.producers_per_shard();
+        let budget = cx.account.limit(Use::Producers) / PRODUCER_BYTES;
         let mut before_round = usize::MAX;
         while cx.logs.producers_count > budget {
             let Some(slot) = self.to_evict.pop_front() else {

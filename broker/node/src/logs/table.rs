@@ -42,6 +42,15 @@ pub struct Reported {
     pub high_watermark: i64,
 }
 
+/// The last steps of a log that moves to another directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MoveStep {
+    /// The log waits until its batches are acknowledged.
+    Settling,
+    /// The log is about to leave the table.
+    Switching,
+}
+
 /// A partition and the handles of its open segments.
 pub struct Hosted {
     /// The partition.
@@ -76,8 +85,8 @@ pub struct Hosted {
     pub journals: [JournalUse; 2],
     /// Whether a helper thread writes the records that this failed log has only in a journal.
     pub is_being_rescued: bool,
-    /// Whether the log is about to leave the table for the last step of its move.
-    pub is_switching: bool,
+    /// Present during the last steps of a move. Clients' batches wait meanwhile.
+    pub move_step: Option<MoveStep>,
     /// The log's part of [`Logs::held_bytes`], and of [`DirSums::held_bytes`].
     held_bytes: [u64; 2],
     /// The number of producers in the log's producer state at the last count.
@@ -105,7 +114,7 @@ impl Hosted {
             counts: TopicCounters::default(),
             journals: Default::default(),
             is_being_rescued: false,
-            is_switching: false,
+            move_step: None,
             held_bytes: [0; 2],
             producers_counted: 0,
             reported: Reported::default(),
@@ -127,6 +136,11 @@ impl Hosted {
         (self.reported.recovery_point, self.reported.log_start) = (end.flushed, end.log_start);
         self.reported.high_watermark = end.high_watermark;
         (self.of, end)
+    }
+
+    /// Whether the log is about to leave the table for the last step of its move.
+    pub fn is_switching(&self) -> bool {
+        self.move_step == Some(MoveStep::Switching)
     }
 
     pub fn file(&self, id: FileId) -> Option<&File> {

@@ -19,6 +19,7 @@ use super::snapshot::{Figures, PartitionFigures};
 use super::text::{Kind, Row, Text};
 use super::{DiskKindOf, Histogram, Refused, Snapshot};
 use crate::status::{ControllerStatus, ProcessStatus};
+use crate::waits::Wait;
 
 /// The most topics that get their own series, in order of name. The remaining topics are summed
 /// under [`OTHER`].
@@ -84,6 +85,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     loops(&mut text, &shards);
     shard_copies(&mut text, &shards);
     shard_memory(&mut text, &shards);
+    waits(&mut text, snapshots);
     disks(&mut text, &shards);
     if let Some(snapshot) = snapshots.first() {
         log_dirs::write(&mut text, &snapshot.log_dirs);
@@ -635,6 +637,23 @@ fn shard_copies(text: &mut Text, shards: &[Shard<'_>]) {
         {
             text.sample(&[("shard", &shard.name), ("to", to)], bytes);
         }
+    }
+}
+
+fn waits(text: &mut Text, snapshots: &[Snapshot]) {
+    let all = snapshots.iter().flat_map(|shard| &shard.waits);
+    let with = |reason: Wait| all.clone().filter(move |it| it.reason == reason);
+    let help = "Connections and partitions whose requests wait for a resource, by reason.";
+    text.family("ringlog_waiting", Kind::Gauge, help);
+    for reason in Wait::ALL {
+        let count: u64 = with(reason).map(|it| it.count as u64).sum();
+        text.sample(&[("reason", reason.name())], count);
+    }
+    let help = "The longest current wait for a resource, by reason.";
+    text.family("ringlog_waiting_seconds", Kind::Gauge, help);
+    for reason in Wait::ALL {
+        let longest = with(reason).map(|it| it.longest).max().unwrap_or_default();
+        text.sample(&[("reason", reason.name())], longest.as_secs_f64());
     }
 }
 

@@ -216,7 +216,7 @@ pub struct Totals {
     pub cpu: Duration,
     /// The number of connections.
     pub connections: usize,
-    /// Bytes of the shard's memory for records that are in use, mostly as a cache.
+    /// Bytes of the shard's memory that are in use, mostly as a cache.
     pub memory_used: u64,
     /// The limit of that memory, in bytes.
     pub memory_budget: u64,
@@ -262,6 +262,8 @@ pub struct Snapshot {
     /// Present if the shard has been saturated for some time while another one was idle. It has the
     /// partitions that got the most records, each with their number per second.
     pub saturated_by: Option<Vec<(String, i64)>>,
+    /// What the requests of clients wait for.
+    pub waits: Vec<crate::waits::Waiting>,
     /// The partitions that lack replicas. Only shard 0 looks for them.
     pub unavailable: Unavailable,
     /// Where the broker's configuration falls short of its cluster's. All shards say the same.

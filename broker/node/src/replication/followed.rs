@@ -209,7 +209,7 @@ impl Followed {
             self.fail(cx, of, &"the disk is nearly full");
             return None;
         }
-        let exceeds_memory = records.bytes().len() > cx.core.pool().budget_bytes() / 2;
+        let exceeds_memory = records.bytes().len() > cx.shared.config.pool_capacity() / 2;
         let error = match append(cx, slot, position, records) {
             Ok(end) => {
                 self.schedule.clear_failures(of);

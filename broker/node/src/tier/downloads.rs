@@ -36,7 +36,7 @@ pub fn start(cx: &mut Context<'_>) {
     while rate.is_none_or(|rate| !throttle.is_exceeded(now_ms, rate))
         && let Some(bytes) = cx.downloads.make_room(now_ms)
     {
-        let is_too_large = bytes > cx.core.pool().budget_bytes();
+        let is_too_large = bytes > cx.shared.config.pool_capacity() / 2;
         let Some(pieces) = (if is_too_large { Some(Vec::new()) } else { allocate(cx, bytes) })
         else {
             return;
@@ -59,7 +59,7 @@ pub fn start(cx: &mut Context<'_>) {
 
 fn allocate(cx: &mut Context<'_>, bytes: usize) -> Option<Vec<AppendChunk>> {
     let total = piece_sizes(bytes).sum();
-    if total > 0 && !(caches::may_read(cx, total) && cx.make_room(total)) {
+    if total > 0 && !caches::may_read(cx, total) {
         return None;
     }
     piece_sizes(bytes).map(|size| cx.core.pool().take_for_reading(size)).collect()

@@ -269,6 +269,11 @@ impl TieredReplicas {
         }
     }
 
+    /// The memory of the parts that are being uploaded.
+    pub fn upload_bytes(&self, cx: &Context<'_>) -> usize {
+        if self.parts == 0 { 0 } else { self.parts * cx.shared.config.upload_parts().0 }
+    }
+
     /// Lets the oldest uploads read their next parts, as far as memory and the throttle allow.
     fn read_parts(&mut self, cx: &mut Context<'_>) {
         let (part_bytes, parts_max) = cx.shared.config.upload_parts();

@@ -30,24 +30,27 @@ async fn fetch_both(client: &mut Connection) -> (Duration, Vec<bool>) {
     let response: FetchResponse =
         client.call(&fetch::API, 12, &request).await.expect("the broker answers");
     let partitions = response.responses.iter().map(|topic| &topic.partitions[0]);
+    assert!(partitions.clone().all(|it| it.error_code.is_none()), "{response:?}");
     let has_records = partitions.map(|it| it.records.as_ref().is_some_and(|it| !it.is_empty()));
     (sim::elapsed() - began, has_records.collect())
 }
 
 #[test]
 fn a_fetch_does_not_wait_for_a_stalled_read_twice_in_a_row() {
-    tell(ONE_SHARD, async |story| {
-        write_old_and_new(&story).await;
-        let mut client = story.connect(1);
-        story.broker(1).machine.stall_disk(seconds(5));
+    for shards in [1, 2, 3] {
+        tell(Setup { shards, ..ONE_SHARD }, async |story| {
+            write_old_and_new(&story).await;
+            let mut client = story.connect(1);
+            story.broker(1).machine.stall_disk(seconds(5));
 
-        let (took, has_records) = fetch_both(&mut client).await;
-        assert_eq!(has_records, [false, true]);
-        assert!((700..800).contains(&took.as_millis()), "the first fetch took {took:?}");
+            let (took, has_records) = fetch_both(&mut client).await;
+            assert_eq!(has_records, [false, true]);
+            assert!((700..800).contains(&took.as_millis()), "the first fetch took {took:?}");
 
-        // The second fetch waits, or a disk that is always slow would never deliver a record.
-        assert_eq!(fetch_both(&mut client).await.1, [true, true]);
-    });
+            // The second fetch waits, or a disk that is always slow would never deliver a record.
+            assert_eq!(fetch_both(&mut client).await.1, [true, true]);
+        });
+    }
 }
 
 #[test]

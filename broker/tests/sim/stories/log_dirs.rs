@@ -73,10 +73,7 @@ fn leaders_and_followers_move_while_records_arrive() {
             story.elect("orders", leader).await;
             written.push(format!("led by {leader}"));
             story.produce("orders", written.last().unwrap()).await;
-            // This producer is not idempotent, so a retry may repeat its record.
-            let mut found = story.consume("orders", 0).await;
-            found.dedup();
-            assert_eq!(found, written);
+            assert_eq!(story.consume("orders", 0).await, written);
         }
     });
 }

@@ -1,11 +1,14 @@
 //! The limit on the bytes of a fetch's response, and its metrics.
 
 use ringlog_partition::topics::Place;
+use ringlog_shard::ConnId;
 use ringlog_wire::error::ErrorCode;
 use smallvec::SmallVec;
 
+use super::PendingFetch;
 use crate::api::fetch::{Fetched, PartitionFetch, Requester, Tiered};
 use crate::context::Context;
+use crate::readers::Payload;
 
 /// The least that a shard may read for a fetch, in bytes. A fetch with a lower limit is filled in
 /// the order of its request, as in Kafka, however many shards it has.
@@ -31,14 +34,14 @@ pub(super) fn bytes_per_shard(
     (bytes_max / shards.len().max(1)).max(SHARD_BYTES_MIN).min(bytes_max)
 }
 
-/// Trims the response to `bytes_max`, in request order. The first partition with records keeps all
-/// of them (rule 47 of `wire/PROTOCOL.md`). The limit can only be exceeded when several shards read
-/// in parallel.
-pub(super) fn within(
-    mut results: Vec<Fetched>,
+/// Trims the response to `bytes_max`, in request order. The first partition with records keeps at
+/// least one batch (rule 47 of `wire/PROTOCOL.md`). A pass can exceed the limit when several shards
+/// read in parallel, and the limit can fall during the pass.
+fn trim(
+    results: &mut [Fetched],
     fetches: &[(PartitionFetch, Result<Place, ErrorCode>)],
     bytes_max: usize,
-) -> Vec<Fetched> {
+) {
     let mut left = bytes_max;
     let mut found = false;
     for (result, (fetch, _)) in results.iter_mut().zip(fetches) {
@@ -47,10 +50,31 @@ pub(super) fn within(
             result.clear();
             continue;
         }
+        if bytes > left {
+            result.truncate(left);
+        }
         found |= bytes > 0;
         left = left.saturating_sub(bytes);
     }
-    results
+}
+
+impl PendingFetch {
+    /// Trims the results to what the client on `conn` may [hold](crate::readers) now.
+    ///
+    /// # Errors
+    /// There is no room for the records, so they were dropped. The error is their size.
+    pub(super) fn fit(&mut self, cx: &mut Context<'_>, conn: ConnId) -> Result<(), usize> {
+        let pinnable = cx.pinnable_bytes();
+        self.bytes_max = self.bytes_max.min(cx.readers.bytes_max(conn, pinnable));
+        self.bytes_min = self.bytes_min.min(self.bytes_max);
+        trim(&mut self.results, &self.fetches, self.bytes_max);
+        let records = Payload::of(self.results.iter().flat_map(|result| &result.slices));
+        if cx.readers.admit(cx.core.now(), conn, records, pinnable) {
+            return Ok(());
+        }
+        self.results.iter_mut().for_each(Fetched::clear);
+        Err(records.bytes)
+    }
 }
 
 /// Adds the answer to a fetch to the metrics.

@@ -7,12 +7,10 @@
 //! is dropped. That shard's producers wait while the budget is exceeded, so a slow owner cannot pin
 //! more.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-
 use bytes::Bytes;
 use ringlog_shard::buf::Landing;
 
+use crate::account::{Charge, Use};
 use crate::context::Context;
 
 /// The part of a produce request that was received into pool memory.
@@ -23,11 +21,10 @@ pub enum Landed {
     Body(Bytes),
 }
 
-/// Memory that is counted in `sum` for as long as it lives.
+/// Memory that the account counts for as long as it lives.
 struct Counted<T> {
     memory: T,
-    bytes: usize,
-    sum: Arc<AtomicUsize>,
+    _charge: Charge,
 }
 
 impl<T: AsRef<[u8]>> AsRef<[u8]> for Counted<T> {
@@ -36,41 +33,25 @@ impl<T: AsRef<[u8]>> AsRef<[u8]> for Counted<T> {
     }
 }
 
-impl<T> Drop for Counted<T> {
-    fn drop(&mut self) {
-        self.sum.fetch_sub(self.bytes, Ordering::Relaxed);
+impl Landed {
+    /// Makes the body of a request shareable that was received into pool memory.
+    pub fn body(cx: &Context<'_>, body: Landing) -> Landed {
+        let chunk = body.into_chunk(&[], &[]);
+        Landed::Body(count(cx, chunk.slice(0..chunk.len()), chunk.capacity()))
     }
 }
 
-/// The memory that one shard has lent to the others.
-#[derive(Default)]
-pub struct Crossing(Arc<AtomicUsize>);
+/// Makes received bytes shareable, if they lie in a receive buffer that can be lent.
+pub fn lend(cx: &mut Context<'_>, bytes: &[u8]) -> Option<Bytes> {
+    cx.core.lend(bytes).map(|lent| count(cx, lent, bytes.len()))
+}
 
-impl Crossing {
-    /// The bytes that are lent now.
-    pub fn lent_bytes(&self) -> usize {
-        self.0.load(Ordering::Relaxed)
-    }
+/// Makes a shareable copy of bytes that cannot be lent.
+pub fn copy(cx: &mut Context<'_>, bytes: &[u8]) -> Bytes {
+    cx.counters.copied.for_bus += bytes.len() as u64;
+    count(cx, Box::<[u8]>::from(bytes), bytes.len())
+}
 
-    /// Makes the body of a request shareable that was received into pool memory.
-    pub fn share_landed(&self, body: Landing) -> Bytes {
-        let chunk = body.into_chunk(&[], &[]);
-        self.count(chunk.slice(0..chunk.len()), chunk.capacity())
-    }
-
-    /// Makes received bytes shareable, if they lie in a receive buffer that can be lent.
-    pub fn lend(&self, cx: &mut Context<'_>, bytes: &[u8]) -> Option<Bytes> {
-        cx.core.lend(bytes).map(|lent| self.count(lent, bytes.len()))
-    }
-
-    /// Makes a shareable copy of bytes that cannot be lent.
-    pub fn copy(&self, cx: &mut Context<'_>, bytes: &[u8]) -> Bytes {
-        cx.counters.copied.for_bus += bytes.len() as u64;
-        self.count(Box::<[u8]>::from(bytes), bytes.len())
-    }
-
-    fn count(&self, memory: impl AsRef<[u8]> + Send + 'static, bytes: usize) -> Bytes {
-        self.0.fetch_add(bytes, Ordering::Relaxed);
-        Bytes::from_owner(Counted { memory, bytes, sum: Arc::clone(&self.0) })
-    }
+fn count(cx: &Context<'_>, memory: impl AsRef<[u8]> + Send + 'static, bytes: usize) -> Bytes {
+    Bytes::from_owner(Counted { memory, _charge: cx.account.charge(Use::Bus, bytes) })
 }

@@ -2,7 +2,7 @@
 //! confirms that the partition was added (rules 33 and 34 of `wire/PROTOCOL.md`).
 //!
 //! Invariants: a producer's batches for one partition are appended in arrival order, because later
-//! batches wait for the same verification. [`VERIFYING_BYTES_MAX`] bounds the waiting batches.
+//! batches wait for the same verification. [`crate::congestion`] bounds the waiting batches.
 //! Every waiting batch is answered exactly once.
 
 use std::collections::BTreeSet;
@@ -12,18 +12,16 @@ use ringlog_coordinators::{Answer, txn};
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::replica::{Guard, Waiter};
 use ringlog_partition::slab::Key;
-use ringlog_partition::topics::Place;
 use ringlog_partition::validate::ProduceError;
 use ringlog_storage::producer::Origin;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Produces, Stage, Terms, fail_unacked};
+use super::{Offer, Produces, Stage, Terms, count_refusal, fail_unacked};
+use crate::account::Charge;
 use crate::context::Context;
 use crate::event::Verification;
 use crate::message::{CoordinatorCaller, Message, ProduceFor, Produced};
 
-/// The most bytes of records that may wait for transaction coordinators on one shard.
-pub const VERIFYING_BYTES_MAX: usize = 32 << 20;
 /// The first Produce version whose transactions are of version 2 (KIP-890).
 const VERSION_2_FROM: i16 = 12;
 /// The first Produce version whose clients know TRANSACTION_ABORTABLE.
@@ -39,6 +37,7 @@ pub struct Unverified {
     pub producer: (i64, i16),
     /// The checked batch, as it will be stored.
     pub records: Vec<u8>,
+    pub memory: Charge,
 }
 
 /// A verification in flight, and the batches that wait for its result.
@@ -86,22 +85,6 @@ fn refusal_of(code: ErrorCode, version: i16) -> ProduceError {
 }
 
 impl Produces {
-    /// Holds a batch until its transaction is verified. Refuses the batch if too many bytes are
-    /// waiting.
-    pub(super) fn park_unverified(
-        &mut self,
-        terms: &mut Terms,
-        batch: Unverified,
-    ) -> Result<(), ProduceError> {
-        if self.verifying_bytes + batch.records.len() > VERIFYING_BYTES_MAX {
-            let why = "Too many batches are waiting for transaction verification.";
-            return Err((ErrorCode::NotEnoughReplicas, why).into());
-        }
-        self.verifying_bytes += batch.records.len();
-        terms.unverified.push(batch);
-        Ok(())
-    }
-
     /// Asks the coordinator to verify a request's waiting batches. A batch joins a verification
     /// that is already in flight for its partition, if there is one.
     pub(super) fn verify(&mut self, cx: &mut Context<'_>, terms: &mut Terms) {
@@ -111,6 +94,7 @@ impl Produces {
         let (mut asked, mut waiting) = (BTreeSet::new(), Vec::new());
         let mut producer = None;
         for batch in terms.unverified.drain(..) {
+            self.queues.backlog.add(batch.of.topic, batch.memory.bytes());
             let hosted = cx.logs.get(batch.slot);
             let known = hosted.and_then(|it| it.partition.verifying(batch.producer, batch.guard));
             if let Some(earlier) = known.filter(|other| *other != key)
@@ -163,25 +147,25 @@ impl Produces {
         };
         assert!(answers.len() == pending.asked.len(), "a code for each partition");
         for (batch, owner) in pending.waiting {
-            self.verifying_bytes -= batch.records.len();
+            self.queues.backlog.remove(batch.of.topic, batch.memory.bytes());
             let place = pending.asked.binary_search(&batch.of);
             let code = answers[place.expect("it was asked about")];
             if let Some(hosted) = cx.logs.get_mut(batch.slot) {
                 hosted.partition.set_verifying(batch.producer, batch.guard, None);
             }
+            let stage = Stage::Verified(batch.slot, batch.guard);
+            let offer = Offer { to: batch.of, waiter: batch.waiter, stage };
             let appended = match code {
                 ErrorCode::None => {
                     let id = Some(Arc::clone(&pending.transactional_id));
                     let mut terms = Terms::new(owner.on_behalf, owner.version, id);
-                    let records = Some(&batch.records[..]);
-                    let verified = Stage::Verified(batch.guard);
-                    self.append(cx, batch.slot, &mut terms, records, batch.waiter, verified)
+                    let place = cx.world.place(batch.of);
+                    self.append(cx, offer, place, &mut terms, Some(&batch.records))
                 }
                 code => Err(refusal_of(code, owner.version)),
             };
             if let Err(refusal) = appended {
-                cx.topic_counts(Place::Leader(batch.slot), batch.of.topic).refused();
-                self.refuse_later(cx, owner.on_behalf, batch.waiter, refusal);
+                self.refuse_later(cx, owner.on_behalf, offer, refusal);
             }
         }
     }
@@ -191,9 +175,11 @@ impl Produces {
         &mut self,
         cx: &mut Context<'_>,
         on_behalf: ProduceFor,
-        Waiter { shard, entry, .. }: Waiter,
+        offer: Offer,
         refusal: ProduceError,
     ) {
+        count_refusal(cx, offer.to);
+        let Waiter { shard, entry, .. } = offer.waiter;
         let error = refusal.code;
         let is_here = shard == cx.world.shard;
         match on_behalf {

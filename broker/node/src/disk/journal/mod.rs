@@ -81,7 +81,7 @@ impl Journals {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         // A log can leave the table only when its segments have all records.
         let is_leaving = hosted.deleted
-            || hosted.is_switching
+            || hosted.is_switching()
             || hosted.partition.requested_truncation().is_some();
         let log = &hosted.partition.log;
         let journal = self.0[hosted.dir][log.journal_kind() as usize].as_mut();

@@ -141,7 +141,7 @@ fn serve_from_cache(cx: &mut Context<'_>, read: &ColdRead) -> Option<i64> {
     if cx.logs.is_retired(start.0) {
         return None;
     }
-    // The fetch has reserved no more than this of its response for a cold read.
+    // A fetch that wants more than one buffer asks again.
     let bytes_max = bytes_max.min(READ_BYTES_MAX);
     let mut hit = cx.disk.read_cache.read(start, upto, bytes_max, cx.core.pool().clock())?;
     if let Some(hosted) = cx.logs.get(read.slot).filter(|_| hit.next == hit.ahead) {

@@ -2,8 +2,8 @@
 //!
 //! A log stays in service while helper threads [copy](LogCopy) its segments. When the copy has
 //! nearly caught up, the log is closed, the rest is copied, and the copy is opened in its place.
-//! Clients get NOT_LEADER_OR_FOLLOWER for that moment, and retry. [`MoveNames`] shows the steps on
-//! the two disks.
+//! New batches wait for that moment, and the earlier ones are acknowledged before it, so that no
+//! producer has to retry. [`MoveNames`] shows the steps on the two disks.
 //!
 //! Invariants:
 //! - The renaming of the log's directory decides a move. Before that, any failure leaves the log
@@ -34,6 +34,7 @@ use crate::context::{Context, random_uuid};
 use crate::disk::blocking::disk_error;
 use crate::disk::log_dirs::{LogDirs, Visit};
 use crate::event::Event;
+use crate::logs::table::MoveStep;
 use crate::memory::LogMemory;
 use crate::message::{AfterCheckpoint, Completion, Message, MoveJob, Route};
 use crate::offline::Cause;
@@ -46,6 +47,8 @@ const STEP_BYTES_MIN: u64 = 16 << 10;
 const STEPS_MAX: usize = 2;
 /// How soon a throttled shard looks again whether it may copy.
 const THROTTLE_POLL: Duration = Duration::from_millis(20);
+/// How long a move waits for acknowledgements. Producers have given up on them by then.
+const SETTLING_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
@@ -53,6 +56,8 @@ enum Stage {
     Idle,
     /// The log is in service, and a job copies some of it.
     Copying,
+    /// The log takes no new batches, and waits for acknowledgements until this time at most.
+    Settling(Instant),
     /// The log is in service until it has no operation in flight.
     Draining,
     /// The log is out of service. It waits for the target's checkpoints, or else has their result.
@@ -125,7 +130,22 @@ impl Moves {
         }
         for of in wanted {
             free_steps -= usize::from(free_steps > 0 && self.advance(cx, of));
+            self.settle(cx, of);
         }
+    }
+
+    /// Lets a log drain once its batches are acknowledged.
+    fn settle(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
+        let Some(it) = self.running.get_mut(&of) else { return };
+        let Stage::Settling(until) = it.stage else { return };
+        let hosted = cx.logs.get_mut(it.slot).expect("it was just reconciled");
+        if hosted.partition.has_waiters() && cx.core.now() < until {
+            self.throttled_until = Some(cx.core.now() + THROTTLE_POLL);
+            return;
+        }
+        it.stage = Stage::Draining;
+        hosted.move_step = Some(MoveStep::Switching);
+        cx.logs.touch(it.slot);
     }
 
     /// Gives up a move that no longer fits its request or its log, and begins one that is missing.
@@ -205,8 +225,8 @@ impl Moves {
             dirs.move_throttle.record(now_ms, missing.min(step_bytes) as usize, rate);
         }
         if is_last {
-            (it.stage, hosted.is_switching) = (Stage::Draining, true);
-            cx.logs.touch(it.slot);
+            it.stage = Stage::Settling(cx.core.now() + SETTLING_MAX);
+            hosted.move_step = Some(MoveStep::Settling);
             return true;
         }
         it.stage = Stage::Copying;
@@ -258,7 +278,7 @@ impl Moves {
         let Some(Move { route, slot, stage, .. }) = self.running.remove(&of) else { return };
         cx.shared.dirs.homes().set_future(of, None);
         if let Some(hosted) = cx.logs.get_mut(slot) {
-            hosted.is_switching = false;
+            hosted.move_step = None;
             cx.logs.touch(slot);
         }
         // A job that is running does that when it has ended.
@@ -374,7 +394,7 @@ impl Lifecycle {
         let affected: Vec<_> = affected.map(|it| (it.route.of, it.slot, it.stage)).collect();
         for (of, slot, stage) in affected {
             match stage {
-                Stage::Draining => self.moves.abandon(cx, of),
+                Stage::Settling(_) | Stage::Draining => self.moves.abandon(cx, of),
                 Stage::Saving(None) => self.move_prepared(cx, slot, false),
                 // The job cannot be taken back, so another broker has to lead.
                 Stage::Switching if !cx.world.stopping => {

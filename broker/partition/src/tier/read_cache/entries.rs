@@ -131,6 +131,10 @@ impl<S> Entries<S> {
         self.indexes.bytes + self.chunks.bytes
     }
 
+    pub fn heap_bytes(&self) -> usize {
+        self.indexes.bytes + self.in_flight_bytes
+    }
+
     pub fn has_queue(&self) -> bool {
         !self.demanded.is_empty() || !self.expected.is_empty()
     }

@@ -93,6 +93,11 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
         (self.entries.memory_bytes(), chunk_bytes + index_bytes)
     }
 
+    /// The bytes that indexes and downloads in flight take outside the shard's pool.
+    pub fn heap_bytes(&self) -> usize {
+        self.entries.heap_bytes()
+    }
+
     /// Whether downloads may be queued.
     pub fn has_queue(&self) -> bool {
         self.entries.has_queue()

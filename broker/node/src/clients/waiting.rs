@@ -1,0 +1,89 @@
+//! Holds a complete request on its connection until it has what it [needs](Need).
+//!
+//! Invariant: there is one [`Line`] for each need, and no request with that need passes it. What a
+//! request needs does not depend on its size, so small requests cannot starve a large one.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use ringlog_shard::ConnId;
+use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
+use ringlog_wire::api::{add_partitions_to_txn, write_txn_markers};
+
+use crate::account::Use;
+use crate::api::table::Row;
+use crate::clients::session::{Need, Session};
+use crate::context::Context;
+use crate::data::produce::congested_topic;
+use crate::parts::Parts;
+use crate::waits::{Line, Wait, Waiting};
+
+/// A connection may always have one request of this many bytes in flight, such as a heartbeat.
+const CALL_BYTES_SMALL: usize = 1 << 10;
+
+/// The connections of a shard whose requests lack something.
+#[derive(Default)]
+pub struct Lines {
+    /// No line in here is empty.
+    pub by_need: BTreeMap<Need, Line<ConnId>>,
+    /// The connection that is having its turn.
+    pub resumed: Option<ConnId>,
+}
+
+/// Whether other calls wait for requests of this API, so that it must not wait for them.
+fn completes_calls(row: &Row) -> bool {
+    [add_partitions_to_txn::API.key, write_txn_markers::API.key].contains(&row.api.key)
+}
+
+/// Whether the next request with this `need` can begin.
+pub fn is_available(cx: &mut Context<'_>, parts: &Parts, need: Need) -> bool {
+    match need {
+        Need::Records => parts.produces.admits(cx, CHUNK_BYTES_MAX),
+        Need::Call => cx.account.has_room(Use::Calls, 0),
+        Need::Topic(topic) => cx.shared.pressure.congestion.first_of([topic]).is_none(),
+    }
+}
+
+impl Lines {
+    /// What the request in `frame` has to wait for, if anything.
+    pub(super) fn unmet_need(
+        &self,
+        cx: &mut Context<'_>,
+        parts: &Parts,
+        conn: ConnId,
+        session: &Session<Slice>,
+        row: &Row,
+        frame: &[u8],
+    ) -> Option<Need> {
+        let need = if row.waits_for_memory() {
+            if cx.shared.pressure.congestion.exists()
+                && let Some(id) = congested_topic(cx, frame, session.landed_body())
+            {
+                return Some(Need::Topic(id));
+            }
+            Need::Records
+        } else if row.reads_records()
+            || row.is_link()
+            || completes_calls(row)
+            || (frame.len() <= CALL_BYTES_SMALL && session.inflight() == 0)
+        {
+            return None;
+        } else {
+            Need::Call
+        };
+        let has_others_ahead = self.by_need.contains_key(&need) && self.resumed != Some(conn);
+        (has_others_ahead || !is_available(cx, parts, need)).then_some(need)
+    }
+
+    /// What the connections wait for.
+    pub fn waits(&self, now: Instant) -> impl Iterator<Item = Waiting> {
+        self.by_need.iter().filter_map(move |(need, line)| {
+            let reason = match need {
+                Need::Records => Wait::RecordMemory,
+                Need::Call => Wait::CallMemory,
+                Need::Topic(_) => Wait::Topic,
+            };
+            line.describe(now, reason)
+        })
+    }
+}
