@@ -15,11 +15,16 @@ type Waiting = (ReplyTo, Respond<Result<i64, ErrorCode>>);
 /// How long a client waits for the controller to allocate producer ids, in milliseconds. After
 /// that, the client gets a retriable error.
 const WAIT_MS_MAX: i64 = 3000;
+/// The next block is requested when fewer ids than this are left, which is half a block. A
+/// transaction coordinator cannot wait for an id, and would have to refuse its client.
+const IDS_LEFT_MIN: i64 = 500;
 
 /// The unused producer ids of one shard.
 #[derive(Default)]
 pub struct ProducerIdPool {
     block: Range<i64>,
+    /// The block that is used after `block`. It is empty until it has arrived.
+    next_block: Range<i64>,
     /// InitProducerId requests that wait for the next block, each with its time of arrival.
     waiting: Vec<(i64, Waiting)>,
     /// Whether a request for the next block is in flight.
@@ -27,8 +32,11 @@ pub struct ProducerIdPool {
 }
 
 impl ProducerIdPool {
-    /// The next id, if the block has one left.
+    /// The next id, if one is left.
     pub fn take(&mut self) -> Option<i64> {
+        if self.block.is_empty() {
+            self.block = std::mem::take(&mut self.next_block);
+        }
         self.block.next()
     }
 
@@ -36,11 +44,9 @@ impl ProducerIdPool {
     pub fn serve(&mut self, cx: &mut Context<'_>, client: Waiting) {
         match self.take() {
             Some(id) => cx.respond(client, Ok(id)),
-            None => {
-                self.waiting.push((cx.core.steady_ms(), client));
-                self.refill(cx);
-            }
+            None => self.waiting.push((cx.core.steady_ms(), client)),
         }
+        self.refill(cx);
     }
 
     /// Answers the clients that have waited too long.
@@ -51,9 +57,10 @@ impl ProducerIdPool {
         }
     }
 
-    /// Asks for the next block if this one is used up.
+    /// Asks for the next block if this one is running out.
     pub fn refill(&mut self, cx: &mut Context<'_>) {
-        if self.block.is_empty() && !std::mem::replace(&mut self.is_refilling, true) {
+        let is_low = self.next_block.is_empty() && self.block.end - self.block.start < IDS_LEFT_MIN;
+        if is_low && !std::mem::replace(&mut self.is_refilling, true) {
             cx.shared.cluster.post(MembershipMessage::WantProducerIds(cx.world.shard));
         }
     }
@@ -65,7 +72,8 @@ impl ProducerIdPool {
         if let Some(taken) = cx.shared.taken_producer_ids.range(..block.end).next_back() {
             block.start = block.start.max(taken + 1);
         }
-        (self.block, self.is_refilling) = (block, false);
+        self.next_block = block;
+        self.is_refilling = false;
         for (_, client) in std::mem::take(&mut self.waiting) {
             self.serve(cx, client);
         }
