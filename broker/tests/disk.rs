@@ -398,7 +398,7 @@ fn offsets_that_wait_for_the_disk_hold_a_bounded_share_of_memory() {
     let topic = clients[0].create("topic", 1);
     commit_offset(&mut clients[0], &topic);
     let held = || {
-        let of = [("use", "offsets")];
+        let of = [("use", "calls")];
         let page = scrape_fresh(&broker);
         ["ringlog_memory_used_bytes", "ringlog_memory_budget_bytes"].map(|name| page.sum(name, &of))
     };
@@ -412,18 +412,17 @@ fn offsets_that_wait_for_the_disk_hold_a_bounded_share_of_memory() {
     eventually("the first to wait", || (held()[0] > 0.0).then_some(()));
     let second = send(&mut clients[1], 30_000);
     let others: Vec<i32> = (0..63).map(|_| send(&mut clients[1], 30_000)).collect();
-    eventually("the others to fill it", || {
-        let [used, budget] = held();
-        assert!(used <= budget, "{used} of {budget}");
-        (used > 0.9 * budget).then_some(())
-    });
+    eventually("the others to be counted", || (held()[0] > 1e6).then_some(()));
     let third = send(&mut clients[2], 100_000);
-    assert_eq!(committed(&mut clients[2], third), ErrorCode::CoordinatorLoadInProgress);
+    let [used, budget] = held();
+    assert!(used <= budget + 1e6, "{used} of {budget}");
     drop(frozen);
     assert_eq!(committed(&mut clients[0], first), ErrorCode::None);
-    assert_eq!(committed(&mut clients[1], second), ErrorCode::OffsetMetadataTooLarge);
-    let codes: Vec<_> = others.iter().map(|id| committed(&mut clients[1], *id)).collect();
-    assert!(codes.contains(&ErrorCode::CoordinatorLoadInProgress), "{codes:?}");
+    // No commit is refused for lack of memory.
+    for id in [second].into_iter().chain(others) {
+        assert_eq!(committed(&mut clients[1], id), ErrorCode::OffsetMetadataTooLarge);
+    }
+    assert_eq!(committed(&mut clients[2], third), ErrorCode::OffsetMetadataTooLarge);
     assert_eq!(held()[0], 0.0);
     let again = send(&mut clients[2], 0);
     assert_eq!(committed(&mut clients[2], again), ErrorCode::None);

@@ -1,6 +1,7 @@
 //! Classic groups and committed offsets on a real broker, tested with raw protocol requests.
 
 use crate::common::client::{Topic, produce_request};
+use crate::common::process::{Launch, Signal};
 use crate::common::{Broker, Client, Options, TIMEOUT, eventually, eventually_within};
 use ringlog_client::requests;
 use ringlog_wire::Uuid;
@@ -286,28 +287,86 @@ fn commit_much(client: &mut Client, offset: i64) {
     assert!(codes.iter().all(|code| code.is_none()), "{codes:?}");
 }
 
-/// All 50 coordinators share one memory limit. At the limit, new groups are refused and existing
-/// groups keep working.
+/// All 50 coordinators share one memory limit, which only the flood's new groups get to feel.
 #[test]
-fn groups_of_all_coordinators_share_one_limit_of_memory() {
-    const LIMIT_BYTES: usize = 16 << 20;
-    let broker = Broker::start_with(options(1));
-    broker.client().create("wide", 200);
-    let mut client = coordinator(&broker, "wide");
-    commit_much(&mut client, 1);
-    let mut taken = 0;
-    for number in 0..2 * LIMIT_BYTES / (200 * 4000) {
-        let codes = eventually("the coordinator is there", || {
-            let codes = try_to_commit_much(&mut client, &format!("group-{number}"), 1);
-            (!codes.contains(&ErrorCode::CoordinatorLoadInProgress)).then_some(codes)
+fn a_flood_of_groups_is_named_and_stops_nobody_else() {
+    const LIMIT_BYTES: usize = 32 << 20;
+    let flags = format!("--shards 1 --memory 64M --set {AT_ONCE}").leak();
+    let mut process = Launch { flags, ..Launch::default() }.start();
+    process.client().create("wide", 200);
+    process.client().create("t", 1);
+    let loaded = |mut client: Client| {
+        let mut client = client.coordinator(KEY_GROUP, "any");
+        eventually("all coordinators", || {
+            let list: ListGroupsResponse =
+                client.call(&list_groups::API, 5, &ListGroupsRequest::default());
+            list.error_code.is_none().then_some(())
         });
+        client
+    };
+    let mut client = loaded(process.client());
+    let mut taken = 0;
+    for number in 0..LIMIT_BYTES / (200 * 4000) + 2 {
+        let codes = try_to_commit_much(&mut client, &format!("flood-{number}"), 1);
         let refused = [ErrorCode::None, ErrorCode::CoordinatorNotAvailable];
         assert!(codes.iter().all(|code| refused.contains(code)), "{codes:?}");
         taken += codes.iter().filter(|code| code.is_none()).count() * 4000;
     }
-    assert!((LIMIT_BYTES / 2..LIMIT_BYTES).contains(&taken), "{taken} bytes of notes");
-    commit_much(&mut client, 2);
-    assert_eq!(try_to_commit_much(&mut client, "late", 1)[0], ErrorCode::CoordinatorNotAvailable);
+    assert!((LIMIT_BYTES / 5 * 4..LIMIT_BYTES).contains(&taken), "{taken} bytes of notes");
+    eventually("the log's warning", || process.lines_with("groups named flood-*. From").pop());
+    for (old, new) in [("flood-0", "orders"), ("flood-1", "billing")] {
+        assert!(try_to_commit_much(&mut client, old, 2).iter().all(|code| code.is_none()));
+        for group in [old, new] {
+            let joined = join_new(&mut client, group);
+            assert_eq!(sync(&mut client, group, &joined).error_code, ErrorCode::None);
+            assert_eq!(commit(&mut client, group, Some(&joined), 1), ErrorCode::None);
+        }
+        assert_eq!(commit(&mut client, "flood-99", None, 1), ErrorCode::CoordinatorNotAvailable);
+        eventually("a warning that leaves the broker healthy", || {
+            let (status, health) = process.get("/health");
+            (status == 200 && health.contains("groups named flood-*. From")).then_some(())
+        });
+        if new == "orders" {
+            process.restart(Signal::TERM);
+            client = loaded(process.client());
+        }
+    }
+}
+
+#[test]
+fn large_commits_follow_the_message_limit_and_are_not_refused_for_each_other() {
+    let set = vec!["message.max.bytes=2000000"];
+    let broker = Broker::start_with(Options { set, ..options(1) });
+    broker.client().create("wide", 300);
+    let mut clients = [(); 4].map(|()| coordinator(&broker, "g"));
+    let request = requests::offset_commit("g", "wide", 0..300, 1, &"x".repeat(4000));
+    let ids = clients.each_mut().map(|client| client.send(&offset_commit::API, 7, &request));
+    for (client, id) in clients.iter_mut().zip(ids) {
+        let told: OffsetCommitResponse = client.receive(&offset_commit::API, 7, id);
+        assert_eq!(told.topics[0].partitions[299].error_code, ErrorCode::None);
+    }
+    let broker = broker.restart();
+    let request = requests::offset_fetch("g", None);
+    let told: OffsetFetchResponse = coordinator(&broker, "g").call(&offset_fetch::API, 8, &request);
+    assert_eq!(told.groups[0].topics[0].partitions.len(), 300);
+}
+
+#[test]
+fn lists_that_are_requested_together_are_all_complete() {
+    let broker = Broker::start_with(options(2));
+    broker.client().create("t", 1);
+    // These names put a group on each coordinator.
+    let mut clients = Vec::from_iter(('A'..).take(50).map(String::from).map(|group| {
+        let mut client = coordinator(&broker, &group);
+        assert_eq!(commit(&mut client, &group, None, 1), ErrorCode::None);
+        client
+    }));
+    let request = ListGroupsRequest::default();
+    let ids = Vec::from_iter(clients.iter_mut().map(|it| it.send(&list_groups::API, 5, &request)));
+    for (client, id) in clients.iter_mut().zip(ids) {
+        let list: ListGroupsResponse = client.receive(&list_groups::API, 5, id);
+        assert_eq!(list.groups.len(), 50);
+    }
 }
 
 /// As in Kafka, OffsetFetch returns a group's offsets once for each time that the request names the

@@ -56,9 +56,6 @@ pub use directory::absolute;
 
 /// The most shards that one process may run.
 pub const SHARDS_MAX: usize = 256;
-/// Coordinators may use 1/8 of a shard's memory in addition to `--memory`, and at least 16 MiB.
-const COORDINATOR_MEMORY_SHARE: u64 = 8;
-const COORDINATOR_MEMORY_MIN: u64 = 16 << 20;
 /// The parts of uploads to the bucket may use 1/8 of a shard's memory.
 const UPLOAD_MEMORY_SHARE: u64 = 8;
 /// The most parts that a shard uploads at a time. One connection to S3 carries about 80 MB/s.
@@ -521,13 +518,6 @@ impl Config {
         let bytes_max = (self.memory_per_shard / UPLOAD_MEMORY_SHARE) as usize;
         let part_bytes = self.tier.part_bytes.min(bytes_max / 2);
         (part_bytes, (bytes_max / part_bytes).min(UPLOAD_PARTS_MAX))
-    }
-
-    /// Bytes that a shard's coordinators may use for their state, in addition to `--memory`. A
-    /// request that would exceed this limit gets COORDINATOR_NOT_AVAILABLE.
-    pub fn coordinator_memory_per_shard(&self) -> usize {
-        let share = self.memory_per_shard / COORDINATOR_MEMORY_SHARE;
-        usize::try_from(share.max(COORDINATOR_MEMORY_MIN)).unwrap_or(usize::MAX)
     }
 
     /// The listener with this id.

@@ -83,8 +83,8 @@ const HEALTH_CHECKS: &[Check] = &[
     partitions_under_min_isr,
 ];
 
-/// What `/health` mentions without failing, because clients are only slower.
-const WARNINGS: &[Check] = &[long_waits, saturated_shards, waiting_balancing];
+/// What `/health` mentions without failing, because clients are still served.
+const WARNINGS: &[Check] = &[long_waits, saturated_shards, waiting_balancing, filling_coordinators];
 
 /// The states in which `/ready` answers 503.
 const READINESS_CHECKS: &[Check] =
@@ -197,6 +197,10 @@ fn saturated_shards(survey: &Survey) -> Vec<String> {
         ))
     };
     survey.snapshots.iter().filter_map(warning).collect()
+}
+
+fn filling_coordinators(survey: &Survey) -> Vec<String> {
+    survey.snapshots.iter().flat_map(|shard| shard.coordinator_warning.clone()).collect()
 }
 
 fn waiting_balancing(survey: &Survey) -> Vec<String> {

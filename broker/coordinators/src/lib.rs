@@ -11,6 +11,7 @@
 mod clock;
 pub mod group;
 mod machine;
+pub mod memory;
 mod replay;
 mod settings;
 pub mod share;
@@ -33,11 +34,6 @@ pub use txn::Markers;
 
 /// The memory limit, in bytes, of the response for one id or for all ids of one request.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
-
-/// Bytes that a coordinator's open transactions may use beyond its memory limit. This lets known
-/// producers continue when idle state, or state taken over from a failed broker, has used up the
-/// limit.
-pub const OPEN_TRANSACTIONS_BYTES: usize = 256 << 10;
 
 /// Identifies a request that waits for a coordinator; each is answered exactly once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

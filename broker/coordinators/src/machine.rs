@@ -8,6 +8,7 @@ use ringlog_wire::records::txn::TransactionRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::group::{self, Groups};
+use crate::memory::Memory;
 use crate::replay::{Read, Replayed};
 use crate::share::coordinator::{Environment, ShareStates};
 use crate::share::state::{ShareKey, StateError, StateRequest, StateResult};
@@ -191,14 +192,16 @@ enum State {
 
 impl Machine {
     /// An empty coordinator, ready to replay its log.
-    pub fn new(kind: Kind, defaults: &BrokerDefaults, clock: Clock) -> Machine {
+    pub fn new(kind: Kind, defaults: &BrokerDefaults, clock: Clock, memory: &Memory) -> Machine {
         let state = match kind {
-            Kind::Groups => State::Groups(Box::new(Groups::new(group_config(defaults)))),
+            Kind::Groups => State::Groups(Box::new(Groups::new(group_config(defaults), memory))),
             Kind::Transactions => {
                 let config = transaction_config(defaults);
-                State::Transactions(Box::new(Transactions::new(config)))
+                State::Transactions(Box::new(Transactions::new(config, memory)))
             }
-            Kind::Shares => State::Shares(Box::new(ShareStates::new(share_config(defaults)))),
+            Kind::Shares => {
+                State::Shares(Box::new(ShareStates::new(share_config(defaults), memory)))
+            }
         };
         Machine { state, clock }
     }
@@ -229,19 +232,10 @@ impl Machine {
         }
     }
 
-    /// Sets the memory limit. Existing state is kept even if it exceeds the limit.
-    pub fn limit_bytes(&mut self, bytes_max: usize) {
-        match &mut self.state {
-            State::Groups(groups) => groups.limit_bytes(bytes_max),
-            State::Transactions(transactions) => transactions.limit_bytes(bytes_max),
-            State::Shares(shares) => shares.limit_bytes(bytes_max),
-        }
-    }
-
-    /// See [`ShareStates::limit_creation`]. It does nothing for other kinds of coordinator.
-    pub fn limit_creation(&mut self, bytes_max: usize) {
-        if let State::Shares(shares) = &mut self.state {
-            shares.limit_creation(bytes_max);
+    /// See [`Groups::limit_batches`]. It does nothing for other kinds of coordinator.
+    pub fn limit_batches(&mut self, bytes_max: usize) {
+        if let State::Groups(groups) = &mut self.state {
+            groups.limit_batches(bytes_max);
         }
     }
 

@@ -171,7 +171,8 @@ mod tests {
             offset: i64,
         ) -> Result<Read, String> {
             let clock = Clock { now_ms: 0, wall_ms: 0 };
-            let mut machine = Machine::new(self.kind, &BrokerDefaults::default(), clock);
+            let mut machine =
+                Machine::new(self.kind, &BrokerDefaults::default(), clock, &Default::default());
             let read = machine.record(key, value, producer, offset)?;
             if read == Read::Known {
                 self.offsets.push(offset);

@@ -81,6 +81,7 @@ pub fn snapshot(
         logs_open,
         offline: parts.lifecycle.outages.offline_partitions(cx),
         unrepaired: parts.replication.repairs.unrepaired(cx),
+        coordinator_warning: parts.coordinators.memory_warning(cx),
         outdated_leaders: outdated_leaders(cx),
         stalled_tiers,
         stalled_shares: parts.shares.partitions.stalled(),

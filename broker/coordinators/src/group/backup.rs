@@ -28,11 +28,11 @@ impl Groups {
         for (group, topics) in self.offsets.groups_from(after.map_or("", |(group, _)| &**group)) {
             let after = after.filter(|(it, _)| it == group);
             let start = after.map_or(Bound::Unbounded, |(_, topic)| Bound::Excluded(&**topic));
-            for (topic, committed) in topics.range::<str, _>((start, Bound::Unbounded)) {
+            for (topic, committed) in topics.iter_from(start) {
                 if let Some((id, _)) = view.named(topic) {
                     let live =
                         committed.iter().filter(|(_, it)| !is_of_deleted_topic(it, Some(id)));
-                    let live = live.map(|(index, it)| (*index, it.offset, it.metadata.clone()));
+                    let live = live.map(|(index, it)| (*index, it.offset, it.metadata.to_string()));
                     page.push(CommittedOffsets {
                         group: group.to_string(),
                         topic: topic.to_string(),

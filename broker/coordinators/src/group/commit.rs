@@ -17,7 +17,8 @@ use super::event::{Output, Response};
 use super::kind::Group;
 use super::records::{self, GroupRecord, OffsetCommitValue};
 use super::{Groups, classic};
-use crate::{OPEN_TRANSACTIONS_BYTES, Ticket, TopicsView};
+use crate::memory::Claim;
+use crate::{Ticket, TopicsView};
 
 /// From this OffsetCommit version on, topics are identified by id.
 const COMMIT_VERSION_TOPIC_IDS: i16 = 10;
@@ -57,16 +58,6 @@ struct TopicCommit {
 
 /// One topic of a response: name, id, and an error code per partition.
 type TopicResult = (String, Uuid, Vec<(i32, ErrorCode)>);
-
-/// The memory that a commit request adds, in bytes.
-#[derive(Default)]
-struct Growth {
-    added: usize,
-    /// [`Groups::room`], which most commits do not need.
-    room: Option<usize>,
-    /// The same for [`Groups::room_for_new`].
-    room_for_new: Option<usize>,
-}
 
 /// The fields of a commit request other than its topics.
 struct CommitContext<'a> {
@@ -214,7 +205,8 @@ impl Groups {
         self.committed_by(context, out);
         let mut results = Vec::with_capacity(asked.len());
         let room = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
-        let (mut growth, mut bytes) = (Growth::default(), 0);
+        let mut added = 0;
+        let mut bytes = 0;
         for mut topic in asked {
             let partitions = std::mem::take(&mut topic.partitions);
             let mut codes = Vec::with_capacity(partitions.len());
@@ -225,7 +217,7 @@ impl Groups {
                     codes.push((at, ErrorCode::UnknownServerError));
                     continue;
                 }
-                let made = self.make_commit(context, &topic, partition, &mut growth);
+                let made = self.make_commit(context, &topic, partition, &mut added);
                 codes.push((at, made.as_ref().err().copied().unwrap_or(ErrorCode::None)));
                 bytes += made.as_ref().map_or(0, records::bytes);
                 out.records.extend(made.ok());
@@ -271,13 +263,14 @@ impl Groups {
         }
     }
 
-    /// Builds the record for one partition's commit. What it adds must fit into the memory limit.
+    /// Builds the record for one partition's commit. `added` counts the bytes that the request
+    /// adds, which must fit into the memory.
     fn make_commit(
         &self,
         context: &CommitContext,
         topic: &TopicCommit,
         asked: PartitionCommit,
-        Growth { added, room, room_for_new }: &mut Growth,
+        added: &mut usize,
     ) -> Result<GroupRecord, ErrorCode> {
         let metadata = asked.metadata.unwrap_or_default();
         let max = self.config.offset_metadata_max;
@@ -293,23 +286,24 @@ impl Groups {
         let topic_id = topic.known_id;
         let topic = topic.name.as_str();
         let before = self.offsets.get(context.group_id, topic, asked.partition);
-        let known = before.is_some();
-        if !known || context.who.transactional {
-            let group =
-                if *added == 0 { GROUP_BYTES + GROUP_COPIES * context.group_id.len() } else { 0 };
-            let bytes = group + COMMIT_BYTES + 2 * topic.len() + metadata.len();
-            let is_exempt =
-                known && self.offsets.open_bytes() + *added + bytes <= OPEN_TRANSACTIONS_BYTES;
-            let for_new = || self.room_for_new(context.group_id);
-            if !is_exempt && *added + bytes > *room_for_new.get_or_insert_with(for_new) {
-                return Err(ErrorCode::CoordinatorNotAvailable);
+        let bytes = match before.filter(|_| !context.who.transactional) {
+            Some(_) if metadata.len() <= FREE_METADATA_BYTES => 0,
+            Some(before) => metadata.len().saturating_sub(before.metadata.len()),
+            None => {
+                let group = if *added == 0 {
+                    GROUP_BYTES + GROUP_COPIES * context.group_id.len()
+                } else {
+                    0
+                };
+                group + COMMIT_BYTES + 2 * topic.len() + metadata.len()
             }
-            *added += bytes;
-        } else if let Some(before) = before
-            && metadata.len() > before.metadata.len().max(FREE_METADATA_BYTES)
-        {
-            let bytes = metadata.len() - before.metadata.len();
-            if *added + bytes > *room.get_or_insert_with(|| self.room(context.group_id)) {
+        };
+        if bytes > 0 {
+            let claim = match self.groups.contains_key(context.group_id) {
+                true => Claim::Existing(self.offsets.bytes_of(context.group_id)),
+                false => Claim::New,
+            };
+            if !self.meter.admit(context.group_id, claim, *added + bytes) {
                 return Err(ErrorCode::CoordinatorNotAvailable);
             }
             *added += bytes;

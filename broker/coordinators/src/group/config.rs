@@ -7,6 +7,9 @@ use super::consumer::ConsumerGroupConfig;
 /// client id.
 pub(crate) const MEMBER_ID_BYTES_MAX: usize = 1 << 10;
 
+/// Kafka's default of `max.message.bytes`.
+pub(crate) const BATCH_BYTES_DEFAULT: usize = 1_048_588;
+
 /// Settings of all groups of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupConfig {
@@ -28,11 +31,6 @@ pub struct GroupConfig {
     /// The maximum size in bytes of a batch in the offsets topic (`max.message.bytes`). A commit or
     /// assignment that would not fit is refused in advance, because a decision cannot be undone.
     pub batch_bytes_max: usize,
-    /// The approximate memory limit, in bytes, of one partition's groups and offsets. Above 75 % of
-    /// the limit, new groups and offsets get COORDINATOR_NOT_AVAILABLE while existing ones keep
-    /// working. The runtime adjusts the limit to the memory that other partitions use
-    /// ([`super::Groups::limit_bytes`]).
-    pub memory_bytes_max: usize,
     /// Settings of consumer groups.
     pub consumer: ConsumerGroupConfig,
 }
@@ -47,8 +45,7 @@ impl Default for GroupConfig {
             offset_metadata_max: 4_096,
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1_000,
             offsets_retention_check_ms: 600_000,
-            batch_bytes_max: 1_048_588,
-            memory_bytes_max: 32 << 20,
+            batch_bytes_max: BATCH_BYTES_DEFAULT,
             consumer: ConsumerGroupConfig::default(),
         }
     }
@@ -58,9 +55,4 @@ impl GroupConfig {
     /// Milliseconds that a new member may wait for its first rebalance before it is removed. Such a
     /// member sends no heartbeats yet, so its session timeout does not apply.
     pub const NEW_MEMBER_TIMEOUT_MS: i64 = 5 * 60 * 1_000;
-
-    /// The memory use above which new groups, members and offsets are rejected.
-    pub fn memory_bytes_for_new(&self) -> usize {
-        self.memory_bytes_max / 4 * 3
-    }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::memory::release_if_empty;
+
 /// How often each name occurs. No count is 0.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Counts(BTreeMap<String, usize>);
@@ -19,6 +21,7 @@ impl Counts {
             *count -= 1;
             if *count == 0 {
                 self.0.remove(name.as_ref());
+                release_if_empty(&mut self.0);
             }
         }
     }

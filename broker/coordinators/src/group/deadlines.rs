@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::memory::release_if_empty;
+
 /// The action that a member must take before a deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TimerKind {
@@ -82,6 +84,8 @@ impl Deadlines {
             let deadline = Deadline { at_ms, member: member.to_string(), kind };
             assert!(self.due.remove(&deadline), "what is set is due");
         }
+        release_if_empty(&mut self.due);
+        release_if_empty(&mut self.of_member);
     }
 
     /// The earliest deadline.

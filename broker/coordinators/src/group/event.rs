@@ -28,6 +28,7 @@ use super::records::GroupRecord;
 use super::rules::assignment_bytes;
 use super::{share, streams};
 use crate::Ticket;
+use crate::memory::heap_bytes;
 
 /// The filters of ListGroups. A listed group must pass both filters. Case is ignored.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -239,6 +240,12 @@ impl Response {
             Response::Describe(told) => told.members.iter().map(described_bytes).sum(),
             Response::ConsumerDescribe(told) => told.members.iter().map(consumer_bytes).sum(),
             Response::Share(told) => told.bytes(),
+            Response::List(told) => {
+                let texts = told.groups.iter().flat_map(|it| {
+                    [&it.group_id, &it.protocol_type, &it.group_state, &it.group_type]
+                });
+                size_of_val(&*told.groups) + texts.map(|it| heap_bytes(it.len())).sum::<usize>()
+            }
             _ => 0,
         };
         size_of::<Response>() + more

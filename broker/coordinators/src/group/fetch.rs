@@ -31,7 +31,7 @@ fn something(partition_index: i32, committed: &Committed) -> OffsetFetchResponse
         partition_index,
         committed_offset: committed.offset,
         committed_leader_epoch: committed.leader_epoch,
-        metadata: Some(committed.metadata.clone()),
+        metadata: Some(committed.metadata.to_string()),
         error_code: ErrorCode::None,
     }
 }

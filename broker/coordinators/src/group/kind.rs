@@ -1,5 +1,7 @@
 //! A group of any type, and how classic groups implement [`AnyGroup`].
 
+use std::sync::Arc;
+
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::list_groups::ListedGroup;
 
@@ -9,6 +11,7 @@ use super::consumer::ConsumerGroup;
 use super::records::{self, GroupRecord};
 use super::share::ShareGroup;
 use super::streams::StreamsGroup;
+use crate::memory::{heap_bytes, name_bytes, tree_entry_bytes};
 
 /// A group of any type.
 #[derive(Debug)]
@@ -21,6 +24,11 @@ pub(super) enum Group {
     Consumer(Box<ConsumerGroup>),
     /// A share group (KIP-932).
     Share(Box<ShareGroup>),
+}
+
+/// The bytes that an empty group of the type `G` takes, with its id and its entry among the groups.
+pub(super) fn empty_bytes<G>(id: &str) -> usize {
+    tree_entry_bytes::<(Arc<str>, Group)>() + heap_bytes(size_of::<G>()) + name_bytes(id)
 }
 
 impl Group {

@@ -20,8 +20,8 @@ use crate::Ticket;
 
 /// Up to this LeaveGroup version, the request names 1 member and the response has no member list.
 const LEAVE_VERSION_ONE_MEMBER: i16 = 2;
-/// The minimum memory use of a new group or member in bytes, excluding the data in its request.
-const NEW_MEMBER_BYTES: usize = 2_048;
+/// The memory use of a new group with one member in bytes, excluding the data in its request.
+const NEW_MEMBER_BYTES: usize = 5_120;
 /// The memory overhead in bytes of a topic that a member of a consumer group subscribes to.
 const TOPIC_BYTES: usize = 256;
 
@@ -83,12 +83,12 @@ impl Groups {
             // Like Kafka, write a new group's record before its first member joins.
             out.records.push(records::group(&group_id, Some(group.written_new())));
             self.position += 1;
-            self.insert(Arc::from(group_id.as_str()), Group::Classic(Box::new(group)));
+            self.insert(group.id.clone(), Group::Classic(Box::new(group)));
         }
         self.on_classic(at.now_ms, &group_id, out, |group, turn| group.join(turn, joining, ids));
     }
 
-    /// Whether the join fits the memory limit; a quarter is reserved for existing members.
+    /// Whether the join fits into the memory.
     fn has_room_for(&self, group_id: &str, joining: &Joining) -> bool {
         let id = joining.request.member_id.as_str();
         let known = self.groups.get(group_id).and_then(|group| match group {
@@ -105,11 +105,8 @@ impl Groups {
             bytes += TOPIC_BYTES * joining.topic_count().saturating_sub(before);
         }
         match known {
-            Some(before) => bytes <= before || bytes - before <= self.room(group_id),
-            None => {
-                let bytes = bytes + NEW_MEMBER_BYTES + 3 * group_id.len();
-                bytes <= self.room_for_new(group_id)
-            }
+            Some(before) => self.admit(group_id, bytes.saturating_sub(before)),
+            None => self.admit(group_id, bytes + NEW_MEMBER_BYTES + 3 * group_id.len()),
         }
     }
 
@@ -126,8 +123,8 @@ impl Groups {
         if group_id.is_empty() {
             return out.reply(to, refuse(ErrorCode::InvalidGroupId));
         }
-        match self.groups.get(group_id.as_str()) {
-            Some(Group::Classic(_)) => {}
+        let growth = match self.groups.get(group_id.as_str()) {
+            Some(Group::Classic(group)) => group.growth_by(&request),
             Some(Group::Consumer(_)) => {
                 let synced = self.on_consumer(at, &group_id, out, |group, at| {
                     group.classic_sync(at, &request).map(Answer::only)
@@ -135,11 +132,10 @@ impl Groups {
                 return out.reply(to, synced.map_or_else(|it| refuse(it.code), Response::Sync));
             }
             _ => return out.reply(to, refuse(ErrorCode::UnknownMemberId)),
-        }
-        // Only the leader sends assignments, and weighing the group takes time.
-        let room = if request.assignments.is_empty() { 0 } else { self.room(&group_id) };
+        };
+        let has_room = self.admit(&group_id, growth);
         self.on_classic(at.now_ms, &group_id, out, |group, turn| {
-            group.sync(turn, to, request, room)
+            group.sync(turn, to, request, has_room)
         });
     }
 

@@ -19,6 +19,7 @@ use super::deadlines::{Deadlines, TimerKind};
 use super::records::Kind;
 use super::rules::GroupError;
 use crate::TopicsView;
+use crate::memory::release_if_empty;
 
 /// The first OffsetCommit version that carries a member epoch.
 const COMMIT_WITH_EPOCH_VERSION: i16 = 9;
@@ -286,6 +287,7 @@ impl<P: Protocol> Membership<P> {
     pub fn remove_member(&mut self, id: &str) {
         self.take_member(id);
         self.deadlines.cancel_all(id);
+        release_if_empty(&mut self.members);
     }
 
     fn take_member(&mut self, id: &str) -> Option<P::Member> {
@@ -302,6 +304,7 @@ impl<P: Protocol> Membership<P> {
             self.bytes += P::target_bytes(id, &target);
             self.target.insert(id.to_owned(), target);
         }
+        release_if_empty(&mut self.target);
     }
 
     /// Ends the replay, and starts the members' timers.

@@ -21,7 +21,7 @@
 //! - Replaying the log reproduces the state, except for rebalances in progress and pending member
 //!   ids, which Kafka does not store either.
 //! - Every request (`Ticket`) is answered exactly once.
-//! - Memory is bounded by [`GroupConfig::memory_bytes_max`]; a member has at most one pending
+//! - Memory is bounded by the shard's [`Memory`]; a member has at most one pending
 //!   JoinGroup and one pending SyncGroup.
 
 mod admin;
@@ -45,6 +45,7 @@ mod offsets;
 mod records;
 mod rules;
 pub mod share;
+mod small_map;
 pub mod streams;
 mod summary;
 mod timers;
@@ -66,19 +67,18 @@ use membership::Membership;
 use offsets::{Committed, Offsets};
 pub use records::GroupRecord;
 use records::Kind;
+use ringlog_metadata::internal_topics;
 use ringlog_wire::api::heartbeat::HeartbeatResponse;
 use ringlog_wire::{ErrorCode, Uuid};
 pub use rules::GroupError;
 pub use summary::{GroupSummary, TopicOffsets};
 use timers::{Timer, Timers};
 
+use crate::memory::{Claim, Memory, Meter};
 use crate::{Ticket, TopicsView};
 
 /// The most timers that one call of [`Groups::timer`] handles. The rest stay due for the next call.
 const TIMERS_PER_TURN: usize = 1_000;
-
-/// A group of up to this many bytes may take the last of the memory.
-const SMALL_GROUP_BYTES: usize = 64 << 10;
 
 /// The time of an event, and the topics at that time.
 #[derive(Clone, Copy)]
@@ -92,7 +92,8 @@ struct Now<'a> {
 pub struct Groups {
     config: GroupConfig,
     groups: BTreeMap<Arc<str>, Group>,
-    groups_bytes: usize,
+    /// Counts the groups and their offsets.
+    meter: Meter,
     offsets: Offsets,
     timers: Timers,
     sweep: expire::Sweep,
@@ -104,11 +105,11 @@ pub struct Groups {
 
 impl Groups {
     /// Creates a coordinator without groups, ready to replay its log.
-    pub fn new(config: GroupConfig) -> Groups {
+    pub fn new(config: GroupConfig, memory: &Memory) -> Groups {
         Groups {
             config,
             groups: BTreeMap::new(),
-            groups_bytes: 0,
+            meter: Meter::new(internal_topics::Kind::Groups, memory),
             offsets: Offsets::default(),
             timers: Timers::default(),
             sweep: expire::Sweep::default(),
@@ -128,7 +129,7 @@ impl Groups {
     pub fn replay_marker(&mut self, producer_id: i64, committed: bool, offset: i64) {
         assert!(offset > self.position, "a log is read in its order");
         self.position = offset;
-        self.offsets.end_transaction(producer_id, committed);
+        self.offsets.end_transaction(producer_id, committed, &mut self.meter);
     }
 
     /// Ends the replay and starts the timers.
@@ -136,6 +137,7 @@ impl Groups {
         let mut out = Output::default();
         let Groups { config, groups, timers, .. } = self;
         for (id, group) in groups {
+            let before = group.any().bytes();
             match group {
                 Group::Classic(group) => {
                     group.loaded(&mut Turn { now_ms, config, timers, out: &mut out });
@@ -151,9 +153,10 @@ impl Groups {
                 }
             }
             timers.follow(id, group.next_deadline_ms());
+            self.meter.resize(id, before, group.any().bytes());
         }
         self.position += out.records.len() as i64;
-        self.groups_bytes = self.groups.values().map(|group| group.any().bytes()).sum();
+        self.meter.loaded();
         let due_ms = now_ms.saturating_add(self.config.offsets_retention_check_ms.max(1));
         self.timers.set(Timer::Sweep, due_ms);
         out
@@ -215,7 +218,7 @@ impl Groups {
             }
             Event::EndTransaction { producer_id, committed, .. } => {
                 self.position += 1;
-                self.offsets.end_transaction(producer_id, committed);
+                self.offsets.end_transaction(producer_id, committed, &mut self.meter);
             }
             Event::TopicsDeleted(deleted) => self.topics_deleted(now_ms, deleted),
             Event::Share(event) => self.share_step(now, event, &mut out),
@@ -287,7 +290,8 @@ impl Groups {
     /// Drops all groups and returns their pending requests, which the caller must answer.
     pub fn unload(&mut self) -> Vec<Ticket> {
         let groups = std::mem::take(&mut self.groups);
-        self.groups_bytes = 0;
+        self.offsets = Offsets::default();
+        self.meter.clear();
         let timers = &mut self.timers;
         groups
             .into_iter()
@@ -305,31 +309,25 @@ impl Groups {
 
     /// About how many bytes groups and offsets take in memory.
     pub fn bytes(&self) -> usize {
-        self.groups_bytes + self.offsets.bytes()
+        self.meter.bytes()
     }
 
-    /// The bytes by which the known members of group `id` may grow it.
-    fn room(&self, id: &str) -> usize {
-        self.room_within(id, 5, self.config.memory_bytes_max)
+    /// The claim of a request that adds to the members of group `id`.
+    fn claim(&self, id: &str) -> Claim {
+        self.groups.get(id).map_or(Claim::New, |group| Claim::Existing(group.any().bytes()))
     }
 
-    /// The bytes by which new members and offsets may grow group `id`.
-    fn room_for_new(&self, id: &str) -> usize {
-        self.room_within(id, 4, self.config.memory_bytes_for_new())
+    /// Whether the members of group `id` may take `bytes` more.
+    fn admit(&self, id: &str, bytes: usize) -> bool {
+        // Weighing the group takes time, and most requests add nothing.
+        bytes == 0 || self.meter.admit(id, self.claim(id), bytes)
     }
 
-    /// A group with its offsets may take only `eighths` of the memory that the other groups leave,
-    /// so that it cannot lock them out. All groups together may take `bytes_max`.
-    fn room_within(&self, id: &str, eighths: usize, bytes_max: usize) -> usize {
-        let own = self.groups.get(id).map_or(0, |it| it.any().bytes()) + self.offsets.bytes_of(id);
-        let left = self.config.memory_bytes_max.saturating_sub(self.bytes().saturating_sub(own));
-        let own_max = (left / 8 * eighths).max(SMALL_GROUP_BYTES);
-        own_max.saturating_sub(own).min(bytes_max.saturating_sub(self.bytes()))
-    }
-
-    /// Sets [`GroupConfig::memory_bytes_max`].
-    pub fn limit_bytes(&mut self, bytes_max: usize) {
-        self.config.memory_bytes_max = bytes_max;
+    /// Follows the `max.message.bytes` of the offsets topic, which operators raise for large
+    /// groups. A value below the default has no effect.
+    pub fn limit_batches(&mut self, bytes_max: usize) {
+        self.config.batch_bytes_max = bytes_max.max(config::BATCH_BYTES_DEFAULT);
+        self.config.consumer.batch_bytes_max = self.config.batch_bytes_max;
     }
 
     /// Suspends or resumes the expiration of offsets by the broker's retention.
@@ -353,14 +351,23 @@ impl Groups {
             | GroupRecord::LegacyOffsetCommit { key, value: Some(value) } => {
                 let group = self.group_of_commit(&key.group);
                 let value = Committed::read(self.position, value);
-                self.offsets.commit(&group, &key.topic, key.partition, value, producer_id);
+                self.offsets.commit(
+                    &group,
+                    &key.topic,
+                    key.partition,
+                    value,
+                    producer_id,
+                    &mut self.meter,
+                );
             }
             GroupRecord::OffsetCommit { key, value: None }
             | GroupRecord::LegacyOffsetCommit { key, value: None } => {
-                self.offsets.forget(&key.group, &key.topic, key.partition);
+                self.offsets.forget(&key.group, &key.topic, key.partition, &mut self.meter);
             }
             GroupRecord::GroupMetadata { key, value: Some(value) } => {
-                let id: Arc<str> = key.group.into();
+                // The offsets share the group's copy of its id.
+                let known = self.groups.get_key_value(key.group.as_str());
+                let id = known.map_or_else(|| key.group.into(), |(id, _)| id.clone());
                 self.remove_group(&id);
                 self.insert(id.clone(), Group::Classic(Box::new(ClassicGroup::read(id, value))));
             }
@@ -392,15 +399,16 @@ impl Groups {
         {
             return self.remove_group(id);
         }
-        let group = self.groups.get_mut(id).expect("the group was created");
-        self.groups_bytes -= group.any().bytes();
+        let id = id.to_owned();
+        let group = self.groups.get_mut(id.as_str()).expect("the group was created");
+        let before = group.any().bytes();
         match group {
             Group::Consumer(group) => group.replay(&record),
             Group::Share(group) => group.replay(record),
             Group::Streams(group) => group.replay(&record),
             Group::Classic(_) => unreachable!("the kind was compared"),
         }
-        self.groups_bytes += group.any().bytes();
+        self.meter.resize(&id, before, group.any().bytes());
     }
 
     /// Adds records to the output that their group has applied already.
@@ -437,7 +445,7 @@ impl Groups {
         let Groups { config, groups, timers, .. } = self;
         if let Some(old) = groups.remove(&id) {
             let Group::Classic(old) = old else { unreachable!("only a classic group is replaced") };
-            self.groups_bytes -= old.bytes();
+            self.meter.remove(&id, old.bytes());
             old.retire(&mut Turn { now_ms, config, timers, out });
         }
         timers.follow(&id, group.next_deadline_ms());
@@ -456,7 +464,7 @@ impl Groups {
     }
 
     fn insert(&mut self, id: Arc<str>, group: Group) {
-        self.groups_bytes += group.any().bytes();
+        self.meter.insert(&id, group.any().bytes());
         let before = self.groups.insert(id, group);
         assert!(before.is_none(), "a group is there once");
     }
@@ -464,7 +472,7 @@ impl Groups {
     /// Removes a group, but not its offsets. The group must have no pending requests.
     fn remove_group(&mut self, id: &str) {
         let Some(group) = self.groups.remove(id) else { return };
-        self.groups_bytes -= group.any().bytes();
+        self.meter.remove(id, group.any().bytes());
         let waiting = match &group {
             Group::Classic(group) => group.end(&mut self.timers),
             _ => {
@@ -487,7 +495,8 @@ impl Groups {
         let Some(Group::Classic(group)) = groups.get_mut(id) else { return };
         let (bytes, records) = (group.bytes(), out.records.len());
         what(group, &mut Turn { now_ms, config, timers, out });
-        self.groups_bytes = self.groups_bytes - bytes + group.bytes();
+        group.shrink();
+        self.meter.resize(id, bytes, group.bytes());
         self.position += (out.records.len() - records) as i64;
     }
 }

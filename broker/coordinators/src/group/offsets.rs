@@ -13,13 +13,14 @@ use std::sync::Arc;
 use ringlog_wire::Uuid;
 
 use super::records::OffsetCommitValue;
+use super::small_map::SmallMap;
+use crate::memory::{Meter, heap_bytes, name_bytes, tree_entry_bytes};
 
-/// The memory overhead of an offset in bytes, excluding its metadata.
-const OFFSET_OVERHEAD: usize = 160;
-/// The memory overhead in bytes of each topic of a group, excluding the topic's name.
-const TOPIC_OVERHEAD: usize = 160;
-/// The memory overhead in bytes of a group with offsets, excluding the group id.
-const GROUP_OVERHEAD: usize = 192;
+/// The bytes of a group's entries in a [`ByGroup`] and in the [`Tally`]. The group counts its id.
+const GROUP_BYTES: usize = tree_entry_bytes::<(Arc<str>, ByPartition<Committed>)>()
+    + tree_entry_bytes::<(Arc<str>, usize)>();
+/// The bytes of the set of producers that have an open offset for one partition.
+const PRODUCERS_BYTES: usize = 112;
 
 /// A committed offset.
 #[derive(Clone, Debug, PartialEq)]
@@ -32,7 +33,7 @@ pub(crate) struct Committed {
     /// The leader's epoch of the last record read, or -1.
     pub leader_epoch: i32,
     /// The string that the client stored with the offset.
-    pub metadata: String,
+    pub metadata: Box<str>,
     /// When the offset was committed, in milliseconds since 1970.
     pub commit_ms: i64,
     /// When the offset expires, in milliseconds since 1970. With -1 the broker's retention applies.
@@ -49,7 +50,7 @@ impl Committed {
             position,
             offset: value.offset,
             leader_epoch: if expires { -1 } else { value.leader_epoch },
-            metadata: value.metadata,
+            metadata: value.metadata.into(),
             commit_ms: value.commit_timestamp,
             expire_ms: value.expire_timestamp,
             topic_id: if expires { Uuid::ZERO } else { value.topic_id },
@@ -58,8 +59,8 @@ impl Committed {
 }
 
 /// A map from topic name and partition index to a value.
-pub(crate) type ByPartition<T> = BTreeMap<Arc<str>, BTreeMap<i32, T>>;
-type ByGroup<T> = BTreeMap<Arc<str>, ByPartition<T>>;
+pub(crate) type ByPartition<T> = SmallMap<Arc<str>, SmallMap<i32, T>>;
+type ByGroup<T> = SmallMap<Arc<str>, ByPartition<T>>;
 
 /// The offsets of a partition's groups.
 #[derive(Debug, Default)]
@@ -67,48 +68,50 @@ pub(crate) struct Offsets {
     committed: ByGroup<Committed>,
     pending: BTreeMap<i64, ByGroup<Committed>>,
     open: ByGroup<BTreeSet<i64>>,
-    /// The approximate memory use of `committed`, in bytes.
-    bytes: Tally,
-    /// The approximate memory use of `pending` and `open`, in bytes.
-    open_bytes: Tally,
+    tally: Tally,
 }
 
-/// Bytes of memory, in all and for each group that has any.
+/// The bytes of memory of each group that has offsets.
 #[derive(Debug, Default)]
-struct Tally {
-    all: usize,
-    by_group: BTreeMap<Arc<str>, usize>,
-}
+struct Tally(BTreeMap<Arc<str>, usize>);
 
 impl Tally {
-    fn add(&mut self, group: &Arc<str>, bytes: usize) {
-        self.all += bytes;
-        *self.by_group.entry(group.clone()).or_default() += bytes;
-    }
-
-    fn subtract(&mut self, group: &str, bytes: usize) {
-        self.all -= bytes;
-        match self.by_group.get_mut(group) {
-            Some(own) if *own > bytes => *own -= bytes,
-            _ => _ = self.by_group.remove(group),
+    /// Counts the difference between two sizes, here and in the meter.
+    fn resize(&mut self, group: &Arc<str>, before: usize, after: usize, meter: &mut Meter) {
+        if before == after {
+            return;
+        }
+        meter.resize(group, before, after);
+        let own = self.0.entry(group.clone()).or_default();
+        *own = *own + after - before;
+        if *own == 0 {
+            self.0.remove(group);
         }
     }
 }
 
-/// Estimates a value's memory use in bytes.
+/// Where an offset belongs.
+#[derive(Clone, Copy)]
+struct Key<'a> {
+    group: &'a Arc<str>,
+    topic: &'a str,
+    partition: i32,
+}
+
+/// The bytes on the heap that a value points to.
 trait Weight {
     fn bytes(&self) -> usize;
 }
 
 impl Weight for Committed {
     fn bytes(&self) -> usize {
-        OFFSET_OVERHEAD + self.metadata.len()
+        heap_bytes(self.metadata.len())
     }
 }
 
 impl Weight for BTreeSet<i64> {
     fn bytes(&self) -> usize {
-        OFFSET_OVERHEAD
+        PRODUCERS_BYTES
     }
 }
 
@@ -116,57 +119,65 @@ fn get<'a, T>(map: &'a ByGroup<T>, group: &str, topic: &str, partition: i32) -> 
     map.get(group)?.get(topic)?.get(&partition)
 }
 
+fn get_mut<'a, T>(map: &'a mut ByGroup<T>, key: Key<'_>) -> Option<&'a mut T> {
+    map.get_mut(key.group)?.get_mut(key.topic)?.get_mut(&key.partition)
+}
+
+/// The bytes of the maps that lead to `key`.
+fn path_bytes<T>(map: &ByGroup<T>, key: Key<'_>) -> usize {
+    let Some(topics) = map.get(key.group) else { return 0 };
+    let of_topic = topics.get(key.topic).map_or(0, |it| name_bytes(key.topic) + it.bytes());
+    GROUP_BYTES + topics.bytes() + of_topic
+}
+
 /// Inserts a value and adds its size to the memory count.
 fn put<T: Weight>(
     map: &mut ByGroup<T>,
-    (group, topic, partition): (&Arc<str>, &Arc<str>, i32),
+    key: Key<'_>,
     value: T,
-    bytes: &mut Tally,
+    tally: &mut Tally,
+    meter: &mut Meter,
 ) {
-    let topics = map.entry(group.clone()).or_insert_with(|| {
-        bytes.add(group, GROUP_OVERHEAD + group.len());
-        BTreeMap::new()
-    });
-    let partitions = topics.entry(topic.clone()).or_insert_with(|| {
-        bytes.add(group, TOPIC_OVERHEAD + topic.len());
-        BTreeMap::new()
-    });
-    bytes.add(group, value.bytes());
-    if let Some(replaced) = partitions.insert(partition, value) {
-        bytes.subtract(group, replaced.bytes());
+    let bytes = value.bytes();
+    if let Some(known) = get_mut(map, key) {
+        return tally.resize(key.group, std::mem::replace(known, value).bytes(), bytes, meter);
     }
+    let before = path_bytes(map, key);
+    let topics = map.get_or_default(&**key.group, || key.group.clone());
+    topics.get_or_default(key.topic, || key.topic.into()).insert(key.partition, value);
+    tally.resize(key.group, before, path_bytes(map, key) + bytes, meter);
 }
 
 /// Removes a value and subtracts its size from the memory count.
 fn take<T: Weight>(
     map: &mut ByGroup<T>,
-    (group, topic, partition): (&str, &str, i32),
-    bytes: &mut Tally,
+    key: Key<'_>,
+    tally: &mut Tally,
+    meter: &mut Meter,
 ) -> Option<T> {
-    let topics = map.get_mut(group)?;
-    let partitions = topics.get_mut(topic)?;
-    let value = partitions.remove(&partition)?;
-    bytes.subtract(group, value.bytes());
+    let before = path_bytes(map, key);
+    let topics = map.get_mut(key.group)?;
+    let partitions = topics.get_mut(key.topic)?;
+    let value = partitions.remove(&key.partition)?;
     if partitions.is_empty() {
-        topics.remove(topic);
-        bytes.subtract(group, TOPIC_OVERHEAD + topic.len());
+        topics.remove(key.topic);
     }
     if topics.is_empty() {
-        map.remove(group);
-        bytes.subtract(group, GROUP_OVERHEAD + group.len());
+        map.remove(key.group);
     }
+    tally.resize(key.group, before + value.bytes(), path_bytes(map, key), meter);
     Some(value)
 }
 
 #[cfg(test)]
 fn weigh<T: Weight>(map: &ByGroup<T>) -> usize {
     let mut bytes = 0;
-    for (group, topics) in map {
+    for topics in map.values() {
         assert!(!topics.is_empty(), "a group without topics");
-        bytes += GROUP_OVERHEAD + group.len();
+        bytes += GROUP_BYTES + topics.bytes();
         for (topic, partitions) in topics {
             assert!(!partitions.is_empty(), "a topic without partitions");
-            bytes += TOPIC_OVERHEAD + topic.len();
+            bytes += name_bytes(topic) + partitions.bytes();
             bytes += partitions.values().map(Weight::bytes).sum::<usize>();
         }
     }
@@ -189,7 +200,7 @@ impl Offsets {
         &self,
         first: &str,
     ) -> impl Iterator<Item = (&Arc<str>, &ByPartition<Committed>)> + use<'_> {
-        self.committed.range::<str, _>((Bound::Included(first), Bound::Unbounded))
+        self.committed.iter_from(Bound::Included(first))
     }
 
     /// True when a transaction that is open has an offset for the partition.
@@ -199,7 +210,7 @@ impl Offsets {
 
     /// True when a transaction that is open has an offset of the group.
     pub fn is_group_open(&self, group: &str) -> bool {
-        self.open.contains_key(group)
+        self.open.get(group).is_some()
     }
 
     /// The partitions of a group that open transactions have offsets for.
@@ -221,18 +232,14 @@ impl Offsets {
     }
 
     /// The approximate memory use of all offsets, in bytes.
+    #[cfg(test)]
     pub fn bytes(&self) -> usize {
-        self.bytes.all + self.open_bytes.all
+        self.tally.0.values().sum()
     }
 
-    /// The part of [`Offsets::bytes`] that one group takes.
+    /// The approximate memory use of one group's offsets, in bytes.
     pub fn bytes_of(&self, group: &str) -> usize {
-        [&self.bytes, &self.open_bytes].iter().filter_map(|it| it.by_group.get(group)).sum()
-    }
-
-    /// The part of [`Offsets::bytes`] that open transactions take.
-    pub fn open_bytes(&self) -> usize {
-        self.open_bytes.all
+        self.tally.0.get(group).copied().unwrap_or(0)
     }
 
     /// Stores an offset. With a `producer_id`, the offset is pending until the transaction ends.
@@ -243,36 +250,29 @@ impl Offsets {
         partition: i32,
         value: Committed,
         producer_id: Option<i64>,
+        meter: &mut Meter,
     ) {
-        let topic: Arc<str> = self.topic_name(group, topic);
-        let key = (group, &topic, partition);
+        let key = Key { group, topic, partition };
         let Some(producer_id) = producer_id else {
-            return put(&mut self.committed, key, value, &mut self.bytes);
+            return put(&mut self.committed, key, value, &mut self.tally, meter);
         };
-        let topics = self.open.get_mut(group);
-        match topics.and_then(|topics| topics.get_mut(&topic)?.get_mut(&partition)) {
+        match get_mut(&mut self.open, key) {
             Some(producers) => {
                 producers.insert(producer_id);
             }
-            None => put(&mut self.open, key, BTreeSet::from([producer_id]), &mut self.open_bytes),
+            None => put(&mut self.open, key, BTreeSet::from([producer_id]), &mut self.tally, meter),
         }
-        put(self.pending.entry(producer_id).or_default(), key, value, &mut self.open_bytes);
-    }
-
-    /// Reuses the group's existing copy of a topic name, if it is cheap to find.
-    fn topic_name(&self, group: &str, topic: &str) -> Arc<str> {
-        let known = self.committed.get(group).and_then(|topics| topics.get_key_value(topic));
-        known.map_or_else(|| Arc::from(topic), |(name, _)| name.clone())
+        put(self.pending.entry(producer_id).or_default(), key, value, &mut self.tally, meter);
     }
 
     /// Deletes a partition's committed offset and its pending offsets in open transactions.
-    pub fn forget(&mut self, group: &str, topic: &str, partition: i32) {
-        let key = (group, topic, partition);
-        take(&mut self.committed, key, &mut self.bytes);
-        let producers = take(&mut self.open, key, &mut self.open_bytes);
+    pub fn forget(&mut self, group: &str, topic: &str, partition: i32, meter: &mut Meter) {
+        let key = Key { group: &group.into(), topic, partition };
+        take(&mut self.committed, key, &mut self.tally, meter);
+        let producers = take(&mut self.open, key, &mut self.tally, meter);
         for producer_id in producers.into_iter().flatten() {
             let Some(groups) = self.pending.get_mut(&producer_id) else { continue };
-            take(groups, key, &mut self.open_bytes);
+            take(groups, key, &mut self.tally, meter);
             if groups.is_empty() {
                 self.pending.remove(&producer_id);
             }
@@ -280,7 +280,7 @@ impl Offsets {
     }
 
     /// Commits or discards a transaction's pending offsets.
-    pub fn end_transaction(&mut self, producer_id: i64, committed: bool) {
+    pub fn end_transaction(&mut self, producer_id: i64, committed: bool, meter: &mut Meter) {
         let Some(mut groups) = self.pending.remove(&producer_id) else { return };
         let mut keys = Vec::new();
         for (group, topics) in &groups {
@@ -289,23 +289,22 @@ impl Offsets {
             }
         }
         for (group, topic, partition) in keys {
-            let key = (&*group, &*topic, partition);
-            let Some(value) = take(&mut groups, key, &mut self.open_bytes) else { continue };
-            self.close(key, producer_id);
+            let key = Key { group: &group, topic: &topic, partition };
+            let Some(value) = take(&mut groups, key, &mut self.tally, meter) else { continue };
+            self.close(key, producer_id, meter);
             let before = self.get(&group, &topic, partition).map(|old| old.position);
             if committed && before.is_none_or(|position| position < value.position) {
-                self.commit(&group, &topic, partition, value, None);
+                self.commit(&group, &topic, partition, value, None, meter);
             }
         }
     }
 
-    fn close(&mut self, key: (&str, &str, i32), producer_id: i64) {
-        let topics = self.open.get_mut(key.0);
-        let producers = topics.and_then(|topics| topics.get_mut(key.1)?.get_mut(&key.2));
+    fn close(&mut self, key: Key<'_>, producer_id: i64, meter: &mut Meter) {
+        let producers = get_mut(&mut self.open, key);
         let Some(producers) = producers else { unreachable!("what is pending is open") };
         producers.remove(&producer_id);
         if producers.is_empty() {
-            take(&mut self.open, key, &mut self.open_bytes);
+            take(&mut self.open, key, &mut self.tally, meter);
         }
     }
 
@@ -319,23 +318,21 @@ impl Offsets {
     #[cfg(test)]
     pub fn check(&self) {
         let mut bytes = weigh(&self.committed) + weigh(&self.open);
-        let mut open: ByGroup<BTreeSet<i64>> = BTreeMap::new();
+        let mut open: ByGroup<BTreeSet<i64>> = SmallMap::default();
         for (producer_id, groups) in &self.pending {
             assert!(!groups.is_empty(), "a producer without offsets");
             bytes += weigh(groups);
             for (group, topics) in groups {
                 for (topic, partitions) in topics {
                     for partition in partitions.keys() {
-                        let topics = open.entry(group.clone()).or_default();
-                        let partitions = topics.entry(topic.clone()).or_default();
-                        partitions.entry(*partition).or_default().insert(*producer_id);
+                        let topics = open.get_or_default(group, || group.clone());
+                        let partitions = topics.get_or_default(topic, || topic.clone());
+                        partitions.get_or_default(partition, || *partition).insert(*producer_id);
                     }
                 }
             }
         }
         assert_eq!(open, self.open, "what is pending is open");
         assert_eq!(bytes, self.bytes(), "bytes are counted");
-        let by_group = self.bytes.by_group.values().chain(self.open_bytes.by_group.values());
-        assert_eq!(bytes, by_group.sum::<usize>(), "bytes are counted for each group");
     }
 }

@@ -3,6 +3,7 @@
 //! In transaction version 1 the client adds its partitions and the leader only verifies that (rule
 //! 33 of `wire/PROTOCOL.md`). In version 2 the leader adds them (rule 34).
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use ringlog_wire::api::add_offsets_to_txn::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
@@ -16,10 +17,10 @@ use super::command::{Output, Response};
 use super::config::{PARTITIONS_PER_TRANSACTION_MAX, RECORD_BYTES_MAX};
 use super::event::{Event, Refused};
 use super::fenced_since;
-use super::machine::{Transactions, partitions_bytes};
+use super::machine::{Transactions, state_bytes};
 use super::markers::Parked;
 use super::state::{State, TopicPartitions, Transaction, by_topic};
-use crate::{OPEN_TRANSACTIONS_BYTES, Ticket};
+use crate::{Ticket, memory};
 
 /// The topic that a group's offsets are in.
 const CONSUMER_OFFSETS: &str = "__consumer_offsets";
@@ -136,7 +137,7 @@ impl Transactions {
 
     /// The transactional id's state, if the claimed producer is current and the previous
     /// transaction has completed.
-    fn claimed(&self, claim: Claim<'_>) -> Result<(Arc<str>, &Transaction), ErrorCode> {
+    fn claimed(&self, claim: Claim<'_>) -> Result<(Arc<str>, Cow<'_, Transaction>), ErrorCode> {
         if claim.transactional_id.is_empty() {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -159,8 +160,8 @@ impl Transactions {
         Ok((id, transaction))
     }
 
-    fn added(&self, claim: Claim<'_>) -> Result<&TopicPartitions, ErrorCode> {
-        self.claimed(claim).map(|(_, transaction)| &transaction.partitions)
+    fn added(&self, claim: Claim<'_>) -> Result<Cow<'_, Transaction>, ErrorCode> {
+        self.claimed(claim).map(|(_, transaction)| transaction)
     }
 
     /// Adds partitions, all or none.
@@ -191,8 +192,8 @@ impl Transactions {
                 _ => ErrorCode::TransactionAbortable,
             });
         }
-        let grows = partitions_bytes(&after.partitions) - partitions_bytes(&before.partitions);
-        if !self.has_room(grows) && self.open_bytes + grows > OPEN_TRANSACTIONS_BYTES {
+        let size = state_bytes(&id, &before);
+        if !self.meter.admit(&id, memory::Claim::Existing(size), state_bytes(&id, &after) - size) {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
         self.change(now_ms, &id, after, out);
@@ -200,10 +201,12 @@ impl Transactions {
     }
 }
 
-fn is_added(added: &Result<&TopicPartitions, ErrorCode>, topic: &str, index: i32) -> ErrorCode {
+fn is_added(added: &Result<Cow<'_, Transaction>, ErrorCode>, topic: &str, index: i32) -> ErrorCode {
     match added {
         Err(code) => *code,
-        Ok(added) if added.get(topic).is_some_and(|all| all.contains(&index)) => ErrorCode::None,
+        Ok(added) if added.partitions.get(topic).is_some_and(|all| all.contains(&index)) => {
+            ErrorCode::None
+        }
         Ok(_) => ErrorCode::TransactionAbortable,
     }
 }

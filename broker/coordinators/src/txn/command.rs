@@ -10,6 +10,7 @@ use ringlog_wire::error::ErrorCode;
 use ringlog_wire::records::TransactionRecord;
 
 use crate::Ticket;
+use crate::memory::heap_bytes;
 
 /// The records and commands that one step produces.
 #[derive(Debug, Default)]
@@ -86,9 +87,19 @@ impl Response {
     /// The approximate memory use in bytes. Contents are counted only for `Describe`, which can be
     /// large.
     pub fn bytes(&self) -> usize {
-        let Response::Describe(told) = self else { return size_of::<Response>() };
-        let topics = told.topics.iter();
-        let topics = topics.map(|t| size_of_val(t) + t.topic.len() + 4 * t.partitions.len());
-        size_of::<Response>() + topics.sum::<usize>()
+        let more = match self {
+            Response::Describe(told) => {
+                let topics = told.topics.iter();
+                topics.map(|t| size_of_val(t) + t.topic.len() + 4 * t.partitions.len()).sum()
+            }
+            Response::List(told) => {
+                let all = told.transaction_states.iter();
+                let texts = all.flat_map(|it| [&it.transactional_id, &it.transaction_state]);
+                size_of_val(&*told.transaction_states)
+                    + texts.map(|it| heap_bytes(it.len())).sum::<usize>()
+            }
+            _ => 0,
+        };
+        size_of::<Response>() + more
     }
 }

@@ -16,10 +16,10 @@ pub const MARKER_RETRY_MS: i64 = 50;
 /// Milliseconds until the abort of a timed-out transaction is retried, if the abort needs a new
 /// producer id and none is available.
 pub const PRODUCER_ID_RETRY_MS: i64 = 100;
-/// The approximate memory of a transactional id in bytes, excluding its name and partitions.
-pub(super) const ENTRY_BYTES: usize = 320;
+/// The approximate memory of a transaction in progress in bytes, excluding its id and partitions.
+pub(super) const ENTRY_BYTES: usize = 1_200;
 /// The approximate memory of a transaction's topic in bytes, excluding the topic's name.
-pub(super) const TOPIC_BYTES: usize = 96;
+pub(super) const TOPIC_BYTES: usize = 192;
 /// The approximate memory of one partition of a transaction, in bytes.
 pub(super) const PARTITION_BYTES: usize = 16;
 
@@ -48,13 +48,6 @@ pub struct TxnConfig {
     /// The finalized level of the feature `transaction.version`, 0 to 2. It applies to the
     /// coordinator's own aborts. For a client's request, the request's API version decides instead.
     pub transaction_version: i16,
-    /// The most transactional ids of one partition. Further ids get COORDINATOR_NOT_AVAILABLE until
-    /// others expire.
-    pub transactional_ids_max: usize,
-    /// The approximate memory limit of one partition's state, in bytes. A request that would exceed
-    /// it gets COORDINATOR_NOT_AVAILABLE. The runtime adjusts the limit to the memory that other
-    /// partitions use ([`super::Transactions::limit_bytes`]).
-    pub state_bytes_max: usize,
 }
 
 impl Default for TxnConfig {
@@ -66,8 +59,6 @@ impl Default for TxnConfig {
             transaction_remove_expired_transaction_cleanup_interval_ms: 60 * 60 * 1000,
             add_partitions_to_txn_retry_backoff_max_ms: 100,
             transaction_version: 2,
-            transactional_ids_max: 100_000,
-            state_bytes_max: 64 * 1024 * 1024,
         }
     }
 }

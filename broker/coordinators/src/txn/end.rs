@@ -86,8 +86,8 @@ impl Transactions {
             self.find(&request.transactional_id).ok_or(ErrorCode::InvalidProducerIdMapping)?;
         let second = version >= VERSION_OF_EPOCHS_MIN;
         let decision = match second {
-            true => decide_v2(transaction, request)?,
-            false => decide_v1(transaction, request)?,
+            true => decide_v2(&transaction, request)?,
+            false => decide_v1(&transaction, request)?,
         };
         if decision == Decision::Done {
             return Ok(transaction.identity());
@@ -111,7 +111,7 @@ impl Transactions {
         ids: ProducerIds<'_>,
         out: &mut Output,
     ) -> Result<(i64, i16), ErrorCode> {
-        let before = &self.entries[id].transaction;
+        let (_, before) = self.find(id).expect("the id was looked up");
         let next_producer_id = match end.version >= EPOCH_BUMP_SINCE && before.is_exhausted() {
             true => ids().ok_or(NO_PRODUCER_ID_AVAILABLE)?,
             false => NO_PRODUCER_ID,

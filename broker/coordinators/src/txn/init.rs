@@ -9,13 +9,14 @@ use ringlog_wire::api::init_producer_id::{InitProducerIdRequest, InitProducerIdR
 use ringlog_wire::error::ErrorCode;
 
 use super::command::{Output, Response};
-use super::machine::{Transactions, entry_bytes};
+use super::idle::idle_bytes;
+use super::machine::Transactions;
 use super::state::{
-    EPOCH_EXHAUSTED, Ending, Given, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, State, TopicPartitions,
-    Transaction,
+    EPOCH_EXHAUSTED, Ending, Given, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, State, Transaction,
 };
 use super::{NO_PRODUCER_ID_AVAILABLE, ProducerIds, fenced_since};
 use crate::Ticket;
+use crate::memory::Claim;
 
 /// The current producer id and epoch that a producer claims to have, if it sent any.
 type Expected = Option<(i64, i16)>;
@@ -67,7 +68,7 @@ impl Transactions {
             return Err(ErrorCode::InvalidTransactionTimeout);
         }
         let (id, before) = match self.find(id) {
-            Some((id, transaction)) => (id, transaction.clone()),
+            Some((id, transaction)) => (id, transaction.into_owned()),
             None => self.first_seen(now_ms, id, timeout_ms, ids)?,
         };
         if before.state.is_prepared() {
@@ -105,8 +106,7 @@ impl Transactions {
         timeout_ms: i32,
         ids: ProducerIds<'_>,
     ) -> Result<(Arc<str>, Transaction), ErrorCode> {
-        let full = self.len() >= self.config.transactional_ids_max;
-        if full || !self.has_room(entry_bytes(id, &TopicPartitions::new())) {
+        if !self.meter.admit(id, Claim::New, idle_bytes(id)) {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
         let producer_id = ids().ok_or(NO_PRODUCER_ID_AVAILABLE)?;

@@ -1,14 +1,16 @@
 //! The transactional ids of one partition, and their deadlines.
 //!
 //! Invariants: an id is in `deadlines` exactly when its entry has a deadline, and both hold the
-//! same time. `bytes` is the sum over the entries. An entry has markers exactly while it is
-//! PREPARE_*.
+//! same time. An id has an entry while it is ONGOING or PREPARE_*, and is in `idle` otherwise. An
+//! entry has markers exactly while it is PREPARE_*.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringlog_metadata::Image;
 use ringlog_metadata::features::TRANSACTION_VERSION;
+use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::records::TransactionRecord;
 
 use super::ProducerIds;
@@ -18,10 +20,12 @@ use super::config::{
     TOPIC_BYTES, TxnConfig,
 };
 use super::event::Event;
+use super::idle::{IdleIds, idle_bytes};
 use super::markers::PendingMarkers;
 use super::record::{ReplayError, record_of, tombstone, transaction_of};
-use super::state::{Ending, State, TopicPartitions, Transaction};
+use super::state::{Ending, Transaction};
 use crate::Ticket;
+use crate::memory::{Memory, Meter};
 
 /// The coordinator of one partition of `__transaction_state`.
 #[derive(Debug)]
@@ -31,14 +35,15 @@ pub struct Transactions {
     pub(super) coordinator_epoch: i32,
     pub(super) entries: BTreeMap<Arc<str>, Entry>,
     deadlines: BTreeSet<(i64, Arc<str>)>,
-    bytes: usize,
-    /// The part of `bytes` that the partitions of open transactions take.
-    pub(super) open_bytes: usize,
+    idle: IdleIds,
+    /// The sweep of idle ids does not go on before this time.
+    sweep_from_ms: i64,
+    pub(super) meter: Meter,
     /// Whether idle ids stay beyond [`TxnConfig::transactional_id_expiration_ms`].
     is_expiration_suspended: bool,
 }
 
-/// One transactional id.
+/// A transactional id with a transaction in progress.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) transaction: Transaction,
@@ -50,14 +55,15 @@ pub(super) struct Entry {
 
 impl Transactions {
     /// Creates an empty coordinator, ready to replay its log.
-    pub fn new(config: TxnConfig) -> Transactions {
+    pub fn new(config: TxnConfig, memory: &Memory) -> Transactions {
         Transactions {
             config,
             coordinator_epoch: 0,
             entries: BTreeMap::new(),
             deadlines: BTreeSet::new(),
-            bytes: 0,
-            open_bytes: 0,
+            idle: IdleIds::default(),
+            sweep_from_ms: i64::MIN,
+            meter: Meter::new(Kind::Transactions, memory),
             is_expiration_suspended: false,
         }
     }
@@ -83,6 +89,7 @@ impl Transactions {
     /// `coordinator_epoch` is the leader epoch of the partition.
     pub fn loaded(&mut self, now_ms: i64, coordinator_epoch: i32) -> Output {
         self.coordinator_epoch = coordinator_epoch;
+        self.meter.loaded();
         let mut out = Output::default();
         let ids: Vec<Arc<str>> = self.entries.keys().cloned().collect();
         for id in ids {
@@ -137,33 +144,51 @@ impl Transactions {
             bytes += self.entries[&id].bytes;
             self.due(now_ms, &id, producer_ids, &mut out);
         }
+        // A step of the sweep can fill a batch by itself.
+        if out.records.is_empty() && self.sweep_due_ms().is_some_and(|due_ms| due_ms <= now_ms) {
+            self.sweep(now_ms, &mut out);
+        }
         out
     }
 
+    /// The first periodic check at which an idle id may have expired.
+    fn sweep_due_ms(&self) -> Option<i64> {
+        let late =
+            self.idle.oldest_ms()?.saturating_add(self.config.transactional_id_expiration_ms);
+        let pass = self.config.transaction_remove_expired_transaction_cleanup_interval_ms;
+        Some(next_pass(late, pass).max(self.sweep_from_ms))
+    }
+
+    /// Deletes a bounded number of expired ids.
+    fn sweep(&mut self, now_ms: i64, out: &mut Output) {
+        if self.is_expiration_suspended {
+            let pass = self.config.transaction_remove_expired_transaction_cleanup_interval_ms;
+            self.sweep_from_ms = next_pass(now_ms.saturating_add(1), pass);
+            return;
+        }
+        self.sweep_from_ms = now_ms;
+        let until_ms = now_ms.saturating_sub(self.config.transactional_id_expiration_ms);
+        for id in self.idle.sweep(until_ms) {
+            out.records.push(tombstone(&id));
+            self.forget(&id);
+        }
+    }
+
     fn due(&mut self, now_ms: i64, id: &Arc<str>, ids: ProducerIds<'_>, out: &mut Output) {
-        match self.entries[id].transaction.state {
-            State::Ongoing => {
-                let version = self.config.transaction_version;
-                let end = Ending { committed: false, version, fence: true };
-                if self.end(now_ms, id, end, ids, out).is_err() {
-                    self.move_deadline(id, Some(now_ms.saturating_add(PRODUCER_ID_RETRY_MS)));
-                }
-            }
-            State::PrepareCommit | State::PrepareAbort => self.markers_due(now_ms, id, out),
-            _ if self.is_expiration_suspended => {
-                let pass = self.config.transaction_remove_expired_transaction_cleanup_interval_ms;
-                self.move_deadline(id, Some(next_pass(now_ms.saturating_add(1), pass)));
-            }
-            _ => {
-                out.records.push(tombstone(id));
-                self.forget(id);
-            }
+        if self.entries[id].transaction.state.is_prepared() {
+            return self.markers_due(now_ms, id, out);
+        }
+        let version = self.config.transaction_version;
+        let end = Ending { committed: false, version, fence: true };
+        if self.end(now_ms, id, end, ids, out).is_err() {
+            self.move_deadline(id, Some(now_ms.saturating_add(PRODUCER_ID_RETRY_MS)));
         }
     }
 
     /// When [`Transactions::timer`] must be called next, on the same clock as the events' `now_ms`.
     pub fn next_deadline_ms(&self) -> Option<i64> {
-        self.deadlines.first().map(|(due_ms, _)| *due_ms)
+        let first_ms = self.deadlines.first().map(|(due_ms, _)| *due_ms);
+        first_ms.into_iter().chain(self.sweep_due_ms()).min()
     }
 
     /// Drops all state. Returns the pending requests, which the caller must answer with
@@ -171,7 +196,8 @@ impl Transactions {
     pub fn unload(&mut self) -> Vec<Ticket> {
         let entries = std::mem::take(&mut self.entries);
         self.deadlines.clear();
-        (self.bytes, self.open_bytes) = (0, 0);
+        self.idle = IdleIds::default();
+        self.meter.clear();
         let waiting =
             |entry: Entry| entry.markers.into_iter().flat_map(PendingMarkers::into_tickets);
         entries.into_values().flat_map(waiting).collect()
@@ -179,27 +205,23 @@ impl Transactions {
 
     /// The number of transactional ids.
     pub fn len(&self) -> usize {
-        self.entries.len()
+        self.entries.len() + self.idle.len()
     }
 
     /// Whether there are no transactional ids.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.len() == 0
     }
 
-    /// Every transactional id with its state, sorted by id.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &Transaction)> {
-        self.entries.iter().map(|(id, entry)| (&**id, &entry.transaction))
+    /// Every transactional id with its state. Those with a transaction in progress come first.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, Cow<'_, Transaction>)> {
+        let busy = self.entries.iter().map(|(id, it)| (&**id, Cow::Borrowed(&it.transaction)));
+        busy.chain(self.idle.iter().map(|(id, transaction)| (id, Cow::Owned(transaction))))
     }
 
     /// The approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Sets [`TxnConfig::state_bytes_max`].
-    pub fn limit_bytes(&mut self, bytes_max: usize) {
-        self.config.state_bytes_max = bytes_max;
+        self.meter.bytes()
     }
 
     /// Suspends or resumes the expiration of idle transactional ids.
@@ -213,15 +235,12 @@ impl Transactions {
         self.config.transaction_version = image.feature_level(TRANSACTION_VERSION);
     }
 
-    /// Whether the state may grow by `bytes` without exceeding its limit.
-    pub(super) fn has_room(&self, bytes: usize) -> bool {
-        self.bytes.saturating_add(bytes) <= self.config.state_bytes_max
-    }
-
-    /// Looks up a transactional id. Returns the stored copy of its name, and its state.
-    pub(super) fn find(&self, id: &str) -> Option<(Arc<str>, &Transaction)> {
-        let (id, entry) = self.entries.get_key_value(id)?;
-        Some((id.clone(), &entry.transaction))
+    /// Looks up a transactional id. Returns a shared copy of its name, and its state.
+    pub(super) fn find(&self, id: &str) -> Option<(Arc<str>, Cow<'_, Transaction>)> {
+        match self.entries.get_key_value(id) {
+            Some((id, entry)) => Some((id.clone(), Cow::Borrowed(&entry.transaction))),
+            None => self.idle.get(id).map(|transaction| (id.into(), Cow::Owned(transaction))),
+        }
     }
 
     /// Applies a transition and adds its record to the output.
@@ -238,44 +257,49 @@ impl Transactions {
         self.set_deadline(id, now_ms);
     }
 
-    fn put(&mut self, id: &Arc<str>, transaction: Transaction, markers: Option<PendingMarkers>) {
-        let bytes = entry_bytes(id, &transaction.partitions);
-        let entry = Entry { transaction, markers, deadline_ms: None, bytes };
-        self.forget(id);
-        self.bytes += bytes;
-        self.open_bytes += partitions_bytes(&entry.transaction.partitions);
-        self.entries.insert(id.clone(), entry);
+    pub(super) fn put(
+        &mut self,
+        id: &Arc<str>,
+        transaction: Transaction,
+        markers: Option<PendingMarkers>,
+    ) {
+        let bytes = state_bytes(id, &transaction);
+        match self.take(id) {
+            Some(before) => self.meter.resize(id, before, bytes),
+            None => self.meter.insert(id, bytes),
+        }
+        if transaction.state.is_idle() {
+            return self.idle.insert(id, &transaction);
+        }
+        self.entries.insert(id.clone(), Entry { transaction, markers, deadline_ms: None, bytes });
     }
 
     fn forget(&mut self, id: &str) {
-        let Some((id, entry)) = self.entries.remove_entry(id) else { return };
-        self.bytes -= entry.bytes;
-        self.open_bytes -= partitions_bytes(&entry.transaction.partitions);
-        if let Some(due_ms) = entry.deadline_ms {
-            self.deadlines.remove(&(due_ms, id));
+        if let Some(bytes) = self.take(id) {
+            self.meter.remove(id, bytes);
         }
     }
 
-    /// Sets a transactional id's next deadline according to its state.
+    /// Removes an id, and returns the bytes that the meter still counts for it.
+    fn take(&mut self, id: &str) -> Option<usize> {
+        let Some((id, entry)) = self.entries.remove_entry(id) else {
+            return self.idle.remove(id).then(|| idle_bytes(id));
+        };
+        if let Some(due_ms) = entry.deadline_ms {
+            self.deadlines.remove(&(due_ms, id));
+        }
+        Some(entry.bytes)
+    }
+
+    /// Sets the next deadline of an id's transaction, if one is in progress.
     pub(super) fn set_deadline(&mut self, id: &Arc<str>, now_ms: i64) {
-        let config = &self.config;
-        let Some(entry) = self.entries.get(id) else { return };
-        let transaction = &entry.transaction;
-        let due_ms = match transaction.state {
-            State::Ongoing => {
-                let late = transaction.start_ms.saturating_add(i64::from(transaction.timeout_ms));
-                let pass = config.transaction_abort_timed_out_transaction_cleanup_interval_ms;
-                Some(next_pass(late.saturating_add(1), pass))
-            }
-            State::PrepareCommit | State::PrepareAbort => {
-                entry.markers.as_ref().and_then(|markers| markers.deadline_ms(now_ms))
-            }
-            _ => {
-                let idle = config.transactional_id_expiration_ms;
-                let late = transaction.update_ms.saturating_add(idle);
-                let pass = config.transaction_remove_expired_transaction_cleanup_interval_ms;
-                Some(next_pass(late, pass))
-            }
+        let Some(Entry { transaction, markers, .. }) = self.entries.get(id) else { return };
+        let due_ms = if transaction.state.is_prepared() {
+            markers.as_ref().and_then(|markers| markers.deadline_ms(now_ms))
+        } else {
+            let late = transaction.start_ms.saturating_add(i64::from(transaction.timeout_ms));
+            let pass = self.config.transaction_abort_timed_out_transaction_cleanup_interval_ms;
+            Some(next_pass(late.saturating_add(1), pass))
         };
         self.move_deadline(id, due_ms);
     }
@@ -292,16 +316,14 @@ impl Transactions {
 }
 
 /// The approximate memory of a transactional id in bytes. Its log record is smaller than this.
-pub(super) fn entry_bytes(id: &str, partitions: &TopicPartitions) -> usize {
-    ENTRY_BYTES + 2 * id.len() + partitions_bytes(partitions)
-}
-
-/// The approximate memory of a transaction's partitions in bytes. They take less in the log record.
-pub(super) fn partitions_bytes(partitions: &TopicPartitions) -> usize {
+pub(super) fn state_bytes(id: &str, transaction: &Transaction) -> usize {
+    if transaction.state.is_idle() {
+        return idle_bytes(id);
+    }
     let of_topic = |(topic, indexes): (&String, &BTreeSet<i32>)| {
         TOPIC_BYTES + topic.len() + PARTITION_BYTES * indexes.len()
     };
-    partitions.iter().map(of_topic).sum()
+    ENTRY_BYTES + id.len() + transaction.partitions.iter().map(of_topic).sum::<usize>()
 }
 
 /// Rounds `at_ms` up to a multiple of `interval_ms`, which is when the periodic checks run.

@@ -6,7 +6,7 @@
 //! record    __transaction_state's records            add       AddPartitions, AddOffsets, Verify
 //! event     what comes in                            end       EndTxn, fencing, completion
 //! command   what goes out                            markers   markers written, failed, gone
-//! query     DescribeTransactions, ListTransactions
+//! query     DescribeTransactions, ListTransactions   idle      ids without a transaction
 //! ```
 //!
 //! The coordinator is a pure state machine: it takes events and the time, and returns records and
@@ -29,6 +29,7 @@ mod command;
 pub mod config;
 mod end;
 mod event;
+mod idle;
 mod init;
 mod machine;
 mod markers;

@@ -8,7 +8,8 @@ use ringlog_wire::error::ErrorCode;
 
 use super::command::{Output, Response};
 use super::event::Filters;
-use super::machine::{Entry, Transactions};
+use super::machine::Transactions;
+use super::markers::PendingMarkers;
 use super::state::Transaction;
 use crate::Ticket;
 
@@ -19,10 +20,13 @@ impl Transactions {
             transactional_id,
             ..TransactionState::default()
         };
-        let described = match self.entries.get(&*transactional_id) {
+        let described = match self.find(&transactional_id) {
             _ if transactional_id.is_empty() => failed(ErrorCode::InvalidRequest, transactional_id),
             None => failed(ErrorCode::TransactionalIdNotFound, transactional_id),
-            Some(entry) => described(transactional_id, entry),
+            Some((id, transaction)) => {
+                let markers = self.entries.get(&id).and_then(|entry| entry.markers.as_ref());
+                described(transactional_id, &transaction, markers)
+            }
         };
         out.reply(to, Response::Describe(described));
     }
@@ -37,26 +41,29 @@ impl Transactions {
                 && filters.id.as_ref().is_none_or(|filter| (filter.0)(id))
         };
         let listed = self.iter().filter(|(id, transaction)| passes(id, transaction));
-        let shown = |(id, transaction): (&str, &Transaction)| list_transactions::TransactionState {
+        let shown = listed.map(|(id, transaction)| list_transactions::TransactionState {
             transactional_id: id.to_owned(),
             producer_id: transaction.producer_id,
             transaction_state: transaction.state.name().to_owned(),
-        };
+        });
         let response = ListTransactionsResponse {
             throttle_time_ms: 0,
             error_code: ErrorCode::None,
             // The caller fills this in once, when it merges all coordinators' responses.
             unknown_state_filters: Vec::new(),
-            transaction_states: listed.map(shown).collect(),
+            transaction_states: shown.collect(),
         };
         out.reply(to, Response::List(response));
     }
 }
 
-fn described(transactional_id: String, entry: &Entry) -> TransactionState {
-    let transaction = &entry.transaction;
+fn described(
+    transactional_id: String,
+    transaction: &Transaction,
+    markers: Option<&PendingMarkers>,
+) -> TransactionState {
     // For a decided transaction, list only the partitions that still need a marker.
-    let partitions = match &entry.markers {
+    let partitions = match markers {
         Some(markers) => &markers.left,
         None => &transaction.partitions,
     };

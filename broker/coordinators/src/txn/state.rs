@@ -84,6 +84,11 @@ impl State {
         }
     }
 
+    /// True while no transaction is in progress.
+    pub const fn is_idle(self) -> bool {
+        !matches!(self, State::Ongoing) && !self.is_prepared()
+    }
+
     /// True while markers are being written.
     pub const fn is_prepared(self) -> bool {
         matches!(self, State::PrepareCommit | State::PrepareAbort)

@@ -87,7 +87,8 @@ impl Request<'_> {
         let here = view.own_coordinators(kind).into_iter();
         let subrequests = here.map(|of| (Ok(of), subrequest())).collect();
         let respond = self.respond_in(view, respond);
-        Outcome::CallCoordinators(CoordinatorCall { subrequests, weight: Weight::Light, respond })
+        let weight = Weight::Listing(self.body.len());
+        Outcome::CallCoordinators(CoordinatorCall { subrequests, weight, respond })
     }
 
     /// Sends a request to the coordinator of group `id`, and replies with the response that
@@ -110,7 +111,7 @@ impl Request<'_> {
         )
     }
 
-    /// Like [`Request::call_group`], for a commit: it counts towards a budget while it waits.
+    /// Like [`Request::call_group`], for a commit: its memory is counted while it waits.
     pub fn commit_offsets<R: Message>(
         &self,
         view: &View<'_>,

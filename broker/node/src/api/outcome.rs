@@ -72,6 +72,8 @@ pub enum Weight {
     Light,
     /// Each response may be large, because it describes a whole group or transaction.
     LargeAnswers,
+    /// Each response lists all that a coordinator has. The request has this many bytes.
+    Listing(usize),
     /// A commit holds this many bytes while its offsets wait for the disk.
     Commit(usize),
     /// Like [`Weight::Commit`], and each of many entries may keep its coordinator busy for

@@ -6,10 +6,12 @@
 //! sending stops once the responses reach [`GATHERED_BYTES_MAX`]. The remaining ids get
 //! UNKNOWN_SERVER_ERROR, which clients do not retry. Only one request of a shard at a time goes on
 //! gathering beyond [`SMALL_BYTES_MAX`]. Otherwise each connection could reach the full limit.
+//!
+//! A list of all groups or transactions has to be complete, so it has no such limit. A shard
+//! gathers one list at a time.
 
 use std::collections::VecDeque;
 
-use ringlog_config::Config;
 use ringlog_coordinators::{ANSWER_BYTES_MAX, Answer, CoordinatorRequest};
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::slab::{Key, Slab};
@@ -17,11 +19,12 @@ use ringlog_wire::error::ErrorCode;
 
 use super::share_calls::ShareStateCalls;
 use super::share_offsets::ShareOffsetCalls;
+use crate::account::{Charge, Use};
 use crate::api::ReplyTo;
 use crate::api::outcome::{CoordinatorAnswers, CoordinatorCall, Respond, Weight};
 use crate::context::Context;
 use crate::message::CoordinatorCaller;
-use crate::metrics::snapshot::MemoryUse;
+use crate::refusals::{Fault, Lack};
 
 /// Bytes of memory that the responses for one request may take. The response that crosses this
 /// limit is still kept.
@@ -35,6 +38,9 @@ const ENTRIES_PER_TURN: usize = 2000;
 /// The same for slow entries. No more of them are in flight either, so that they cannot pile up on
 /// the coordinator's shard.
 const SLOW_ENTRIES_PER_TURN: usize = 16;
+/// The most requests of one kind that wait for their turn on a shard. A request stays in its queue
+/// when its connection closes, so nothing else bounds their number.
+pub(super) const QUEUED_MAX: usize = 1024;
 
 /// A request to a coordinator, with the coordinator's partition or the error from looking it up.
 type RoutedRequest = (Result<TopicPartition, ErrorCode>, CoordinatorRequest);
@@ -48,12 +54,14 @@ struct Gathering {
     at_once: usize,
     /// Bytes that answers may still take.
     room: usize,
+    /// Whether entries get an error because there was no room for their answers.
+    is_cut: bool,
 }
 
 impl Gathering {
     fn new(subrequests: VecDeque<RoutedRequest>, at_once: usize, room: usize) -> Self {
         let answers = vec![Err(ErrorCode::UnknownServerError); subrequests.len()];
-        Gathering { subrequests, answers, outstanding: 0, at_once, room }
+        Gathering { subrequests, answers, outstanding: 0, at_once, room, is_cut: false }
     }
 
     /// The next entry to send, with its position. Returns `None` if nothing may be sent now.
@@ -75,13 +83,7 @@ impl Gathering {
         self.room = self.room.saturating_sub(answer.as_ref().map_or(0, Answer::bytes));
         self.answers[entry] = answer;
         if self.room == 0 && !self.is_done() {
-            let (all, unasked) = (self.answers.len(), self.subrequests.len());
-            tracing::warn!(
-                all,
-                unasked,
-                "a coordinator response has reached its size limit: the remaining entries get an \
-                 error"
-            );
+            self.is_cut = true;
             self.subrequests.clear();
         }
     }
@@ -103,8 +105,9 @@ struct Call {
     sent: usize,
     /// The request pauses when it has sent this many entries.
     per_turn: usize,
-    /// This request's contribution to [`CoordinatorCalls::commit_bytes`].
-    commit_bytes: usize,
+    is_listing: bool,
+    /// The memory of the request and of the answers so far.
+    charge: Charge,
     client: (ReplyTo, Respond<CoordinatorAnswers>),
 }
 
@@ -117,8 +120,8 @@ pub struct CoordinatorCalls {
     paused: VecDeque<Key>,
     /// The large requests, in the order in which they became large. Only the first sends entries.
     large: VecDeque<Key>,
-    /// Memory of commits whose offsets wait for the disk, bytes.
-    commit_bytes: usize,
+    /// The requests for lists, in order. Only the first sends entries.
+    listings: VecDeque<Key>,
     /// The shard's own calls to share coordinators.
     pub share_state: ShareStateCalls,
     /// The DescribeShareGroupOffsets requests.
@@ -126,37 +129,32 @@ pub struct CoordinatorCalls {
 }
 
 impl CoordinatorCalls {
-    /// The memory use and budget of offset commits in flight. Beyond the budget, clients get a
-    /// retriable error.
-    pub fn memory(&self, config: &Config) -> MemoryUse {
-        let (used, budget) = (self.commit_bytes as u64, config.memory_per_shard / 16);
-        MemoryUse { name: "offsets", used, budget }
-    }
-
     /// Starts sending a client's request to its coordinators.
     pub fn begin(&mut self, cx: &mut Context<'_>, to: ReplyTo, call: CoordinatorCall) {
         let (all, slow) = (usize::MAX, SLOW_ENTRIES_PER_TURN);
-        let (at_once, per_turn, room, commit_bytes) = match call.weight {
+        let (at_once, per_turn, room, bytes) = match call.weight {
             Weight::Light => (all, ENTRIES_PER_TURN, all, 0),
             Weight::LargeAnswers => (LARGE_AT_ONCE, ENTRIES_PER_TURN, GATHERED_BYTES_MAX, 0),
+            Weight::Listing(bytes) => (slow, 1, all, bytes),
             Weight::Commit(bytes) => (all, ENTRIES_PER_TURN, all, bytes),
             Weight::SlowCommit(bytes) => (slow, slow, all, bytes),
         };
-        let MemoryUse { used, budget, .. } = self.memory(&cx.shared.config);
-        // A commit that is alone may be larger than the budget.
-        if commit_bytes > 0 && used > 0 && used + commit_bytes as u64 > budget {
+        let is_listing = matches!(call.weight, Weight::Listing(_));
+        if is_listing && self.listings.len() >= QUEUED_MAX {
+            cx.refused(Lack::CallMemory, Fault::Broker, &"a list of groups or transactions");
             let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.subrequests.len()];
             return cx.respond((to, call.respond), refused);
         }
-        self.commit_bytes += commit_bytes;
         let gathering = Gathering::new(call.subrequests.into(), at_once, room);
         let key = self.calls.insert(Call {
             gathering,
             sent: 0,
             per_turn,
-            commit_bytes,
+            is_listing,
+            charge: cx.account.charge(Use::Calls, bytes),
             client: (to, call.respond),
         });
+        self.listings.extend(is_listing.then_some(key));
         self.proceed(cx, key);
     }
 
@@ -170,7 +168,9 @@ impl CoordinatorCalls {
     ) {
         let Some(call) = self.calls.get_mut(key) else { return };
         let was_large = call.gathering.is_large();
+        let room = call.gathering.room;
         call.gathering.take(entry, answer);
+        call.charge.set(call.charge.bytes() + (room - call.gathering.room));
         if call.gathering.is_large() && !was_large {
             self.large.push_back(key);
         }
@@ -179,11 +179,12 @@ impl CoordinatorCalls {
 
     /// Whether a request waits for [`CoordinatorCalls::resume`].
     pub fn has_paused(&self) -> bool {
-        !self.paused.is_empty()
+        !self.paused.is_empty() || self.share_offsets.may_start()
     }
 
     /// Lets one paused request go on.
     pub fn resume(&mut self, cx: &mut Context<'_>) {
+        self.share_offsets.start_next(cx);
         let Some(key) = self.paused.pop_front() else { return };
         let Some(call) = self.calls.get_mut(key) else { return };
         call.sent = 0;
@@ -193,7 +194,9 @@ impl CoordinatorCalls {
     /// Sends the entries that may be sent now, and replies to the client once all are answered.
     fn proceed(&mut self, cx: &mut Context<'_>, key: Key) {
         let Some(call) = self.calls.get_mut(key) else { return };
-        let may_send = !call.gathering.is_large() || self.large.front() == Some(&key);
+        let is_queued = call.is_listing || call.gathering.is_large();
+        let queue = if call.is_listing { &mut self.listings } else { &mut self.large };
+        let may_send = !is_queued || queue.front() == Some(&key);
         while may_send
             && call.sent < call.per_turn
             && let Some((entry, (of, subrequest))) = call.gathering.next()
@@ -205,10 +208,13 @@ impl CoordinatorCalls {
         if call.gathering.is_done()
             && let Some(call) = self.calls.remove(key)
         {
-            self.commit_bytes -= call.commit_bytes;
-            if call.gathering.is_large() {
-                self.large.retain(|it| *it != key);
-                self.paused.extend(self.large.front().filter(|_| may_send));
+            if is_queued {
+                queue.retain(|it| *it != key);
+                self.paused.extend(queue.front().filter(|_| may_send));
+            }
+            if call.gathering.is_cut {
+                let whom = "a request that describes too many groups or transactions at once";
+                cx.refused(Lack::ResponseMemory, Fault::Client, &whom);
             }
             cx.respond(call.client, call.gathering.answers);
         }

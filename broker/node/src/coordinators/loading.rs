@@ -15,6 +15,7 @@ use ringlog_storage::ReadPlan;
 use ringlog_wire::error::ErrorCode;
 
 use super::{Coordinator, Coordinators, Reader};
+use crate::account::Use;
 use crate::context::Context;
 use crate::disk::read::{ColdRead, ReadFor, within_a_read};
 use crate::event::Event;
@@ -46,7 +47,7 @@ impl Coordinators {
         }
         let (of, next) = (hosted.of, hosted.partition.log.log_start_offset());
         let (defaults, loaded_at) = (&cx.shared.config.defaults, super::clock(cx));
-        let machine = match contain(|| Machine::new(kind, defaults, loaded_at)) {
+        let machine = match contain(|| Machine::new(kind, defaults, loaded_at, &self.memory)) {
             Ok(machine) => machine,
             Err(why) => return self.panicked(cx, slot, None, &why),
         };
@@ -56,7 +57,7 @@ impl Coordinators {
             incarnation: self.incarnations,
             machine,
             loaded_at,
-            bytes: 0,
+            charge: cx.account.charge(Use::Coordinators, 0),
             reader: Some(Reader { next, reading: false, failing_since_ms: None }),
             held: VecDeque::new(),
             deadline_ms: None,
@@ -194,6 +195,7 @@ impl Coordinators {
 
     /// Retries loads that failed or lacked memory, and looks for logs that are stalled.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.log_pressure(cx);
         let now_ms = cx.core.steady_ms();
         let due = self.unread.extract_if(.., |(again_ms, _)| *again_ms <= now_ms);
         let due: Vec<_> = due.map(|(_, slot)| slot).collect();

@@ -13,6 +13,7 @@ pub mod creations;
 mod loading;
 mod offsets;
 mod panics;
+mod pressure;
 mod producer_ids;
 mod pruning;
 pub mod share_calls;
@@ -25,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringlog_config::Config;
+use ringlog_coordinators::memory::Memory;
 use ringlog_coordinators::{
     Answer, Clock, Command, CoordinatorRequest, Decision, Event, ImageView, Machine, Markers,
     StepContext, Ticket, group, txn,
@@ -41,13 +42,13 @@ use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions, Codecs};
 use ringlog_wire::error::ErrorCode;
 
 use self::producer_ids::ProducerIdPool;
+use crate::account::{Charge, Use};
 use crate::api::partitions::Answers;
 use crate::context::{Context, random_uuid};
 use crate::event;
 use crate::memory::PoolMemory;
 use crate::message::{CoordinatorCaller, Message};
 use crate::metrics::groups::ProgressCall;
-use crate::metrics::snapshot::MemoryUse;
 
 /// Bytes of the pool that are freed before a coordinator handles a request: enough for a full
 /// batch (`max.message.bytes`) plus a margin.
@@ -64,8 +65,8 @@ struct Coordinator {
     machine: Machine,
     /// The clock readings with which the log's timestamps were converted during the load.
     loaded_at: Clock,
-    /// The state machine's memory use in bytes, as last measured.
-    bytes: usize,
+    /// The state machine's memory use, as last measured.
+    charge: Charge,
     /// Present until the log has been replayed.
     reader: Option<Reader>,
     /// Commands that run once everything below their offset is durable, in ascending order of
@@ -118,10 +119,10 @@ struct GroupCall {
 #[derive(Default)]
 pub struct Coordinators {
     by_log: BTreeMap<Key, Coordinator>,
-    /// The memory use of all coordinators together, in bytes.
-    bytes: usize,
-    /// The part of `bytes` that share coordinators use.
-    share_bytes: usize,
+    /// Who holds the coordinators' memory, and who may take more.
+    memory: Memory,
+    /// Whether the log has said that this memory is filling up.
+    has_warned: bool,
     deadlines: BTreeSet<(i64, Key)>,
     callers: Slab<PendingCaller>,
     /// Transactional commits that wait for their transaction's coordinator.
@@ -188,32 +189,16 @@ impl Coordinators {
         self.by_log.get(&slot).map(|coordinator| coordinator.machine.kind())
     }
 
-    /// The memory use and budget of all coordinators together.
-    pub fn memory(&self, config: &Config) -> MemoryUse {
-        let (used, budget) = (self.bytes as u64, config.coordinator_memory_per_shard() as u64);
-        MemoryUse { name: "coordinators", used, budget }
-    }
-
     /// Updates the memory count of a coordinator.
     fn weigh(&mut self, slot: Key) {
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
-        let bytes = coordinator.machine.bytes();
-        self.bytes = self.bytes - coordinator.bytes + bytes;
-        if coordinator.machine.kind() == Kind::Shares {
-            self.share_bytes = self.share_bytes - coordinator.bytes + bytes;
-        }
-        coordinator.bytes = bytes;
+        coordinator.charge.set(coordinator.machine.bytes());
     }
 
     /// Takes a coordinator out; says whether there was one.
     fn remove(&mut self, slot: Key) -> bool {
         self.set_deadline(slot, None);
-        let Some(removed) = self.by_log.remove(&slot) else { return false };
-        self.bytes -= removed.bytes;
-        if removed.machine.kind() == Kind::Shares {
-            self.share_bytes -= removed.bytes;
-        }
-        true
+        self.by_log.remove(&slot).is_some()
     }
 
     fn set_deadline(&mut self, slot: Key, at: Option<i64>) {
@@ -338,12 +323,9 @@ impl Coordinators {
             next_producer_id: &mut || producer_ids.take(),
         };
         let is_of_transactions = coordinator.machine.kind() == Kind::Transactions;
-        let others = self.bytes - coordinator.bytes;
-        let budget = cx.shared.config.coordinator_memory_per_shard();
-        coordinator.machine.limit_bytes(budget.saturating_sub(others));
-        // The states of share partitions leave half of the memory to groups and transactions.
-        let for_states = (budget / 2 + coordinator.bytes).saturating_sub(self.share_bytes);
-        coordinator.machine.limit_creation(for_states);
+        self.memory.set_limit(cx.account.limit(Use::Coordinators));
+        let batch_bytes = cx.logs.get(slot).map_or(0, |it| it.partition.rules.message_bytes_max);
+        coordinator.machine.limit_batches(batch_bytes.min(BATCH_BYTES_MAX / 2));
         let (sources, kind) = (cx.world.config_sources(), coordinator.machine.kind());
         coordinator.machine.suspend_expiration(cx.world.holds.suspends_expiration(sources, kind));
         let machine = &mut coordinator.machine;
@@ -356,6 +338,7 @@ impl Coordinators {
         let deadline = deadline.map(|at| at.max(cx.core.steady_ms() + 1));
         self.set_deadline(slot, deadline);
         self.weigh(slot);
+        self.report_refusal(cx);
         if is_of_transactions {
             self.producer_ids.refill(cx);
         }

@@ -7,7 +7,7 @@
 //! Invariant: every question is answered exactly once, with an error at the latest after its own
 //! timeout. So a request needs no deadline.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ringlog_coordinators::group::share::PartitionId;
@@ -18,6 +18,8 @@ use ringlog_metadata::TopicPartition;
 use ringlog_partition::slab::{Key, Slab};
 use ringlog_wire::ErrorCode;
 
+use super::calls::QUEUED_MAX;
+use crate::account::{Charge, Use};
 use crate::api::describe_share_group_offsets::{
     ShareOffset, ShareOffsets, ShareOffsetsCall, Wanted,
 };
@@ -26,8 +28,13 @@ use crate::api::{PARTITIONS_MAX, ReplyTo};
 use crate::context::Context;
 use crate::event::{EndLookup, Event, StateCaller};
 use crate::message::{CoordinatorCaller, Ends};
+use crate::refusals::{Fault, Lack};
 
-/// The most partitions that all requests of a shard read at a time. Each takes a few hundred bytes.
+/// The most requests of a shard that run at a time. The others wait in order.
+const RUNNING_MAX: usize = 2;
+/// The approximate memory of a partition that is being read, in bytes.
+const ENTRY_BYTES: usize = 256;
+/// The most partitions that one request reads.
 const ENTRIES_MAX: usize = 2 * PARTITIONS_MAX;
 /// A partition counts once more for this many bytes of its group's id, which is hashed to find the
 /// partition's share coordinator.
@@ -48,6 +55,7 @@ struct Call {
     offsets: ShareOffsets,
     /// What the partitions in `offsets` count towards [`ENTRIES_MAX`].
     entries: usize,
+    charge: Charge,
     /// The offsets whose lag can be computed.
     done: Vec<Progress>,
     /// The ends of the logs. `None` until the leaders are asked.
@@ -60,19 +68,52 @@ struct Call {
 #[derive(Default)]
 pub struct ShareOffsetCalls {
     calls: Slab<Call>,
-    /// The sum of the entries of all calls.
-    entries: usize,
+    queued: VecDeque<Queued>,
+}
+
+/// A request that waits for its turn.
+struct Queued {
+    to: ReplyTo,
+    call: ShareOffsetsCall,
+    charge: Charge,
 }
 
 impl ShareOffsetCalls {
-    /// Starts a client's request.
+    /// Takes a client's request, which starts when it is its turn.
     pub fn begin(&mut self, cx: &mut Context<'_>, to: ReplyTo, call: ShareOffsetsCall) {
+        if self.queued.len() >= QUEUED_MAX {
+            cx.refused(Lack::CallMemory, Fault::Broker, &"a request for share groups' offsets");
+            let refused = vec![Err(ErrorCode::CoordinatorLoadInProgress); call.groups.len()];
+            return cx.respond((to, call.respond), refused);
+        }
+        let named = call.groups.iter().map(|(id, wanted)| match wanted {
+            Ok(Wanted::These(partitions)) => id.len() + size_of_val(&**partitions),
+            Ok(Wanted::All(_)) | Err(_) => id.len(),
+        });
+        let charge =
+            cx.account.charge(Use::Calls, size_of_val(&*call.groups) + named.sum::<usize>());
+        self.queued.push_back(Queued { to, call, charge });
+        self.start_next(cx);
+    }
+
+    /// Whether [`ShareOffsetCalls::start_next`] has something to do.
+    pub(super) fn may_start(&self) -> bool {
+        !self.queued.is_empty() && self.calls.len() < RUNNING_MAX
+    }
+
+    /// Starts the first request that waits, if it is its turn.
+    pub(super) fn start_next(&mut self, cx: &mut Context<'_>) {
+        if !self.may_start() {
+            return;
+        }
+        let Some(Queued { to, call, charge }) = self.queued.pop_front() else { return };
         let ShareOffsetsCall { groups, respond } = call;
         let key = self.calls.insert(Call {
             client: (to, respond),
             ids: groups.iter().map(|(id, _)| id.clone()).collect(),
             offsets: vec![Ok(Vec::new()); groups.len()],
             entries: 0,
+            charge,
             done: Vec::new(),
             ends: None,
             outstanding: groups.len() + 1,
@@ -118,13 +159,17 @@ impl ShareOffsetCalls {
         let entries = count * (1 + call.ids[at].len() / ID_BYTES_PER_ENTRY);
         call.offsets[at] = match partitions {
             Err(code) => Err(code),
-            // Clients do not retry the first of these errors.
-            Ok(_) if call.entries + entries > ENTRIES_MAX => Err(ErrorCode::UnknownServerError),
-            Ok(_) if self.entries + entries > ENTRIES_MAX => {
-                Err(ErrorCode::CoordinatorLoadInProgress)
+            Ok(_) if call.entries + entries > ENTRIES_MAX => {
+                cx.refused(
+                    Lack::CallMemory,
+                    Fault::Client,
+                    &"a request for too many share partitions",
+                );
+                // Clients do not retry this error.
+                Err(ErrorCode::UnknownServerError)
             }
             Ok(all) => {
-                self.entries += entries;
+                call.charge.set(call.charge.bytes() + count * ENTRY_BYTES);
                 call.entries += entries;
                 for (entry, &(topic, partition)) in all.iter().enumerate() {
                     if cx.world.image.partition(topic, partition).is_none() {
@@ -180,10 +225,8 @@ impl ShareOffsetCalls {
             call.ask_leaders(cx, key);
         }
         if call.outstanding == 0
-            && let Some(Call { client, mut offsets, entries, done, ends, .. }) =
-                self.calls.remove(key)
+            && let Some(Call { client, mut offsets, done, ends, .. }) = self.calls.remove(key)
         {
-            self.entries -= entries;
             let ends = ends.unwrap_or_default();
             for Progress { at, entry, done } in done {
                 if let Ok(offsets) = &mut offsets[at]

@@ -42,13 +42,17 @@ use subscription::CONSUMER;
 
 use super::config::GroupConfig;
 use super::event::{Output, Response};
+use super::kind::empty_bytes;
 use super::timers::{Timer, Timers};
 use crate::Ticket;
+use crate::memory::{heap_bytes, release_if_empty};
 
-/// The memory overhead of a group in bytes, excluding its members.
-const GROUP_OVERHEAD: usize = 768;
+/// The bytes of the first nodes of the trees that a group with members has.
+const NODES_BYTES: usize = 3_072;
 /// The memory overhead in bytes of a name in one of the group's sets, excluding the name itself.
 const NAME_OVERHEAD: usize = 128;
+/// The memory overhead in bytes of a pending member id with its timer, excluding the id itself.
+const PENDING_OVERHEAD: usize = 384;
 
 /// The state of a classic group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -281,13 +285,25 @@ impl ClassicGroup {
 
     /// The approximate memory use of the group, in bytes.
     pub fn bytes(&self) -> usize {
-        let pending = self.pending_joins.iter().map(|id| NAME_OVERHEAD + 2 * id.len());
+        let pending = self.pending_joins.iter().map(|id| PENDING_OVERHEAD + id.len());
         let subscribed = self.subscribed.iter().flatten().map(|name| NAME_OVERHEAD + name.len());
-        GROUP_OVERHEAD
-            + 3 * self.id.len()
+        let protocol = self.protocol_type.iter().chain(&self.protocol_name);
+        let nodes = if self.members.is_empty() { 0 } else { NODES_BYTES };
+        empty_bytes::<ClassicGroup>(&self.id)
+            + nodes
+            + protocol.map(|name| heap_bytes(name.len())).sum::<usize>()
             + self.members().map(Member::bytes).sum::<usize>()
             + pending.sum::<usize>()
             + subscribed.sum::<usize>()
+    }
+
+    /// Frees what former members have left behind.
+    pub fn shrink(&mut self) {
+        release_if_empty(&mut self.members);
+        release_if_empty(&mut self.instances);
+        release_if_empty(&mut self.pending_joins);
+        release_if_empty(&mut self.pending_syncs);
+        release_if_empty(&mut self.supported);
     }
 
     /// Cancels the group's timers before its removal, and returns its unanswered requests.

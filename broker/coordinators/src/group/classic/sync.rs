@@ -11,9 +11,18 @@ use crate::group::records;
 use crate::group::timers::Timer;
 
 impl ClassicGroup {
-    /// Handles a SyncGroup. The leader's request carries all assignments, which may use at most
-    /// `room` bytes of memory.
-    pub fn sync(&mut self, turn: &mut Turn, to: Ticket, request: SyncGroupRequest, room: usize) {
+    /// The most bytes that a SyncGroup adds to the group.
+    pub fn growth_by(&self, request: &SyncGroupRequest) -> usize {
+        if self.state != State::CompletingRebalance || !self.is_leader(&request.member_id) {
+            return 0;
+        }
+        let after: usize = request.assignments.iter().map(|part| part.assignment.len()).sum();
+        after.saturating_sub(self.members().map(|member| member.assignment.len()).sum())
+    }
+
+    /// Handles a SyncGroup. The leader's request carries all assignments, which are refused unless
+    /// the memory `has_room` for them.
+    pub fn sync(&mut self, turn: &mut Turn, to: Ticket, request: SyncGroupRequest, has_room: bool) {
         if let Err(error) = self.check_sync(&request) {
             return turn.sync_error(to, error);
         }
@@ -28,7 +37,7 @@ impl ClassicGroup {
                 }
                 self.synced(turn, id);
                 if self.is_leader(id) {
-                    self.assign(turn, request, room);
+                    self.assign(turn, request, has_room);
                 }
             }
             State::Stable => {
@@ -70,7 +79,7 @@ impl ClassicGroup {
     }
 
     /// Stores the leader's assignment, writes the group to the log and makes the group stable.
-    fn assign(&mut self, turn: &mut Turn, request: SyncGroupRequest, room: usize) {
+    fn assign(&mut self, turn: &mut Turn, request: SyncGroupRequest, has_room: bool) {
         let parts = request.assignments.into_iter();
         let mut parts: HashMap<String, Vec<u8>> =
             parts.map(|part| (part.member_id, part.assignment)).collect();
@@ -80,9 +89,8 @@ impl ClassicGroup {
         let (before, before_ms) = (self.state, self.state_since_ms);
         self.enter(State::Stable, turn.now_ms);
         let record = records::group(&self.id, Some(self.written()));
-        let bytes = self.members().map(|member| member.assignment.len()).sum::<usize>();
         let fits = records::fit(std::slice::from_ref(&record), turn.config.batch_bytes_max);
-        if fits && bytes <= room {
+        if fits && has_room {
             turn.out.records.push(record);
             return self.answer_syncs(turn, ErrorCode::None);
         }

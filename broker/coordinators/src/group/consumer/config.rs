@@ -4,6 +4,7 @@ use ringlog_metadata::group_config::{ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SE
 
 use crate::TopicsView;
 use crate::group::assignor::Assignor;
+use crate::group::config::BATCH_BYTES_DEFAULT;
 
 /// `group.consumer.migration.policy`: in which directions a group with members may convert between
 /// a classic group and a consumer group.
@@ -90,7 +91,7 @@ impl Default for ConsumerGroupConfig {
             migration_policy: MigrationPolicy::Bidirectional,
             assignment_interval_ms: 1_000,
             regex_refresh_interval_ms: 10 * 60 * 1_000,
-            batch_bytes_max: 1_048_588,
+            batch_bytes_max: BATCH_BYTES_DEFAULT,
             classic_members_max: i32::MAX as usize,
         }
     }

@@ -4,7 +4,12 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use super::ConsumerGroup;
 use crate::group::any::{AnyGroup, Committer};
+use crate::group::kind::empty_bytes;
 use crate::group::records::{GroupRecord, Kind};
+use crate::memory::name_bytes;
+
+/// The bytes of the first nodes of the trees that a group with members has.
+pub(super) const NODES_BYTES: usize = 7_168;
 
 impl AnyGroup for ConsumerGroup {
     fn kind(&self) -> &'static str {
@@ -46,6 +51,7 @@ impl AnyGroup for ConsumerGroup {
     }
 
     fn bytes(&self) -> usize {
-        self.bytes + size_of::<ConsumerGroup>() + self.id.len()
+        let nodes = if self.members.is_empty() { 0 } else { NODES_BYTES };
+        empty_bytes::<ConsumerGroup>(&self.id) + name_bytes(&self.id) + nodes + self.bytes
     }
 }

@@ -12,6 +12,7 @@ use super::{Consumer, ConsumerGroup, Resolved};
 use crate::group::assignor::Partitions;
 use crate::group::membership::{GroupMember, Protocol};
 use crate::group::records::{Kind, read_partitions};
+use crate::memory::release_if_empty;
 
 impl ConsumerGroup {
     /// Applies one record. The caller handles the tombstone that ends the group.
@@ -60,6 +61,7 @@ impl ConsumerGroup {
         if let Some(old) = self.own.resolved.remove(regex) {
             self.bytes -= resolved_bytes(regex, &old);
             self.own.topics.remove(&old.topics);
+            release_if_empty(&mut self.own.resolved);
         }
         if let Some(resolved) = resolved {
             self.bytes += resolved_bytes(regex, &resolved);
@@ -117,6 +119,8 @@ impl Protocol for Consumer {
                 self.owners.remove(&topic);
             }
         }
+        release_if_empty(&mut self.owners);
+        release_if_empty(&mut self.static_members);
     }
 
     fn target_bytes(member: &str, target: &Partitions) -> usize {

@@ -15,6 +15,7 @@ use ringlog_wire::api::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, EPOCH_JOIN, EPOCH_LEAVE,
 };
 
+use super::kind::NODES_BYTES;
 use super::member::texts;
 use super::{Answer, ConsumerGroup, Context, Downgrade, GroupError, Member};
 use crate::group::any::AnyGroup;
@@ -26,8 +27,8 @@ use crate::group::records::{self, Kind};
 use crate::group::rules;
 use crate::group::{Groups, Now};
 
-/// The minimum memory use of a new member in bytes, excluding its subscription.
-const NEW_MEMBER_BYTES: usize = 2_048;
+/// The memory use of a new group with one member in bytes, excluding its subscription.
+const NEW_MEMBER_BYTES: usize = NODES_BYTES + 2_048;
 /// How many copies of a subscription the group's tables hold.
 const COPIES: usize = 4;
 
@@ -83,7 +84,7 @@ impl Groups {
         }
     }
 
-    /// Whether the heartbeat fits the memory limit; a quarter is reserved for existing members.
+    /// Whether the heartbeat fits into the memory.
     fn has_room_for_heartbeat(&self, call: &HeartbeatCall) -> bool {
         let request = &call.request;
         if request.member_epoch <= EPOCH_LEAVE {
@@ -96,14 +97,12 @@ impl Groups {
         });
         let subscription = COPIES * call.subscription_bytes();
         match known.map(|member| COPIES * known_bytes(member)) {
-            Some(before) => {
-                subscription <= before || subscription - before <= self.room(&request.group_id)
-            }
+            Some(before) => self.admit(&request.group_id, subscription.saturating_sub(before)),
             None => {
                 let Client { id, host, .. } = &call.client;
                 let names = request.group_id.len() + request.member_id.len();
                 let bytes = NEW_MEMBER_BYTES + subscription + 8 * names + id.len() + host.len();
-                bytes <= self.room_for_new(&request.group_id)
+                self.admit(&request.group_id, bytes)
             }
         }
     }
@@ -139,7 +138,8 @@ impl Groups {
         records.extend(answer.records);
         rules::check_batch(&records, self.config.batch_bytes_max)?;
         // An upgrade unpacks the subscriptions of all members.
-        if self.groups.get(id).is_some_and(|old| group.bytes() > old.any().bytes() + self.room(id))
+        if let Some(old) = self.groups.get(id)
+            && !self.admit(id, group.bytes().saturating_sub(old.any().bytes()))
         {
             return Err(rules::no_memory());
         }
@@ -165,7 +165,7 @@ impl Groups {
         let at = Context { now_ms: now.now_ms, topics: now.topics, config };
         let bytes = group.bytes();
         let answer = what(group, &at);
-        self.groups_bytes = self.groups_bytes - bytes + group.bytes();
+        self.meter.resize(id, bytes, group.bytes());
         // A refused request can also set a timer.
         timers.follow(&group.id, group.next_deadline_ms());
         let Answer { records, response, downgrade } = answer?;

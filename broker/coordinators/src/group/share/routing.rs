@@ -95,12 +95,7 @@ impl Groups {
         let (new, settings) = (ShareGroup::new(id), now.topics.share_settings(id));
         let group = self.share_group_or(&new)?;
         let (change, response) = group.stay(now, &settings, client, request)?;
-        // A quarter of the memory is reserved for existing members.
-        let room = match group.members.contains_key(member) {
-            true => self.room(id),
-            false => self.room_for_new(id),
-        };
-        self.change_share_group(id, Purpose::Subscription, change, room, out)?;
+        self.change_share_group(id, Purpose::Subscription, change, out)?;
         let Some(Group::Share(group)) = self.groups.get_mut(id) else {
             unreachable!("a group with a member has records")
         };
@@ -111,18 +106,17 @@ impl Groups {
         Ok(response)
     }
 
-    /// Applies a change and sends its requests, if it fits into a batch and into `room` bytes of
-    /// memory. The first records of a group create it.
+    /// Applies a change and sends its requests, if it fits into a batch and into the memory.
+    /// The first records of a group create it.
     fn change_share_group(
         &mut self,
         id: &str,
         purpose: Purpose,
         Change { records, growth, requests }: Change,
-        room: usize,
         out: &mut Output,
     ) -> Result<(), GroupError> {
         let base = if self.groups.contains_key(id) { 0 } else { ShareGroup::new(id).bytes() };
-        if growth > 0 && base + growth.unsigned_abs() > room {
+        if growth > 0 && !self.admit(id, base + growth.unsigned_abs()) {
             return Err(rules::no_memory());
         }
         rules::check_batch(&records, self.config.batch_bytes_max)?;
@@ -194,8 +188,7 @@ impl Groups {
         out: &mut Output,
     ) {
         let waits = change.as_ref().is_ok_and(|change| !change.requests.is_empty());
-        let room = self.room_for_new(id);
-        let begun = change.and_then(|it| self.change_share_group(id, purpose, it, room, out));
+        let begun = change.and_then(|it| self.change_share_group(id, purpose, it, out));
         if begun.is_err() || !waits {
             self.answer_operator(id, purpose, begun.map(|()| StateResults::new()), out);
         }

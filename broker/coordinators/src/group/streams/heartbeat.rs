@@ -15,8 +15,10 @@ use super::target::Layout;
 use super::tasks::Owned;
 use super::topology::Configured;
 use super::{Backoff, Context, Effects, Heartbeat, Streams, StreamsGroup, check, records};
+use crate::group::any::AnyGroup;
 use crate::group::membership::Protocol;
 use crate::group::{GroupError, rules};
+use crate::memory::Claim;
 
 /// Milliseconds until an assignment that has exceeded a limit is computed again.
 const RETRY_MS: i64 = 1_000;
@@ -81,7 +83,7 @@ impl StreamsGroup {
         self.own.backoff.take_if(|backoff| backoff.until_ms <= at.now_ms);
         let attempt = |group: &StreamsGroup| {
             let step = group.decide(at, call, records.to_vec())?;
-            Ok((group.check_limits(at, call, &step), step))
+            Ok((group.check_limits(at, &step), step))
         };
         match attempt(self)? {
             (Err(limit), _) if self.own.backoff.is_none() => {
@@ -97,15 +99,9 @@ impl StreamsGroup {
 
     /// Fails with COORDINATOR_NOT_AVAILABLE if the step does not fit into the memory, and as
     /// [`rules::check_batch`] does.
-    fn check_limits(
-        &self,
-        at: &Context<'_>,
-        call: &Heartbeat,
-        step: &Decided,
-    ) -> Result<(), GroupError> {
-        let is_known = self.members.contains_key(&call.request.member_id);
-        let room = if is_known { at.room } else { at.room_for_new };
-        match step.added.saturating_sub(step.freed) <= room {
+    fn check_limits(&self, at: &Context<'_>, step: &Decided) -> Result<(), GroupError> {
+        let base = if at.claim == Claim::New { self.bytes() } else { 0 };
+        match at.meter.admit(&self.id, at.claim, (base + step.added).saturating_sub(step.freed)) {
             true => rules::check_batch(&step.records, at.batch_bytes_max),
             false => Err(rules::no_memory()),
         }
@@ -150,7 +146,7 @@ impl StreamsGroup {
         }
         let group_epoch = self.write_epoch(at, &layout, member_changed, &mut step);
         // The assignor does not run for a member that cannot be accepted anyway.
-        self.check_limits(at, call, &step)?;
+        self.check_limits(at, &step)?;
 
         step.delay = self.delay(at, group_epoch);
         let (process_id, mut epoch, mut own) = (&*metadata.process_id, self.target_epoch, None);

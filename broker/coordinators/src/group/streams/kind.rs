@@ -9,6 +9,9 @@ use super::{StreamsGroup, records};
 use crate::group::any::{AnyGroup, Committer};
 use crate::group::records::Kind;
 
+/// The bytes of the first nodes of a group's trees.
+const NODES_BYTES: usize = 4_096;
+
 impl AnyGroup for StreamsGroup {
     fn kind(&self) -> &'static str {
         Kind::Streams.name()
@@ -52,7 +55,7 @@ impl AnyGroup for StreamsGroup {
 
     fn bytes(&self) -> usize {
         let topology = self.own.topology.as_ref().map_or(0, Topology::bytes);
-        size_of::<StreamsGroup>() + 2 * self.id.len() + topology + self.bytes
+        size_of::<StreamsGroup>() + NODES_BYTES + 2 * self.id.len() + topology + self.bytes
     }
 }
 

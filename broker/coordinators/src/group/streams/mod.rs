@@ -49,6 +49,7 @@ use topology::{Configured, Topology};
 
 use super::Client;
 use super::membership::Membership;
+use crate::memory::{Claim, Meter};
 use crate::{Ticket, TopicsView};
 
 /// An input to the streams groups of one partition.
@@ -88,10 +89,9 @@ struct Context<'a> {
     settings: StreamsSettings,
     /// The maximum size in bytes of a batch in the offsets topic.
     batch_bytes_max: usize,
-    /// The bytes by which a heartbeat of a known member may grow the group.
-    room: usize,
-    /// The same for a new member.
-    room_for_new: usize,
+    meter: &'a Meter,
+    /// Whether the coordinator has a group with this id already.
+    claim: Claim,
 }
 
 /// What a step wants done. The group has already applied the records.

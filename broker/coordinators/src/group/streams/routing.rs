@@ -10,7 +10,20 @@ use super::{Context, Effects, Event, Heartbeat, StreamsGroup, check};
 use crate::group::any::AnyGroup;
 use crate::group::kind::Group;
 use crate::group::records::Kind;
-use crate::group::{Command, GroupError, Groups, Now, Output, Response};
+use crate::group::{Command, GroupConfig, GroupError, Groups, Now, Output, Response};
+use crate::memory::{Claim, Meter};
+
+fn context<'a>(
+    now: Now<'a>,
+    id: &str,
+    config: &GroupConfig,
+    meter: &'a Meter,
+    claim: Claim,
+) -> Context<'a> {
+    let Now { now_ms, topics } = now;
+    let settings = topics.streams_settings(id);
+    Context { now_ms, topics, settings, batch_bytes_max: config.batch_bytes_max, meter, claim }
+}
 
 impl Groups {
     pub(in crate::group) fn streams_step(&mut self, now: Now<'_>, event: Event, out: &mut Output) {
@@ -66,23 +79,12 @@ impl Groups {
         out: &mut Output,
     ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
         let id = &call.request.group_id;
-        let (mut group, mut at) = (StreamsGroup::new(id), self.streams_context(now, id));
-        at.room_for_new = at.room_for_new.saturating_sub(group.bytes());
+        let mut group = StreamsGroup::new(id);
+        let at = context(now, id, &self.config, &self.meter, self.claim(id));
         let response = group.heartbeat(&at, call, &mut effects)?;
         self.install(now.now_ms, group.id.clone(), Group::Streams(Box::new(group)), out);
         self.emit(effects, out);
         Ok(response)
-    }
-
-    fn streams_context<'a>(&self, Now { now_ms, topics }: Now<'a>, id: &str) -> Context<'a> {
-        Context {
-            now_ms,
-            topics,
-            settings: topics.streams_settings(id),
-            batch_bytes_max: self.config.batch_bytes_max,
-            room: self.room(id),
-            room_for_new: self.room_for_new(id),
-        }
     }
 
     /// Runs a step on an existing streams group, and updates its timer and the memory count.
@@ -93,13 +95,14 @@ impl Groups {
         out: &mut Output,
         what: impl FnOnce(&mut StreamsGroup, &Context<'_>, &mut Effects) -> R,
     ) -> R {
-        let (at, mut effects) = (self.streams_context(now, id), Effects::default());
+        let at = context(now, id, &self.config, &self.meter, self.claim(id));
+        let mut effects = Effects::default();
         let Some(Group::Streams(group)) = self.groups.get_mut(id) else {
             unreachable!("it was looked up")
         };
         let bytes = group.bytes();
         let result = what(group, &at, &mut effects);
-        self.groups_bytes = self.groups_bytes - bytes + group.bytes();
+        self.meter.resize(id, bytes, group.bytes());
         self.timers.follow(&group.id, group.deadlines.next_ms());
         self.emit(effects, out);
         result

@@ -20,7 +20,12 @@ fn the_pages_of_a_backup_have_each_restored_offset_once() {
     let mut entries: Vec<_> = (0..300).flat_map(of_group).collect();
     let segment = offsets_segment(&entries, 7, 1);
     assert!(segment.len() > 64 << 10, "it has several batches");
-    let mut machine = Machine::new(Kind::Groups, &BrokerDefaults::default(), Clock::default());
+    let mut machine = Machine::new(
+        Kind::Groups,
+        &BrokerDefaults::default(),
+        Clock::default(),
+        &Default::default(),
+    );
     crate::replay(&mut machine, &mut Codecs::new(), &segment, 0).unwrap();
 
     // The topic "ab" does not exist.
@@ -50,7 +55,12 @@ fn long_strings_make_a_page_shorter() {
             partitions: vec![(0, 0, "x".repeat(note_bytes))],
         };
         let segment = offsets_segment(&[entry(1), entry(2)], 7, 1);
-        let mut machine = Machine::new(Kind::Groups, &BrokerDefaults::default(), Clock::default());
+        let mut machine = Machine::new(
+            Kind::Groups,
+            &BrokerDefaults::default(),
+            Clock::default(),
+            &Default::default(),
+        );
         crate::replay(&mut machine, &mut Codecs::new(), &segment, 0).unwrap();
         let (page, next) = machine.groups().unwrap().page_of_offsets(None, 100, &Topics::new());
         assert_eq!((page.len(), next.is_some()), (1, true));

@@ -371,8 +371,7 @@ fn offsets_of_deleted_topics_go_from_groups_with_members() {
 
 #[test]
 fn newcomers_are_refused_where_memory_ends_and_members_go_on() {
-    let config = GroupConfig { memory_bytes_max: 1 << 20, ..Default::default() };
-    let mut bench = Bench::with(config);
+    let mut bench = Bench::limited(1 << 20);
     bench.good_beat(&first("one", &["a"]));
     let mut refused = 0;
     for group in 0..10_000 {
@@ -388,7 +387,7 @@ fn newcomers_are_refused_where_memory_ends_and_members_go_on() {
         }
     }
     assert!(refused > 100);
-    assert!(bench.groups.bytes() <= bench.groups.config.memory_bytes_for_new());
+    assert!(bench.groups.bytes() <= 1 << 20);
     bench.good_beat(&alive("one", 2));
     let mut grows = alive("one", 2);
     grows.subscribed_topic_names = Some((0..5_000).map(|at| format!("topic {at}")).collect());

@@ -89,7 +89,7 @@ fn rule_40_what_an_open_transaction_has_does_not_expire() {
     bench.groups.config.offsets_retention_ms = 1_000;
     bench.commit(8, commits("a", &[(0, 7), (1, 7)]));
     let value = Committed { position: 9, offset: 8, ..committed() };
-    bench.groups.offsets.commit(&Arc::from("g"), "a", 0, value, Some(1));
+    bench.groups.offsets.commit(&Arc::from("g"), "a", 0, value, Some(1), &mut bench.groups.meter);
     bench.pass(2 * CHECK);
     assert_eq!(bench.fetch("a", &[0, 1], false), [(7, NONE), (-1, NONE)]);
     bench.step(Event::EndTransaction { producer_id: 1, producer_epoch: 0, committed: false });
@@ -102,7 +102,7 @@ fn committed() -> Committed {
         position: 0,
         offset: 0,
         leader_epoch: -1,
-        metadata: String::new(),
+        metadata: Box::default(),
         commit_ms: 0,
         expire_ms: -1,
         topic_id: Uuid::ZERO,
@@ -164,11 +164,18 @@ fn rule_40_what_a_transaction_has_for_the_topic_made_again_stays() {
     bench.commit(8, commits("a", &[(0, 7)]));
     let deleted = DeletedTopic { name: "a".to_owned(), id: uuid(1) };
     let old = Committed { position: bench.groups.position, offset: 8, ..committed() };
-    bench.groups.offsets.commit(&Arc::from("g"), "a", 2, old, Some(1));
+    bench.groups.offsets.commit(&Arc::from("g"), "a", 2, old, Some(1), &mut bench.groups.meter);
     bench.step(Event::TopicsDeleted(vec![deleted]));
     for at in [0, 1] {
         let new = Committed { position: bench.groups.position + 1, offset: 2, ..committed() };
-        bench.groups.offsets.commit(&Arc::from("g"), "a", at, new, Some(1));
+        bench.groups.offsets.commit(
+            &Arc::from("g"),
+            "a",
+            at,
+            new,
+            Some(1),
+            &mut bench.groups.meter,
+        );
     }
     bench.pass(1);
     bench.step(Event::EndTransaction { producer_id: 1, producer_epoch: 0, committed: true });

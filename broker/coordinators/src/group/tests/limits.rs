@@ -2,13 +2,11 @@
 
 use super::*;
 
-fn small() -> GroupConfig {
-    GroupConfig { memory_bytes_max: 1 << 20, ..Default::default() }
-}
+const LIMIT: usize = 1 << 20;
 
 #[test]
 fn a_million_group_ids_do_not_fit_and_the_others_go_on() {
-    let mut bench = Bench::with(small());
+    let mut bench = Bench::limited(LIMIT);
     let members = bench.stable(1);
     let member = |request| OffsetCommitRequest {
         generation_id_or_member_epoch: 1,
@@ -38,7 +36,7 @@ fn a_million_group_ids_do_not_fit_and_the_others_go_on() {
         }
     }
     assert!(refused > 100);
-    assert!(bench.groups.bytes() <= bench.groups.config.memory_bytes_for_new());
+    assert!(bench.groups.bytes() <= LIMIT);
     // The existing group is not affected.
     assert_eq!(bench.heartbeat(&members[0]), ErrorCode::None);
     assert_eq!(bench.commit(8, member(commits("a", &[(0, 2)]))), [(0, ErrorCode::None)]);
@@ -47,6 +45,11 @@ fn a_million_group_ids_do_not_fit_and_the_others_go_on() {
     assert_eq!((told.error_code, told.generation_id), (ErrorCode::None, 2));
     let part = bench.sync(&told, &[(&told.member_id, "part")]);
     assert_eq!(bench.synced(part).assignment, b"part");
+    // An old group of the flood can be joined, and another application gets a new group.
+    for id in ["group 2", "orders"] {
+        let join = asks("").with(|request| request.group_id = id.into());
+        assert_eq!(bench.join_error(join), ErrorCode::MemberIdRequired);
+    }
     // Unused groups expire, which frees memory again.
     let retention_ms = bench.groups.config.offsets_retention_ms;
     bench.pass(retention_ms + 2 * bench.groups.config.offsets_retention_check_ms);
@@ -55,27 +58,27 @@ fn a_million_group_ids_do_not_fit_and_the_others_go_on() {
 
 #[test]
 fn ids_given_out_ahead_are_counted() {
-    let mut bench = Bench::with(small());
+    let mut bench = Bench::limited(LIMIT);
     let mut given = 0;
     while bench.join_error(asks("")) == ErrorCode::MemberIdRequired {
         given += 1;
         assert!(given < 10_000);
     }
     assert!(given > 100, "{given}");
-    assert!(bench.groups.bytes() <= bench.groups.config.memory_bytes_for_new());
+    assert!(bench.groups.bytes() <= LIMIT);
     bench.pass(i64::from(SESSION));
     assert_eq!(bench.join_error(asks("")), ErrorCode::MemberIdRequired);
 }
 
 #[test]
 fn members_do_not_grow_without_end() {
-    let mut bench = Bench::with(GroupConfig { memory_bytes_max: 3 << 19, ..small() });
+    let mut bench = Bench::limited(LIMIT);
     let members = bench.stable(2);
     let large = |bytes: usize| {
         asks(&members[0].member_id).with(|request| request.protocols[0].metadata = vec![0; bytes])
     };
     assert_eq!(bench.join_error(large(2 << 20)), ErrorCode::CoordinatorNotAvailable);
-    let fits = bench.join(large(900_000));
+    let fits = bench.join(large(988_000));
     assert!(bench.waits(fits));
     assert_eq!(bench.join_error(asks("")), ErrorCode::CoordinatorNotAvailable);
     let other = bench.join(asks(&members[1].member_id));
@@ -87,12 +90,12 @@ fn members_do_not_grow_without_end() {
     let part = bench.sync(&told[0], &[(&told[1].member_id, &large)]);
     assert_eq!(bench.synced(part).error_code, ErrorCode::UnknownServerError, "no batch holds it");
     assert_eq!(bench.synced(waiting).error_code, ErrorCode::UnknownServerError);
-    assert!(bench.groups.bytes() <= bench.groups.config.memory_bytes_max);
+    assert!(bench.groups.bytes() <= LIMIT);
 }
 
 #[test]
 fn the_metadata_of_known_offsets_does_not_grow_without_end() {
-    let mut bench = Bench::with(GroupConfig { memory_bytes_max: 20_000, ..small() });
+    let mut bench = Bench::limited(20_000);
     let mut commit = |group: usize, bytes: usize| {
         let mut request = commits("a", &[(0, 7)]);
         request.group_id = group.to_string();
@@ -110,7 +113,7 @@ fn offsets_in_transactions_are_counted() {
     use ringlog_wire::api::txn_offset_commit::{
         TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
     };
-    let mut bench = Bench::with(small());
+    let mut bench = Bench::limited(LIMIT);
     let mut refused = false;
     for producer_id in 0..100_000 {
         let partition = TxnOffsetCommitRequestPartition::default();
@@ -138,7 +141,7 @@ fn offsets_in_transactions_are_counted() {
         }
     }
     assert!(refused);
-    assert!(bench.groups.bytes() <= bench.groups.config.memory_bytes_for_new());
+    assert!(bench.groups.bytes() <= LIMIT);
 }
 
 #[test]
@@ -182,4 +185,14 @@ fn long_ids_are_refused_and_none_is_given_out() {
     assert!(bench.waits(waits));
     let waits = bench.join(asks("").instance(&long[1..]));
     assert!(bench.waits(waits));
+}
+
+#[test]
+fn a_group_that_is_left_behind_is_small() {
+    let mut bench = Bench::new();
+    bench.topics.create("orders", 12);
+    bench.commit(8, commits("orders", &Vec::from_iter((0..12).map(|index| (index, 1)))));
+    bench.stable(2);
+    bench.pass(10 * i64::from(SESSION));
+    assert!((1_000..1_800).contains(&bench.groups.bytes()), "{}", bench.groups.bytes());
 }

@@ -86,7 +86,7 @@ fn read_at(
     log: &[Entry],
     offsets: impl IntoIterator<Item = usize>,
 ) -> Groups {
-    let mut groups = Groups::new(config.clone());
+    let mut groups = Groups::new(config.clone(), &Default::default());
     for offset in offsets {
         match log[offset].clone() {
             Entry::Record(record, producer) => groups.replay(*record, producer, offset as i64),
@@ -159,7 +159,7 @@ impl Bench {
 
     pub fn with(config: GroupConfig) -> Bench {
         let mut bench = Bench {
-            groups: Groups::new(config),
+            groups: Groups::new(config, &Default::default()),
             topics: Topics::new(),
             now_ms: 1_000_000,
             log: Vec::new(),
@@ -171,6 +171,13 @@ impl Bench {
         };
         let out = bench.groups.loaded(bench.now_ms, &bench.topics);
         bench.take(out);
+        bench
+    }
+
+    /// A coordinator whose memory has this limit.
+    pub fn limited(bytes: usize) -> Bench {
+        let bench = Bench::new();
+        bench.groups.meter.memory.set_limit(bytes);
         bench
     }
 
@@ -197,7 +204,7 @@ impl Bench {
     pub fn check(&self) {
         self.groups.offsets.check();
         let bytes: usize = self.groups.groups.values().map(|group| group.any().bytes()).sum();
-        assert_eq!(bytes, self.groups.groups_bytes, "groups are weighed");
+        assert_eq!(bytes + self.groups.offsets.bytes(), self.groups.bytes(), "groups are weighed");
     }
 
     pub fn ticket(&mut self) -> Ticket {

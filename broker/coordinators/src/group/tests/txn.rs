@@ -149,13 +149,18 @@ fn what_is_deleted_takes_its_open_transactions_along() {
 }
 
 #[test]
-fn a_full_coordinator_takes_some_transactions_for_offsets_that_it_has() {
+fn a_full_coordinator_takes_some_transactions_for_groups_that_it_has() {
     let mut bench = Bench::with(GroupConfig::default());
     commit(&mut bench, 3, request(0, &[(0, 1)]));
     end(&mut bench, 0, true);
-    bench.groups.limit_bytes(0);
+    for number in 0..200 {
+        let group_id = format!("g{number}");
+        bench.commit(8, OffsetCommitRequest { group_id, ..commits("a", &[(0, 1)]) });
+    }
+    assert!(bench.groups.bytes() > 100_000);
+    bench.groups.meter.memory.set_limit(100_000);
     let full = ErrorCode::CoordinatorNotAvailable;
-    assert_eq!(commit(&mut bench, 3, request(0, &[(0, 2), (1, 2)])), [ErrorCode::None, full]);
+    assert_eq!(commit(&mut bench, 3, request(0, &[(0, 2), (1, 2)])), [ErrorCode::None; 2]);
     assert!(
         (1..1000).any(|producer| commit(&mut bench, 3, request(producer, &[(0, 3)])) == [full])
     );

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::records::share::ShareRecord;
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::batches::Batches;
 use super::stored::{Stored, Update, key_of, tombstone};
+use crate::memory::{Claim, Memory, Meter};
 use crate::share::state::{
     NO_START_OFFSET, ShareKey, StateBatch, StateError, StateRequest, StateResult, StoredState,
 };
@@ -65,10 +67,7 @@ type Served = Result<(Option<ShareRecord>, StoredState), StateError>;
 pub struct ShareStates {
     config: ShareCoordinatorConfig,
     pub(super) states: BTreeMap<ShareKey, Stored>,
-    bytes: usize,
-    bytes_max: usize,
-    /// A lower limit, which applies only to the creation of states.
-    creation_bytes_max: usize,
+    pub(super) meter: Meter,
     /// The log end offset after the last round of cold snapshots. A snapshot below it is cold.
     cold_below: i64,
     /// When the next round of cold snapshots is due, on the steady clock.
@@ -122,13 +121,11 @@ pub(super) fn weight(key: &ShareKey, batches: usize) -> usize {
 
 impl ShareStates {
     /// An empty coordinator, ready to replay its log.
-    pub fn new(config: ShareCoordinatorConfig) -> ShareStates {
+    pub fn new(config: ShareCoordinatorConfig, memory: &Memory) -> ShareStates {
         ShareStates {
             config,
             states: BTreeMap::new(),
-            bytes: 0,
-            bytes_max: usize::MAX,
-            creation_bytes_max: usize::MAX,
+            meter: Meter::new(Kind::Shares, memory),
             cold_below: 0,
             cold_at_ms: i64::MAX,
             prune_at_ms: i64::MAX,
@@ -137,18 +134,7 @@ impl ShareStates {
 
     /// The approximate memory use, in bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Sets the memory limit. Existing state is kept even if it exceeds the limit.
-    pub fn limit_bytes(&mut self, bytes_max: usize) {
-        self.bytes_max = bytes_max;
-    }
-
-    /// Sets the memory use in bytes up to which states are created. States never expire, so they
-    /// must not take all the memory that the coordinators of a shard have together.
-    pub fn limit_creation(&mut self, bytes_max: usize) {
-        self.creation_bytes_max = bytes_max;
+        self.meter.bytes()
     }
 
     /// Applies the record at `offset` of the log. A pruned log can begin with updates whose
@@ -168,6 +154,7 @@ impl ShareStates {
 
     /// Ends the replay, and starts the timers.
     pub fn loaded(&mut self, env: Environment<'_>) {
+        self.meter.loaded();
         self.cold_below = env.end_offset;
         self.cold_at_ms = env.clock.now_ms + self.config.cold_snapshot_interval_ms;
         self.prune_at_ms = env.clock.now_ms + self.config.prune_interval_ms;
@@ -176,18 +163,18 @@ impl ShareStates {
     /// Changes a share partition's state, which the record at `offset` creates if there is none.
     fn change<T>(&mut self, key: &ShareKey, offset: i64, how: impl FnOnce(&mut Stored) -> T) -> T {
         let stored = self.states.entry(key.clone()).or_insert_with(|| {
-            self.bytes += weight(key, 0);
+            self.meter.insert(&key.group, weight(key, 0));
             Stored::empty(offset)
         });
-        self.bytes -= weight(key, stored.batches.len());
+        let before = weight(key, stored.batches.len());
         let result = how(stored);
-        self.bytes += weight(key, stored.batches.len());
+        self.meter.resize(&key.group, before, weight(key, stored.batches.len()));
         result
     }
 
     /// Removes a share partition. Returns its tombstone if it had a state.
     fn remove(&mut self, key: &ShareKey) -> Option<ShareRecord> {
-        self.bytes -= weight(key, self.states.remove(key)?.batches.len());
+        self.meter.remove(&key.group, weight(key, self.states.remove(key)?.batches.len()));
         Some(tombstone(key))
     }
 
@@ -229,8 +216,7 @@ impl ShareStates {
         let known = self.states.get(key);
         known.map_or(Ok(()), |it| check_state_epoch(state_epoch, it.state_epoch..=i32::MAX))?;
         check_exists(env, key)?;
-        let bytes_max = self.bytes_max.min(self.creation_bytes_max);
-        if known.is_none() && self.bytes + weight(key, 0) > bytes_max {
+        if known.is_none() && !self.meter.admit(&key.group, Claim::New, weight(key, 0)) {
             return Err(out_of_memory());
         }
         let state_epoch = known.map_or(state_epoch, |it| it.state_epoch.max(state_epoch));
@@ -287,17 +273,24 @@ impl ShareStates {
             update.start_offset = stored.start_offset;
             update.delivery_complete_count = stored.delivery_complete_count;
         }
-        self.check_room(stored, &mut update)?;
+        self.check_room(key, stored, &mut update)?;
         Ok((Some(self.update(env, key, update)), StoredState::default()))
     }
 
     /// Refuses an update that would take a share partition beyond its limit or the memory.
-    fn check_room(&self, stored: &Stored, update: &mut Update) -> Result<(), StateError> {
+    fn check_room(
+        &self,
+        key: &ShareKey,
+        stored: &Stored,
+        update: &mut Update,
+    ) -> Result<(), StateError> {
         let (held, new) = (stored.batches.len(), update.batches.len());
-        let free = self.bytes_max.saturating_sub(self.bytes) / size_of::<StateBatch>();
-        let room = (held.max(BATCHES_RESERVED) + free).min(BATCHES_MAX).max(held);
+        let size = weight(key, held);
+        let growth = |count| weight(key, count).saturating_sub(size);
+        let claim = Claim::Existing(size);
         // Each batch has two ends, and a merged batch begins at one of those.
-        if 2 * (held + new) <= room {
+        let most = 2 * (held + new);
+        if most <= BATCHES_MAX && self.meter.has_room(&key.group, claim, growth(most)) {
             return Ok(());
         }
         let mut trial = stored.clone();
@@ -307,7 +300,7 @@ impl ShareStates {
                 let message = format!("A share partition has at most {BATCHES_MAX} state batches.");
                 Err(refusal(ErrorCode::UnknownServerError, &message))
             }
-            count if count > room => Err(out_of_memory()),
+            count if !self.meter.admit(&key.group, claim, growth(count)) => Err(out_of_memory()),
             _ => Ok(()),
         }
     }

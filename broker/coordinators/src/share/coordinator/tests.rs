@@ -38,7 +38,8 @@ impl Bench {
             prune_interval_ms: INTERVAL_MS,
             cold_snapshot_interval_ms: INTERVAL_MS,
         };
-        let (machine, mut topics) = (ShareStates::new(config), Topics::default());
+        let (machine, mut topics) =
+            (ShareStates::new(config, &Default::default()), Topics::default());
         TOPICS.iter().for_each(|id| topics.put(&id.to_string(), *id, 100));
         let mut bench = Bench { config, machine, log: Vec::new(), topics, now_ms: 0 };
         bench.load(0);
@@ -57,7 +58,7 @@ impl Bench {
 
     /// Replaces the coordinator with one that has read the log's bytes from offset `from` on.
     pub fn load(&mut self, from: i64) {
-        self.machine = ShareStates::new(self.config);
+        self.machine = ShareStates::new(self.config, &Default::default());
         for (offset, record) in (from..).zip(&self.log[from as usize..]) {
             let (mut key, mut value) = (Vec::new(), Vec::new());
             let has_value = record.encode(&mut key, &mut value);
@@ -256,11 +257,13 @@ fn cold_snapshots_are_written_in_batches_of_bounded_size() {
 fn without_memory_a_share_partition_still_makes_progress() {
     let mut bench = Bench::new(500);
     bench.code(&key(0), init(1, 0));
-    bench.machine.limit_creation(0);
+    bench.machine.meter.memory.set_limit(100_000);
+    bench.machine.meter.resize(&key(0).group, 0, 90_000 - weight(&key(0), 0));
     assert_eq!(bench.code(&key(1), init(1, 0)), CoordinatorNotAvailable);
     assert_eq!(bench.code(&key(0), write((1, 0), 0, &scattered(0, 100))), OK);
     assert_eq!(bench.code(&key(0), init(1, 0)), OK);
-    bench.machine.limit_bytes(0);
+    bench.machine.meter.resize(&key(0).group, 90_000 - weight(&key(0), 0), 0);
+    bench.machine.meter.memory.set_limit(0);
     assert_eq!(bench.code(&key(0), write((1, 0), 0, &scattered(0, BATCHES_RESERVED))), OK);
     assert_eq!(bench.code(&key(0), write((1, 0), 0, &scattered(900, 1))), CoordinatorNotAvailable);
     assert_eq!(bench.code(&key(0), write((1, 0), 1, &scattered(900, 1))), OK);

@@ -40,7 +40,7 @@ impl World {
     }
 
     fn replayed<'a>(&self, log: impl Iterator<Item = &'a TransactionRecord>) -> Transactions {
-        let mut machine = Transactions::new(self.config.clone());
+        let mut machine = Transactions::new(self.config.clone(), &Default::default());
         for record in log {
             let (mut key, mut value) = (Vec::new(), Vec::new());
             let has_value = record.encode(&mut key, &mut value);
@@ -68,8 +68,7 @@ impl World {
         for _ in 0..200_000 {
             let idle = self.requests.is_empty() && self.markers.is_empty();
             let idle = idle && self.results.is_empty() && self.pending.is_empty();
-            let open = |(_, at): (&str, &Transaction)| !at.partitions.is_empty();
-            if idle && !self.machine.iter().any(open) {
+            if idle && self.machine.iter().all(|(_, at)| at.partitions.is_empty()) {
                 return;
             }
             self.request_arrives();
@@ -113,5 +112,5 @@ fn key_of(record: &TransactionRecord) -> &str {
 fn states(machine: &Transactions) -> BTreeMap<String, Transaction> {
     let kept =
         |at: &Transaction| Transaction { last_producer_epoch: NO_PRODUCER_EPOCH, ..at.clone() };
-    machine.iter().map(|(id, at)| (id.to_owned(), kept(at))).collect()
+    machine.iter().map(|(id, at)| (id.to_owned(), kept(&at))).collect()
 }

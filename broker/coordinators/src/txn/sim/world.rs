@@ -107,7 +107,7 @@ impl World {
         let mut world = World {
             rng,
             now_ms: 1000,
-            machine: Transactions::new(config.clone()),
+            machine: Transactions::new(config.clone(), &Default::default()),
             config,
             coordinator_epoch: 0,
             durable: log.len(),

@@ -9,8 +9,8 @@ use super::*;
 #[test]
 fn a_coordinator_that_is_full_takes_no_new_id() {
     let full = "InitProducerId COORDINATOR_NOT_AVAILABLE -1/-1";
-    let config = TxnConfig { transactional_ids_max: 1, ..TxnConfig::default() };
-    let mut fixture = Fixture::with(config);
+    let mut fixture = Fixture::new();
+    fixture.machine.meter.memory.set_limit(200);
     fixture.know("other", at(State::Empty));
     assert_eq!(fixture.init(5, None), full);
     assert_eq!(fixture.ids.len(), 20, "no producer id was spent");
@@ -31,25 +31,24 @@ fn a_coordinator_that_is_full_takes_no_new_id() {
 
 #[test]
 fn the_bytes_of_the_state_are_bounded() {
-    let mut fixture = Fixture::with(TxnConfig { state_bytes_max: 2000, ..TxnConfig::default() });
-    fixture.know("t", at(State::Empty));
-    let long = "x".repeat(crate::OPEN_TRANSACTIONS_BYTES);
-    let told = fixture.add(3, (PID, 5), &[(&long, 0)]);
+    let mut fixture = Fixture::of(at(State::Empty));
+    fixture.machine.meter.memory.set_limit(100_000);
+    let told = fixture.add(3, (PID, 5), &[(&"x".repeat(100_000), 0)]);
     assert!(told.ends_with("-0:COORDINATOR_NOT_AVAILABLE"), "{told}");
-    assert_eq!(
-        fixture.add(3, (PID, 5), &[("b", 0)]),
-        "t: Ongoing 100/5 [b-0] v0; AddPartitions b-0:NONE"
-    );
-    for id in 0..100 {
+    let mut is_served = |id: String| {
         let request = InitProducerIdRequest {
-            transactional_id: Some(format!("new{id}")),
+            transactional_id: Some(id),
             transaction_timeout_ms: 1,
             ..InitProducerIdRequest::default()
         };
-        fixture.step(Event::InitProducerId { to: TICKET, version: 5, request });
-    }
-    assert_eq!(fixture.machine.len(), 5, "as many as 2000 bytes have room for");
-    fixture.machine.limit_bytes(0);
+        let event = Event::InitProducerId { to: TICKET, version: 5, request };
+        let records = fixture.machine.step(START_MS, event, &mut || Some(1)).records;
+        fixture.log.extend(records.clone());
+        !records.is_empty()
+    };
+    let served = (0..1000).filter(|id| is_served(format!("t{id:049}"))).count();
+    assert!((600..620).contains(&served), "{served} ids of 50 bytes fill 90 % of the limit");
+    assert!(is_served(format!("t{:049}", 0)) && is_served("other-1".into()));
     assert!(fixture.add(3, (PID, 5), &[("c", 0)]).ends_with("c-0:NONE"), "a known id goes on");
 }
 

@@ -56,7 +56,12 @@ impl Fixture {
 
     fn with(config: TxnConfig) -> Fixture {
         let ids = (0..20).map(|at| 219 - at).collect();
-        Fixture { machine: Transactions::new(config), now_ms: START_MS, ids, log: Vec::new() }
+        Fixture {
+            machine: Transactions::new(config, &Default::default()),
+            now_ms: START_MS,
+            ids,
+            log: Vec::new(),
+        }
     }
 
     /// A coordinator whose transactional id "t" is in the given state.
@@ -68,13 +73,11 @@ impl Fixture {
 
     /// Loads a transactional id as if from the log. Its markers, if any, are then in flight.
     fn know(&mut self, id: &str, transaction: Transaction) {
-        let last_producer_epoch = transaction.last_producer_epoch;
         let record = record_of(id, &transaction);
         self.log.push(record.clone());
         self.machine.replay(record).expect("a state");
-        // The log does not store this field, but tests need to set it.
-        let entry = self.machine.entries.get_mut(id).expect("it is known");
-        entry.transaction.last_producer_epoch = last_producer_epoch;
+        // The log does not store `last_producer_epoch`, but tests need to set it.
+        self.machine.put(&id.into(), transaction, None);
         self.machine.loaded(self.now_ms, 7);
     }
 
@@ -107,12 +110,12 @@ impl Fixture {
 
     /// Asserts that replaying the log reproduces the coordinator's state.
     fn check_replayed(&self) {
-        let mut replayed = Transactions::new(TxnConfig::default());
+        let mut replayed = Transactions::new(TxnConfig::default(), &Default::default());
         for record in &self.log {
             replayed.replay(record.clone()).expect("a state");
         }
-        let kept = |(id, at): (&str, &Transaction)| {
-            (id.to_owned(), Transaction { last_producer_epoch: -1, ..at.clone() })
+        let kept = |(id, at): (&str, std::borrow::Cow<'_, Transaction>)| {
+            (id.to_owned(), Transaction { last_producer_epoch: -1, ..at.into_owned() })
         };
         let live: Vec<_> = self.machine.iter().map(kept).collect();
         assert_eq!(replayed.iter().map(kept).collect::<Vec<_>>(), live);

@@ -70,7 +70,9 @@ fn rule_43_transactions_are_listed_by_what_is_asked_for() {
             panic!("{output:?}")
         };
         let found = listed.transaction_states.iter().map(|state| &*state.transactional_id);
-        assert_eq!(found.collect::<Vec<_>>().join(" "), ids, "{filters:?}");
+        let mut found: Vec<_> = found.collect();
+        found.sort_unstable();
+        assert_eq!(found.join(" "), ids, "{filters:?}");
         assert_eq!(listed.unknown_state_filters, [""; 0], "told by who asks, once");
         assert_eq!(listed.error_code, ErrorCode::None);
         for state in &listed.transaction_states {

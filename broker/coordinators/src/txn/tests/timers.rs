@@ -134,3 +134,23 @@ fn an_idle_id_stays_while_expiration_is_suspended() {
     fixture.machine.suspend_expiration(false);
     assert_eq!(fixture.ring(), "t: gone");
 }
+
+#[test]
+fn idle_ids_expire_in_bounded_steps_and_each_at_its_time() {
+    const DAY_MS: i64 = 24 * 3_600_000;
+    let mut machine = Fixture::new().machine;
+    for id in 0..20_000 {
+        let update_ms = if id % 100 == 0 { 0 } else { DAY_MS };
+        let idle = Transaction { update_ms, ..at(State::Empty) };
+        machine.replay(record_of(&format!("t{id}"), &idle)).expect("a state");
+    }
+    machine.loaded(DAY_MS, 7);
+    for (due_ms, steps, left) in [(7 * DAY_MS, 3, 19_800), (8 * DAY_MS, 20, 0)] {
+        for _ in 0..steps {
+            assert_eq!(machine.next_deadline_ms(), Some(due_ms));
+            machine.timer(due_ms, &mut || None);
+        }
+        assert_eq!(machine.len(), left);
+    }
+    assert_eq!((machine.next_deadline_ms(), machine.bytes()), (None, 0));
+}

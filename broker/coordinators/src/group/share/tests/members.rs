@@ -117,16 +117,18 @@ fn a_dropped_topic_is_taken_away_before_the_next_target_is_due() {
 #[test]
 fn memory_is_bounded_and_known_members_go_on() {
     let mut it = Fixture::new();
-    it.groups.limit_bytes(64 << 10);
+    it.groups.meter.memory.set_limit(64 << 10);
     let code = |n| it.beat(&format!("m{n}"), 0, &["missing"]).error_code;
     assert_eq!((0..100).map(code).find(|code| !code.is_none()), Some(UNAVAILABLE));
-    assert!(it.groups.bytes() <= 48 << 10);
+    assert!(it.groups.bytes() <= 64 << 10);
+    assert_eq!(it.beat("m0", 0, &["missing"]).error_code, NONE);
+    it.groups.meter.memory.set_limit(80 << 10);
     assert_eq!(it.beat("m0", 0, &["a"]).error_code, NONE);
     it.set_topic("huge", 10_000);
     it.finish(&[]);
     assert_eq!(it.beat("m0", 0, &["huge"]).error_code, UNAVAILABLE);
 
-    it.groups.limit_bytes(usize::MAX);
+    it.groups.meter.memory.set_limit(usize::MAX);
     it.groups.config.batch_bytes_max = 60_000;
     assert_eq!(it.beat("m0", 0, &["huge"]).error_code, ErrorCode::UnknownServerError);
 }

@@ -76,10 +76,10 @@ fn a_full_group_takes_only_its_own_members_back() {
 #[test]
 fn tasks_that_do_not_fit_into_the_memory_or_a_batch_wait_while_the_member_stays() {
     for (memory_bytes_max, batch_bytes_max, limit) in
-        [((8 << 20) / 5, 1 << 20, "memory limit"), (32 << 20, 100_000, "batch size")]
+        [(1 << 20, 1 << 20, "memory limit"), (32 << 20, 100_000, "batch size")]
     {
-        let mut bench =
-            Fixture::with(GroupConfig { memory_bytes_max, batch_bytes_max, ..Default::default() });
+        let mut bench = Fixture::with(GroupConfig { batch_bytes_max, ..Default::default() });
+        bench.groups.meter.memory.set_limit(memory_bytes_max);
         let mut x = Thread::new("x");
         x.topology.subtopologies[0].state_changelog_topics.clear();
         bench.beat(&mut x);
@@ -105,7 +105,8 @@ fn a_member_that_does_not_fit_into_a_batch_is_refused() {
 
 #[test]
 fn new_members_are_refused_at_the_memory_limit_and_known_ones_go_on() {
-    let mut bench = Fixture::with(GroupConfig { memory_bytes_max: 200_000, ..Default::default() });
+    let mut bench = Fixture::with(GroupConfig::default());
+    bench.groups.meter.memory.set_limit(150_000);
     let mut x = Thread::new("x");
     bench.beat(&mut x);
     let tags = vec![KeyValue { key: "k".into(), value: "v".repeat(10_000) }];

@@ -126,7 +126,7 @@ impl World {
             stalls_until_ms: 0,
         });
         let members = members.collect();
-        let mut groups = Groups::new(config.clone());
+        let mut groups = Groups::new(config.clone(), &Default::default());
         groups.loaded(1_000_000, &topics);
         World {
             random,

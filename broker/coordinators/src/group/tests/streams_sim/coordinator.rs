@@ -24,8 +24,8 @@ impl Sim {
     /// Makes a step's records durable, runs its commands, and returns its response.
     pub(super) fn store(&mut self, out: Output) -> Option<Response> {
         let bytes: usize = self.groups.groups.values().map(|group| group.any().bytes()).sum();
-        assert_eq!(bytes, self.groups.groups_bytes, "groups are weighed");
-        assert!(self.groups.bytes() <= self.config.memory_bytes_max, "memory is bounded");
+        assert_eq!(bytes + self.groups.offsets.bytes(), self.groups.bytes(), "groups are weighed");
+        assert!(self.groups.bytes() <= self.memory_limit.unwrap_or(32 << 20), "memory is bounded");
         for record in out.records {
             self.observe(&record);
             self.log.push(Entry::record(record, None));
@@ -94,6 +94,7 @@ impl Sim {
     pub(super) fn load(&mut self) {
         let offsets = compacted::sample(&self.log, &mut self.random);
         self.groups = read_at(&self.config, &self.log, offsets);
+        self.groups.meter.memory.set_limit(self.memory_limit.unwrap_or(usize::MAX));
         // New records follow the whole log, also if its last records have expired.
         self.groups.position = self.log.len() as i64 - 1;
         self.loaded_ms = self.now_ms;

@@ -45,6 +45,8 @@ struct Sim {
     world: Topics,
     now_ms: i64,
     config: GroupConfig,
+    /// The limit of the memory in bytes, while it is short.
+    memory_limit: Option<usize>,
     groups: Groups,
     /// The durable records.
     log: Vec<Entry>,
@@ -77,17 +79,16 @@ fn simulate(seed: u64) {
 impl Sim {
     fn new(seed: u64) -> Sim {
         let mut random = Random::new(seed);
-        let mut config = GroupConfig { offsets_retention_check_ms: 30_000, ..Default::default() };
-        if random.chance(1, 5) {
-            config.memory_bytes_max = random.range(8_000..40_000) as usize;
-        }
+        let config = GroupConfig { offsets_retention_check_ms: 30_000, ..Default::default() };
+        let memory_limit = random.chance(1, 5).then(|| random.range(12_000..44_000) as usize);
         let mut sim = Sim {
             world: world::new(&mut random),
             usual_app: App::random(&mut random),
             random,
             now_ms: 1_000_000,
-            groups: Groups::new(config.clone()),
+            groups: Groups::new(config.clone(), &Default::default()),
             config,
+            memory_limit,
             log: Vec::new(),
             loaded_ms: 0,
             creations: Vec::new(),
@@ -212,8 +213,8 @@ impl Sim {
     /// Ends the faults, and lets the threads work until the group is stable.
     fn settle(&mut self) {
         self.has_faults = false;
-        self.config.memory_bytes_max = GroupConfig::default().memory_bytes_max;
-        self.groups.limit_bytes(self.config.memory_bytes_max);
+        self.memory_limit = None;
+        self.groups.meter.memory.set_limit(usize::MAX);
         self.world.streams.max_size = usize::MAX;
         let is_stable = (0..QUIET_ROUNDS_MAX).any(|_| {
             self.quiet_round();

@@ -9,7 +9,7 @@ use super::thread::{Role, Task, Thread};
 use super::{GROUP, Sim};
 use crate::Ticket;
 use crate::group::tests::{commit_of, streams_heartbeat};
-use crate::group::{Command, Event, GroupConfig, Output, Response};
+use crate::group::{Command, Event, Output, Response};
 
 impl Sim {
     /// Lets the coordinator decide a heartbeat. Returns `None` if it crashes before the records are
@@ -116,7 +116,7 @@ impl Sim {
     }
 
     fn is_memory_short(&self) -> bool {
-        self.config.memory_bytes_max < GroupConfig::default().memory_bytes_max
+        self.memory_limit.is_some()
     }
 
     /// A thread commits the offset of some input partition, sometimes with an old epoch.

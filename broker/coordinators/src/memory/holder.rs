@@ -1,0 +1,66 @@
+//! Guesses from a name which application it belongs to.
+
+use std::fmt;
+
+use ringlog_metadata::internal_topics::Kind;
+
+/// The slots for each kind of state. They bound the tables, whatever names clients choose. Families
+/// in the same slot count as one holder. The number is a prime, so that the whole hash matters.
+const SLOTS: u32 = 1021;
+/// The most words of a family.
+const WORDS_MAX: usize = 3;
+/// Only this many bytes of a name decide its family.
+const PREFIX_BYTES_MAX: usize = 64;
+
+/// A holder's key in the tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Slot(u32);
+
+impl Slot {
+    pub fn of(kind: Kind, name: &str) -> Slot {
+        Slot(kind as u32 * SLOTS + crate::java_hash(family(name)).unsigned_abs() % SLOTS)
+    }
+}
+
+/// The state of one kind whose names begin alike.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Holder {
+    /// The kind of state.
+    pub kind: Kind,
+    /// What the names begin with.
+    pub family: String,
+}
+
+impl Holder {
+    pub(super) fn of(kind: Kind, name: &str) -> Holder {
+        Holder { kind, family: family(name).to_owned() }
+    }
+}
+
+impl fmt::Display for Holder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let what = match self.kind {
+            Kind::Groups => "groups",
+            Kind::Transactions => "transactional ids",
+            Kind::Shares => "share partitions of groups",
+        };
+        match self.family.as_str() {
+            "" => write!(f, "{what} whose names begin with a number or a UUID"),
+            family => write!(f, "{what} named {}*", family.escape_debug()),
+        }
+    }
+}
+
+/// The part of a name that its application does not vary. It ends before the first word with a
+/// digit, or else before the last word.
+pub(super) fn family(name: &str) -> &str {
+    let name = &name[..name.floor_char_boundary(PREFIX_BYTES_MAX)];
+    let fixed = &name[..name.find(|it: char| it.is_ascii_digit()).unwrap_or(name.len())];
+    let separators = fixed.match_indices(|it: char| it.is_ascii_punctuation() || it == ' ');
+    match separators.take(WORDS_MAX).last() {
+        Some((at, _)) => &fixed[..=at],
+        // These letters are the beginning of a hexadecimal number.
+        None if fixed != name && fixed.bytes().all(|it| it.is_ascii_hexdigit()) => "",
+        None => fixed,
+    }
+}

@@ -1,0 +1,190 @@
+//! Counts the state of a shard's coordinators by its holders, and decides who may add more.
+//!
+//! The logs do not say which client wrote a record. So a *holder* is what a load can find again: a
+//! kind of state and a family of names, such as the transactional ids `flink-job-*`.
+//!
+//! Invariant: counting never fails. Only [`Meter::admit`] refuses, and a load does not call it.
+
+mod holder;
+mod policy;
+#[cfg(test)]
+mod tests;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use ringlog_metadata::internal_topics::Kind;
+
+pub use holder::Holder;
+use holder::Slot;
+pub(crate) use policy::Claim;
+use policy::Policy;
+pub use policy::Reason;
+
+/// The bytes that the allocator takes for a block of `bytes`, with its header and its rounding.
+pub(crate) fn heap_bytes(bytes: usize) -> usize {
+    if bytes == 0 { 0 } else { (bytes + 8).next_multiple_of(16).max(32) }
+}
+
+/// The bytes that an `Arc<str>` with this text takes on the heap.
+pub(crate) fn name_bytes(name: &str) -> usize {
+    heap_bytes(2 * size_of::<usize>() + name.len())
+}
+
+/// The bytes that an entry takes in a large B-tree. Ascending keys leave its nodes half full.
+pub(crate) const fn tree_entry_bytes<T>() -> usize {
+    2 * size_of::<T>() + 4
+}
+
+/// Frees the memory that a collection keeps after its last entry has gone.
+pub(crate) fn release_if_empty<C: Default>(collection: &mut C)
+where
+    for<'a> &'a C: IntoIterator,
+{
+    if (&*collection).into_iter().next().is_none() {
+        *collection = C::default();
+    }
+}
+
+/// How much state a holder has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Held {
+    /// The bytes of memory.
+    pub bytes: usize,
+    /// The number of groups, transactional ids or share partitions.
+    pub count: usize,
+}
+
+impl Held {
+    fn replace(&mut self, before: Held, after: Held) {
+        self.bytes = self.bytes + after.bytes - before.bytes;
+        self.count = self.count + after.count - before.count;
+    }
+}
+
+/// Growth that was not admitted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// Whose state would have grown.
+    pub holder: Holder,
+    /// Why it may not.
+    pub reason: Reason,
+}
+
+#[derive(Debug, Default)]
+struct Ledger {
+    policy: Policy,
+    refusal: Option<Refusal>,
+    /// For each slot in use, the holder that has last added a name to it.
+    holders: BTreeMap<Slot, Holder>,
+}
+
+/// The memory of all coordinators of one shard. A clone refers to the same memory, and the default
+/// has no limit.
+#[derive(Clone, Debug, Default)]
+pub struct Memory(Rc<RefCell<Ledger>>);
+
+impl Memory {
+    /// Sets the limit in bytes. State that exceeds it is kept.
+    pub fn set_limit(&self, bytes: usize) {
+        self.0.borrow_mut().policy.set_limit(bytes);
+    }
+
+    /// Who holds most, and how much.
+    pub fn largest(&self) -> Option<(Holder, Held)> {
+        let ledger = self.0.borrow();
+        let (slot, held) = ledger.policy.largest()?;
+        Some((ledger.holders.get(&slot)?.clone(), held))
+    }
+
+    /// The last refusal since the previous call.
+    pub fn take_refusal(&self) -> Option<Refusal> {
+        self.0.borrow_mut().refusal.take()
+    }
+}
+
+/// One coordinator's part of a [`Memory`], which it gives back when it is dropped.
+#[derive(Debug)]
+pub(crate) struct Meter {
+    pub memory: Memory,
+    kind: Kind,
+    bytes: usize,
+    held: BTreeMap<Slot, Held>,
+    is_loading: bool,
+}
+
+impl Meter {
+    /// The meter of a coordinator that begins to load.
+    pub fn new(kind: Kind, memory: &Memory) -> Meter {
+        Meter { memory: memory.clone(), kind, bytes: 0, held: BTreeMap::new(), is_loading: true }
+    }
+
+    /// Ends the load. From now on, growth can use up the reserve.
+    pub fn loaded(&mut self) {
+        self.is_loading = false;
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether the state with this name may grow by `bytes`.
+    pub fn has_room(&self, name: &str, claim: Claim, bytes: usize) -> bool {
+        self.memory.0.borrow().policy.admit(Slot::of(self.kind, name), claim, bytes).is_ok()
+    }
+
+    /// Like [`Meter::has_room`], and keeps a refusal for [`Memory::take_refusal`].
+    pub fn admit(&self, name: &str, claim: Claim, bytes: usize) -> bool {
+        let ledger = &mut *self.memory.0.borrow_mut();
+        let verdict = ledger.policy.admit(Slot::of(self.kind, name), claim, bytes);
+        if let Err(reason) = verdict {
+            ledger.refusal = Some(Refusal { holder: Holder::of(self.kind, name), reason });
+        }
+        verdict.is_ok()
+    }
+
+    /// Counts a new group, transactional id or share partition.
+    pub fn insert(&mut self, name: &str, bytes: usize) {
+        let slot = Slot::of(self.kind, name);
+        self.memory.0.borrow_mut().holders.insert(slot, Holder::of(self.kind, name));
+        self.replace(slot, Held::default(), Held { bytes, count: 1 });
+    }
+
+    /// Undoes [`Meter::insert`].
+    pub fn remove(&mut self, name: &str, bytes: usize) {
+        self.replace(Slot::of(self.kind, name), Held { bytes, count: 1 }, Held::default());
+    }
+
+    /// Counts the difference between two sizes for the state with this name.
+    pub fn resize(&mut self, name: &str, before: usize, after: usize) {
+        if before != after {
+            let held = |bytes| Held { bytes, count: 0 };
+            self.replace(Slot::of(self.kind, name), held(before), held(after));
+        }
+    }
+
+    fn replace(&mut self, slot: Slot, before: Held, after: Held) {
+        self.bytes = self.bytes + after.bytes - before.bytes;
+        self.held.entry(slot).or_default().replace(before, after);
+        let policy = &mut self.memory.0.borrow_mut().policy;
+        policy.count(slot, before, after);
+        if !self.is_loading {
+            policy.draw(slot, before.bytes, after.bytes);
+        }
+    }
+
+    /// Gives everything back.
+    pub fn clear(&mut self) {
+        self.bytes = 0;
+        for (slot, held) in std::mem::take(&mut self.held) {
+            self.memory.0.borrow_mut().policy.count(slot, held, Held::default());
+        }
+    }
+}
+
+impl Drop for Meter {
+    fn drop(&mut self) {
+        self.clear();
+    }
+}

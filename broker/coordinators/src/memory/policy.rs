@@ -1,0 +1,126 @@
+//! Who may add state when the coordinators' memory is short.
+//!
+//! Anybody may fill the memory up to the *line*, at 90 % of the limit. Growth beyond the line draws
+//! on a *reserve*, of which a holder gets a quarter of what the others leave:
+//!
+//! | state    | reserve           | the largest holder |
+//! |----------|-------------------|--------------------|
+//! | new      | 10 % of the limit | is refused         |
+//! | existing | 20 % of the limit | goes on            |
+//!
+//! Loaded state draws nothing. So the reserve is there even if a load has exceeded the limit.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::Held;
+use super::holder::Slot;
+
+/// The members of one group, and also its offsets, may take a quarter of the limit, and at least
+/// this many bytes. That bounds the cost of a request that describes or rebalances the group.
+const GROUP_BYTES_MIN: usize = 8 << 20;
+
+/// What more memory is wanted for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Claim {
+    /// A group, transactional id or share partition that does not exist yet.
+    New,
+    /// One that exists. The part of it that grows has this many bytes so far.
+    Existing(usize),
+}
+
+/// Why state may not grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// One group would be too large.
+    GroupTooLarge,
+    /// Memory is short, and this holder has more of it than any other.
+    LargestHolder,
+    /// Others have filled the memory, and this holder has had its part of the reserve.
+    ReserveUsedUp,
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Reason::GroupTooLarge => "one of them is too large",
+            Reason::LargestHolder => "they hold the most memory",
+            Reason::ReserveUsedUp => "others have filled the memory",
+        })
+    }
+}
+
+/// The sizes that admission depends on, in bytes.
+#[derive(Debug)]
+pub(super) struct Policy {
+    limit: usize,
+    used: usize,
+    held: BTreeMap<Slot, Held>,
+    /// By how much each holder has grown since `used` has passed the line.
+    drawn: BTreeMap<Slot, usize>,
+}
+
+impl Default for Policy {
+    fn default() -> Policy {
+        Policy { limit: usize::MAX, used: 0, held: BTreeMap::new(), drawn: BTreeMap::new() }
+    }
+}
+
+impl Policy {
+    pub fn set_limit(&mut self, bytes: usize) {
+        self.limit = bytes;
+    }
+
+    fn line(&self) -> usize {
+        self.limit / 10 * 9
+    }
+
+    pub fn largest(&self) -> Option<(Slot, Held)> {
+        let all = self.held.iter().map(|(slot, held)| (*slot, *held));
+        all.filter(|(_, held)| held.bytes > 0).max_by_key(|(_, held)| held.bytes)
+    }
+
+    /// Decides whether a holder may take `bytes` more.
+    pub fn admit(&self, slot: Slot, claim: Claim, bytes: usize) -> Result<(), Reason> {
+        let (size, reserve) = match claim {
+            Claim::New => (bytes, self.limit / 10),
+            Claim::Existing(size) => (size + bytes, self.limit / 5),
+        };
+        if bytes > 0 && size > (self.limit / 4).max(GROUP_BYTES_MIN) {
+            return Err(Reason::GroupTooLarge);
+        }
+        let wanted = bytes.saturating_sub(self.line().saturating_sub(self.used));
+        if wanted == 0 {
+            return Ok(());
+        }
+        let own = self.drawn.get(&slot).copied().unwrap_or(0);
+        let others = self.drawn.values().sum::<usize>() - own;
+        let fits = own + wanted <= reserve.saturating_sub(others) / 4;
+        if fits && claim != Claim::New {
+            return Ok(());
+        }
+        let held = self.held.get(&slot).map_or(0, |held| held.bytes) + bytes;
+        if self.held.values().all(|other| other.bytes <= held) {
+            return Err(Reason::LargestHolder);
+        }
+        if fits { Ok(()) } else { Err(Reason::ReserveUsedUp) }
+    }
+
+    /// Counts a change of a holder's state.
+    pub fn count(&mut self, slot: Slot, before: Held, after: Held) {
+        self.held.entry(slot).or_default().replace(before, after);
+        self.used = self.used + after.bytes - before.bytes;
+        if self.used <= self.line() {
+            self.drawn.clear();
+        }
+    }
+
+    /// Takes a change that was just counted from the reserve, or gives it back.
+    pub fn draw(&mut self, slot: Slot, before: usize, after: usize) {
+        let excess = self.used.saturating_sub(self.line());
+        if excess > 0 {
+            let drawn = self.drawn.entry(slot).or_default();
+            *drawn = (*drawn + after).saturating_sub(before).min(excess);
+        }
+    }
+}

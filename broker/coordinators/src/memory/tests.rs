@@ -1,0 +1,90 @@
+//! The families of names, and who is refused when.
+
+use super::*;
+
+const LIMIT: usize = 1_000_000;
+const KNOWN: Claim = Claim::Existing(0);
+
+/// A coordinator that has loaded `bytes` of the family `flood-*`.
+fn loaded(bytes: usize) -> Meter {
+    let mut meter = Meter::new(Kind::Groups, &Memory::default());
+    meter.memory.set_limit(LIMIT);
+    meter.insert("flood-0", bytes);
+    meter.loaded();
+    meter
+}
+
+/// Adds state until it is refused. Returns the bytes that were added, and the reason.
+fn fill(meter: &mut Meter, name: &str, claim: Claim) -> (usize, Reason) {
+    let before = meter.bytes();
+    while meter.admit(name, claim, 100) {
+        meter.insert(name, 100);
+    }
+    (meter.bytes() - before, meter.memory.take_refusal().expect("a refusal").reason)
+}
+
+#[test]
+fn a_family_ends_where_names_begin_to_vary() {
+    for (name, family) in [
+        ("flink-job-3-1077", "flink-job-"),
+        ("spark-kafka-source-fe81c2aa-driver-0", "spark-kafka-source-"),
+        ("anonymous.dc0e7a52-11aa", "anonymous."),
+        ("dc0e7a52-11aa", ""),
+        ("cache-xkqzj", "cache-"),
+        ("a.b.c.d.e", "a.b.c."),
+        ("worker17", "worker"),
+        ("feed", "feed"),
+        (&"€".repeat(100), &"€".repeat(21)),
+    ] {
+        assert_eq!(holder::family(name), family);
+    }
+}
+
+#[test]
+fn a_flood_stops_neither_its_own_state_nor_new_state_of_others() {
+    for bytes in [0, 3 * LIMIT] {
+        let mut meter = loaded(bytes);
+        let free = 900_000usize.saturating_sub(bytes);
+        assert_eq!(fill(&mut meter, "flood-1", Claim::New), (free, Reason::LargestHolder));
+        assert_eq!(fill(&mut meter, "flood-1", KNOWN), (50_000, Reason::LargestHolder));
+        assert_eq!(fill(&mut meter, "orders", Claim::New), (12_500, Reason::ReserveUsedUp));
+        assert!(meter.admit("orders", KNOWN, 20_000) && meter.admit("billing", Claim::New, 5_000));
+        meter.resize("flood-1", 20_000, 0);
+        assert!(meter.admit("flood-1", KNOWN, 10_000), "what is freed can be drawn again");
+    }
+}
+
+#[test]
+fn any_number_of_families_is_bounded() {
+    let mut meter = loaded(0);
+    let letters = || 'g'..='z';
+    for (claim, bytes_max) in [(Claim::New, LIMIT), (KNOWN, LIMIT / 10 * 11)] {
+        assert!(meter.admit("orders", KNOWN, 20_000));
+        for name in letters().flat_map(|a| letters().map(move |b| format!("{a}{b}"))) {
+            fill(&mut meter, &name, claim);
+        }
+        assert!(meter.bytes() <= bytes_max);
+    }
+}
+
+#[test]
+fn one_group_is_bounded_while_memory_is_free() {
+    let meter = loaded(0);
+    meter.memory.set_limit(400 << 20);
+    assert!(meter.admit("g", Claim::Existing(99 << 20), 1 << 20));
+    assert!(meter.admit("g", Claim::Existing(200 << 20), 0));
+    assert!(!meter.admit("g", Claim::Existing(100 << 20), 1));
+    assert_eq!(meter.memory.take_refusal().map(|it| it.reason), Some(Reason::GroupTooLarge));
+}
+
+#[test]
+fn a_dropped_coordinator_gives_its_memory_back() {
+    let flood = loaded(LIMIT);
+    let mut other = Meter::new(Kind::Transactions, &flood.memory);
+    other.insert("flood-1", 10);
+    drop(flood);
+    let (holder, held) = other.memory.largest().expect("a holder");
+    assert_eq!(holder.to_string(), "transactional ids named flood-*");
+    assert_eq!(held, Held { bytes: 10, count: 1 });
+    assert!(other.admit("flood-2", Claim::New, LIMIT / 2));
+}
