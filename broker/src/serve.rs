@@ -172,6 +172,8 @@ impl Starting {
             config,
             cluster,
             status: Arc::clone(&status),
+            diagnose: ringlog_console::health::diagnose,
+            outcomes: Default::default(),
             dirs: Arc::new(dirs),
             connections,
             pressure: Default::default(),

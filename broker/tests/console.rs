@@ -4,6 +4,7 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
+use std::time::Instant;
 
 use ringlog_config::{Config, ConsoleAccess, ConsoleFlag, Flags, ListenerId, Machine};
 use ringlog_shard::Stream;
@@ -11,6 +12,7 @@ use ringlog_shard::tls::ClientTls;
 use serde_json::{Value, json};
 
 use crate::common::cli::Cli;
+use crate::common::client::fetch_request;
 use crate::common::process::Launch;
 use crate::common::records::batch;
 use crate::common::tls::Authority;
@@ -333,12 +335,36 @@ fn the_history_has_the_traffic_and_its_latency() {
     let node = Node::start(Flags::default());
     let mut client = Client::connect(node.kafka);
     let topic = client.create("orders", 1);
-    let history = eventually("a sample with traffic", || {
-        client.append(&topic, 0, batch(&[b"a"]));
-        let history = node.get(OWN, "overview?minutes=60").ok()["history"].take();
-        (history["messages_in"][0].as_f64() > Some(0.0)).then_some(history)
-    });
-    assert!(history["produce"]["p99"][0].is_u64() && history["bytes_in"][0].as_f64() > Some(0.0));
+    let read = || node.get(OWN, "overview?minutes=60").ok()["history"].take();
+    let numbers = |column: &Value| {
+        Vec::from_iter(column.as_array().unwrap().iter().filter_map(Value::as_f64))
+    };
+    // The first sample gives the time at which the second one begins.
+    eventually("a sample", || numbers(&read()["at_ms"]).pop());
+    let sent = batch(&[b"a".as_slice(); 100]);
+    let began = Instant::now();
+    client.append(&topic, 0, sent.clone());
+    let produce_us = began.elapsed().as_micros() as f64;
+    let mut poll = fetch_request(&topic, &[(0, 0)]);
+    poll.max_wait_ms = 300;
+    poll.min_bytes = 100_000;
+    client.fetch_as(12, &poll);
+    let both_us = began.elapsed().as_micros() as f64;
+    let has_fetch = |history: &Value| !numbers(&history["fetch"]["p50"]).is_empty();
+    let history = eventually("a sample with the traffic", || Some(read()).filter(has_fetch));
+    let times = numbers(&history["at_ms"]);
+    for (name, expected) in
+        [("messages_in", 100), ("bytes_in", sent.len()), ("bytes_out", sent.len())]
+    {
+        let rates = numbers(&history[name]);
+        let amounts = times.windows(2).zip(&rates[1..]).map(|(at, rate)| (at[1] - at[0]) * rate);
+        let share = amounts.sum::<f64>() / 1e3 / expected as f64;
+        assert!((0.7..1.3).contains(&share), "{name}: {share}");
+    }
+    // A percentile may be off by the width of its bucket.
+    let median = |kind: &str| numbers(&history[kind]["p50"])[0];
+    assert!((1.0..1.5 * produce_us).contains(&median("produce")), "{history}");
+    assert!((200_000.0..1.5 * both_us).contains(&median("fetch")), "{history}");
     assert_eq!(history["shards"].as_array().unwrap().len(), 1);
 }
 

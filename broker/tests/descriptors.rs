@@ -33,7 +33,8 @@ fn a_moment_without_descriptors_stops_nothing() {
         broker.limit_descriptors(1024);
     });
     assert_eq!(client.append(&topic, 0, batch(&[b"after a roll that had to wait"])), 33);
-    assert_eq!(broker.lines_with("raise the limit").len(), 1);
+    assert_eq!(broker.lines_with("The node lacks file descriptors").len(), 1);
+    assert!(broker.lines_with("too many open files: raise").len() <= 1, "for the new topic");
 }
 
 #[test]

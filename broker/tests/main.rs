@@ -28,6 +28,7 @@ mod directory;
 mod disk;
 mod fetch_sessions;
 mod fetching;
+mod figures;
 mod full_disk;
 mod group_types;
 mod groups;

@@ -228,7 +228,13 @@ fn metrics_of_the_process() -> String {
     (process.disk_read_bytes, process.disk_written_bytes) = (Some(0), Some(0));
     (process.threads, process.cpu_seconds) = (Some(0), Some(0.0));
     let status = ProcessStatus { controller: Some(Default::default()), ..Default::default() };
-    let info = ProcessInfo { process, started_seconds: 0.0, node_id: 1, is_healthy: true, status };
+    let info = ProcessInfo {
+        process,
+        started_seconds: 0.0,
+        node_id: 1,
+        findings: Default::default(),
+        status,
+    };
     let now = ringlog_client::now();
     report::page(&[], &info) + &Recent::new(now).page(now, &[], &info.status)
 }

@@ -13,9 +13,11 @@ use std::time::Duration;
 use ringlog_metadata::cluster::availability::{PartitionList, Shortage};
 use ringlog_metadata::cluster::fitness::Fitness;
 use ringlog_node::metrics::Snapshot;
-use ringlog_node::metrics::snapshot::LogDirFigures;
+use ringlog_node::metrics::snapshot::{LogDirFigures, shortages};
 use ringlog_node::offline::Cause;
-use ringlog_node::status::{ControllerOutage, ProcessStatus};
+use ringlog_node::outcomes::{Failing, LATE, Symptom};
+use ringlog_node::refusals::{Fault, Lack};
+use ringlog_node::status::{ControllerOutage, Findings, ProcessStatus};
 use ringlog_node::waits::{Wait, Waiting};
 use ringlog_partition::tier::replica::Problem;
 use serde_json::{Value, json};
@@ -41,6 +43,17 @@ impl Survey {
 
     fn log_dirs(&self) -> &[LogDirFigures] {
         self.snapshots.first().map_or(&[], |shard| &shard.log_dirs)
+    }
+
+    /// The message about one recent refusal for each resource.
+    fn refusals(&self, fault: Fault) -> BTreeMap<Lack, String> {
+        let all = shortages(&self.snapshots, &self.status).filter(|it| it.fault == fault);
+        all.filter_map(|it| Some((it.lack, it.recent.clone()?))).collect()
+    }
+
+    fn run(&self, checks: &[Check]) -> Vec<String> {
+        let found = checks.iter().flat_map(|check| check(self));
+        found.map(|it| ringlog_bucket::without_message(&it)).collect()
     }
 
     fn any_shard(&self, test: impl Fn(&Snapshot) -> bool) -> bool {
@@ -81,10 +94,21 @@ const HEALTH_CHECKS: &[Check] = &[
     failing_backups,
     leaderless_partitions,
     partitions_under_min_isr,
+    hanging_transactions,
+    refused_clients,
+    failing_requests,
 ];
 
-/// What `/health` mentions without failing, because clients are still served.
-const WARNINGS: &[Check] = &[long_waits, saturated_shards, waiting_balancing, filling_coordinators];
+/// What `/health` mentions without failing, because ordinary clients are still served.
+const WARNINGS: &[Check] = &[
+    long_waits,
+    filling_coordinators,
+    saturated_shards,
+    waiting_balancing,
+    many_connections,
+    low_space,
+    clients_at_their_limit,
+];
 
 /// The states in which `/ready` answers 503.
 const READINESS_CHECKS: &[Check] =
@@ -102,8 +126,7 @@ pub struct Verdict {
 impl Verdict {
     /// Runs the checks. `word` is the status if none of them finds anything.
     fn of(survey: &Survey, checks: &[Check], word: &str) -> Verdict {
-        let found = checks.iter().flat_map(|check| check(survey));
-        let reasons: Vec<String> = found.map(|it| ringlog_bucket::without_message(&it)).collect();
+        let reasons = survey.run(checks);
         let (is_good, opening) = (reasons.is_empty(), survey.status.opening);
         let mut body = match survey.shards {
             0 => json!({
@@ -134,11 +157,21 @@ impl Verdict {
 pub fn health(survey: &Survey) -> Verdict {
     let word = if survey.is_starting() { "starting" } else { "healthy" };
     let mut verdict = Verdict::of(survey, HEALTH_CHECKS, word);
-    let warnings: Vec<_> = WARNINGS.iter().flat_map(|check| check(survey)).collect();
+    let warnings = survey.run(WARNINGS);
     if !warnings.is_empty() {
         verdict.body["warnings"] = warnings.into();
     }
     verdict
+}
+
+/// The reasons and the warnings of [`health`].
+pub fn findings(survey: &Survey) -> Findings {
+    Findings { problems: survey.run(HEALTH_CHECKS), warnings: survey.run(WARNINGS) }
+}
+
+/// Like [`findings`], for a shard that has surveyed the broker itself.
+pub fn diagnose(shards: usize, snapshots: Vec<Snapshot>, status: ProcessStatus) -> Findings {
+    findings(&Survey { shards, snapshots, status, was_ready: true })
 }
 
 /// Whether this process serves clients, if only with reads.
@@ -440,6 +473,70 @@ fn partitions_under_min_isr(survey: &Survey) -> Vec<String> {
     found.filter(|it| it.partitions.count() > 0).map(problem).collect()
 }
 
+fn hanging_transactions(survey: &Survey) -> Vec<String> {
+    let mut held = PartitionList::default();
+    survey.snapshots.iter().flat_map(|it| &it.hanging_transactions).for_each(|it| held.push(it));
+    let text = format!(
+        "Transactions stay open beyond transaction.max.timeout.ms, so read_committed consumers \
+         stand still ({} in all: {held}). Find them with `ringlog transaction list --hanging`, \
+         and abort them.",
+        held.count()
+    );
+    problem_if(held.count() > 0, &text)
+}
+
+fn refused_clients(survey: &Survey) -> Vec<String> {
+    survey.refusals(Fault::Broker).into_values().collect()
+}
+
+fn clients_at_their_limit(survey: &Survey) -> Vec<String> {
+    survey.refusals(Fault::Client).into_values().collect()
+}
+
+fn failing_requests(survey: &Survey) -> Vec<String> {
+    let excuses = survey.refusals(Fault::Client);
+    let failing = survey.snapshots.iter().flat_map(|shard| &shard.failing);
+    let failing = failing.filter(|it| !excuses.keys().any(|lack| it.symptom.may_come_from(*lack)));
+    let named = Vec::from_iter(failing.map(|Failing { api, symptom }| match symptom {
+        Symptom::Error(code) => format!("{api} gets {}", code.name()),
+        Symptom::Late => format!("{api} is more than {} s late", LATE.as_secs()),
+    }));
+    let text = format!(
+        "Requests keep failing or waiting: {}. If no other reason explains that, read this \
+         broker's log, and check its disk and the health of the other brokers.",
+        named.join(", ")
+    );
+    problem_if(!named.is_empty(), &text)
+}
+
+fn many_connections(survey: &Survey) -> Vec<String> {
+    survey.snapshots.iter().flat_map(|shard| shard.connection_warnings.clone()).collect()
+}
+
+fn low_space(survey: &Survey) -> Vec<String> {
+    let low = survey.log_dirs().iter().enumerate().filter(|(_, dir)| dir.space.is_low());
+    let warnings = low.map(|(index, LogDirFigures { path, space, .. })| {
+        let mut topics = BTreeMap::<&str, u64>::new();
+        let replicas = survey.snapshots.iter().flat_map(|shard| &shard.on_low_space);
+        for replica in replicas.filter(|it| it.dir == index) {
+            *topics.entry(&replica.topic.name).or_default() += replica.bytes;
+        }
+        let largest = match topics.into_iter().max_by_key(|(_, bytes)| *bytes) {
+            Some((name, bytes)) => {
+                format!("Its largest topic is {name}, with {} MiB.", bytes >> 20)
+            }
+            None => "It has no topics.".into(),
+        };
+        format!(
+            "The log directory {path} has only {} of {} MiB left for producers. {largest} {}",
+            space.available_bytes >> 20,
+            space.total_bytes >> 20,
+            Lack::DiskSpace.words().remedy
+        )
+    });
+    warnings.collect()
+}
+
 /// For example "broker 2" or "brokers 2, 3".
 fn named(brokers: &BTreeSet<i32>) -> String {
     let ids: Vec<String> = brokers.iter().map(i32::to_string).collect();
@@ -565,6 +662,19 @@ mod tests {
             let health = health(&Survey { shards: 1, snapshots, ..Survey::default() });
             assert_eq!((health.is_good, health.line().contains("orders-3")), (is_good, is_named));
         }
+    }
+
+    #[test]
+    fn the_errors_of_a_client_at_its_own_limit_are_only_a_warning() {
+        let symptom = Symptom::Error(ringlog_wire::ErrorCode::CoordinatorNotAvailable);
+        let failing = vec![Failing { api: "OffsetCommit", symptom }];
+        let mut snapshots = vec![Snapshot { failing, ..shard(0) }, shard(1)];
+        assert_eq!(diagnose(2, snapshots.clone(), Default::default()).problems.len(), 1);
+        let mut refusals = ringlog_node::refusals::Refusals::default();
+        refusals.note(0, Lack::CoordinatorMemory, Fault::Client, &"the group huge");
+        snapshots[1].shortages = refusals.figures(0);
+        let Findings { problems, warnings } = diagnose(2, snapshots, Default::default());
+        assert!(problems.is_empty() && warnings[0].contains("the group huge"));
     }
 
     #[test]

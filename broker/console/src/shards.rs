@@ -7,7 +7,7 @@
 use std::io;
 use std::sync::mpsc::{Receiver, SyncSender, channel, sync_channel};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use hyper::StatusCode;
 use hyper::body::Bytes;
@@ -16,6 +16,7 @@ use ringlog_node::Message;
 use ringlog_node::clocks::Clocks;
 use ringlog_node::metrics::recent::Recent;
 use ringlog_node::metrics::report::{PARTITIONS_MAX, ProcessInfo};
+use ringlog_node::metrics::snapshot::{CACHE_TIME, SNAPSHOT_TIMEOUT};
 use ringlog_node::metrics::{Detail, Snapshot, report};
 use ringlog_node::status::SharedStatus;
 use ringlog_shard::{Remote, ShardId, process};
@@ -26,10 +27,6 @@ use crate::health::{Survey, Verdict};
 use crate::lag::GroupMetrics;
 use crate::reply::{JSON, Reply, reply};
 
-/// How long to wait for the shards' snapshots. A healthy shard reads its messages in every turn.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long collected metrics and health data are reused for further requests.
-const CACHE_TIME: Duration = Duration::from_millis(100);
 /// The most requests that may wait for the thread. Only a flood at a silent shard reaches it.
 const WAITING_MAX: usize = 256;
 
@@ -169,7 +166,7 @@ impl Shards {
             process: process::stats(),
             started_seconds: self.started_seconds,
             node_id: self.node_id,
-            is_healthy: health::health(&survey).is_good,
+            findings: health::findings(&survey),
             status: survey.status,
         };
         let mut page = report::page(&survey.snapshots, &info);

@@ -16,6 +16,10 @@ use ringlog_metadata::defaults::BrokerDefaults;
 use ringlog_metadata::topic_config::ConfigSources;
 
 use crate::metrics::Refused;
+use crate::refusals::Lack;
+
+/// `/health` warns when this percentage of a limit is in use.
+const WARNING_PERCENT: usize = 80;
 
 /// The limits on open connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +43,10 @@ impl Limits {
             per_address: defaults.max_connections_per_ip as usize,
             overrides: defaults.max_connections_per_ip_overrides.clone(),
         }
+    }
+
+    fn of_address(&self, address: IpAddr) -> usize {
+        self.overrides.get(&address).copied().unwrap_or(self.per_address)
     }
 }
 
@@ -99,7 +107,7 @@ impl Connections {
     pub fn enter(&self, address: IpAddr) -> Result<(), Refused> {
         let address = canonical(address);
         let current = self.current();
-        let most = current.overrides.get(&address).copied().unwrap_or(current.per_address);
+        let most = current.of_address(address);
         let mut counts = self.lock();
         if counts.all >= current.all.min(self.limits.descriptors - counts.reserved) {
             return Err(Refused::Connections);
@@ -111,6 +119,47 @@ impl Connections {
         counts.all += 1;
         counts.by_address.insert(address, now + 1);
         Ok(())
+    }
+
+    /// How many connections the process may have, and the resource that sets this limit.
+    pub fn limit(&self) -> (usize, Lack) {
+        let configured = self.current().all;
+        let descriptors = self.limits.descriptors - self.lock().reserved;
+        (configured, Lack::Connections).min((descriptors, Lack::Descriptors))
+    }
+
+    /// The warnings of `/health` about limits that are nearly reached. This visits all addresses.
+    pub fn warnings(&self) -> Vec<String> {
+        let (limit, lack) = self.limit();
+        let current = self.current();
+        let counts = self.lock();
+        let is_near = |count: usize, limit: usize| count * 100 / WARNING_PERCENT >= limit;
+        let addresses = || counts.by_address.iter().map(|(address, count)| (*count, *address));
+        let mut warnings = Vec::new();
+        if is_near(counts.all, limit)
+            && let Some((count, address)) = addresses().max()
+        {
+            let cause = if lack == Lack::Descriptors {
+                "its file descriptors allow"
+            } else {
+                "it may have"
+            };
+            warnings.push(format!(
+                "The broker has {} of the {limit} connections that {cause}. The address \
+                 {address} has most, with {count}. {}",
+                counts.all,
+                lack.words().remedy
+            ));
+        }
+        let near = addresses().filter(|(count, it)| is_near(*count, current.of_address(*it)));
+        if let Some((count, address)) = near.max() {
+            warnings.push(format!(
+                "The address {address} has {count} of the {} connections that it may have. {}",
+                current.of_address(address),
+                Lack::AddressConnections.words().remedy
+            ));
+        }
+        warnings
     }
 
     /// Changes the file descriptors that one of `shards` has reserved for its logs from `held` to
@@ -185,6 +234,21 @@ mod tests {
         assert_eq!(table.reserve_descriptors(6, 3, 1), 3, "partitions were deleted");
         assert_eq!(connect_all(), 3);
         assert_eq!(table.reserve_descriptors(3, 6, 1), 3, "connections keep theirs");
+    }
+
+    #[test]
+    fn a_warning_comes_before_each_limit_and_names_the_largest_address() {
+        let table = connections(100, 5, "");
+        for client in ["10.0.0.2", "10.0.0.1", "10.0.0.1", "10.0.0.1"] {
+            table.enter(address(client)).unwrap();
+        }
+        assert_eq!(table.warnings(), [""; 0]);
+        table.reserve_descriptors(0, 3, 1);
+        let expected =
+            "4 of the 5 connections that its file descriptors allow. The address 10.0.0.1";
+        assert!(table.warnings()[0].contains(expected), "{:?}", table.warnings());
+        table.enter(address("10.0.0.1")).unwrap();
+        assert!(table.warnings()[1].starts_with("The address 10.0.0.1 has 4 of the 5"));
     }
 
     #[test]

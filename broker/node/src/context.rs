@@ -190,9 +190,7 @@ impl<'a> Context<'a> {
 
     /// Reports that `whom` was refused for lack of a resource.
     pub fn refused(&mut self, lack: Lack, fault: Fault, whom: &dyn std::fmt::Display) {
-        if self.lines.allow() {
-            tracing::warn!(?lack, ?fault, %whom, "refused for lack of a resource");
-        }
+        self.counters.refusals.note(self.core.steady_ms(), lack, fault, whom);
     }
 
     /// Runs `job` on a helper thread of the log directory `dir`.

@@ -145,6 +145,4 @@ pub enum Event {
     WriteMarkers((Key, u64), Markers),
     /// The coordinator in this slot needs the internal topics of a streams group.
     CreateTopics(Key, Box<TopicCreation>),
-    /// A file could not be opened for lack of descriptors.
-    OutOfDescriptors,
 }

@@ -38,6 +38,7 @@ mod context;
 pub mod controller;
 mod coordinators;
 mod data;
+mod diagnosis;
 mod disk;
 mod event;
 mod limiter;
@@ -49,6 +50,7 @@ mod message;
 pub mod metrics;
 pub mod offline;
 mod outbox;
+pub mod outcomes;
 mod own_controller;
 mod parts;
 mod peers;
@@ -103,6 +105,7 @@ use crate::account::Account;
 use crate::clients::Clients;
 use crate::context::{Common, Context};
 use crate::coordinators::Coordinators;
+use crate::diagnosis::Diagnosis;
 use crate::disk::pool_size::{Levels, PoolSize};
 use crate::logs::lifecycle::Lifecycle;
 use crate::message::ShardCore;
@@ -153,6 +156,7 @@ struct NodeShard {
     pool_size: PoolSize,
     startup: Startup,
     shutdown: Shutdown,
+    diagnosis: Diagnosis,
     next_tick: Option<Instant>,
 }
 
@@ -170,6 +174,7 @@ impl NodeShard {
             parts: Parts { coordinators, disk, lifecycle, ..Parts::default() },
             startup,
             shutdown: Shutdown::default(),
+            diagnosis: Diagnosis::default(),
             next_tick: None,
         }
     }
@@ -192,6 +197,7 @@ impl NodeShard {
         let (now, is_serving) = (cx.core.now(), !cx.world.stopping);
         let next_tick = *self.next_tick.get_or_insert(now + TICK);
         let polls = cx.outbox.messages_held() > 0
+            || !cx.outbox.undiagnosed.is_empty()
             || parts.produces.has_backlog()
             || parts.disk.writer.has_waiting_segments()
             || (is_serving && clients.has_lines());
@@ -319,6 +325,7 @@ impl Service for NodeShard {
         });
         if self.next_tick.take_if(|at| *at <= core.now()).is_some() {
             self.run(core, |cx, clients, parts| {
+                clients.observe(cx, parts);
                 clients.tick(cx);
                 parts.tick(cx);
             });
@@ -354,6 +361,8 @@ impl Service for NodeShard {
             parts.disk.spaces.iter_mut().for_each(|space| space.poll(cx));
         });
         let cx = &mut self.common.context(core);
+        self.diagnosis.poll(cx, &mut self.clients, &mut self.parts);
+        self.clients.observer.end_turn(cx);
         cx.outbox.flush(cx.core);
         let levels = Levels {
             requests: self.clients.input_held(cx),

@@ -8,10 +8,11 @@ use ringlog_partition::slab::Key;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, ShardId};
 
-use crate::api::outcome::Step;
+use crate::api::outcome::{Respond, Step};
 use crate::api::{Reply, ReplyTo};
 use crate::event::Event;
 use crate::message::{Message, Produced, ShardCore};
+use crate::status::Findings;
 
 /// A connection's next request is not processed while more than this many bytes of replies are
 /// queued for sending or wait for an earlier reply.
@@ -45,6 +46,8 @@ pub struct Outbox {
     pub moved: ByShard<(Key, u32)>,
     /// The entries of this turn's [`Message::Produced`] for each other shard.
     pub produced: ByShard<(Key, Produced)>,
+    /// The requests that wait for the broker's health.
+    pub undiagnosed: Vec<(ReplyTo, Respond<Findings>)>,
     /// Messages that found their lane of the bus full, by shard.
     overflow: Vec<VecDeque<Message>>,
 }
@@ -59,6 +62,7 @@ impl Outbox {
             unfinished: VecDeque::new(),
             moved: ByShard::default(),
             produced: ByShard::default(),
+            undiagnosed: Vec::new(),
             overflow: (0..shards).map(|_| VecDeque::new()).collect(),
         }
     }

@@ -52,6 +52,7 @@ use crate::offline::Cause;
 use crate::outbox::Unfinished;
 use crate::peers::Peers;
 use crate::publish::Publisher;
+use crate::refusals::{Fault, Lack};
 use crate::replication::{Replication, repair, upkeep};
 use crate::shares::Shares;
 use crate::tier::{TierParts, downloads};
@@ -186,6 +187,7 @@ impl Parts {
                     })),
                 }
             }
+            Outcome::Diagnose(respond) => cx.outbox.undiagnosed.push((to, respond)),
             Outcome::TakeProducerId(respond) => {
                 self.coordinators.producer_ids.serve(cx, (to, respond))
             }
@@ -380,6 +382,10 @@ impl Parts {
             }
             Message::Forwarded(key, envelope, result) => match self.forwarded.remove(key) {
                 Some(Forwarder::Client(to, after)) => {
+                    if result == Err(Failure::Backlog) {
+                        let whom = format_args!("a client's {} request", to.api.name);
+                        cx.refused(Lack::ControllerQueue, Fault::Client, &whom);
+                    }
                     self.carry_out(cx, to, after(cx.world, &envelope, result));
                 }
                 Some(Forwarder::Group(asked)) => coordinators.topics_created(cx, asked, result),
@@ -550,7 +556,6 @@ impl Parts {
                         markers,
                     );
                 }
-                Event::OutOfDescriptors => self.lifecycle.outages.out_of_descriptors(cx.core.now()),
             }
         }
     }

@@ -1,8 +1,42 @@
 //! The one place that counts and logs what the node refuses for lack of a resource.
+//!
+//! Each shard and the controller keep their own [`Refusals`]. `/metrics` adds their counts up, and
+//! `/health` shows the recent ones.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+/// For how many milliseconds `/health` shows a refusal. Clients retry within 10 s by default, so a
+/// lasting shortage is shown without a gap.
+const RECENT_MS: i64 = 15_000;
+/// The milliseconds between two log lines about the same kind of refusal.
+const LOG_INTERVAL_MS: i64 = 30_000;
+/// The refused client is noted once in this many milliseconds, so that a flood is only counted.
+const NAME_INTERVAL_MS: i64 = 1000;
+/// The most characters that describe a refused client. Clients choose their own ids.
+const WHOM_CHARS_MAX: usize = 400;
 
 /// A resource that can run out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lack {
+    /// Connections within `max.connections`.
+    Connections,
+    /// Connections within `max.connections.per.ip`.
+    AddressConnections,
+    /// New connections within the rate of the broker or of one address.
+    ConnectionRate,
+    /// File descriptors.
+    Descriptors,
+    /// Space in a log directory.
+    DiskSpace,
+    /// Connections to the controller's listener.
+    ControllerConnections,
+    /// Memory for the requests and responses of the controller's listener.
+    ControllerMemory,
+    /// Room in the queue of requests that the broker forwards to the controller.
+    ControllerQueue,
+    /// Memory for the last batches of idempotent producers.
+    ProducerMemory,
     /// Memory for groups, offsets, transactional ids and share coordinators.
     CoordinatorMemory,
     /// Memory for fetch sessions, share sessions and share partitions.
@@ -19,6 +53,136 @@ pub enum Lack {
     DiskTime,
 }
 
+/// How operators are told of a [`Lack`].
+pub struct Words {
+    /// The label in the metrics.
+    pub label: &'static str,
+    /// What follows "The node lacks".
+    pub resource: &'static str,
+    /// What the operator can do, in whole sentences.
+    pub remedy: &'static str,
+}
+
+impl Lack {
+    /// Every resource. Their counters exist from the start, so that an alert sees the first rise.
+    pub const ALL: &[Lack] = &[
+        Lack::Connections,
+        Lack::AddressConnections,
+        Lack::ConnectionRate,
+        Lack::Descriptors,
+        Lack::DiskSpace,
+        Lack::ControllerConnections,
+        Lack::ControllerMemory,
+        Lack::ControllerQueue,
+        Lack::ProducerMemory,
+        Lack::CoordinatorMemory,
+        Lack::SessionMemory,
+        Lack::RequestMemory,
+        Lack::CallMemory,
+        Lack::ResponseMemory,
+        Lack::BatchMemory,
+        Lack::DiskTime,
+    ];
+
+    /// The name of the resource, and the remedy.
+    pub fn words(self) -> Words {
+        match self {
+            Lack::Connections => Words {
+                label: "connections",
+                resource: "a free connection",
+                remedy: "Raise max.connections, or limit the largest client with \
+                         max.connections.per.ip.",
+            },
+            Lack::AddressConnections => Words {
+                label: "address_connections",
+                resource: "a connection within max.connections.per.ip",
+                remedy: "Check whether the client leaks connections, or give its address a higher \
+                         limit in max.connections.per.ip.overrides.",
+            },
+            Lack::ConnectionRate => Words {
+                label: "connection_rate",
+                resource: "room in the rate of new connections",
+                remedy: "Make clients keep their connections, or raise \
+                         max.connection.creation.rate or the address's quota \
+                         connection_creation_rate.",
+            },
+            Lack::Descriptors => Words {
+                label: "descriptors",
+                resource: "file descriptors",
+                remedy: "Allow 3 for each partition and 1 for each connection: raise the limit of \
+                         open files (ulimit -n).",
+            },
+            Lack::DiskSpace => Words {
+                label: "disk_space",
+                resource: "disk space",
+                remedy: "Enlarge the volume, lower the retention of large topics, or delete \
+                         topics.",
+            },
+            Lack::ControllerConnections => Words {
+                label: "controller_connections",
+                resource: "a free connection to its controller",
+                remedy: "Point the client at a broker, or raise max.connections, \
+                         max.connections.per.ip or the limit of open files.",
+            },
+            Lack::ControllerMemory => Words {
+                label: "controller_memory",
+                resource: "memory at its controller's listener",
+                remedy: "Point the client at a broker, or raise --memory.",
+            },
+            Lack::ControllerQueue => Words {
+                label: "controller_queue",
+                resource: "room in its queue to the controller",
+                remedy: "Send fewer administrative requests at a time, and check the controller's \
+                         disk.",
+            },
+            Lack::ProducerMemory => Words {
+                label: "producer_memory",
+                resource: "producer memory",
+                remedy: "It forgets those that have been idle longest, and would append their \
+                         retries twice. Make applications keep their producers, or raise \
+                         --memory.",
+            },
+            Lack::CoordinatorMemory => Words {
+                label: "coordinator_memory",
+                resource: "coordinator memory",
+                remedy: "Raise --memory, delete unused groups, or lower offsets.retention.minutes \
+                         or transactional.id.expiration.ms.",
+            },
+            Lack::SessionMemory => Words {
+                label: "session_memory",
+                resource: "session memory",
+                remedy: "Raise --memory, or spread the consumers over more brokers.",
+            },
+            Lack::RequestMemory => Words {
+                label: "request_memory",
+                resource: "memory to receive requests",
+                remedy: "Check why the client sends slowly, make its requests smaller, or raise \
+                         --memory.",
+            },
+            Lack::CallMemory => Words {
+                label: "call_memory",
+                resource: "memory to work on requests",
+                remedy: "Send fewer large requests at a time, or raise --memory.",
+            },
+            Lack::BatchMemory => Words {
+                label: "batch_memory",
+                resource: "memory to queue batches that are slow to check",
+                remedy: "Set the topic's compression.type to producer, or raise --memory.",
+            },
+            Lack::DiskTime => Words {
+                label: "disk_time",
+                resource: "a disk that takes batches within a minute",
+                remedy: "Check whether the disk is slow or hangs.",
+            },
+            Lack::ResponseMemory => Words {
+                label: "response_memory",
+                resource: "memory to keep unread responses",
+                remedy: "Check why the client does not read its responses, or raise --memory.",
+            },
+        }
+    }
+}
+
 /// Who has to act on a refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
@@ -26,4 +190,101 @@ pub enum Fault {
     Broker,
     /// The refused client has used the resource up by itself, and others are served.
     Client,
+}
+
+impl Fault {
+    /// The label in the metrics.
+    pub fn label(self) -> &'static str {
+        match self {
+            Fault::Broker => "broker",
+            Fault::Client => "client",
+        }
+    }
+}
+
+/// One thread's refusals of one kind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RefusalFigures {
+    /// What was lacking.
+    pub lack: Lack,
+    /// Who has to act.
+    pub fault: Fault,
+    /// The refusals since the start.
+    pub count: u64,
+    /// If there was a refusal recently: who was refused, and what to do.
+    pub recent: Option<String>,
+}
+
+#[derive(Debug, Default)]
+struct Entry {
+    count: u64,
+    message: String,
+    /// When `message` was written.
+    named_ms: Option<i64>,
+    logged_ms: Option<i64>,
+}
+
+/// The refusals of one thread. Times are milliseconds of its steady clock.
+#[derive(Debug, Default)]
+pub struct Refusals(BTreeMap<(Lack, Fault), Entry>);
+
+impl Refusals {
+    /// Counts that `whom` was refused, and logs it unless a similar line is recent.
+    pub fn note(&mut self, now_ms: i64, lack: Lack, fault: Fault, whom: &dyn Display) {
+        let entry = self.0.entry((lack, fault)).or_default();
+        entry.count += 1;
+        if entry.named_ms.is_some_and(|at| now_ms < at + NAME_INTERVAL_MS) {
+            return;
+        }
+        entry.named_ms = Some(now_ms);
+        entry.message = message(lack, fault, &whom.to_string());
+        if entry.logged_ms.is_none_or(|at| now_ms >= at + LOG_INTERVAL_MS) {
+            entry.logged_ms = Some(now_ms);
+            tracing::warn!(resource = lack.words().label, total = entry.count, "{}", entry.message);
+        }
+    }
+
+    /// One entry for each kind of refusal that has happened.
+    pub fn figures(&self, now_ms: i64) -> Vec<RefusalFigures> {
+        let figures = self.0.iter().map(|(&(lack, fault), entry)| {
+            let is_recent = entry.named_ms.is_some_and(|at| now_ms < at + RECENT_MS);
+            let recent = is_recent.then(|| entry.message.clone());
+            RefusalFigures { lack, fault, count: entry.count, recent }
+        });
+        figures.collect()
+    }
+}
+
+fn message(lack: Lack, fault: Fault, whom: &str) -> String {
+    let Words { resource, remedy, .. } = lack.words();
+    let whom: String = whom.chars().filter(|it| !it.is_control()).take(WHOM_CHARS_MAX).collect();
+    match fault {
+        Fault::Broker => format!("The node lacks {resource} for {whom}. {remedy}"),
+        Fault::Client => {
+            format!("The node lacks {resource} for {whom}, but serves others. {remedy}")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_shown_for_a_while_and_counted_for_good() {
+        let mut refusals = Refusals::default();
+        for now_ms in 0..=5000 {
+            refusals.note(now_ms, Lack::Connections, Fault::Broker, &now_ms);
+        }
+        assert!(refusals.figures(6000)[0].recent.as_ref().unwrap().contains("for 5000. Raise"));
+        let later = refusals.figures(5000 + RECENT_MS).remove(0);
+        assert_eq!(later.count, 5001);
+        assert_eq!(later.recent, None);
+    }
+
+    #[test]
+    fn a_clients_id_cannot_forge_or_flood_the_log() {
+        let text = message(Lack::CoordinatorMemory, Fault::Client, &"a\nERROR".repeat(5000));
+        assert!(text.len() < 1000 && !text.contains('\n'), "{text}");
+    }
 }

@@ -16,9 +16,11 @@ use crate::cluster::handle::Cluster;
 use crate::congestion::Congestion;
 use crate::connections::Connections;
 use crate::disk::log_dirs::LogDirs;
+use crate::metrics::Snapshot;
 use crate::metrics::bucket::BucketTraffic;
 use crate::offline::Offline;
-use crate::status::SharedStatus;
+use crate::outcomes::Outcomes;
+use crate::status::{Findings, ProcessStatus, SharedStatus};
 
 /// The state of the process.
 pub struct Shared {
@@ -28,6 +30,10 @@ pub struct Shared {
     pub cluster: Arc<Cluster>,
     /// What `/health` and `/metrics` show beside the shards' own figures.
     pub status: Arc<SharedStatus>,
+    /// Judges this many shards as `/health` does, from the snapshots of those that have answered.
+    pub diagnose: fn(usize, Vec<Snapshot>, ProcessStatus) -> Findings,
+    /// The requests that keep failing. A shard adds to them once a second.
+    pub outcomes: Mutex<Outcomes>,
     /// The log directories.
     pub dirs: Arc<LogDirs>,
     /// The connections of all shards, and their limits.
@@ -55,6 +61,11 @@ pub struct Shared {
 }
 
 impl Shared {
+    /// Locks the outcomes of requests.
+    pub fn outcomes(&self) -> MutexGuard<'_, Outcomes> {
+        self.outcomes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Locks the table of quota buckets.
     pub fn buckets(&self) -> MutexGuard<'_, Buckets> {
         self.quota_buckets.lock().unwrap_or_else(PoisonError::into_inner)

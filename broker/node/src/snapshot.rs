@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::disk::read::READING_SHARE;
 use crate::logs::outages::Outages;
 use crate::metrics::groups::GroupQuery;
-use crate::metrics::snapshot::{Figures, HeldBack, MemoryUse, ReplicaCounts};
+use crate::metrics::snapshot::{Figures, HeldBack, MemoryUse, ReplicaCounts, ReplicaSize};
 use crate::metrics::{
     Detail, DiskKindOf, PartitionFigures, Snapshot, TopicCounters, TopicFigures, Totals,
 };
@@ -69,6 +69,7 @@ pub fn snapshot(
         }
     };
     let own = cx.world.image.brokers.get(&cx.shared.config.node_id);
+    let is_first = cx.world.shard == 0;
     Snapshot {
         refusals: cx.world.audit.refusals(),
         shard: cx.world.shard,
@@ -95,6 +96,11 @@ pub fn snapshot(
         configuration_problems: cx.world.configuration_problems(),
         log_dirs: cx.shared.dirs.figures(),
         damaged_objects: damaged_objects(cx),
+        shortages: cx.counters.refusals.figures(cx.core.steady_ms()),
+        failing: if is_first { cx.shared.outcomes().lasting(cx.core.now()) } else { Vec::new() },
+        connection_warnings: if is_first { cx.shared.connections.warnings() } else { Vec::new() },
+        hanging_transactions: parts.producers.transactions.hanging(cx),
+        on_low_space: on_low_space(cx),
         figures,
     }
 }
@@ -143,6 +149,17 @@ fn outdated_leaders(cx: &Context<'_>) -> Vec<String> {
     let partitions = hosted.filter(|it| !it.deleted).map(|it| &it.partition);
     let outdated = partitions.filter(|it| it.leads_in_outdated_epoch());
     outdated.map(|it| it.log.dir().display().to_string()).collect()
+}
+
+fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {
+    let is_low = Vec::from_iter(cx.shared.dirs.open.iter().map(|dir| dir.space.figures().is_low()));
+    let hosted = cx.logs.keys().filter_map(|slot| cx.logs.get(slot));
+    let sizes = hosted.filter(|it| is_low[it.dir] && !it.deleted).map(|it| ReplicaSize {
+        dir: it.dir,
+        topic: it.partition.topic.clone(),
+        bytes: it.partition.log.size_bytes(),
+    });
+    sizes.collect()
 }
 
 fn is_failed(cx: &Context<'_>, slot: Key) -> bool {

@@ -10,6 +10,7 @@ use ringlog_shard::Backend;
 use ringlog_wire::api::quorum::SharedCommit;
 
 use crate::metrics::quorum::QuorumFigures;
+use crate::refusals::RefusalFigures;
 
 /// The broker cannot reach an active controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +71,8 @@ pub struct ControllerStatus {
     pub snapshot_bytes: usize,
     /// How many rights it has refused to clients since its start.
     pub refusals: u64,
+    /// What it has refused for lack of a resource.
+    pub shortages: Vec<RefusalFigures>,
     /// What is wrong, and what to do about it.
     pub problem: Option<String>,
     /// How far it has come, if it is active and balances the cluster.
@@ -226,6 +229,15 @@ impl ProcessStatus {
             .problem
             .as_deref()
     }
+}
+
+/// What `/health` says.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// What makes clients fail, and what to do about it.
+    pub problems: Vec<String>,
+    /// What slows clients down, affects only its own cause, or will soon be a problem.
+    pub warnings: Vec<String>,
 }
 
 /// The current [`ProcessStatus`], shared by all threads. It is never locked on the data path.

@@ -37,6 +37,10 @@ messages! {
         /// Ringlog's own field, which Kafka ignores: 0 if the broker can write, 1 if that is in
         /// doubt, 2 if its disk is full, and 3 if it is stalled.
         fitness: i8 => 2+ ignorable, tag 10010;
+        /// Ringlog's own field: the reasons of `/health`, if the request's list of topics is empty.
+        problems: Vec<String> => 2+ ignorable, tag 10011;
+        /// Ringlog's own field: the warnings of `/health`, under the same condition.
+        warnings: Vec<String> => 2+ ignorable, tag 10012;
     }
 
     /// A directory.

@@ -91,6 +91,8 @@ fn describe_log_dirs_version_5() {
     };
     let response = DescribeLogDirsResponse {
         fitness: 0,
+        problems: Vec::new(),
+        warnings: Vec::new(),
         throttle_time_ms: 0,
         error_code: ErrorCode::None,
         results: vec![result],

@@ -4,6 +4,9 @@
 //! A partition's size counts its batches, not preallocated space. The size of a volume is at most a
 //! second old. As in Kafka, partitions without a replica here are left out without an error, and so
 //! is the metadata log. A replica that is being moved appears in both of its directories.
+//!
+//! A request with an empty list of topics asks about the broker itself. Its response also has the
+//! problems and warnings of `/health`, for `ringlog cluster status` and the console.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +24,7 @@ use super::outcome::PartitionCall;
 use super::partitions::{Answer, Answers, PartitionRequest};
 use super::{Outcome, PARTITIONS_MAX, Request, World};
 use crate::disk::log_dirs::{LogDir, LogDirs};
+use crate::status::Findings;
 
 /// A requested partition: its topic and its index.
 type NamedPartition = (Arc<TopicName>, i32);
@@ -59,7 +63,7 @@ pub fn handle(world: &World, request: &Request<'_>, body: DescribeLogDirsRequest
     let (dirs, fitness) = (Arc::clone(&world.dirs), world.offline.fitness() as i8);
     let sources = world.config_sources();
     let cordons: Vec<_> = dirs.open.iter().map(|dir| is_cordoned(sources, &dir.path)).collect();
-    let respond = request.respond(move |answers| {
+    let describe = move |answers| {
         let topics = topics_by_dir(&dirs, asked, answers);
         let open = dirs.open.iter().zip(topics).zip(cordons);
         let open = open.map(|((dir, topics), is_cordoned)| match dir.is_down() {
@@ -68,8 +72,13 @@ pub fn handle(world: &World, request: &Request<'_>, body: DescribeLogDirsRequest
         });
         let results = open.chain(dirs.absent.iter().map(|dir| offline(&dir.path))).collect();
         DescribeLogDirsResponse { results, fitness, ..Default::default() }
-    });
-    Outcome::CallPartitions(PartitionCall { subrequests, respond })
+    };
+    if body.topics.is_some_and(|topics| topics.is_empty()) {
+        return Outcome::Diagnose(request.respond(move |Findings { problems, warnings }| {
+            DescribeLogDirsResponse { problems, warnings, ..describe(Answers::new()) }
+        }));
+    }
+    Outcome::CallPartitions(PartitionCall { subrequests, respond: request.respond(describe) })
 }
 
 /// The replicas of one directory, by their topics and indexes.

@@ -17,6 +17,7 @@ use super::describe_share_group_offsets::ShareOffsetsCall;
 use super::partitions::{Answers, OffsetFound, OffsetLookup, PartitionRequests};
 use super::request::{ELEMENTS_MAX, PARTITIONS_MAX, Reply, Request};
 use super::world::World;
+use crate::status::Findings;
 
 /// Builds the reply from the gathered results, using the broker's state at the time when they have
 /// all arrived.
@@ -49,6 +50,8 @@ pub enum Outcome {
     ReadShareOffsets(ShareOffsetsCall),
     /// Send a request to the active controller.
     Forward(Box<Wrapped>, AfterForward),
+    /// Find out what `/health` says, which needs all shards.
+    Diagnose(Respond<Findings>),
     /// Take an unused producer id.
     TakeProducerId(Respond<Result<i64, ErrorCode>>),
 }

@@ -15,7 +15,7 @@ use crate::api::fetch::Grant;
 use crate::api::table::{self, ListenerKind, Row};
 use crate::api::{Reply, Request};
 use crate::clients::output::OUTPUT_SMALL;
-use crate::clients::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall, Started};
+use crate::clients::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall};
 use crate::clients::{Clients, input, output, pacing, waiting};
 use crate::context::Context;
 use crate::data::produce::Landed;
@@ -163,7 +163,7 @@ impl Clients {
             }
         };
         let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
-        let sequence = session.begin(Started { key: api.key, at: cx.core.now() });
+        let sequence = session.begin(session.started(api.key, cx.core.now(), cx.core.steady_ms()));
         cx.counters.request(api.key, header.version);
         if api.key == ringlog_wire::api::api_versions::API.key {
             session.software = super::census::software_in(header.version, body);
@@ -241,7 +241,8 @@ impl Clients {
             return self.close_frame(cx, conn, &why);
         };
         let Some(session) = self.sessions.get_mut(&conn) else { return Frame::Closed };
-        let sequence = session.begin(Started { key: prefix.key, at: cx.core.now() });
+        let sequence =
+            session.begin(session.started(prefix.key, cx.core.now(), cx.core.steady_ms()));
         cx.counters.request(prefix.key, prefix.version);
         let reply = make_reply(prefix.correlation_id);
         self.reply(cx, conn, sequence, Some(reply.into()));
@@ -406,7 +407,7 @@ impl Clients {
         self.pacing.answered(conn, sequence, session.peer.ip(), encoded);
         let started = session.answer(sequence, reply);
         errors.into_iter().for_each(|code| cx.counters.error(started.key, code));
-        cx.counters.answered(started.key, cx.core.now().saturating_duration_since(started.at));
+        self.observer.leaving.extend(session.leaving());
         while let Some(reply) = session.next_reply() {
             send(cx, conn, reply);
         }

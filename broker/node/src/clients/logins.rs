@@ -20,7 +20,6 @@ use rustc_hash::FxHashMap;
 
 use super::frames::Frame;
 use crate::clients::Clients;
-use crate::clients::session::Started;
 use crate::context::{Context, random_uuid};
 use crate::login_events::record_login;
 use crate::parts::Parts;
@@ -138,7 +137,7 @@ impl Clients {
         let (key, version) =
             prefix.map_or((sasl_authenticate::API.key, 0), |it| (it.key, it.version));
         cx.counters.request(key, version);
-        let sequence = session.begin(Started { key, at: cx.core.now() });
+        let sequence = session.begin(session.started(key, cx.core.now(), cx.core.steady_ms()));
         event.iter().for_each(|event| record(cx, login, *peer, event));
         if let Some(Event::LoggedIn(principal)) = event {
             session.principal = Rc::new(principal);

@@ -9,6 +9,7 @@ mod frames;
 pub mod input;
 mod landing;
 mod logins;
+mod observer;
 mod output;
 mod pacing;
 pub mod session;
@@ -27,6 +28,7 @@ use self::census::Census;
 use self::fair::Rotation;
 use self::input::Input;
 use self::logins::Logins;
+use self::observer::Observer;
 use self::output::Output;
 use self::pacing::Pacing;
 use self::throttles::Throttles;
@@ -36,6 +38,7 @@ use crate::context::Context;
 use crate::metrics::Refused;
 use crate::metrics::snapshot::ConnectionFigures;
 use crate::parts::Parts;
+use crate::refusals::{Fault, Lack};
 use crate::waits::Waiting;
 
 /// The connections of one shard.
@@ -52,6 +55,8 @@ pub struct Clients {
     pacing: Pacing,
     census: Census,
     output: Output,
+    /// Measures what the clients get.
+    pub observer: Observer,
     /// The quotas of the connections.
     pub throttles: Throttles,
     /// Whether requests are read. Until then, new connections wait.
@@ -146,13 +151,16 @@ impl Clients {
     /// Counts and logs a rejected connection.
     fn count_rejected(&mut self, cx: &mut Context<'_>, peer: SocketAddr, why: Refused) {
         cx.counters.refused(why);
-        if cx.lines.allow() {
-            let why = match why {
-                Refused::Stopping => "the broker is stopping".to_string(),
-                limit => format!("{} is reached", limit.name()),
-            };
-            tracing::warn!(%peer, why, "connection refused");
-        }
+        let (lack, fault) = match why {
+            Refused::Connections => (cx.shared.connections.limit().1, Fault::Broker),
+            Refused::Address => (Lack::AddressConnections, Fault::Client),
+            Refused::Rate => (Lack::ConnectionRate, Fault::Broker),
+            Refused::AddressRate => (Lack::ConnectionRate, Fault::Client),
+            Refused::Stopping | Refused::Protocol => {
+                return tracing::debug!(%peer, why = why.name(), "connection refused");
+            }
+        };
+        cx.refused(lack, fault, &peer.ip());
     }
 
     /// Bytes have arrived.
@@ -224,6 +232,12 @@ impl Clients {
     /// Whether a connection has requests for the next turn.
     pub fn has_backlog(&self) -> bool {
         !self.rotation.is_empty() || self.pacing.has_backlog()
+    }
+
+    /// Once a tick: reports the requests that fail or are late.
+    pub fn observe(&mut self, cx: &mut Context<'_>, parts: &Parts) {
+        let unanswered = self.sessions.values().flat_map(Session::unanswered);
+        self.observer.tick(cx, unanswered, parts.fetches.oldest_deadline());
     }
 
     /// All connections.

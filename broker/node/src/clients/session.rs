@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::ops::Deref;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ringlog_config::ListenerId;
 use ringlog_metadata::access::Principal;
@@ -36,15 +36,28 @@ const STUCK_TICKS: u32 = 5;
 pub struct Started {
     /// The API's key.
     pub key: i16,
-    /// When it was read.
+    /// When its handling began.
     pub at: Instant,
+    /// For how many milliseconds it was held before that.
+    held_ms: u32,
+}
+
+impl Started {
+    /// The time since the request arrived.
+    pub fn latency(self, now: Instant) -> Duration {
+        now.saturating_duration_since(self.at) + Duration::from_millis(self.held_ms.into())
+    }
 }
 
 #[derive(Debug)]
 enum Slot<S> {
     Waiting(Started),
     /// The reply, or `None` for a Produce with acks = 0, and the bytes that it counts as queued.
-    Ready(Option<Reply<S>>, usize),
+    Ready {
+        reply: Option<Reply<S>>,
+        bytes: usize,
+        started: Started,
+    },
 }
 
 /// What a complete request can lack.
@@ -323,6 +336,14 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         self.ready_bytes
     }
 
+    /// Describes a request of the API `key` whose handling begins now. It has been complete at
+    /// least since bytes last arrived.
+    pub fn started(&self, key: i16, now: Instant, now_ms: i64) -> Started {
+        // Two readings that differ by 1 ms may be only microseconds apart.
+        let held_ms = u32::try_from(now_ms - self.active_ms - 1).unwrap_or(0);
+        Started { key, at: now, held_ms }
+    }
+
     /// Registers a new request. Returns the sequence number with which it must be answered.
     pub fn begin(&mut self, started: Started) -> u64 {
         assert!(self.slots.len() < INFLIGHT_PER_CONNECTION_MAX, "the caller stalls before");
@@ -340,17 +361,33 @@ impl<S: Deref<Target = [u8]>> Session<S> {
         let bytes = if index == 0 { 0 } else { reply.as_ref().map_or(0, Reply::size) };
         self.ready_bytes += bytes;
         let slot = &mut self.slots[usize::try_from(index).expect("a small index")];
-        let waiting = std::mem::replace(slot, Slot::Ready(reply, bytes));
-        let Slot::Waiting(started) = waiting else { panic!("a request is answered once") };
+        let Slot::Waiting(started) = *slot else { panic!("a request is answered once") };
+        *slot = Slot::Ready { reply, bytes, started };
         started
+    }
+
+    /// The requests that have no reply yet.
+    pub fn unanswered(&self) -> impl Iterator<Item = Started> {
+        self.slots.iter().filter_map(|slot| match slot {
+            Slot::Waiting(started) => Some(*started),
+            Slot::Ready { .. } => None,
+        })
+    }
+
+    /// The requests whose replies [`Session::next_reply`] can take now.
+    pub fn leaving(&self) -> impl Iterator<Item = Started> {
+        self.slots.iter().map_while(|slot| match slot {
+            Slot::Waiting(_) => None,
+            Slot::Ready { started, .. } => Some(*started),
+        })
     }
 
     /// The next reply in request order, if it is ready.
     pub fn next_reply(&mut self) -> Option<Reply<S>> {
-        while let Some(&Slot::Ready(_, bytes)) = self.slots.front() {
+        while let Some(&Slot::Ready { bytes, .. }) = self.slots.front() {
             self.first += 1;
             self.ready_bytes -= bytes;
-            if let Some(Slot::Ready(Some(reply), _)) = self.slots.pop_front() {
+            if let Some(Slot::Ready { reply: Some(reply), .. }) = self.slots.pop_front() {
                 return Some(reply);
             }
         }
@@ -368,7 +405,7 @@ mod tests {
 
     #[allow(clippy::disallowed_methods, reason = "any time will do")]
     fn started() -> Started {
-        Started { key: 0, at: Instant::now() }
+        Started { key: 0, at: Instant::now(), held_ms: 0 }
     }
 
     fn reply(n: u8) -> Option<Reply<&'static [u8]>> {

@@ -24,6 +24,7 @@ use super::admission::{Admission, is_for_nodes};
 use super::connections::ConnectionGroup;
 use super::logins::{Guarded, Logins};
 use crate::api::{self, Request};
+use crate::refusals::{Fault, Lack, Refusals};
 use crate::{INPUT_SMALL, LogLimiter, Rotation, Session};
 
 /// The most connections that count as those of nodes. A broker needs 4 or 5, and a controller 3.
@@ -36,8 +37,6 @@ const FRAME_BYTES_MAX: usize = api::forward::REQUEST_BYTES_MAX + (1 << 20);
 const OUTPUT_BYTES_GRANTED: usize = 16 << 10;
 /// How often connections are checked for being idle, slow or stuck.
 const TICK_MS: i64 = 1000;
-
-const OVER_LIMIT: &str = "max.connections or max.connections.per.ip is reached";
 
 /// One whole request, without its size.
 pub struct Frame {
@@ -100,6 +99,7 @@ pub struct Inbound {
     /// envelopes do.
     pub trusted: FxHashSet<ConnId>,
     pub lines: LogLimiter,
+    pub refusals: Refusals,
     /// Present if the listener has TLS.
     pub tls: Option<Arc<ListenerTls>>,
     pub logins: Logins,
@@ -121,6 +121,7 @@ impl Inbound {
             tick_ms: 0,
             trusted: FxHashSet::default(),
             lines: LogLimiter::default(),
+            refusals: Refusals::default(),
             tls: config.controller.as_ref().and_then(|it| it.tls.clone()),
             logins,
         }
@@ -153,7 +154,7 @@ impl Inbound {
 
     fn count_client<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId, peer: IpAddr) {
         if let Some(displaced) = self.admission.enter(core.steady_ms(), conn, peer) {
-            self.refuse(core, displaced, &OVER_LIMIT);
+            self.refuse_over_limit(core, displaced);
         }
     }
 
@@ -284,6 +285,7 @@ impl Inbound {
     /// frames' sizes. Closes the connections whose frame is not acceptable.
     fn find_frames<M: Send + 'static>(&mut self, core: &mut Core<M>) -> Vec<(ConnId, usize)> {
         let (mut found, mut broken) = (Vec::new(), Vec::new());
+        let mut in_the_way = Vec::new();
         for group in [&self.nodes, &self.clients] {
             for (&conn, it) in group.sessions.iter().filter(|(_, it)| it.input_bytes() > 0) {
                 let of_login = self.logins.frame_bytes_max(conn);
@@ -293,9 +295,7 @@ impl Inbound {
                     of_login.unwrap_or(group.frame_bytes_max) as u32,
                 ) {
                     Err(error) => broken.push((conn, error.to_string())),
-                    Ok(_) if of_login.is_some() && is_in_the_way => {
-                        broken.push((conn, "it has not logged in, and memory is low".into()));
-                    }
+                    Ok(_) if of_login.is_some() && is_in_the_way => in_the_way.push(conn),
                     Ok(Some(size)) if size <= it.input_bytes() && core.queued_bytes(conn) == 0 => {
                         found.extend(self.busy.insert(conn).then_some((conn, size)));
                     }
@@ -304,6 +304,9 @@ impl Inbound {
             }
         }
         broken.into_iter().for_each(|(conn, why)| self.refuse(core, conn, &why));
+        for conn in in_the_way {
+            self.refuse_for_memory(core, conn, "it has not logged in, and memory is low");
+        }
         found
     }
 
@@ -333,7 +336,7 @@ impl Inbound {
             && !header::parse_prefix(&bytes).is_ok_and(|it| it.key == api_versions::API.key)
             && !self.admission.may_be_node(&principal, peer)
         {
-            self.refuse(core, conn, &OVER_LIMIT);
+            self.refuse_over_limit(core, conn);
             return None;
         }
         Some(Frame { conn, principal, peer, bytes })
@@ -343,9 +346,11 @@ impl Inbound {
     fn tick<M: Send + 'static>(&mut self, core: &mut Core<M>) {
         let now_ms = core.steady_ms();
         self.tick_ms = now_ms + TICK_MS;
-        let mut overdue = [self.nodes.overdue(core), self.clients.overdue(core)].concat();
-        overdue.extend(self.admission.overdue(now_ms).map(|conn| (conn, OVER_LIMIT)));
-        overdue.into_iter().for_each(|(conn, why)| self.refuse(core, conn, &why));
+        let overdue = [self.nodes.overdue(core), self.clients.overdue(core)].concat();
+        overdue.into_iter().for_each(|(conn, why)| self.refuse_for_memory(core, conn, why));
+        for conn in Vec::from_iter(self.admission.overdue(now_ms)) {
+            self.refuse_over_limit(core, conn);
+        }
         for (conn, session) in self.nodes.sessions.iter().chain(&self.clients.sessions) {
             let is_idle = self.idle_ms >= 0 && now_ms - session.active_ms > self.idle_ms;
             if is_idle && !self.busy.contains(conn) && !self.trusted.contains(conn) {
@@ -362,7 +367,7 @@ impl Inbound {
     /// Sends the response to the connection's request in progress.
     pub fn respond<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId, frame: &[u8]) {
         if !self.has_room_for(conn, frame.len(), || self.group(conn).unsent_bytes(core)) {
-            self.refuse(core, conn, &"too many responses of the controller are unread");
+            self.refuse_for_memory(core, conn, "too many responses of the controller are unread");
         } else if self.busy.remove(&conn) {
             core.send(conn, frame);
         }
@@ -376,6 +381,37 @@ impl Inbound {
         why: &dyn Display,
     ) {
         self.log_close(conn, why);
+        self.forget(conn);
+        core.abort(conn);
+    }
+
+    /// Closes a connection that needs more memory than it may have.
+    pub fn refuse_for_memory<M: Send + 'static>(
+        &mut self,
+        core: &mut Core<M>,
+        conn: ConnId,
+        why: &str,
+    ) {
+        self.refuse_for(core, conn, Lack::ControllerMemory, why);
+    }
+
+    fn refuse_over_limit<M: Send + 'static>(&mut self, core: &mut Core<M>, conn: ConnId) {
+        self.refuse_for(core, conn, Lack::ControllerConnections, "it is not a node");
+    }
+
+    /// Such a refusal is only a warning. Applications do not use this listener, and a node that
+    /// cannot reach its controller reports that itself.
+    fn refuse_for<M: Send + 'static>(
+        &mut self,
+        core: &mut Core<M>,
+        conn: ConnId,
+        lack: Lack,
+        why: &str,
+    ) {
+        if let Some(peer) = self.group(conn).sessions.get(&conn).map(|it| it.peer.ip()) {
+            let whom = format_args!("{peer} ({why})");
+            self.refusals.note(core.steady_ms(), lack, Fault::Client, &whom);
+        }
         self.forget(conn);
         core.abort(conn);
     }

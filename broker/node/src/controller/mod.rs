@@ -381,6 +381,7 @@ impl ControllerThread {
             partitions: image.partition_count(),
             snapshot_bytes: quorum.snapshot_bytes(),
             refusals: self.requests.audit.refusals(),
+            shortages: self.requests.inbound.refusals.figures(now_ms),
             problem: self.problem(now_ms),
             balancing: self.node.active().and_then(Controller::balancing),
         };

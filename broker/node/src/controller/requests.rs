@@ -138,7 +138,8 @@ impl Requests {
             });
             match waiting {
                 Ok(it) if !self.may_hold(frame.conn, &it) => {
-                    self.inbound.refuse(core, frame.conn, &"too many responses wait for the disk");
+                    let why = "too many responses wait for the disk";
+                    self.inbound.refuse_for_memory(core, frame.conn, why);
                 }
                 Ok(waiting) => drop(self.waiting.insert(frame.conn, waiting)),
                 Err(why) => self.inbound.refuse(core, frame.conn, &why),

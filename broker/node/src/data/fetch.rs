@@ -340,6 +340,12 @@ impl Fetches {
         FetchFigures { sessions, evictions, of_followers: self.of_followers }
     }
 
+    /// The earliest time by which a consumer that is still waiting has asked for its response.
+    pub fn oldest_deadline(&self) -> Option<Instant> {
+        let waiting = self.by_connection.values().filter_map(|key| self.pending.get(*key));
+        waiting.filter(|it| it.isolation != Isolation::Replica).map(|it| it.deadline).min()
+    }
+
     /// Begins a client's fetch.
     pub fn begin(
         &mut self,

@@ -57,6 +57,7 @@ use crate::logs::table::Hosted;
 use crate::memory::{LogChunk, LogMemory, PoolMemory};
 use crate::message::{Forwarded, Message, ProduceFor, ProducePart, Produced};
 use crate::outbox::ToClient;
+use crate::refusals::{Fault, Lack};
 use crate::saturation::Saturation;
 use crate::waits::Wait;
 
@@ -209,6 +210,7 @@ struct Plan<'a> {
 /// Closes the connection after a produce with acks = 0 has failed. The client has no other way to
 /// learn of the error.
 pub fn fail_unacked(cx: &mut Context<'_>, conn: ConnId, error: ErrorCode) {
+    cx.counters.error(ringlog_wire::api::produce::API.key, error);
     cx.close(conn, format!("a produce with acks = 0 failed: {}", error.name()));
 }
 
@@ -692,6 +694,10 @@ impl Produces {
         let header = *batch.header();
         let (log_dir, state) = (&cx.shared.dirs.open[hosted.dir], &mut cx.disk.dirs[hosted.dir]);
         let obstacle = disk_obstacle(log_dir, &mut state.space, header.size());
+        if obstacle.is_some() && log_dir.space.is_full() {
+            let whom = format_args!("the producers of {}", hosted.partition.topic.name);
+            cx.counters.refusals.note(cx.core.steady_ms(), Lack::DiskSpace, Fault::Broker, &whom);
+        }
         let (early, steady_ms) = (&mut self.early, cx.core.steady_ms());
         admit_in_order(early, hosted, &header, terms.is_overtaking, obstacle, steady_ms)?;
         let (partition, origin) = (&mut hosted.partition, origin_of(produce_version));
@@ -849,6 +855,9 @@ impl Produces {
     /// Answers requests whose timeout has passed. Their unacknowledged records may still become
     /// durable.
     pub fn expire(&mut self, cx: &mut Context<'_>) {
+        if self.queues.has_self_made_wait(cx.core.now()) {
+            cx.shared.outcomes().excuse_producers(cx.core.now());
+        }
         self.early.expire(cx.core.steady_ms());
         self.unknown.expire(cx.core.steady_ms());
         for key in self.pending.overdue(cx.core.now()) {

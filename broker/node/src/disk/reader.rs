@@ -126,7 +126,7 @@ impl DiskReader {
         plan: &DiskPlan,
         buffer: ReadBuf,
     ) {
-        let begun = cx.counters.disk_begun(DiskKindOf::Read, cx.core.now());
+        let begun = cx.counters.disk_begun(DiskKindOf::Read, cx.core.read_clock());
         let class = if let ReadOwner::Request(read) = &by { class_of(read) } else { Class::Read };
         let ticket = cx.disk.dirs[cx.logs.dir_of(by.slot())].scheduler.begin(
             cx.core.now(),

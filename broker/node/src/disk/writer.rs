@@ -26,10 +26,10 @@ use crate::disk::scheduler::{BEHIND_BYTES_MIN, Class, Ticket};
 use crate::disk::segment_file::{Lease, SegmentFile, open_segment};
 use crate::disk::space_monitor::may_preallocate;
 use crate::disk::state::{DiskWork, Queued};
-use crate::event::Event;
 use crate::memory::LogWrite;
 use crate::message::Completion;
 use crate::metrics::{DiskBegun, DiskKindOf};
+use crate::refusals::{Fault, Lack};
 
 /// The most attempts per turn to take a write handle from a log. It bounds the turn's length when
 /// no log is idle.
@@ -107,7 +107,7 @@ impl DiskWriter {
         if !preallocates && !skip_preallocation(&mut op.kind) {
             return self.log_done(cx, slot, op.id, Ok(0));
         }
-        let begun = cx.counters.disk_begun(kind_of(&op.kind), cx.core.now());
+        let begun = cx.counters.disk_begun(kind_of(&op.kind), cx.core.read_clock());
         let charge = match (&op.kind, queue) {
             (DiskKind::Write { data, .. }, Some(Class::Behind)) => {
                 drain_device(cx, slot, data.0.len());
@@ -120,7 +120,8 @@ impl DiskWriter {
         if begun.kind == DiskKindOf::Flush {
             state.unflushed_bytes = 0;
         }
-        let ticket = charge.map(|(class, units)| state.scheduler.begin(begun.at, class, units));
+        let ticket =
+            charge.map(|(class, units)| state.scheduler.begin(cx.core.now(), class, units));
         let work = DiskWork::Log(LogOp { slot, id: op.id, file: op.file, begun, ticket });
         let token = cx.disk.in_flight.insert(work).to_u64();
         self.start_op(cx, slot, op, token);
@@ -218,7 +219,7 @@ impl DiskWriter {
     ) {
         let error = result.as_ref().err().map(|error| error.kind);
         if error == Some(DiskErrorKind::NoDescriptors) && !cx.world.stopping {
-            cx.emit(Event::OutOfDescriptors);
+            cx.refused(Lack::Descriptors, Fault::Broker, &"the files of its partitions");
             return self.retries.push((dir, token, job));
         }
         let work = cx.disk.in_flight.remove(Key::from_u64(token));

@@ -11,4 +11,5 @@ pub mod producers;
 pub mod pulse;
 pub mod retention;
 pub mod table;
+pub mod transactions;
 pub mod usage;

@@ -35,13 +35,6 @@ impl Outages {
         self.causes.insert(cause, now).is_none_or(|last| now > last + QUIET_PERIOD)
     }
 
-    /// Logs that file descriptors have run out, unless that was logged lately.
-    pub fn out_of_descriptors(&mut self, now: Instant) {
-        if self.is_news(Cause::NoDescriptors, now) {
-            tracing::error!("{}", Cause::NoDescriptors.advice());
-        }
-    }
-
     /// Whether the partition is offline.
     pub fn contains(&self, of: TopicPartition) -> bool {
         self.partitions.contains_key(&of)

@@ -12,6 +12,8 @@ use ringlog_storage::producer::PRODUCER_BYTES;
 
 use crate::account::Use;
 use crate::context::{Context, TICK};
+use crate::logs::transactions::OpenTransactions;
+use crate::refusals::{Fault, Lack};
 
 /// The most producers that are checked for expiry in one turn, which keeps turns short.
 const LOOKS_PER_TURN: usize = 1024;
@@ -25,8 +27,8 @@ const EVICTED_SHARE: usize = 16;
 pub struct ProducerUpkeep {
     /// When the last round of checkpoints began, on the steady clock, milliseconds.
     pub round_ms: i64,
-    /// How many evictions have been logged.
-    evictions_logged: u64,
+    /// Finds the transactions that never end.
+    pub transactions: OpenTransactions,
     /// The logs that evict producers next, in rotation.
     to_evict: VecDeque<Key>,
     /// Logs whose recovery point moves in this interval.
@@ -52,7 +54,13 @@ impl ProducerUpkeep {
     pub fn count_producers(&mut self, cx: &mut Context<'_>, slot: Key) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let log = &mut hosted.partition.log;
-        cx.counters.producers_evicted += log.take_evicted_producers();
+        let evicted = log.take_evicted_producers();
+        if evicted > 0 {
+            cx.counters.producers_evicted += evicted;
+            let whom = format_args!("the idle producers of {}", log.dir().display());
+            let now_ms = cx.core.steady_ms();
+            cx.counters.refusals.note(now_ms, Lack::ProducerMemory, Fault::Client, &whom);
+        }
         let count = log.producers().count();
         let before = std::mem::replace(&mut hosted.producers_counted, count);
         cx.logs.producers_count = cx.logs.producers_count + count - before;
@@ -98,21 +106,12 @@ impl ProducerUpkeep {
     /// Starts a round that advances every log's recovery point. Each costs a flush, so the round is
     /// spread over half the interval to avoid stalling producers.
     fn begin_checkpoints(&mut self, cx: &Context<'_>) {
-        let evicted = cx.counters.producers_evicted;
-        let forgotten = evicted - std::mem::replace(&mut self.evictions_logged, evicted);
-        if forgotten > 0 {
-            tracing::warn!(
-                forgotten,
-                "there is not enough memory for all idempotent producers, so those idle the \
-                 longest are evicted. If an evicted producer retries a batch, it is appended \
-                 twice; raise --memory"
-            );
-        }
         self.due = cx.logs.keys().collect();
     }
 
     /// Once a tick: begins a round of checkpoints when it is due.
     pub fn tick(&mut self, cx: &Context<'_>) {
+        self.transactions.tick(cx);
         let now_ms = cx.core.steady_ms();
         let interval_ms = cx.shared.config.defaults.log_flush_offset_checkpoint_interval_ms;
         if now_ms - self.round_ms >= interval_ms {

@@ -9,6 +9,7 @@ use ringlog_wire::Uuid;
 use ringlog_wire::error::ErrorCode;
 
 use super::Histogram;
+use crate::refusals::Refusals;
 
 /// The size of the per-API counter table. Requests with a higher API key are not counted.
 pub const API_KEYS_MAX: usize = 96;
@@ -87,7 +88,7 @@ pub struct Copied {
 pub struct ApiCounters {
     /// Requests by version.
     pub requests: [u64; VERSIONS_MAX],
-    /// The time from the turn that read a request to the turn that answered it.
+    /// The time from the arrival of a whole request until its response is handed to the kernel.
     pub latency: Histogram,
 }
 
@@ -133,7 +134,7 @@ impl DiskKindOf {
 pub struct DiskBegun {
     /// The kind of operation.
     pub kind: DiskKindOf,
-    /// When the operation was submitted, by the turn's clock.
+    /// When the operation was submitted.
     pub at: Instant,
 }
 
@@ -222,6 +223,8 @@ pub struct Counters {
     pub connections_closed: Closed,
     /// Refused connections, indexed by [`Refused`].
     pub connections_refused: [u64; Refused::ALL.len()],
+    /// What was refused for lack of a resource.
+    pub refusals: Refusals,
     /// Throttling, indexed by [`Quota`].
     pub throttled: [Throttled; Quota::ALL.len()],
     /// The longest disk operation since this was last taken.
@@ -291,6 +294,7 @@ impl Default for Counters {
             disk: Default::default(),
             connections_closed: Closed::default(),
             connections_refused: [0; Refused::ALL.len()],
+            refusals: Refusals::default(),
             throttled: Default::default(),
             slowest_disk_operation: None,
             faults: LogFaults::default(),

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Invariants: a counter is a plain number that only its shard touches. A request costs a few
-//! additions and no clock call. Latencies use the clock reading of the turn, so an operation that
-//! begins and ends within one turn has latency 0. Named limits bound the number of series.
+//! additions and no clock call. The clock is read once at the end of a turn, for all responses that
+//! leave then. Named limits bound the number of series.
 
 mod backups;
 pub mod bucket;

@@ -92,8 +92,8 @@ fn latencies(text: &mut Text, now: &Sample, before: &Sample) {
             text.sample(&labels, histogram.quantile_ms(earlier, share));
         }
     }
-    // The clock stands still within a turn. So all of that time is a wait for a disk, a replica or
-    // new records, which Kafka calls the remote time.
+    // Nearly all of that time is a wait for a disk, a replica or new records, which Kafka calls the
+    // remote time.
     text.repeat(TOTAL, "kafka_network_requestmetrics_remotetimems");
 }
 

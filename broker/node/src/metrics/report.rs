@@ -15,10 +15,11 @@ use ringlog_wire::error::ErrorCode;
 
 use super::counters::{ApiCounters, DiskCounters, TopicCounters};
 use super::log_dirs;
-use super::snapshot::{Figures, PartitionFigures};
+use super::snapshot::{Figures, PartitionFigures, shortages};
 use super::text::{Kind, Row, Text};
 use super::{DiskKindOf, Histogram, Refused, Snapshot};
-use crate::status::{ControllerStatus, ProcessStatus};
+use crate::refusals::{Fault, Lack};
+use crate::status::{ControllerStatus, Findings, ProcessStatus};
 use crate::waits::Wait;
 
 /// The most topics that get their own series, in order of name. The remaining topics are summed
@@ -39,8 +40,8 @@ pub struct ProcessInfo {
     pub started_seconds: f64,
     /// The broker's id.
     pub node_id: i32,
-    /// Whether `/health` answers 200.
-    pub is_healthy: bool,
+    /// What `/health` says.
+    pub findings: Findings,
     /// What the process knows outside its shards.
     pub status: ProcessStatus,
 }
@@ -110,6 +111,16 @@ fn refusals(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
     let help = "Rights that this node's broker and controller have refused to clients.";
     let count = snapshots.iter().map(|shard| shard.refusals).sum::<u64>() + of_controller;
     text.counter("ringlog_authorization_refusals_total", help, count);
+    let all = Lack::ALL.iter().flat_map(|lack| [(*lack, Fault::Broker), (*lack, Fault::Client)]);
+    let mut counts = BTreeMap::from_iter(all.map(|kind| (kind, 0)));
+    for it in shortages(snapshots, status) {
+        *counts.entry((it.lack, it.fault)).or_default() += it.count;
+    }
+    let help = "Refusals for lack of a resource. The fault is the client's if others are served.";
+    text.family("ringlog_refusals_total", Kind::Counter, help);
+    for ((lack, fault), count) in counts {
+        text.sample(&[("resource", lack.words().label), ("fault", fault.label())], count);
+    }
 }
 
 fn console(text: &mut Text, ProcessStatus { console, .. }: &ProcessStatus) {
@@ -733,7 +744,9 @@ fn process(text: &mut Text, info: &ProcessInfo) {
         text.counter("process_cpu_seconds_total", help, seconds);
     }
     let help = "1 while /health reports no problem.";
-    text.gauge("ringlog_healthy", help, u8::from(info.is_healthy));
+    text.gauge("ringlog_healthy", help, u8::from(info.findings.problems.is_empty()));
+    let help = "The warnings in /health.";
+    text.gauge("ringlog_health_warnings", help, info.findings.warnings.len());
     let help = "When the process started, seconds since 1970.";
     text.gauge("process_start_time_seconds", help, info.started_seconds);
     if let Some(backend) = info.status.io_backend {

@@ -12,6 +12,14 @@ use ringlog_wire::error::ErrorCode;
 
 use super::counters::{ApiCounters, CleanupCounters, Closed, DiskCounters, Traffic};
 use super::{Histogram, TopicCounters};
+use crate::outcomes::Failing;
+use crate::refusals::RefusalFigures;
+use crate::status::ProcessStatus;
+
+/// How long to wait for the shards' snapshots. A healthy shard reads its messages in every turn.
+pub const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long collected metrics and health data are reused for further requests.
+pub const CACHE_TIME: Duration = Duration::from_millis(100);
 
 /// How much a snapshot contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -202,6 +210,24 @@ pub struct SpaceFigures {
     pub reserve_bytes: u64,
 }
 
+impl SpaceFigures {
+    /// Whether producers may fill less than another 10 % of the volume.
+    pub fn is_low(&self) -> bool {
+        self.available_bytes < self.total_bytes / 10
+    }
+}
+
+/// The size of one replica.
+#[derive(Clone, Debug)]
+pub struct ReplicaSize {
+    /// The index of its log directory.
+    pub dir: usize,
+    /// Its topic.
+    pub topic: Arc<TopicName>,
+    /// Bytes of all batches.
+    pub bytes: u64,
+}
+
 /// The few sums of one shard from which the console draws its charts. Unlike a [`Snapshot`], they
 /// cost the same for any number of partitions.
 #[derive(Clone, Debug, Default)]
@@ -277,6 +303,25 @@ pub struct Snapshot {
     pub damaged_objects: Vec<String>,
     /// Rights that were refused to clients, since the start.
     pub refusals: u64,
+    /// What was refused for lack of a resource.
+    pub shortages: Vec<RefusalFigures>,
+    /// The requests of all shards that keep failing. Only shard 0 reports them.
+    pub failing: Vec<Failing>,
+    /// The limits on connections that are nearly reached. Only shard 0 reports them.
+    pub connection_warnings: Vec<String>,
+    /// The partitions with a transaction that should have ended, each with its first offset.
+    pub hanging_transactions: Vec<String>,
+    /// The replicas in the log directories whose space [is low](SpaceFigures::is_low).
+    pub on_low_space: Vec<ReplicaSize>,
     /// The full metrics, if they were requested.
     pub figures: Option<Box<Figures>>,
+}
+
+/// What the shards and the controller have refused for lack of a resource.
+pub fn shortages<'a>(
+    snapshots: &'a [Snapshot],
+    status: &'a ProcessStatus,
+) -> impl Iterator<Item = &'a RefusalFigures> {
+    let of_controller = status.controller.iter().flat_map(|it| &it.shortages);
+    snapshots.iter().flat_map(|shard| &shard.shortages).chain(of_controller)
 }

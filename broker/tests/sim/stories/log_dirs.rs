@@ -152,7 +152,7 @@ fn a_full_disk_refuses_only_its_own_producers() {
         let codes = story.try_produce(1, ("unlucky", &[0]), 1, &record(None, Some("no"))).await;
         assert_eq!(codes, [ErrorCode::KafkaStorageError]);
         assert!(story.produce("lucky", "second").await < seconds(1));
-        assert_problems(&story, 1, &["/disk1"]).await;
+        assert_problems(&story, 1, &["/disk1", "for the producers of unlucky"]).await;
         // A move is the way out.
         story.move_to(1, "unlucky", 0).await;
         assert!(story.produce("unlucky", "second").await < seconds(1));

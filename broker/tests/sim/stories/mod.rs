@@ -28,6 +28,7 @@ mod links;
 mod listeners;
 mod log_dirs;
 mod outages;
+mod outcomes;
 mod queues;
 mod reconciliation;
 pub mod records;
@@ -279,7 +280,7 @@ impl Story {
             process,
             started_seconds: 0.0,
             node_id: broker,
-            is_healthy: true,
+            findings: Default::default(),
             status,
         };
         let page = report::page(&snapshots, &info);

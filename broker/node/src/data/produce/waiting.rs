@@ -23,6 +23,7 @@ use crate::account::{Charge, Use};
 use crate::congestion::Backlog;
 use crate::context::Context;
 use crate::message::{CheckedBatch, Completion};
+use crate::outcomes::LATE;
 use crate::refusals::{Fault, Lack};
 use crate::waits::{self, Wait, Waiting};
 
@@ -98,6 +99,12 @@ impl Queues {
     /// Whether something waits that sends no signal when it can go on.
     pub fn needs_polling(&self) -> bool {
         !self.blocked.is_empty() || self.needs_helper() || !self.congested.is_empty()
+    }
+
+    /// Whether some batches wait only because their producers ask for so much work.
+    pub fn has_self_made_wait(&self, now: Instant) -> bool {
+        let mut queues = self.by_partition.values();
+        self.is_checking || queues.any(|it| it.reason == Wait::Roll && now < it.moved_at + LATE)
     }
 
     fn needs_helper(&self) -> bool {

@@ -292,8 +292,8 @@ impl Journal {
 
     fn begin_operation(&mut self, cx: &mut Context<'_>, kind: DiskKindOf) -> u64 {
         self.group.in_flight += 1;
-        let begun = cx.counters.disk_begun(kind, cx.core.now());
-        let ticket = cx.disk.dirs[self.room.dir].scheduler.begin(begun.at, Class::Commit, 0);
+        let begun = cx.counters.disk_begun(kind, cx.core.read_clock());
+        let ticket = cx.disk.dirs[self.room.dir].scheduler.begin(cx.core.now(), Class::Commit, 0);
         cx.disk.in_flight.insert(DiskWork::Journal(self.name.kind, begun, ticket)).to_u64()
     }
 
