@@ -436,7 +436,7 @@ fn a_rotten_batch_is_refused_to_its_reader_and_logged_once() {
 fn the_status_of_the_cluster_names_a_full_broker() {
     let (mount, broker) = start(64);
     let mut admin = Admin::connect(&Bootstrap::new(&broker.address.to_string())).unwrap();
-    let mut problem = || admin.confirmed_cluster_status().unwrap().problems.pop();
+    let mut problem = || admin.confirmed_cluster_status().unwrap().problems.into_iter().next();
     fill_up(&mount.at.join("filler"));
     eventually("the problem", || problem().filter(|it| it.contains("cannot write")));
     fs::remove_file(mount.at.join("filler")).unwrap();

@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use crate::common::cli::Cli;
 use crate::common::client::Client;
 use crate::common::exposition::{Page, get, scrape, scrape_fresh};
 use crate::common::process::{Launch, Signal};
@@ -245,6 +246,10 @@ fn connections_of_one_address_are_limited_over_all_shards() {
         page.get("ringlog_connections_refused_total", &[("reason", "max.connections.per.ip")]);
     assert_eq!(refused, Some(4.0));
     assert_eq!(page.sum("kafka_server_socketservermetrics_connections", &[]), 3.0);
+    let labels = [("resource", "address_connections"), ("fault", "client")];
+    assert_eq!(page.get("ringlog_refusals_total", &labels), Some(4.0));
+    let (status, health) = get(&broker, "/health");
+    assert!(status == 200 && health.contains("for 127.0.0.1, but serves others"), "{health}");
     held.pop();
     let again = eventually("room", || is_served(broker.address()));
     held.push(again);
@@ -279,6 +284,32 @@ fn connections_are_limited_over_all_shards() {
     let page = scrape_fresh(&broker);
     let refused = [("reason", "max.connections")];
     assert_eq!(page.get("ringlog_connections_refused_total", &refused), Some(1.0));
+}
+
+#[test]
+fn a_limit_is_first_a_warning_and_then_a_problem_wherever_operators_look() {
+    let flags = "--shards 2 --memory 128M --set max.connections=40";
+    let broker = Launch { flags, ..Launch::default() }.start();
+    let cli = Cli(broker.address.to_string());
+    let connect = || is_served(broker.address);
+    let _held = Vec::from_iter(std::iter::from_fn(connect).take(32));
+    eventually("the gauge", || {
+        broker.metrics().get("ringlog_health_warnings", &[]).filter(|it| *it > 0.0)
+    });
+    let status = cli.out("cluster status");
+    assert!(status.contains("Warning: Broker 1: The broker has 3"), "{status}");
+    assert!(status.contains("The address 127.0.0.1 has most"), "{status}");
+
+    let reason = "The node lacks a free connection for 127.0.0.1. Raise max.connections";
+    let rest = Vec::from_iter(std::iter::from_fn(connect));
+    let refused = (0..100).filter(|_| connect().is_none()).count();
+    assert!((1..refused / 10).contains(&broker.lines_with(reason).len()));
+    eventually("the reason", || {
+        Some(broker.get("/health")).filter(|it| it.0 == 503 && it.1.contains(reason))
+    });
+    drop(rest);
+    let status = || Some(cli.run("cluster status", b"")).filter(|it| it.1.contains(reason));
+    assert_eq!(eventually("the problem", status).0, 1);
 }
 
 #[test]

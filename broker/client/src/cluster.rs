@@ -1,6 +1,6 @@
 //! What a cluster consists of, what is wrong with it, and what to do about that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringlog_shard::threads;
@@ -22,7 +22,7 @@ use crate::view::{Quorum, address_of, describe_brokers};
 
 /// A voter counts as unreachable if it has not fetched for this many milliseconds.
 const SILENT_MS: i64 = 3000;
-/// How long a broker may take to say whether it can write.
+/// How long a broker may take to say how it is.
 const FITNESS_TIMEOUT: Duration = Duration::from_secs(3);
 /// The bit of Describe among the authorized operations. Kafka's `AclOperation` gives its number.
 const MAY_DESCRIBE: i32 = 1 << 8;
@@ -40,6 +40,8 @@ pub struct ClusterStatus {
     pub is_healthy: bool,
     /// What is wrong and what to do, in whole sentences.
     pub problems: Vec<String>,
+    /// The warnings of the brokers' `/health`. They do not make the cluster unhealthy.
+    pub warnings: Vec<String>,
     /// The controllers, if one of them is active and the user may see them.
     pub quorum: Option<QuorumStatus>,
     /// Whether the user lacks Describe on the cluster, so that nothing is known of the controllers.
@@ -181,7 +183,8 @@ impl Quorum {
 }
 
 impl Admin {
-    /// The state of the cluster. A controller that has died shows after 3 seconds.
+    /// The state of the cluster. A controller that has died shows after 3 seconds. Each broker is
+    /// asked for its health, which takes up to 3 seconds.
     ///
     /// # Errors
     /// No broker answers.
@@ -190,21 +193,14 @@ impl Admin {
         self.status_with(quorum)
     }
 
-    /// Like [`Admin::cluster_status`], but waits for a new sign of life from each controller, and
-    /// asks each broker whether it can write. Each step takes up to 3 seconds.
+    /// Like [`Admin::cluster_status`], but waits for a new sign of life from each controller,
+    /// which takes up to 3 seconds more.
     ///
     /// # Errors
     /// No broker answers.
     pub fn confirmed_cluster_status(&mut self) -> Result<ClusterStatus> {
         let quorum = self.with_any(Quorum::read_confirmed);
-        let mut status = self.status_with(quorum)?;
-        let running: Vec<_> = status.brokers.iter().filter(|it| !it.is_fenced).collect();
-        let bootstrap = &self.bootstrap;
-        let mut problems = threads::map(running.len(), running, |it| write_problem(bootstrap, it));
-        problems.sort();
-        status.problems.splice(..0, problems.into_iter().flatten());
-        status.is_healthy = status.problems.is_empty();
-        Ok(status)
+        self.status_with(quorum)
     }
 
     /// Whether the user has the right Describe on the cluster (KIP-700).
@@ -256,41 +252,80 @@ impl Admin {
             let (problem, topic) = (it.problem.clone()?, topic.into());
             Some(UnhealthyPartition { topic, partition: it.partition, health: it.health, problem })
         });
+        let brokers = Vec::from_iter(cluster.brokers.iter().map(|it| broker(it, &topics)));
+        let running = Vec::from_iter(brokers.iter().filter(|it| !it.is_fenced));
+        let bootstrap = &self.bootstrap;
+        let mut reports = threads::map(running.len(), running, |it| Report::ask(bootstrap, it));
+        reports.sort_by_key(|it| it.id);
+        problems.splice(..0, reports.iter().filter_map(|it| it.write_problem.clone()));
+        problems.extend(merged(&reports, |it| &it.problems));
         Ok(ClusterStatus {
             cluster_id: cluster.cluster_id,
             is_healthy: problems.is_empty(),
             problems,
+            warnings: merged(&reports, |it| &it.warnings),
             quorum: quorum.ok().map(|it| it.status()),
             is_quorum_hidden,
-            brokers: cluster.brokers.iter().map(|it| broker(it, &topics)).collect(),
+            brokers,
             partitions: partitions(&topics).count(),
             unhealthy_partitions: unhealthy.collect(),
         })
     }
 }
 
-/// Asks a broker whether it can write, and returns a sentence if it cannot.
-fn write_problem(bootstrap: &Bootstrap, Broker { id, address, .. }: &Broker) -> Option<String> {
-    let (direct, began) = (bootstrap.at(address.clone()).with_timeout(FITNESS_TIMEOUT), now());
-    let answer: Result<DescribeLogDirsResponse> = Client::connect_to(direct)
-        .and_then(|mut it| it.call(&describe_log_dirs::API, &DescribeLogDirsRequest::default()));
-    let what = match answer {
-        Ok(it) => match Fitness::of_code(it.fitness).problem() {
-            Some(why) => format!("cannot write, because {why}"),
-            None => {
-                let offline = it.results.iter().filter(|dir| !dir.error_code.is_none());
-                let paths: Vec<_> = offline.map(|dir| dir.log_dir.as_str()).collect();
-                paths.first()?;
-                format!("has log directories that are offline: {}", paths.join(", "))
-            }
-        },
-        Err(_) if now() >= began + FITNESS_TIMEOUT => {
-            format!("does not answer at {address}. Its disk may be frozen, or a shard stuck")
+/// What one broker says about itself.
+struct Report {
+    id: i32,
+    /// A sentence, if the broker cannot write.
+    write_problem: Option<String>,
+    /// The reasons of its `/health`. An Apache broker has none.
+    problems: Vec<String>,
+    warnings: Vec<String>,
+}
+
+impl Report {
+    fn ask(bootstrap: &Bootstrap, Broker { id, address, .. }: &Broker) -> Report {
+        let direct = bootstrap.at(address.clone()).with_timeout(FITNESS_TIMEOUT);
+        let began = now();
+        let request = DescribeLogDirsRequest::default();
+        let answer: Result<DescribeLogDirsResponse> = Client::connect_to(direct)
+            .and_then(|mut it| it.call(&describe_log_dirs::API, &request));
+        let what = match &answer {
+            Ok(response) => write_problem(response),
+            Err(_) if now() >= began + FITNESS_TIMEOUT => Some(format!(
+                "does not answer at {address}. Its disk may be frozen, or a shard stuck"
+            )),
+            // The advertised address may not be meant for this machine.
+            Err(_) => None,
+        };
+        let DescribeLogDirsResponse { problems, warnings, .. } = answer.unwrap_or_default();
+        let write_problem = what.map(|what| format!("Broker {id} {what}. See its /health."));
+        Report { id: *id, write_problem, problems, warnings }
+    }
+}
+
+fn write_problem(response: &DescribeLogDirsResponse) -> Option<String> {
+    if let Some(why) = Fitness::of_code(response.fitness).problem() {
+        return Some(format!("cannot write, because {why}"));
+    }
+    let offline = response.results.iter().filter(|dir| !dir.error_code.is_none());
+    let paths: Vec<_> = offline.map(|dir| dir.log_dir.as_str()).collect();
+    (!paths.is_empty())
+        .then(|| format!("has log directories that are offline: {}", paths.join(", ")))
+}
+
+/// Each of the reports' `texts` once, behind the ids of the brokers that say it.
+fn merged(reports: &[Report], texts: fn(&Report) -> &Vec<String>) -> Vec<String> {
+    let mut by_text = BTreeMap::<&str, Vec<String>>::new();
+    for report in reports {
+        for text in texts(report) {
+            by_text.entry(text).or_default().push(report.id.to_string());
         }
-        // The advertised address may not be meant for this machine.
-        Err(_) => return None,
-    };
-    Some(format!("Broker {id} {what}. See its /health."))
+    }
+    let lines = by_text.into_iter().map(|(text, ids)| {
+        format!("{} {}: {text}", if ids.len() == 1 { "Broker" } else { "Brokers" }, ids.join(", "))
+    });
+    lines.collect()
 }
 
 /// All partitions, each with the name of its topic.

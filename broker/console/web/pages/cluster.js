@@ -88,12 +88,13 @@ function Quorum({ quorum, is_quorum_hidden: isHidden }) {
 }
 
 function Details({ status, elections, nodeId }) {
-  const { brokers, problems, quorum } = status;
+  const { brokers, problems, warnings, quorum } = status;
   const unhealthy = status.unhealthy_partitions.toSorted(worstFirst);
   const running = brokers.filter((it) => !it.is_fenced).length;
   return html`
     ${problems.length > 0 && html`
       <${Notice} tone="bad" title="The cluster needs attention" lines=${problems} />`}
+    ${warnings.length > 0 && html`<${Notice} tone="warn" title="Warnings" lines=${warnings} />`}
     <${Figures} items=${[
       ['Brokers running', `${running} of ${brokers.length}`],
       ['Active controller', quorum ? `Node ${quorum.leader}` : '–'],

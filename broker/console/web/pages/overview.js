@@ -17,13 +17,20 @@ const MEANINGS = {
 
 const sum = (numbers) => numbers.reduce((total, number) => total + number, 0);
 
+/** The cluster's lines, and those of this node that are not among them yet. */
+function merged(own = [], ofCluster = []) {
+  return [...own.filter((line) => !ofCluster.some((it) => it.endsWith(line))), ...ofCluster];
+}
+
+function Warnings({ health, cluster }) {
+  const lines = merged(health?.warnings, cluster?.warnings);
+  return lines.length ? html`<${Notice} tone="warn" title="Warnings" lines=${lines} />` : null;
+}
+
 function Problems({ health, cluster }) {
-  const lines = [...(health?.reasons ?? []), ...(cluster?.problems ?? [])];
+  const lines = merged(health?.reasons, cluster?.problems);
   if (lines.length) {
     return html`<${Notice} tone="bad" title="Something needs your attention" lines=${lines} />`;
-  }
-  if (health?.warnings) {
-    return html`<${Notice} tone="warn" title="This node could be faster" lines=${health.warnings} />`;
   }
   const brokers = cluster && `${format.plural(cluster.brokers.length, 'broker')} running`;
   const title = cluster
@@ -153,6 +160,7 @@ export function Overview({ nodeId }) {
     ${error?.status === 503 && html`<${Diagnosis} error=${error} />`}
     <${Loaded} from=${overview}>${(data) => html`
       ${!error && html`<${Problems} health=${data.health} cluster=${cluster.data?.status} />`}
+      ${!error && html`<${Warnings} health=${data.health} cluster=${cluster.data?.status} />`}
       <${Traffic} history=${data.history} />
       <${Latency} history=${data.history} />
       <${Resources} ...${data} />`}

@@ -69,6 +69,7 @@ fn text(status: &ClusterStatus) -> String {
     });
     let head = ["BROKER", "ADDRESS", "STATE", "RACK", "LEADERS", "REPLICAS"];
     text += &format!("\n{}\n", table::render(&head, &rows.collect::<Vec<_>>()));
+    text.extend(status.warnings.iter().map(|warning| format!("Warning: {warning}\n")));
     match status.is_healthy {
         true => format!(
             "{text}The cluster is healthy. It has {}.",
