@@ -9,8 +9,10 @@ use ringlog_testkit::place::Place;
 use ringlog_testkit::process::{Plan, Server};
 use ringlog_testkit::{Failure, free_ports};
 
-/// How many consecutive ports a broker gets for its listeners.
-const PORTS: usize = 5;
+use crate::prober::Prober;
+
+/// How many consecutive ports a broker gets for its listeners. The last one is for HTTP.
+const PORTS: usize = 6;
 
 /// Which broker to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,6 +84,15 @@ impl<'a> Setup<'a> {
         kafka.start(self.folder, self.port, self.cpus, self.settings)
     }
 
+    /// Starts the probing client of a running Ringlog whose arguments do not set `--http-listen`.
+    pub fn probe(&self, properties: Option<&str>) -> Result<Prober, Failure> {
+        Prober::start(&[self.address()], vec![self.http_address()], properties)
+    }
+
+    fn http_address(&self) -> SocketAddr {
+        ([127, 0, 0, 1], self.port + PORTS as u16 - 1).into()
+    }
+
     /// The data directory.
     pub fn data(&self) -> PathBuf {
         self.folder.join("data")
@@ -102,6 +113,9 @@ fn start_ringlog(setup: &Setup<'_>, shards: u16) -> Result<Server, Failure> {
     }
     if !is_set("listeners=") {
         command.extend(["--listen".to_string(), setup.address().to_string()]);
+    }
+    if !setup.arguments.contains(&"--http-listen") {
+        command.extend(["--http-listen".to_string(), setup.http_address().to_string()]);
     }
     if !setup.cpus.is_empty() {
         command.extend(["--cpus".to_string(), setup.cpus.to_string()]);

@@ -26,11 +26,11 @@ const TIMEOUT_MS: i32 = 120_000;
 /// How long a broker may search its remote storage for an offset.
 const LOOKUP_TIMEOUT_MS: i32 = 5000;
 /// These versions identify topics by name.
-const PRODUCE: Api = Api { max: 9, ..produce::API };
-const FETCH: Api = Api { max: 12, ..fetch::API };
-const OFFSET_COMMIT: Api = Api { max: 8, ..offset_commit::API };
+pub const PRODUCE: Api = Api { max: 9, ..produce::API };
+pub const FETCH: Api = Api { max: 12, ..fetch::API };
+pub const OFFSET_COMMIT: Api = Api { max: 8, ..offset_commit::API };
 const OFFSET_FETCH: Api = Api { max: 7, ..offset_fetch::API };
-const INCOMPLETE: &str = "a response lacks what was asked for";
+pub const INCOMPLETE: &str = "a response lacks what was asked for";
 
 /// A connection to a broker.
 pub struct Connection {

@@ -25,6 +25,7 @@ use serde_json::Value;
 use crate::broker::{Kind, Setup};
 use crate::cluster::harness::words;
 use crate::connection::Connection;
+use crate::promises::Promises;
 
 const PRODUCERS: usize = 3;
 const TOPIC: &str = "crash";
@@ -104,6 +105,7 @@ impl Crash<'_> {
         let mut server = self.setup.start()?;
         Connection::open(server.address)?.create(TOPIC, self.partitions as i32, "")?;
         self.await_serving(&mut server)?;
+        let prober = (!arguments.kafka).then(|| self.setup.probe(None)).transpose()?;
         for kill in 1..=arguments.kills {
             let uptime = UPTIME_MS_MIN + random.u64(..UPTIME_MS_MAX - UPTIME_MS_MIN);
             self.keep_producing(Duration::from_millis(uptime))?;
@@ -121,6 +123,7 @@ impl Crash<'_> {
             }
         }
         server.check_alive()?;
+        prober.map_or(Ok(()), |it| it.finish(&mut Promises::default()))?;
         let (is_clean, read) = self.check()?;
         let log = server.log.clone();
         server.stop()?;

@@ -42,6 +42,7 @@ mod kcat;
 mod large_machine;
 mod loadgen;
 mod oracle;
+mod prober;
 mod promises;
 mod queues;
 mod raw;

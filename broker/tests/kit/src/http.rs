@@ -16,6 +16,12 @@ pub fn get(to: SocketAddr, path: &str) -> Result<(u16, String), Failure> {
     query(to, path, &[])
 }
 
+/// Like [`get`], for a server that may be paused or cut off.
+pub fn get_within(to: SocketAddr, path: &str, timeout: Duration) -> Result<(u16, String), Failure> {
+    let request = agent().get(format!("http://{to}{path}"));
+    read(request.config().timeout_global(Some(timeout)).build().call()?)
+}
+
 /// Like [`get`], with parameters in the URL.
 pub fn query(
     to: SocketAddr,

@@ -42,6 +42,7 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "bad input";
     let mut cluster =
         Cluster::start(place, &Topology::of(&[Kind::Ringlog; 3]), Options::default())?;
+    cluster.probe()?;
     cluster.create_topic("kept", "--partitions 3")?;
     let arguments =
         format!("--topic kept --connections 3 --idempotent --verify --messages {RECORDS}");

@@ -252,6 +252,7 @@ fn play(
     let uses_names = arguments.lacks(Fault::NewAddresses).is_none();
     let options = Options { uses_names, ..options(topology, secrets.clone(), s3.as_ref()) };
     let mut cluster = Cluster::start(place, topology, options)?;
+    cluster.probe()?;
     if secrets.is_some() {
         secured::admit_workload(&mut cluster)?;
     }

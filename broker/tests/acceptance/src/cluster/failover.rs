@@ -64,6 +64,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     promises.part = "failover";
     let programs = Programs::install(place, Python::CLUSTER)?;
     let mut cluster = start(place, arguments.nodes, false)?;
+    cluster.probe()?;
     // Node N leads partition N - 1.
     cluster.create_topic(TOPIC, "--replica-assignment 1:2:3,2:3:1,3:1:2")?;
     let command = programs.python("tick", cluster.bootstrap(), &["--topic", TOPIC]);

@@ -22,6 +22,7 @@ use super::relay;
 use super::sandbox::{self, Disk, Sandbox};
 use super::secured::{self, Secrets};
 use super::tools::{self, Tools};
+use crate::prober::Prober;
 use crate::s3;
 
 /// The node id of the first controller.
@@ -162,6 +163,8 @@ pub struct Partition {
 
 /// A running cluster. Its fields are dropped in this order: processes, mounts, files.
 pub struct Cluster<'a> {
+    /// The probing client, from [`Cluster::probe`] until the replicas are compared to their ends.
+    pub prober: Option<Prober>,
     brokers: BTreeMap<u8, (Kind, Server)>,
     controllers: Vec<Server>,
     tools: Tools,
@@ -193,6 +196,7 @@ impl<'a> Cluster<'a> {
             false => (FIRST_CONTROLLER..).take(topology.controllers.into()),
         };
         let mut cluster = Self {
+            prober: None,
             brokers: BTreeMap::new(),
             controllers: Vec::new(),
             tools: Tools::start(place, &kafka, folder.path())?,
@@ -240,6 +244,23 @@ impl<'a> Cluster<'a> {
             cluster.await_serving(id)?;
         }
         Ok(cluster)
+    }
+
+    /// Starts the probing client, unless no broker has a `/health`.
+    pub fn probe(&mut self) -> Result<(), Failure> {
+        let brokers = Vec::from_iter(self.ids().into_iter().map(|id| self.address(id)));
+        let mut ringlogs = self.ids();
+        ringlogs.retain(|id| self.kind(*id) == Kind::Ringlog);
+        if ringlogs.is_empty() {
+            return Ok(());
+        }
+        if self.quorum == Quorum::Ringlog {
+            ringlogs.extend(&self.controller_ids);
+        }
+        let nodes = ringlogs.into_iter().map(|id| self.http_address(id)).collect();
+        let properties = self.options.secrets.as_ref().map(|secrets| secrets.client("admin"));
+        self.prober = Some(Prober::start(&brokers, nodes, properties.as_deref())?);
+        Ok(())
     }
 
     /// Starts a broker on its existing directory. Returns the time until it serves clients.

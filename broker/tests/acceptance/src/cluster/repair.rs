@@ -19,6 +19,7 @@ const SEGMENT: &str = "rot-0/00000000000000000000.log";
 pub fn run(place: &Place, topology: &Topology, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "repair";
     let mut cluster = Cluster::start(place, topology, Options::default())?;
+    cluster.probe()?;
     cluster.create_topic("rot", "--replica-assignment 1:2:3")?;
     let load =
         format!("--topic rot --acks all --batch-messages 100 --warmup 0 --messages {MESSAGES}");

@@ -45,6 +45,9 @@ pub fn compare(
     until: Until,
     promises: &mut Promises,
 ) -> Result<(), Failure> {
+    if let Some(prober) = cluster.prober.take_if(|_| until == Until::LogEnd) {
+        prober.finish(promises)?;
+    }
     let partitions = cluster.await_full_isrs()?;
     let (starts, ends) = (cluster.offsets(".*", "earliest")?, cluster.offsets(".*", "latest")?);
     let (mut replicas, mut bytes) = (0, 0);

@@ -66,6 +66,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     interrupt::watch()?;
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
     let mut cluster = Cluster::start(place, &topology, Options::default())?;
+    cluster.probe()?;
     cluster.create_topic("load", "--partitions 6")?;
     let (_, epoch) = cluster.await_quorum()?;
     let mut produce = cluster.loadgen.command("produce", cluster.bootstrap(), &words(LOAD));

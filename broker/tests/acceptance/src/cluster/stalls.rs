@@ -34,6 +34,7 @@ pub struct Arguments {
 pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "stalls";
     let mut cluster = Cluster::start(place, &arguments.topology, Options::default())?;
+    cluster.probe()?;
     election_under_load(&mut cluster, promises)?;
     failed_follower(&mut cluster, promises)?;
     let all = create(&mut cluster, "wide", arguments.partitions)?;

@@ -11,6 +11,7 @@ use ringlog_testkit::table::Spread;
 
 use super::harness::Harness;
 use crate::broker::{Kind, Setup};
+use crate::prober::Prober;
 use crate::promises::Promises;
 use crate::raw;
 
@@ -30,6 +31,7 @@ pub struct Broker<'a> {
     /// The setup for the first start and for every restart.
     pub setup: Setup<'a>,
     server: Option<Server>,
+    prober: Option<Prober>,
     restarts: Vec<Duration>,
 }
 
@@ -37,7 +39,9 @@ impl<'a> Broker<'a> {
     /// Starts a broker in an empty folder.
     pub fn start(harness: &Harness<'a>, kind: Kind, folder: &'a Path) -> Result<Self, Failure> {
         let setup = Setup::new(harness.place, kind, folder);
-        Ok(Self { server: Some(setup.start()?), setup, restarts: Vec::new() })
+        let server = Some(setup.start()?);
+        let prober = (kind != Kind::Kafka).then(|| setup.probe(None)).transpose()?;
+        Ok(Self { server, prober, setup, restarts: Vec::new() })
     }
 
     /// Kills the broker with `kill -9` and restarts it on the same data. Fails if it was dead.
@@ -61,6 +65,7 @@ impl<'a> Broker<'a> {
 
     /// Stops the broker cleanly and reports how often it was killed.
     pub fn finish(self, promises: &mut Promises) -> Result<(), Failure> {
+        self.prober.map_or(Ok(()), |it| it.finish(promises))?;
         self.server.map_or(Ok(()), Server::stop)?;
         let times = Spread::of(self.restarts.iter().map(Duration::as_secs_f64));
         let times = times.map_or(String::new(), |times| format!(", back after {} s", times.text()));

@@ -34,6 +34,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
     let setup = harness.setup(&folder, &["--memory", "512M"], &[]);
     let server = setup.start()?;
+    let prober = setup.probe(None)?;
     let mut seen: [Seen; GREEDY.len()] = Default::default();
     for _ in 0..ROUNDS {
         let alone = busy(harness, &setup)?;
@@ -54,6 +55,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
             promises.at_least(&what, greed, 1.0, "times as much as each of them");
         });
     }
+    prober.finish(&mut harness.promises)?;
     server.stop()
 }
 

@@ -12,6 +12,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
     let setup = harness.setup(&folder, &["--memory", "128M", "--durability", "memory"], &[]);
     let server = setup.start()?;
+    let prober = setup.probe(None)?;
     let alone = harness.good_client(&setup)?;
     let before = settled_resident(&server)?;
     let started = std::time::Instant::now();
@@ -32,6 +33,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let used = (server.task().running_time()? - used).as_secs_f64() / 2.0;
     drop(connections);
     let gone = settled_resident(&server)?;
+    prober.finish(&mut harness.promises)?;
     server.stop()?;
     harness.promises.note("idle connections", count.to_string());
     harness.promises.note("accepted and answered", format!("{per_second:.0} a second"));

@@ -31,11 +31,18 @@ const SETTINGS: [&str; 3] = [
     "listener.name.plaintext.plain.sasl.jaas.config=\
      org.apache.kafka.common.security.plain.PlainLoginModule required user_alice=secret;",
 ];
+/// The settings of a client that knows its password.
+const ALICE: &str = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
+    org.apache.kafka.common.security.plain.PlainLoginModule required \
+    username=alice password=secret;";
 
 pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
     let setup = harness.setup(&folder, &["--memory", "128M"], &SETTINGS);
     let server = setup.start()?;
+    let properties = folder.path().join("alice.properties");
+    fs::write(&properties, ALICE)?;
+    let prober = setup.probe(properties.to_str())?;
     let log = server.log.clone();
     let lines = || fs::read_to_string(&log).map(|text| text.lines().count() as f64);
     for round in 0..WARM_UP_ROUNDS {
@@ -59,6 +66,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     promises.at_most("new log lines", lines_after - lines_before, lines_max, "lines");
     let left = server.task().descriptors()?.saturating_sub(descriptors) as f64;
     promises.of_speed(|it| it.at_most("descriptors left behind", left, 0.0, ""));
+    prober.finish(&mut harness.promises)?;
     server.stop()
 }
 

@@ -44,6 +44,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let arguments = ["--memory", "64M", "--durability", "memory", "--node-id", "710876695"];
     let setup = harness.setup(&folder, &arguments, &settings);
     let mut server = setup.start()?;
+    let prober = setup.probe(None)?;
     let outcomes = Outcomes::default();
     // Warm up before measuring memory: produce enough to fill the broker's record cache, and send
     // every API, so that all one-time allocations have happened.
@@ -59,6 +60,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let after = settled_resident(&server)?;
     server.check_alive()?;
     let log = server.log_text();
+    prober.finish(&mut harness.promises)?;
     server.stop()?;
     let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     let sent = count(&outcomes.answered) + count(&outcomes.refused) + count(&outcomes.silent);

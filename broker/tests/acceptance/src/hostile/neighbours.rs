@@ -57,6 +57,7 @@ pub fn throttled(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let setup = harness.setup(&folder, &BROKER, &[]);
     let setup = Setup { kind: Kind::Ringlog { shards: 2 }, cpus: "0,1", ..setup };
     let server = setup.start()?;
+    let prober = setup.probe(None)?;
     let mut quota = Command::new(harness.place.binaries().join("ringlog"));
     quota.args(["quota", "set", "--bootstrap-server", &setup.address().to_string()]);
     quota.args(["--client", ringlog_loadgen::net::control::CLIENT_ID]);
@@ -76,6 +77,7 @@ pub fn throttled(harness: &mut Harness<'_>) -> Result<(), Failure> {
         promises.at_least("the producer's rate", rate, 0.9 * QUOTA_MB, "MB/s");
         promises.at_most("the producer's rate", rate, 1.1 * QUOTA_MB, "MB/s");
     });
+    prober.finish(&mut harness.promises)?;
     server.stop()
 }
 
@@ -89,6 +91,7 @@ pub fn handshakes(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let store = format!("ssl.keystore.location={}", authority.file("node.pem"));
     let setup = Setup { settings: &[&listeners, &store], ..setup };
     let server = setup.start()?;
+    let prober = setup.probe(None)?;
     let client =
         format!("security.protocol=SSL\nssl.truststore.location={}", authority.file("ca.pem"));
     let tls = read_security(&authority.write("client", &client)?)?.tls.ok_or("no TLS")?;
@@ -110,6 +113,7 @@ pub fn handshakes(harness: &mut Harness<'_>) -> Result<(), Failure> {
         let rate = compare(harness, &setup, what, |it| flooded(attack, || it.good_run(&setup)))?;
         harness.promises.note(&format!("{what}: rate"), format!("{rate:.0} a second"));
     }
+    prober.finish(&mut harness.promises)?;
     server.stop()
 }
 

@@ -50,6 +50,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
         Some(group) => group.within(start)?,
         None => start()?,
     };
+    let prober = setup.probe(None)?;
     let capacity = capacity(harness, &setup)?;
     harness.create_probe_topic(&setup)?;
     let is_over = AtomicBool::new(false);
@@ -71,6 +72,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     for topic in ["small", "large"] {
         check(harness, &setup, topic)?;
     }
+    prober.finish(&mut harness.promises)?;
     server.stop()
 }
 

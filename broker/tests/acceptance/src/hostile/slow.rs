@@ -29,6 +29,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
     let setup = harness.setup(&folder, &["--memory", MEMORY, "--durability", "memory"], &[]);
     let server = setup.start()?;
+    let prober = setup.probe(None)?;
     let sizes = "--partitions 4 --message-bytes 100 --batch-messages 500";
     let fill = format!("--topic {TOPIC} --messages {TOPIC_MESSAGES} {sizes}");
     harness.loadgen.run("produce", setup.address(), &words(&fill))?;
@@ -59,6 +60,7 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     harness.promises.note("connections that came and went", connects.to_string());
     harness.promises.at_most("memory after them", resident, MEMORY_MIB + BESIDES_MIB, "MiB");
     harness.compare_p99("good client's p99 beside comers and goers", &alone, &beside);
+    prober.finish(&mut harness.promises)?;
     server.stop()
 }
 

@@ -12,6 +12,7 @@ use super::Broker;
 use crate::cluster::harness::{require, words};
 use crate::cluster::sandbox::{self, Disk};
 use crate::connection::Connection;
+use crate::prober::Prober;
 use crate::promises::Promises;
 
 const DISK_BYTES: u64 = 8 << 30;
@@ -90,6 +91,7 @@ pub fn freeze(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     }
     producers.sort_by_key(|(disk, _)| *disk);
     require(producers.iter().map(|it| it.0).eq(0..3), "two partitions share a disk")?;
+    let prober = Prober::start(&[address], vec![broker.http], None)?;
 
     sleep(Duration::from_secs(4));
     let frozen = disks[FROZEN_DISK].freeze()?;
@@ -116,5 +118,6 @@ pub fn freeze(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
         }
     }
     eventually(|| require(http::get(broker.http, "/health")?.0 == 200, "the disk is offline"))?;
+    prober.finish(promises)?;
     broker.server.stop()
 }

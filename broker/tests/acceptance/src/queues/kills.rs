@@ -26,6 +26,7 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&[Kind::Ringlog; 3]) };
     let settings = [&workers::SETTINGS[..], &SESSION].concat();
     let mut cluster = Cluster::start(place, &topology, Options { settings, ..Options::default() })?;
+    cluster.probe()?;
     let mut workers = Workers::start(&cluster, WORK_MS)?;
     let (mut random, began) = (Rng::with_seed(arguments.seed), Instant::now());
     for kill in 1..=kills {
