@@ -125,6 +125,43 @@ groups:
             New connections fail once the certificate {{ $labels.subject }} has expired. Replace
             the store's file. The node loads it without a restart.
 
+      - alert: RinglogClientsRefused
+        expr: increase(ringlog_refusals_total{fault="broker"}[5m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has refused clients for lack of {{ $labels.resource }}."
+          description: >-
+            The node has reached one of its limits. The lines of its log that contain "The node
+            lacks" say who was refused and what to do. So does /health while the shortage lasts.
+
+      - alert: RinglogCoordinatorMemoryLow
+        expr: >-
+          max by (job, instance) (ringlog_memory_used_bytes{use="coordinators"}
+          / ringlog_memory_budget_bytes{use="coordinators"}) >= 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            Groups and transactions use {{ $value | humanizePercentage }} of their memory on a shard
+            of {{ $labels.instance }}.
+          description: >-
+            At the limit, new groups and transactional ids are refused. /health on this node names
+            the largest user. Raise --memory, delete unused groups, or lower
+            offsets.retention.minutes or transactional.id.expiration.ms.
+
+      - alert: RinglogNodeWarning
+        expr: ringlog_health_warnings > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "/health on {{ $labels.instance }} has {{ $value }} warnings."
+          description: >-
+            The node is near a limit, such as that of its connections or its disk, or one client has
+            reached its own limit. `ringlog cluster status` names the largest user and the remedy.
+
       - alert: RinglogNodeUnhealthy
         expr: ringlog_healthy == 0
         for: 15m
@@ -133,8 +170,8 @@ groups:
         annotations:
           summary: "/health on {{ $labels.instance }} reports a problem."
           description: >-
-            This covers the problems that have no alert of their own, such as a fenced broker, a
-            controller that has lost its vote, or a key store that cannot be loaded. Read
+            This covers the problems that have no alert of their own, such as requests that keep
+            failing, a hanging transaction, or a key store that cannot be loaded. Read
             /health on this node: it says what is wrong and what to do.
 
   - name: ringlog-tiered-storage

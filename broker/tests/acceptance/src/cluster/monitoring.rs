@@ -55,9 +55,12 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&brokers) };
     let start_s3 = || S3::start(place, sandbox::host(sandbox::CLIENTS));
     let mut s3 = (!arguments.with_apache).then(start_s3).transpose()?;
+    // Replicas can only be compared while they are not compacted.
+    let mut settings = vec!["offsets.topic.segment.bytes=1073741824"];
+    // The rules' durations are shortened too.
+    settings.extend(s3.iter().map(|_| "remote.log.manager.task.interval.ms=1000"));
     let options = Options {
-        // The rules' durations are shortened too.
-        settings: s3.iter().map(|_| "remote.log.manager.task.interval.ms=1000").collect(),
+        settings,
         is_sandboxed: true,
         secrets: Some(secrets.clone()),
         s3: s3.as_ref().map(|it| it.endpoint),

@@ -5,20 +5,27 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::process::Command;
 
+use ringlog_client::{Client, requests};
 use ringlog_testkit::load::Running;
+use ringlog_testkit::metrics::Page;
 use ringlog_testkit::process::{Plan, Server, Subprocess};
 use ringlog_testkit::{Failure, process};
+use ringlog_wire::api::delete_groups::{self, DeleteGroupsRequest, DeleteGroupsResponse};
+use ringlog_wire::api::offset_commit::OffsetCommitResponse;
 
 use super::prometheus::Prometheus;
-use super::{ORDERS, start_consumer, write};
+use super::{LEDGER, ORDERS, start_consumer, write};
 use crate::cluster::harness::{Cluster, Kind, require, words};
 use crate::cluster::secured;
 use crate::cluster::secured::Secrets;
+use crate::connection::OFFSET_COMMIT;
+use crate::prober::bootstrap;
 use crate::promises::Promises;
 use crate::s3::S3;
 
 /// The topics that the faults need, with their arguments for `kafka-topics`.
-pub const TOPICS: [(&str, &str); 3] = [
+pub const TOPICS: [(&str, &str); 4] = [
+    ("crowded", "--replica-assignment 2 --config min.insync.replicas=1"),
     ("rot", "--replica-assignment 1:2:3"),
     ("pair", "--replica-assignment 1:3"),
     ("single", "--replica-assignment 3 --config min.insync.replicas=1"),
@@ -50,6 +57,7 @@ impl Trial<'_, '_> {
         let _consumer = self.stopped_consumer(consumer)?;
         self.full_disk()?;
         self.dead_nodes()?;
+        self.leftover_groups(secrets)?;
         self.dead_bucket(s3)?;
         self.bad_certificates(secrets)?;
         let names: Vec<_> = self.prometheus.rules()?.into_keys().collect();
@@ -140,9 +148,45 @@ impl Trial<'_, '_> {
             let mut command = Command::new("fallocate");
             process::output_of(command.args(["-l", &bytes.to_string()]).arg(&filler)).map(drop)
         };
-        self.expect(&["RinglogDiskFillingUp"], |_| fill(available / 10 * 9))?;
+        self.expect(&["RinglogDiskFillingUp", "RinglogNodeWarning"], |_| fill(available / 10 * 9))?;
         self.expect(&["RinglogDiskFull"], |_| fill(available + (100 << 20)))?;
+        self.expect(&["RinglogClientsRefused"], |cluster| {
+            let written = write(cluster, "crowded", "--messages 50 --timeout 5");
+            require(written.is_err(), "a full disk takes records")
+        })?;
         Ok(fs::remove_file(filler)?)
+    }
+
+    /// Groups with large offsets fill the coordinators' memory of broker 2. It refuses the groups
+    /// that other brokers coordinate.
+    fn leftover_groups(&mut self, secrets: &Secrets) -> Result<(), Failure> {
+        let broker = bootstrap(self.cluster.address(2), Some(&secrets.client("admin")))?;
+        let metadata = "m".repeat(4000);
+        let mut groups = Vec::new();
+        self.expect(&["RinglogCoordinatorMemoryLow"], |cluster| {
+            let filled = cluster.wait_until("the coordinators are nearly full", |cluster| {
+                let mut client = Client::connect(&broker)?;
+                for _ in 0..1000 {
+                    let group = format!("leftover-{}", groups.len());
+                    let request = requests::offset_commit(&group, LEDGER, 0..6, 0, &metadata);
+                    groups.push(group);
+                    let _: OffsetCommitResponse = client.call(&OFFSET_COMMIT, &request)?;
+                }
+                let page = Page::scrape(cluster.http_address(2))?;
+                let is_low = |shard| {
+                    let bytes = |name| page.sum(name, &[("shard", shard), ("use", "coordinators")]);
+                    bytes("ringlog_memory_used_bytes") > 0.8 * bytes("ringlog_memory_budget_bytes")
+                };
+                require(is_low("0") || is_low("1"), "they have room")
+            });
+            filled.map(drop)
+        })?;
+        let mut client = Client::connect(&broker)?;
+        for names in groups.chunks(1000) {
+            let request = DeleteGroupsRequest { groups_names: names.to_vec() };
+            let _: DeleteGroupsResponse = client.call(&delete_groups::API, &request)?;
+        }
+        Ok(())
     }
 
     /// Node 3 dies, and then node 2, which leaves no majority.
