@@ -193,3 +193,15 @@ fn signing_keys_are_fetched_again_and_health_says_when_that_fails() {
     eventually("the new keys", || is_accepted(&new).then_some(()));
     assert!(!is_accepted(&old));
 }
+
+#[test]
+fn a_stranger_cannot_pile_up_responses() {
+    let dir = Dir::fresh();
+    let node = Node::start_in(&dir, CONTROLLER, true);
+    let mut unserved = encode_request(&api_versions::API, 0, 1, None, |_| {});
+    unserved[7] = 99;
+    for mut client in [node.client(), node.controller()] {
+        client.stream.write_all(&unserved.repeat(100)).unwrap();
+        assert_eq!(std::iter::from_fn(|| client.frame()).take(100).count(), 8);
+    }
+}

@@ -286,6 +286,8 @@ impl<S: Deref<Target = [u8]>> Session<S> {
             // Compact only occasionally, or each of thousands of small frames would move all the
             // others.
             buffer.drain(..handled);
+            // Only the length is counted, so a few bytes must not keep a large buffer.
+            buffer.shrink_to(INPUT_KEPT_MAX.max(4 * buffer.len()));
             handled = 0;
         }
         (self.input, self.handled) = (buffer, handled);

@@ -40,6 +40,9 @@ use super::Principal;
 
 /// The shortest time between two re-authentications of a connection, in milliseconds, as in Kafka.
 const REAUTHENTICATION_INTERVAL_MS_MIN: i64 = 1000;
+/// The most ApiVersions requests before a login. A client needs two if its first version is not
+/// served. Without a limit, a stranger could pile up megabytes of responses by not reading them.
+const VERSION_REQUESTS_MAX: u8 = 8;
 
 /// How the clients of one listener log in.
 #[derive(Clone, Debug)]
@@ -98,8 +101,8 @@ enum Expected {
 
 #[derive(Debug)]
 enum State {
-    /// The client may send ApiVersions or SaslHandshake.
-    Connected,
+    /// The client may send ApiVersions or SaslHandshake. It has sent this many of the former.
+    Connected(u8),
     /// The client must send SaslHandshake.
     KnowsVersions,
     /// The client sends its mechanism's messages. After a SaslHandshake v0 they are bare: they have
@@ -133,7 +136,7 @@ pub struct Login {
 impl Login {
     /// The login of a connection that has just been accepted.
     pub fn new(settings: Arc<LoginSettings>) -> Login {
-        Login { settings, state: State::Connected, session: None, waiting_since_ms: None }
+        Login { settings, state: State::Connected(0), session: None, waiting_since_ms: None }
     }
 
     /// The settings of the connection's listener.
@@ -156,7 +159,7 @@ impl Login {
     pub fn admits(&self, now_ms: i64, frame: &[u8]) -> bool {
         let key = header::parse_prefix(frame).ok().map(|prefix| prefix.key);
         match (&self.state, &self.session) {
-            (State::Connected, _) => key == Some(api_versions::API.key),
+            (State::Connected(_), _) => key == Some(api_versions::API.key),
             (State::LoggedIn, Some(Session { ends_ms: None, .. })) => true,
             (State::LoggedIn, Some(Session { ends_ms: Some(ends_ms), renewable_from_ms, .. })) => {
                 let renews = key == Some(sasl_handshake::API.key) && now_ms >= *renewable_from_ms;
@@ -167,10 +170,12 @@ impl Login {
     }
 
     /// Notes that an admitted frame has been handled. A client may repeat ApiVersions only if its
-    /// version was not served.
+    /// version was not served, and only a few times.
     pub fn served(&mut self, frame: &[u8]) {
-        if matches!(self.state, State::Connected)
-            && header::parse_prefix(frame).is_ok_and(|it| api_versions::API.serves(it.version))
+        let State::Connected(requests) = &mut self.state else { return };
+        *requests += 1;
+        if *requests == VERSION_REQUESTS_MAX
+            || header::parse_prefix(frame).is_ok_and(|it| api_versions::API.serves(it.version))
         {
             self.state = State::KnowsVersions;
         }
