@@ -144,3 +144,14 @@ fn acls_are_looked_after_from_the_command_line() {
     }
     assert!(run(&Broker::start(), "list").unwrap_err().contains("authorizer.class.name"));
 }
+
+#[test]
+fn repeated_filters_do_not_multiply_long_acls() {
+    let broker = start();
+    let mut admin = broker.client();
+    create(&mut admin, vec![reader_of(&"t".repeat(30_000))]);
+    let request = DeleteAclsRequest { filters: vec![of_guest(); 1000] };
+    let response: DeleteAclsResponse = admin.call(&delete_acls::API, 3, &request);
+    assert_eq!(response.errors(), [InvalidRequest; 1000]);
+    assert_eq!(delete_all(&mut admin).filter_results[0].matching_acls.len(), 1);
+}

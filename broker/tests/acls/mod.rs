@@ -116,7 +116,7 @@ fn revoke(broker: &Broker) {
     assert_eq!(response.errors(), []);
 }
 
-fn connect(from: Ipv4Addr, to: SocketAddr) -> Client {
+pub fn connect(from: Ipv4Addr, to: SocketAddr) -> Client {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
     socket.bind(&SocketAddr::from((from, 0)).into()).expect("all of 127.0.0.0/8 is local");
     socket.connect(&to.into()).expect("the broker listens");

@@ -26,8 +26,9 @@ use super::machine::{Batches, Controller};
 /// The most pairs of a filter and an ACL that one request may compare. It takes the controller
 /// about a second, after which brokers' sessions would be in danger.
 const COMPARISONS_MAX: usize = 100_000_000;
-/// The most ACLs that one response lists. An ACL appears once for each filter that it matches.
-const MATCHES_MAX: usize = 100_000;
+/// The most memory for the ACLs that one response lists, in bytes. An ACL appears once for each
+/// filter that it matches. This is enough for about 100,000 matches with names of usual lengths.
+const MATCHES_BYTES_MAX: usize = 16 << 20;
 
 impl Controller {
     /// Adds ACLs. Adding one that exists succeeds and changes nothing. `ids` supplies random ids.
@@ -72,8 +73,9 @@ impl Controller {
     ) -> DeleteAclsResponse {
         let filter_results = self.try_delete_acls(now_ms, request, out).unwrap_or_else(|| {
             let text = format!(
-                "One request may delete at most {BATCH_RECORDS_MAX} ACLs. Use fewer or narrower \
-                 filters."
+                "One request may delete at most {BATCH_RECORDS_MAX} ACLs, and list {} MiB of \
+                 matches. Use fewer or narrower filters.",
+                MATCHES_BYTES_MAX >> 20
             );
             vec![refused((ErrorCode::InvalidRequest, text)); request.filters.len()]
         });
@@ -91,14 +93,16 @@ impl Controller {
         if acls.len() * request.filters.len() > COMPARISONS_MAX {
             return None;
         }
-        let (mut ids, mut results, mut matches_left) = (BTreeSet::new(), Vec::new(), MATCHES_MAX);
+        let mut ids = BTreeSet::new();
+        let mut results = Vec::new();
+        let mut bytes_left = MATCHES_BYTES_MAX;
         for asked in &request.filters {
             if let Err(refusal) = filter::check(asked) {
                 results.push(refused(refusal));
                 continue;
             }
             let found: Vec<_> = acls.iter().filter(|acl| filter::matches(asked, acl)).collect();
-            matches_left = matches_left.checked_sub(found.len())?;
+            bytes_left = bytes_left.checked_sub(found.iter().map(|acl| match_bytes(acl)).sum())?;
             ids.extend(found.iter().map(|acl| acl.id));
             let matching_acls = found.into_iter().map(|acl| deleted(acl)).collect();
             let error_code = ErrorCode::None;
@@ -161,6 +165,12 @@ fn checked(creation: &AclCreation) -> Result<Acl, MetadataError> {
 
 fn refused((error_code, text): MetadataError) -> DeleteAclsFilterResult {
     DeleteAclsFilterResult { error_code, error_message: Some(text), matching_acls: Vec::new() }
+}
+
+/// The memory that the result of [`deleted`] takes.
+fn match_bytes(acl: &Acl) -> usize {
+    let names = acl.resource_name.len() + acl.principal.len() + acl.host.len();
+    size_of::<DeleteAclsMatchingAcl>() + names
 }
 
 fn deleted(acl: &Acl) -> DeleteAclsMatchingAcl {
