@@ -358,3 +358,30 @@ fn a_new_session_finds_a_reset_offset_and_a_new_group_keeps_its_first() {
     let broker = broker.restart();
     assert_eq!(Worker::new(&broker, "cat", &topic, 1).take(1)[0].1, first.1);
 }
+
+#[test]
+fn a_client_that_fills_the_memory_for_sessions_is_refused_and_others_are_served() {
+    let set = vec!["share.coordinator.state.topic.num.partitions=1"];
+    let broker = Broker::start_with(Options { memory: "32M", set, ..Options::default() });
+    let mut client = broker.client();
+    let topic = client.create("jobs", 1);
+    initialize(&mut client, &topic, 1, (1, 0));
+    client.append(&topic, 0, batch(1));
+    let unknown = Topic { id: ringlog_wire::Uuid([7; 16]), ..topic.clone() };
+    let mut members = 0..;
+    let mut opens = |client: &mut Client, partitions| {
+        let mut request = Worker::new(&broker, "", &unknown, partitions).request(1);
+        request.member_id = members.next().map(|number| number.to_string());
+        request.max_wait_ms = 0;
+        let response: ShareFetchResponse = client.call(&share_fetch::API, 2, &request);
+        assert!([None, ShareSessionLimitReached].contains(&response.error_code));
+        response.error_code.is_none()
+    };
+    for partitions in [10_000, 1000, 100, 1] {
+        assert!((0..20).any(|_| !opens(&mut client, partitions)), "{partitions}");
+    }
+    let other = crate::acls::connect([127, 0, 0, 2].into(), broker.address());
+    assert_eq!(Worker::over(other, "ann", &topic, 1).take(1), delivery(1, [0]));
+    drop(client);
+    eventually("the memory to be free", || opens(&mut broker.client(), 10_000).then_some(()));
+}

@@ -6,8 +6,8 @@
 //! fetch depends on the changed partitions, not on the size of the session.
 //!
 //! Invariants: a session is on one shard at a time, and keeps its id when it moves to another. The
-//! number of sessions and of cached partitions is bounded; beyond a bound, consumers fetch without
-//! a session. Epochs are used once, in order, and wrap around to 1.
+//! number of sessions and their memory are bounded; beyond a bound, consumers fetch without a
+//! session. Epochs are used once, in order, and wrap around to 1.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -22,9 +22,9 @@ use crate::slab::{Key, Slab};
 
 /// The most fetch sessions that one shard caches (`max.incremental.fetch.session.cache.slots`).
 pub const SESSIONS_MAX: usize = 1000;
-/// The most partitions that all sessions of one shard may cache together. Each takes about 200
-/// bytes.
-pub const PARTITIONS_MAX: usize = 1 << 18;
+/// The memory of a cached partition, and of a cached topic without its name, in bytes.
+const PARTITION_BYTES: usize = 200;
+const TOPIC_BYTES: usize = 256;
 /// Milliseconds until a session may be evicted. A session idle for this long may be evicted for any
 /// new session. A session this old may be evicted for a larger new session.
 pub const EVICT_AFTER_MS: i64 = 120_000;
@@ -139,6 +139,8 @@ pub struct FetchSession {
     free: Vec<u32>,
     active: BTreeSet<(u64, u32)>,
     turns: u64,
+    /// The memory of `topics` and `entries`. The slots of forgotten partitions stay allocated.
+    bytes: usize,
     /// The fetch request that is in progress on this session, if any.
     pub waiting: Option<Key>,
     /// The only client that may use the session, if the broker has an authorizer.
@@ -181,6 +183,7 @@ impl FetchSession {
         if !self.topics.contains_key(named) {
             let member = Member { name: Arc::clone(name), places: HashMap::new() };
             self.topics.insert(named.clone(), member);
+            self.bytes += topic_bytes(name);
         }
         let member = self.topics.get_mut(named).expect("it is there now");
         if let Some(&place) = member.places.get(&index) {
@@ -197,6 +200,7 @@ impl FetchSession {
             Some(place) => place,
             None => {
                 self.entries.push(None);
+                self.bytes += PARTITION_BYTES;
                 (self.entries.len() - 1) as u32
             }
         };
@@ -209,6 +213,7 @@ impl FetchSession {
         let Some(member) = self.topics.get_mut(named) else { return };
         let Some(place) = member.places.remove(&index) else { return };
         if member.places.is_empty() {
+            self.bytes -= topic_bytes(&member.name);
             self.topics.remove(named);
         } else if member.places.len() < member.places.capacity() / 4 {
             member.places.shrink_to_fit();
@@ -258,18 +263,18 @@ impl FetchSession {
 pub struct Sessions {
     table: Slab<FetchSession>,
     by_id: HashMap<i32, Key>,
-    /// The cached partitions of all sessions. Each session counts with the most partitions that it
-    /// ever had, because the slots of forgotten partitions stay allocated.
-    partitions: usize,
+    /// The memory of all sessions.
+    bytes: usize,
     sessions_max: usize,
-    partitions_max: usize,
+    /// The memory that all sessions may take. If it shrinks, sessions end at their next fetch.
+    pub bytes_max: usize,
     /// How many sessions were evicted for others.
     pub evictions: u64,
 }
 
 impl Default for Sessions {
     fn default() -> Sessions {
-        Sessions::new(SESSIONS_MAX, PARTITIONS_MAX)
+        Sessions::new(SESSIONS_MAX, usize::MAX)
     }
 }
 
@@ -277,10 +282,21 @@ impl Default for Sessions {
 pub type RequestedPartition = (Named, Arc<TopicName>, i32, Wanted);
 
 impl Sessions {
-    /// An empty cache with limits on sessions and on their total partitions.
-    pub fn new(sessions_max: usize, partitions_max: usize) -> Sessions {
-        let (table, by_id) = (Slab::default(), HashMap::new());
-        Sessions { table, by_id, partitions: 0, sessions_max, partitions_max, evictions: 0 }
+    /// An empty cache with limits on the number of sessions and on their memory.
+    pub fn new(sessions_max: usize, bytes_max: usize) -> Sessions {
+        Sessions {
+            table: Slab::default(),
+            by_id: HashMap::new(),
+            bytes: 0,
+            sessions_max,
+            bytes_max,
+            evictions: 0,
+        }
+    }
+
+    /// About the bytes of memory that the sessions take.
+    pub fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// The number of sessions.
@@ -308,8 +324,10 @@ impl Sessions {
         owner: Owner,
         asked: Vec<RequestedPartition>,
     ) -> Option<Key> {
+        let topics = asked.chunk_by(|a, b| a.0 == b.0).map(|run| topic_bytes(&run[0].1));
+        let bytes = topics.sum::<usize>() + asked.len() * PARTITION_BYTES;
         if has_overlong_name(&asked)
-            || !self.make_room(now_ms, owner, asked.len())
+            || !self.make_room(now_ms, owner, bytes)
             || !self.free_slot(now_ms, owner, asked.len())
         {
             return None;
@@ -332,6 +350,7 @@ impl Sessions {
             free: Vec::new(),
             active: BTreeSet::new(),
             turns: 0,
+            bytes: 0,
             waiting: None,
             subject: None,
         };
@@ -342,7 +361,7 @@ impl Sessions {
     }
 
     fn insert(&mut self, session: FetchSession) -> Key {
-        self.partitions += session.entries.len();
+        self.bytes += session.bytes;
         self.by_id.insert(session.id, Key::next_of(&mut self.table));
         self.table.insert(session)
     }
@@ -356,7 +375,7 @@ impl Sessions {
     /// because they do not report their changes to this shard yet.
     pub fn adopt(&mut self, now_ms: i64, mut session: FetchSession) {
         if !self.contains(session.id)
-            && self.make_room(now_ms, session.owner, session.entries.len())
+            && self.make_room(now_ms, session.owner, session.bytes)
             && self.free_slot(now_ms, session.owner, session.count())
         {
             (0..session.entries.len() as u32).for_each(|place| session.activate(place));
@@ -364,14 +383,12 @@ impl Sessions {
         }
     }
 
-    /// Evicts idle sessions to make room for more partitions.
+    /// Evicts idle sessions to make room for `size` more bytes.
     fn make_room(&mut self, now_ms: i64, owner: Owner, size: usize) -> bool {
-        while self.partitions + size > self.partitions_max {
-            let freed: usize = self.yielding(now_ms, owner).map(|(_, it)| it.entries.len()).sum();
+        while self.bytes + size > self.bytes_max {
+            let freed: usize = self.yielding(now_ms, owner).map(|(_, it)| it.bytes).sum();
             match self.evictable(now_ms, owner) {
-                Some(key) if self.partitions - freed + size <= self.partitions_max => {
-                    self.evict(key)
-                }
+                Some(key) if self.bytes - freed + size <= self.bytes_max => self.evict(key),
                 _ => return false,
             }
         }
@@ -424,7 +441,7 @@ impl Sessions {
     /// Removes and returns the session with this id, if it exists.
     pub fn close(&mut self, id: i32) -> Option<FetchSession> {
         let session = self.table.remove(self.by_id.remove(&id)?)?;
-        self.partitions -= session.entries.len();
+        self.bytes -= session.bytes;
         Some(session)
     }
 
@@ -468,7 +485,7 @@ impl Sessions {
         forgotten: &[(Named, i32)],
     ) -> bool {
         let Some(session) = self.table.get_mut(key) else { return false };
-        let before = session.entries.len();
+        let before = session.bytes;
         for (named, name, index, wanted) in asked {
             session.put(named, name, *index, *wanted);
         }
@@ -478,7 +495,7 @@ impl Sessions {
         session.used_ms = now_ms;
         session.epoch = next_epoch(session.epoch);
         let (is_empty, owner) = (session.count() == 0, session.owner);
-        self.partitions += session.entries.len() - before;
+        self.bytes = self.bytes + session.bytes - before;
         if is_empty || has_overlong_name(asked) || !self.make_room(now_ms, owner, 0) {
             self.remove(key);
             return false;
@@ -494,8 +511,12 @@ impl Sessions {
     }
 }
 
-/// Whether a name is too long for a topic. Such names are not cached, because the cache's limit
-/// counts partitions, not bytes.
+/// The memory of a cached topic. A session may hold two copies of the name.
+fn topic_bytes(topic: &TopicName) -> usize {
+    TOPIC_BYTES + 2 * topic.name.len()
+}
+
+/// Whether a name is too long for a topic. Such names are not cached.
 fn has_overlong_name(asked: &[RequestedPartition]) -> bool {
     asked.iter().any(|(_, topic, ..)| topic.name.len() > TOPIC_NAME_BYTES_MAX)
 }
@@ -523,6 +544,11 @@ mod tests {
         };
         let one = |&index: &i32| (Named::Id(name.id), Arc::clone(&name), index, wanted);
         indexes.iter().map(one).collect()
+    }
+
+    /// The memory of this many sessions, which have `partitions` together.
+    fn bytes(sessions: usize, partitions: usize) -> usize {
+        sessions * topic_bytes(&asked(&[0])[0].1) + partitions * PARTITION_BYTES
     }
 
     fn counter() -> impl FnMut() -> u32 {
@@ -567,7 +593,7 @@ mod tests {
         }
         sessions.close(id);
         assert_eq!(sessions.find(id, 1, true), Err(ErrorCode::FetchSessionIdNotFound));
-        assert_eq!((sessions.count(), sessions.partitions), (0, 0));
+        assert_eq!((sessions.count(), sessions.bytes), (0, 0));
     }
 
     #[test]
@@ -611,24 +637,24 @@ mod tests {
 
     #[test]
     fn forgotten_partitions_leave_and_an_empty_session_is_over() {
-        let mut sessions = Sessions::new(10, 4);
+        let mut sessions = Sessions::new(10, bytes(1, 4));
         let key = create(&mut sessions, 0, &[0, 1]).expect("room");
         let topic = Named::Id(Uuid([1; 16]));
         let gone = [(topic.clone(), 0), (topic.clone(), 7), (Named::Name("t".into()), 1)];
         assert!(sessions.update(key, 0, &asked(&[2]), &gone));
-        assert_eq!((active(&sessions, key), sessions.partitions), (vec![1, 2], 3));
+        assert_eq!((active(&sessions, key), sessions.bytes), (vec![1, 2], bytes(1, 3)));
         assert!(!sessions.update(key, 0, &[], &[(topic.clone(), 1), (topic, 2)]));
-        assert_eq!((sessions.count(), sessions.partitions), (0, 0));
+        assert_eq!((sessions.count(), sessions.bytes), (0, 0));
         // Beyond the bound there is no session.
         assert_eq!(create(&mut sessions, 0, &[0, 1, 2, 3, 4]), None);
         let key = create(&mut sessions, 0, &[0, 1]).expect("room");
         assert!(!sessions.update(key, 0, &asked(&[2, 3, 4]), &NONE));
-        assert_eq!((sessions.count(), sessions.partitions), (0, 0));
+        assert_eq!((sessions.count(), sessions.bytes), (0, 0));
     }
 
     #[test]
     fn the_stale_and_then_the_small_make_room() {
-        let mut sessions = Sessions::new(2, 100);
+        let mut sessions = Sessions::new(2, usize::MAX);
         let small = create(&mut sessions, 0, &[0]).expect("room");
         let large = create(&mut sessions, 0, &[0, 1, 2]).expect("room");
         // Both are young, then both are old and in use: only a larger one gets in.
@@ -644,19 +670,19 @@ mod tests {
         assert!(sessions.update(larger, later + 1, &[], &NONE));
         assert!(create(&mut sessions, 2 * later, &[]).is_some());
         assert!(sessions.get(large).is_none() && sessions.get(larger).is_some());
-        let mut sessions = Sessions::new(9, 4);
+        let mut sessions = Sessions::new(9, bytes(2, 4));
         let (a, b) = (create(&mut sessions, 0, &[0, 1]), create(&mut sessions, 9, &[0, 1]));
         assert_eq!(create(&mut sessions, EVICT_AFTER_MS, &[0]), None);
-        assert_eq!(create(&mut sessions, 9 * EVICT_AFTER_MS, &[0, 1, 2, 3, 4]), None);
+        assert_eq!(create(&mut sessions, 9 * EVICT_AFTER_MS, &[0, 1, 2, 3, 4, 5]), None);
         let c = create(&mut sessions, EVICT_AFTER_MS + 1, &[0]).expect("the oldest goes");
         assert!(sessions.get(a.unwrap()).is_none() && sessions.get(b.unwrap()).is_some());
         assert!(sessions.update(c, 2 * EVICT_AFTER_MS, &asked(&[1, 2, 3]), &NONE), "so does b");
-        assert_eq!((sessions.count(), sessions.partitions), (1, 4));
+        assert_eq!((sessions.count(), sessions.bytes), (1, bytes(1, 4)));
     }
 
     #[test]
     fn forgotten_partitions_and_long_names_hold_no_uncounted_memory() {
-        let (mut sessions, many) = (Sessions::new(9, 1500), Vec::from_iter(0..1000));
+        let (mut sessions, many) = (Sessions::new(9, bytes(2, 1500)), Vec::from_iter(0..1000));
         let (key, topic) =
             (create(&mut sessions, 0, &many).expect("room"), Named::Id(Uuid([1; 16])));
         let forgotten: Vec<_> = (1..1000).map(|index| (topic.clone(), index)).collect();
@@ -671,7 +697,7 @@ mod tests {
     #[test]
     fn a_follower_evicts_a_consumer_but_not_the_reverse() {
         let (mut sessions, follower) =
-            (Sessions::new(1, 9), Owner { is_follower: true, ..CONSUMER });
+            (Sessions::new(1, usize::MAX), Owner { is_follower: true, ..CONSUMER });
         create(&mut sessions, 0, &[0, 1]).expect("room");
         let key = sessions.create(0, &mut counter(), (0, 1), follower, asked(&[0])).expect("room");
         assert!(sessions.update(key, 2 * EVICT_AFTER_MS, &[], &NONE));

@@ -243,6 +243,11 @@ pub struct SharePartition {
 }
 
 impl SharePartition {
+    /// About the bytes of memory that it takes. The nodes of a map may be half empty.
+    pub fn bytes(&self) -> usize {
+        size_of::<SharePartition>() + 2 * self.runs.len() * size_of::<(i64, Run)>()
+    }
+
     /// A share partition with the state that the coordinator has stored. Its start offset must not
     /// be negative. Offsets without a known state count as available.
     pub fn load(stored: &StoredState) -> SharePartition {

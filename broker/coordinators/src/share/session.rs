@@ -14,6 +14,16 @@ use ringlog_wire::api::share_acknowledge::SESSION_OPEN;
 
 use super::partition::Holder;
 
+/// The memory of an empty session without its group's id, and of each partition in it, in bytes.
+const SESSION_BYTES: usize = 1 << 10;
+const PARTITION_BYTES: usize = 48;
+
+/// Counts the memory of one session until it is dropped.
+pub trait Memory: std::fmt::Debug + Send {
+    /// Changes the counted bytes. Returns false, and changes nothing, if they may not grow so far.
+    fn try_set(&mut self, bytes: usize) -> bool;
+}
+
 /// One share session.
 #[derive(Debug)]
 pub struct Session {
@@ -21,6 +31,8 @@ pub struct Session {
     pub group: Arc<str>,
     /// The member, and the number of this session.
     pub holder: Holder,
+    /// The client that has opened the session, and to which its memory is charged.
+    pub client: Arc<str>,
     /// `None` once the session is closed.
     state: Mutex<Option<State>>,
 }
@@ -31,6 +43,7 @@ struct State {
     epoch: i32,
     partitions: BTreeSet<TopicPartition>,
     fetches: Fetches,
+    memory: Box<dyn Memory>,
 }
 
 /// The requests of a session that have asked for records.
@@ -89,7 +102,7 @@ impl Session {
     ///
     /// # Errors
     /// SHARE_SESSION_NOT_FOUND if the session is closed, INVALID_SHARE_SESSION_EPOCH for another
-    /// epoch than the next, and SHARE_SESSION_LIMIT_REACHED for too many partitions.
+    /// epoch than the next, and SHARE_SESSION_LIMIT_REACHED for too many partitions or bytes.
     pub fn advance(&self, epoch: i32, update: Option<Update<'_>>) -> Result<Updated, ErrorCode> {
         let mut state = lock(&self.state);
         let state = state.as_mut().ok_or(ErrorCode::ShareSessionNotFound)?;
@@ -101,7 +114,9 @@ impl Session {
             let is_new = |of: &&TopicPartition| !state.partitions.contains(of);
             updated.added = named.iter().filter(is_new).copied().collect();
             let count = state.partitions.len() + updated.added.len();
-            if !updated.added.is_empty() && count > partitions_max {
+            let bytes = SESSION_BYTES + self.group.len() + count * PARTITION_BYTES;
+            let has_too_many = !updated.added.is_empty() && count > partitions_max;
+            if has_too_many || !state.memory.try_set(bytes) {
                 return Err(ErrorCode::ShareSessionLimitReached);
             }
             state.partitions.extend(&updated.added);
@@ -138,6 +153,8 @@ impl Sessions {
         group: &str,
         member: &str,
         sessions_max: usize,
+        client: Arc<str>,
+        memory: Box<dyn Memory>,
     ) -> Result<Arc<Session>, ErrorCode> {
         let (mut table, key) = (lock(&self.0), (Arc::from(group), Arc::from(member)));
         if let Some(earlier) = table.by_member.remove(&key) {
@@ -150,10 +167,12 @@ impl Sessions {
         let session = Arc::new(Session {
             group: Arc::clone(&key.0),
             holder: Holder { member: Arc::clone(&key.1), session: table.opened },
+            client,
             state: Mutex::new(Some(State {
                 epoch: SESSION_OPEN,
                 partitions: BTreeSet::new(),
                 fetches: Fetches::default(),
+                memory,
             })),
         });
         table.by_member.insert(key, Arc::clone(&session));
@@ -185,13 +204,26 @@ mod tests {
 
     use super::*;
 
+    #[derive(Debug)]
+    struct Unlimited;
+
+    impl Memory for Unlimited {
+        fn try_set(&mut self, _: usize) -> bool {
+            true
+        }
+    }
+
+    fn open(sessions: &Sessions, member: &str) -> Result<Arc<Session>, ErrorCode> {
+        sessions.open("g", member, 1, "client".into(), Box::new(Unlimited))
+    }
+
     fn of(index: i32) -> TopicPartition {
         TopicPartition { topic: Uuid([1; 16]), index }
     }
 
     #[test]
     fn a_session_takes_its_requests_in_order() {
-        let session = Sessions::default().open("g", "m", 1).unwrap();
+        let session = open(&Sessions::default(), "m").unwrap();
         let update = |named, forgotten| Some(Update { named, forgotten, partitions_max: 3 });
         let (first, second) = ([of(1), of(0)], [of(1), of(2)]);
         assert_eq!(session.advance(0, update(&first, &[])).unwrap().all, [of(0), of(1)]);
@@ -207,10 +239,10 @@ mod tests {
     #[test]
     fn closing_a_replaced_session_leaves_its_successor_alone() {
         let sessions = Sessions::default();
-        let [old, new] = [(); 2].map(|()| sessions.open("g", "m", 1).unwrap());
+        let [old, new] = [(); 2].map(|()| open(&sessions, "m").unwrap());
         assert!(old.holder.session < new.holder.session);
         assert_eq!(old.advance(0, None), Err(ErrorCode::ShareSessionNotFound));
-        assert_eq!(sessions.open("g", "other", 1).err(), Some(ErrorCode::ShareSessionLimitReached));
+        assert_eq!(open(&sessions, "other").err(), Some(ErrorCode::ShareSessionLimitReached));
         sessions.close(&old);
         assert!(sessions.find("g", "m").is_some_and(|found| Arc::ptr_eq(&found, &new)));
         sessions.close(&new);

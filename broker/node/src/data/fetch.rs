@@ -39,6 +39,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use self::handover::{Client, Parked};
 use self::long_reads::{LongRead, Step};
 use self::response::{bytes_per_shard, count_fetched};
+use crate::account::Charge;
 use crate::api::fetch::{Claimant, Fetched, Grant, Groups, PartitionFetch, Requester, Tiered};
 use crate::api::{ReplyTo, Request, fetch};
 use crate::context::Context;
@@ -327,6 +328,8 @@ pub struct Fetches {
     /// The end of the [`NEW_LEADER_PERIOD`].
     is_new_leader_until: Option<Instant>,
     sessions: Sessions,
+    /// The memory of `sessions`.
+    sessions_charge: Option<Charge>,
     /// How many requests have come from followers.
     of_followers: u64,
     /// The fetches that wait for their session. Their parts are the other shards.

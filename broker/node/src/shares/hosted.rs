@@ -18,6 +18,7 @@ use ringlog_shard::panics::contain;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::batch::{Outline, end_offset, outlines};
 
+use super::memory::Holding;
 use crate::api::fetch::{Fetched, Tiered};
 use crate::api::share_fetch::FetchBudget;
 use crate::context::Context;
@@ -139,6 +140,8 @@ pub struct Hosted {
     pub mail: Mail,
     /// Why its dead letters have last failed, and at how many ticks in a row.
     pub mail_trouble: Option<(String, u32)>,
+    /// Its memory counts for the client whose fetch has loaded it.
+    pub memory: Holding,
 }
 
 impl Hosted {

@@ -20,6 +20,7 @@
 
 mod dead_letters;
 mod hosted;
+mod memory;
 mod partitions;
 mod requests;
 
@@ -79,7 +80,7 @@ impl Shares {
         grant: Grant,
     ) {
         let settings = self.settings_of(cx.world, &parsed.group);
-        self.requests.begin(cx, request, parsed, (&settings, grant));
+        self.requests.begin(cx, &mut self.partitions.holders, request, parsed, &settings, grant);
     }
 
     /// Handles a message from shard `from`, which may be this one.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_coordinators::share::partition::{Refusal, SharePartition, Tally};
-use ringlog_coordinators::share::session::Session;
+use ringlog_coordinators::share::session::{Memory, Session};
 use ringlog_coordinators::share::state::{ShareKey, StateError, StateResult};
 use ringlog_metadata::group_config::{OffsetReset, ShareSettings};
 use ringlog_metadata::{Isolation, TopicPartition};
@@ -21,6 +21,7 @@ use ringlog_wire::api::list_offsets::{EARLIEST, LATEST};
 use rustc_hash::FxHashMap;
 
 use super::hosted::{BROKEN, DiskRead, EntryId, Hosted, Mail, Stage};
+use super::memory::Holders;
 use crate::api::fetch::Fetched;
 use crate::api::partitions::{OffsetFound, OffsetLookup};
 use crate::context::Context;
@@ -30,9 +31,8 @@ use crate::event::Event;
 use crate::metrics::shares::ShareFigures;
 use crate::share_message::{Change, ShareMessage, Visit};
 
-/// The most share partitions on one shard. Each takes about 1 KiB, unless its records in flight
-/// have many different states.
-const SHARE_PARTITIONS_MAX: usize = 100_000;
+/// The memory of a share partition without its group's id and its state machine, in bytes.
+const HOSTED_BYTES: usize = 1 << 10;
 /// After how many milliseconds without a fetch a share partition is dropped from memory.
 const IDLE_MS: i64 = 60_000;
 /// The shortest time between two searches for locks that have run out, in milliseconds. A search
@@ -57,6 +57,8 @@ pub struct SharePartitions {
     with_letters: VecDeque<Key>,
     tally: Tally,
     state_errors: u64,
+    /// Who holds the memory of these share partitions, and of this shard's share sessions.
+    pub holders: Holders,
 }
 
 /// The log of a partition that this shard leads.
@@ -95,24 +97,21 @@ impl SharePartitions {
         self.by_log.get(&slot)?.get(group).copied()
     }
 
-    /// The share partition of this group. One that is not in memory begins to load.
+    /// The share partition of a session's group. One that is not in memory begins to load.
     fn find_or_load(
         &mut self,
         cx: &mut Context<'_>,
-        (group, settings): (&Arc<str>, ShareSettings),
+        Session { group, client, .. }: &Session,
+        settings: ShareSettings,
         of: TopicPartition,
     ) -> Result<Key, ErrorCode> {
         let slot = slot_of(cx, of)?;
         if let Some(key) = self.find(slot, group) {
             return Ok(key);
         }
-        if self.all.len() >= SHARE_PARTITIONS_MAX {
-            if cx.lines.allow() {
-                tracing::warn!(
-                    limit = SHARE_PARTITIONS_MAX,
-                    "a shard has too many share partitions"
-                );
-            }
+        let mut memory = self.holders.holding(cx, client);
+        if !memory.try_set(HOSTED_BYTES + group.len()) {
+            self.holders.refused(cx, client);
             return Err(ErrorCode::UnknownServerError);
         }
         let key = Key::next_of(&mut self.all);
@@ -132,6 +131,7 @@ impl SharePartitions {
             visited_ms: cx.core.steady_ms(),
             mail: Mail::Idle,
             mail_trouble: None,
+            memory,
         };
         hosted.load(cx);
         self.by_log.entry(slot).or_default().insert(Arc::clone(group), key);
@@ -164,6 +164,7 @@ impl SharePartitions {
         hosted.wake_first(cx);
         if let Stage::Ready(machine) = &hosted.stage {
             self.expiry_ms = self.expiry_ms.into_iter().chain(machine.expiry_ms()).min();
+            hosted.memory.set(HOSTED_BYTES + hosted.name.group.len() + machine.bytes());
         }
         if matches!(hosted.mail, Mail::Idle) {
             match hosted.letters(cx, 1).map(|due| due.is_empty()) {
@@ -275,7 +276,7 @@ impl SharePartitions {
                 continue;
             }
             let entry_id = EntryId { shard: from, request: *request, entry: portion.entry };
-            match self.find_or_load(cx, (&session.group, settings), portion.of) {
+            match self.find_or_load(cx, session, settings, portion.of) {
                 Ok(key) => {
                     let hosted = self.all.get_mut(key).expect("it was just found");
                     (hosted.settings, hosted.visited_ms) = (settings, cx.core.steady_ms());
@@ -451,6 +452,7 @@ impl SharePartitions {
 
     /// Repeats what has failed, and frees what nobody uses. Call it once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
+        self.holders.tick();
         let now_ms = cx.core.steady_ms();
         for key in self.all.keys().collect::<Vec<_>>() {
             let Some(hosted) = self.all.get_mut(key) else { continue };

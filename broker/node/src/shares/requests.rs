@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringlog_coordinators::share::partition::{Acknowledgement, Refusal};
-use ringlog_coordinators::share::session::{Session, Update, Updated};
+use ringlog_coordinators::share::session::{Memory, Session, Update, Updated};
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::group_config::ShareSettings;
 use ringlog_partition::gather::ByShard;
@@ -21,6 +21,7 @@ use ringlog_wire::ErrorCode;
 use ringlog_wire::api::share_acknowledge::{SESSION_CLOSE, SESSION_OPEN};
 use rustc_hash::FxHashMap;
 
+use super::memory::{Holders, Holding};
 use crate::api::fetch::Grant;
 use crate::api::share_fetch::{self, FetchBudget, ShareRequest, ShareResult};
 use crate::api::{ReplyTo, Request};
@@ -31,6 +32,10 @@ use crate::share_message::{Change, Portion, ShareMessage, Visit};
 /// How many more partitions a session may have than the cluster has. A client may know of new
 /// topics before this broker does, and may not know yet that others are deleted.
 const UNKNOWN_PARTITIONS_MAX: usize = 10_000;
+/// The memory of a waiting fetch for each of its partitions, in bytes.
+const ENTRY_BYTES: usize = 256;
+/// A fetch with at most this many partitions may always wait. A connection has only one.
+const FEW_ENTRIES: usize = 64;
 
 /// One partition of a request or of its session.
 struct Entry {
@@ -74,6 +79,8 @@ struct Pending {
     deadline: Instant,
     /// The error of the whole request, which is sent at the deadline.
     refusal: Option<Refusal>,
+    /// Present if there are more than [`FEW_ENTRIES`].
+    memory: Option<Holding>,
 }
 
 /// The requests in progress on one shard.
@@ -91,11 +98,13 @@ impl ShareRequests {
     pub fn begin(
         &mut self,
         cx: &mut Context<'_>,
+        holders: &mut Holders,
         request: &Request<'_>,
         parsed: ShareRequest,
-        (settings, grant): (&ShareSettings, Grant),
+        settings: &ShareSettings,
+        grant: Grant,
     ) {
-        let wait = Duration::from_millis(parsed.wait_ms).min(FETCH_WAIT_MAX);
+        let mut wait = Duration::from_millis(parsed.wait_ms).min(FETCH_WAIT_MAX);
         let mut pending = Pending {
             to: request.reply_to(),
             lock_ms: settings.record_lock_duration_ms,
@@ -104,8 +113,9 @@ impl ShareRequests {
             fetch: None,
             deadline: cx.core.now() + wait,
             refusal: None,
+            memory: None,
         };
-        match self.advance_session(cx, request.conn, &parsed, settings) {
+        match self.advance_session(cx, holders, request, &parsed, settings) {
             Ok((session, updated)) => {
                 let is_last = parsed.epoch == SESSION_CLOSE;
                 let plan = Plan {
@@ -115,20 +125,21 @@ impl ShareRequests {
                     grant,
                 };
                 plan.carry_out(cx, request, parsed, &mut pending);
+                if pending.entries.len() > FEW_ENTRIES {
+                    let memory = pending.memory.insert(holders.holding(cx, &session.client));
+                    // Without room to wait, the fetch takes only the records that are ready.
+                    if !memory.try_set(pending.entries.len() * ENTRY_BYTES) {
+                        wait = Duration::ZERO;
+                        pending.deadline = cx.core.now();
+                    }
+                }
                 if is_last {
                     close(cx, &session);
                 }
             }
             // As in Kafka, this refusal waits, so that the client does not ask again at once.
             Err(code @ ErrorCode::ShareSessionLimitReached) => {
-                if cx.lines.allow() {
-                    let limit = settings.max_share_sessions;
-                    tracing::warn!(
-                        limit,
-                        "a share session is refused: see group.share.max.share.sessions"
-                    );
-                }
-                pending.refusal = Some((code, "The broker has too many share sessions."));
+                pending.refusal = Some((code, "The broker has no room for this share session."));
             }
             Err(code) => return cx.reply(pending.to, share_fetch::refuse(pending.to, (code, ""))),
         }
@@ -146,15 +157,27 @@ impl ShareRequests {
     /// Opens or finds the request's session, and applies the request to it.
     fn advance_session(
         &mut self,
-        cx: &Context<'_>,
-        conn: ConnId,
+        cx: &mut Context<'_>,
+        holders: &mut Holders,
+        request: &Request<'_>,
         ShareRequest { group, member, epoch, named, forgotten, .. }: &ShareRequest,
         settings: &ShareSettings,
     ) -> Result<(Arc<Session>, Updated), ErrorCode> {
+        let conn = request.conn;
         let sessions = &cx.shared.share_sessions;
         let session = match *epoch {
             SESSION_OPEN => {
-                let session = sessions.open(group, member, settings.max_share_sessions)?;
+                let client: Arc<str> = format!("{} at {}", request.principal, request.peer).into();
+                let memory = Box::new(holders.holding(cx, &client));
+                let limit = settings.max_share_sessions;
+                let session = sessions.open(group, member, limit, client, memory);
+                if session.is_err() && cx.lines.allow() {
+                    tracing::warn!(
+                        limit,
+                        "a share session is refused: see group.share.max.share.sessions"
+                    );
+                }
+                let session = session?;
                 let opened = self.opened.entry(conn).or_default();
                 opened.retain(|session| session.is_open());
                 opened.push(Arc::clone(&session));
@@ -177,8 +200,14 @@ impl ShareRequests {
             forgotten,
             partitions_max,
         });
-        let updated = session.advance(*epoch, update)?;
-        Ok((session, updated))
+        let updated = session.advance(*epoch, update);
+        if updated == Err(ErrorCode::ShareSessionLimitReached) {
+            holders.refused(cx, &session.client);
+            if *epoch == SESSION_OPEN {
+                sessions.close(&session);
+            }
+        }
+        Ok((session, updated?))
     }
 
     /// Sends the next visit, ends the fetch or answers the request, whichever is due.

@@ -70,6 +70,7 @@ impl Fetches {
                 }
             }
             Handover::Answer { request, session: Some(session) } => {
+                self.count_sessions(cx);
                 self.sessions.adopt(cx.core.steady_ms(), *session);
                 self.unpark(cx, request);
             }

@@ -18,6 +18,7 @@ use ringlog_wire::api::fetch::RequestView;
 use ringlog_wire::error::ErrorCode;
 
 use super::{Fetches, PendingFetch, Reader, group};
+use crate::account::Use;
 use crate::api::fetch::{Fetched, Groups, PartitionFetch, Planned, topic_name};
 use crate::context::Context;
 
@@ -37,6 +38,16 @@ fn named(by_id: bool, name: &str, id: ringlog_wire::Uuid) -> Named {
 }
 
 impl Fetches {
+    /// Charges the sessions to the account, and sets their limit. Consumers can do without a
+    /// session, so these take only half of what share groups leave.
+    pub fn count_sessions(&mut self, cx: &Context<'_>) {
+        let charge =
+            self.sessions_charge.get_or_insert_with(|| cx.account.charge(Use::Sessions, 0));
+        charge.set(self.sessions.bytes());
+        let others = cx.account.used(Use::Sessions) - charge.bytes();
+        self.sessions.bytes_max = cx.account.limit(Use::Sessions).saturating_sub(others) / 2;
+    }
+
     /// Closes or continues the session that a request names.
     ///
     /// # Errors
@@ -270,6 +281,7 @@ impl Fetches {
         let is_follower = pending.isolation == Isolation::Replica
             && pending.claimant.as_ref().is_none_or(|it| it.may_read(cx.world, ""));
         let owner = Owner { by_id, is_follower };
+        self.count_sessions(cx);
         let created = self.sessions.create(cx.core.steady_ms(), &mut draw, shards, owner, asked);
         let Some(session) = created.and_then(|key| self.sessions.get_mut(key)) else {
             return 0;
