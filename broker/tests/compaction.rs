@@ -8,6 +8,7 @@ use ringlog_wire::batch::{Batch, BatchBuilder, BatchOptions};
 
 use crate::common::client::{Client, Topic};
 use crate::common::exposition::scrape;
+use crate::common::process::Launch;
 use crate::common::{Broker, Options, now_ms, records, wait_until};
 use crate::configs::set;
 use crate::deleting::{create_with, delete};
@@ -196,4 +197,16 @@ fn a_corrupt_partition_is_uncleanable_and_the_others_are_cleaned() {
     corrupt.put("c");
     assert_eq!(corrupt.read(2), "bzc", "it is still served");
     assert_eq!(fs::read(&path).unwrap(), bytes);
+}
+
+#[test]
+fn a_map_that_the_memory_makes_smaller_than_its_setting_is_reported() {
+    let flags = "--shards 1 --memory 64M --set log.cleaner.backoff.ms=0 \
+                 --set log.cleaner.dedupe.buffer.size=1000000000";
+    let process = Launch { flags, ..Launch::default() }.start();
+    let mut client = process.client();
+    let topic =
+        create_with(&mut client, "t", &[("cleanup.policy", "compact"), ("segment.ms", "1")]);
+    Table { client, topic, timestamp: now_ms(), end: 0 }.put_all(&["aa", "a"]);
+    wait_until("the warning", || process.lines_with("--memory limits log.cleaner").len() == 1);
 }

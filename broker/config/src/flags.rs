@@ -212,7 +212,8 @@ pub struct Flags {
     #[arg(long, env = "RINGLOG_REMOTE_STORAGE", value_name = "URL", help_heading = STORAGE)]
     pub remote_storage: Option<String>,
     /// The number of shards. A shard is a thread that serves a share of the partitions and
-    /// connections on one core [default: the number of physical cores that the process may use]
+    /// connections on one core [default: the number of physical cores that the process may use,
+    /// but at most one for each 64 MiB of memory]
     #[arg(long, env = "RINGLOG_SHARDS", value_name = "COUNT", help_heading = PERFORMANCE)]
     pub shards: Option<usize>,
     /// The cores to pin the shards to, such as 0,2,4-7, or `none` to turn pinning off. If there are
@@ -221,7 +222,7 @@ pub struct Flags {
     #[arg(long, env = "RINGLOG_CPUS", value_name = "LIST", help_heading = PERFORMANCE)]
     pub cpus: Option<String>,
     /// The memory that all shards may use together, such as 512M, 4G or 4Gi [default: a quarter of
-    /// the machine's memory or of the control group's limit]
+    /// the machine's memory or of the control group's limit, and at least 32M]
     #[arg(long, env = "RINGLOG_MEMORY", value_name = "SIZE", help_heading = PERFORMANCE)]
     pub memory: Option<String>,
     /// The kernel interface through which the node uses sockets and files [default: auto]

@@ -12,6 +12,7 @@ mod file;
 mod flags;
 mod http;
 mod listeners;
+mod memory;
 mod origin;
 mod outgoing;
 mod providers;
@@ -46,6 +47,7 @@ pub use self::flags::{
 };
 pub use self::http::{ConsoleAccess, ConsoleConfig, HTTPS_LISTENER, HttpListen};
 pub use self::listeners::{Listener, ListenerId};
+use self::memory::{MEMORY_PER_DEFAULT_SHARD, MEMORY_PER_SHARD_MIN};
 pub use self::origin::Origins;
 use self::origin::Report;
 use self::role::{ControllerRole, Role};
@@ -72,8 +74,6 @@ const SPIN_MICROS: u64 = 30;
 const COALESCE_MICROS_MAX: u64 = 10_000;
 /// The default of `--group-series`: enough for 2,000 groups that read one topic each.
 const GROUP_SERIES: usize = 10_000;
-/// The least memory that a shard needs, in bytes. The broker refuses to start with less.
-pub const MEMORY_PER_SHARD_MIN: u64 = 32 << 20;
 
 /// The broker's configuration, complete and checked.
 #[derive(Clone, Debug)]
@@ -164,35 +164,47 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Divides `--memory` among the shards. The cache will fill this memory, so a value above the
-    /// machine's memory is refused.
-    fn memory_per_shard(&self, flag: Option<&str>, shards: usize) -> Result<u64, String> {
-        let bytes = flag.map_or(Ok(self.memory_bytes / 4), parse_bytes)?;
-        if let Some(text) = flag.filter(|_| bytes > self.memory_bytes) {
+    /// The bytes of `--memory`. The cache will fill this memory, so a value above the machine's
+    /// memory is refused.
+    fn memory(&self, flag: Option<&str>) -> Result<u64, String> {
+        let default = (self.memory_bytes / 4).max(MEMORY_PER_SHARD_MIN);
+        let bytes = flag.map_or(Ok(default), parse_bytes)?;
+        if bytes > self.memory_bytes {
+            let least = format!("the minimum of {} MiB", default >> 20);
             return Err(format!(
-                "{text} is more than the {} MiB of this machine or control group",
+                "{} is more than the {} MiB of this machine or control group",
+                flag.unwrap_or(&least),
                 self.memory_bytes >> 20
             ));
         }
-        if bytes / (shards as u64) < MEMORY_PER_SHARD_MIN {
-            return Err(format!(
-                "{shards} shards need at least {} MiB, found {} MiB; give more or run fewer shards",
-                (MEMORY_PER_SHARD_MIN >> 20) * shards as u64,
-                bytes >> 20
-            ));
-        }
-        Ok(bytes / shards as u64)
+        Ok(bytes)
     }
 
-    /// The number of shards, and the cores to pin them to.
-    fn shards(&self, sources: &Sources, report: &mut Report) -> (usize, Option<Vec<usize>>) {
+    /// The number of shards that share `memory` bytes, and the cores to pin them to.
+    fn shards(
+        &self,
+        sources: &Sources,
+        memory: u64,
+        report: &mut Report,
+    ) -> (usize, Option<Vec<usize>>) {
         let Sources { flags, origins, .. } = sources;
         let allowed = [&self.cpus[..], &self.siblings].concat();
         let listed = flags.cpus.as_deref().filter(|list| *list != "none");
         let listed =
             listed.and_then(|list| report.check(origins.of("--cpus"), parse_cpus(list, &allowed)));
         let usable = listed.as_ref().map_or(self.cpus.len(), Vec::len);
-        let shards = flags.shards.unwrap_or(usable.min(self.cpu_quota.unwrap_or(usize::MAX)));
+        let mut shards = flags.shards.unwrap_or(usable.min(self.cpu_quota.unwrap_or(usize::MAX)));
+        let fitting = (memory / MEMORY_PER_DEFAULT_SHARD).max(1) as usize;
+        if flags.shards.is_none() && listed.is_none() && fitting < shards {
+            let why = format!(
+                "with {} MiB, the node runs shards on only {fitting} of its {shards} cores. It \
+                 uses all of them with --memory {}M",
+                memory >> 20,
+                (MEMORY_PER_DEFAULT_SHARD >> 20) * shards as u64
+            );
+            report.warn(origins.of("--memory"), why);
+            shards = fitting;
+        }
         if shards == 0 || shards > SHARDS_MAX {
             let why = format!("expected 1 to {SHARDS_MAX}, found {shards}");
             report.problem(origins.of("--shards"), why);
@@ -414,12 +426,18 @@ impl Config {
         let logins = sasl::resolve(&sources, &listeners, controller.as_ref(), &mut report);
         let directories = directory::resolve(&sources, &mut report);
         let cluster_id = cluster::id(&sources, &mut report);
-        let (shards, cpus) = machine.shards(&sources, &mut report);
+        let memory = machine.memory(sources.flags.memory.as_deref());
+        // An invalid value stops the start, and must not cause further complaints.
+        let memory = report.check(sources.origins.of("--memory"), memory).unwrap_or(u64::MAX);
+        let (shards, cpus) = machine.shards(&sources, memory, &mut report);
+        if is_broker {
+            memory::check_settings(&sources, &defaults, memory, shards, &mut report);
+        }
         let has_kafka_configuration = sources.has_kafka_configuration();
         let mut statics = static_settings(&sources, &defaults, &mut report);
         let tier = tier::resolve(&sources, is_broker, &mut statics, &mut report);
         let Sources { flags, mut origins, .. } = sources;
-        let memory = machine.memory_per_shard(flags.memory.as_deref(), shards);
+        let memory = memory::per_shard(memory, shards);
         let memory_per_shard = report.check(origins.of("--memory"), memory).unwrap_or_default();
         let memory_per_dir = memory_per_shard / directories.log_dirs.len().max(1) as u64;
         let journal = journal_bytes(flags.journal_size.as_deref(), memory_per_dir);
@@ -518,6 +536,22 @@ impl Config {
         let bytes_max = (self.memory_per_shard / UPLOAD_MEMORY_SHARE) as usize;
         let part_bytes = self.tier.part_bytes.min(bytes_max / 2);
         (part_bytes, (bytes_max / part_bytes).min(UPLOAD_PARTS_MAX))
+    }
+
+    /// The most bytes of records that one window of replication may hold, on a leader and on a
+    /// follower, whatever the settings or the peer ask for.
+    pub fn window_bytes_max(&self) -> u64 {
+        self.memory_per_shard / memory::WINDOW_MEMORY_SHARE
+    }
+
+    /// Checks a new `value` of `message.max.bytes` or `max.message.bytes`, which is the `name`.
+    ///
+    /// # Errors
+    /// The broker has too little memory for such batches. The message says what would work.
+    pub fn check_batch_limit(&self, name: &str, value: &str) -> Result<(), String> {
+        // Dividing the memory among the shards has dropped a remainder.
+        let memory = (self.memory_per_shard * self.shards as u64).next_multiple_of(1 << 10);
+        memory::check_batch_limit(&self.defaults, memory, name, value)
     }
 
     /// The listener with this id.
@@ -691,6 +725,42 @@ mod tests {
     }
 
     #[test]
+    fn little_memory_means_fewer_shards_unless_their_number_is_given() {
+        let on = |mib: u64, flags| {
+            let machine = Machine { cpus: (0..8).collect(), memory_bytes: mib << 20, ..machine() };
+            Config::resolve(flags, Flags::default(), &machine)
+        };
+        let small = on(600, Flags::default()).unwrap();
+        assert_eq!((small.shards, small.cpus), (2, None));
+        assert!(small.warnings[0].contains("2 of its 8 cores"), "{:?}", small.warnings);
+        let tiny = on(64, Flags::default()).unwrap();
+        assert_eq!((tiny.shards, tiny.memory_per_shard), (1, 32 << 20));
+        let given = Flags { memory: Some("200M".into()), ..Flags::default() };
+        assert_eq!(on(8000, given).unwrap().shards, 3);
+        for flags in [
+            Flags { shards: Some(8), ..Flags::default() },
+            Flags { cpus: Some("0-7".into()), ..Flags::default() },
+        ] {
+            assert!(on(600, flags).unwrap_err().ends_with("--memory 256M, or --shards 4"));
+        }
+    }
+
+    #[test]
+    fn settings_are_checked_against_the_memory() {
+        let with = |memory: &str, setting: &str| {
+            let set = vec![setting.into()];
+            resolve(Flags { memory: Some(memory.into()), shards: Some(3), set, ..Flags::default() })
+        };
+        let unlimited = "message.max.bytes=2147483647";
+        assert!(with("199M", unlimited).unwrap_err().ends_with("--memory 200M"));
+        let enough = with("200M", unlimited).unwrap();
+        assert_eq!(enough.check_batch_limit("max.message.bytes", "2147483647"), Ok(()));
+        let window = "replica.fetch.response.max.bytes=10485760";
+        assert!(with("200M", window).unwrap().warnings[0].ends_with("--memory 480M"));
+        assert_eq!(with("480M", window).unwrap().warnings, [""; 0]);
+    }
+
+    #[test]
     fn clients_are_told_a_name_and_a_port() {
         let of = |host: &str, port| {
             resolve(Flags {
@@ -721,7 +791,9 @@ mod tests {
         assert!(err(Flags { cpus: Some("9".into()), ..Flags::default() }).contains("found 9"));
         let coalesce_micros = Some(10_001);
         assert!(err(Flags { coalesce_micros, ..Flags::default() }).contains("0 to 10000"));
-        assert!(err(Flags { memory: Some("1M".into()), ..Flags::default() }).contains("64 MiB"));
+        assert!(
+            err(Flags { memory: Some("1M".into()), ..Flags::default() }).contains("--memory 32M")
+        );
         assert!(err(Flags { memory: Some("9G".into()), ..Flags::default() }).contains("8192 MiB"));
         assert!(err(Flags { memory: Some("lots".into()), ..Flags::default() }).contains("512M"));
         assert!(err(Flags { shards: Some(0), ..Flags::default() }).contains("expected 1"));

@@ -56,6 +56,8 @@ pub struct LogCleaner {
     sizes: BTreeMap<Key, u64>,
     /// How fast the compacted logs grew between the last two ticks, in bytes per second.
     growth: u64,
+    /// The value of `log.cleaner.dedupe.buffer.size` about which the shard has warned.
+    reported_map_size: Option<String>,
 }
 
 struct Round {
@@ -141,11 +143,25 @@ impl LogCleaner {
         // If the keys do not fit, compaction needs more rounds. The other half is for batches.
         limits.map_bytes = limits.map_bytes.min(cx.account.limit(Use::Background) / 2);
         let cleaner = Cleaner::new(plan, limits, &random_uuid().0);
+        self.report_smaller_map(cx, limits.map_bytes);
         let (now, paused) = (cx.core.now(), Some((Box::new(cleaner), None)));
         let traffic = Traffic::default();
         let memory = cx.account.charge(Use::Background, 0);
         self.round = Some(Round { slot, began: now, traffic, paused, resumes_at: now, memory });
         self.resume(cx);
+    }
+
+    /// Warns once if the memory allows only `map_bytes`, although the operator has asked for more.
+    fn report_smaller_map(&mut self, cx: &Context<'_>, map_bytes: usize) {
+        const NAME: &str = "log.cleaner.dedupe.buffer.size";
+        let wanted_bytes = settings(cx).limits.map_bytes;
+        if let Some(value) = cx.world.config_sources().broker_value(NAME)
+            && map_bytes < wanted_bytes
+            && self.reported_map_size.replace(value.into()).as_deref() != Some(value)
+        {
+            let line = format!("--memory limits {NAME}, so compaction may need more rounds");
+            tracing::warn!(map_bytes, wanted_bytes, "{line}");
+        }
     }
 
     /// Starts the round's next job, if it is due.

@@ -56,7 +56,7 @@ pub struct Followed {
 /// The most bytes of records that may be on their way from one leader.
 pub fn window_bytes(cx: &Context<'_>) -> i32 {
     let wanted = cx.shared.cluster.settings.fetch_bytes_max;
-    wanted.min(super::window_bytes_max(cx)) as i32
+    wanted.min(cx.shared.config.window_bytes_max()) as i32
 }
 
 /// The most bytes to receive for one partition at a time. With Kafka's default limit, the records

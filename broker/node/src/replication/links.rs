@@ -44,7 +44,7 @@ pub struct Links(BTreeMap<u64, OpenLink>);
 
 /// The most bytes that the two windows of a link can put into the connection's output queue.
 pub fn windows_bytes_max(cx: &Context<'_>) -> usize {
-    2 * super::window_bytes_max(cx) as usize
+    2 * cx.shared.config.window_bytes_max() as usize
 }
 
 impl Links {
@@ -90,7 +90,7 @@ impl Links {
             send(cx, conn, [(Push::Alive, Vec::new())]);
         }
         // The owners share the link's window. Each may always have one push in flight.
-        let window_bytes = u64::from(terms.window_bytes).min(super::window_bytes_max(cx));
+        let window_bytes = u64::from(terms.window_bytes).min(cx.shared.config.window_bytes_max());
         let terms = Terms {
             window_bytes: (window_bytes / link.owners.len().max(1) as u64).max(1) as u32,
             push_bytes_max: terms.push_bytes_max.min(window_bytes as u32).max(1),

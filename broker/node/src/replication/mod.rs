@@ -22,14 +22,6 @@ mod receiving;
 pub mod repair;
 pub mod upkeep;
 
-use crate::context::Context;
-
-/// The most bytes of records that one window may hold, on a leader and on a follower. It is 1/16
-/// of a shard's memory, whatever the settings or the peer ask for.
-fn window_bytes_max(cx: &Context<'_>) -> u64 {
-    cx.shared.config.memory_per_shard / 16
-}
-
 /// The parts of replication that do not belong to one connection to a leader.
 #[derive(Default)]
 pub struct Replication {

@@ -1,0 +1,82 @@
+//! Checks that the shards and the settings fit into `--memory`. Each message names the figures that
+//! would work.
+
+use ringlog_metadata::config_value::trim;
+use ringlog_metadata::defaults::BrokerDefaults;
+
+use crate::origin::Report;
+use crate::sources::Sources;
+
+/// The least memory that a shard needs, in bytes. The broker refuses to start with less.
+pub(crate) const MEMORY_PER_SHARD_MIN: u64 = 32 << 20;
+/// By default, a broker runs only as many shards as get this many bytes each.
+pub(crate) const MEMORY_PER_DEFAULT_SHARD: u64 = 2 * MEMORY_PER_SHARD_MIN;
+/// One window of replication may use 1/16 of a shard's memory.
+pub(crate) const WINDOW_MEMORY_SHARE: u64 = 16;
+
+/// The option that gives a broker at least `bytes`.
+fn option_for(bytes: u64) -> String {
+    format!("--memory {}M", bytes.div_ceil(1 << 20))
+}
+
+/// Divides `memory` bytes among the shards.
+pub(crate) fn per_shard(memory: u64, shards: usize) -> Result<u64, String> {
+    let alternative = match memory / MEMORY_PER_SHARD_MIN {
+        fitting if fitting >= shards as u64 => return Ok(memory / shards as u64),
+        0 => String::new(),
+        fitting => format!(", or --shards {fitting}"),
+    };
+    Err(format!(
+        "{} MiB is too little, because each shard needs {} MiB. Give {}{alternative}",
+        memory >> 20,
+        MEMORY_PER_SHARD_MIN >> 20,
+        option_for(MEMORY_PER_SHARD_MIN * shards as u64)
+    ))
+}
+
+/// Checks a limit on the size of batches. A batch takes twice its size on its way through a broker.
+/// A `value` that is not a size passes, because the check of its type has the better message.
+pub(crate) fn check_batch_limit(
+    defaults: &BrokerDefaults,
+    memory: u64,
+    name: &str,
+    value: &str,
+) -> Result<(), String> {
+    let limit = trim(value).parse::<i32>().unwrap_or(0).max(0) as u64;
+    let needed = 2 * limit.min(defaults.socket_request_max_bytes as u64);
+    if needed <= memory {
+        return Ok(());
+    }
+    Err(format!(
+        "{name}={limit} needs more than the broker's {} MiB of memory. Set it to at most {}, or \
+         start the broker with {}",
+        memory >> 20,
+        memory / 2,
+        option_for(needed)
+    ))
+}
+
+/// Refuses the static settings that cannot work, and warns of those that the memory overrides.
+pub(crate) fn check_settings(
+    sources: &Sources,
+    defaults: &BrokerDefaults,
+    memory: u64,
+    shards: usize,
+    report: &mut Report,
+) {
+    const BATCH: &str = "message.max.bytes";
+    const WINDOW: &str = "replica.fetch.response.max.bytes";
+    if let Some(given) = sources.setting(BATCH) {
+        report.check(&given.origin, check_batch_limit(defaults, memory, BATCH, &given.value));
+    }
+    let windows = WINDOW_MEMORY_SHARE * shards as u64;
+    let needed = defaults.number(WINDOW) as u64 * windows;
+    if let Some(given) = sources.setting(WINDOW).filter(|_| needed > memory) {
+        let why = format!(
+            "the memory limits this setting to {}. Its full value needs {}",
+            memory / windows,
+            option_for(needed)
+        );
+        report.warn(given.origin, why);
+    }
+}
