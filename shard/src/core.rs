@@ -236,6 +236,14 @@ impl<M: Send + 'static> Core<M> {
         }
     }
 
+    /// Like [`Core::send`], but a large vector is queued without a copy.
+    pub fn send_owned(&mut self, conn: ConnId, bytes: Vec<u8>) {
+        if let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) {
+            found.output.push_owned(bytes, &mut self.spares);
+            self.mark_dirty(conn);
+        }
+    }
+
     /// Sends bytes without copying them, in order with [`Core::send`]; they are kept until sent.
     pub fn send_slice(&mut self, conn: ConnId, slice: Slice) {
         if let Some(found) = self.conns.get_mut(conn).filter(|found| found.is_open()) {

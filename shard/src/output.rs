@@ -82,6 +82,15 @@ impl Output {
         self.pieces.push(OutPiece::Bytes(piece));
     }
 
+    pub(crate) fn push_owned(&mut self, mut bytes: Vec<u8>, spares: &mut Spares) {
+        if bytes.len() <= PIECE_BYTES_MAX {
+            return self.push(&bytes, spares);
+        }
+        bytes.shrink_to_fit();
+        self.bytes += bytes.len();
+        self.pieces.push(OutPiece::Bytes(bytes));
+    }
+
     pub(crate) fn push_slice(&mut self, slice: Slice) {
         if !slice.is_empty() {
             self.bytes += slice.len();
