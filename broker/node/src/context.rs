@@ -20,6 +20,7 @@ use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::account::Account;
 use crate::api::outcome::Respond;
+use crate::api::pieces::PIECE;
 use crate::api::{Reply, ReplyTo, World};
 use crate::disk::caches;
 use crate::disk::log_dirs::LogDir;
@@ -170,6 +171,9 @@ impl<'a> Context<'a> {
 
     /// Answers a client's request.
     pub fn reply(&mut self, to: ReplyTo, reply: Reply<Slice>) {
+        if to.sequence == PIECE {
+            return self.emit(Event::PieceAnswered(to.conn, Box::new(reply)));
+        }
         if !reply.splices.is_empty() {
             let records = Payload::of(reply.splices.iter().map(|(_, slice)| slice));
             let pinnable = self.pinnable_bytes();

@@ -11,10 +11,12 @@ use ringlog_coordinators::share::state::{ShareKey, StateRequest, StateResult};
 use ringlog_metadata::TopicPartition;
 use ringlog_partition::replica::Advanced;
 use ringlog_partition::slab::Key;
+use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::CreatableTopic;
 
+use crate::api::Reply;
 use crate::api::fetch::Fetched;
 use crate::api::partitions::{Found, OffsetFound};
 use crate::disk::read::{ColdRead, ReadFor};
@@ -85,6 +87,8 @@ pub struct DeadLetters {
 pub enum Event {
     /// A partition has waiters or watchers to notify, outside of a commit.
     Advanced(Key, Advanced),
+    /// The reply to a piece of this connection's long request.
+    PieceAnswered(ConnId, Box<Reply<Slice>>),
     /// This node leads the partition in this slot, in a new epoch or with a newly opened log.
     Elected(Key),
     /// A leadership has ended: its epoch is over, or the log has failed or is being deleted.

@@ -5,6 +5,7 @@
 //! |--|--|
 //! | `clients` | connections, frames, backpressure, quotas |
 //! | `data` | produces, fetches and other requests for partitions, across shards |
+//! | `long_requests` | requests that name so many topics or groups that they run in pieces |
 //! | `coordinators` | the group and transaction coordinators of this shard's partitions |
 //! | `shares` | share sessions, share fetches, and the share partitions of this shard's logs |
 //! | `cluster` | the membership thread, which talks to the controllers |
@@ -45,6 +46,7 @@ mod limiter;
 pub mod loggers;
 mod login_events;
 mod logs;
+mod long_requests;
 mod memory;
 mod message;
 pub mod metrics;
@@ -286,6 +288,7 @@ impl Service for NodeShard {
             parts.fetches.disconnected(cx, conn);
             parts.shares.requests.disconnected(cx, conn);
             parts.offsets.disconnected(conn);
+            parts.admin.long_requests.forget(conn);
         });
     }
 

@@ -8,7 +8,7 @@ use ringlog_partition::slab::Key;
 use ringlog_shard::buf::Slice;
 use ringlog_shard::{ConnId, ShardId};
 
-use crate::api::outcome::{Respond, Step};
+use crate::api::outcome::Respond;
 use crate::api::{Reply, ReplyTo};
 use crate::event::Event;
 use crate::message::{Message, Produced, ShardCore};
@@ -26,12 +26,6 @@ pub enum ToClient {
     Close(String),
 }
 
-/// A request whose handler goes on in a later turn.
-pub struct Unfinished {
-    pub to: ReplyTo,
-    pub step: Step,
-}
-
 /// The outgoing queues of one shard.
 pub struct Outbox {
     /// For this shard's connections.
@@ -40,8 +34,6 @@ pub struct Outbox {
     pub events: VecDeque<Event>,
     /// Messages of this shard to itself, delivered at the end of the turn.
     pub local: VecDeque<Message>,
-    /// Only the first of these requests advances, so that only one large response is being built.
-    pub unfinished: VecDeque<Unfinished>,
     /// The entries of this turn's [`Message::Moved`] for each other shard.
     pub moved: ByShard<(Key, u32)>,
     /// The entries of this turn's [`Message::Produced`] for each other shard.
@@ -59,7 +51,6 @@ impl Outbox {
             to_clients: VecDeque::new(),
             events: VecDeque::new(),
             local: VecDeque::new(),
-            unfinished: VecDeque::new(),
             moved: ByShard::default(),
             produced: ByShard::default(),
             undiagnosed: Vec::new(),

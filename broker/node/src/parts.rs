@@ -13,12 +13,13 @@ use ringlog_shard::Queue;
 use ringlog_shard::buf::{ReadBuf, Slice};
 use ringlog_wire::ErrorCode;
 
+use crate::account::{Charge, Use};
 use crate::api;
 use crate::api::fetch::Grant;
 use crate::api::outcome::{AfterForward, Failure, Wrapped};
 use crate::api::partitions::Answer;
 use crate::api::right::{self, Screened};
-use crate::api::table::{Handler, Row};
+use crate::api::table::{self, Handler, ListenerKind, Row};
 use crate::api::{Outcome, ReplyTo, Request};
 use crate::cluster::handle::{Forward, MembershipMessage};
 use crate::context::Context;
@@ -47,18 +48,15 @@ use crate::logs::producers::ProducerUpkeep;
 use crate::logs::pulse::Pulse;
 use crate::logs::retention::RetentionChecks;
 use crate::logs::usage::UsageMeter;
+use crate::long_requests::LongRequests;
 use crate::message::{Answered, Completion, CoordinatorCaller, LinkMessage, Message};
 use crate::offline::Cause;
-use crate::outbox::Unfinished;
 use crate::peers::Peers;
 use crate::publish::Publisher;
 use crate::refusals::{Fault, Lack};
 use crate::replication::{Replication, repair, upkeep};
 use crate::shares::Shares;
 use crate::tier::{TierParts, downloads};
-
-/// The most requests of a shard whose handlers wait for a later turn.
-const UNFINISHED_MAX: usize = 16;
 
 /// The components that use the disk for all others.
 #[derive(Default)]
@@ -83,11 +81,19 @@ impl DiskParts {
 /// Who waits for the controller's response to a forwarded request.
 pub enum Forwarder {
     /// A client, with the function that decides what it gets.
-    Client(ReplyTo, AfterForward),
+    Client { to: ReplyTo, after: AfterForward, _charge: Charge },
     /// A streams group that needs its internal topics.
     Group(AskedTopics),
     /// The share partitions that need the dead-letter topic with this name.
     DeadLetters(String),
+}
+
+/// The administrative requests that take more than one turn.
+#[derive(Default)]
+pub struct AdminParts {
+    pub long_requests: LongRequests,
+    /// The requests that wait for the controller.
+    pub forwarded: Slab<Forwarder>,
 }
 
 /// All components of a shard except its client connections.
@@ -100,8 +106,7 @@ pub struct Parts {
     pub partition_calls: PartitionCalls,
     pub coordinators: Coordinators,
     pub coordinator_calls: CoordinatorCalls,
-    /// The requests that wait for the controller.
-    pub forwarded: Slab<Forwarder>,
+    pub admin: AdminParts,
     pub publisher: Publisher,
     pub peers: Peers,
     pub replication: Replication,
@@ -129,6 +134,10 @@ impl Parts {
         landed: Option<Landed>,
         grant: Grant,
     ) -> usize {
+        if let Some(list) = row.long_list(request) {
+            self.admin.long_requests.begin(cx, list, request);
+            return 0;
+        }
         let (to, mut decompressed) = (request.reply_to(), 0);
         let admitted = row.right.admit(&cx.world.policy().guard(request), &cx.world.image, request);
         match (admitted, row.handler()) {
@@ -160,10 +169,6 @@ impl Parts {
         match outcome {
             Outcome::Reply(reply) => cx.reply(to, reply),
             Outcome::Close(why) => cx.close(to.conn, why),
-            Outcome::Continue(_) if cx.outbox.unfinished.len() >= UNFINISHED_MAX => {
-                cx.close(to.conn, "too many long requests wait for their turn".into())
-            }
-            Outcome::Continue(step) => cx.outbox.unfinished.push_back(Unfinished { to, step }),
             Outcome::CallCoordinators(call) => self.coordinator_calls.begin(cx, to, call),
             Outcome::CallPartitions(call) => {
                 self.partition_calls.begin(cx, &mut self.coordinators, to, call)
@@ -174,8 +179,13 @@ impl Parts {
             }
             Outcome::Forward(wrapped, after) => {
                 let mut wrapped = *wrapped;
-                let (shard, key) =
-                    (cx.world.shard, self.forwarded.insert(Forwarder::Client(to, after)));
+                let shard = cx.world.shard;
+                let key = self.admin.forwarded.insert(Forwarder::Client {
+                    to,
+                    after,
+
+                    _charge: cx.account.charge(Use::Calls, wrapped.bytes),
+                });
                 match wrapped.check.take() {
                     Some(check) => {
                         cx.spawn_unordered(move || Completion::Checked(key, wrapped, check()))
@@ -194,15 +204,16 @@ impl Parts {
         }
     }
 
-    /// Runs one step of the oldest unfinished handler, and of long calls to coordinators and
-    /// partitions.
+    /// Runs one step of a long request, and of long calls to coordinators and partitions.
     pub fn continue_requests(&mut self, cx: &mut Context<'_>) {
         self.coordinator_calls.resume(cx);
         self.partition_calls.resume(cx, &mut self.coordinators);
-        let Some(Unfinished { to, step }) = cx.outbox.unfinished.pop_front() else { return };
-        match step(cx.world) {
-            Outcome::Continue(step) => cx.outbox.unfinished.push_front(Unfinished { to, step }),
-            outcome => self.carry_out(cx, to, outcome),
+        let Some(piece) = self.admin.long_requests.step(cx) else { return };
+        let request = piece.request();
+        let row = table::find(ListenerKind::Broker, request.api.key).expect("it was found before");
+        match row.limit.check(&request) {
+            Ok(_) => _ = self.request(cx, row, &request, None, Grant::ALL),
+            Err(why) => cx.close(request.conn, why),
         }
     }
 
@@ -213,7 +224,7 @@ impl Parts {
     }
 
     fn forward(&mut self, cx: &mut Context<'_>, asker: Forwarder, wrapped: Wrapped) {
-        let (shard, key) = (cx.world.shard, self.forwarded.insert(asker));
+        let (shard, key) = (cx.world.shard, self.admin.forwarded.insert(asker));
         cx.shared.cluster.post(MembershipMessage::Forward(Forward { shard, key, wrapped }));
     }
 
@@ -380,8 +391,8 @@ impl Parts {
             Message::Forwarded(CREATION, _, result) => {
                 self.coordinator_calls.share_state.creation_ended(cx, result)
             }
-            Message::Forwarded(key, envelope, result) => match self.forwarded.remove(key) {
-                Some(Forwarder::Client(to, after)) => {
+            Message::Forwarded(key, envelope, result) => match self.admin.forwarded.remove(key) {
+                Some(Forwarder::Client { to, after, .. }) => {
                     if result == Err(Failure::Backlog) {
                         let whom = format_args!("a client's {} request", to.api.name);
                         cx.refused(Lack::ControllerQueue, Fault::Client, &whom);
@@ -501,6 +512,9 @@ impl Parts {
                 Event::Advanced(slot, mut advanced) => {
                     self.notify(cx, slot, &mut advanced);
                     self.offsets.resume_searches(cx, slot);
+                }
+                Event::PieceAnswered(conn, reply) => {
+                    self.admin.long_requests.answered(cx, conn, *reply)
                 }
                 Event::Elected(slot) => self.coordinators.schedule_load(slot),
                 Event::Resigned(slot) => {
@@ -654,7 +668,7 @@ impl Parts {
     /// When [`Parts::timer`] or [`Parts::commit`] has something to do.
     pub fn deadline(&self, cx: &Context<'_>) -> Option<Instant> {
         let requests = [
-            cx.outbox.unfinished.front().map(|_| cx.core.now()),
+            self.admin.long_requests.has_work(cx).then(|| cx.core.now()),
             self.coordinator_calls.has_paused().then(|| cx.core.now()),
             self.partition_calls.has_postponed().then(|| cx.core.now()),
             self.fetches.deadline(),
@@ -701,6 +715,7 @@ impl Parts {
         self.offsets.tick(cx);
         self.shares.partitions.tick(cx);
         self.shares.post.tick();
+        self.fetches.count_sessions(cx);
         self.partition_calls.tick(cx, &mut self.coordinators);
         upkeep::tick(cx);
         self.replication.links.tick(cx);

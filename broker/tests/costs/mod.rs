@@ -2,6 +2,7 @@
 //!
 //! Apart from the whole [`sweep`], no test here compares CPU time with a fixed duration.
 
+mod long;
 mod node;
 mod sweep;
 

@@ -3,6 +3,8 @@
 //! During a move, a partition has its target replicas followed by the replicas that it will lose.
 //! The change that makes the last new replica in sync also ends the move.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ringlog_metadata::{Image, MetadataError, PartitionImage, names, tiering};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_partition_reassignments::{
@@ -137,17 +139,20 @@ impl Controller {
         &self,
         request: &ListPartitionReassignmentsRequest,
     ) -> ListPartitionReassignmentsResponse {
+        let mut asked = BTreeMap::<&str, BTreeSet<i32>>::new();
+        for topic in request.topics.iter().flatten() {
+            asked.entry(&topic.name).or_default().extend(&topic.partition_indexes);
+        }
+        let named = asked.keys().filter_map(|name| self.image().topic_named(name));
+        let all = self.image().topics_by_name().take_while(|_| request.topics.is_none());
         let mut topics = Vec::new();
-        for topic in self.image().topics_by_name() {
+        for topic in named.chain(all) {
             let mut moving: Vec<_> = topic
                 .partitions
                 .iter()
                 .filter(|(_, it)| it.adding.len() + it.removing.len() > 0)
                 .collect();
-            if let Some(asked) = request.topics.as_ref().filter(|_| !moving.is_empty()) {
-                let asked = asked.iter().filter(|it| *it.name == *topic.name);
-                let indexes: std::collections::BTreeSet<_> =
-                    asked.flat_map(|it| &it.partition_indexes).collect();
+            if let Some(indexes) = asked.get(&*topic.name) {
                 moving.retain(|(index, _)| indexes.contains(index));
             }
             let describe = |(index, it): (&i32, &PartitionImage)| OngoingPartitionReassignment {

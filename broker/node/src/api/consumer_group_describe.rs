@@ -12,7 +12,7 @@ use ringlog_wire::api::consumer_group_describe::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::coordinators::{IDS_MAX, each_once};
+use super::coordinators::each_once;
 use super::outcome::Weight;
 use super::{Outcome, Request, View};
 
@@ -22,9 +22,6 @@ pub fn handle(
     request: &Request<'_>,
     body: ConsumerGroupDescribeRequest,
 ) -> Outcome {
-    if body.group_ids.len() > IDS_MAX {
-        return Outcome::Close(format!("ConsumerGroupDescribe names more than {IDS_MAX} groups"));
-    }
     let with_operations = body.include_authorized_operations;
     let ids = each_once(body.group_ids);
     if !view.has_consumer_groups() {

@@ -12,7 +12,7 @@ use ringlog_wire::message::Message;
 use super::outcome::{CoordinatorAnswers, CoordinatorCall, Respond, Weight};
 use super::{Outcome, Request, View};
 
-/// The most group ids or transactional ids in one request.
+/// The most group ids or transactional ids in a request that is not cut into pieces.
 pub const IDS_MAX: usize = 10_000;
 /// How often one request may name an id whose answer can be large. Further mentions get
 /// UNKNOWN_SERVER_ERROR, so that a small group cannot fill a large response.

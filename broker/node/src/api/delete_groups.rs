@@ -13,15 +13,12 @@ use ringlog_wire::api::delete_groups::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::coordinators::{IDS_MAX, each_once};
+use super::coordinators::each_once;
 use super::outcome::Weight;
 use super::{Outcome, Request, View};
 
 /// Answers a DeleteGroups request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: DeleteGroupsRequest) -> Outcome {
-    if body.groups_names.len() > IDS_MAX {
-        return Outcome::Close(format!("DeleteGroups names more than {IDS_MAX} groups"));
-    }
     let ids = each_once(body.groups_names);
     let subrequests = ids.clone().into_iter().map(|id| {
         let asked = id.clone();

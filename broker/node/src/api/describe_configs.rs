@@ -4,7 +4,7 @@
 //! (KIP-919). Broker loggers are those of [`crate::loggers`]. There are no client metrics
 //! subscriptions, so these have no settings.
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet};
 
 use ringlog_controller::decisions::alter::{RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS};
 use ringlog_metadata::access::Operation::DescribeConfigs;
@@ -12,9 +12,10 @@ use ringlog_metadata::describe::{Entry, Wanted};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_metadata::names;
 use ringlog_metadata::topic_config::{ConfigSources, Source};
+use ringlog_shard::buf::Slice;
 use ringlog_wire::api::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
-    DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
+    DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use ringlog_wire::codec::Writer;
 use ringlog_wire::error::ErrorCode;
@@ -22,13 +23,12 @@ use ringlog_wire::message::{Form, Message, Wire};
 
 use super::controller::{Answer, Call, Handled};
 use super::guard::message_of;
-use super::{ELEMENTS_MAX, Outcome, Reply, ReplyTo, Request, View, World, screens, topology};
+use super::pieces::DESCRIBED_RESOURCES_MAX;
+use super::{Outcome, Reply, Request, View, World, screens, topology};
 
-/// The largest response, in bytes. A small request can ask for a lot. A topic takes 2.2 KB with
-/// synonyms, and 4.8 KB with documentation too.
-const ANSWER_BYTES_MAX: usize = 32 << 20;
-/// The resources that are described in one turn of the shard, which takes a few milliseconds.
-const RESOURCES_PER_TURN: usize = 128;
+/// The bytes of a response after which further resources get an error. Only very long values reach
+/// it, because a broker cuts a request for many resources into [pieces](super::pieces).
+const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// `ConfigSource` of a broker logger's level.
 const SOURCE_LOGGER: i8 = 6;
 
@@ -38,95 +38,74 @@ type Statics = Option<BTreeMap<String, String>>;
 
 /// Answers a DescribeConfigs request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: DescribeConfigsRequest) -> Outcome {
-    if body.resources.len() > ELEMENTS_MAX {
-        return Outcome::too_many_elements(request.api);
-    }
-    // Describe a duplicate resource only once, as Metadata does with topics.
-    let mut seen = HashSet::new();
-    let asked = body.resources.iter().enumerate().filter(|(_, resource)| {
-        seen.insert((resource.resource_type, &resource.resource_name, &resource.configuration_keys))
-    });
-    let asked: VecDeque<usize> = asked.map(|(at, _)| at).collect();
-    let mut encoded = Vec::new();
-    encoded.put_i32(0);
-    encoded.put_count(request.api.is_flexible(request.version), Some(asked.len()));
-    step(view, Progress { to: request.reply_to(), body, asked, encoded, errors: Vec::new() })
+    let mut statics = None;
+    Outcome::Reply(reply(request, &body, |resource| describe(view, resource, &mut statics)))
 }
 
 /// Answers a DescribeConfigs request on a controller's listener. The quorum runs on the same
-/// thread, so only the first [`RESOURCES_PER_TURN`] resources are described.
+/// thread, so only the first [`DESCRIBED_RESOURCES_MAX`] resources are described.
 pub fn handle_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
     let body = DescribeConfigsRequest::read(request.version, request.body)?;
-    let (guard, sources) = (call.policy.guard(request), call.node.config_sources());
-    let describe = |(at, resource): (usize, &DescribeConfigsResource)| {
+    let guard = call.policy.guard(request);
+    let mut allowed = 0..DESCRIBED_RESOURCES_MAX;
+    let describe = |resource: &DescribeConfigsResource| {
         let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
-        let entries = match guard.check(DescribeConfigs, guarded) {
+        match guard.check(DescribeConfigs, guarded) {
             Err(code) => Err((code, message_of(code).into())),
-            Ok(()) if at < RESOURCES_PER_TURN => entries_of(sources, resource),
+            Ok(()) if allowed.next().is_some() => entries_of(call.node.config_sources(), resource),
             Ok(()) => Err((ErrorCode::InvalidRequest, "Ask a broker for so many.".into())),
-        };
-        result_of(&body, resource, entries)
-    };
-    let results = body.resources.iter().enumerate().map(describe).collect();
-    let response = DescribeConfigsResponse { throttle_time_ms: 0, results };
-    Ok(Answer::Now(request.reply_to().answer(&response).bytes))
-}
-
-/// A response that is being built.
-struct Progress {
-    to: ReplyTo,
-    body: DescribeConfigsRequest,
-    /// The positions of the resources that are not described yet.
-    asked: VecDeque<usize>,
-    encoded: Vec<u8>,
-    errors: Vec<ErrorCode>,
-}
-
-/// Describes as many resources as fit into one turn.
-fn step(view: &View<'_>, mut progress: Progress) -> Outcome {
-    let Progress { to, ref body, ref mut asked, ref mut encoded, ref mut errors } = progress;
-    let flexible = to.api.is_flexible(to.version);
-    let form = Form { version: to.version, flexible, nullable: false };
-    let mut statics = None;
-    for at in asked.drain(..asked.len().min(RESOURCES_PER_TURN)) {
-        let told = describe(view, body, &body.resources[at], &mut statics);
-        told.visit_errors(&mut |code| errors.push(code));
-        Wire::encode(&told, form, encoded);
-        if encoded.len() > ANSWER_BYTES_MAX {
-            let count = body.resources.len();
-            return Outcome::Close(format!(
-                "DescribeConfigs of {count} resources: the answer is larger than {} MiB",
-                ANSWER_BYTES_MAX >> 20
-            ));
         }
-    }
-    if !asked.is_empty() {
-        let next = view.later_for(to.api, step);
-        return Outcome::Continue(Box::new(move |world| next(world, progress)));
-    }
-    if flexible {
-        encoded.put_uvarint(0);
-    }
-    let bytes = to.frame(|out| out.extend_from_slice(encoded));
-    Outcome::Reply(Reply { errors: progress.errors, ..Reply::from(bytes) })
+    };
+    Ok(Answer::Now(reply(request, &body, describe).bytes))
+}
+
+/// Encodes each result at once, because it takes far less memory that way.
+fn reply(
+    request: &Request<'_>,
+    body: &DescribeConfigsRequest,
+    mut describe: impl FnMut(&DescribeConfigsResource) -> Result<Vec<Entry>, ResourceError>,
+) -> Reply<Slice> {
+    // Describe a duplicate resource only once, as Metadata does with topics.
+    let mut seen = HashSet::new();
+    let asked = body.resources.iter().filter(|resource| {
+        seen.insert((resource.resource_type, &resource.resource_name, &resource.configuration_keys))
+    });
+    let asked: Vec<_> = asked.collect();
+    let flexible = request.api.is_flexible(request.version);
+    let form = Form { version: request.version, flexible, nullable: false };
+    let mut errors = Vec::new();
+    let bytes = request.reply_to().frame(|out| {
+        out.put_i32(0);
+        out.put_count(flexible, Some(asked.len()));
+        for resource in asked {
+            let entries = match out.len() {
+                ..ANSWER_BYTES_MAX => describe(resource),
+                _ => Err((ErrorCode::InvalidRequest, "Ask for fewer resources.".into())),
+            };
+            let result = result_of(body, resource, entries);
+            result.visit_errors(&mut |code| errors.push(code));
+            Wire::encode(&result, form, out);
+        }
+        if flexible {
+            out.put_uvarint(0);
+        }
+    });
+    Reply { errors, ..Reply::from(bytes) }
 }
 
 fn describe(
     view: &View<'_>,
-    body: &DescribeConfigsRequest,
     resource: &DescribeConfigsResource,
     statics: &mut Statics,
-) -> DescribeConfigsResult {
+) -> Result<Vec<Entry>, ResourceError> {
     let guarded = screens::of_settings(resource.resource_type, &resource.resource_name);
-    let world = view.open(DescribeConfigs, guarded).map_err(|code| (code, message_of(code).into()));
-    let entries = world.and_then(|world| {
-        let mut sources = world.config_sources();
-        if resource.resource_type == RESOURCE_BROKER && !resource.resource_name.is_empty() {
-            sources.statics = statics.get_or_insert_with(|| statics_of(world));
-        }
-        entries_of(sources, resource)
-    });
-    result_of(body, resource, entries)
+    let world =
+        view.open(DescribeConfigs, guarded).map_err(|code| (code, message_of(code).into()))?;
+    let mut sources = world.config_sources();
+    if resource.resource_type == RESOURCE_BROKER && !resource.resource_name.is_empty() {
+        sources.statics = statics.get_or_insert_with(|| statics_of(world));
+    }
+    entries_of(sources, resource)
 }
 
 /// All that the broker tells about the settings with which it was started.

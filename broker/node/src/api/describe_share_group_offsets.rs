@@ -21,7 +21,6 @@ use ringlog_wire::api::describe_share_group_offsets::{
 };
 use ringlog_wire::{ErrorCode, Uuid};
 
-use super::coordinators::IDS_MAX;
 use super::outcome::Respond;
 use super::share_group_offsets::explained;
 use super::{Outcome, PARTITIONS_MAX, Request, View};
@@ -65,9 +64,6 @@ pub fn handle(
     request: &Request<'_>,
     mut body: DescribeShareGroupOffsetsRequest,
 ) -> Outcome {
-    if body.groups.len() > IDS_MAX {
-        return Outcome::Close(format!("{} names more than {IDS_MAX} groups", request.api.name));
-    }
     let topics = body.groups.iter().flat_map(|group| group.topics.iter().flatten());
     if topics.map(|it| it.partitions.len().max(1)).sum::<usize>() > PARTITIONS_MAX {
         return Outcome::too_many_partitions(request.api);

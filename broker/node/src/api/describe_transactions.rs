@@ -11,7 +11,7 @@ use ringlog_wire::api::describe_transactions::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::coordinators::{IDS_MAX, each_once};
+use super::coordinators::each_once;
 use super::outcome::Weight;
 use super::{Outcome, Request, View};
 
@@ -21,11 +21,6 @@ pub fn handle(
     request: &Request<'_>,
     body: DescribeTransactionsRequest,
 ) -> Outcome {
-    if body.transactional_ids.len() > IDS_MAX {
-        return Outcome::Close(format!(
-            "DescribeTransactions names more than {IDS_MAX} transactional ids"
-        ));
-    }
     let ids = each_once(body.transactional_ids);
     let subrequests = ids.clone().into_iter().map(|id| {
         let asked = id.clone();

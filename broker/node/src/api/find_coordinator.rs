@@ -22,10 +22,6 @@ use super::guard::message_of;
 use super::view::resource_of;
 use super::{Outcome, Request, View, forward};
 
-/// The most keys in one request. A limit is needed because each key takes more memory than it takes
-/// bytes in the request.
-const KEYS_MAX: usize = 100_000;
-
 /// Kafka's error message for INVALID_REQUEST.
 const MALFORMED: &str = "This most likely occurs because of a request being malformed by the \
                          client library or the message was sent to an incompatible broker. See \
@@ -37,9 +33,6 @@ const NO_ERROR: &str = "NONE";
 
 /// Answers a FindCoordinator request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: FindCoordinatorRequest) -> Outcome {
-    if body.coordinator_keys.len() > KEYS_MAX {
-        return Outcome::Close(format!("FindCoordinator names more than {KEYS_MAX} keys"));
-    }
     let to = request.reply_to();
     let keys = match request.version {
         ..4 => std::slice::from_ref(&body.key),

@@ -16,15 +16,11 @@ use ringlog_wire::api::offset_fetch::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::coordinators::IDS_MAX;
 use super::outcome::Weight;
 use super::{Outcome, PARTITIONS_MAX, Request, View};
 
 /// Answers an OffsetFetch request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: OffsetFetchRequest) -> Outcome {
-    if body.groups.len() > IDS_MAX {
-        return Outcome::Close(format!("OffsetFetch names more than {IDS_MAX} groups"));
-    }
     let (version, require_stable) = (request.version, body.require_stable);
     let mut groups = match version {
         ..8 => vec![only_group(body)],

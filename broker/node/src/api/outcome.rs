@@ -29,17 +29,12 @@ pub type CoordinatorAnswers = Vec<Result<ringlog_coordinators::Answer, ErrorCode
 /// A check that may block, and so runs on a helper thread. Its error is a message for the user.
 pub type Check = Box<dyn FnOnce() -> Result<(), String> + Send>;
 
-/// The rest of a handler's work.
-pub type Step = Box<dyn FnOnce(&World) -> Outcome>;
-
 /// The result of a handler.
 pub enum Outcome {
     /// Send this reply.
     Reply(Reply<Slice>),
     /// Close the connection, and log this reason.
     Close(String),
-    /// Go on in a later turn, because the whole response would take too long for one.
-    Continue(Step),
     /// Send requests to coordinators.
     CallCoordinators(CoordinatorCall),
     /// Send requests to partitions, on whichever shards own them.

@@ -36,7 +36,7 @@ type Screening = Result<Screened, DecodeError>;
 const REFUSED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
 /// Gives the handler `allowed`, and lets `complete` change the handler's response.
-fn screened<R: Message>(
+pub(super) fn screened<R: Message>(
     request: &Request<'_>,
     allowed: &impl Message,
     complete: impl FnOnce(&mut R) + 'static,

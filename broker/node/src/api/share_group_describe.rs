@@ -10,15 +10,12 @@ use ringlog_wire::api::share_group_describe::{
     DescribedGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
 
-use super::coordinators::{IDS_MAX, each_once};
+use super::coordinators::each_once;
 use super::outcome::{CoordinatorAnswers, Weight};
 use super::{Outcome, Request, View};
 
 /// Answers a ShareGroupDescribe request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: ShareGroupDescribeRequest) -> Outcome {
-    if body.group_ids.len() > IDS_MAX {
-        return Outcome::Close(format!("ShareGroupDescribe names more than {IDS_MAX} groups"));
-    }
     let (ids, with_operations) = (each_once(body.group_ids), body.include_authorized_operations);
     if !view.has_share_groups() {
         let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();

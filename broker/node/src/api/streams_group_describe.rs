@@ -10,7 +10,7 @@ use ringlog_wire::api::streams_group_describe::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::coordinators::{IDS_MAX, each_once};
+use super::coordinators::each_once;
 use super::outcome::Weight;
 use super::{Outcome, Request, View};
 
@@ -20,9 +20,6 @@ pub fn handle(
     request: &Request<'_>,
     body: StreamsGroupDescribeRequest,
 ) -> Outcome {
-    if body.group_ids.len() > IDS_MAX {
-        return Outcome::Close(format!("StreamsGroupDescribe names more than {IDS_MAX} groups"));
-    }
     let (ids, with_operations) = (each_once(body.group_ids), body.include_authorized_operations);
     if !view.has_streams_groups() {
         let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();

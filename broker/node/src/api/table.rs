@@ -15,6 +15,7 @@ use self::Forwarding::{AfterChecks, Always, Never};
 use self::Handler::{Fetch, Plain, Produce, Share, Stateless, Viewing};
 use super::controller::{self, Call, Handled};
 use super::cost::Limit;
+use super::pieces::List;
 use super::right::Refuse;
 use super::right::Right::{self, Nothing, Screened, Viewed};
 use super::share_state::{self, StateApi};
@@ -107,6 +108,8 @@ pub struct Row {
     pub controller_right: Right,
     /// What a request may cost.
     pub limit: Limit,
+    /// The list at which a broker cuts a long request into pieces.
+    list: Option<&'static List>,
     /// The code that handles it on a broker.
     handler: Option<Handler>,
     /// The code that handles it on the controller listener.
@@ -173,6 +176,7 @@ const fn unserved(api: &'static Api, right: Right) -> Row {
         right,
         controller_right: right,
         limit: Limit::of(api),
+        list: List::of(api),
         handler: None,
         controller: None,
         forwarding: Never,
@@ -237,6 +241,13 @@ impl Row {
         self.handler.expect("a broker serves this row")
     }
 
+    /// The list of a request that a broker has to cut into pieces. [`Row::limit`] then applies to
+    /// each piece.
+    #[inline]
+    pub fn long_list(&self, request: &Request<'_>) -> Option<&'static List> {
+        self.list.filter(|list| list.is_long(request))
+    }
+
     /// Whether a request is a report on a peer link.
     #[inline]
     pub fn is_link(&self) -> bool {
@@ -293,8 +304,9 @@ pub static TABLE: &[Row] = &[
         .and_controllers(sasl::handshake_on_controller),
     row(&wire::api_versions::API, Nothing, Plain(answer_api_versions))
         .and_controllers(answer_controller_versions).any_version(api_versions::unsupported_version),
-    forwarded(&wire::create_topics::API, Screened("Create on the topic or on the cluster",
-        screens::create_topics), controller::create_topics).large_reply(),
+    Row { handler: Some(Plain(decoded!(super::create_topics::handle))),
+        ..forwarded(&wire::create_topics::API, Screened("Create on the topic or on the cluster",
+        screens::create_topics), controller::create_topics) }.large_reply(),
     forwarded(&wire::delete_topics::API, Screened("Delete on the topic or on the cluster",
         screens::delete_topics), controller::delete_topics),
     row(&wire::delete_records::API, Viewed("Delete on the topic"),
@@ -423,7 +435,7 @@ pub static TABLE: &[Row] = &[
         cluster(&[DescribeConfigs], denied::list_config_resources),
         Plain(decoded!(list_config_resources::handle))),
     row(&wire::describe_topic_partitions::API, Viewed("Describe on the topic"),
-        Viewing(decoded!(describe_topic_partitions::handle))),
+        Viewing(decoded!(describe_topic_partitions::handle))).large_request(),
     row(&wire::share_group_heartbeat::API,
         Viewed("Read on the group, and Describe on the subscribed topics"),
         Viewing(decoded!(share_group_heartbeat::handle))),

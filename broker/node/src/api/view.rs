@@ -13,7 +13,6 @@ use ringlog_metadata::features::GROUP_VERSION;
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::{TopicImage, TopicPartition};
 use ringlog_partition::replica::Role;
-use ringlog_wire::api::Api;
 use ringlog_wire::api::leader::NodeEndpoint;
 use ringlog_wire::records::DelegationTokenRecord;
 use ringlog_wire::{ErrorCode, Uuid};
@@ -213,15 +212,7 @@ impl<'a> View<'a> {
         request: &Request<'_>,
         respond: F,
     ) -> impl FnOnce(&World, A) -> R + use<A, R, F> {
-        self.later_for(request.api, respond)
-    }
-
-    /// Like [`View::later`], when the request to `api` is no longer at hand.
-    pub fn later_for<A, R, F: FnOnce(&View<'_>, A) -> R>(
-        &self,
-        api: &'static Api,
-        respond: F,
-    ) -> impl FnOnce(&World, A) -> R + use<A, R, F> {
+        let api = request.api;
         let subject = self.guard.subject();
         move |world, answers| {
             let nobody = ringlog_metadata::access::Principal::ANONYMOUS;

@@ -181,7 +181,7 @@ impl Clients {
             client_id: header.client_id,
             body,
         };
-        if row.has_large_reply {
+        if row.has_large_reply || row.long_list(&request).is_some() {
             session.hold_behind(sequence);
         }
         self.begin_request(cx, parts, row, &request, frame.len())
@@ -479,7 +479,10 @@ impl Clients {
 }
 
 fn send(cx: &mut Context<'_>, conn: ConnId, reply: Reply<Slice>) {
-    let is_copied = !reply.splices.is_empty() && cx.readers.is_copied(conn);
+    if reply.splices.is_empty() {
+        return cx.core.send_owned(conn, reply.bytes);
+    }
+    let is_copied = cx.readers.is_copied(conn);
     let mut sent = 0;
     for (at, slice) in reply.splices {
         cx.core.send(conn, &reply.bytes[sent..at]);

@@ -64,6 +64,11 @@ impl Pacing {
     /// Checks an admitted request, and charges it to the turn. The error says why its connection
     /// has to be closed.
     pub fn begin(&mut self, row: &Row, request: &Request<'_>) -> Result<(), String> {
+        if row.long_list(request).is_some() {
+            // This turn only copies the request. Its pieces have their own checks and turns.
+            self.spent += request.body.len();
+            return Ok(());
+        }
         let cost = row.limit.check(request).inspect_err(|_| self.spent += TURN_COST)?;
         self.spent += if row.has_large_reply { cost.max(LARGE_REPLY_COST) } else { cost };
         if cost >= TURN_COST && !row.reads_records() {

@@ -27,6 +27,7 @@ use crate::data::PARTS_WAIT_MAX;
 use crate::event::{Event, RemoteMarker};
 use crate::memory::PoolMemory;
 use crate::message::{AfterCheckpoint, Answered, Message, RequestEntry};
+use crate::refusals::{Fault, Lack};
 
 /// The most producers that one shard lists in a response: about 10 MiB.
 const PRODUCERS_LISTED_MAX: usize = 1 << 18;
@@ -452,6 +453,7 @@ impl PartitionCalls {
                 let producers = partition.log.producers();
                 *told += producers.count();
                 if *told > PRODUCERS_LISTED_MAX {
+                    cx.refused(Lack::CallMemory, Fault::Client, &"a DescribeProducers request");
                     return Err(ErrorCode::UnknownServerError);
                 }
                 let mut found: Vec<_> =
