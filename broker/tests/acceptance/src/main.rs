@@ -19,6 +19,7 @@
 //! | `cluster` | runs Ringlog and Apache brokers in one KRaft cluster: clients, migration, faults |
 //! | `tier` | runs tiered storage against a real S3 server, and compares it with Apache Kafka's |
 //! | `queues` | runs share groups and streams groups with real clients, beside Apache Kafka |
+//! | `year` | plays a year of honest use, sped up; clients may meet only what they meet in Kafka |
 
 #![forbid(unsafe_code)]
 // This lint keeps clocks and I/O out of the broker's state machines. The suites need real ones.
@@ -51,6 +52,7 @@ mod s3;
 mod soak;
 mod tier;
 mod updates;
+mod year;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -86,6 +88,8 @@ enum Suite {
     Tier(tier::Arguments),
     /// Share groups and streams groups: Kafka's answers, a mixed cluster, kills and speed
     Queues(queues::Arguments),
+    /// A year of honest use, sped up: no error, closed connection or stall that Kafka lacks
+    Year(year::Arguments),
     /// Run malicious and overloading clients alongside well-behaved ones
     Hostile(hostile::Arguments),
     /// Kill the broker under transactions, Kafka Streams and Kafka Connect; measure rebalances
@@ -121,6 +125,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Suite::Cluster(experiment) => cluster::run(&place, &experiment),
         Suite::Tier(arguments) => tier::run(&place, &arguments),
         Suite::Queues(arguments) => queues::run(&place, &arguments),
+        Suite::Year(arguments) => year::run(&place, &arguments),
         Suite::Hostile(arguments) => hostile::run(&place, &arguments),
         Suite::ExactlyOnce(arguments) => exactly_once::run(&place, &arguments),
         Suite::Equality(arguments) => equality::run(&place, &arguments),

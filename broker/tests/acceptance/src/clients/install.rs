@@ -95,6 +95,14 @@ pub fn share_scripts(place: &Place, kafka: &Kafka) -> Result<ShareScripts, Failu
     Ok(ShareScripts { java: installer.with_kafka_jars("queues", "Queues")?, python })
 }
 
+/// Brings the programs of `year` up to date. Returns the command of the Java program, whose
+/// arguments are the command of the Python program.
+pub fn year(place: &Place, kafka: &Kafka) -> Result<Vec<String>, Failure> {
+    let installer = Installer::new(place, kafka);
+    let (_, python) = installer.python("confluent-kafka", "year.py")?;
+    Ok([installer.with_kafka_jars("year", "Year")?, python].concat())
+}
+
 /// Builds the franz-go program of `queues`, and returns its path.
 pub fn queue_program(place: &Place) -> Result<String, Failure> {
     let (_, mut command) = Installer::new(place, &Kafka::absent()).go("queue", FRANZ_GO)?;

@@ -34,6 +34,9 @@ const COMBINED_PORT: u16 = 9093;
 /// relay through which they reach it.
 const PEERS_PORT: u16 = 9094;
 const RELAY_PORT: u16 = 9095;
+/// With [`Options::has_distant_listener`], the port of that listener, and the one it advertises.
+pub const DISTANT_PORT: u16 = 9096;
+pub const DISTANT_RELAY_PORT: u16 = 9097;
 /// The port of `/metrics`, `/health` and `/ready`.
 const HTTP_PORT: u16 = 9644;
 /// How long any awaited condition may take, on a machine that is busy with other runs.
@@ -114,6 +117,15 @@ impl Topology {
     }
 }
 
+/// What each broker may use.
+#[derive(Clone, Copy)]
+pub struct Resources {
+    /// Ringlog's `--memory`, and Apache Kafka's heap.
+    pub memory_mib: u32,
+    /// Ringlog's `--shards`.
+    pub shards: u8,
+}
+
 /// How the nodes are run.
 #[derive(Default)]
 pub struct Options {
@@ -136,6 +148,10 @@ pub struct Options {
     pub uses_names: bool,
     /// Brokers are set up for speed and not for a small footprint.
     pub is_benchmark: bool,
+    /// What each broker may use, if the experiment depends on that.
+    pub resources: Option<Resources>,
+    /// Each broker has a second listener for clients, which advertises a relay of the caller's.
+    pub has_distant_listener: bool,
     /// The Ringlog brokers that replicate with Fetch requests, and not over peer links.
     pub fetching: Vec<u8>,
     /// How long bytes take from one Ringlog broker to another. Clients are not delayed.
@@ -274,6 +290,11 @@ impl<'a> Cluster<'a> {
         self.options.program = Some(program.into());
     }
 
+    /// Sets the resources of the brokers that start from now on.
+    pub fn use_resources(&mut self, resources: Resources) {
+        self.options.resources = Some(resources);
+    }
+
     /// Sets the address at which the Ringlog nodes that start from now on reach the S3 server.
     pub fn use_s3(&mut self, endpoint: SocketAddr) {
         self.options.s3 = Some(endpoint);
@@ -298,10 +319,13 @@ impl<'a> Cluster<'a> {
         Server::spawn(Plan { name, command, cpus: "", address: self.address(id), log })
     }
 
-    /// The command line of a Ringlog node. Even ids get two shards, except in benchmarks.
+    /// The command line of a Ringlog node. By default, even ids get two shards.
     pub fn ringlog_command(&self, id: u8) -> Vec<String> {
-        let (shards, memory) =
-            if self.options.is_benchmark { (1, "2G") } else { (2 - id % 2, "512M") };
+        let Resources { memory_mib, shards } = match self.options.resources {
+            Some(resources) => resources,
+            None if self.options.is_benchmark => Resources { memory_mib: 2048, shards: 1 },
+            None => Resources { memory_mib: 512, shards: 2 - id % 2 },
+        };
         let mut flags = format!("--node-id {id} --http-listen {}", self.http_address(id));
         if self.controller_ids.contains(&id) {
             let mut listen = self.controller_address(id);
@@ -315,7 +339,7 @@ impl<'a> Cluster<'a> {
         }
         flags += &match id < FIRST_CONTROLLER {
             true => format!(
-                " {} --shards {shards} --memory {memory} --cpus none --spin-micros 0",
+                " {} --shards {shards} --memory {memory_mib}M --cpus none --spin-micros 0",
                 self.listener_flags(id)
             ),
             false => " --roles controller".into(),
@@ -344,6 +368,8 @@ impl<'a> Cluster<'a> {
             (self.sandbox().named_address(id).into(), format!("{}:{PEERS_PORT}", sandbox::name(id)))
         } else if self.options.peer_delay.is_some() {
             (address.ip(), format!("{}:{RELAY_PORT}", address.ip()))
+        } else if self.options.has_distant_listener {
+            return format!("--listen {}", self.both_listeners(id, DISTANT_PORT));
         } else {
             return format!("--listen {address}");
         };
@@ -355,12 +381,26 @@ impl<'a> Cluster<'a> {
         )
     }
 
+    fn both_listeners(&self, id: u8, distant_port: u16) -> String {
+        let address = self.address(id);
+        format!("PLAINTEXT://{address},DISTANT://{}:{distant_port}", address.ip())
+    }
+
     fn settings(&self, id: u8) -> Vec<String> {
         let shared = SETTINGS.iter().chain(&self.options.settings).map(ToString::to_string);
         let secured = self.options.secrets.iter().flat_map(|secrets| secrets.settings());
         let metadata = format!("metadata.log.dir={}", self.disk(id).join("metadata").display());
         let metadata = self.options.has_metadata_dir.then_some(metadata);
-        shared.chain(secured).chain(metadata).chain([format!("broker.rack=rack-{id}")]).collect()
+        let mut settings = Vec::from_iter(shared.chain(secured).chain(metadata));
+        settings.push(format!("broker.rack=rack-{id}"));
+        if self.options.has_distant_listener {
+            let protocols = "PLAINTEXT:PLAINTEXT,DISTANT:PLAINTEXT,CONTROLLER:PLAINTEXT";
+            settings.extend([
+                format!("advertised.listeners={}", self.both_listeners(id, DISTANT_RELAY_PORT)),
+                format!("listener.security.protocol.map={protocols}"),
+            ]);
+        }
+        settings
     }
 
     /// Writes an Apache node's configuration, formats its directory if it is new, and returns its
@@ -371,7 +411,10 @@ impl<'a> Cluster<'a> {
         if is_broker {
             roles.push("broker");
             let name = if self.options.secrets.is_some() { secured::LISTENER } else { "PLAINTEXT" };
-            listeners.push(format!("{name}://{}", self.address(id)));
+            listeners.push(match self.options.has_distant_listener {
+                true => self.both_listeners(id, DISTANT_PORT),
+                false => format!("{name}://{}", self.address(id)),
+            });
         }
         if self.controller_ids.contains(&id) {
             roles.push("controller");
@@ -422,9 +465,10 @@ impl<'a> Cluster<'a> {
                 None => self.tools.call(tools::STORAGE, &line),
             }?;
         }
-        let mut command = match is_broker && self.options.is_benchmark {
-            true => kafka::broker_words(3)?,
-            false => SMALL_JVM.split(' ').map(String::from).collect(),
+        let mut command = match self.options.resources {
+            Some(it) => vec!["java".into(), format!("-Xmx{}m", it.memory_mib)],
+            None if is_broker && self.options.is_benchmark => kafka::broker_words(3)?,
+            None => SMALL_JVM.split(' ').map(String::from).collect(),
         };
         command.extend(JVM_LOGGING.map(|it| format!("-Dorg.slf4j.simpleLogger.{it}")));
         let jars = self.options.apache.as_ref().unwrap_or(&self.kafka).class_path();
