@@ -103,6 +103,7 @@ const HEALTH_CHECKS: &[Check] = &[
 const WARNINGS: &[Check] = &[
     long_waits,
     filling_coordinators,
+    many_partitions,
     saturated_shards,
     waiting_balancing,
     many_connections,
@@ -234,6 +235,10 @@ fn saturated_shards(survey: &Survey) -> Vec<String> {
 
 fn filling_coordinators(survey: &Survey) -> Vec<String> {
     survey.snapshots.iter().flat_map(|shard| shard.coordinator_warning.clone()).collect()
+}
+
+fn many_partitions(survey: &Survey) -> Vec<String> {
+    Vec::from_iter(survey.snapshots.iter().find_map(|shard| shard.partitions_warning.clone()))
 }
 
 fn waiting_balancing(survey: &Survey) -> Vec<String> {

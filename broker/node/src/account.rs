@@ -2,7 +2,7 @@
 //!
 //! Whatever takes memory holds a [`Charge`], and the caches get what is left. There are two rules:
 //!
-//! - All *state* together may take half of the memory.
+//! - The *state* that clients create may take half of the memory.
 //! - Each kind of *work in progress* may hold as much as it leaves free. So one kind alone gets
 //!   half of what the state leaves, and no kind can starve another.
 //!
@@ -21,6 +21,8 @@ pub enum Use {
     Sessions,
     /// State: the last batches of idempotent producers.
     Producers,
+    /// State: the replicas and their metadata. The controller places them, so none is refused.
+    Partitions,
     /// Work: requests that are incomplete, or that wait on their connection.
     Requests,
     /// Work: produced batches that wait for their partition.
@@ -43,10 +45,11 @@ pub enum Use {
 
 impl Use {
     /// Every use.
-    pub const ALL: [Use; 12] = [
+    pub const ALL: [Use; 13] = [
         Use::Coordinators,
         Use::Sessions,
         Use::Producers,
+        Use::Partitions,
         Use::Requests,
         Use::Batches,
         Use::Bus,
@@ -64,6 +67,7 @@ impl Use {
             Use::Coordinators => "coordinators",
             Use::Sessions => "sessions",
             Use::Producers => "producers",
+            Use::Partitions => "partitions",
             Use::Requests => "requests",
             Use::Batches => "batches",
             Use::Bus => "bus",
@@ -120,6 +124,7 @@ impl Account {
             Use::Producers => {
                 state_beside(self.used(Use::Coordinators) + self.used(Use::Sessions)) / 2
             }
+            Use::Partitions => state,
             // More would make nothing faster, and would only displace cached records.
             Use::Bus | Use::Indexes => self.total() / 16,
             Use::Requests

@@ -83,6 +83,7 @@ pub fn snapshot(
         offline: parts.lifecycle.outages.offline_partitions(cx),
         unrepaired: parts.replication.repairs.unrepaired(cx),
         coordinator_warning: parts.coordinators.memory_warning(cx),
+        partitions_warning: partitions_warning(cx),
         outdated_leaders: outdated_leaders(cx),
         stalled_tiers,
         stalled_shares: parts.shares.partitions.stalled(),
@@ -149,6 +150,19 @@ fn outdated_leaders(cx: &Context<'_>) -> Vec<String> {
     let partitions = hosted.filter(|it| !it.deleted).map(|it| &it.partition);
     let outdated = partitions.filter(|it| it.leads_in_outdated_epoch());
     outdated.map(|it| it.log.dir().display().to_string()).collect()
+}
+
+fn partitions_warning(cx: &Context<'_>) -> Option<String> {
+    (!cx.account.has_room(Use::Partitions, 0)).then(|| {
+        format!(
+            "The {} replicas of shard {} take {} of its {} MiB of memory, so the broker may exceed \
+             --memory. Raise --memory, add brokers, or delete unused topics.",
+            cx.logs.len(),
+            cx.world.shard,
+            cx.account.used(Use::Partitions) >> 20,
+            cx.account.total() >> 20
+        )
+    })
 }
 
 fn on_low_space(cx: &Context<'_>) -> Vec<ReplicaSize> {

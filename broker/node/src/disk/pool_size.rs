@@ -21,6 +21,9 @@ const STEP_PAUSE: Duration = Duration::from_millis(10);
 /// How many bytes the pool may keep beyond its budget. It can return only whole huge pages.
 const SLACK_BYTES: usize = 4 << 20;
 
+/// About the bytes of an idle replica with its metadata, as measured by the resident memory.
+const PARTITION_BYTES: usize = 7 << 10;
+
 /// The bytes of the parts that keep their own sum, because it changes with nearly every request.
 pub struct Levels {
     /// Incomplete and waiting requests.
@@ -36,6 +39,7 @@ pub struct PoolSize {
     requests: Charge,
     responses: Charge,
     producers: Charge,
+    partitions: Charge,
     indexes: Charge,
     bucket: Charge,
     /// The least that the account has left since the pool could last grow.
@@ -52,6 +56,7 @@ impl PoolSize {
             requests: account.charge(Use::Requests, 0),
             responses: account.charge(Use::Responses, 0),
             producers: account.charge(Use::Producers, 0),
+            partitions: account.charge(Use::Partitions, 0),
             indexes: account.charge(Use::Indexes, 0),
             bucket: account.charge(Use::Background, 0),
             least_left: usize::MAX,
@@ -70,6 +75,7 @@ impl PoolSize {
         self.requests.set(levels.requests);
         self.responses.set(levels.responses);
         self.producers.set(cx.logs.producers_count * PRODUCER_BYTES);
+        self.partitions.set(cx.logs.len() * PARTITION_BYTES);
         self.indexes.set(cx.logs.index_bytes);
         self.bucket.set(levels.uploads + cx.downloads.heap_bytes());
 

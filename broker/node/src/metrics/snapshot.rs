@@ -281,6 +281,8 @@ pub struct Snapshot {
     pub stuck_letters: Option<(String, String)>,
     /// The warning that the coordinators are near their limit of memory.
     pub coordinator_warning: Option<String>,
+    /// The warning that the shard has too many replicas for its memory.
+    pub partitions_warning: Option<String>,
     /// Whether a coordinator or a share partition has panicked recently.
     pub has_internal_error: bool,
     /// Whether the shard should have journals, and cannot write them.
