@@ -69,11 +69,21 @@ struct Long {
     request: Cutter,
     response: Joiner,
     charge: Charge,
+    /// What the response has beyond [`SMALL_BYTES_MAX`]. As a call, it would make commits wait.
+    large_part: Charge,
     has_piece_running: bool,
     /// Whether this is the one request that goes on whatever memory it takes.
     has_priority: bool,
     /// The value of [`LongRequests::steps`] at its latest step.
     last_step: u64,
+}
+
+impl Long {
+    fn weigh(&mut self) {
+        let small_part = self.response.bytes().min(SMALL_BYTES_MAX);
+        self.charge.set(self.request.bytes() + small_part);
+        self.large_part.set(self.response.bytes() - small_part);
+    }
 }
 
 /// The long requests of one shard.
@@ -98,6 +108,7 @@ impl LongRequests {
                 client_id: request.client_id.map(String::from),
             }),
             charge: cx.account.charge(Use::Calls, cutter.bytes()),
+            large_part: cx.account.charge(Use::Responses, 0),
             request: cutter,
             response: Joiner::default(),
             has_piece_running: false,
@@ -135,7 +146,7 @@ impl LongRequests {
         long.has_priority = has_priority;
         match long.request.step() {
             Ok(body) => {
-                long.charge.set(long.request.bytes() + long.response.bytes());
+                long.weigh();
                 long.has_piece_running = body.is_some();
                 body.map(|body| Piece { sender: Rc::clone(&long.sender), body })
             }
@@ -166,7 +177,7 @@ impl LongRequests {
             cx.reply(*to, whole);
         } else {
             long.has_piece_running = false;
-            return long.charge.set(long.request.bytes() + long.response.bytes());
+            return long.weigh();
         }
         self.forget(conn);
     }

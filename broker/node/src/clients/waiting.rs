@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use ringlog_shard::ConnId;
 use ringlog_shard::buf::{CHUNK_BYTES_MAX, Slice};
-use ringlog_wire::api::{add_partitions_to_txn, write_txn_markers};
+use ringlog_wire::api::{add_partitions_to_txn, join_group, metadata, write_txn_markers};
 
 use crate::account::Use;
 use crate::api::table::Row;
@@ -28,6 +28,13 @@ pub struct Lines {
     pub by_need: BTreeMap<Need, Line<ConnId>>,
     /// The connection that is having its turn.
     pub resumed: Option<ConnId>,
+}
+
+/// Whether a request holds little memory while it is being answered.
+fn is_modest(row: &Row, frame: &[u8]) -> bool {
+    // These two responses are not gathered from parts, however large they are.
+    let is_sent_at_once = [metadata::API.key, join_group::API.key].contains(&row.api.key);
+    frame.len() <= CALL_BYTES_SMALL && (!row.has_large_reply || is_sent_at_once)
 }
 
 /// Whether other calls wait for requests of this API, so that it must not wait for them.
@@ -65,7 +72,7 @@ impl Lines {
         } else if row.reads_records()
             || row.is_link()
             || completes_calls(row)
-            || (frame.len() <= CALL_BYTES_SMALL && session.inflight() == 0)
+            || (is_modest(row, frame) && session.inflight() == 0)
         {
             return None;
         } else {
