@@ -51,6 +51,10 @@ pub enum Lack {
     BatchMemory,
     /// A disk that lets a partition take its waiting batches within a minute.
     DiskTime,
+    /// Share sessions within `group.share.max.share.sessions`.
+    ShareSessions,
+    /// Room for another open or unverified transaction in one partition.
+    Transactions,
 }
 
 /// How operators are told of a [`Lack`].
@@ -82,6 +86,8 @@ impl Lack {
         Lack::ResponseMemory,
         Lack::BatchMemory,
         Lack::DiskTime,
+        Lack::ShareSessions,
+        Lack::Transactions,
     ];
 
     /// The name of the resource, and the remedy.
@@ -168,6 +174,17 @@ impl Lack {
                 label: "batch_memory",
                 resource: "memory to queue batches that are slow to check",
                 remedy: "Set the topic's compression.type to producer, or raise --memory.",
+            },
+            Lack::ShareSessions => Words {
+                label: "share_sessions",
+                resource: "a free share session",
+                remedy: "Raise group.share.max.share.sessions, or run fewer share consumers.",
+            },
+            Lack::Transactions => Words {
+                label: "transactions",
+                resource: "room in a partition",
+                remedy: "Check the transaction coordinators, and look for clients that leave \
+                         thousands of transactions open.",
             },
             Lack::DiskTime => Words {
                 label: "disk_time",

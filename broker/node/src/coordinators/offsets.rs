@@ -14,6 +14,7 @@ use super::Coordinators;
 use crate::context::Context;
 use crate::event;
 use crate::message::CoordinatorCaller;
+use crate::refusals::{Fault, Lack};
 
 /// The first version of TxnOffsetCommit that adds the group's partition to the transaction
 /// implicitly.
@@ -53,7 +54,13 @@ impl Coordinators {
         let guard = match begun.unwrap_or(Err(ErrorCode::NotCoordinator)) {
             Ok(Some(guard)) => guard,
             Ok(None) => return self.decide_offsets(cx, slot, ticket, event),
-            Err(code) => return self.answer_caller(cx, ticket, Err(code)),
+            Err(code) => {
+                if code == ErrorCode::CoordinatorLoadInProgress {
+                    let whom = format_args!("the transactions of the group {}", request.group_id);
+                    cx.refused(Lack::Transactions, Fault::Broker, &whom);
+                }
+                return self.answer_caller(cx, ticket, Err(code));
+            }
         };
         let transactional_id = request.transactional_id.clone();
         let partition = cx.world.offsets_partition_of(&request.group_id);

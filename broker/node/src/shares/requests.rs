@@ -27,6 +27,7 @@ use crate::api::share_fetch::{self, FetchBudget, ShareRequest, ShareResult};
 use crate::api::{ReplyTo, Request};
 use crate::context::Context;
 use crate::data::fetch::{FETCH_WAIT_MAX, PASS_WAIT_MIN};
+use crate::refusals::{Fault, Lack};
 use crate::share_message::{Change, Portion, ShareMessage, Visit};
 
 /// How many more partitions a session may have than the cluster has. A client may know of new
@@ -171,10 +172,11 @@ impl ShareRequests {
                 let memory = Box::new(holders.holding(cx, &client));
                 let limit = settings.max_share_sessions;
                 let session = sessions.open(group, member, limit, client, memory);
-                if session.is_err() && cx.lines.allow() {
-                    tracing::warn!(
-                        limit,
-                        "a share session is refused: see group.share.max.share.sessions"
+                if session.is_err() {
+                    cx.refused(
+                        Lack::ShareSessions,
+                        Fault::Broker,
+                        &format_args!("the group {group}"),
                     );
                 }
                 let session = session?;
