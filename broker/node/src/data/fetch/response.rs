@@ -69,7 +69,9 @@ impl PendingFetch {
         self.bytes_min = self.bytes_min.min(self.bytes_max);
         trim(&mut self.results, &self.fetches, self.bytes_max);
         let records = Payload::of(self.results.iter().flat_map(|result| &result.slices));
-        if cx.readers.admit(cx.core.now(), conn, records, pinnable) {
+        // Producers wait for followers, so slow consumers must not hold those up.
+        let is_follower = matches!(self.requester, Requester::Follower(..));
+        if is_follower || cx.readers.admit(cx.core.now(), conn, records, pinnable) {
             return Ok(());
         }
         self.results.iter_mut().for_each(Fetched::clear);
