@@ -48,6 +48,9 @@ impl OpenTransactions {
 
     /// The partitions with an overdue transaction that this shard leads, each with its offset.
     pub fn hanging(&self, cx: &Context<'_>) -> Vec<String> {
+        if self.by_log.is_empty() {
+            return Vec::new();
+        }
         let config = transaction_config(&cx.shared.config.defaults);
         let limit_ms = i64::from(config.transaction_max_timeout_ms)
             + config.transaction_abort_timed_out_transaction_cleanup_interval_ms
