@@ -41,7 +41,7 @@ fn clients_that_hold_much_memory_are_closed_and_users_are_served() {
     let unfinished = [&500_000u32.to_be_bytes()[..], &[0; 400_000]].concat();
     // The broker's budget for input is 8 MiB, and so is the controller's for clients.
     let floods = [
-        (node.address, 30, "has not logged in, and memory for requests is low"),
+        (node.address, 30, "which has not logged in"),
         (controller, 30, "it has not logged in, and memory is low"),
     ];
     let _clients = floods.map(|(address, count, line)| {
