@@ -55,8 +55,9 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     let topology = Topology { quorum: Quorum::Combined, ..Topology::of(&brokers) };
     let start_s3 = || S3::start(place, sandbox::host(sandbox::CLIENTS));
     let mut s3 = (!arguments.with_apache).then(start_s3).transpose()?;
-    // Replicas can only be compared while they are not compacted.
-    let mut settings = vec!["offsets.topic.segment.bytes=1073741824"];
+    // Large offsets fill the coordinators quickly. Replicas differ once they are compacted.
+    let mut settings =
+        vec!["offset.metadata.max.bytes=32000", "offsets.topic.segment.bytes=1073741824"];
     // The rules' durations are shortened too.
     settings.extend(s3.iter().map(|_| "remote.log.manager.task.interval.ms=1000"));
     let options = Options {

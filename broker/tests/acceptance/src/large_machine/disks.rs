@@ -78,8 +78,10 @@ pub fn freeze(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "frozen-disk";
     let WithDisks { broker, disks, log_dirs, _folder } = WithDisks::start(place, 3)?;
     let (address, mut producers) = (broker.server.address, Vec::new());
-    for topic in ["a", "b", "c"] {
-        Connection::open(address)?.create(topic, 1, "")?;
+    let topics = ["a", "b", "c"];
+    topics.iter().try_for_each(|topic| Connection::open(address)?.create(topic, 1, ""))?;
+    let prober = Prober::start(&[address], vec![broker.http], None)?;
+    for topic in topics {
         let disk = log_dirs.iter().position(|it| it.join(format!("{topic}-0")).exists());
         let line = format!(
             "--topic {topic} --producers 1 --rate 2000 --message-bytes 1000 --batch-messages 10 \
@@ -91,7 +93,6 @@ pub fn freeze(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     }
     producers.sort_by_key(|(disk, _)| *disk);
     require(producers.iter().map(|it| it.0).eq(0..3), "two partitions share a disk")?;
-    let prober = Prober::start(&[address], vec![broker.http], None)?;
 
     sleep(Duration::from_secs(4));
     let frozen = disks[FROZEN_DISK].freeze()?;

@@ -9,7 +9,7 @@ use ringlog_client::{Client, requests};
 use ringlog_testkit::load::Running;
 use ringlog_testkit::metrics::Page;
 use ringlog_testkit::process::{Plan, Server, Subprocess};
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::{Failure, eventually, process};
 use ringlog_wire::api::delete_groups::{self, DeleteGroupsRequest, DeleteGroupsResponse};
 use ringlog_wire::api::offset_commit::OffsetCommitResponse;
 
@@ -36,6 +36,8 @@ const TIERED: &str = "--partitions 1 --config remote.storage.enable=true --confi
 const FIRST_SEGMENT: &str = "00000000000000000000.log";
 /// More records than the rule about lag allows.
 const BACKLOG: u64 = 120_000;
+/// A third of this many groups takes more than all memory of a shard.
+const LEFTOVER_GROUPS_MAX: usize = 5000;
 
 /// A cluster, its Prometheus, and the alerts that have fired for their faults.
 pub struct Trial<'a, 'p> {
@@ -161,25 +163,27 @@ impl Trial<'_, '_> {
     /// that other brokers coordinate.
     fn leftover_groups(&mut self, secrets: &Secrets) -> Result<(), Failure> {
         let broker = bootstrap(self.cluster.address(2), Some(&secrets.client("admin")))?;
-        let metadata = "m".repeat(4000);
+        let metadata = "m".repeat(32_000);
         let mut groups = Vec::new();
         self.expect(&["RinglogCoordinatorMemoryLow"], |cluster| {
-            let filled = cluster.wait_until("the coordinators are nearly full", |cluster| {
+            while groups.len() < LEFTOVER_GROUPS_MAX {
                 let mut client = Client::connect(&broker)?;
-                for _ in 0..1000 {
+                for _ in 0..30 {
                     let group = format!("leftover-{}", groups.len());
                     let request = requests::offset_commit(&group, LEDGER, 0..6, 0, &metadata);
                     groups.push(group);
                     let _: OffsetCommitResponse = client.call(&OFFSET_COMMIT, &request)?;
                 }
-                let page = Page::scrape(cluster.http_address(2))?;
+                let page = eventually(|| Page::scrape(cluster.http_address(2)))?;
                 let is_low = |shard| {
                     let bytes = |name| page.sum(name, &[("shard", shard), ("use", "coordinators")]);
                     bytes("ringlog_memory_used_bytes") > 0.8 * bytes("ringlog_memory_budget_bytes")
                 };
-                require(is_low("0") || is_low("1"), "they have room")
-            });
-            filled.map(drop)
+                if is_low("0") || is_low("1") {
+                    return Ok(());
+                }
+            }
+            Err("the coordinators do not fill up".into())
         })?;
         let mut client = Client::connect(&broker)?;
         for names in groups.chunks(1000) {
