@@ -69,8 +69,10 @@ pub struct Arguments {
 }
 
 impl Arguments {
-    fn memory_mib(&self, episode: &str) -> u32 {
+    fn memory_mib(&self, kind: Kind, episode: &str) -> u32 {
         match self.memory {
+            // With so small a heap, Kafka fails too, which would excuse Ringlog's failures.
+            _ if episode == HUGE && kind == Kind::Kafka => 1024,
             _ if episode == HUGE => HUGE_MEMORY_MIB,
             Some(memory) => memory,
             None if self.quick => 96,

@@ -84,7 +84,7 @@ def consume(settings):
             if message.error():
                 print("symptom poll failed:", message.error().name())
             else:
-                print("read", message.partition(), *HEADER.unpack_from(message.value()))
+                print("read", message.partition(), message.offset(), *HEADER.unpack_from(message.value()))
         sys.stdout.flush()
     consumer.close()
     print("done 0", flush=True)

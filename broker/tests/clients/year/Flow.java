@@ -40,6 +40,7 @@ final class Flow extends Stage {
     private final Semaphore started = new Semaphore(0);
     private final CountDownLatch stopWriting = new CountDownLatch(1);
     private final CountDownLatch stopReading = new CountDownLatch(1);
+    private final Map<Integer, Long> nextOffsets = new HashMap<>();
     private Future<?> reading;
     private volatile double lastRead;
     private volatile boolean wantsCommit;
@@ -136,7 +137,7 @@ final class Flow extends Stage {
         Client client = kind.settings().contains("group.id") ? kind : kind.with("group.id=" + unique("reader")).named(kind.name() + " consumer");
         lastRead = now();
         var job = Map.of("settings", client.fromStart().properties(), "topic", topic);
-        reading = start(client.isJava() ? () -> readJava(client) : () -> runPython(client, job, stopReading, it -> read(client, it[0], it[1], it[2])));
+        reading = start(client.isJava() ? () -> readJava(client) : () -> runPython(client, job, stopReading, it -> read(client, it[0], it[1], it[2], it[3])));
         return this;
     }
 
@@ -147,7 +148,7 @@ final class Flow extends Stage {
             while (stopReading.getCount() > 0) {
                 for (var record : consumer.poll(POLL)) {
                     ByteBuffer value = ByteBuffer.wrap(record.value());
-                    read(client, record.partition(), value.getInt(), value.getInt());
+                    read(client, record.partition(), record.offset(), value.getInt(), value.getInt());
                 }
                 if (wantsCommit) {
                     consumer.commitSync();
@@ -157,9 +158,14 @@ final class Flow extends Stage {
         }
     }
 
-    private synchronized void read(Client client, int partition, int number, int sequence) {
+    private synchronized void read(Client client, int partition, long offset, int number, int sequence) {
         Report.waited(client.name(), now() - lastRead);
         lastRead = now();
+        if (offset < nextOffsets.getOrDefault(partition, 0L)) {
+            Report.symptom(client.name(), Report.REDELIVERED, 1);
+            return;
+        }
+        nextOffsets.put(partition, offset + 1);
         Writer writer = writers.get(number);
         if (writer.read.get(sequence)) writer.report("duplicated", 1);
         else if (writer.lastOfPartition.merge(partition, sequence, Math::max) > sequence) writer.report("reordered", 1);

@@ -1,6 +1,4 @@
-import com.sun.management.UnixOperatingSystemMXBean;
 import java.io.*;
-import java.lang.management.ManagementFactory;
 import java.util.*;
 import org.apache.kafka.clients.admin.*;
 import org.apache.kafka.common.*;
@@ -79,10 +77,9 @@ final class Operator extends Stage {
 
     /** Many topics are created, described and deleted. */
     static void topics() throws Exception {
-        // Apache Kafka keeps a file open for each partition, and stops when it has no descriptor left.
-        long descriptors = ((UnixOperatingSystemMXBean) ManagementFactory.getOperatingSystemMXBean()).getMaxFileDescriptorCount();
         int step = size(100, 500);
-        int steps = (int) Math.min(volume(600, 24_000), settings.isKafka() ? descriptors * 4 / 5 : Long.MAX_VALUE) / step;
+        // Apache Kafka needs many minutes for 24,000 topics, and a file descriptor for each.
+        int steps = volume(300, settings.isKafka() ? 2000 : 24_000) / step;
         List<List<String>> batches = numbered(steps, batch -> numbered(step, number -> unique("customer")));
         try (Admin admin = admin("operator")) {
             double began = now();

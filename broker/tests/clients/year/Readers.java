@@ -13,7 +13,7 @@ final class Readers extends Stage {
     private static final int PARTITIONS = size(12, 32);
     private static final int RECORDS_PER_PARTITION = (int) (settings.memoryMib() * 1.5e6 / RECORD_BYTES / PARTITIONS);
     private static final int CROWD = 20;
-    /** The slow consumers fetch this much earlier than the others, so that they get whole responses. */
+    /** The slow consumer fetches this much earlier than the others, so that it gets a whole response. */
     private static final int HEAD_START_MS = 1000;
     /** The time that an application spends on the records of one poll. Java does not read its socket meanwhile. */
     private static final int WORK_MS = 200;
@@ -69,6 +69,7 @@ final class Readers extends Stage {
     /** Consumers hang with more responses than the kernel buffers. The broker may close them, but must serve the others. */
     static void stuckConsumers() throws Exception {
         fill();
+        Report.allowWaits(2);
         List<Raw> stuck = new ArrayList<>();
         for (int number = 0; number < CROWD; number++) {
             long offset = startOf(number);
@@ -76,10 +77,11 @@ final class Readers extends Stage {
             var topics = List.of(new FetchTopic().setTopic(backlog.get(0).topic()).setPartitions(wanted));
             var fetch = new FetchRequestData().setMaxWaitMs(500).setMinBytes(1).setMaxBytes(50 << 20).setTopics(topics);
             stuck.add(new Raw("stuck", brokers().get(0)).send(Collections.nCopies(4, new FetchRequest(fetch, (short) 12))));
+            // Each takes the memory that those before it have left.
+            Thread.sleep(size(50, 150));
         }
-        Thread.sleep(HEAD_START_MS);
         double end = now() + size(1, 12);
-        read(Client.JAVA.named("backlog reader"), backlog, 0, () -> now() > end);
+        read(Client.JAVA.named("backlog reader"), backlog, CROWD, () -> now() > end);
         for (Raw raw : stuck) raw.close();
     }
 
@@ -97,8 +99,7 @@ final class Readers extends Stage {
             for (double progress = now(); now() - progress < WAIT_SECONDS; ) {
                 var records = consumer.poll(POLL);
                 if (records.isEmpty()) continue;
-                // The link decides how long a distant consumer waits.
-                if (!client.name().startsWith("distant")) Report.waited(client.name(), now() - progress);
+                Report.waited(client.name(), now() - progress);
                 for (var record : records) {
                     TopicPartition partition = new TopicPartition(record.topic(), record.partition());
                     long following = (record.offset() + 1) % RECORDS_PER_PARTITION;

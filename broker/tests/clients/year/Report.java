@@ -9,6 +9,7 @@ import org.slf4j.*;
 /** What the clients have met in the current episode. `acceptance/src/year/report.rs` judges it. */
 final class Report {
     static final String CLOSED = "connection closed";
+    static final String REDELIVERED = "offsets delivered again";
     /** The client that prepares an episode. It polls for new topics, so its errors mean nothing. */
     static final String SETUP = "setup";
     /** These errors are steps of the protocol. A broker gives the last one while it fetches more producer ids. */
@@ -37,13 +38,14 @@ final class Report {
         current.expectation += "|" + pattern;
     }
 
-    /** The episode makes clients wait this long with any broker. */
-    static synchronized void expectWaits(double seconds) {
-        current.stallSeconds = Math.max(current.stallSeconds, seconds);
+    /** In this episode, only a longer wait is a stall. */
+    static synchronized void allowWaits(double seconds) {
+        current.stallSeconds = seconds;
     }
 
     static synchronized void waited(String client, double seconds) {
-        current.waits.merge(client, seconds, Math::max);
+        // The link decides how long a distant client waits.
+        if (!client.startsWith("distant")) current.waits.merge(client, seconds, Math::max);
     }
 
     static synchronized void note(String format, Object... values) {

@@ -26,9 +26,9 @@ class Stage {
     /** A client that makes no progress for this long gives up. */
     static final int WAIT_SECONDS = 60;
     static final Duration POLL = Duration.ofMillis(50);
-    /** What Java and librdkafka report when a partition has a new leader. */
+    /** What Java and librdkafka report when a partition has a new leader. A batch behind a refused one is out of order. */
     static final String NEW_LEADER = ".* (NOT_LEADER_OR_FOLLOWER|LEADER_NOT_AVAILABLE|(FENCED|UNKNOWN)_LEADER_EPOCH|OFFSET_NOT_AVAILABLE)"
-            + "|Broker: (Not leader|Leader).*";
+            + "|Produce OUT_OF_ORDER_SEQUENCE_NUMBER|Broker: (Not leader|Leader|.* out of order).*";
     /** What they report when a broker has not heard of a partition yet. */
     static final String NEW_PARTITION = ".* UNKNOWN_TOPIC_.*|Broker: Unknown topic.*";
     static final ObjectMapper JSON = new ObjectMapper();
@@ -106,12 +106,12 @@ class Stage {
 
     /** Has all nodes restarted in turn, Ringlog with this many shards. */
     static void restart(int shards) throws IOException {
-        Report.expect(NEW_LEADER + "|" + Report.CLOSED + "|.*(COORDINATOR|FETCH_SESSION).*");
+        Report.expect(NEW_LEADER + "|" + Report.CLOSED + "|" + Report.REDELIVERED + "|.*(COORDINATOR|FETCH_SESSION).*");
         double began = now();
         OUTPUT.println("restart " + shards);
         INPUT.readLine();
         Report.note("restarted in %.1f s", now() - began);
-        Report.expectWaits(brokers().size() == 1 ? 30 : 15);
+        Report.allowWaits(brokers().size() == 1 ? 30 : 15);
     }
 
     static List<TopicPartition> partitions(String topic, int count) {

@@ -25,14 +25,12 @@ final class Writers extends Stage {
 
     /** Producers write to a topic as soon as it is created, or create it by writing. */
     static void newTopics() throws Exception {
-        // In a cluster, a broker may name a leader that has not heard of the topic yet.
-        boolean isSingle = brokers().size() == 1;
-        Report.expect(isSingle ? "Metadata (UNKNOWN_TOPIC_OR_PARTITION|LEADER_NOT_AVAILABLE)" : NEW_LEADER + "|" + NEW_PARTITION);
-        List<Client> clients = isSingle ? List.of(Client.JAVA, Client.RDKAFKA, Client.JAVA.variant("retries=0")) : Client.IDEMPOTENT;
+        // Apache Kafka too names a leader before it has opened the log, and so reorders records without idempotence.
+        Report.expect(NEW_LEADER + "|" + NEW_PARTITION + "|records of librdkafka reordered");
         for (int number = 0; number < size(2, 6); number++) {
             String topic = passing("new");
             if (number % 2 == 0) setup.createTopics(List.of(newTopic(topic, size(50, 200)))).all().get();
-            new Flow(topic).write(clients, Load.of(1000, 1000)).check(Client.JAVA);
+            new Flow(topic).write(Client.DEFAULTS, Load.of(1000, 1000)).check(Client.JAVA);
         }
     }
 
@@ -54,7 +52,6 @@ final class Writers extends Stage {
 
     /** Distant producers take seconds to send each large request. Near ones must not wait for them. */
     static void distant() throws Exception {
-        Report.expectWaits(10);
         Link.isSlow = true;
         Flow near = new Flow(topic("near", 4, "")).write(Client.DEFAULTS, Load.endless(4, 500_000));
         Flow far = new Flow(topic("far", 4, ""));
@@ -66,7 +63,7 @@ final class Writers extends Stage {
 
     /** A fleet connects, and each of its members sends a large request at the same moment. */
     static void burst() throws Exception {
-        Report.expectWaits(10);
+        Report.allowWaits(10);
         Flow flow = new Flow(topic("beside", 4, "")).write(Client.PRODUCERS, Load.endless(100, 1000)).awaitStart();
         String topic = topic("burst", 4, "");
         int count = volume(300, 3000);

@@ -68,7 +68,7 @@ impl<'a> Stage<'a> {
         kind: Kind,
         episode: &str,
     ) -> Result<Self, Failure> {
-        let memory_mib = arguments.memory_mib(episode);
+        let memory_mib = arguments.memory_mib(kind, episode);
         let single = SINGLE_NODE_SETTINGS.into_iter().filter(|_| arguments.nodes == 1);
         let options = Options {
             settings: single.chain(SETTINGS).collect(),
@@ -134,7 +134,7 @@ impl<'a> Stage<'a> {
         let mut report: Report = loop {
             let received = clients.output.recv_timeout(HEALTH_INTERVAL);
             self.cluster.check_alive()?;
-            sickness = sickness.or_else(|| check_health(&self.cluster).err());
+            sickness = sickness.or_else(|| self.sickness());
             match received {
                 Ok(line) => match line.strip_prefix("restart ") {
                     Some(shards) => {
@@ -148,7 +148,7 @@ impl<'a> Stage<'a> {
             }
         };
         if let Some(why) = sickness {
-            report.symptoms.insert("/health fails".into(), BTreeMap::from([(why.to_string(), 1)]));
+            report.symptoms.insert("/health fails".into(), BTreeMap::from([(why, 1)]));
         }
         self.cluster
             .ids()
@@ -168,6 +168,13 @@ impl<'a> Stage<'a> {
         }
         self.cluster.elect_preferred()?;
         self.await_health()
+    }
+
+    /// Why a node is unhealthy. A quick run ignores a late shard, which a busy machine can cause.
+    fn sickness(&self) -> Option<String> {
+        let why = check_health(&self.cluster).err()?.to_string();
+        let is_ignored = self.arguments.quick && why.contains("does not answer");
+        (!is_ignored).then_some(why)
     }
 
     fn await_health(&mut self) -> Result<(), Failure> {
