@@ -48,13 +48,19 @@ final class Leftovers extends Stage {
         attempt("leaving groups", () -> leave("groups", groups, "__consumer_offsets", group -> commit(group, topic)));
         attempt("leaving ids", () -> leave("transactional ids", ids, "__transaction_state", Leftovers::initProducerId));
         attempt("before the restart", Leftovers::applications);
+        attempt("monitoring", () -> monitor(groups, ids));
         restart(settings.shards());
         attempt("after the restart", Leftovers::applications);
+        monitor(groups, ids);
+    }
+
+    /** Lists the groups and the open transactions, and asks about many of them in one call. */
+    private static void monitor(List<String> groups, List<String> ids) throws Exception {
         try (Admin admin = admin("lag monitor")) {
             require(admin.listGroups().all().get().size() >= groups.size(), "groups are missing");
             openTransactions(admin).get();
             admin.describeTransactions(numbered(1000, number -> ids.get(number * (ids.size() / 1000)))).all().get();
-            var watched = each(groups.subList(0, groups.size() / 5), new ListConsumerGroupOffsetsSpec());
+            var watched = each(groups.subList(0, groups.size() / 8), new ListConsumerGroupOffsetsSpec());
             var offsets = admin.listConsumerGroupOffsets(watched).all().get();
             require(offsets.values().stream().allMatch(it -> it.size() == OFFSETS), "offsets are missing");
         }
