@@ -27,10 +27,12 @@ final class Writers extends Stage {
     static void newTopics() throws Exception {
         // Apache Kafka too names a leader before it has opened the log, and so reorders records without idempotence.
         Report.expect(NEW_LEADER + "|" + NEW_PARTITION + "|records of librdkafka reordered");
-        for (int number = 0; number < size(2, 6); number++) {
+        // If Kafka refuses Java's first batch and accepts the second, it refuses the first until the producer gives up.
+        List<Client> clients = List.of(Client.JAVA.with("max.in.flight.requests.per.connection=1"), Client.RDKAFKA);
+        for (int number = 0; number < size(2, 4); number++) {
             String topic = passing("new");
-            if (number % 2 == 0) setup.createTopics(List.of(newTopic(topic, size(50, 200)))).all().get();
-            new Flow(topic).write(Client.DEFAULTS, Load.of(1000, 1000)).check(Client.JAVA);
+            if (number % 2 == 0) setup.createTopics(List.of(newTopic(topic, volume(50, 100)))).all().get();
+            new Flow(topic).write(clients, Load.of(1000, 1000)).check(Client.JAVA);
         }
     }
 

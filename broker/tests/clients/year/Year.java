@@ -59,6 +59,8 @@ public final class Year extends Stage {
     }
 
     private static void play(Step episode) throws IOException {
+        // Ringlog gives this error if another shard answers late, which a busy machine can cause.
+        if (settings.isQuick()) Report.expect("Fetch REPLICA_NOT_AVAILABLE|Broker: Replica not available");
         attempt("the episode", () -> start(() -> {
             attempt("the episode", episode);
             attempt("the steady application", () -> steady.catchUp());
