@@ -53,7 +53,9 @@ impl Report {
         for (symptom, clients) in &self.symptoms {
             let counts =
                 Vec::from_iter(clients.iter().map(|(it, count)| format!("{count} × {it}")));
-            let is_shared = references().any(|it| it.symptoms.contains_key(symptom));
+            // Nothing that Kafka does excuses a lost, duplicated or reordered record.
+            let is_shared = !symptom.starts_with("records of")
+                && references().any(|it| it.symptoms.contains_key(symptom));
             add(promises, symptom, counts.join(", "), "(only if Kafka shows it)", is_shared);
         }
         let longest = self.waits.values().copied().fold(0.0, f64::max);
