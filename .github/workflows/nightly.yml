@@ -14,7 +14,7 @@ jobs:
       - uses: actions/checkout@v4
       # These parts judge latency, and a shared runner is too noisy for that.
       - id: list
-        run: echo "names=$(.ci/nightly --list | grep -Evx 'loadgen|neighbours|soak' | jq -Rcn '[inputs]')" >> "$GITHUB_OUTPUT"
+        run: echo "names=$(.ci/nightly --list | grep -Evx 'loadgen|neighbours|soak|year' | jq -Rcn '[inputs]')" >> "$GITHUB_OUTPUT"
   run:
     needs: parts
     runs-on: ubuntu-24.04
