@@ -701,8 +701,16 @@ impl Fetches {
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
             return;
         };
-        match pending.buffer_read(cx, at, slices) {
-            Step::Read(next) => return cx.emit(Event::Read(next)),
+        let step = match pending.reading.get_mut(&at).and_then(Option::take) {
+            // On a slow disk, the pass must end before it is cut short.
+            Some(read) => read.advance(cx, slices, pending.rests_until + PASS_WAIT_MIN / 2),
+            None => Step::Done(slices),
+        };
+        match step {
+            Step::Read(read, next) => {
+                pending.reading.insert(at, Some(read));
+                return cx.emit(Event::Read(next));
+            }
             Step::Done(Ok(slices)) => {
                 // No memory to read into, or the log has changed.
                 pending.is_short |= slices.is_empty();

@@ -4,13 +4,14 @@
 //! Invariant: all these records come from one segment, as in Kafka. They are dropped if that
 //! segment is compacted or deleted meanwhile, because their aborted transactions may be gone too.
 
+use std::time::Instant;
+
 use ringlog_partition::slab::Key;
 use ringlog_shard::buf::Slice;
 use ringlog_storage::{FileId, ReadPlan};
 use ringlog_wire::batch::{Outline, outlines};
 use ringlog_wire::error::ErrorCode;
 
-use super::{PASS_WAIT_MIN, PendingFetch};
 use crate::context::Context;
 use crate::disk::read::{ColdRead, READ_BYTES_MAX, ReadFor, within_a_read};
 
@@ -26,7 +27,7 @@ pub(super) struct LongRead {
 
 /// What follows the read of one buffer.
 pub(super) enum Step {
-    Read(ColdRead),
+    Read(LongRead, ColdRead),
     Done(Result<Vec<Slice>, ErrorCode>),
 }
 
@@ -48,36 +49,28 @@ impl LongRead {
             plan.ok().filter(|it| matches!(it, ReadPlan::Disk(it) if it.file == self.file))?;
         Some(ColdRead { slot: self.slot, purpose: self.purpose, plan: within_a_read(plan) })
     }
-}
 
-impl PendingFetch {
-    /// Takes the `result` of a read for entry `at`.
-    pub(super) fn buffer_read(
-        &mut self,
+    /// Takes the `result` of the latest read. No further read starts after `deadline`.
+    pub fn advance(
+        mut self,
         cx: &Context<'_>,
-        at: usize,
         result: Result<Vec<Slice>, ErrorCode>,
+        deadline: Instant,
     ) -> Step {
-        let Some(mut read) = self.reading.get_mut(&at).and_then(Option::take) else {
-            return Step::Done(result);
-        };
-        let is_first = read.slices.is_empty();
-        if !is_first && cx.logs.is_retired((read.slot, read.file)) {
+        let is_first = self.slices.is_empty();
+        if !is_first && cx.logs.is_retired((self.slot, self.file)) {
             return Step::Done(Ok(Vec::new()));
         }
-        let wanted = read.purpose.range().map_or(0, |(.., bytes_max)| bytes_max);
+        let wanted = self.purpose.range().map_or(0, |(.., bytes_max)| bytes_max);
         let last = outlines(result.iter().flatten().map(|slice| &slice[..])).last();
         let Some(last) = last.filter(|it| it.bytes.end <= wanted) else {
             // If a later buffer has an error or a large batch, the next fetch begins with it.
-            return Step::Done(if is_first { result } else { Ok(read.slices) });
+            return Step::Done(if is_first { result } else { Ok(self.slices) });
         };
-        read.slices.extend(result.unwrap_or_default());
-        // On a slow disk, the pass must end before it is cut short.
-        let has_time = cx.core.now() < self.rests_until + PASS_WAIT_MIN / 2;
-        let Some(next) = read.next(cx, &last).filter(|_| has_time) else {
-            return Step::Done(Ok(read.slices));
-        };
-        self.reading.insert(at, Some(read));
-        Step::Read(next)
+        self.slices.extend(result.unwrap_or_default());
+        match self.next(cx, &last).filter(|_| cx.core.now() < deadline) {
+            Some(next) => Step::Read(self, next),
+            None => Step::Done(Ok(self.slices)),
+        }
     }
 }
