@@ -19,10 +19,12 @@ use crate::records::control;
 
 const SEEDS: u64 = 20;
 /// The tagged fields that only Ringlog has.
-const OWN: [&str; 7] = [
+const OWN: [&str; 9] = [
     "metadata_offset",
     "log_ends",
     "fitness",
+    "problems",
+    "warnings",
     "expected_cluster_id",
     "node_id",
     "shared_commit",
@@ -111,11 +113,13 @@ fn fetch_agrees() {
 
 #[test]
 fn describe_log_dirs_agrees() {
-    let without_own_field = |it: &mut describe_log_dirs::DescribeLogDirsResponse| it.fitness = 0;
+    let without_own_fields = |it: &mut describe_log_dirs::DescribeLogDirsResponse| {
+        (it.fitness, it.problems, it.warnings) = Default::default();
+    };
     // The oracle's schemas end at 4; version 5 is in `golden`.
     for version in 1..=4 {
         check::<describe_log_dirs::DescribeLogDirsRequest, theirs::DescribeLogDirsRequest>(version);
-        check_with::<_, theirs::DescribeLogDirsResponse>(version, without_own_field);
+        check_with::<_, theirs::DescribeLogDirsResponse>(version, without_own_fields);
     }
 }
 
