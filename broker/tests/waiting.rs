@@ -5,15 +5,18 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
+use ringlog_client::requests;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::{self, FetchRequest};
+use ringlog_wire::api::init_producer_id::{self, InitProducerIdResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};
 
+use crate::acls::connect;
 use crate::common::client::{Client, Topic, fetch_request, produce_request};
 use crate::common::exposition::scrape_fresh;
 use crate::common::process::{Launch, Signal};
 use crate::common::records::{self, batch_at, batch_of_size};
-use crate::common::{Broker, Options, eventually, now_ms, wait_until};
+use crate::common::{Broker, Options, TIMEOUT, eventually, now_ms, wait_until};
 
 fn start(options: Options) -> Broker {
     Broker::start_with(Options { http: "127.0.0.1:0", ..options })
@@ -156,6 +159,72 @@ fn consumers_that_read_slowly_or_not_at_all_stay_connected_and_hold_nobody_up() 
     let copied = scrape_fresh(&broker).sum("ringlog_memory_used_bytes", &[("use", "slow_readers")]);
     assert!(copied > 0.0, "the readers have used up what they may pin");
     assert_eq!(closed_connections(&broker), 0.0);
+}
+
+#[test]
+fn a_client_that_fills_the_memory_for_requests_does_not_hold_up_another() {
+    let broker = start(Options::default());
+    let settings = [("max.message.bytes", "7000000")];
+    let topic = broker.client().try_create_with("t", 1, &settings).unwrap();
+    let mut senders = Vec::from_iter((0..20).map(|_| broker.client()));
+    for sender in &mut senders {
+        sender.stream.write_all(&i32::to_be_bytes(5 << 20)).unwrap();
+        sender.stream.write_all(&vec![1; 500_000]).unwrap();
+        sender.stream.socket.set_nonblocking(true).unwrap();
+    }
+    // They send just fast enough to stay connected, and would need minutes.
+    let mut trickle = || {
+        senders.iter_mut().for_each(|sender| _ = sender.stream.write(&[1; 3000]));
+        thread::sleep(Duration::from_millis(100));
+    };
+    wait_until("a waiting request", || {
+        trickle();
+        scrape_fresh(&broker).sum("ringlog_waiting", &[("reason", "request_memory")]) > 0.0
+    });
+    let mut other = connect([127, 0, 0, 2].into(), broker.address());
+    let request = thread::spawn(move || other.append(&topic, 0, batch_of_size(6_000_000)));
+    wait_until("the other client's response", || {
+        trickle();
+        request.is_finished()
+    });
+    assert_eq!(request.join().unwrap(), 0);
+}
+
+#[test]
+fn an_oversized_request_behind_unread_responses_gives_up_its_turn() {
+    let broker = Launch { flags: "--shards 1 --memory 128M", ..Launch::default() }.start();
+    let settings = [("max.message.bytes", "30000000")];
+    let topic = broker.client().try_create_with("t", 1, &settings).unwrap();
+    broker.client().append(&topic, 0, batch_of_size(12_000_000));
+    let mut deaf = broker.client();
+    deaf.send(&fetch::API, 12, &large_fetch(&topic, 0));
+    let padded = FetchRequest { rack_id: "r".repeat(20_000_000), ..large_fetch(&topic, 0) };
+    deaf.send(&fetch::API, 12, &padded);
+    let mut honest = broker.client();
+    honest.stream.socket.set_write_timeout(Some(TIMEOUT)).unwrap();
+    honest.append(&topic, 0, batch_of_size(20_000_000));
+}
+
+#[test]
+fn new_transactional_ids_wait_for_the_next_block_of_producer_ids() {
+    let broker = Launch::default().start();
+    let mut clients = Vec::from_iter((0..100).map(|_| broker.client().coordinator(1, "id")));
+    let mut errors_of_round = |round: usize| {
+        let mut sent = Vec::new();
+        for number in 0..5000 {
+            let request = requests::init_producer_id(Some(&format!("{round}-{number}")), 60_000);
+            sent.push(clients[number % 100].send(&init_producer_id::API, 4, &request));
+        }
+        let is_error = |(number, id): &(usize, i32)| {
+            let response: InitProducerIdResponse =
+                clients[number % 100].receive(&init_producer_id::API, 4, *id);
+            !response.error_code.is_none()
+        };
+        sent.into_iter().enumerate().filter(is_error).count()
+    };
+    // The coordinators may still be loading in the first rounds.
+    assert!((0..5).any(|round| errors_of_round(round) == 0));
+    assert_eq!((5..10).map(errors_of_round).sum::<usize>(), 0);
 }
 
 #[test]

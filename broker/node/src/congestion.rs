@@ -43,6 +43,13 @@ impl Backlog {
         self.total > limit && self.total - self.by_topic.values().max().unwrap_or(&0) > limit
     }
 
+    /// Whether `topic` may add `bytes`. Once half of the `limit` is used, a topic gets an eighth of
+    /// what is left, so the topics that hold most are the first to get nothing.
+    pub fn has_share_for(&self, topic: Uuid, bytes: usize, limit: usize) -> bool {
+        let own = self.by_topic.get(&topic).unwrap_or(&0) + bytes;
+        !self.exceeds(limit.saturating_sub(8 * own).max(limit / 2))
+    }
+
     /// The congested topics, if batches may take `limit` bytes.
     pub fn congested(&self, limit: usize) -> BTreeSet<Uuid> {
         let allowed = if self.total > limit / 4 { 0 } else { TOPIC_BYTES_MAX };
@@ -101,6 +108,19 @@ mod tests {
         assert!(!backlog.exceeds(limit));
         backlog.add(SMALL, limit);
         assert!(backlog.exceeds(limit));
+    }
+
+    #[test]
+    fn topics_that_hold_much_leave_room_for_one_that_holds_little() {
+        let limit = 100 << 20;
+        let mut backlog = Backlog::default();
+        for topic in (10..200).cycle().take(1000).map(|number| Uuid([number; 16])) {
+            if backlog.has_share_for(topic, 1 << 20, limit) {
+                backlog.add(topic, 1 << 20);
+            }
+        }
+        assert!(backlog.exceeds(limit / 2) && !backlog.exceeds(limit));
+        assert!(backlog.has_share_for(SMALL, 100_000, limit));
     }
 
     #[test]

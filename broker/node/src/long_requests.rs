@@ -31,6 +31,11 @@ fn response_bytes_max(cx: &Context<'_>) -> usize {
     (cx.account.total() / 2).clamp(64 << 20, 1 << 30)
 }
 
+/// Whether long requests may take more memory. They leave half to short ones, such as commits.
+pub fn has_room(cx: &Context<'_>) -> bool {
+    cx.account.used(Use::Calls) <= cx.account.limit(Use::Calls) / 2
+}
+
 /// Who has sent a long request.
 struct Sender {
     to: ReplyTo,
@@ -125,8 +130,7 @@ impl LongRequests {
     /// The position of the request whose turn it is, and whether that request has the priority.
     fn next(&self, cx: &Context<'_>) -> Option<(usize, bool)> {
         self.all.first()?;
-        // The other half is left to short requests, such as commits.
-        let has_room = cx.account.used(Use::Calls) <= cx.account.limit(Use::Calls) / 2;
+        let has_room = has_room(cx);
         let is_modest = |it: &Long| has_room && it.response.bytes() <= SMALL_BYTES_MAX;
         let awaits_reader = self.reading_until.is_some_and(|until| cx.core.now() < until)
             && !cx.account.has_room(Use::Responses, 0);

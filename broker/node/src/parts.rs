@@ -387,7 +387,10 @@ impl Parts {
     fn control_message(&mut self, cx: &mut Context<'_>, from: usize, message: Message) {
         let Parts { coordinators, lifecycle, .. } = self;
         match message {
-            Message::ProducerIds(block) => coordinators.producer_ids.refilled(cx, block),
+            Message::ProducerIds(block) => {
+                coordinators.producer_ids.refilled(cx, block);
+                coordinators.resume_initialising(cx);
+            }
             Message::Forwarded(CREATION, _, result) => {
                 self.coordinator_calls.share_state.creation_ended(cx, result)
             }
@@ -731,6 +734,7 @@ impl Parts {
         self.checkpoints.write(cx);
         self.coordinators.tick(cx);
         self.coordinators.producer_ids.tick(cx);
+        self.coordinators.resume_initialising(cx);
         self.tier.backups.tick(cx, &self.coordinators);
         self.cleaner.tick(cx);
         self.tier.replicas.tick(cx);

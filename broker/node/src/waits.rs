@@ -18,7 +18,7 @@ use ringlog_metadata::access::Principal;
 pub enum Wait {
     /// Memory for the rest of the request.
     RequestMemory,
-    /// The end of another request that is too large for the memory for requests.
+    /// The end of another request that is too large for the memory for requests or calls.
     OversizedRequest,
     /// Memory for records, which the disk frees by writing.
     RecordMemory,
@@ -84,7 +84,7 @@ impl Wait {
                  senders with max.connections.per.ip."
             }
             Wait::OversizedRequest => {
-                "A shard receives only one very large request at a time. Raise --memory, or run \
+                "A shard handles only one very large request at a time. Raise --memory, or run \
                  fewer shards."
             }
             Wait::RecordMemory => {
@@ -160,6 +160,14 @@ impl<C: Copy + PartialEq> Line<C> {
             self.turns.push_back((client, now));
         }
         own.push_back(conn);
+    }
+
+    /// Gives the next turn to the first client that `is_preferred`. Returns whether there is one.
+    pub fn prefer(&mut self, is_preferred: impl Fn(&Client) -> bool) -> bool {
+        let at = self.turns.iter().position(|(client, _)| is_preferred(client));
+        let Some(turn) = at.and_then(|at| self.turns.remove(at)) else { return false };
+        self.turns.push_front(turn);
+        true
     }
 
     /// The connection whose turn is next.

@@ -356,6 +356,11 @@ impl<M: Memory> Partition<M> {
         self.verifications.in_flight(producer, guard)
     }
 
+    /// Whether any batch waits for a verification.
+    pub fn is_verifying(&self) -> bool {
+        self.verifications.has_in_flight()
+    }
+
     /// Records the verification request in flight under `guard`; `None` once it is answered.
     pub fn set_verifying(&mut self, producer: (i64, i16), guard: Guard, request: Option<Key>) {
         self.verifications.set_in_flight(producer, guard, request);

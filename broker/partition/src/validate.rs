@@ -140,7 +140,7 @@ pub fn effort(records: &[u8], rules: &TopicRules) -> Option<u64> {
 /// Checks that `records` is exactly one batch, in a format and compression that the request's
 /// version allows (rule 14 of `wire/PROTOCOL.md`). As in Kafka, trailing bytes that are not a whole
 /// batch are ignored.
-fn only_batch(records: &[u8], produce_version: i16) -> Result<Batch<'_>, ProduceError> {
+pub fn only_batch(records: &[u8], produce_version: i16) -> Result<Batch<'_>, ProduceError> {
     let Some((first, rest)) = next_batch(records)? else {
         return Err((ErrorCode::InvalidRecord, "Expected one record batch, found none.").into());
     };

@@ -23,7 +23,7 @@ pub const PIECE: u64 = u64::MAX;
 const LONG_BYTES_MAX: usize = 16 << 20;
 const LONG_ELEMENTS_MAX: usize = 1_000_000;
 /// A piece ends with the entry with which it reaches this many bytes.
-const PIECE_BYTES: usize = 64 << 10;
+pub const PIECE_BYTES: usize = 64 << 10;
 /// The most bytes after the list that each piece repeats. Real requests have fewer than 10.
 const TAIL_BYTES_MAX: usize = 1 << 10;
 

@@ -15,7 +15,7 @@ use self::Forwarding::{AfterChecks, Always, Never};
 use self::Handler::{Fetch, Plain, Produce, Share, Stateless, Viewing};
 use super::controller::{self, Call, Handled};
 use super::cost::Limit;
-use super::pieces::List;
+use super::pieces::{List, PIECE_BYTES};
 use super::right::Refuse;
 use super::right::Right::{self, Nothing, Screened, Viewed};
 use super::share_state::{self, StateApi};
@@ -246,6 +246,11 @@ impl Row {
     #[inline]
     pub fn long_list(&self, request: &Request<'_>) -> Option<&'static List> {
         self.list.filter(|list| list.is_long(request))
+    }
+
+    /// Whether a request of this many bytes may be cut into pieces for its size.
+    pub fn is_long_at(&self, bytes: usize) -> bool {
+        self.list.is_some() && bytes > PIECE_BYTES
     }
 
     /// Whether a request is a report on a peer link.

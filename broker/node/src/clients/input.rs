@@ -2,8 +2,9 @@
 //!
 //! Invariants: above the budget, each receive is limited to a small buffer, and a connection that
 //! holds more than [`INPUT_SMALL`] is paused. Paused connections resume in turn, each until its
-//! request is complete, as long as their missing bytes fit into twice the budget. One connection
-//! always resumes, which prevents deadlock.
+//! request is complete, as long as their missing bytes fit into twice the budget. A further budget
+//! is kept for one connection of each client. So a client whose complete requests wait for their
+//! topic does not hold up the others. One connection always resumes, which prevents deadlock.
 //!
 //! A request that is larger than the budget is *oversized*. Such requests are received one at a
 //! time and outside the budget, so they do not hold up the others.
@@ -13,6 +14,7 @@
 //!
 //! The controller listener applies the same rules through [`Input`].
 
+use std::collections::BTreeMap;
 use std::time::Instant;
 
 use ringlog_shard::buf::Slice;
@@ -21,16 +23,19 @@ use rustc_hash::FxHashMap;
 
 use crate::account::Use;
 use crate::clients::Clients;
-use crate::clients::session::{Session, Stall};
+use crate::clients::session::{INFLIGHT_PER_CONNECTION_MAX, Session, Stall};
 use crate::context::{Context, TICK};
 use crate::parts::Parts;
 use crate::refusals::Lack;
-use crate::waits::{Line, Wait, Waiting};
+use crate::waits::{Client, Line, Wait, Waiting};
 
 /// A connection that holds at most this many bytes of input is never paused for the budget.
 pub const INPUT_SMALL: usize = 16 << 10;
 /// A client that sends fewer bytes of an incomplete request per second counts as slow.
 const SLOW_BYTES: usize = 16 << 10;
+/// An oversized request is slow if it would take more seconds than this. By default, its client
+/// would have given up by then.
+const OVERSIZED_SECONDS: usize = 60;
 /// The consecutive slow seconds after which a client is disconnected.
 const SLOW_TICKS: u32 = 5;
 
@@ -49,6 +54,8 @@ pub struct Input {
     pub landings: usize,
     /// Bytes reserved for resumed connections to complete their requests.
     reserved: usize,
+    /// The number of those connections, for each client that has any.
+    resumed: BTreeMap<Client, usize>,
 }
 
 /// The bytes of input that a shard's connections may hold before some are paused. The rest of the
@@ -181,16 +188,25 @@ impl Input {
 
     /// Releases the memory that was reserved for a request that has been handled.
     pub fn handled(&mut self, conn: ConnId, session: &mut Session<Slice>) {
-        self.reserved -= std::mem::take(&mut session.reserved);
+        self.end_turn(conn, session);
+        session.reserved = 0;
+    }
+
+    fn end_turn(&mut self, conn: ConnId, session: &Session<Slice>) {
         self.oversized.take_if(|it| *it == conn);
+        self.reserved -= session.reserved;
+        if session.reserved > 0
+            && let Some((client, count @ 2..)) = self.resumed.remove_entry(&session.client())
+        {
+            self.resumed.insert(client, count - 1);
+        }
     }
 
     /// Releases the input accounting of a closed connection.
     pub fn left(&mut self, conn: ConnId, session: &Session<Slice>) {
         self.bytes -= session.input_bytes();
         self.landings -= usize::from(session.landed.is_some());
-        self.reserved -= session.reserved;
-        self.oversized.take_if(|it| *it == conn);
+        self.end_turn(conn, session);
         self.waiting.remove(&session.client(), conn);
         self.waiting_oversized.remove(&session.client(), conn);
     }
@@ -222,16 +238,22 @@ impl Input {
             self.oversized = sessions.contains_key(&conn).then_some(conn);
             return Some(conn);
         }
+        // A client without a resumed connection goes first.
+        let is_first = self.waiting.prefer(|client| !self.resumed.contains_key(client));
         let conn = self.waiting.front()?;
         let missing = sessions.get(&conn).map_or(0, Session::missing_bytes);
-        let needed = self.held(sessions, stashed) + self.reserved + missing;
-        if self.reserved > 0 && needed > 2 * budget {
+        let has_room = match is_first {
+            true => self.reserved + missing <= 3 * budget,
+            false => self.held(sessions, stashed) + self.reserved + missing <= 2 * budget,
+        };
+        if self.reserved > 0 && !has_room {
             return None;
         }
         if let Some(session) = sessions.get_mut(&conn) {
             // At least 1, because a nonzero value marks a connection that has waited.
             session.reserved = missing.max(1);
             self.reserved += session.reserved;
+            *self.resumed.entry(session.client()).or_default() += 1;
         }
         self.waiting.pop(now)
     }
@@ -248,13 +270,20 @@ impl Input {
         let mut slow_bytes = 0;
         for (conn, session) in sessions {
             let bytes = session.input_bytes();
-            // A client can also keep its turn by sending the request behind a long fetch.
-            let has_turn = session.reserved > 0 || self.oversized == Some(*conn);
-            let is_up_to_client = session.stalled.is_none() || (has_turn && session.is_held());
+            let is_oversized = self.oversized == Some(*conn);
+            // A client can also keep its turn behind a long fetch, or behind unread responses.
+            let keeps_turn = (session.reserved > 0 || is_oversized)
+                && session.stalled == Some(Stall::Replies)
+                && (session.is_held() || session.inflight() < INFLIGHT_PER_CONNECTION_MAX);
+            let is_up_to_client = session.stalled.is_none() || keeps_turn;
+            let expected = match is_oversized {
+                true => SLOW_BYTES.max((bytes + session.missing_bytes()) / OVERSIZED_SECONDS),
+                false => SLOW_BYTES,
+            };
             let seen = &mut session.input_seen;
             let is_slow = is_up_to_client
                 && bytes > INPUT_SMALL
-                && (seen.bytes..seen.bytes + SLOW_BYTES).contains(&bytes);
+                && (seen.bytes..seen.bytes + expected).contains(&bytes);
             seen.slow_ticks = if is_slow { seen.slow_ticks + 1 } else { 0 };
             seen.bytes = bytes;
             if seen.slow_ticks >= SLOW_TICKS {

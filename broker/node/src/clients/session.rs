@@ -67,6 +67,8 @@ pub enum Need {
     Records,
     /// Memory for a call to coordinators or to a long-running handler.
     Call,
+    /// The same for a [long request](crate::long_requests).
+    LongCall,
     /// The end of this topic's [congestion](crate::congestion).
     Topic(Uuid),
 }

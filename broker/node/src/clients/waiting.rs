@@ -1,7 +1,7 @@
 //! Holds a complete request on its connection until it has what it [needs](Need).
 //!
-//! Invariant: there is one [`Line`] for each need, and no request with that need passes it. What a
-//! request needs does not depend on its size, so small requests cannot starve a large one.
+//! Invariant: there is one [`Line`] for each need, and no request with that need passes it. So
+//! small requests cannot starve a large one.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -15,6 +15,7 @@ use crate::api::table::Row;
 use crate::clients::session::{Need, Session};
 use crate::context::Context;
 use crate::data::produce::congested_topic;
+use crate::long_requests;
 use crate::parts::Parts;
 use crate::waits::{Line, Wait, Waiting};
 
@@ -47,6 +48,7 @@ pub fn is_available(cx: &mut Context<'_>, parts: &Parts, need: Need) -> bool {
     match need {
         Need::Records => parts.produces.admits(cx, CHUNK_BYTES_MAX),
         Need::Call => cx.account.has_room(Use::Calls, 0),
+        Need::LongCall => long_requests::has_room(cx),
         Need::Topic(topic) => cx.shared.pressure.congestion.first_of([topic]).is_none(),
     }
 }
@@ -75,6 +77,8 @@ impl Lines {
             || (is_modest(row, frame) && session.inflight() == 0)
         {
             return None;
+        } else if row.is_long_at(frame.len()) {
+            Need::LongCall
         } else {
             Need::Call
         };
@@ -88,6 +92,7 @@ impl Lines {
             let reason = match need {
                 Need::Records => Wait::RecordMemory,
                 Need::Call => Wait::CallMemory,
+                Need::LongCall => Wait::OversizedRequest,
                 Need::Topic(_) => Wait::Topic,
             };
             line.describe(now, reason)

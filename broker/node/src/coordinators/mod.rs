@@ -133,6 +133,8 @@ pub struct Coordinators {
     progress_calls: Slab<ProgressCall>,
     /// Producer ids for transactional and idempotent producers.
     pub producer_ids: ProducerIdPool,
+    /// The transactional InitProducerId requests that wait for the next block of ids.
+    initialising: Vec<(Ticket, Event)>,
     /// The metadata offset of the last change to any topic.
     topics_version: i64,
     /// The metadata offset at which a topic was last created.
@@ -243,7 +245,20 @@ impl Coordinators {
         self.reload_if_stalled(cx, slot);
         let pending = PendingCaller { shard: from, caller, slot, query: None };
         let ticket = Ticket(self.callers.insert(pending).to_u64());
-        let event = subrequest.event(ticket);
+        self.dispatch(cx, slot, ticket, subrequest.event(ticket));
+    }
+
+    /// Handles the requests that have waited for producer ids, unless they have to wait on.
+    pub fn resume_initialising(&mut self, cx: &mut Context<'_>) {
+        for (ticket, event) in std::mem::take(&mut self.initialising) {
+            // A coordinator that has ended meanwhile has answered all of its requests.
+            if let Some(pending) = self.callers.get(Key::from_u64(ticket.0)) {
+                self.dispatch(cx, pending.slot, ticket, event);
+            }
+        }
+    }
+
+    fn dispatch(&mut self, cx: &mut Context<'_>, slot: Key, ticket: Ticket, event: Event) {
         if !self.by_log.get(&slot).is_some_and(Coordinator::is_serving) {
             return self.answer_while_loading(cx, slot, ticket, event);
         }
@@ -261,6 +276,11 @@ impl Coordinators {
             }
             Event::Share(..) if is_under_min_isr && event.query().is_none() => {
                 self.answer_caller(cx, ticket, Err(ErrorCode::CoordinatorNotAvailable))
+            }
+            Event::Transaction(txn::Event::InitProducerId { .. })
+                if self.producer_ids.awaits_block(cx) =>
+            {
+                self.initialising.push((ticket, event))
             }
             Event::Group(event @ group::Event::TxnCommit { .. }) => {
                 self.verify_offsets(cx, slot, ticket, event);

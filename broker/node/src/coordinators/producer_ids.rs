@@ -15,8 +15,7 @@ type Waiting = (ReplyTo, Respond<Result<i64, ErrorCode>>);
 /// How long a client waits for the controller to allocate producer ids, in milliseconds. After
 /// that, the client gets a retriable error.
 const WAIT_MS_MAX: i64 = 3000;
-/// The next block is requested when fewer ids than this are left, which is half a block. A
-/// transaction coordinator cannot wait for an id, and would have to refuse its client.
+/// The next block is requested when fewer ids than this are left, which is half a block.
 const IDS_LEFT_MIN: i64 = 500;
 
 /// The unused producer ids of one shard.
@@ -27,8 +26,8 @@ pub struct ProducerIdPool {
     next_block: Range<i64>,
     /// InitProducerId requests that wait for the next block, each with its time of arrival.
     waiting: Vec<(i64, Waiting)>,
-    /// Whether a request for the next block is in flight.
-    is_refilling: bool,
+    /// When the next block was requested, while that request is in flight.
+    requested_ms: Option<i64>,
 }
 
 impl ProducerIdPool {
@@ -38,6 +37,14 @@ impl ProducerIdPool {
             self.block = std::mem::take(&mut self.next_block);
         }
         self.block.next()
+    }
+
+    /// Whether no id is left, but more should arrive soon. If the controller does not answer, this
+    /// ends, so that known transactional ids can go on with the producer ids that they have.
+    pub fn awaits_block(&self, cx: &Context<'_>) -> bool {
+        self.block.is_empty()
+            && self.next_block.is_empty()
+            && self.requested_ms.is_some_and(|at_ms| cx.core.steady_ms() < at_ms + WAIT_MS_MAX)
     }
 
     /// Answers a client with an id, at once or when the next block has come.
@@ -60,7 +67,8 @@ impl ProducerIdPool {
     /// Asks for the next block if this one is running out.
     pub fn refill(&mut self, cx: &mut Context<'_>) {
         let is_low = self.next_block.is_empty() && self.block.end - self.block.start < IDS_LEFT_MIN;
-        if is_low && !std::mem::replace(&mut self.is_refilling, true) {
+        if is_low && self.requested_ms.is_none() {
+            self.requested_ms = Some(cx.core.steady_ms());
             cx.shared.cluster.post(MembershipMessage::WantProducerIds(cx.world.shard));
         }
     }
@@ -73,7 +81,7 @@ impl ProducerIdPool {
             block.start = block.start.max(taken + 1);
         }
         self.next_block = block;
-        self.is_refilling = false;
+        self.requested_ms = None;
         for (_, client) in std::mem::take(&mut self.waiting) {
             self.serve(cx, client);
         }

@@ -283,7 +283,10 @@ fn reply(cx: &mut Context<'_>, pending: &PendingProduce) {
 fn is_retried_by_producer(error: ErrorCode) -> bool {
     matches!(
         error,
-        ErrorCode::RequestTimedOut | ErrorCode::KafkaStorageError | ErrorCode::NotEnoughReplicas
+        ErrorCode::RequestTimedOut
+            | ErrorCode::KafkaStorageError
+            | ErrorCode::NotEnoughReplicas
+            | ErrorCode::ConcurrentTransactions
     )
 }
 
@@ -582,8 +585,9 @@ impl Produces {
 
     /// One partition's records, for the shard that owns it.
     fn share_records(cx: &mut Context<'_>, plan: &mut Plan<'_>, records: Option<&[u8]>) -> Bytes {
-        let Some(records) = records else {
-            return crossing::copy(cx, plan.terms.records(None).unwrap_or_default());
+        // An entry that is too short for a batch costs more than its share of the lent request.
+        let Some(records) = records.filter(|it| it.len() >= size_of::<ProducePart>()) else {
+            return crossing::copy(cx, plan.terms.records(records).unwrap_or_default());
         };
         if plan.shared_body.is_none() {
             plan.shared_body = crossing::lend(cx, plan.body);

@@ -127,6 +127,11 @@ impl Verifications {
         self.by_producer.get(&(id, guard.claim)).filter(|known| known.epoch == epoch)?.in_flight
     }
 
+    /// Whether any request is in flight.
+    pub fn has_in_flight(&self) -> bool {
+        self.by_producer.values().any(|known| known.in_flight.is_some())
+    }
+
     /// Records the request in flight; `None` once it is answered. A fenced epoch shares the guard,
     /// but its request must not replace that of the current epoch.
     pub fn set_in_flight(&mut self, (id, epoch): (i64, i16), guard: Guard, in_flight: Option<Key>) {

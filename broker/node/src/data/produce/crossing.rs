@@ -13,6 +13,9 @@ use ringlog_shard::buf::Landing;
 use crate::account::{Charge, Use};
 use crate::context::Context;
 
+/// About what a copy and its entry in a message take, apart from the records.
+const COPY_OVERHEAD_BYTES: usize = 160;
+
 /// The part of a produce request that was received into pool memory.
 pub enum Landed {
     /// The records of its only partition, whose log may adopt the memory.
@@ -49,7 +52,7 @@ pub fn lend(cx: &mut Context<'_>, bytes: &[u8]) -> Option<Bytes> {
 /// Makes a shareable copy of bytes that cannot be lent.
 pub fn copy(cx: &mut Context<'_>, bytes: &[u8]) -> Bytes {
     cx.counters.copied.for_bus += bytes.len() as u64;
-    count(cx, Box::<[u8]>::from(bytes), bytes.len())
+    count(cx, Box::<[u8]>::from(bytes), bytes.len() + COPY_OVERHEAD_BYTES)
 }
 
 fn count(cx: &Context<'_>, memory: impl AsRef<[u8]> + Send + 'static, bytes: usize) -> Bytes {

@@ -16,7 +16,7 @@ use ringlog_partition::validate::ProduceError;
 use ringlog_storage::producer::Origin;
 use ringlog_wire::error::ErrorCode;
 
-use super::{Offer, Produces, Stage, Terms, count_refusal, fail_unacked};
+use super::{Offer, Produces, Stage, Terms, count_refusal, fail_unacked, is_retried_by_producer};
 use crate::account::Charge;
 use crate::context::Context;
 use crate::event::Verification;
@@ -162,7 +162,14 @@ impl Produces {
                     let place = cx.world.place(batch.of);
                     self.append(cx, offer, place, &mut terms, Some(&batch.records))
                 }
-                code => Err(refusal_of(code, owner.version)),
+                code => {
+                    let refusal = refusal_of(code, owner.version);
+                    // The log remembers the refused sequence too, but forgets it when it moves.
+                    if is_retried_by_producer(refusal.code) {
+                        self.remember_refusal(cx, batch.of, &batch.records);
+                    }
+                    Err(refusal)
+                }
             };
             if let Err(refusal) = appended {
                 self.refuse_later(cx, owner.on_behalf, offer, refusal);

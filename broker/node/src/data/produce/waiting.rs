@@ -161,8 +161,8 @@ impl Produces {
     /// Puts a batch into its partition's queue.
     ///
     /// # Errors
-    /// Slow batches of several topics take half of the memory for batches. Clients choose how slow
-    /// their batches are, so with all of that memory they could hold up every other producer.
+    /// The records are no batch, or the slow batches of their topic have used up its share. Clients
+    /// choose how slow their batches are, so with all the memory they could hold up everybody.
     #[cold]
     pub(super) fn hold(
         &mut self,
@@ -173,8 +173,12 @@ impl Produces {
         reason: Wait,
     ) -> Result<(), ProduceError> {
         let of = offer.to;
-        if reason == Wait::Check && self.queues.backlog.exceeds(cx.account.limit(Use::Batches) / 2)
-        {
+        if matches!(offer.stage, Stage::Received) {
+            validate::only_batch(records, terms.version)?;
+        }
+        let bytes = records.len() + 2 * size_of::<Held>();
+        let limit = cx.account.limit(Use::Batches);
+        if reason == Wait::Check && !self.queues.backlog.has_share_for(of.topic, bytes, limit) {
             self.remember_refusal(cx, of, records);
             cx.refused(Lack::BatchMemory, Fault::Client, &name_of(cx, of));
             let why = "Too many batches are waiting to be decompressed or compressed.";
@@ -185,7 +189,7 @@ impl Produces {
             let queue = Queue { reason, moved_at: since, verified: [].into(), others: [].into() };
             self.queues.insert(of, queue);
         }
-        let memory = cx.account.charge(Use::Batches, records.len() + 2 * size_of::<Held>());
+        let memory = cx.account.charge(Use::Batches, bytes);
         self.queues.backlog.add(of.topic, memory.bytes());
         let records = Bytes::copy_from_slice(records);
         let held = Held { offer, records, terms: terms.for_later(), since, memory };

@@ -134,12 +134,13 @@ impl Moves {
         }
     }
 
-    /// Lets a log drain once its batches are acknowledged.
+    /// Lets a log drain once its batches are verified and acknowledged.
     fn settle(&mut self, cx: &mut Context<'_>, of: TopicPartition) {
         let Some(it) = self.running.get_mut(&of) else { return };
         let Stage::Settling(until) = it.stage else { return };
         let hosted = cx.logs.get_mut(it.slot).expect("it was just reconciled");
-        if hosted.partition.has_waiters() && cx.core.now() < until {
+        let is_busy = hosted.partition.has_waiters() || hosted.partition.is_verifying();
+        if is_busy && cx.core.now() < until {
             self.throttled_until = Some(cx.core.now() + THROTTLE_POLL);
             return;
         }
