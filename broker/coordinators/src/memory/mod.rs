@@ -17,7 +17,7 @@ use std::rc::Rc;
 use ringlog_metadata::internal_topics::Kind;
 
 pub use holder::Holder;
-use holder::Slot;
+use holder::{Grain, Slot};
 pub(crate) use policy::Claim;
 use policy::Policy;
 pub use policy::Reason;
@@ -74,10 +74,28 @@ pub struct Refusal {
 
 #[derive(Debug, Default)]
 struct Ledger {
-    policy: Policy,
+    /// All state is counted once for each [`Grain`].
+    policies: [Policy; 2],
     refusal: Option<Refusal>,
     /// For each slot in use, the holder that has last added a name to it.
     holders: BTreeMap<Slot, Holder>,
+}
+
+impl Ledger {
+    /// The grain that shows who holds most. Fine families do, unless they are mere fragments.
+    fn grain(&self) -> Grain {
+        let largest = |policy: &Policy| policy.largest().map_or(0, |(_, held)| held.bytes);
+        let [fine, coarse] = self.policies.each_ref().map(largest);
+        if fine >= coarse / 10 { Grain::Fine } else { Grain::Coarse }
+    }
+
+    fn admit(&self, kind: Kind, name: &str, claim: Claim, bytes: usize) -> Result<(), Refusal> {
+        let is_short = self.policies[0].beyond_line(bytes) > 0;
+        let grain = if is_short { self.grain() } else { Grain::Fine };
+        let verdict =
+            self.policies[grain as usize].admit(Slot::of(kind, name, grain), claim, bytes);
+        verdict.map_err(|reason| Refusal { holder: Holder::of(kind, name, grain), reason })
+    }
 }
 
 /// The memory of all coordinators of one shard. A clone refers to the same memory, and the default
@@ -88,13 +106,13 @@ pub struct Memory(Rc<RefCell<Ledger>>);
 impl Memory {
     /// Sets the limit in bytes. State that exceeds it is kept.
     pub fn set_limit(&self, bytes: usize) {
-        self.0.borrow_mut().policy.set_limit(bytes);
+        self.0.borrow_mut().policies.iter_mut().for_each(|policy| policy.set_limit(bytes));
     }
 
     /// Who holds most, and how much.
     pub fn largest(&self) -> Option<(Holder, Held)> {
         let ledger = self.0.borrow();
-        let (slot, held) = ledger.policy.largest()?;
+        let (slot, held) = ledger.policies[ledger.grain() as usize].largest()?;
         Some((ledger.holders.get(&slot)?.clone(), held))
     }
 
@@ -131,46 +149,46 @@ impl Meter {
 
     /// Whether the state with this name may grow by `bytes`.
     pub fn has_room(&self, name: &str, claim: Claim, bytes: usize) -> bool {
-        self.memory.0.borrow().policy.admit(Slot::of(self.kind, name), claim, bytes).is_ok()
+        self.memory.0.borrow().admit(self.kind, name, claim, bytes).is_ok()
     }
 
     /// Like [`Meter::has_room`], and keeps a refusal for [`Memory::take_refusal`].
     pub fn admit(&self, name: &str, claim: Claim, bytes: usize) -> bool {
         let ledger = &mut *self.memory.0.borrow_mut();
-        let verdict = ledger.policy.admit(Slot::of(self.kind, name), claim, bytes);
-        if let Err(reason) = verdict {
-            ledger.refusal = Some(Refusal { holder: Holder::of(self.kind, name), reason });
-        }
-        verdict.is_ok()
+        let Err(refusal) = ledger.admit(self.kind, name, claim, bytes) else { return true };
+        ledger.refusal = Some(refusal);
+        false
     }
 
     /// Counts a new group, transactional id or share partition.
     pub fn insert(&mut self, name: &str, bytes: usize) {
-        let slot = Slot::of(self.kind, name);
-        self.memory.0.borrow_mut().holders.insert(slot, Holder::of(self.kind, name));
-        self.replace(slot, Held::default(), Held { bytes, count: 1 });
+        let holder = |grain| (Slot::of(self.kind, name, grain), Holder::of(self.kind, name, grain));
+        self.memory.0.borrow_mut().holders.extend(Grain::ALL.map(holder));
+        self.replace(name, Held::default(), Held { bytes, count: 1 });
     }
 
     /// Undoes [`Meter::insert`].
     pub fn remove(&mut self, name: &str, bytes: usize) {
-        self.replace(Slot::of(self.kind, name), Held { bytes, count: 1 }, Held::default());
+        self.replace(name, Held { bytes, count: 1 }, Held::default());
     }
 
     /// Counts the difference between two sizes for the state with this name.
     pub fn resize(&mut self, name: &str, before: usize, after: usize) {
         if before != after {
             let held = |bytes| Held { bytes, count: 0 };
-            self.replace(Slot::of(self.kind, name), held(before), held(after));
+            self.replace(name, held(before), held(after));
         }
     }
 
-    fn replace(&mut self, slot: Slot, before: Held, after: Held) {
+    fn replace(&mut self, name: &str, before: Held, after: Held) {
         self.bytes = self.bytes + after.bytes - before.bytes;
-        self.held.entry(slot).or_default().replace(before, after);
-        let policy = &mut self.memory.0.borrow_mut().policy;
-        policy.count(slot, before, after);
-        if !self.is_loading {
-            policy.draw(slot, before.bytes, after.bytes);
+        for slot in Grain::ALL.map(|grain| Slot::of(self.kind, name, grain)) {
+            self.held.entry(slot).or_default().replace(before, after);
+            let policy = &mut self.memory.0.borrow_mut().policies[slot.grain as usize];
+            policy.count(slot, before, after);
+            if !self.is_loading {
+                policy.draw(slot, before.bytes, after.bytes);
+            }
         }
     }
 
@@ -178,7 +196,8 @@ impl Meter {
     pub fn clear(&mut self) {
         self.bytes = 0;
         for (slot, held) in std::mem::take(&mut self.held) {
-            self.memory.0.borrow_mut().policy.count(slot, held, Held::default());
+            let policy = &mut self.memory.0.borrow_mut().policies[slot.grain as usize];
+            policy.count(slot, held, Held::default());
         }
     }
 }

@@ -1,12 +1,12 @@
 //! Who may add state when the coordinators' memory is short.
 //!
 //! Anybody may fill the memory up to the *line*, at 90 % of the limit. Growth beyond the line draws
-//! on a *reserve*, of which a holder gets a quarter of what the others leave:
+//! on a *reserve*, of which a holder gets a part of what the others leave:
 //!
-//! | state    | reserve           | the largest holder |
-//! |----------|-------------------|--------------------|
-//! | new      | 10 % of the limit | is refused         |
-//! | existing | 20 % of the limit | goes on            |
+//! | state    | reserve           | a holder's part | the largest holder |
+//! |----------|-------------------|-----------------|--------------------|
+//! | new      | 10 % of the limit | a quarter       | is refused         |
+//! | existing | 40 % of the limit | half            | goes on            |
 //!
 //! Loaded state draws nothing. So the reserve is there even if a load has exceeded the limit.
 
@@ -36,6 +36,8 @@ pub enum Reason {
     GroupTooLarge,
     /// Memory is short, and this holder has more of it than any other.
     LargestHolder,
+    /// The largest holder has also had its part of the reserve for existing state.
+    OwnReserveUsedUp,
     /// Others have filled the memory, and this holder has had its part of the reserve.
     ReserveUsedUp,
 }
@@ -45,6 +47,7 @@ impl fmt::Display for Reason {
         f.write_str(match self {
             Reason::GroupTooLarge => "one of them is too large",
             Reason::LargestHolder => "they hold the most memory",
+            Reason::OwnReserveUsedUp => "they hold so much that even existing ones cannot grow",
             Reason::ReserveUsedUp => "others have filled the memory",
         })
     }
@@ -80,30 +83,41 @@ impl Policy {
         all.filter(|(_, held)| held.bytes > 0).max_by_key(|(_, held)| held.bytes)
     }
 
+    /// How many of `bytes` more would have to come from the reserve.
+    pub fn beyond_line(&self, bytes: usize) -> usize {
+        bytes.saturating_sub(self.line().saturating_sub(self.used))
+    }
+
     /// Decides whether a holder may take `bytes` more.
     pub fn admit(&self, slot: Slot, claim: Claim, bytes: usize) -> Result<(), Reason> {
-        let (size, reserve) = match claim {
-            Claim::New => (bytes, self.limit / 10),
-            Claim::Existing(size) => (size + bytes, self.limit / 5),
+        let size = match claim {
+            Claim::New => bytes,
+            Claim::Existing(size) => size + bytes,
         };
         if bytes > 0 && size > (self.limit / 4).max(GROUP_BYTES_MIN) {
             return Err(Reason::GroupTooLarge);
         }
-        let wanted = bytes.saturating_sub(self.line().saturating_sub(self.used));
+        let wanted = self.beyond_line(bytes);
         if wanted == 0 {
             return Ok(());
         }
-        let own = self.drawn.get(&slot).copied().unwrap_or(0);
-        let others = self.drawn.values().sum::<usize>() - own;
-        let fits = own + wanted <= reserve.saturating_sub(others) / 4;
-        if fits && claim != Claim::New {
-            return Ok(());
-        }
+        let drawn = |slot| self.drawn.get(&slot).copied().unwrap_or(0);
+        let others = self.drawn.values().sum::<usize>() - drawn(slot);
         let held = self.held.get(&slot).map_or(0, |held| held.bytes) + bytes;
-        if self.held.values().all(|other| other.bytes <= held) {
-            return Err(Reason::LargestHolder);
+        let larger = self.largest().filter(|(_, other)| other.bytes > held);
+        let part = match (claim, larger) {
+            (Claim::New, None) => return Err(Reason::LargestHolder),
+            // The largest holder's existing state must not keep everybody's new state out.
+            (Claim::New, Some((largest, _))) => {
+                (self.limit / 10).saturating_sub(others - drawn(largest)) / 4
+            }
+            (Claim::Existing(_), _) => (self.limit / 5 * 2).saturating_sub(others) / 2,
+        };
+        match larger {
+            _ if drawn(slot) + wanted <= part => Ok(()),
+            Some(_) => Err(Reason::ReserveUsedUp),
+            None => Err(Reason::OwnReserveUsedUp),
         }
-        if fits { Ok(()) } else { Err(Reason::ReserveUsedUp) }
     }
 
     /// Counts a change of a holder's state.

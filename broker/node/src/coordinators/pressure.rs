@@ -14,7 +14,7 @@ const WARNING_PERCENT: usize = 80;
 const RELIEVED_PERCENT: usize = 75;
 
 fn used_percent(cx: &Context<'_>) -> usize {
-    100 * cx.account.used(Use::Coordinators) / cx.account.limit(Use::Coordinators)
+    (100 * cx.account.used(Use::Coordinators)).div_ceil(cx.account.limit(Use::Coordinators))
 }
 
 impl Coordinators {
@@ -55,7 +55,9 @@ impl Coordinators {
     pub(super) fn report_refusal(&self, cx: &mut Context<'_>) {
         let Some(Refusal { holder, reason }) = self.memory.take_refusal() else { return };
         let fault = match reason {
-            Reason::GroupTooLarge | Reason::LargestHolder => Fault::Client,
+            Reason::GroupTooLarge | Reason::LargestHolder | Reason::OwnReserveUsedUp => {
+                Fault::Client
+            }
             Reason::ReserveUsedUp => Fault::Broker,
         };
         cx.refused(Lack::CoordinatorMemory, fault, &format_args!("{holder} ({reason})"));
