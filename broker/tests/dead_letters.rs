@@ -96,10 +96,11 @@ fn letters_wait_over_a_restart_for_a_topic_that_accepts_them() {
         assert_eq!(bob.glance(), []);
         get(&broker, "/health").1.contains("lacks the setting errors.deadletterqueue.group.enable")
     });
+    assert_eq!(get(&broker, "/health").0, 200, "the mistake is one tenant's");
     assert_eq!(cli.out("consume dlq.jobs"), "");
     cli.out("settings set --topic dlq.jobs errors.deadletterqueue.group.enable=true");
     assert_eq!(letters(&cli, 1), ["bad jobs 0 0 workers 1 Offset rejected by client."]);
-    wait_until("the report ends", || get(&broker, "/health").0 == 200);
+    wait_until("the report ends", || !get(&broker, "/health").1.contains("dead letters"));
 }
 
 #[test]
