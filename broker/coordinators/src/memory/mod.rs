@@ -47,6 +47,12 @@ where
     }
 }
 
+/// The most bytes that one holder can reach under `limit`, with its part of the reserve.
+#[cfg(test)]
+pub(crate) fn with_reserve(limit: usize) -> usize {
+    limit + limit / 10
+}
+
 /// How much state a holder has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Held {

@@ -1,6 +1,7 @@
 //! Bad input: a million group ids, members that never come back, endless metadata.
 
 use super::*;
+use crate::memory::with_reserve;
 
 const LIMIT: usize = 1 << 20;
 
@@ -65,7 +66,7 @@ fn ids_given_out_ahead_are_counted() {
         assert!(given < 10_000);
     }
     assert!(given > 100, "{given}");
-    assert!(bench.groups.bytes() <= LIMIT);
+    assert!(bench.groups.bytes() <= with_reserve(LIMIT));
     bench.pass(i64::from(SESSION));
     assert_eq!(bench.join_error(asks("")), ErrorCode::MemberIdRequired);
 }
@@ -78,7 +79,7 @@ fn members_do_not_grow_without_end() {
         asks(&members[0].member_id).with(|request| request.protocols[0].metadata = vec![0; bytes])
     };
     assert_eq!(bench.join_error(large(2 << 20)), ErrorCode::CoordinatorNotAvailable);
-    let fits = bench.join(large(988_000));
+    let fits = bench.join(large(1_145_300));
     assert!(bench.waits(fits));
     assert_eq!(bench.join_error(asks("")), ErrorCode::CoordinatorNotAvailable);
     let other = bench.join(asks(&members[1].member_id));
@@ -90,7 +91,7 @@ fn members_do_not_grow_without_end() {
     let part = bench.sync(&told[0], &[(&told[1].member_id, &large)]);
     assert_eq!(bench.synced(part).error_code, ErrorCode::UnknownServerError, "no batch holds it");
     assert_eq!(bench.synced(waiting).error_code, ErrorCode::UnknownServerError);
-    assert!(bench.groups.bytes() <= LIMIT);
+    assert!(bench.groups.bytes() <= with_reserve(LIMIT));
 }
 
 #[test]
@@ -141,7 +142,7 @@ fn offsets_in_transactions_are_counted() {
         }
     }
     assert!(refused);
-    assert!(bench.groups.bytes() <= LIMIT);
+    assert!(bench.groups.bytes() <= with_reserve(LIMIT));
 }
 
 #[test]

@@ -33,7 +33,7 @@ fn a_coordinator_that_is_full_takes_no_new_id() {
 fn the_bytes_of_the_state_are_bounded() {
     let mut fixture = Fixture::of(at(State::Empty));
     fixture.machine.meter.memory.set_limit(100_000);
-    let told = fixture.add(3, (PID, 5), &[(&"x".repeat(100_000), 0)]);
+    let told = fixture.add(3, (PID, 5), &[(&"x".repeat(120_000), 0)]);
     assert!(told.ends_with("-0:COORDINATOR_NOT_AVAILABLE"), "{told}");
     let mut is_served = |id: String| {
         let request = InitProducerIdRequest {

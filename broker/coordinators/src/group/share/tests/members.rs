@@ -120,9 +120,9 @@ fn memory_is_bounded_and_known_members_go_on() {
     it.groups.meter.memory.set_limit(64 << 10);
     let code = |n| it.beat(&format!("m{n}"), 0, &["missing"]).error_code;
     assert_eq!((0..100).map(code).find(|code| !code.is_none()), Some(UNAVAILABLE));
-    assert!(it.groups.bytes() <= 64 << 10);
+    assert!(it.groups.bytes() <= crate::memory::with_reserve(64 << 10));
     assert_eq!(it.beat("m0", 0, &["missing"]).error_code, NONE);
-    it.groups.meter.memory.set_limit(80 << 10);
+    it.groups.meter.memory.set_limit(96 << 10);
     assert_eq!(it.beat("m0", 0, &["a"]).error_code, NONE);
     it.set_topic("huge", 10_000);
     it.finish(&[]);

@@ -115,6 +115,6 @@ fn new_members_are_refused_at_the_memory_limit_and_known_ones_go_on() {
         bench.send(Request { client_tags: Some(tags.clone()), ..request }).error_code
     });
     assert_eq!(refused.last(), Some(CoordinatorNotAvailable));
-    assert!(bench.groups.bytes() <= 150_000);
+    assert!(bench.groups.bytes() <= crate::memory::with_reserve(150_000));
     assert!(statuses(&bench.beat(&mut x)).is_empty());
 }

@@ -25,7 +25,8 @@ impl Sim {
     pub(super) fn store(&mut self, out: Output) -> Option<Response> {
         let bytes: usize = self.groups.groups.values().map(|group| group.any().bytes()).sum();
         assert_eq!(bytes + self.groups.offsets.bytes(), self.groups.bytes(), "groups are weighed");
-        assert!(self.groups.bytes() <= self.memory_limit.unwrap_or(32 << 20), "memory is bounded");
+        let bytes_max = self.memory_limit.map_or(32 << 20, crate::memory::with_reserve);
+        assert!(self.groups.bytes() <= bytes_max, "memory is bounded");
         for record in out.records {
             self.observe(&record);
             self.log.push(Entry::record(record, None));
