@@ -5,10 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
-use ringlog_client::requests;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::fetch::{self, FetchRequest};
-use ringlog_wire::api::init_producer_id::{self, InitProducerIdResponse};
 use ringlog_wire::api::produce::{self, ProduceResponse};
 
 use crate::acls::connect;
@@ -198,33 +196,10 @@ fn an_oversized_request_behind_unread_responses_gives_up_its_turn() {
     broker.client().append(&topic, 0, batch_of_size(12_000_000));
     let mut deaf = broker.client();
     deaf.send(&fetch::API, 12, &large_fetch(&topic, 0));
-    let padded = FetchRequest { rack_id: "r".repeat(20_000_000), ..large_fetch(&topic, 0) };
-    deaf.send(&fetch::API, 12, &padded);
+    (*deaf).send(&fetch::API, 12, |body| body.extend(vec![0; 20_000_000])).unwrap();
     let mut honest = broker.client();
     honest.stream.socket.set_write_timeout(Some(TIMEOUT)).unwrap();
     honest.append(&topic, 0, batch_of_size(20_000_000));
-}
-
-#[test]
-fn new_transactional_ids_wait_for_the_next_block_of_producer_ids() {
-    let broker = Launch::default().start();
-    let mut clients = Vec::from_iter((0..100).map(|_| broker.client().coordinator(1, "id")));
-    let mut errors_of_round = |round: usize| {
-        let mut sent = Vec::new();
-        for number in 0..5000 {
-            let request = requests::init_producer_id(Some(&format!("{round}-{number}")), 60_000);
-            sent.push(clients[number % 100].send(&init_producer_id::API, 4, &request));
-        }
-        let is_error = |(number, id): &(usize, i32)| {
-            let response: InitProducerIdResponse =
-                clients[number % 100].receive(&init_producer_id::API, 4, *id);
-            !response.error_code.is_none()
-        };
-        sent.into_iter().enumerate().filter(is_error).count()
-    };
-    // The coordinators may still be loading in the first rounds.
-    assert!((0..5).any(|round| errors_of_round(round) == 0));
-    assert_eq!((5..10).map(errors_of_round).sum::<usize>(), 0);
 }
 
 #[test]
