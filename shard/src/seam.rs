@@ -21,12 +21,12 @@ use crate::uring::{self, Group, Received, SendBatch, Wait};
 
 /// Returns the expression from the enclosing function if this thread runs a simulated process.
 macro_rules! simulated {
-    ($result:expr) => {
+    ($($result:expr)?) => {
         #[cfg(feature = "sim")]
         if $crate::sim::is_active() {
             #[allow(unused_imports)]
             use $crate::sim;
-            return $result;
+            return $($result)?;
         }
     };
 }

@@ -13,7 +13,7 @@ pub(super) const LARGE_PAGE_BYTES: usize = 2 << 20;
 
 /// Makes the allocator return its free pages to the system. This can take milliseconds.
 pub fn trim_heap() {
-    crate::seam::simulated!(());
+    crate::seam::simulated!();
     // SAFETY: the call takes the allocator's own locks, and touches only free memory.
     #[cfg(all(target_env = "gnu", not(miri)))]
     unsafe {

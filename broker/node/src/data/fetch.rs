@@ -709,7 +709,7 @@ impl Fetches {
         match step {
             Step::Read(read, next) => {
                 pending.reading.insert(at, Some(read));
-                return cx.emit(Event::Read(next));
+                return cx.emit(Event::Read(*next));
             }
             Step::Done(Ok(slices)) => {
                 // No memory to read into, or the log has changed.

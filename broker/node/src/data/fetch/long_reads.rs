@@ -27,7 +27,7 @@ pub(super) struct LongRead {
 
 /// What follows the read of one buffer.
 pub(super) enum Step {
-    Read(LongRead, ColdRead),
+    Read(LongRead, Box<ColdRead>),
     Done(Result<Vec<Slice>, ErrorCode>),
 }
 
@@ -69,7 +69,7 @@ impl LongRead {
         };
         self.slices.extend(result.unwrap_or_default());
         match self.next(cx, &last).filter(|_| cx.core.now() < deadline) {
-            Some(next) => Step::Read(self, next),
+            Some(next) => Step::Read(self, Box::new(next)),
             None => Step::Done(Ok(self.slices)),
         }
     }
