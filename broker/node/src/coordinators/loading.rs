@@ -20,8 +20,11 @@ use crate::context::Context;
 use crate::disk::read::{ColdRead, ReadFor, within_a_read};
 use crate::event::Event;
 
-/// The most bytes that one read of a coordinator's log returns during a load.
+/// The bytes that the loads of a shard read at a time. They share them, because all of their reads
+/// can end in the same turn, which then replays everything.
 const LOAD_BYTES: usize = 1 << 20;
+/// The least share of one load.
+const LOAD_BYTES_MIN: usize = 32 << 10;
 /// How long a failing read is retried, once per tick, before the load fails, in milliseconds.
 const READ_RETRY_MS: i64 = 10_000;
 /// The delay in milliseconds before an unreadable log is loaded again. The disk may have recovered.
@@ -71,6 +74,11 @@ impl Coordinators {
 
     /// Continues to load a coordinator's log, until a read has to wait for the disk.
     pub fn read_on(&mut self, cx: &mut Context<'_>, slot: Key) {
+        if self.by_log.get(&slot).is_none_or(|it| it.reader.is_none()) {
+            return;
+        }
+        let loads = self.by_log.values().filter(|it| it.reader.is_some()).count();
+        let bytes_max = (LOAD_BYTES / loads).max(LOAD_BYTES_MIN);
         loop {
             let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
             let Some(reader) = &mut coordinator.reader else { return };
@@ -88,7 +96,7 @@ impl Coordinators {
                 // Reading resumes when the log advances.
                 return;
             }
-            match log.read(from, upto, LOAD_BYTES, true) {
+            match log.read(from, upto, bytes_max, true) {
                 Ok(ReadPlan::Memory { slices, .. }) => {
                     if !self.replay(cx, slot, from, &slices) {
                         return;
@@ -97,7 +105,7 @@ impl Coordinators {
                 Ok(ReadPlan::Empty) => return,
                 Ok(plan) => {
                     reader.reading = true;
-                    let (incarnation, bytes_max) = (coordinator.incarnation, LOAD_BYTES);
+                    let incarnation = coordinator.incarnation;
                     let purpose = ReadFor::Load { slot, incarnation, from, upto, bytes_max };
                     let plan = within_a_read(plan);
                     return cx.emit(Event::Read(ColdRead { slot, purpose, plan }));
