@@ -25,7 +25,10 @@ impl Sim {
     pub(super) fn store(&mut self, out: Output) -> Option<Response> {
         let bytes: usize = self.groups.groups.values().map(|group| group.any().bytes()).sum();
         assert_eq!(bytes + self.groups.offsets.bytes(), self.groups.bytes(), "groups are weighed");
-        let bytes_max = self.memory_limit.map_or(32 << 20, crate::memory::with_reserve);
+        // After a load, the reserve comes on top of the loaded state.
+        let reachable =
+            |limit| crate::memory::with_reserve(limit).max(self.loaded_bytes + limit / 5);
+        let bytes_max = self.memory_limit.map_or(32 << 20, reachable);
         assert!(self.groups.bytes() <= bytes_max, "memory is bounded");
         for record in out.records {
             self.observe(&record);
@@ -100,6 +103,7 @@ impl Sim {
         self.groups.position = self.log.len() as i64 - 1;
         self.loaded_ms = self.now_ms;
         let out = self.groups.loaded(self.now_ms, &self.world);
+        self.loaded_bytes = self.groups.bytes();
         self.store(out);
     }
 

@@ -47,6 +47,8 @@ struct Sim {
     config: GroupConfig,
     /// The limit of the memory in bytes, while it is short.
     memory_limit: Option<usize>,
+    /// The size of the state at the latest load.
+    loaded_bytes: usize,
     groups: Groups,
     /// The durable records.
     log: Vec<Entry>,
@@ -89,6 +91,7 @@ impl Sim {
             groups: Groups::new(config.clone(), &Default::default()),
             config,
             memory_limit,
+            loaded_bytes: 0,
             log: Vec::new(),
             loaded_ms: 0,
             creations: Vec::new(),
