@@ -99,30 +99,18 @@ impl Common {
 
     /// Borrows this state as a context, together with the shard's core.
     pub fn context<'a>(&'a mut self, core: &'a mut ShardCore) -> Context<'a> {
-        let Common {
-            shared,
-            account,
-            world,
-            logs,
-            disk,
-            downloads,
-            readers,
-            outbox,
-            counters,
-            lines,
-        } = self;
         Context {
             core,
-            shared,
-            account,
-            world,
-            logs,
-            disk,
-            downloads,
-            readers,
-            outbox,
-            counters,
-            lines,
+            shared: &self.shared,
+            account: &self.account,
+            world: &mut self.world,
+            logs: &mut self.logs,
+            disk: &mut self.disk,
+            downloads: &mut self.downloads,
+            readers: &mut self.readers,
+            outbox: &mut self.outbox,
+            counters: &mut self.counters,
+            lines: &mut self.lines,
         }
     }
 }
