@@ -8,7 +8,8 @@
 //! | new      | 10 % of the limit | a quarter       | is refused         |
 //! | existing | 40 % of the limit | half            | goes on            |
 //!
-//! Loaded state draws nothing. So the reserve is there even if a load has exceeded the limit.
+//! Loaded state draws nothing. So the reserve is there even if a load has exceeded the limit. Each
+//! load thereby renews the reserve, and only the *ceiling*, at twice the limit, ends all growth.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -78,6 +79,10 @@ impl Policy {
         self.limit / 10 * 9
     }
 
+    fn ceiling(&self) -> usize {
+        self.limit.saturating_mul(2)
+    }
+
     pub fn largest(&self) -> Option<(Slot, Held)> {
         let all = self.held.iter().map(|(slot, held)| (*slot, *held));
         all.filter(|(_, held)| held.bytes > 0).max_by_key(|(_, held)| held.bytes)
@@ -114,7 +119,7 @@ impl Policy {
             (Claim::Existing(_), _) => (self.limit / 5 * 2).saturating_sub(others) / 2,
         };
         match larger {
-            _ if drawn(slot) + wanted <= part => Ok(()),
+            _ if drawn(slot) + wanted <= part && self.used + bytes <= self.ceiling() => Ok(()),
             Some(_) => Err(Reason::ReserveUsedUp),
             None => Err(Reason::OwnReserveUsedUp),
         }

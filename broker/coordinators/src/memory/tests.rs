@@ -42,7 +42,7 @@ fn a_family_ends_where_names_begin_to_vary() {
 
 #[test]
 fn a_flood_stops_neither_its_own_state_nor_new_state_of_others() {
-    for bytes in [0, 3 * LIMIT] {
+    for bytes in [0, LIMIT + LIMIT / 2] {
         let mut meter = loaded(bytes);
         let free = 900_000usize.saturating_sub(bytes);
         assert_eq!(fill(&mut meter, "flood-1", Claim::New), (free, Reason::LargestHolder));
@@ -80,6 +80,16 @@ fn any_number_of_families_is_bounded() {
         }
         assert!(meter.bytes() <= bytes_max);
     }
+}
+
+#[test]
+fn restarts_do_not_let_state_grow_for_ever() {
+    let mut bytes = 0;
+    for _ in 0..10 {
+        bytes += fill(&mut loaded(bytes), "flood-1", KNOWN).0;
+    }
+    assert_eq!(bytes, 2 * LIMIT);
+    assert!(loaded(3 * LIMIT).admit("flood-1", KNOWN, 0), "a commit that adds nothing goes on");
 }
 
 #[test]

@@ -26,8 +26,10 @@ impl Sim {
         let bytes: usize = self.groups.groups.values().map(|group| group.any().bytes()).sum();
         assert_eq!(bytes + self.groups.offsets.bytes(), self.groups.bytes(), "groups are weighed");
         // After a load, the reserve comes on top of the loaded state.
-        let reachable =
-            |limit| crate::memory::with_reserve(limit).max(self.loaded_bytes + limit / 5);
+        let reachable = |limit: usize| {
+            let after_load = (self.loaded_bytes + limit / 5).min(2 * limit);
+            crate::memory::with_reserve(limit).max(after_load)
+        };
         let bytes_max = self.memory_limit.map_or(32 << 20, reachable);
         assert!(self.groups.bytes() <= bytes_max, "memory is bounded");
         for record in out.records {
