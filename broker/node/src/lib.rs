@@ -203,7 +203,10 @@ impl NodeShard {
             || parts.produces.has_backlog()
             || parts.disk.writer.has_waiting_segments()
             || (is_serving && clients.has_lines());
-        let is_busy = is_serving && (clients.has_backlog() || parts.tier.replicas.has_work());
+        let has_work = clients.has_backlog()
+            || parts.tier.replicas.has_work()
+            || parts.coordinators.has_paused_loads();
+        let is_busy = is_serving && has_work;
         let soon =
             [is_busy.then_some(now), polls.then(|| now + POLL_INTERVAL), self.pool_size.deadline()];
         let upkeep = parts.producers.deadline(now).filter(|_| is_serving);
@@ -235,7 +238,7 @@ impl Service for NodeShard {
                 parts.checkpoints.begin(cx, ends);
             }
             parts.deliver_events(cx);
-            parts.coordinators.load_opened(cx);
+            parts.coordinators.continue_loads(cx);
         });
     }
 
@@ -340,7 +343,7 @@ impl Service for NodeShard {
             clients.end_failed_logins(cx);
             parts.continue_requests(cx);
             clients.rotate(cx, parts);
-            parts.coordinators.load_opened(cx);
+            parts.coordinators.continue_loads(cx);
             parts.producers.step(cx);
             if !cx.world.stopping {
                 parts.retention.step(cx);

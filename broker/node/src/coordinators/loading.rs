@@ -20,8 +20,8 @@ use crate::context::Context;
 use crate::disk::read::{ColdRead, ReadFor, within_a_read};
 use crate::event::Event;
 
-/// The bytes that the loads of a shard read at a time. They share them, because all of their reads
-/// can end in the same turn, which then replays everything.
+/// The bytes that the loads of a shard replay in one turn. Their reads share this size too, because
+/// all of them can end in the same turn.
 const LOAD_BYTES: usize = 1 << 20;
 /// The least share of one load.
 const LOAD_BYTES_MIN: usize = 32 << 10;
@@ -31,14 +31,25 @@ const READ_RETRY_MS: i64 = 10_000;
 pub(super) const RELOAD_MS: i64 = 30_000;
 
 impl Coordinators {
-    /// Begins the scheduled loads, for the partitions that this node still leads.
-    pub fn load_opened(&mut self, cx: &mut Context<'_>) {
+    /// Continues the paused loads, and begins the scheduled ones. Call it once in each turn.
+    pub fn continue_loads(&mut self, cx: &mut Context<'_>) {
         if cx.world.stopping {
             return;
+        }
+        while self.replayed_bytes < LOAD_BYTES
+            && let Some(slot) = self.paused.pop_front()
+        {
+            self.read_on(cx, slot);
         }
         for slot in std::mem::take(&mut self.opened) {
             self.load(cx, slot);
         }
+        self.replayed_bytes = 0;
+    }
+
+    /// Whether a load waits only for the next turn.
+    pub fn has_paused_loads(&self) -> bool {
+        !self.paused.is_empty()
     }
 
     /// Begins to load the coordinator of a log, if it has one and this node leads it.
@@ -72,7 +83,7 @@ impl Coordinators {
         self.read_on(cx, slot);
     }
 
-    /// Continues to load a coordinator's log, until a read has to wait for the disk.
+    /// Continues to load a coordinator's log, until it has to wait for the disk or the next turn.
     pub fn read_on(&mut self, cx: &mut Context<'_>, slot: Key) {
         if self.by_log.get(&slot).is_none_or(|it| it.reader.is_none()) {
             return;
@@ -84,6 +95,12 @@ impl Coordinators {
             let Some(reader) = &mut coordinator.reader else { return };
             let Some(hosted) = cx.logs.get(slot) else { return };
             if reader.reading {
+                return;
+            }
+            if self.replayed_bytes >= LOAD_BYTES {
+                if !self.paused.contains(&slot) {
+                    self.paused.push_back(slot);
+                }
                 return;
             }
             let log = &hosted.partition.log;
@@ -155,6 +172,7 @@ impl Coordinators {
         let Some(reader) = &mut coordinator.reader else { return false };
         // A batch may lie across the log's chunks.
         let bytes = slices.iter().map(|slice| &slice[..]).collect::<Vec<&[u8]>>().concat();
+        self.replayed_bytes += bytes.len();
         self.codecs.allow(u64::MAX);
         let (machine, codecs) = (&mut coordinator.machine, &mut self.codecs);
         match contain(|| ringlog_coordinators::replay(machine, codecs, &bytes, from)) {
@@ -197,6 +215,8 @@ impl Coordinators {
         let Some(coordinator) = self.by_log.get_mut(&slot) else { return };
         let of = coordinator.of;
         coordinator.reader = None;
+        // The last step looks at the whole state once more.
+        self.replayed_bytes += coordinator.machine.bytes();
         let epoch = cx.world.leader_epoch(of.topic, of.index);
         self.decide(cx, slot, |machine, context| machine.loaded(context, epoch));
     }

@@ -144,6 +144,10 @@ pub struct Coordinators {
     codecs: Codecs,
     /// Logs whose coordinators are to be rebuilt.
     opened: Vec<Key>,
+    /// Logs whose loads wait for the next turn, in their order.
+    paused: VecDeque<Key>,
+    /// The bytes that loads have replayed in this turn.
+    replayed_bytes: usize,
     /// Logs that could not be read or whose coordinators have panicked, and when they are loaded
     /// again, on the steady clock, milliseconds.
     unread: Vec<(i64, Key)>,
