@@ -205,7 +205,7 @@ impl NodeShard {
             || (is_serving && clients.has_lines());
         let has_work = clients.has_backlog()
             || parts.tier.replicas.has_work()
-            || parts.coordinators.has_paused_loads();
+            || parts.coordinators.has_work();
         let is_busy = is_serving && has_work;
         let soon =
             [is_busy.then_some(now), polls.then(|| now + POLL_INTERVAL), self.pool_size.deadline()];
@@ -344,6 +344,7 @@ impl Service for NodeShard {
             parts.continue_requests(cx);
             clients.rotate(cx, parts);
             parts.coordinators.continue_loads(cx);
+            parts.coordinators.continue_lists(cx);
             parts.producers.step(cx);
             if !cx.world.stopping {
                 parts.retention.step(cx);

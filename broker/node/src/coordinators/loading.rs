@@ -47,11 +47,6 @@ impl Coordinators {
         self.replayed_bytes = 0;
     }
 
-    /// Whether a load waits only for the next turn.
-    pub fn has_paused_loads(&self) -> bool {
-        !self.paused.is_empty()
-    }
-
     /// Begins to load the coordinator of a log, if it has one and this node leads it.
     pub(super) fn load(&mut self, cx: &mut Context<'_>, slot: Key) {
         let Some(hosted) = cx.logs.get(slot) else { return };

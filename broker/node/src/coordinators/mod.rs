@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 use ringlog_coordinators::memory::Memory;
 use ringlog_coordinators::{
     Answer, Clock, Command, CoordinatorRequest, Decision, Event, ImageView, Machine, Markers,
-    StepContext, Ticket, group, txn,
+    QueryKind, StepContext, Ticket, group, txn,
 };
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::{Delta, TopicPartition};
@@ -56,6 +56,10 @@ const ROOM_BYTES: usize = (1 << 20) + (256 << 10);
 /// The largest batch that one decision may write, in bytes. The coordinator is reloaded if a
 /// decision is larger.
 const BATCH_BYTES_MAX: usize = 64 << 20;
+/// A turn begins no further list once its lists have visited this many bytes of state.
+const LISTED_BYTES_PER_TURN: usize = 1 << 20;
+/// How many coordinators run their timers in one turn. After a topic's deletion, all of them sweep.
+const TIMERS_PER_TURN: usize = 2;
 
 /// One coordinator.
 struct Coordinator {
@@ -135,6 +139,8 @@ pub struct Coordinators {
     pub producer_ids: ProducerIdPool,
     /// The transactional InitProducerId requests that wait for the next block of ids.
     initialising: Vec<(Ticket, Event)>,
+    /// The requests for lists that wait for their turn. Each visits its coordinator's whole state.
+    lists: VecDeque<(Ticket, Event)>,
     /// The metadata offset of the last change to any topic.
     topics_version: i64,
     /// The metadata offset at which a topic was last created.
@@ -249,7 +255,30 @@ impl Coordinators {
         self.reload_if_stalled(cx, slot);
         let pending = PendingCaller { shard: from, caller, slot, query: None };
         let ticket = Ticket(self.callers.insert(pending).to_u64());
-        self.dispatch(cx, slot, ticket, subrequest.event(ticket));
+        match subrequest.event(ticket) {
+            event if event.query() == Some(QueryKind::List) => {
+                self.lists.push_back((ticket, event))
+            }
+            event => self.dispatch(cx, slot, ticket, event),
+        }
+    }
+
+    /// Once a turn: answers the next requests for lists.
+    pub fn continue_lists(&mut self, cx: &mut Context<'_>) {
+        let mut bytes = 0;
+        while bytes < LISTED_BYTES_PER_TURN
+            && let Some((ticket, event)) = self.lists.pop_front()
+        {
+            if let Some(&PendingCaller { slot, .. }) = self.callers.get(Key::from_u64(ticket.0)) {
+                bytes += self.by_log.get(&slot).map_or(0, |it| it.machine.bytes());
+                self.dispatch(cx, slot, ticket, event);
+            }
+        }
+    }
+
+    /// Whether a load or a list waits only for the next turn.
+    pub fn has_work(&self) -> bool {
+        !self.paused.is_empty() || !self.lists.is_empty()
     }
 
     /// Handles the requests that have waited for producer ids, unless they have to wait on.
@@ -519,10 +548,10 @@ impl Coordinators {
     /// Runs the timers of the coordinators whose deadlines have passed.
     pub fn timer(&mut self, cx: &mut Context<'_>) {
         let now_ms = cx.core.steady_ms();
-        while let Some(&(at, slot)) = self.deadlines.first() {
-            if at > now_ms {
+        for _ in 0..TIMERS_PER_TURN {
+            let Some(&(_, slot)) = self.deadlines.first().filter(|(at, _)| *at <= now_ms) else {
                 return;
-            }
+            };
             if !may_append(cx, slot) {
                 self.set_deadline(slot, Some(now_ms + 100));
                 continue;
