@@ -20,6 +20,7 @@ mod dry_run;
 mod inspect;
 mod join;
 mod journals;
+mod late_writes;
 mod log_dirs;
 mod logs;
 mod progress;
@@ -149,8 +150,7 @@ impl Starting {
         cluster: Arc<Cluster>,
         membership: join::MembershipHandle,
     ) -> Result<Server, String> {
-        let Starting { mut config, clocks, begun, http, status, data, volume, space, lock, .. } =
-            self;
+        let Starting { config, clocks, begun, http, status, data, volume, space, lock, .. } = self;
         // The listeners begin with the stores that dynamic settings name.
         config.tls.reconfigure(image, config.node_id);
         self.watcher.iter().try_for_each(Watcher::refresh)?;
@@ -161,7 +161,7 @@ impl Starting {
         let progress = Progress::new(&status, clocks);
         let dirs = (Locked { data, root, volume, space, lock }, self.further);
         let Opened { dirs, logs, ends, is_intact } =
-            logs::open(&mut config, dirs, (image, &cluster.placement), &progress)?;
+            logs::open(&config, dirs, (image, &cluster.placement), &progress)?;
         let partitions: usize = logs.iter().map(Vec::len).sum();
         let connections = Connections::new(connection_limits(&config));
         let (statics, node_id) = (&config.statics, config.node_id);

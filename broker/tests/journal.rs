@@ -2,11 +2,12 @@
 
 use std::fs;
 
+use ringlog_shard::fs::{File, OpenMode};
 use ringlog_storage::journal::{DIR, LIST};
 
-use crate::common::Dir;
 use crate::common::process::{Launch, Signal};
 use crate::common::records::{batch, values};
+use crate::common::{Dir, eventually};
 use crate::log_tool::{assert_sound, tool};
 
 fn launch(flags: &'static str, dir: &Dir) -> Launch {
@@ -45,6 +46,32 @@ fn other_shards_replay_many_laps_and_leave_deleted_topics_out() {
         broker.stop(Signal::TERM);
         assert!(!dir.path().join(DIR).exists() && !dir.path().join(LIST).exists());
     }
+}
+
+#[test]
+fn the_replay_waits_for_a_late_write_of_the_killed_broker() {
+    let dir = Dir::fresh();
+    let mut broker = launch("--shards 1 --memory 64M", &dir).start();
+    let mut client = broker.client();
+    let topic = client.create("orders", 1);
+    client.append(&topic, 0, batch(&[b"first"]));
+    client.append(&topic, 0, batch(&[b"second"]));
+    broker.stop(Signal::KILL);
+
+    // A write in flight keeps its file open, as this handle does.
+    let segment = dir.path().join("orders-0/00000000000000000000.log");
+    let in_flight = File::open_direct(&segment, OpenMode::Write).unwrap();
+    if !in_flight.is_direct() {
+        return;
+    }
+    let broker = launch("--shards 1 --memory 64M", &dir).start_unready();
+    eventually("the wait", || broker.lines_with("waiting for the last writes").pop());
+    let late = File::open_buffered(&segment, OpenMode::Write).unwrap();
+    late.write_at(batch(&[b"first"]).len() as u64, &[0; 1000]).unwrap();
+    drop(in_flight);
+    broker.await_ready();
+    let records = broker.client().fetch(&topic, 0, 0).records.unwrap();
+    assert_eq!(values(&records), [&b"first"[..], b"second"]);
 }
 
 #[test]

@@ -280,23 +280,9 @@ fn file_system(file: &File) -> Finding {
     finding(FILE_SYSTEM, (name, "ext4 or xfs"), fine, (Level::Slow, remedy))
 }
 
-/// Whether the file system can lose records that are written with direct I/O. btrfs does before
-/// Linux 6.14. It computes a write's checksum before the bytes reach the disk, while more records
-/// may still be appended to the log's last block. It then refuses to read the mismatched block.
-pub fn loses_direct_writes(findings: &[Finding]) -> bool {
-    let is_btrfs = |it: &Finding| it.name == FILE_SYSTEM && it.found == "btrfs";
-    findings.iter().any(is_btrfs) && version_of(&kernel_release()) < (6, 14)
-}
-
 /// Whether the file system keeps its files in memory only.
 pub fn is_in_memory(findings: &[Finding]) -> bool {
     findings.iter().any(|it| it.name == FILE_SYSTEM && it.found == "tmpfs")
-}
-
-fn version_of(release: &str) -> (u32, u32) {
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse().ok());
-    let mut next = || numbers.next().flatten().unwrap_or(0);
-    (next(), next())
 }
 
 fn direct(file: &File) -> Finding {
@@ -357,13 +343,6 @@ mod tests {
         assert!(!discards(mount, "254:1"));
         assert!(!discards(&mount.replace("discard", "nodiscard"), "254:0"));
         assert!(!discards("", "254:0"));
-    }
-
-    #[test]
-    fn old_kernels_have_btrfs_go_through_the_page_cache() {
-        assert_eq!(["6.18.44-custom", "6.1", "7"].map(version_of), [(6, 18), (6, 1), (7, 0)]);
-        let ext4 = finding(FILE_SYSTEM, ("ext4", ""), true, (Level::Ok, ""));
-        assert!(!loses_direct_writes(&[ext4]));
     }
 
     #[test]

@@ -62,8 +62,8 @@ pub trait Chunk: Send {
     /// Frozen bytes; `range.end <= len()`.
     fn slice(&self, range: Range<usize>) -> Self::Slice;
     /// Returns a range for a disk write. Both ends are block-aligned. The range may run past
-    /// `len()` to the end of that block, and this call zeroes those extra bytes.
-    fn write(&mut self, range: Range<usize>) -> Self::Write;
+    /// `len()` to the end of that block, and has zeros there. Later appends do not change it.
+    fn write(&self, range: Range<usize>) -> Self::Write;
     /// Hints that `bytes` are about to be appended. With 0, only the chunk's own state is meant.
     fn prefetch_end(&self, _bytes: usize) {}
     /// Hints that `value` is about to be used.

@@ -281,8 +281,8 @@ impl<C: Chunk> Tail<C> {
 
     /// Returns a block-aligned range inside one chunk for a disk write. It is never called without
     /// a chunk, because data outside of chunks is already on disk.
-    pub fn write(&mut self, range: Range<u64>) -> C::Write {
-        let placed = self.placed_mut(range.start);
+    pub fn write(&self, range: Range<u64>) -> C::Write {
+        let placed = &self.chunks[self.chunk_index(range.start)];
         let from = (range.start - placed.at) as usize;
         let to = (range.end - placed.at) as usize;
         placed.chunk.write(from..to)

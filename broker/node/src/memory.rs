@@ -60,7 +60,7 @@ impl Chunk for LogChunk {
         self.0.slice(range)
     }
 
-    fn write(&mut self, range: Range<usize>) -> LogWrite {
+    fn write(&self, range: Range<usize>) -> LogWrite {
         LogWrite(self.0.write(range))
     }
 

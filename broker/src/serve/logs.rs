@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use ringlog_config::{Config, Io, absolute};
+use ringlog_config::{Config, absolute};
 use ringlog_metadata::placement::Placement;
 use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{Image, TopicPartition, ids};
@@ -85,7 +85,7 @@ fn partition_of(live: &LivePartition) -> TopicPartition {
 
 /// Opens the logs that `image` gives this node. `first` is the directory that has its metadata.
 pub(super) fn open(
-    config: &mut Config,
+    config: &Config,
     (first, mut further): (Locked, FurtherDirs),
     (image, placement): (&Image, &Placement),
     progress: &Progress<'_>,
@@ -97,6 +97,11 @@ pub(super) fn open(
     let has_absent = !dirs.absent.is_empty() || !further.missing.is_empty();
     let listings = dirs.open.iter().map(|dir| Listing::read(&dir.data).map_err(in_dir(dir)));
     let mut listings = listings.collect::<Result<Vec<_>, _>>()?;
+    for ((dir, root), listing) in dirs.open.iter().zip(&roots).zip(&listings) {
+        if root.clean.is_none() {
+            super::late_writes::wait(&dir.data, listing);
+        }
+    }
     let settled = copies::settle(&dirs.open, &mut listings, image, config.node_id)?;
     let replicas = Replicas::find((&dirs.open, &listings), has_absent, image, config.node_id);
     for ((dir, root), listing) in dirs.open.iter().zip(&roots).zip(&listings) {
@@ -176,7 +181,7 @@ fn gives_up_directories(config: &Config, listed: &[Listed], dirs: &LogDirs) -> b
 /// Formats the empty directories, and removes the markers of a clean stop. Returns the directories
 /// in the order of `log.dirs`.
 fn prepare(
-    config: &mut Config,
+    config: &Config,
     first: Locked,
     further: Vec<Further>,
     image: &Image,
@@ -199,7 +204,7 @@ fn prepare(
             id: root.directory,
             disk,
             path: absolute(data.root()).display().to_string(),
-            growth: probe_volume(config, &data),
+            growth: probe_volume(&data),
             journal_bytes: journals::fit_to_volume(config, &data),
             deleted: Arc::new(DeletedDirs::start(data.clone(), Arc::clone(&space))),
             condition: Default::default(),
@@ -233,13 +238,9 @@ fn prepare_further(config: &Config, further: Further, image: &Image) -> Result<L
     Ok(Locked { data, root, volume, space, lock: lock.expect("a start locks its directories") })
 }
 
-/// Adapts the way of writing to the file system; says how segments grow on it.
-fn probe_volume(config: &mut Config, data: &DataDir) -> Growth {
+/// Finds out how segments grow on the file system.
+fn probe_volume(data: &DataDir) -> Growth {
     let findings = probe::directory(data.root());
-    if config.io != Io::Buffered && probe::loses_direct_writes(&findings) {
-        tracing::warn!("btrfs before Linux 6.14 can lose direct writes: using --io buffered");
-        config.io = Io::Buffered;
-    }
     if probe::is_in_memory(&findings) {
         Growth::ByWrites
     } else if findings.iter().all(|it| it.name != "fallocate" || it.level == Level::Ok) {

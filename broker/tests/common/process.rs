@@ -98,7 +98,8 @@ impl Launch {
 }
 
 impl Process {
-    fn await_ready(&self) {
+    /// Waits until the broker serves.
+    pub fn await_ready(&self) {
         eventually("the start", || TcpStream::connect(self.address).ok());
         eventually("readiness", || (self.get("/ready").0 == 200).then_some(()));
     }

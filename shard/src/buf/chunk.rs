@@ -1,8 +1,8 @@
 //! Handles to pieces of pool memory.
 //!
 //! Invariant: a piece has one writer, an [`AppendChunk`] or a [`ReadBuf`], and any number of
-//! [`Slice`]s and [`WriteRange`]s. The writer writes only at or above its `len`, and slices read
-//! only below it. The bytes below `len` are called *frozen*, because they never change again.
+//! [`Slice`]s. The writer writes only at or above its `len`, and slices read only below it.
+//! The bytes below `len` are called *frozen*, because they never change again.
 
 use std::fmt;
 use std::io;
@@ -12,9 +12,8 @@ use std::ptr::NonNull;
 use std::sync::Arc;
 
 use super::pool::Shared;
-use super::{BLOCK_BYTES, CHUNK_BYTES_MIN};
+use super::{BLOCK_BYTES, CHUNK_BYTES_MIN, WriteRange};
 use crate::fs::File;
-use crate::seam::simulated;
 
 /// A piece of a pool's region; it returns to the pool when dropped.
 #[derive(Debug)]
@@ -47,8 +46,6 @@ impl Drop for Piece {
 pub struct AppendChunk {
     piece: Arc<Piece>,
     len: usize,
-    /// Bytes in `len..zeroed` are zero.
-    zeroed: usize,
 }
 
 impl AppendChunk {
@@ -59,7 +56,7 @@ impl AppendChunk {
     /// Wraps a piece whose first `len` bytes are already written.
     pub(super) fn filled(piece: Piece, len: usize) -> AppendChunk {
         assert!(len <= piece.bytes, "what is there is within the piece");
-        AppendChunk { piece: Arc::new(piece), len, zeroed: 0 }
+        AppendChunk { piece: Arc::new(piece), len }
     }
 
     /// Orders the chunks of one pool by age: one that was taken later has a larger number.
@@ -123,29 +120,13 @@ impl AppendChunk {
     }
 
     /// Returns whole blocks for the kernel to write to a file. The range may run past `len` to the
-    /// end of that block, and this call zeroes those extra bytes. Bytes that are appended during
-    /// the write may or may not reach the file, so the caller must write that block again.
-    pub fn write(&mut self, range: Range<usize>) -> WriteRange {
+    /// end of that block, and has zeros there. Later appends do not change it.
+    pub fn write(&self, range: Range<usize>) -> WriteRange {
         assert!(range.start < range.end && range.end <= self.capacity(), "within the chunk");
         assert!(range.start.is_multiple_of(BLOCK_BYTES), "a write starts at a block");
         assert!(range.end.is_multiple_of(BLOCK_BYTES), "a write ends at a block");
         assert!(range.end <= self.len.next_multiple_of(BLOCK_BYTES), "a write has frozen bytes");
-        let from = self.len.max(self.zeroed);
-        if range.end > from {
-            // SAFETY: `from..range.end` is within the piece and at or above `len`, so no Slice
-            // covers it, and `&mut self` excludes an append.
-            unsafe { std::ptr::write_bytes(self.piece.at(from).as_ptr(), 0, range.end - from) };
-            self.zeroed = range.end;
-        }
-        WriteRange { piece: self.piece.clone(), start: range.start as u32, end: range.end as u32 }
-    }
-}
-
-impl From<AppendChunk> for WriteRange {
-    /// Exactly the chunk's bytes. Unless they are whole blocks, the file must not use direct I/O.
-    fn from(chunk: AppendChunk) -> WriteRange {
-        assert!(!chunk.is_empty(), "a write has bytes");
-        WriteRange { piece: chunk.piece, start: 0, end: chunk.len as u32 }
+        WriteRange::padded(&self.slice(range.start..range.end.min(self.len)))
     }
 }
 
@@ -197,77 +178,6 @@ impl AsRef<[u8]> for Slice {
 impl fmt::Debug for Slice {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "Slice({} bytes)", self.len())
-    }
-}
-
-/// Whole blocks of a chunk that are being written to a file. The range exposes an address and never
-/// a reference, because the chunk may be appended to during the write.
-pub struct WriteRange {
-    piece: Arc<Piece>,
-    start: u32,
-    end: u32,
-}
-
-impl WriteRange {
-    /// Bytes to write.
-    pub fn len(&self) -> usize {
-        (self.end - self.start) as usize
-    }
-
-    /// Always false, because a range has at least one byte.
-    pub fn is_empty(&self) -> bool {
-        self.start == self.end
-    }
-
-    /// Writes the whole range to a file at position `at`. Blocks the calling thread.
-    pub(crate) fn write_to(&self, file: &File, at: u64) -> io::Result<()> {
-        simulated!(file.write_at(at, &self.to_vec()));
-        let mut written = 0;
-        while written < self.len() {
-            let (from, left) = (self.start as usize + written, self.len() - written);
-            let position = at as i64 + written as i64;
-            // SAFETY: `from..from + left` is within the piece, which lives as long as `self`, and
-            // the kernel reads it by address: no reference to it is made.
-            let result = unsafe {
-                let address = self.piece.at(from).as_ptr().cast_const().cast();
-                libc::pwrite(file.as_raw_fd(), address, left, position)
-            };
-            // A partial direct write can only go on at the start of a block.
-            let unit = if file.is_direct() { BLOCK_BYTES as isize } else { 1 };
-            match if result > 0 { result - result % unit } else { result } {
-                0 => return Err(io::ErrorKind::WriteZero.into()),
-                whole @ 1.. => written += whole as usize,
-                _ => match io::Error::last_os_error() {
-                    error if error.kind() == io::ErrorKind::Interrupted => {}
-                    error => return Err(error),
-                },
-            }
-        }
-        Ok(())
-    }
-
-    /// A copy of the bytes as they are now, for the simulated disk. They are initialised
-    /// ([`AppendChunk::write`]), and a simulation has one thread, so nothing appends meanwhile.
-    #[cfg(feature = "sim")]
-    pub(crate) fn to_vec(&self) -> Vec<u8> {
-        Slice { piece: self.piece.clone(), start: self.start, end: self.end }.to_vec()
-    }
-
-    /// Where the bytes are, for the kernel; valid as long as the range lives.
-    pub(crate) fn address(&self) -> *const u8 {
-        self.piece.at(self.start as usize).as_ptr()
-    }
-
-    /// Drops the first `bytes` (whole blocks) from the range, after a partial write.
-    pub(crate) fn advance(&mut self, bytes: usize) {
-        assert!(bytes < self.len() && bytes.is_multiple_of(BLOCK_BYTES));
-        self.start += bytes as u32;
-    }
-}
-
-impl fmt::Debug for WriteRange {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "WriteRange({}..{})", self.start, self.end)
     }
 }
 

@@ -11,8 +11,7 @@
 //! Invariants:
 //! - Bytes below an [`AppendChunk`]'s `len` are never written again, so slices of them are plain
 //!   `&[u8]`, on any thread, for as long as they live.
-//! - A [`WriteRange`] may run past `len`; it is only ever turned into a pointer for the kernel,
-//!   never into a reference.
+//! - A [`WriteRange`] has a copy of the block that reaches past `len`, so it never changes either.
 //! - A piece returns to its pool when the last of its handles is dropped, and not before: that
 //!   includes the handles that the ring holds for the kernel.
 
@@ -22,12 +21,14 @@ mod landing;
 mod pool;
 mod region;
 mod returns;
+mod write_range;
 
-pub use chunk::{AppendChunk, ReadBuf, Slice, WriteRange};
+pub use chunk::{AppendChunk, ReadBuf, Slice};
 pub use landing::Landing;
 pub use pool::Pool;
 pub(crate) use pool::PoolMemory;
 pub use region::{Region, trim_heap};
+pub use write_range::WriteRange;
 
 /// The unit of direct I/O: addresses, lengths and file offsets are multiples of it.
 pub const BLOCK_BYTES: usize = 4096;

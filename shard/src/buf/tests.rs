@@ -135,20 +135,18 @@ fn pieces_dropped_elsewhere_return() {
 }
 
 #[test]
-fn a_write_covers_the_padded_tail_and_keeps_the_piece() {
+fn a_write_is_padded_and_later_appends_do_not_change_it() {
     let mut pool = Pool::new("test", 1 << 20).unwrap();
     let mut stale = pool.take(16 << 10).unwrap();
     stale.append(&[9; 16 << 10]);
     drop(stale);
     let mut chunk = pool.take(16 << 10).unwrap();
     chunk.append(&[1; 5000]);
-    let write = chunk.write(4096..8192);
-    assert_eq!(write.len(), 4096);
-    // SAFETY: nothing is appended while this looks at the bytes.
-    let seen = unsafe { std::slice::from_raw_parts(write.address(), write.len()) }.to_vec();
-    assert_eq!(seen[..904], [1; 904]);
-    assert_eq!(seen[904..], [0; 3192]);
+    let mut write = chunk.write(0..8192);
     chunk.append(&[2; 100]);
+    assert_eq!(write.parts().concat(), [&[1; 5000][..], &[0; 3192]].concat());
+    write.advance(4096);
+    assert_eq!(write.parts().concat(), [&[1; 904][..], &[0; 3192]].concat());
     drop(chunk);
     assert_eq!(pool.used_bytes(), 16 << 10);
     drop(write);

@@ -335,6 +335,16 @@ impl DataDir {
         File::open_direct(&self.path(path), mode)
     }
 
+    /// Whether a file is open for direct writes. That lasts until its last write has landed, even
+    /// if the writer has died before, because each operation in flight keeps the open file and its
+    /// `flock` alive.
+    pub fn has_direct_writer(&self, path: impl AsRef<Path>) -> bool {
+        simulated!(false);
+        let try_lock = |file| rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive);
+        let file = self.open_buffered(path, OpenMode::Write);
+        file.is_ok_and(|file| try_lock(file) == Err(rustix::io::Errno::WOULDBLOCK))
+    }
+
     /// Opens a file for I/O through the page cache.
     pub fn open_buffered(&self, path: impl AsRef<Path>, mode: OpenMode) -> io::Result<File> {
         File::open_buffered(&self.path(path), mode)

@@ -7,7 +7,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::fs::{AtFlags, FallocateFlags, OFlags, StatxFlags};
+use rustix::fs::{AtFlags, FallocateFlags, FlockOperation, OFlags, StatxFlags};
 
 use crate::buf::BLOCK_BYTES;
 use crate::seam::simulated;
@@ -77,10 +77,16 @@ impl File {
 
     /// Opens for direct I/O. Where the file system refuses it, or asks for more than
     /// [`BLOCK_BYTES`] of alignment, the file is opened buffered: see [`File::is_direct`].
+    ///
+    /// A writer gets the lock that [`has_direct_writer`](super::DataDir::has_direct_writer) sees.
     pub fn open_direct(path: &Path, mode: OpenMode) -> io::Result<File> {
         simulated!(File::open_simulated(path, mode, true));
         match open(path, mode, OFlags::DIRECT.bits() as i32) {
             Ok(inner) => {
+                if mode != OpenMode::Read {
+                    // Neither a file system without such locks nor a foreign lock may stop a log.
+                    let _ = rustix::fs::flock(&inner, FlockOperation::NonBlockingLockShared);
+                }
                 let file = File { inner: Handle::Kernel(Arc::new(inner)), direct: true };
                 let suits = file.alignment()?.is_none_or(|found| {
                     let block = BLOCK_BYTES as u32;

@@ -70,10 +70,24 @@ pub(super) struct FileOp {
 }
 
 enum FileOpKind {
-    Write { at: u64, range: WriteRange },
+    Write { at: u64, range: Submitted },
     Read { at: u64, buf: ReadBuf, bytes: usize },
     Sync,
     Allocate { to: u64 },
+}
+
+/// A range, and the bytes that it had when its write began.
+struct Submitted {
+    range: WriteRange,
+    bytes: Vec<u8>,
+}
+
+impl Submitted {
+    /// Reads the memory a second time, as a device with checksums does.
+    fn into_bytes(self) -> Vec<u8> {
+        assert!(self.range.parts().concat() == self.bytes, "a buffer has changed during its write");
+        self.bytes
+    }
 }
 
 impl FileOp {
@@ -82,7 +96,8 @@ impl FileOp {
         let disk = &mut disks[file.disk];
         let result = match self.kind {
             FileOpKind::Write { at, range } => {
-                disk.write(file, at, &range.to_vec()).map(|()| range.len())
+                let bytes = range.into_bytes();
+                disk.write(file, at, &bytes).map(|()| bytes.len())
             }
             FileOpKind::Read { at, buf, bytes } => {
                 let mut bytes = vec![0; bytes];
@@ -100,7 +115,7 @@ impl FileOp {
     pub(super) fn abandon(self, disks: &mut [Disk]) {
         if let FileOpKind::Write { at, range } = self.kind {
             let file = self.file.simulated();
-            disks[file.disk].write_part(file, at, &range.to_vec());
+            disks[file.disk].write_part(file, at, &range.into_bytes());
         }
     }
 }
@@ -206,6 +221,7 @@ impl Ring {
     }
 
     pub(crate) fn write(&mut self, file: File, at: u64, range: WriteRange, token: u64) {
+        let range = Submitted { bytes: range.parts().concat(), range };
         self.start(FileOp { file, token, kind: FileOpKind::Write { at, range } });
     }
 

@@ -164,6 +164,7 @@ enum Op {
         at: u64,
         range: WriteRange,
         written: u32,
+        _vectors: Option<Box<[libc::iovec; 2]>>,
     },
     Read {
         token: u64,
@@ -303,7 +304,7 @@ impl Ring {
 
     /// Writes a range to a file. A partial write is continued.
     pub fn write(&mut self, file: File, at: u64, range: WriteRange, token: u64) {
-        self.start_write(Op::Write { token, file, at, range, written: 0 });
+        self.start_write(token, file, at, range, 0);
     }
 
     /// Reads `bytes` into the start of a buffer; fewer come only at the end of the file.
@@ -425,11 +426,23 @@ impl Ring {
         self.start(entry, Op::Plain { token, _file: file });
     }
 
-    fn start_write(&mut self, op: Op) {
-        let Op::Write { ref file, at, ref range, .. } = op else { unreachable!("a write") };
-        let len = range.len() as u32;
-        let entry = self.registered.write(&self.io, file.as_raw_fd(), range.address(), len, at);
-        self.start(entry, op);
+    fn start_write(&mut self, token: u64, file: File, at: u64, range: WriteRange, written: u32) {
+        let fd = file.as_raw_fd();
+        let mut vectors = None;
+        let entry = match range.parts() {
+            [bytes, []] | [[], bytes] => {
+                self.registered.write(&self.io, fd, bytes.as_ptr(), bytes.len() as u32, at)
+            }
+            parts => {
+                let vector = |part: &[u8]| libc::iovec {
+                    iov_base: part.as_ptr().cast_mut().cast(),
+                    iov_len: part.len(),
+                };
+                let vectors = vectors.insert(Box::new(parts.map(vector)));
+                opcode::Writev::new(Fd(fd), vectors.as_ptr(), 2).offset(at).build()
+            }
+        };
+        self.start(entry, Op::Write { token, file, at, range, written, _vectors: vectors });
     }
 
     fn start_read(&mut self, mut op: Op) {
@@ -485,7 +498,7 @@ impl Ring {
             Op::Connect { conn, .. } => {
                 Some(Completion::Connected { conn, result: result.map(drop) })
             }
-            Op::Write { token, file, at, range, written } => {
+            Op::Write { token, file, at, range, written, .. } => {
                 self.write_done(token, file, at, range, written, result)
             }
             Op::Read { token, file, at, buf, wanted, filled } => {
@@ -525,14 +538,14 @@ impl Ring {
                     range.advance(whole);
                     written += whole as u32;
                     let at = at + whole as u64;
-                    self.start_write(Op::Write { token, file, at, range, written });
+                    self.start_write(token, file, at, range, written);
                     return None;
                 }
                 Err(io::Error::from(io::ErrorKind::WriteZero))
             }
             Ok(bytes) => Ok(written + bytes),
             Err(error) if error.raw_os_error() == Some(libc::EAGAIN) => {
-                self.start_write(Op::Write { token, file, at, range, written });
+                self.start_write(token, file, at, range, written);
                 return None;
             }
             Err(error) => Err(error),

@@ -137,8 +137,7 @@ impl SimDisk {
                 self.resize(node, size);
                 self.queue.set_size(op.file, to);
             }
-            DiskKind::Write { at, data } => {
-                let bytes = self.read_memory(&data);
+            DiskKind::Write { at, data: bytes } => {
                 self.volume.files[node?].write(at as usize, &bytes);
             }
             DiskKind::Sync { entry } => {
@@ -198,17 +197,6 @@ impl SimDisk {
         }
     }
 
-    /// Returns a write's bytes. Each sector randomly has its original or its current content.
-    fn read_memory(&mut self, data: &SimWrite) -> Vec<u8> {
-        let mut bytes = data.late();
-        for (late, early) in bytes.chunks_mut(SECTOR_BYTES).zip(data.early().chunks(SECTOR_BYTES)) {
-            if self.random.chance(1, 2) {
-                late.copy_from_slice(early);
-            }
-        }
-        bytes
-    }
-
     fn fail(&mut self, op: DiskOp<SimWrite>) {
         match (&op.kind, self.queue.open.get(&op.file)) {
             (DiskKind::Sync { .. }, Some(file)) => {
@@ -238,8 +226,7 @@ impl SimDisk {
                     self.resize(node, size.max(part));
                 }
             }
-            DiskKind::Write { at, data } => {
-                let bytes = self.read_memory(&data);
+            DiskKind::Write { at, data: bytes } => {
                 // A random run of the write's sectors is stored.
                 let sectors: Vec<_> = bytes.chunks(SECTOR_BYTES).collect();
                 let first =
