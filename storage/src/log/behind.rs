@@ -149,6 +149,11 @@ impl<M: Memory> Log<M> {
         }
     }
 
+    /// Has the next ops write all records to their segments, without a flush.
+    pub fn catch_up(&mut self) {
+        self.demand(Kind::Cached, self.active().file, self.active().size);
+    }
+
     /// Whether acknowledged records would be lost without the journals.
     pub fn needs_journal(&self) -> bool {
         Kind::ALL.into_iter().any(|kind| self.dependent_bytes(kind) > 0)

@@ -289,11 +289,18 @@ impl<M: Memory> Log<M> {
         Some(segment.file)
     }
 
-    /// Requests a checkpoint that moves [`Log::recovery_point`] to the current end of the log. The
-    /// 60 s timer of `log.flush.offset.checkpoint.interval.ms` calls this.
+    /// Requests a checkpoint that moves [`Log::recovery_point`] to the current end of the log.
     pub fn checkpoint(&mut self) {
         self.checkpoints.requested =
             self.checkpoints.recovery_point < self.end && self.failure.is_none();
+    }
+
+    /// How many bytes of scanning after a crash a checkpoint would save. Returns `None` if the
+    /// recovery point cannot move.
+    pub fn bytes_since_checkpoint(&self) -> Option<u64> {
+        let active = self.active();
+        let can_move = self.checkpoints.recovery_point < self.end && self.failure.is_none();
+        can_move.then_some(active.size - active.writer.as_ref()?.checkpointed)
     }
 
     /// Starts a requested checkpoint at the log's end, and begins its producer snapshot.

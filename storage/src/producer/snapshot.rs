@@ -9,7 +9,7 @@
 //!        | 38 first offset of the open transaction, or -1, i64 |
 //! ```
 //!
-//! A running log takes a snapshot every minute and at every roll, and a table may hold 1 million
+//! A busy log takes a snapshot every minute and at every roll, and a table may hold 1 million
 //! producers. So a snapshot is encoded in slices while appends continue. Before a producer that is
 //! not encoded yet changes, its old entry is saved ([`Encoding::keep`]).
 

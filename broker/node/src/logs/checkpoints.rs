@@ -25,6 +25,7 @@ use crate::cluster::handle::MembershipMessage;
 use crate::context::Context;
 use crate::disk::blocking::carry_out;
 use crate::disk::log_dirs::LogDir;
+use crate::logs::table::Hosted;
 use crate::message::{AfterCheckpoint, Answered, Completion, Message};
 
 /// A broker in a cluster stops if failing checkpoint writes keep it from applying metadata for this
@@ -92,6 +93,21 @@ impl Checkpoints {
         }
         for (dir, starts) in unsaved {
             cx.post(0, Message::SaveCheckpoints(dir, AfterCheckpoint::LogStarts(starts)));
+        }
+    }
+
+    /// Tells shard 0 of the high watermarks that have moved, for the logs that `is_wanted` selects.
+    pub fn report_high_watermarks(cx: &mut Context<'_>, is_wanted: impl Fn(&Hosted) -> bool) {
+        let mut ends = Vec::new();
+        for slot in cx.logs.keys().collect::<Vec<_>>() {
+            if let Some(hosted) = cx.logs.get_mut(slot).filter(|it| !it.deleted && is_wanted(it))
+                && hosted.reported.high_watermark != hosted.partition.high_watermark()
+            {
+                ends.push(hosted.report_offsets());
+            }
+        }
+        if !ends.is_empty() {
+            cx.post(0, Message::RecoveryPoints(ends));
         }
     }
 

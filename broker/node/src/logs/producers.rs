@@ -4,7 +4,7 @@
 //! Invariant: after each turn the tables of all logs together are within the budget. Only producers
 //! with an open transaction may go beyond it, and these are bounded by their coordinators' memory.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
 
 use ringlog_partition::slab::Key;
@@ -12,6 +12,8 @@ use ringlog_storage::producer::PRODUCER_BYTES;
 
 use crate::account::Use;
 use crate::context::{Context, TICK};
+use crate::logs::checkpoint_choice::CheckpointChoice;
+use crate::logs::checkpoints::Checkpoints;
 use crate::logs::transactions::OpenTransactions;
 use crate::refusals::{Fault, Lack};
 
@@ -31,8 +33,11 @@ pub struct ProducerUpkeep {
     pub transactions: OpenTransactions,
     /// The logs that evict producers next, in rotation.
     to_evict: VecDeque<Key>,
-    /// Logs whose recovery point moves in this interval.
+    /// The logs that this round has not reached yet.
     due: VecDeque<Key>,
+    /// Those whose recovery points move in this round.
+    chosen: BTreeSet<Key>,
+    choice: CheckpointChoice,
     /// When the next log's checkpoint begins, and the time between two checkpoints. Each checkpoint
     /// takes several flushes, and writes would queue behind a burst of them.
     next_at: Option<Instant>,
@@ -103,14 +108,19 @@ impl ProducerUpkeep {
         }
     }
 
-    /// Starts a round that advances every log's recovery point. Each costs a flush, so the round is
-    /// spread over half the interval to avoid stalling producers.
-    fn begin_checkpoints(&mut self, cx: &Context<'_>) {
+    /// Starts a round over all logs. It is spread over half the interval, so that its flushes do
+    /// not stall producers.
+    fn begin_checkpoints(&mut self, cx: &mut Context<'_>) {
         self.due = cx.logs.keys().collect();
+        let growth =
+            |slot| Some((slot, cx.logs.get(slot)?.partition.log.bytes_since_checkpoint()?));
+        self.chosen = self.choice.next_round(cx.logs.keys().filter_map(growth).collect());
+        // By its high watermark, a start notices the loss of a log that has had no checkpoint.
+        Checkpoints::report_high_watermarks(cx, |_| true);
     }
 
     /// Once a tick: begins a round of checkpoints when it is due.
-    pub fn tick(&mut self, cx: &Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
         self.transactions.tick(cx);
         let now_ms = cx.core.steady_ms();
         let interval_ms = cx.shared.config.defaults.log_flush_offset_checkpoint_interval_ms;
@@ -149,7 +159,11 @@ impl ProducerUpkeep {
                 self.due.push_front(slot);
                 break;
             }
-            log.checkpoint();
+            if self.chosen.remove(&slot) {
+                log.checkpoint();
+            } else {
+                log.catch_up();
+            }
             self.next_at = Some(at + self.spacing);
             cx.logs.touch(slot);
         }

@@ -8,7 +8,7 @@ use ringlog_partition::topics::Place;
 
 use crate::cluster::handle::MembershipMessage;
 use crate::context::Context;
-use crate::message::Message;
+use crate::logs::checkpoints::Checkpoints;
 
 /// The interval between checkpoints of high watermarks, in seconds: Kafka's
 /// `replica.high.watermark.checkpoint.interval.ms`. After a crash, a leader with too few followers
@@ -63,24 +63,17 @@ pub fn isr_change_refused(cx: &mut Context<'_>, of: TopicPartition, change: &Isr
 /// Once a second, checks for lagging followers and reports high watermarks when a checkpoint is
 /// due.
 pub fn tick(cx: &mut Context<'_>) {
-    let (now_ms, mut ends) = (cx.core.steady_ms(), Vec::new());
-    let checkpoints = now_ms / 1000 % CHECKPOINT_SECONDS == 0;
+    let now_ms = cx.core.steady_ms();
     for slot in cx.logs.keys().collect::<Vec<_>>() {
         let Some(hosted) = cx.logs.get_mut(slot).filter(|it| !it.deleted) else { continue };
-        // The only replica of a partition needs no checkpoint: all that it has is committed.
-        let is_replicated =
-            !hosted.partition.is_leader() || !hosted.partition.followers().is_empty();
-        if checkpoints
-            && is_replicated
-            && hosted.reported.high_watermark != hosted.partition.high_watermark()
-        {
-            ends.push(hosted.report_offsets());
-        }
         if hosted.partition.check_followers(now_ms, cx.shared.cluster.settings.lag_ms_max) {
             cx.logs.touch(slot);
         }
     }
-    if !ends.is_empty() {
-        cx.post(0, Message::RecoveryPoints(ends));
+    if now_ms / 1000 % CHECKPOINT_SECONDS == 0 {
+        // The only replica of a partition is in no hurry: all that it has is committed.
+        Checkpoints::report_high_watermarks(cx, |it| {
+            !it.partition.is_leader() || !it.partition.followers().is_empty()
+        });
     }
 }

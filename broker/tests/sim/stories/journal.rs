@@ -13,6 +13,7 @@ use super::{Setup, Story, seconds, tell};
 const ALONE: Setup = Setup { brokers: 1, shards: 1, ..Setup::DEFAULT };
 const SEGMENT: &str = "orders-0/00000000000000000000.log";
 const VALUES: [&str; 3] = ["first", "second", "third"];
+const SEGMENT_FLUSHES: &str = r#"ringlog_disk_operations_total{shard="0",op="flush"}"#;
 const JOURNALED: &str = r#"ringlog_disk_bytes_total{shard="0",op="journal"}"#;
 
 fn find(bytes: &[u8], value: &str) -> Option<usize> {
@@ -185,4 +186,22 @@ fn a_stalled_disk_holds_up_acknowledgements_only_without_a_journal() {
             assert_eq!(story.produce("orders", &"x".repeat(500_000)).await > seconds(1), waits);
         });
     }
+}
+
+#[test]
+fn slow_partitions_cost_few_flushes_and_survive_a_kill() {
+    const PARTITIONS: u64 = 300;
+    tell(ALONE, async |story| {
+        story.create_topic("orders", PARTITIONS as _, &[1], &[]).await;
+        story.produce("orders", VALUES[0]).await;
+        let before = story.metric(1, SEGMENT_FLUSHES).await;
+        for value in &VALUES[1..] {
+            sim::sleep(seconds(60)).await;
+            story.produce("orders", value).await;
+        }
+        let flushes = story.metric(1, SEGMENT_FLUSHES).await - before;
+        assert!((1..PARTITIONS / 4).contains(&flushes), "{flushes} flushes");
+        story.kill(1);
+        assert_eq!(start_and_consume(&story).await, VALUES);
+    });
 }

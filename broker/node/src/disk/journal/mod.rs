@@ -25,8 +25,11 @@ use crate::disk::space_monitor::PREALLOCATION_KEEP_BYTES;
 use crate::metrics::DiskKindOf;
 
 /// Each second, this many logs are written because they have waited longest. So a quiet broker's
-/// segments are complete within a second, and many slow logs cost few disk operations.
-const LOGS_PER_TICK: usize = 64;
+/// segments are complete within a second.
+const LOGS_PER_TICK: usize = 16;
+/// With more waiting logs than this, those writes would never catch up. The logs are then left to
+/// the round of checkpoints, so that each costs one write in a minute.
+const QUIET_LOGS_MAX: u64 = 128;
 
 /// The journals of a shard, by their log directory and their [`Kind`].
 #[derive(Default)]
@@ -114,7 +117,9 @@ impl Journals {
 
     /// Once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        self.each().for_each(|journal| journal.room.demand(cx.logs, u64::MAX, LOGS_PER_TICK));
+        for journal in self.each().filter(|it| it.room.waiting_pins() <= QUIET_LOGS_MAX) {
+            journal.room.demand(cx.logs, u64::MAX, LOGS_PER_TICK);
+        }
     }
 
     /// The bytes of the fullest journal that cannot be reused yet.

@@ -77,6 +77,11 @@ impl Room {
         self.first + self.pins.len() as u64
     }
 
+    /// How many pins have logs that have not been told to write. A slow log has one.
+    pub fn waiting_pins(&self) -> u64 {
+        self.next_pin() - self.demanded
+    }
+
     /// The log that holds the oldest pin.
     pub fn oldest(&self) -> Option<Key> {
         self.pins.front().map(|pin| pin.slot)

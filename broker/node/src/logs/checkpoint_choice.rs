@@ -1,0 +1,73 @@
+//! Chooses the logs that get a checkpoint in a round.
+//!
+//! A checkpoint costs about ten flushes, however little its log has grown. Its purpose is to
+//! shorten the scan after a crash. So the logs that have grown most get one, and the others take
+//! turns.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use ringlog_partition::slab::Key;
+
+/// The most bytes that a round leaves above the recovery points of a shard's logs.
+const SCAN_BYTES_MAX: u64 = 256 << 20;
+/// How many of the other logs have their turn in each round.
+const TURNS_PER_ROUND: usize = 16;
+
+/// Remembers whose turn it is.
+#[derive(Debug, Default)]
+pub struct CheckpointChoice {
+    last_turn: Option<Key>,
+}
+
+impl CheckpointChoice {
+    /// Chooses among the `logs` that have grown, each given with its bytes since its checkpoint.
+    pub fn next_round(&mut self, mut logs: Vec<(Key, u64)>) -> BTreeSet<Key> {
+        let mut chosen = BTreeSet::new();
+        let mut others = Vec::new();
+        let mut scan_bytes: u64 = logs.iter().map(|(_, bytes)| bytes).sum();
+        logs.sort_by_key(|(_, bytes)| Reverse(*bytes));
+        for (slot, bytes) in logs {
+            if scan_bytes > SCAN_BYTES_MAX {
+                scan_bytes -= bytes;
+                chosen.insert(slot);
+            } else {
+                others.push(slot);
+            }
+        }
+        others.sort_by_key(|slot| (Some(*slot) <= self.last_turn, *slot));
+        others.truncate(TURNS_PER_ROUND);
+        self.last_turn = others.last().copied();
+        chosen.extend(others);
+        chosen
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn logs(count: u64, bytes: u64) -> Vec<(Key, u64)> {
+        (0..count).map(|number| (Key::from_u64(number), bytes)).collect()
+    }
+
+    #[test]
+    fn slow_logs_take_turns_beside_a_busy_one() {
+        let mut logs = logs(161, 500);
+        logs[70].1 = 1 << 30;
+        let mut choice = CheckpointChoice::default();
+        let mut served = BTreeSet::new();
+        for _ in 0..10 {
+            let chosen = choice.next_round(logs.clone());
+            assert!(chosen.contains(&logs[70].0) && chosen.len() == 17);
+            served.extend(chosen);
+        }
+        assert_eq!(served.len(), 161);
+    }
+
+    #[test]
+    fn many_small_logs_do_not_add_up_to_a_long_scan() {
+        let chosen = CheckpointChoice::default().next_round(logs(1000, 1 << 20));
+        assert_eq!(1000 - chosen.len(), 256 - 16);
+    }
+}
