@@ -7,7 +7,8 @@
 //! lost, duplicated, reordered or corrupt. The seed determines only the times of the kills.
 
 use std::fs;
-use std::path::PathBuf;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -16,7 +17,7 @@ use ringlog_loadgen::net::control::Control;
 use ringlog_loadgen::options::Isolation;
 use ringlog_testkit::load::{Loadgen, Report, Running};
 use ringlog_testkit::place::Place;
-use ringlog_testkit::process::Server;
+use ringlog_testkit::process::Subprocess;
 use ringlog_testkit::table::{Spread, Table};
 use ringlog_testkit::{Failure, TemporaryFolder, process};
 use ringlog_wire::api::list_offsets::LATEST;
@@ -66,12 +67,15 @@ struct Producer {
     reports: Vec<Report>,
 }
 
-struct Crash<'a> {
-    setup: Setup<'a>,
+/// The producers, and the check of their records. The caller kills the broker.
+pub struct Load<'a> {
+    address: SocketAddr,
+    folder: &'a Path,
     loadgen: Loadgen,
     partitions: u32,
+    /// The messages of each producer in a second.
+    pub rate: u32,
     producers: Vec<Producer>,
-    serving: Vec<Duration>,
 }
 
 /// Runs the experiment. Returns an error if a check failed.
@@ -81,63 +85,73 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         false => Kind::Ringlog { shards: arguments.shards },
     };
     let folder = TemporaryFolder::new(place.work(), "crash")?;
-    let producer = |index: usize| Producer {
-        running: None,
-        log: folder.path().join(format!("acknowledged-{index}.txt")),
-        reports: Vec::new(),
-    };
-    let mut crash = Crash {
-        setup: Setup {
-            arguments: &["--io", &arguments.io],
-            ..Setup::new(place, kind, folder.path())
-        },
-        loadgen: Loadgen::new(place.binaries(), None),
-        partitions: arguments.partitions,
-        producers: (0..PRODUCERS).map(producer).collect(),
-        serving: Vec::new(),
-    };
-    crash.kill_and_restart(arguments)
+    let setup =
+        Setup { arguments: &["--io", &arguments.io], ..Setup::new(place, kind, folder.path()) };
+    let mut random = Rng::with_seed(arguments.seed);
+    let mut server = setup.start()?;
+    let mut load = Load::create(place, server.address, folder.path(), arguments.partitions)?;
+    load.await_serving(&mut server)?;
+    let prober = (!arguments.kafka).then(|| setup.probe(None)).transpose()?;
+    let mut restarts = Vec::new();
+    for kill in 1..=arguments.kills {
+        let uptime = UPTIME_MS_MIN + random.u64(..UPTIME_MS_MAX - UPTIME_MS_MIN);
+        load.keep_producing(Duration::from_millis(uptime))?;
+        server.check_alive()?;
+        server.kill()?;
+        let started = Instant::now();
+        server = setup.start()?;
+        load.await_serving(&mut server)?;
+        restarts.push(started.elapsed().as_secs_f64());
+        println!("kill {kill}: up {uptime} ms, serving after {:.0?}", started.elapsed());
+    }
+    if let Some(spread) = Spread::of(restarts) {
+        println!("{kind}: serving after {} s", spread.text());
+    }
+    load.finish(&server.log)?;
+    server.check_alive()?;
+    prober.map_or(Ok(()), |it| it.finish(&mut Promises::default()))?;
+    server.stop().map(drop)
 }
 
-impl Crash<'_> {
-    fn kill_and_restart(&mut self, arguments: &Arguments) -> Result<(), Failure> {
-        let mut random = Rng::with_seed(arguments.seed);
-        let mut server = self.setup.start()?;
-        Connection::open(server.address)?.create(TOPIC, self.partitions as i32, "")?;
-        self.await_serving(&mut server)?;
-        let prober = (!arguments.kafka).then(|| self.setup.probe(None)).transpose()?;
-        for kill in 1..=arguments.kills {
-            let uptime = UPTIME_MS_MIN + random.u64(..UPTIME_MS_MAX - UPTIME_MS_MIN);
-            self.keep_producing(Duration::from_millis(uptime))?;
-            server.check_alive()?;
-            server.kill()?;
-            let started = Instant::now();
-            server = self.setup.start()?;
-            self.await_serving(&mut server)?;
-            self.serving.push(started.elapsed());
-            println!("kill {kill}: up {uptime} ms, serving after {:.0?}", started.elapsed());
-        }
+impl<'a> Load<'a> {
+    /// Creates the topic at the broker with this address. The producers' logs go into `folder`.
+    pub fn create(
+        place: &Place,
+        address: SocketAddr,
+        folder: &'a Path,
+        partitions: u32,
+    ) -> Result<Self, Failure> {
+        Connection::open(address)?.create(TOPIC, partitions as i32, "")?;
+        let producer = |index: usize| Producer {
+            running: None,
+            log: folder.join(format!("acknowledged-{index}.txt")),
+            reports: Vec::new(),
+        };
+        let producers = (0..PRODUCERS).map(producer).collect();
+        let loadgen = Loadgen::new(place.binaries(), None);
+        Ok(Load { address, folder, loadgen, partitions, rate: 20_000, producers })
+    }
+
+    /// Lets the producers end, and checks their records. A failed check keeps the broker's `log`.
+    pub fn finish(mut self, log: &Path) -> Result<(), Failure> {
         for producer in &mut self.producers {
             if let Some(running) = producer.running.take() {
                 producer.reports.extend(running.finish()?);
             }
         }
-        server.check_alive()?;
-        prober.map_or(Ok(()), |it| it.finish(&mut Promises::default()))?;
         let (is_clean, read) = self.check()?;
-        let log = server.log.clone();
-        server.stop()?;
-        self.report(is_clean, &read, &log)
+        self.report(is_clean, &read, log)
     }
 
     /// Waits for `time`, and meanwhile replaces every producer process that has exited.
-    fn keep_producing(&mut self, time: Duration) -> Result<(), Failure> {
+    pub fn keep_producing(&mut self, time: Duration) -> Result<(), Failure> {
         let load = format!(
             "--topic {TOPIC} --partitions {} --partitions-per-request {} --connections 2 \
              --inflight 5 --message-bytes 200 --batch-messages 5 --acks all --idempotent --verify \
-             --duration {PRODUCER_SECONDS} --rate 20000",
+             --duration {PRODUCER_SECONDS} --rate {}",
             self.partitions,
-            self.partitions / 3
+            self.partitions / 3,
+            self.rate
         );
         let until = Instant::now() + time;
         loop {
@@ -149,8 +163,7 @@ impl Crash<'_> {
                 if let Some(running) = producer.running.take() {
                     producer.reports.extend(running.finish()?);
                 }
-                let mut command =
-                    self.loadgen.command("produce", self.setup.address(), &words(&load));
+                let mut command = self.loadgen.command("produce", self.address, &words(&load));
                 command.arg("--ack-log").arg(&producer.log);
                 producer.running = Some(Running::start(&mut command)?);
             }
@@ -163,9 +176,9 @@ impl Crash<'_> {
     }
 
     /// Waits until the leader of every partition answers a ListOffsets request.
-    fn await_serving(&self, server: &mut Server) -> Result<(), Failure> {
-        let (address, all) =
-            (server.address.to_string(), Vec::from_iter(0..self.partitions as i32));
+    pub fn await_serving(&self, server: &mut Subprocess) -> Result<(), Failure> {
+        let address = self.address.to_string();
+        let all = Vec::from_iter(0..self.partitions as i32);
         server.wait_for(ASK_INTERVAL, || {
             let mut control = Control::connect(&address, &Default::default())?;
             Ok(control.offsets(TOPIC, &all, LATEST, Isolation::ReadUncommitted).map(drop)?)
@@ -178,14 +191,14 @@ impl Crash<'_> {
         for producer in &self.producers {
             lines.push_str(&fs::read_to_string(&producer.log)?);
         }
-        let all = self.setup.folder.join("acknowledged.txt");
+        let all = self.folder.join("acknowledged.txt");
         process::write_file(&all, lines.as_bytes())?;
         let all = all.display().to_string();
         let arguments = ["--topic", TOPIC, "--verify", "--check-acks", &all];
-        self.loadgen.run_checked("consume", self.setup.address(), &arguments)
+        self.loadgen.run_checked("consume", self.address, &arguments)
     }
 
-    fn report(&self, is_clean: bool, read: &Report, log: &std::path::Path) -> Result<(), Failure> {
+    fn report(&self, is_clean: bool, read: &Report, log: &Path) -> Result<(), Failure> {
         let nothing = Value::Null;
         let verdict = read.verification.as_ref().unwrap_or(&nothing);
         let count = |name: &str| verdict[name].as_u64();
@@ -194,8 +207,6 @@ impl Crash<'_> {
         };
         let mut table = Table::new(&["what", "count"]);
         let mut row = |name: &str, value: String| table.push(vec![name.into(), value]);
-        row("broker", self.setup.kind.to_string());
-        row("kills", self.serving.len().to_string());
         row("messages acknowledged", sum(|report| report.messages_total).to_string());
         row("batches sent again", sum(|report| report.retries).to_string());
         row("reconnections", sum(|report| report.reconnections).to_string());
@@ -211,9 +222,6 @@ impl Crash<'_> {
         ] {
             let value = count(name).map_or("?".to_string(), |value| value.to_string());
             row(&name.replace('_', " "), value);
-        }
-        if let Some(spread) = Spread::of(self.serving.iter().map(Duration::as_secs_f64)) {
-            row("serving after, s", spread.text());
         }
         println!("\n{}", table.text());
         if !is_clean || count("acknowledged").unwrap_or(0) == 0 {

@@ -5,10 +5,12 @@
 
 mod crossing;
 mod disks;
+mod slow_partitions;
 
 use std::net::SocketAddr;
 use std::path::Path;
 
+use ringlog_testkit::kafka::Kafka;
 use ringlog_testkit::load::Loadgen;
 use ringlog_testkit::machine::Machine;
 use ringlog_testkit::metrics::Page;
@@ -25,7 +27,8 @@ use crate::promises::Promises;
 #[derive(clap::Args)]
 pub struct Arguments {
     /// Parts to run. All but crossing need root
-    #[arg(long, value_delimiter = ',', default_value = "crossing,throttled-disks,frozen-disk")]
+    #[arg(long, value_delimiter = ',')]
+    #[arg(default_value = "crossing,throttled-disks,frozen-disk,slow-partitions")]
     parts: Vec<Part>,
     /// The numbers of shards in the part crossing. Each shard may take 64 MiB of memory
     #[arg(long, value_delimiter = ',', default_value = "2,8,32,64")]
@@ -41,10 +44,15 @@ enum Part {
     ThrottledDisks,
     /// Write to three disks while one of them is frozen
     FrozenDisk,
+    /// Count the disk operations for 1,000 slow partitions, beside Apache Kafka
+    SlowPartitions,
 }
 
 /// Runs the parts. Returns an error if a check failed.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+    if arguments.parts.contains(&Part::SlowPartitions) {
+        Kafka::fetch(place)?;
+    }
     if arguments.parts.iter().any(|part| *part != Part::Crossing) {
         sandbox::enter(Vec::new())?;
     }
@@ -53,6 +61,7 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
         let outcome = match part {
             Part::Crossing => crossing::count(place, &arguments.shards, &mut promises),
             Part::ThrottledDisks => disks::throttle(place, &mut promises),
+            Part::SlowPartitions => slow_partitions::count(place, &mut promises),
             Part::FrozenDisk => disks::freeze(place, &mut promises),
         };
         outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;

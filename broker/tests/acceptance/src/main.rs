@@ -13,6 +13,7 @@
 //! | `documents` | runs the commands of the README and of the getting-started page |
 //! | `loadgen` | checks the load generator against real nodes, and beside Kafka's Java clients |
 //! | `large-machine` | checks one broker with up to 64 shards, and with throttled or frozen disks |
+//! | `devices` | kills the broker in a virtual machine whose disks checksum their writes |
 //! | `soak` | runs for an hour at half load; memory, descriptors and latency must not drift |
 //! | `record` | runs a proxy that saves clients' frames as seeds for the fuzz targets |
 //! | `clients` | runs third-party clients and `kafka-dump-log` against each Ringlog configuration |
@@ -34,6 +35,7 @@ mod compaction;
 mod connection;
 mod crash;
 mod data_dir;
+mod devices;
 mod documents;
 mod dump;
 mod equality;
@@ -110,6 +112,8 @@ enum Suite {
     Loadgen(loadgen::Arguments),
     /// Count what requests cost with up to 64 shards, and write to throttled or frozen disks
     LargeMachine(large_machine::Arguments),
+    /// Kill the broker in a virtual machine whose disks checksum their writes
+    Devices(devices::Arguments),
     /// Record the frames between clients and a broker, as seeds for the fuzz targets
     Record(record::Arguments),
 }
@@ -135,6 +139,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Suite::Oracle => oracle::run(&place),
         Suite::Loadgen(arguments) => loadgen::run(&place, &arguments),
         Suite::LargeMachine(arguments) => large_machine::run(&place, &arguments),
+        Suite::Devices(arguments) => devices::run(&place, &arguments),
         Suite::Soak(arguments) => soak::run(&place, &arguments),
         Suite::Record(arguments) => record::run(&arguments),
     }

@@ -84,7 +84,7 @@ impl Disk {
     }
 
     /// The number of the disk's device, as `major:minor`.
-    fn device(&self) -> Result<String, Failure> {
+    pub fn device(&self) -> Result<String, Failure> {
         let number = process::output_of(Command::new("mountpoint").arg("--fs-devno").arg(&self.0))?;
         Ok(number.trim().into())
     }

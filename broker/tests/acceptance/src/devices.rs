@@ -1,0 +1,173 @@
+//! `cargo acceptance devices`: kills a loaded broker in a virtual machine whose disks checksum
+//! their writes. The machine has Debian's kernel, and `broker/tests/vm` has its scripts.
+//!
+//! The machine is emulated, so times mean nothing here. Its disk is throttled, which keeps writes
+//! in flight while appends go on, and while the broker is killed.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use fastrand::Rng;
+use ringlog_testkit::machine::Machine;
+use ringlog_testkit::place::Place;
+use ringlog_testkit::process::{self, Subprocess};
+use ringlog_testkit::{Failure, TemporaryFolder, free_ports, http};
+
+use crate::cluster::harness::{require, words};
+use crate::crash::Load;
+use crate::prober::Prober;
+use crate::promises::Promises;
+
+const DISK_BYTES: u64 = 4 << 30;
+const PARTITIONS: u32 = 6;
+/// The messages of each producer in a second.
+const RATE: u32 = 500;
+/// What the kernel logs, in lower case, when a device or a file system rejects a block.
+const COMPLAINTS: [&str; 4] = ["i/o error", "protection error", "checksum failed", "csum failed"];
+
+/// The options of `cargo acceptance devices`.
+#[derive(clap::Args)]
+pub struct Arguments {
+    /// The devices to try
+    #[arg(long, value_delimiter = ',', default_value = "nvme,integrity-ext4,integrity-xfs,btrfs")]
+    parts: Vec<Device>,
+    /// How many times the broker is killed on each
+    #[arg(long, default_value_t = 24)]
+    kills: u32,
+    /// Seed for the times of the kills
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Device {
+    /// ext4 on NVMe with protection information
+    Nvme,
+    /// ext4 on dm-integrity
+    IntegrityExt4,
+    /// XFS on dm-integrity
+    IntegrityXfs,
+    /// btrfs, which has checksums of its own
+    Btrfs,
+}
+
+impl Device {
+    /// The name by which `vm/init.sh` knows the device.
+    fn name(self) -> &'static str {
+        match self {
+            Device::Nvme => "nvme",
+            Device::IntegrityExt4 => "integrity-ext4",
+            Device::IntegrityXfs => "integrity-xfs",
+            Device::Btrfs => "btrfs",
+        }
+    }
+}
+
+/// Runs the parts. Returns an error if a check failed.
+pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
+    let image = TemporaryFolder::new(place.work(), "devices")?;
+    let mut build = Command::new(place.root().join("broker/tests/vm/build.sh"));
+    build.arg(place.binaries().join("ringlog")).arg(place.cache()).arg(image.path());
+    let mut promises = Promises::default();
+    promises.note("kernel", process::output_of(&mut build)?.trim().into());
+    for device in &arguments.parts {
+        promises.part = device.name();
+        let folder = TemporaryFolder::new(place.work(), device.name())?;
+        let mut guest = Guest::boot(image.path(), folder.path(), *device)?;
+        let outcome = kill_under_load(place, &mut guest, folder.path(), arguments, &mut promises);
+
+        let console = guest.emulator.log_text().to_lowercase();
+        let count = |text: &str| console.matches(text).count() as u64;
+        promises.exactly("rejected blocks", COMPLAINTS.map(count).iter().sum(), 0);
+        promises.note("waits for late writes", count("waiting for the last writes").to_string());
+        outcome?;
+        guest.emulator.kill()?;
+    }
+    promises.report(place, &Machine::read(place)?, "devices")
+}
+
+fn kill_under_load(
+    place: &Place,
+    guest: &mut Guest,
+    folder: &Path,
+    arguments: &Arguments,
+    promises: &mut Promises,
+) -> Result<(), Failure> {
+    let mut random = Rng::with_seed(arguments.seed);
+    let mut load = Load::create(place, guest.broker, folder, PARTITIONS)?;
+    load.rate = RATE;
+    let prober = Prober::start(&[guest.broker], vec![guest.http], None)?;
+    for _ in 0..arguments.kills {
+        load.keep_producing(Duration::from_millis(random.u64(2000..4000)))?;
+        guest.kill_and_restart()?;
+        load.await_serving(&mut guest.emulator)?;
+    }
+    load.finish(guest.emulator.output())?;
+    prober.finish(promises)
+}
+
+/// A virtual machine with a broker.
+struct Guest {
+    /// Its log has the kernel's and the broker's lines.
+    emulator: Subprocess,
+    broker: SocketAddr,
+    http: SocketAddr,
+    /// The second serial port.
+    control: SocketAddr,
+}
+
+impl Guest {
+    /// Starts the machine from the files in `image`, and waits for its broker.
+    fn boot(image: &Path, folder: &Path, device: Device) -> Result<Guest, Failure> {
+        File::create(folder.join("disk"))?.set_len(DISK_BYTES)?;
+        for name in ["kernel", "initramfs"] {
+            fs::hard_link(image.join(name), folder.join(name))?;
+        }
+        let [broker, http, control] = [1; 3].map(free_ports);
+        let protection = if device == Device::Nvme { ",ms=8,pi=1" } else { "" };
+        let hardware = format!(
+            "-accel tcg -cpu max -m 1G -display none -no-reboot -kernel kernel -initrd initramfs \
+             -serial stdio -serial tcp:{control},server=on,wait=off \
+             -drive id=d,file=disk,if=none,format=raw,cache=unsafe,throttling.iops-write=500 \
+             -device nvme,serial=1 -device nvme-ns,drive=d{protection} \
+             -nic user,model=virtio,restrict=on,hostfwd=tcp:{broker}-:9092,hostfwd=tcp:{http}-:8080"
+        );
+        let parameters = format!(
+            "console=ttyS0 loglevel=5 panic=-1 DEVICE={} PORT={}",
+            device.name(),
+            broker.port()
+        );
+        let mut command = process::tethered("");
+        command.current_dir(folder).arg("qemu-system-x86_64").args(words(&hardware));
+        command.args(["-append", &parameters]);
+        let log = folder.join("console.log");
+        let emulator = Subprocess::spawn("the virtual machine", &mut command, &log, &log)?;
+        let mut guest = Guest { emulator, broker, http, control };
+        guest.await_ready()?;
+        Ok(guest)
+    }
+
+    fn kill_and_restart(&mut self) -> Result<(), Failure> {
+        let mut control = TcpStream::connect(self.control)?;
+        control.set_read_timeout(Some(Duration::from_secs(120)))?;
+        control.write_all(b"\n")?;
+        let mut status = String::new();
+        BufReader::new(control).read_line(&mut status)?;
+        // A shell reports SIGKILL as 128 + 9.
+        if status.trim() != "137" {
+            return Err(self.emulator.failure("has a broker that ended by itself"));
+        }
+        self.await_ready()
+    }
+
+    fn await_ready(&mut self) -> Result<(), Failure> {
+        self.emulator.wait_for(Duration::from_millis(200), || {
+            let (status, _) = http::get_within(self.http, "/ready", Duration::from_secs(3))?;
+            require(status == 200, "the broker is not ready")
+        })
+    }
+}
