@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_client::requests;
 use ringlog_config::Io;
+use ringlog_testkit::http;
 use ringlog_testkit::process::run;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::find_coordinator::{self, FindCoordinatorResponse, KEY_GROUP};
@@ -19,10 +20,11 @@ use ringlog_wire::api::produce::{self, ProduceResponse};
 use ringlog_wire::batch::Batch;
 
 use crate::common::client::{Client, Topic, fetch_request, produce_request};
+use crate::common::cluster::Cluster;
 use crate::common::exposition::scrape_fresh;
 use crate::common::process::Launch;
 use crate::common::records::{self, batch};
-use crate::common::{Broker, Dir, Options, eventually};
+use crate::common::{Broker, Dir, Options, eventually, wait_until};
 
 /// The disk stays full for this long.
 const FULL_FOR: Duration = Duration::from_secs(3);
@@ -54,6 +56,14 @@ impl Mount {
         run("mkfs.ext4", [&["-q", "-F", "-m", "0"], options, &[&image]].concat()).unwrap();
         run("mount", ["-o", "loop", &image, &at]).expect("root and a loop device");
         mount
+    }
+
+    /// Shuts the file system down, so that it answers EIO.
+    fn shut_down(&self) {
+        // This is EXT4_IOC_SHUTDOWN, with the flag that flushes nothing.
+        let script = "import fcntl, os, struct, sys
+fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, struct.pack('I', 2))";
+        run("python3", ["-c", script, &self.at.display().to_string()]).expect("it is ours");
     }
 
     pub fn remount(&self) {
@@ -162,6 +172,47 @@ fn resumed(client: &mut Client, topic: &Topic, begun: Instant) -> i64 {
 /// Tries to create a topic. Returns `None` if the broker refuses, as it may on a full disk.
 fn create(client: &mut Client, name: &str) -> Option<Topic> {
     client.try_create(name, 1).inspect_err(|told| println!("creating {name}: {told:?}")).ok()
+}
+
+#[test]
+#[ignore = "needs root and a loop device"]
+fn a_dead_disk_makes_an_idle_single_node_unhealthy() {
+    let mount = Mount::new(512, &[]);
+    let data = Some(mount.at.join("data"));
+    let broker = Launch { flags: "--shards 1 --memory 64M", data, ..Launch::default() }.start();
+    wait_until("health", || broker.get("/health").0 == 200);
+    mount.shut_down();
+    wait_until("the problem", || broker.get("/health").1.contains("disk answers with errors"));
+}
+
+#[test]
+#[ignore = "needs root and a loop device"]
+fn a_dead_disk_costs_a_node_its_quiet_partitions_and_new_topics() {
+    let mount = Mount::new(1024, &[]);
+    let mut cluster = Cluster::new();
+    std::os::unix::fs::symlink(&mount.at, cluster.data(1)).unwrap();
+    (1..=3).for_each(|id| cluster.start(id, &[1, 2, 3]));
+    cluster.await_healthy(3);
+    let cli = cluster.cli(2);
+    let quiet = cluster.client(2).create("quiet", 3);
+    cli.out("topic create --topic alone --partitions 3 --replication-factor 1");
+    let write = |topic: &str, index: i32| {
+        cli.feed(&format!("produce --topic {topic} --partition {index}"), b"first\n");
+    };
+    (0..3).for_each(|index| write("quiet", index));
+
+    mount.shut_down();
+    let begun = Instant::now();
+    for index in 0..3 {
+        let leads = |id| cluster.client(id).offset_as(7, &quiet, index, -1).offset == 1;
+        wait_until("another leader", || leads(2) || leads(3));
+    }
+    println!("the other nodes lead after {:?}", begun.elapsed());
+    let (status, text) = http::get(cluster.http_address(1), "/health").unwrap();
+    assert!(status == 503 && text.contains("disk answers with errors"), "{text}");
+    wait_until("the fence", || cluster.tool("status").1.contains("fenced"));
+    cli.out("topic create --topic new --partitions 3 --replication-factor 1");
+    (0..3).for_each(|index| write("new", index));
 }
 
 #[test]

@@ -71,7 +71,7 @@ type Check = fn(&Survey) -> Vec<String>;
 /// The problems that make `/health` answer 503.
 const HEALTH_CHECKS: &[Check] = &[
     silent_shards,
-    stalled,
+    stalled_or_failed,
     own_controller,
     missing_controller,
     fenced,
@@ -246,13 +246,16 @@ fn waiting_balancing(survey: &Survey) -> Vec<String> {
     Vec::from_iter(obstacle.map(|why| format!("The balancing of the cluster has to wait. {why}")))
 }
 
-fn stalled(survey: &Survey) -> Vec<String> {
-    problem_if(
-        survey.status.fitness == Fitness::Stalled,
-        "This broker's writes do not complete, or one of its shards is stuck. It hands its \
-         partitions to the replicas that can write, and returns by itself. Check whether the disk \
-         is frozen or failing (dmesg).",
-    )
+fn stalled_or_failed(survey: &Survey) -> Vec<String> {
+    let what = match survey.status.fitness {
+        Fitness::Stalled => "writes do not complete, or one of its shards is stuck",
+        Fitness::Failed => "disk answers with errors",
+        Fitness::Fit | Fitness::Doubtful | Fitness::Full => return Vec::new(),
+    };
+    vec![format!(
+        "This broker's {what}. It hands its partitions to the replicas that can write, and returns \
+         by itself. Check whether the disk is frozen or failing (dmesg)."
+    )]
 }
 
 fn failed_only_controller(survey: &Survey) -> Vec<String> {
@@ -278,7 +281,7 @@ fn missing_controller(survey: &Survey) -> Vec<String> {
 fn fenced(survey: &Survey) -> Vec<String> {
     problem_if(
         survey.any_shard(|shard| shard.is_fenced && !shard.is_leaving)
-            && stalled(survey).is_empty(),
+            && !survey.status.fitness.is_down(),
         "This broker is fenced, so it leads no partitions. That is normal for a moment after a \
          start. If it lasts, the controller does not get this broker's heartbeats: check the \
          network and the broker's log.",

@@ -10,7 +10,7 @@ use crate::config_value::{
     CODECS, DURABILITIES, INT_MAX, Kind, LONG_MAX, LONG_MAX_TEXT, POLICIES, TIMESTAMPS,
     VALIDATIONS, check_size, check_value, is_true, list_items, trim,
 };
-use crate::image::Image;
+use crate::image::{Image, RESOURCE_TOPIC};
 use crate::tiering::{AS_TOTAL, SYSTEM_ENABLE};
 
 /// The setting that chooses when a record of the topic counts as acknowledged.
@@ -271,6 +271,13 @@ impl ConfigSources<'_> {
             }
         }
         Effective { name, value: setting.default.to_string(), source: Source::Default }
+    }
+
+    /// How many in-sync replicas a commit needs in a partition that has this many `replicas`.
+    pub fn min_isr(&self, topic: &str, replicas: usize) -> usize {
+        let own = self.image.configs_of(RESOURCE_TOPIC, topic).map(|it| &**it);
+        let setting = find(MIN_INSYNC_REPLICAS).expect("Kafka has this topic setting");
+        trim(&self.effective(own, setting).value).parse().unwrap_or(1).clamp(1, replicas.max(1))
     }
 
     /// Every effective setting of a topic, as CreateTopics (v5+) returns them.

@@ -4,6 +4,7 @@
 //! may come into the directory.
 
 use super::Api;
+use crate::Uuid;
 use crate::error::ErrorCode;
 use crate::message::messages;
 
@@ -35,12 +36,14 @@ messages! {
         /// One entry for each log directory.
         results: Vec<DescribeLogDirsResult> => 0+;
         /// Ringlog's own field, which Kafka ignores: 0 if the broker can write, 1 if that is in
-        /// doubt, 2 if its disk is full, and 3 if it is stalled.
+        /// doubt, 2 if its disk is full, 3 if it is stalled, and 4 if its disk has failed.
         fitness: i8 => 2+ ignorable, tag 10010;
         /// Ringlog's own field: the reasons of `/health`, if the request's list of topics is empty.
         problems: Vec<String> => 2+ ignorable, tag 10011;
         /// Ringlog's own field: the warnings of `/health`, under the same condition.
         warnings: Vec<String> => 2+ ignorable, tag 10012;
+        /// Ringlog's own field: the ids of the log directories that are not fit.
+        unfit_dirs: Vec<Uuid> => 2+ ignorable, tag 10013;
     }
 
     /// A directory.
@@ -92,12 +95,15 @@ pub enum Fitness {
     Full = 2,
     /// Its disk or one of its shards does not answer.
     Stalled = 3,
+    /// Its disk answers with errors.
+    Failed = 4,
 }
 
 impl Fitness {
     /// The fitness with this number. An unknown number is doubtful.
     pub fn of_code(code: i8) -> Fitness {
-        let mut known = [Fitness::Fit, Fitness::Full, Fitness::Stalled].into_iter();
+        let mut known =
+            [Fitness::Fit, Fitness::Full, Fitness::Stalled, Fitness::Failed].into_iter();
         known.find(|it| *it as i8 == code).unwrap_or(Fitness::Doubtful)
     }
 
@@ -107,6 +113,12 @@ impl Fitness {
             Fitness::Fit | Fitness::Doubtful => None,
             Fitness::Full => Some("its disk has no space or no inodes left"),
             Fitness::Stalled => Some("its writes do not complete, or one of its shards is stuck"),
+            Fitness::Failed => Some("its disk answers with errors"),
         }
+    }
+
+    /// Whether not even reads can be expected to work.
+    pub fn is_down(self) -> bool {
+        matches!(self, Fitness::Stalled | Fitness::Failed)
     }
 }

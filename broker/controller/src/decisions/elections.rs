@@ -12,7 +12,7 @@ use ringlog_metadata::cluster::outage::leader_to_compare;
 use ringlog_metadata::config_value::trim;
 use ringlog_metadata::features::{DIRECTORIES_FROM, ELR_VERSION};
 use ringlog_metadata::image::{DIRECTORY_MIGRATING, NO_LEADER, RECOVERING, RESOURCE_TOPIC};
-use ringlog_metadata::topic_config::{ConfigSources, MIN_INSYNC_REPLICAS};
+use ringlog_metadata::topic_config::ConfigSources;
 use ringlog_metadata::{Image, PartitionImage, TopicImage, ids, topic_config};
 use ringlog_wire::Uuid;
 use ringlog_wire::records::{MetadataRecord, PartitionChangeRecord};
@@ -118,7 +118,7 @@ impl<'a> PartitionChange<'a> {
 
     /// How many in-sync replicas a commit needs, if the partition has this many `replicas`.
     pub fn min_isr(&self, replicas: usize) -> usize {
-        self.setting(MIN_INSYNC_REPLICAS).parse().unwrap_or(1).clamp(1, replicas.max(1))
+        self.sources.min_isr(&self.topic.name, replicas)
     }
 
     /// Whether the topic's settings allow an unclean election.

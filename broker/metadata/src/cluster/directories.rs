@@ -7,9 +7,10 @@
 //! leadership if it led. Otherwise producers with acks=all would wait `replica.lag.time.max.ms`.
 //!
 //! A directory that [cannot be written](Fitness) has its replicas reported as lost too, but only
-//! those that have a fit broker in their ISR. So nothing moves when all disks are slow or full.
+//! where that makes the partition more available. So nothing moves when most disks are slow or
+//! full.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use ringlog_wire::Uuid;
@@ -32,6 +33,10 @@ const PARTITIONS_MAX: usize = 2250;
 /// How many milliseconds a log must be offline before its replica leaves the ISR. This allows 2
 /// attempts to reopen the log.
 const RESIGN_AFTER_MS: i64 = 3000;
+
+/// After this many milliseconds, a stalled or full leader hands over even if the ISR becomes too
+/// small for acks=all. By default, Kafka gives a follower as long (`replica.lag.time.max.ms`).
+const LASTING_MS: i64 = 30_000;
 
 /// The setting that names the directories which get no new replicas (KIP-1066).
 pub const CORDONED: &str = "cordoned.log.dirs";
@@ -99,6 +104,41 @@ enum Watch {
     Reported,
 }
 
+/// The other brokers that can write, each with the ids of its log directories that cannot.
+pub type FitBrokers = BTreeMap<i32, Vec<Uuid>>;
+
+/// How well one log directory works.
+#[derive(Clone, Copy, Default)]
+struct Condition {
+    fitness: Fitness,
+    /// Since when the directory has had this fitness, in milliseconds.
+    since_ms: i64,
+}
+
+impl Condition {
+    /// Whether a partition becomes more available if its replica in this directory leaves the ISR.
+    /// `successors` counts the other in-sync replicas that can write.
+    fn is_worth_leaving(self, now_ms: i64, duty: Duty, successors: usize, min_isr: usize) -> bool {
+        let needed = match (self.fitness, duty) {
+            // The replica is broken, so any other one serves at least the consumers better.
+            (Fitness::Fit | Fitness::Doubtful | Fitness::Failed, _) | (_, Duty::OfflineLeader) => 1,
+            (_, Duty::Leader) if now_ms - self.since_ms >= LASTING_MS => 1,
+            // With too small an ISR, the writes that now wait for the disk would be refused.
+            (Fitness::Full | Fitness::Stalled, Duty::Leader | Duty::Follower) => min_isr,
+        };
+        successors >= needed
+    }
+}
+
+/// What an in-sync replica does for its partition.
+#[derive(Clone, Copy)]
+enum Duty {
+    Follower,
+    Leader,
+    /// It leads, but its log has failed.
+    OfflineLeader,
+}
+
 /// The replicas whose recorded directory may have to change.
 pub struct Directories {
     node_id: i32,
@@ -106,35 +146,55 @@ pub struct Directories {
     has_bucket: bool,
     watched: BTreeMap<TopicPartition, Watch>,
     /// For each of `ids`.
-    fitness: Vec<Fitness>,
-    /// The other brokers that are known to be fit, while this one cannot write.
-    fit_brokers: BTreeSet<i32>,
+    conditions: Vec<Condition>,
+    /// They are known only while this broker cannot write.
+    fit_brokers: FitBrokers,
 }
 
 impl Directories {
     /// For the broker `node_id`, whose log directories have these `ids`. `has_bucket` says whether
     /// it has `--remote-storage`.
     pub fn new(node_id: i32, ids: Vec<Uuid>, has_bucket: bool) -> Directories {
-        let (fitness, (watched, fit_brokers)) = (vec![Fitness::Fit; ids.len()], Default::default());
-        Directories { node_id, ids, has_bucket, watched, fitness, fit_brokers }
+        Directories {
+            node_id,
+            conditions: vec![Condition::default(); ids.len()],
+            ids,
+            has_bucket,
+            watched: BTreeMap::new(),
+            fit_brokers: FitBrokers::new(),
+        }
     }
 
     /// Notes which directories can be written, and which other brokers can write.
     pub fn set_fitness(
         &mut self,
+        now_ms: i64,
         image: &Image,
-        fitness: Vec<Fitness>,
-        fit_brokers: BTreeSet<i32>,
+        of_dirs: impl Iterator<Item = Fitness>,
+        fit_brokers: FitBrokers,
     ) {
-        if fitness.iter().zip(&self.fitness).any(|(now, was)| now != was && now.problem().is_some())
-        {
-            for topic in image.topics.values() {
-                for &index in topic.partitions.keys() {
-                    self.watch(TopicPartition { topic: topic.id, index });
+        self.fit_brokers = fit_brokers;
+        for (dir, fitness) in of_dirs.enumerate() {
+            let before = self.conditions[dir].fitness;
+            if fitness == before {
+                continue;
+            }
+            self.conditions[dir] = Condition { fitness, since_ms: now_ms };
+            if fitness.problem().is_some() {
+                for topic in image.topics.values() {
+                    for &index in topic.partitions.keys() {
+                        self.watch(TopicPartition { topic: topic.id, index });
+                    }
+                }
+            } else if before == Fitness::Failed {
+                // The logs get time to reopen on the disk that works again.
+                for watch in self.watched.values_mut() {
+                    if let Watch::OfflineSince(since_ms) = watch {
+                        *since_ms = now_ms;
+                    }
                 }
             }
         }
-        (self.fitness, self.fit_brokers) = (fitness, fit_brokers);
     }
 
     /// Notes a partition that has changed or is offline.
@@ -147,25 +207,39 @@ impl Directories {
     pub fn missing(
         &mut self,
         now_ms: i64,
-        image: &Image,
+        sources: ConfigSources<'_>,
         is_offline: impl Fn(TopicPartition) -> bool,
         dir_of: impl Fn(TopicPartition) -> Option<usize>,
     ) -> Vec<Directory> {
+        let image = sources.image;
         let (mut here, mut again, mut lost) = (Vec::new(), Vec::new(), Vec::new());
         self.watched.retain(|&of, watch| {
-            let Some(partition) = image.partition(of.topic, of.index) else { return false };
+            let Some(topic) = image.topic(of.topic) else { return false };
+            let Some(partition) = topic.partitions.get(&of.index) else { return false };
             let replica = partition.replicas.iter().position(|id| *id == self.node_id);
             let Some(recorded) = replica.map(|at| partition.directories[at]) else { return false };
-            let is_withheld = |name| tiering::is_withheld(image, name, self.has_bucket);
-            let is_tiered = || image.topic(of.topic).is_some_and(|it| is_withheld(&it.name));
+            let is_tiered = || tiering::is_withheld(image, &topic.name, self.has_bucket);
             let dir = dir_of(of);
-            let fitness = dir.map_or(Fitness::Fit, |dir| self.fitness[dir]);
-            let can_write = fitness.problem().is_none();
-            let is_successor =
-                |id: &i32| *id != self.node_id && (can_write || self.fit_brokers.contains(id));
-            let can_leave =
-                partition.isr.contains(&self.node_id) && partition.isr.iter().any(is_successor);
-            let stands_back = stands_back(fitness, image, (of, partition), recorded);
+            let condition = dir.map(|dir| self.conditions[dir]).unwrap_or_default();
+            let is_successor = |(id, directory): &(&i32, &Uuid)| {
+                let is_fit = self.fit_brokers.get(id).is_some_and(|it| !it.contains(directory));
+                **id != self.node_id
+                    && partition.isr.contains(id)
+                    && (is_fit || condition.fitness.problem().is_none())
+            };
+            let should_leave = || {
+                let duty = match partition.leader == self.node_id {
+                    true if is_offline(of) => Duty::OfflineLeader,
+                    true => Duty::Leader,
+                    false => Duty::Follower,
+                };
+                let replicas = partition.replicas.iter().zip(&partition.directories);
+                let successors = replicas.filter(is_successor).count();
+                let min_isr = sources.min_isr(&topic.name, partition.replicas.len());
+                partition.isr.contains(&self.node_id)
+                    && condition.is_worth_leaving(now_ms, duty, successors, min_isr)
+            };
+            let stands_back = stands_back(condition.fitness, &topic.name, partition, recorded);
             match (is_offline(of), *watch) {
                 // It will not come back, so it must not be elected from outside the ISR either. The
                 // last eligible replica stays, or nobody would be elected when it is usable again.
@@ -175,13 +249,14 @@ impl Directories {
                     lost.extend((has_successor && recorded != DIRECTORY_LOST).then_some(of));
                 }
                 (true, Watch::OfflineSince(since_ms)) => {
-                    lost.extend((can_leave && now_ms - since_ms >= RESIGN_AFTER_MS).then_some(of));
+                    let is_overdue = now_ms - since_ms >= RESIGN_AFTER_MS;
+                    lost.extend((is_overdue && should_leave()).then_some(of));
                 }
                 (true, _) => *watch = Watch::OfflineSince(now_ms),
                 // An Apache leader takes a lost replica back while its partition is idle. To report
                 // it again would change the ISR every second.
                 (false, _) if stands_back => {
-                    lost.extend((can_leave && recorded != DIRECTORY_LOST).then_some(of));
+                    lost.extend((recorded != DIRECTORY_LOST && should_leave()).then_some(of));
                 }
                 // Its shard has yet to create it.
                 (false, _) if dir.is_none() => {}
@@ -218,19 +293,14 @@ impl Directories {
 
 /// Whether a replica should leave its partition to the others, because of its directory's
 /// `fitness`.
-fn stands_back(
-    fitness: Fitness,
-    image: &Image,
-    (of, partition): (TopicPartition, &PartitionImage),
-    recorded: Uuid,
-) -> bool {
+fn stands_back(fitness: Fitness, topic: &str, partition: &PartitionImage, recorded: Uuid) -> bool {
     match fitness {
         Fitness::Fit => false,
-        Fitness::Stalled => true,
+        Fitness::Stalled | Fitness::Failed => true,
         // A leader that serves only reads is better than none.
         _ if partition.leader == NO_LEADER => false,
         Fitness::Doubtful => recorded == DIRECTORY_LOST,
         // The coordinators go on writing into the margin of the disk.
-        Fitness::Full => image.topic(of.topic).is_some_and(|it| !names::is_internal(&it.name)),
+        Fitness::Full => !names::is_internal(topic),
     }
 }

@@ -11,6 +11,8 @@ pub use ringlog_wire::api::describe_log_dirs::Fitness;
 const DOUBTFUL_TICKS: u32 = 3;
 /// After this many ticks without a pulse, the broker is stalled.
 const STALLED_TICKS: u32 = 6;
+/// After this many ticks in which a probe has met only errors, the disk has failed.
+const FAILED_TICKS: u32 = DOUBTFUL_TICKS + 1;
 /// After this many ticks without space, the disk counts as full. Retention may help before that.
 const FULL_TICKS: u32 = 4;
 /// After this many ticks without a symptom, the broker is fit again.
@@ -23,6 +25,8 @@ const FULL_RECOVERY_TICKS: u32 = RECOVERY_TICKS + 3;
 pub struct Symptoms {
     /// For each source of pulses, the ticks since its last one.
     silent_ticks: Vec<u32>,
+    /// The source that has met an error of the disk since its last pulse.
+    failing: Option<usize>,
     full_ticks: u32,
     /// How many more ticks must pass without a symptom.
     recovery_ticks: u32,
@@ -31,12 +35,18 @@ pub struct Symptoms {
 impl Symptoms {
     /// A fit broker with this many sources of pulses.
     pub fn new(sources: usize) -> Symptoms {
-        Symptoms { silent_ticks: vec![0; sources], full_ticks: 0, recovery_ticks: 0 }
+        Symptoms { silent_ticks: vec![0; sources], failing: None, full_ticks: 0, recovery_ticks: 0 }
     }
 
     /// Takes a pulse.
     pub fn pulse(&mut self, source: usize) {
         self.silent_ticks[source] = 0;
+        self.failing.take_if(|it| *it == source);
+    }
+
+    /// Takes an error of the disk in place of a pulse. Returns whether it is the first in a row.
+    pub fn error(&mut self, source: usize) -> bool {
+        self.failing.replace(source).is_none()
     }
 
     /// Judges the broker. Call it once a second.
@@ -50,8 +60,10 @@ impl Symptoms {
             false => 0,
         };
         self.recovery_ticks = needed.max(self.recovery_ticks.saturating_sub(1));
+        let failing_ticks = self.failing.map_or(0, |source| self.silent_ticks[source]);
         match self.recovery_ticks {
             0 => Fitness::Fit,
+            _ if failing_ticks >= FAILED_TICKS => Fitness::Failed,
             _ if silent_ticks >= STALLED_TICKS => Fitness::Stalled,
             _ if self.full_ticks >= FULL_TICKS => Fitness::Full,
             _ => Fitness::Doubtful,

@@ -16,7 +16,7 @@ use ringlog_metadata::cluster::directories::is_cordoned;
 use ringlog_partition::replica::TopicName;
 use ringlog_wire::api::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeLogDirsResult, DescribeLogDirsTopic,
+    DescribeLogDirsResult, DescribeLogDirsTopic, Fitness,
 };
 use ringlog_wire::error::ErrorCode;
 
@@ -61,17 +61,19 @@ pub fn handle(world: &World, request: &Request<'_>, body: DescribeLogDirsRequest
     });
     let subrequests: Vec<_> = subrequests.collect();
     let (dirs, fitness) = (Arc::clone(&world.dirs), world.offline.fitness() as i8);
+    let has_failed = fitness == Fitness::Failed as i8;
     let sources = world.config_sources();
     let cordons: Vec<_> = dirs.open.iter().map(|dir| is_cordoned(sources, &dir.path)).collect();
     let describe = move |answers| {
         let topics = topics_by_dir(&dirs, asked, answers);
         let open = dirs.open.iter().zip(topics).zip(cordons);
-        let open = open.map(|((dir, topics), is_cordoned)| match dir.is_down() {
+        let open = open.map(|((dir, topics), is_cordoned)| match dir.is_down() || has_failed {
             true => offline(&dir.path),
             false => online(dir, topics, is_cordoned),
         });
         let results = open.chain(dirs.absent.iter().map(|dir| offline(&dir.path))).collect();
-        DescribeLogDirsResponse { results, fitness, ..Default::default() }
+        let unfit_dirs = dirs.open.iter().filter(|it| !it.is_fit()).map(|it| it.id).collect();
+        DescribeLogDirsResponse { results, fitness, unfit_dirs, ..Default::default() }
     };
     if body.topics.is_some_and(|topics| topics.is_empty()) {
         return Outcome::Diagnose(request.respond(move |Findings { problems, warnings }| {

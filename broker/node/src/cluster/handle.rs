@@ -57,7 +57,7 @@ pub enum MembershipMessage {
         dir: usize,
     },
     /// The probe of this log directory has met an error of the disk.
-    ProbeFailed(usize),
+    ProbeFailed(usize, std::io::Error),
     /// A replica is in another log directory now.
     Moved(TopicPartition),
     /// A leader proposes a new ISR.

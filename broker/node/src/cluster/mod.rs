@@ -316,19 +316,21 @@ impl MembershipThread {
         let sources = ConfigSources { image, statics: &start.statics, node_id: start.node_id };
         let cordoned = shards.dirs.open.iter().filter(|dir| is_cordoned(sources, &dir.path));
         self.membership.cordoned = Some(cordoned.map(|dir| dir.id).collect());
-        let (is_stalled, fit_brokers) =
-            (watchdog.fitness() == Fitness::Stalled, watchdog.fit_brokers());
-        *start.cluster.stalled_image() = is_stalled.then(|| Arc::clone(image));
-        // Clients and new partitions avoid a fenced broker, but it can lead nothing.
+        let fitness = watchdog.fitness();
+        let fit_brokers = watchdog.fit_brokers();
+        *start.cluster.stalled_image() = fitness.is_down().then(|| Arc::clone(image));
+        // Clients and new partitions avoid a fenced broker, but it can lead nothing. That is no
+        // loss if its disk has failed.
         let mut partitions = image.topics.values().flat_map(|topic| topic.partitions.values());
-        self.membership.stands_aside = is_stalled
+        self.membership.stands_aside = fitness.is_down()
             && (self.membership.stands_aside || !fit_brokers.is_empty())
-            && !partitions.any(|it| it.isr.contains(&start.node_id));
-        self.directories.set_fitness(image, watchdog.of_dirs().collect(), fit_brokers);
+            && (fitness == Fitness::Failed
+                || !partitions.any(|it| it.isr.contains(&start.node_id)));
+        self.directories.set_fitness(core.steady_ms(), image, watchdog.of_dirs(), fit_brokers);
         offline.keys().for_each(|of| self.directories.watch(*of));
         let (is_offline, dir_of) = (|of| offline.contains_key(&of), |of| shards.dirs.dir_of(of));
         self.requests.directories =
-            self.directories.missing(core.steady_ms(), image, is_offline, dir_of);
+            self.directories.missing(core.steady_ms(), sources, is_offline, dir_of);
     }
 
     /// Takes a shard's part of the report for a controller that balances the cluster.
@@ -500,7 +502,9 @@ impl Service for MembershipThread {
                 self.unsent = self.deltas.as_mut().and_then(DeltaQueue::shard_applied);
             }
             (MembershipMessage::Pulse { source, dir }, _) => self.watchdog.pulse(source, dir),
-            (MembershipMessage::ProbeFailed(dir), _) => self.watchdog.probe_failed(dir),
+            (MembershipMessage::ProbeFailed(dir, error), Some(shards)) => {
+                self.watchdog.probe_failed(&shards.dirs, dir, &error)
+            }
             (MembershipMessage::Moved(of), _) => self.directories.watch(of),
             (MembershipMessage::ChangeIsr(of, change), _) => {
                 self.requests.isr_changes.propose(of, change)

@@ -5,16 +5,20 @@
 //! controllers. An Apache broker counts as fit if it answers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringlog_metadata::Image;
+use ringlog_metadata::cluster::directories::FitBrokers;
 use ringlog_metadata::cluster::fitness::{Fitness, Symptoms};
 use ringlog_partition::datadir::RESERVE;
+use ringlog_shard::fs::DataDir;
 use ringlog_shard::{CloseReason, ConnId, Queue};
 use ringlog_storage::DiskErrorKind;
-use ringlog_wire::Address;
+use ringlog_storage::checkpoint::meta::META_PROPERTIES;
 use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
+use ringlog_wire::{Address, Uuid};
 
 use crate::cluster::handle::{Cluster, MembershipCore, MembershipMessage};
 use crate::context::TICK;
@@ -29,6 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 struct Peer {
     link: Link,
     is_fit: bool,
+    unfit_dirs: Vec<Uuid>,
 }
 
 /// What is known about one log directory.
@@ -79,9 +84,12 @@ impl Watchdog {
         self.disks[dir].is_probing &= source != self.probe;
     }
 
-    /// A probe has ended without a pulse.
-    pub fn probe_failed(&mut self, dir: usize) {
+    /// A probe has met an error of the disk.
+    pub fn probe_failed(&mut self, dirs: &LogDirs, dir: usize, error: &io::Error) {
         self.disks[dir].is_probing = false;
+        if self.disks[dir].symptoms.error(self.probe) {
+            tracing::warn!(dir = dirs.open[dir].path, %error, "a probe of the disk has failed");
+        }
     }
 
     /// Judges this broker, and probes its disks. `full` has the directories in which a log has
@@ -94,14 +102,20 @@ impl Watchdog {
         full: &BTreeSet<usize>,
     ) {
         let before = self.fitness();
+        // An idle broker writes nothing if no other broker or disk could take its place.
+        let writes = image.brokers.len() > 1 || dirs.are_several();
         for (dir, (disk, log_dir)) in self.disks.iter_mut().zip(&dirs.open).enumerate() {
             disk.fitness = disk.symptoms.tick(log_dir.space.is_full() || full.contains(&dir));
+            log_dir.set_fit(disk.fitness == Fitness::Fit);
             // Without the probe, a disk that has nothing to write would look fit.
-            if image.brokers.len() < 2 && !dirs.are_several() {
-                disk.symptoms.pulse(self.probe);
-            } else if !std::mem::replace(&mut disk.is_probing, true) {
+            if !std::mem::replace(&mut disk.is_probing, true) {
                 let (dirs, source) = (Arc::clone(dirs), self.probe);
-                let job = Box::new(move || probe(&dirs, source, dir));
+                let job = Box::new(move || match probe(&dirs.open[dir].data, writes) {
+                    Err(error) if !is_shortage(&error) => {
+                        MembershipMessage::ProbeFailed(dir, error)
+                    }
+                    _ => MembershipMessage::Pulse { source, dir },
+                });
                 core.blocking_on_disk(log_dir.disk, Queue::Unordered, job);
             }
         }
@@ -116,7 +130,7 @@ impl Watchdog {
         }
         // If all directories are stalled, the cause may be a shard, and none is worse than another.
         for (own, log_dir) in self.of_dirs().zip(&dirs.open) {
-            let (is_down, dir) = (own == Fitness::Stalled && own != fitness, &log_dir.path);
+            let (is_down, dir) = (own.is_down() && !fitness.is_down(), &log_dir.path);
             match (log_dir.set_down(is_down), is_down) {
                 (true, true) => tracing::error!(dir, "a log directory is offline: {DOWN}"),
                 (true, false) => tracing::info!(dir, "a log directory takes records again"),
@@ -129,12 +143,16 @@ impl Watchdog {
     pub fn poll(&mut self, core: &mut MembershipCore, cluster: &Cluster, image: &Image) {
         let asks = self.has_problem();
         if asks {
-            let new = || Peer { link: Link::to_broker("fitness", self.node_id), is_fit: false };
+            let new = || Peer {
+                link: Link::to_broker("fitness", self.node_id),
+                is_fit: false,
+                unfit_dirs: Vec::new(),
+            };
             for id in image.brokers.keys().filter(|id| **id != self.node_id) {
                 self.peers.entry(*id).or_insert_with(new);
             }
         }
-        self.peers.retain(|id, Peer { link, is_fit }| {
+        self.peers.retain(|id, Peer { link, is_fit, .. }| {
             let broker = image.brokers.get(id).filter(|it| asks && it.is_active());
             let endpoint = broker.and_then(|it| it.endpoint(&cluster.settings.listener));
             let address = endpoint.map(|it| Address { host: it.host.clone(), port: it.port });
@@ -153,8 +171,9 @@ impl Watchdog {
     }
 
     /// The other brokers whose last answer was that they can write.
-    pub fn fit_brokers(&self) -> BTreeSet<i32> {
-        self.peers.iter().filter(|(_, peer)| peer.is_fit).map(|(id, _)| *id).collect()
+    pub fn fit_brokers(&self) -> FitBrokers {
+        let fit = self.peers.iter().filter(|(_, peer)| peer.is_fit);
+        fit.map(|(id, peer)| (*id, peer.unfit_dirs.clone())).collect()
     }
 
     /// The links to the other brokers.
@@ -172,8 +191,9 @@ impl Watchdog {
         let Some(peer) = self.peers.values_mut().find(|it| it.link.owns(conn)) else { return };
         let Some(response) = peer.link.received(core, bytes) else { return };
         let answer = peer.link.decode::<_, DescribeLogDirsResponse>(core, &response);
-        let is_fit = answer.is_some_and(|it| Fitness::of_code(it.fitness) == Fitness::Fit);
+        let is_fit = answer.as_ref().is_some_and(|it| Fitness::of_code(it.fitness) == Fitness::Fit);
         self.has_news |= is_fit != std::mem::replace(&mut peer.is_fit, is_fit);
+        peer.unfit_dirs = answer.unwrap_or_default().unfit_dirs;
         peer.link.pause(core.now() + TICK);
     }
 
@@ -186,16 +206,19 @@ impl Watchdog {
     }
 }
 
-/// Writes a byte to a log directory's disk. This blocks.
-fn probe(dirs: &LogDirs, source: usize, dir: usize) -> MembershipMessage {
-    let data = &dirs.open[dir].data;
-    let written = dirs.open[dir].check_mounted().and_then(|()| data.write_at(RESERVE, 0, &[0]));
-    match written.and_then(|()| data.write_back(RESERVE)).map_err(|it| disk_error(&it).kind) {
-        Ok(()) | Err(DiskErrorKind::NoSpace | DiskErrorKind::NoDescriptors) => {}
-        // New replicas must avoid a failing disk.
-        Err(_) if dirs.are_several() => return MembershipMessage::ProbeFailed(dir),
-        // With one disk, only the time counts. Each log reports its own errors.
-        Err(_) => {}
+/// Reads a block from a log directory's disk, and if it `writes`, writes one too. This blocks.
+fn probe(data: &DataDir, writes: bool) -> io::Result<()> {
+    // The read also keeps the reserve from being created where a disk was unmounted.
+    data.forget(META_PROPERTIES)?;
+    data.read_at(META_PROPERTIES, 0, &mut [0])?;
+    if writes {
+        data.write_at(RESERVE, 0, &[0])?;
+        data.write_back(RESERVE)?;
     }
-    MembershipMessage::Pulse { source, dir }
+    Ok(())
+}
+
+/// Whether an error can also occur on a disk that works.
+fn is_shortage(error: &io::Error) -> bool {
+    matches!(disk_error(error).kind, DiskErrorKind::NoSpace | DiskErrorKind::NoDescriptors)
 }

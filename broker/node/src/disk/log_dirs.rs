@@ -67,6 +67,7 @@ pub struct LogDir {
 pub struct Condition {
     pub(crate) load: VolumeLoad,
     is_down: AtomicBool,
+    is_unfit: AtomicBool,
     /// How many shards have gone on with the metadata, although they could not yet create or remove
     /// a log here. A new log could get the name of one that is still to be removed.
     lagging_shards: AtomicUsize,
@@ -106,6 +107,16 @@ impl LogDir {
     /// Records the membership thread's judgement of that, and returns whether it has changed.
     pub fn set_down(&self, is_down: bool) -> bool {
         self.condition.is_down.swap(is_down, Relaxed) != is_down
+    }
+
+    /// Whether the disk has had no symptom lately, so that other brokers may rely on it.
+    pub fn is_fit(&self) -> bool {
+        !self.condition.is_unfit.load(Relaxed)
+    }
+
+    /// Records the membership thread's judgement of that.
+    pub fn set_fit(&self, is_fit: bool) {
+        self.condition.is_unfit.store(!is_fit, Relaxed);
     }
 
     /// Counts a shard that begins or ceases to lag behind the metadata in this directory.

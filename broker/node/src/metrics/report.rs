@@ -201,7 +201,7 @@ fn membership(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
         u64::from(snapshots.iter().any(|shard| shard.is_fenced)),
     );
     let help =
-        "1 while a full or frozen disk or a stuck shard makes this broker give up partitions.";
+        "1 while a full, frozen or failed disk or a stuck shard keeps this broker from writing.";
     text.gauge(
         "ringlog_cluster_broker_cannot_write",
         help,

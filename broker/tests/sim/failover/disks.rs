@@ -30,6 +30,20 @@ fn writes_go_on_within_ten_seconds_when_a_node_cannot_write() {
     }
 }
 
+#[test]
+fn an_idle_node_whose_disk_fails_is_fenced_even_if_it_is_the_active_controller() {
+    for is_active in [false, true] {
+        tell(Duration::ZERO, async move |story| {
+            let (victim, via) = story.victim(is_active).await;
+            story.node(victim).machine.fail_disk(DiskFault::Write, 100, seconds(600));
+            sim::sleep(seconds(10)).await;
+            let metadata = Nodes::metadata(&mut story.client(), story.node(via)).await.unwrap();
+            assert_eq!(metadata.brokers.len(), 2);
+            assert!(story.write_everywhere(via).await < seconds(1));
+        });
+    }
+}
+
 async fn delete_topic(story: &Story, via: i32) {
     let metadata = Nodes::metadata(&mut story.client(), story.node(via)).await.unwrap();
     story.connect(via).delete_topic(metadata.topics[0].topic_id).await;

@@ -75,6 +75,77 @@ fn nothing_moves_when_no_broker_can_write() {
 }
 
 #[test]
+fn an_idle_broker_whose_only_disk_fails_is_fenced_until_the_disk_works() {
+    for fault in [DiskFault::Read, DiskFault::Write] {
+        tell(Setup::DEFAULT, async move |story| {
+            create(&story, "quiet", &[1, 2, 3]).await;
+            create(&story, "alone", &[1]).await;
+            story.broker(1).machine.fail_disk(fault, 100, seconds(15));
+            sim::sleep(seconds(6)).await;
+            assert_eq!(story.leader("quiet"), 2, "{fault:?}");
+            assert_eq!(story.consume("quiet", 0).await, ["first"]);
+            assert!(!story.serves(1), "new topics avoid it");
+            let answer = health(&survey(&story, 1).await).line();
+            assert!(answer.contains("disk answers with errors"), "{answer}");
+
+            story.wait_for_isr("quiet", &[1, 2, 3]).await;
+            story.produce("alone", "second").await;
+            assert_eq!(story.consume("alone", 0).await, ["first", "second"]);
+        });
+    }
+}
+
+#[test]
+fn nothing_moves_when_all_disks_fail() {
+    tell(Setup::DEFAULT, async |story| {
+        create(&story, "orders", &[1, 2, 3]).await;
+        let before = story.partitions("orders");
+        for id in 1..=3 {
+            story.broker(id).machine.fail_disk(DiskFault::Write, 100, seconds(10));
+        }
+        story.produce("orders", "second").await;
+        sim::sleep(seconds(10)).await;
+        assert_eq!(story.partitions("orders"), before);
+    });
+}
+
+#[test]
+fn two_stalled_disks_of_three_leave_only_the_isrs_that_can_do_without_them() {
+    // With several disks, the brokers as a whole stay fit.
+    for disks in [1, 3] {
+        tell(Setup { disks, ..Setup::DEFAULT }, async move |story| {
+            for (topic, min_isr) in [("strict", "2"), ("lax", "1")] {
+                story.create_topic(topic, 1, &[1, 2, 3], &[("min.insync.replicas", min_isr)]).await;
+                story.produce(topic, "first").await;
+                for id in (1..=2).filter(|_| disks > 1) {
+                    story.move_to(id, topic, 0).await;
+                }
+            }
+            sim::sleep(seconds(2)).await;
+            let before = story.partitions("strict");
+            (1..=2).for_each(|id| story.broker(id).machine.stall_disk(seconds(10)));
+            assert!(story.wait_for_isr("lax", &[3]).await < seconds(9));
+            assert!(story.produce("strict", "second").await < seconds(7));
+            story.wait_for_isr("lax", &[1, 2, 3]).await;
+            assert_eq!(story.partitions("strict"), before);
+        });
+    }
+}
+
+#[test]
+fn a_leader_whose_stall_lasts_hands_over_for_its_consumers() {
+    tell(Setup { brokers: 2, ..Setup::DEFAULT }, async |story| {
+        story.create_topic("orders", 1, &[1, 2], &[("min.insync.replicas", "2")]).await;
+        story.produce("orders", "first").await;
+        sim::sleep(seconds(1)).await;
+        story.broker(1).machine.stall_disk(seconds(600));
+        let took = story.wait_for_isr("orders", &[2]).await;
+        assert!((seconds(30)..seconds(40)).contains(&took), "{took:?}");
+        assert_eq!(story.consume("orders", 0).await, ["first"]);
+    });
+}
+
+#[test]
 fn a_shard_beside_a_stuck_one_stops_leading_although_it_gets_no_metadata() {
     tell(Setup::DEFAULT, async |story| {
         create(&story, "orders", &[1, 2, 3]).await;

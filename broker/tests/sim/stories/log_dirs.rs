@@ -38,7 +38,7 @@ impl Story {
     }
 
     /// Moves a topic's first partition, and waits until nothing is left on the other disks.
-    async fn move_to(&self, id: i32, topic: &str, disk: usize) {
+    pub(super) async fn move_to(&self, id: i32, topic: &str, disk: usize) {
         assert_eq!(self.ask_to_move(id, topic, disk).await, ErrorCode::None);
         self.wait_until("the move has ended", || self.is_only_on(id, topic, disk)).await;
     }

@@ -42,7 +42,8 @@ fn reads_that_keep_failing_make_the_broker_unhealthy_until_they_work() {
             assert_eq!(read.error_code, ErrorCode::KafkaStorageError);
             sim::sleep(seconds(1)).await;
         }
-        assert_problems(&story, 1, &["Fetch gets KAFKA_STORAGE_ERROR"]).await;
+        assert_problems(&story, 1, &["disk answers with errors", "Fetch gets KAFKA_STORAGE_ERROR"])
+            .await;
         sim::sleep(seconds(10)).await;
         assert_problems(&story, 1, &[]).await;
     });

@@ -1,5 +1,7 @@
 //! Directories and throttles.
 
+use std::collections::BTreeMap;
+
 use ringlog_wire::records::{ConfigRecord, PartitionRecord, TopicRecord};
 
 use super::*;
@@ -7,11 +9,17 @@ use crate::TopicPartition;
 use crate::cluster::directories::{DIRECTORY_LOST, Directories};
 use crate::cluster::throttle::{self, Side, Throttle};
 use crate::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use crate::topic_config::ConfigSources;
 
 const FIRST: TopicPartition = TopicPartition { topic: Uuid([7; 16]), index: 0 };
 
 fn topic() -> MetadataRecord {
     TopicRecord { name: "t".into(), topic_id: FIRST.topic }.into()
+}
+
+fn sources_of(image: &Image) -> ConfigSources<'_> {
+    static STATICS: BTreeMap<String, String> = BTreeMap::new();
+    ConfigSources { image, statics: &STATICS, node_id: NODE }
 }
 
 fn leading(directory: Uuid, isr: &[i32]) -> Image {
@@ -38,7 +46,10 @@ fn a_replaced_disk_and_a_lasting_failure_are_reported() {
     let mut directories = Directories::new(NODE, vec![DIRECTORY], false);
     directories.watch(FIRST);
     let mut reported = |now_ms, image: &Image, is_offline| {
-        directories.missing(now_ms, image, |_| is_offline, |_| Some(0)).first().map(|it| it.id)
+        directories
+            .missing(now_ms, sources_of(image), |_| is_offline, |_| Some(0))
+            .first()
+            .map(|it| it.id)
     };
     let recorded = leading(DIRECTORY, &[NODE, 5]);
     assert_eq!(reported(0, &leading(Uuid([9; 16]), &[NODE, 5]), false), Some(DIRECTORY));
@@ -54,7 +65,10 @@ fn a_failed_follower_is_reported_while_it_is_in_sync() {
     let mut directories = Directories::new(NODE, vec![DIRECTORY], false);
     directories.watch(FIRST);
     let mut reported = |now_ms, image: &Image, is_offline| {
-        directories.missing(now_ms, image, |_| is_offline, |_| Some(0)).first().map(|it| it.id)
+        directories
+            .missing(now_ms, sources_of(image), |_| is_offline, |_| Some(0))
+            .first()
+            .map(|it| it.id)
     };
     assert_eq!(reported(0, &led_by(5, DIRECTORY, &[5, NODE]), true), None);
     assert_eq!(reported(5000, &led_by(5, DIRECTORY, &[5, NODE]), true), Some(DIRECTORY_LOST));
@@ -83,7 +97,10 @@ fn a_tiered_replica_is_reported_at_once_if_another_one_is_eligible() {
         let mut directories = Directories::new(NODE, vec![DIRECTORY], false);
         directories.watch(FIRST);
         assert_eq!(
-            directories.missing(0, &image, |_| true, |_| Some(0)).first().map(|it| it.id),
+            directories
+                .missing(0, sources_of(&image), |_| true, |_| Some(0))
+                .first()
+                .map(|it| it.id),
             expected
         );
     }
