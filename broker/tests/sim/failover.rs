@@ -237,6 +237,41 @@ fn a_broker_whose_connections_fall_silent_reconnects_before_it_is_fenced() {
     });
 }
 
+#[test]
+fn a_firewall_that_resets_and_refuses_connections_fences_nobody() {
+    // The firewall guards the node's ports for long, or it cuts the node off for a moment.
+    for (inward, outward) in [(seconds(8), Duration::ZERO), (seconds(1), seconds(1))] {
+        for is_active in [false, true] {
+            tell(Duration::ZERO, async move |story| {
+                let (victim, via) = story.victim(is_active).await;
+                let machine = story.node(victim).machine;
+                for other in story.cluster.nodes.iter().filter(|it| it.id != victim) {
+                    sim::refuse(other.machine.ip(), machine.ip(), inward);
+                    sim::refuse(machine.ip(), other.machine.ip(), outward);
+                }
+                machine.reset_connections(100);
+                sim::sleep(seconds(10)).await;
+                let metadata = Nodes::metadata(&mut story.client(), story.node(via)).await.unwrap();
+                let has_moved = metadata.topics[0].partitions.iter().any(|it| it.leader_epoch > 0);
+                assert!(!has_moved, "{inward:?}, {outward:?}, active: {is_active}");
+            });
+        }
+    }
+}
+
+#[test]
+fn a_broker_behind_a_firewall_may_give_up_a_connection_to_a_slow_controller() {
+    tell(Duration::ZERO, async |story| {
+        let (active, other) = story.victim(true).await;
+        let [controller, broker] = [active, other].map(|id| story.node(id).machine.ip());
+        sim::refuse(controller, broker, seconds(10));
+        sim::cut(controller, broker, Duration::from_millis(1400));
+        sim::sleep(seconds(5)).await;
+        let metadata = Nodes::metadata(&mut story.client(), story.node(active)).await.unwrap();
+        assert!(metadata.topics[0].partitions.iter().all(|it| it.leader_epoch == 0));
+    });
+}
+
 /// KAFKA-19850.
 #[test]
 fn a_removed_voter_does_not_add_itself_again() {

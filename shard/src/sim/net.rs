@@ -27,6 +27,8 @@ pub(super) struct Network {
     pub(super) listeners: BTreeMap<SocketId, Listener>,
     /// The time until which traffic from the first address to the second is blocked.
     partitions: BTreeMap<(IpAddr, IpAddr), Micros>,
+    /// The time until which new connections from the first address to the second are refused.
+    firewalls: BTreeMap<(IpAddr, IpAddr), Micros>,
     /// The typical one-way latency of a packet.
     latency: Micros,
     /// Extra latency from the first address to the second.
@@ -83,6 +85,7 @@ impl Network {
             sockets: Vec::new(),
             listeners: BTreeMap::new(),
             partitions: BTreeMap::new(),
+            firewalls: BTreeMap::new(),
             distances: BTreeMap::new(),
             names: BTreeMap::new(),
             latency: random.pick(&[20, 200, 2000]),
@@ -129,6 +132,11 @@ pub fn partition(one: IpAddr, other: IpAddr, span: Duration) {
 /// A [`partition`] in one direction only.
 pub fn cut(from: IpAddr, to: IpAddr, span: Duration) {
     with(|world| world.net.partitions.insert((from, to), after(span)));
+}
+
+/// Refuses new connections from one address to another for `span`, as a firewall does.
+pub fn refuse(from: IpAddr, to: IpAddr, span: Duration) {
+    with(|world| world.net.firewalls.insert((from, to), after(span)));
 }
 
 impl World {
@@ -256,10 +264,12 @@ impl World {
 
     /// Gives a new connection to one of the sockets that listen on its address, or refuses it.
     fn offer_to_listener(&mut self, id: SocketId) {
-        let Network { sockets, listeners, .. } = &mut self.net;
+        let Network { sockets, listeners, firewalls, .. } = &mut self.net;
+        let route = |peer: SocketId| (sockets[peer].address.ip(), sockets[id].address.ip());
+        let firewall = sockets[id].peer.and_then(|peer| firewalls.get(&route(peer)));
         let serves = |listener: &SocketId| sockets[*listener].address == sockets[id].address;
         let candidates: Vec<_> = listeners.keys().copied().filter(serves).collect();
-        if candidates.is_empty() {
+        if candidates.is_empty() || firewall.is_some_and(|until| NOW.get() < *until) {
             return self.transmit(id, Packet::Reset(libc::ECONNREFUSED));
         }
         let chosen = self.random.pick(&candidates);

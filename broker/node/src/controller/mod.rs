@@ -47,7 +47,7 @@ use ringlog_shard::{CloseReason, ConnId, Core, Service, ShardId};
 use self::inbound::Inbound;
 use self::logins::Logins;
 use self::peers::Peers;
-use self::probes::Probes;
+use self::probes::{Probes, Suspicion};
 use self::requests::Requests;
 pub use self::store::Store;
 use crate::metrics::quorum::Meter;
@@ -308,7 +308,7 @@ impl ControllerThread {
             // If the last leader has crashed, the broker of its process is gone too.
             let last_leader = quorum.last_contact().map(|(id, _)| id);
             self.probes.locate(last_leader, self.peers.leader_ip);
-            self.probes.suspect(&self.node, last_leader);
+            self.probes.suspect(&self.node, last_leader, Suspicion::Disconnected);
         }
         std::mem::replace(&mut self.logged, now) != self.logged || has_changed
     }
@@ -467,9 +467,11 @@ impl Service for ControllerThread {
         self.requests.inbound.log_tls_failure(conn, why);
         let is_refused =
             why.error().is_some_and(|it| it.kind() == io::ErrorKind::ConnectionRefused);
+        let leader = self.peers.leader_at(conn, &self.node.quorum);
+        self.probes.note_end(core.steady_ms(), conn, leader, why);
         self.probes.closed(core.steady_ms(), &mut self.node, conn, is_refused);
         self.peers.closed(core, &mut self.node.quorum, conn, (why, is_refused));
-        self.probes.suspect(&self.node, self.requests.closed(conn));
+        self.probes.suspect(&self.node, self.requests.closed(conn), Suspicion::Disconnected);
     }
 
     fn disk_done(
@@ -506,7 +508,7 @@ impl Service for ControllerThread {
             self.requests.inbound.lines.report();
             self.requests.audit.tick();
             for id in self.node.active().into_iter().flat_map(|it| it.missing_brokers(now_ms)) {
-                self.probes.suspect(&self.node, Some(id));
+                self.probes.suspect(&self.node, Some(id), Suspicion::Missing);
             }
         }
         if is_working {

@@ -256,6 +256,12 @@ impl Peers {
         self.refusal = Some(text);
     }
 
+    /// The leader that this node follows, if `conn` leads to it.
+    pub fn leader_at(&self, conn: ConnId, quorum: &Quorum) -> Option<i32> {
+        let is_to_leader = self.fetches.owns(conn) || self.own.owns(conn);
+        quorum.leader().filter(|_| is_to_leader && quorum.has_live_leader())
+    }
+
     /// A connection has ended, possibly because the peer's machine has refused it.
     pub fn closed(
         &mut self,

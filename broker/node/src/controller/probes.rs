@@ -1,19 +1,24 @@
 //! Finds out whether the process of a broker has ended, so that it need not be waited for.
 //!
-//! A broker becomes a suspect when its heartbeat connection closes, or when another process claims
-//! its id. If its machine then refuses a connection on each of its listeners, it is fenced at once.
-//! A wrong verdict costs a failover, but never data.
+//! If the machine of a [suspect](Suspicion) refuses a connection on each of its listeners, the
+//! broker is fenced. A wrong verdict costs a failover, but never data.
 //!
-//! A host name may still lead to a machine that the broker has left. So a refusal counts at once
-//! only at an address that the broker has registered or was heard from.
+//! A firewall refuses connections too. But it ends the existing ones with a reset, while the kernel
+//! closes those of a dead process in an orderly way, unless they have unread input. So lost
+//! connections count only if at least one of them was closed in that way.
+//!
+//! The broker gets time to object while it still has a connection to this controller. It also does
+//! if the address is not one that it has registered or was heard from, because a host name may
+//! still lead to a machine that the broker has left.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use ringlog_controller::decisions::ControllerNode;
-use ringlog_shard::ConnId;
+use ringlog_shard::{CloseReason, ConnId};
 use ringlog_wire::Address;
+use rustc_hash::FxHashMap;
 
 use super::ControllerCore;
 use crate::{Dialed, LOOKUP_POLL, Resolver};
@@ -25,9 +30,22 @@ const RETRY_MS: i64 = 20;
 const ATTEMPTS_MAX: usize = 50;
 /// A probe also ends after this time, because its address may answer nothing at all.
 const SPAN_MAX: Duration = Duration::from_secs(2);
-/// How long a broker has to send a heartbeat after refusals at an address that may be outdated. A
-/// running Ringlog broker needs half of this.
+/// How long a broker has to send a heartbeat after refusals that leave a doubt. A running Ringlog
+/// broker needs half of this.
 const OBJECTION_MS: i64 = 500;
+/// For how long an orderly close counts. This covers the election of a new controller.
+const CLOSE_COUNTS_MS: i64 = 5000;
+
+/// Why a broker is probed.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Suspicion {
+    /// Its heartbeat connection has ended, or the quorum has lost the leader in its process.
+    Disconnected,
+    /// Another process claims its id.
+    Replaced,
+    /// It has not found this new controller within a session.
+    Missing,
+}
 
 #[derive(Default)]
 struct Probe {
@@ -35,8 +53,11 @@ struct Probe {
     addresses: Vec<Address>,
     /// How many of the addresses have refused in a row.
     refused: usize,
-    /// Whether refusals at all addresses fence the broker.
-    is_conclusive: bool,
+    /// Since when all addresses refuse.
+    refusing_since_ms: Option<i64>,
+    is_address_certain: bool,
+    /// Whether more than a lost connection speaks against the broker.
+    has_other_cause: bool,
     began: Option<Instant>,
     attempts: usize,
     conn: Option<ConnId>,
@@ -48,11 +69,15 @@ pub struct Probes {
     by_broker: BTreeMap<i32, Probe>,
     /// Where each broker's process was last heard from.
     heard_from: BTreeMap<i32, IpAddr>,
+    /// The node at the other end of each incoming connection, where that is known.
+    senders: FxHashMap<ConnId, i32>,
+    /// When each node has last closed a connection in an orderly way, unless it was heard since.
+    closed_ms: BTreeMap<i32, i64>,
 }
 
 impl Probes {
     /// Begins to probe a broker, if it has a session at this controller.
-    pub fn suspect(&mut self, node: &ControllerNode, broker: Option<i32>) {
+    pub fn suspect(&mut self, node: &ControllerNode, broker: Option<i32>, why: Suspicion) {
         let Some(broker) = node.active().zip(broker).and_then(|(it, id)| it.live_broker(id)) else {
             return;
         };
@@ -60,7 +85,20 @@ impl Probes {
             broker.endpoints.iter().map(|it| Address { host: it.host.clone(), port: it.port });
         let (broker_epoch, addresses) = (broker.epoch, addresses.collect());
         let probe = Probe { broker_epoch, addresses, ..Probe::default() };
-        self.by_broker.entry(broker.id).or_insert(probe);
+        let probe = self.by_broker.entry(broker.id).or_insert(probe);
+        probe.has_other_cause |= why != Suspicion::Disconnected;
+    }
+
+    /// Notes the node that has sent a request on `conn`.
+    pub fn identify(&mut self, conn: ConnId, sender: Option<i32>) {
+        self.senders.extend(sender.map(|id| (conn, id)));
+    }
+
+    /// Notes how a connection has ended. `receiver` is the node to which an outgoing one went.
+    pub fn note_end(&mut self, now_ms: i64, conn: ConnId, receiver: Option<i32>, why: CloseReason) {
+        let peer = self.senders.remove(&conn).or(receiver);
+        self.closed_ms.retain(|_, at_ms| now_ms - *at_ms < CLOSE_COUNTS_MS);
+        self.closed_ms.extend(peer.filter(|_| why == CloseReason::Peer).map(|id| (id, now_ms)));
     }
 
     /// Notes the address from which a broker's process was heard.
@@ -70,7 +108,9 @@ impl Probes {
 
     /// A broker has sent a heartbeat, so it is alive.
     pub fn acquit(&mut self, broker: Option<i32>) {
-        if let Some(probe) = broker.and_then(|id| self.by_broker.get_mut(&id)) {
+        let Some(id) = broker else { return };
+        self.closed_ms.remove(&id);
+        if let Some(probe) = self.by_broker.get_mut(&id) {
             probe.attempts = ATTEMPTS_MAX;
         }
     }
@@ -92,7 +132,7 @@ impl Probes {
                 match resolver.connect(core, address, began, 0) {
                     Dialed::Begun(conn, socket) => {
                         probe.conn = Some(conn);
-                        probe.is_conclusive |= address.host.parse::<IpAddr>().is_ok()
+                        probe.is_address_certain |= address.host.parse::<IpAddr>().is_ok()
                             || socket.is_some_and(|it| self.heard_from.get(id) == Some(&it.ip()));
                     }
                     Dialed::Resolving => {
@@ -101,7 +141,8 @@ impl Probes {
                     }
                     Dialed::Failed => {}
                 }
-                (probe.attempts, probe.due_ms) = (probe.attempts + 1, core.steady_ms() + RETRY_MS);
+                probe.attempts += usize::from(probe.refused == 0);
+                probe.due_ms = core.steady_ms() + RETRY_MS;
             }
             true
         });
@@ -128,15 +169,22 @@ impl Probes {
     ) {
         let Some((id, probe)) = self.owner(conn) else { return };
         probe.conn = None;
-        (probe.refused, probe.due_ms) =
-            if is_refused { (probe.refused + 1, 0) } else { (0, probe.due_ms) };
-        if probe.refused < probe.addresses.len() || !probe.is_needed(node, id) {
+        if !is_refused || !probe.is_needed(node, id) {
+            probe.refused = 0;
+            probe.refusing_since_ms = None;
             return;
         }
-        if probe.is_conclusive {
+        probe.refused = (probe.refused + 1) % probe.addresses.len();
+        if probe.refused > 0 {
+            probe.due_ms = 0;
+            return;
+        }
+        let could_object = now_ms - *probe.refusing_since_ms.get_or_insert(now_ms) >= OBJECTION_MS;
+        let Probe { is_address_certain, has_other_cause, .. } = *probe;
+        let is_in_doubt = !is_address_certain || self.senders.values().any(|it| *it == id);
+        let has_cause = has_other_cause || self.closed_ms.contains_key(&id);
+        if has_cause && (could_object || !is_in_doubt) {
             node.decide(now_ms, |it, out| it.end_session(now_ms, id, "its process has ended", out));
-        } else {
-            (probe.is_conclusive, probe.refused, probe.due_ms) = (true, 0, now_ms + OBJECTION_MS);
         }
     }
 }

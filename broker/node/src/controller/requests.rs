@@ -16,13 +16,13 @@ use rustc_hash::FxHashMap;
 
 use super::ControllerCore;
 use super::inbound::{Frame, Inbound, Parsed};
-use super::probes::Probes;
+use super::probes::{Probes, Suspicion};
 use crate::api::controller::{Answer, Call};
 use crate::api::guard::{Audit, Policy};
 use crate::api::right::{Right, Screened};
 use crate::api::table::{self, ControllerHandler, Forwarding, ListenerKind, Row};
 use crate::api::{Outcome, ReplyTo, Request, forward};
-use crate::random_uuid;
+use crate::{Link, random_uuid};
 
 /// The longest time that a fetch of the metadata log is held, in milliseconds.
 const FETCH_WAIT_MS_MAX: i64 = 30_000;
@@ -121,9 +121,11 @@ impl Requests {
                 }?;
                 let Call { alive, suspect, .. } = call;
                 self.heartbeats.extend(alive.map(|broker| (frame.conn, broker)));
+                let client_id = request.client_id.filter(|_| self.inbound.is_node(frame.conn));
+                probes.identify(frame.conn, alive.or(client_id.and_then(Link::node_of)));
                 probes.locate(alive, Some(frame.peer));
                 probes.acquit(alive);
-                probes.suspect(node, suspect);
+                probes.suspect(node, suspect, Suspicion::Replaced);
                 Ok(match answer {
                     Answer::Now(response) => Waiting::Ready(response),
                     Answer::WhenCommitted(response) => {

@@ -179,6 +179,11 @@ impl Link {
         }
     }
 
+    /// The node whose link has this client id, if it is the id of a link.
+    pub fn node_of(client_id: &str) -> Option<i32> {
+        client_id.strip_prefix("ringlog-")?.split_once('-')?.0.parse().ok()
+    }
+
     /// The peer's address.
     pub fn address(&self) -> Option<&Address> {
         self.destination.as_ref().map(|it| &it.address)
