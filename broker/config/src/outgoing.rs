@@ -1,15 +1,25 @@
 //! What this node logs in with when it connects to other brokers and to the controllers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringlog_wire::sasl::Mechanism;
 use ringlog_wire::sasl::login::Credentials;
+use ringlog_wire::sasl::{Mechanism, Secret};
 
 use crate::cluster::ClusterConfig;
 use crate::listeners::{controller_name, protocol_of};
 use crate::origin::Report;
 use crate::sasl::login_module;
 use crate::sources::Sources;
+
+impl ClusterConfig {
+    /// The SCRAM users as whom this node logs in to others, with their passwords.
+    pub fn scram_users(&self) -> BTreeMap<String, Secret> {
+        let logins = [&self.broker_login, &self.controller_login].into_iter().flatten();
+        let users = logins.filter_map(|login| login.scram_user());
+        users.map(|(name, password)| (name.into(), password.clone())).collect()
+    }
+}
 
 /// Gives a node that has peers its credentials.
 pub(crate) fn resolve(

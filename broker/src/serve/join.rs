@@ -224,9 +224,12 @@ fn start_membership(
         has_bucket: config.has_bucket(),
         reports: report,
     };
+    let login = config.cluster.broker_login.as_ref().and_then(|it| it.scram_user());
+    let scram_user = login.map(|(name, _)| name.to_string());
     let make = move |_| {
         let mut membership = Membership::new(registration.clone(), interval_ms);
         membership.offline_dirs.clone_from(&absent);
+        membership.scram_user.clone_from(&scram_user);
         MembershipThread::new(start.clone(), membership)
     };
     let threads =

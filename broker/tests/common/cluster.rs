@@ -112,7 +112,8 @@ impl Cluster {
         self.spawn("", id, voters);
     }
 
-    fn spawn(&mut self, words: &str, id: u16, voters: &[u16]) {
+    /// Starts a node with further flags.
+    pub fn spawn(&mut self, words: &str, id: u16, voters: &[u16]) {
         let log = self.data(id).with_extension("log");
         self.running.insert(id, spawn(&mut self.command(words, id, voters), &log));
     }

@@ -10,6 +10,7 @@ use ringlog_wire::sasl::scram::Hash::Sha256;
 use super::sockets::{CONTROLLER, is_served};
 use super::users::{alter, user};
 use super::{SASL, authenticate, can_log_in, plain, scram, shake_hands};
+use crate::common::cluster::Cluster;
 use crate::common::process::Launch;
 use crate::common::records::batch_of_size;
 use crate::common::{Client, Dir, eventually, free_ports};
@@ -93,4 +94,73 @@ fn a_controller_that_has_caught_up_ends_the_sessions_of_outdated_passwords() {
     });
     assert!(changed.is_closed());
     assert!(is_served(&mut kept));
+}
+
+/// Starts or restarts a node that logs in to brokers as `broker` and to controllers as
+/// `controller`. Each user's password is its name.
+fn start_as(cluster: &mut Cluster, id: u16, broker: &str, controller: &str) {
+    if cluster.running.contains_key(&id) {
+        cluster.kill(id);
+    }
+    let login = |listener: &str, user: &str| {
+        format!(
+            "listener.name.{listener}.scram-sha-512.sasl.jaas.config=\
+             org.apache.kafka.common.security.scram.ScramLoginModule required username={user} \
+             password={user};"
+        )
+    };
+    cluster.listen = Some(format!("PLAINTEXT://{},PEERS://{}", cluster.address(id), free_ports(1)));
+    cluster.settings = vec![
+        "listener.security.protocol.map=PEERS:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT".into(),
+        "inter.broker.listener.name=PEERS".into(),
+        "sasl.enabled.mechanisms=SCRAM-SHA-512".into(),
+        "sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512".into(),
+        "sasl.mechanism.controller.protocol=SCRAM-SHA-512".into(),
+        login("peers", broker),
+        login("controller", controller),
+    ];
+    let file = cluster.dir.write(&format!("admin{id}.txt"), "admin");
+    let flags = format!("--add-user admin --add-user-password-file {}", file.display());
+    cluster.spawn(&flags, id, &[1, 2, 3]);
+}
+
+/// This is the procedure of `docs/security.md`.
+#[test]
+fn the_users_of_nodes_can_be_deleted_only_after_a_rotation() {
+    const REFUSAL: &str = "Nodes log in to each other as this user";
+    const OLD: [&str; 2] = ["broker", "controller"];
+    let mut cluster = Cluster::new();
+    (1..=3).for_each(|id| start_as(&mut cluster, id, OLD[0], OLD[1]));
+    cluster.await_healthy(3);
+    let cli = cluster.cli(1);
+    cli.out("topic create --topic t --partitions 1 --config min.insync.replicas=3");
+    let users = cli.out("user list");
+    for name in OLD {
+        cli.fails(&format!("user delete {name}"), 1, REFUSAL);
+        cli.fails(&format!("user password {name}"), 1, REFUSAL);
+        cli.feed(&format!("user password {name}"), name.as_bytes());
+    }
+    assert_eq!(cli.out("user list"), users);
+
+    cli.feed("user add next", b"next");
+    let is_active =
+        |cluster: &Cluster| cluster.cli(1).json("cluster status")["quorum"]["leader"] == 3;
+    for id in 1..=2 {
+        start_as(&mut cluster, id, "next", "next");
+        cluster.await_healthy(3);
+    }
+    // Neither the forwarding broker nor the active controller is to have the old users itself.
+    while is_active(&cluster) {
+        start_as(&mut cluster, 3, OLD[0], OLD[1]);
+        cluster.await_healthy(3);
+    }
+    OLD.iter().for_each(|name| cli.fails(&format!("user delete {name}"), 1, REFUSAL));
+    start_as(&mut cluster, 3, "next", "next");
+    cluster.await_healthy(3);
+    OLD.iter().for_each(|name| drop(cli.out(&format!("user delete {name}"))));
+
+    (1..=3).for_each(|id| cluster.kill(id));
+    (1..=3).for_each(|id| start_as(&mut cluster, id, "next", "next"));
+    cluster.await_healthy(3);
+    cli.feed("produce --topic t", b"replicated\n");
 }

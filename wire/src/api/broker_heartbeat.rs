@@ -34,6 +34,8 @@ messages! {
         /// Ringlog's own field, which Kafka ignores: what the controller needs to balance the
         /// cluster. It is present only now and then, while a balancing is pending.
         usage: BrokerUsage => 0+ ignorable, tag 10001, default BrokerUsage::default();
+        /// Ringlog's own field: the SCRAM user as whom the broker logs in to other brokers, if any.
+        scram_user: String => 0+ ignorable, tag 10040;
     }
 
     /// How much a broker stores and receives.

@@ -237,6 +237,7 @@ impl Controller {
         let session = self.sessions.by_broker.entry(id).or_insert(Session::new(now_ms));
         (session.heard_ms, session.metadata_offset) = (now_ms, request.current_metadata_offset);
         session.is_excused = false;
+        self.sessions.scram_users.entry(id).or_default().clone_from(&request.scram_user);
         self.update_directories(now_ms, request, out);
         let wants_to_leave = request.want_shut_down || is_leaving;
         let should_shut_down = match (is_fenced, wants_to_leave) {

@@ -68,6 +68,8 @@ impl Session {
 #[derive(Default)]
 pub(super) struct Sessions {
     pub by_broker: BTreeMap<i32, Session>,
+    /// The SCRAM user that each broker has named in its last heartbeat.
+    pub scram_users: BTreeMap<i32, String>,
     /// The ends of the logs that have no leader, by broker.
     pub log_ends: BTreeMap<i32, Report>,
     /// The last two replicas of a partition that had every committed record, from the crash of one

@@ -1,6 +1,6 @@
 //! Changes the SCRAM credentials of users (KIP-554).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_wire::api::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
@@ -14,6 +14,7 @@ use ringlog_wire::sasl::scram::{self, Hash, Keys};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use super::machine::{Batches, Controller};
+use super::sessions::Sessions;
 
 /// The first metadata version with SCRAM credentials (3.5-IV2).
 const SCRAM_FROM: i16 = 11;
@@ -42,14 +43,67 @@ fn credential(hash: Hash, asked: &ScramCredentialUpsertion) -> MetadataRecord {
     })
 }
 
+/// The SCRAM users as whom nodes log in to each other. Open connections would hide the loss of such
+/// a user, and the cluster would not form again after its next restart.
+#[derive(Clone, Default)]
+pub struct NodeUsers {
+    /// The users in this node's configuration, with their passwords.
+    pub own: BTreeMap<String, Secret>,
+    /// The users of other running nodes. Their passwords are unknown, so any may be set.
+    pub others: BTreeSet<String>,
+}
+
+impl NodeUsers {
+    /// Takes the users out of `request` whose change would lock a node out, and returns their
+    /// results.
+    pub fn take_refused(
+        &self,
+        request: &mut AlterUserScramCredentialsRequest,
+    ) -> Vec<AlterUserScramCredentialsResult> {
+        let deleted = request.deletions.iter().map(|it| &it.name);
+        let deleted = deleted.filter(|it| self.own.contains_key(*it) || self.others.contains(*it));
+        // Hashing is slow, and a request that names a user twice fails for that user anyway.
+        let changed = self.own.iter().filter_map(|(name, password)| {
+            let asked = request.upsertions.iter().find(|it| it.name == *name)?;
+            (!has_password(asked, password)).then_some(name)
+        });
+        let refused: BTreeSet<String> = deleted.chain(changed).cloned().collect();
+        request.deletions.retain(|it| !refused.contains(&it.name));
+        request.upsertions.retain(|it| !refused.contains(&it.name));
+        let why = "Nodes log in to each other as this user, so the change would lock them out. Add \
+                   another user, and restart each node with that one in its sasl.jaas.config first.";
+        let result = |user| AlterUserScramCredentialsResult {
+            user,
+            error_code: ErrorCode::PolicyViolation,
+            error_message: Some(why.into()),
+        };
+        refused.into_iter().map(result).collect()
+    }
+}
+
+fn has_password(asked: &ScramCredentialUpsertion, password: &Secret) -> bool {
+    let iterations = asked.iterations as u32;
+    let hash = Hash::with_id(asked.mechanism).filter(|_| scram::ITERATIONS.contains(&iterations));
+    hash.is_some_and(|hash| {
+        let salted = hash.salt_password(password.expose().as_bytes(), &asked.salt, iterations);
+        scram::are_equal(&salted, &asked.salted_password)
+    })
+}
+
 impl Controller {
     /// Answers an AlterUserScramCredentials request, with one result for each user.
     pub fn alter_users(
         &mut self,
         now_ms: i64,
         request: &AlterUserScramCredentialsRequest,
+        mut nodes: NodeUsers,
         out: &mut Batches,
     ) -> AlterUserScramCredentialsResponse {
+        let Sessions { by_broker, scram_users, .. } = &self.sessions;
+        let of_brokers = by_broker.keys().filter_map(|id| scram_users.get(id));
+        nodes.others.extend(of_brokers.filter(|name| !name.is_empty()).cloned());
+        let mut request = request.clone();
+        let refused = nodes.take_refused(&mut request);
         let deletions = request.deletions.iter().map(|it| (&it.name, self.deletion(it)));
         let upsertions = request.upsertions.iter().map(|it| (&it.name, self.upsertion(it)));
         let mut decisions = BTreeMap::<&String, Decision>::new();
@@ -67,7 +121,7 @@ impl Controller {
                 error_message: text.map(str::to_string),
             }
         };
-        let results = decisions.iter().map(result).collect();
+        let results = decisions.iter().map(result).chain(refused).collect();
         self.append_split(now_ms, decisions.into_values().flatten().collect(), out);
         AlterUserScramCredentialsResponse { throttle_time_ms: 0, results }
     }

@@ -91,6 +91,8 @@ pub struct Membership {
     log_ends: BTreeMap<(Uuid, i32), LogEnd>,
     /// Whether the running broker asks to be fenced, because it cannot serve.
     pub stands_aside: bool,
+    /// The SCRAM user as whom the broker logs in to other brokers. The controller protects it.
+    pub scram_user: Option<String>,
     /// The ids of the registered log directories that are absent.
     pub offline_dirs: Vec<Uuid>,
     /// The ids of the cordoned log directories, once the broker knows them (KIP-1066).
@@ -117,6 +119,7 @@ impl Membership {
             duplicate_since_ms: None,
             log_ends: BTreeMap::new(),
             stands_aside: false,
+            scram_user: None,
             offline_dirs: Vec::new(),
             cordoned: None,
             usage: None,
@@ -220,6 +223,7 @@ impl Membership {
             want_fence: self.phase < Phase::Running || self.stands_aside,
             want_shut_down: self.phase == Phase::ShuttingDown,
             log_ends: self.wanted_log_ends(image),
+            scram_user: self.scram_user.clone().unwrap_or_default(),
             offline_log_dirs: self.offline_dirs.clone(),
             cordoned_log_dirs: self.changed_cordons(image),
             usage: self.usage.take().unwrap_or_default(),

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use ringlog_controller::decisions::alter::{ConfigChanges, Op, ResourceChange};
+use ringlog_controller::decisions::users::NodeUsers;
 use ringlog_controller::decisions::{Batches, Controller, ControllerNode};
 use ringlog_controller::quorum::{ReplicaKey, VoterChange};
 use ringlog_metadata::image::Voter;
@@ -47,6 +48,8 @@ pub struct Call<'a> {
     pub node: &'a mut ControllerNode,
     /// What clients may do, according to the committed ACLs.
     pub policy: Policy<'a>,
+    /// Collects the SCRAM users that nodes need.
+    pub(super) node_users: &'a dyn Fn() -> NodeUsers,
     now_ms: i64,
     /// The wall clock, in milliseconds since 1970.
     pub(super) wall_ms: i64,
@@ -77,10 +80,11 @@ impl<'a> Call<'a> {
     pub fn new(
         node: &'a mut ControllerNode,
         policy: Policy<'a>,
+        node_users: &'a dyn Fn() -> NodeUsers,
         (now_ms, wall_ms): (i64, i64),
         new_uuid: fn() -> Uuid,
     ) -> Call<'a> {
-        Call { node, policy, now_ms, wall_ms, new_uuid, alive: None, suspect: None }
+        Call { node, policy, node_users, now_ms, wall_ms, new_uuid, alive: None, suspect: None }
     }
 
     /// Runs a decision of the active controller that can fail.

@@ -4,15 +4,19 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_controller::decisions::Controller;
+use ringlog_controller::decisions::users::NodeUsers;
 use ringlog_wire::ErrorCode;
+use ringlog_wire::api::alter_user_scram_credentials::{
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+};
 use ringlog_wire::api::describe_user_scram_credentials::{
     CredentialInfo, DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     DescribeUserScramCredentialsResult,
 };
 
 use super::controller::{Call, Handled};
-use super::{Outcome, Request, World};
+use super::right::{self, Screened};
+use super::{Outcome, Request, World, forward, screens};
 
 /// Answers a DescribeUserScramCredentials request, with one result for each user.
 pub fn describe(world: &World, request: &Request<'_>) -> Outcome {
@@ -47,6 +51,27 @@ pub fn describe(world: &World, request: &Request<'_>) -> Outcome {
     })
 }
 
+/// Forwards the changes that do not lock this broker out. An Apache controller would accept any.
+pub fn forward(
+    world: &World,
+    request: &Request<'_>,
+    mut body: AlterUserScramCredentialsRequest,
+) -> Outcome {
+    let users = NodeUsers { own: world.config.cluster.scram_users(), ..NodeUsers::default() };
+    let refused = users.take_refused(&mut body);
+    if refused.is_empty() {
+        return forward::handle(request);
+    }
+    let add_refused = |it: &mut AlterUserScramCredentialsResponse| it.results.extend(refused);
+    match screens::screened(request, &body, add_refused) {
+        Ok(Screened { body, complete }) => {
+            right::completed(forward::handle(&Request { body: &body, ..*request }), complete)
+        }
+        Err(error) => Outcome::malformed(request.api, error),
+    }
+}
+
 pub(super) fn alter(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
-    call.administer(request, Controller::alter_users)
+    let nodes = (call.node_users)();
+    call.administer(request, |it, now_ms, asked, out| it.alter_users(now_ms, asked, nodes, out))
 }

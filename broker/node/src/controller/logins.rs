@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ringlog_config::Config;
-use ringlog_controller::decisions::users;
+use ringlog_controller::decisions::users::{self, NodeUsers};
 use ringlog_metadata::access::Principal;
 use ringlog_metadata::access::login::{Event, Login, LoginContext, LoginSettings, Step};
 use ringlog_metadata::access::tokens::TokenKeys;
@@ -20,6 +20,7 @@ use ringlog_metadata::security::SecurityImage;
 use ringlog_metadata::{Image, Position};
 use ringlog_shard::{ConnId, Core};
 use ringlog_wire::records::MetadataRecord;
+use ringlog_wire::sasl::Secret;
 use ringlog_wire::sasl::scram::Hash;
 use rustc_hash::FxHashMap;
 
@@ -30,10 +31,9 @@ use crate::{LogLimiter, random_uuid, record_login};
 /// logs in to others come with it, because no cluster could form without them.
 pub fn first_users(config: &Config) -> Vec<MetadataRecord> {
     let Some((name, password)) = &config.logins.first_user else { return Vec::new() };
-    let own = [&config.cluster.broker_login, &config.cluster.controller_login];
-    let own = own.into_iter().flatten().filter_map(|login| login.scram_user());
-    let all = BTreeMap::from_iter(own.chain([(name.as_str(), password)])).into_iter();
-    all.flat_map(|(name, password)| users::first_user(name, password, random_uuid)).collect()
+    let mut all = config.cluster.scram_users();
+    all.insert(name.clone(), password.clone());
+    all.iter().flat_map(|(name, password)| users::first_user(name, password, random_uuid)).collect()
 }
 
 /// What becomes of a frame.
@@ -66,6 +66,8 @@ pub struct Logins {
     /// Until the controller has caught up, this has who has logged in, and against which
     /// credentials. Those may be outdated.
     early: Option<FxHashMap<ConnId, (Principal, SecurityImage)>>,
+    /// The SCRAM users as whom this node logs in to others.
+    own_users: BTreeMap<String, Secret>,
     token_keys: TokenKeys,
     status: Arc<SharedStatus>,
 }
@@ -81,6 +83,7 @@ impl Logins {
             cluster_id: random_uuid().to_string().into(),
             position: Position::START,
             early: Some(FxHashMap::default()),
+            own_users: config.cluster.scram_users(),
             token_keys: TokenKeys::default(),
             status,
         }
@@ -108,6 +111,13 @@ impl Logins {
             who.is_token || [Hash::Sha256, Hash::Sha512].into_iter().any(differs)
         };
         self.early.take().into_iter().flatten().filter(is_outdated).map(|it| it.0).collect()
+    }
+
+    /// The SCRAM users of this node, and of the connections for which `is_node` holds.
+    pub fn node_users(&self, is_node: impl Fn(ConnId) -> bool) -> NodeUsers {
+        let of_nodes = self.of.iter().filter(|(conn, _)| is_node(**conn));
+        let others = of_nodes.filter_map(|(_, (login, _))| login.scram_user());
+        NodeUsers { own: self.own_users.clone(), others: others.map(str::to_string).collect() }
     }
 
     /// Demands a login of a new connection if the listener has SASL.

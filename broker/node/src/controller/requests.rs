@@ -114,7 +114,9 @@ impl Requests {
                 let (authorizer, acls) =
                     (self.authorizer.as_ref(), &Arc::clone(&node.image().acls));
                 let policy = Policy { authorizer, acls, audit: &self.audit };
-                let mut call = Call::new(node, policy, (now_ms, core.wall_ms()), random_uuid);
+                let users = || self.inbound.logins.node_users(|conn| self.inbound.is_node(conn));
+                let mut call =
+                    Call::new(node, policy, &users, (now_ms, core.wall_ms()), random_uuid);
                 let answer = match self.inbound.trusted.contains(&frame.conn) {
                     true => run(&mut call, &request),
                     false => run_if_allowed(&mut call, &request),

@@ -149,6 +149,13 @@ impl Login {
         matches!(self.state, State::LoggedIn)
     }
 
+    /// The client's name, if it has logged in as a SCRAM user.
+    pub fn scram_user(&self) -> Option<&str> {
+        let Session { mechanism, principal, .. } = self.session.as_ref()?;
+        (matches!(mechanism, Mechanism::Scram(_)) && !principal.is_token)
+            .then_some(&*principal.name)
+    }
+
     /// The size limit for the next frame in bytes, until the login is complete.
     pub fn frame_bytes_max(&self) -> Option<u32> {
         (!self.is_complete()).then_some(self.settings.frame_bytes_max)
