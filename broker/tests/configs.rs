@@ -133,7 +133,8 @@ fn rule_63_what_is_not_there_is_not_described() {
     for (kind, name, count) in [
         (CLIENT_METRICS, "x", 0),
         (GROUP, "x", 19),
-        (BROKER, "01", ringlog_metadata::broker_config::SETTINGS.len()),
+        // The throttle of moves is not set.
+        (BROKER, "01", ringlog_metadata::broker_config::SETTINGS.len() - 1),
     ] {
         let result = describe(&mut client, 4, kind, name, None);
         assert_eq!(
@@ -659,4 +660,15 @@ fn a_batch_limit_that_the_memory_cannot_serve_is_refused_with_the_figures_that_w
     // A stored value neither stops a start with less memory, nor later changes that repeat it.
     let broker = Broker::start_on(broker.stop(), Options { memory: "32M", ..Options::default() });
     set(&mut broker.client(), TOPIC, "t", &["max.message.bytes=33554432", "retention.ms=5"]);
+}
+
+#[test]
+fn the_throttle_of_moves_is_listed_only_while_it_is_set() {
+    use ringlog_metadata::broker_config::MOVE_RATE;
+    let broker = Broker::start();
+    let mut client = broker.client();
+    for (change, count) in [(format!("{MOVE_RATE}=5"), 1), (format!("-{MOVE_RATE}"), 0)] {
+        set(&mut client, BROKER, "1", &[&change]);
+        assert_eq!(describe(&mut client, 4, BROKER, "1", Some(&[MOVE_RATE])).configs.len(), count);
+    }
 }

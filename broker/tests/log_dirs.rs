@@ -3,6 +3,7 @@
 use std::fs;
 
 use ringlog_client::requests;
+use ringlog_testkit::http;
 use ringlog_testkit::process::run;
 use ringlog_wire::api::alter_replica_log_dirs::{self, AlterReplicaLogDirsResponse};
 use ringlog_wire::api::describe_log_dirs::{
@@ -12,9 +13,10 @@ use ringlog_wire::api::init_producer_id::{self, InitProducerIdResponse};
 use ringlog_wire::{ErrorCode, Uuid};
 
 use crate::common::client::Topic;
+use crate::common::cluster::Cluster;
 use crate::common::process::{Launch, Process, Signal};
 use crate::common::records::{batch, batch_of_size, idempotent, values};
-use crate::common::{Client, Dir, eventually, wait_until};
+use crate::common::{Client, Dir, NO_RETENTION_CHECK, eventually, wait_until};
 use crate::configs::{BROKER, alter, set};
 use crate::log_tool::assert_sound;
 use crate::waiting::{assert_numbered, pipeline};
@@ -170,7 +172,7 @@ fn a_cordoned_directory_gets_no_replicas_and_errors_are_kafkas() {
     let refusal = alter(&mut client, BROKER, "1", &["cordoned.log.dirs=/elsewhere"]);
     assert_eq!(refusal.0, ErrorCode::InvalidRequest);
     set(&mut client, BROKER, "1", &[&format!("cordoned.log.dirs={}", paths[0])]);
-    wait_until("the cordon", || describe(&mut client)[0].is_cordoned);
+    assert!(describe(&mut client)[0].is_cordoned);
     client.create("t", 4);
     assert_eq!(Vec::from_iter(placement(&mut client, "t").iter().map(Vec::len)), [0, 2, 2]);
     for (topic, path, code) in [
@@ -181,6 +183,86 @@ fn a_cordoned_directory_gets_no_replicas_and_errors_are_kafkas() {
     ] {
         assert_eq!(ask_to_move(&mut client, topic, 0, path), code);
     }
+}
+
+#[test]
+fn a_cordon_and_its_removal_hold_as_soon_as_they_are_confirmed() {
+    let root = Dir::empty();
+    let broker = launch(&three(&root)).start();
+    let mut client = broker.client();
+    for topic in ["a", "b", "c"] {
+        set(&mut client, BROKER, "1", &["cordoned.log.dirs=*"]);
+        assert!(client.try_create(topic, 1).is_err());
+        set(&mut client, BROKER, "1", &["-cordoned.log.dirs"]);
+        client.create(topic, 1);
+    }
+}
+
+#[test]
+fn a_directory_can_be_named_before_the_topic_exists() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    let broker = launch(&paths).start();
+    let mut client = broker.client();
+    for index in 0..3 {
+        let code = ask_to_move(&mut client, "t", index, &paths[2]);
+        assert_eq!(code, ErrorCode::UnknownTopicOrPartition);
+    }
+    client.create("t", 3);
+    assert_eq!(placement(&mut client, "t"), [&[][..], &[], &[0, 1, 2]]);
+}
+
+/// Starts or restarts node 3, which is the only broker, and is also a controller if it is a voter.
+fn start_third(cluster: &mut Cluster, voters: &[u16], paths: &[String]) {
+    if cluster.running.contains_key(&3) {
+        cluster.kill(3);
+    }
+    cluster.log_dirs = Some(paths.join(",").into());
+    cluster.spawn(if voters.contains(&3) { "" } else { "--roles broker" }, 3, voters);
+    let is_ready = || http::get(cluster.http_address(3), "/ready").is_ok_and(|it| it.0 == 200);
+    wait_until("node 3", is_ready);
+}
+
+#[test]
+fn a_node_of_a_cluster_can_do_without_its_first_directory() {
+    for voters in [&[1][..], &[1, 2, 3]] {
+        let root = Dir::empty();
+        let paths = three(&root);
+        let mut cluster = Cluster::new();
+        cluster.retention = "";
+        cluster.settings = vec!["default.replication.factor=1".into(), NO_RETENTION_CHECK.into()];
+        for id in voters.iter().filter(|id| **id != 3) {
+            cluster.spawn("--roles controller", *id, voters);
+        }
+        start_third(&mut cluster, voters, &paths);
+        ask_to_move(&mut cluster.client(3), "t", 0, &paths[1]);
+        let topic = cluster.client(3).create("t", 1);
+        cluster.client(3).append(&topic, 0, batch(&[b"first"]));
+        let health = |cluster: &Cluster| http::get(cluster.http_address(3), "/health").unwrap();
+        for _ in 0..2 {
+            start_third(&mut cluster, voters, &paths[1..]);
+            assert_eq!(read(&mut cluster.client(3), &topic, 0), [b"first"]);
+            wait_until("health", || health(&cluster).0 == 200);
+        }
+
+        // This first directory is not empty, so its replica waits for it.
+        start_third(&mut cluster, voters, &paths[2..]);
+        wait_until("the problem", || health(&cluster).1.contains("no longer in log.dirs"));
+        for name in ["__cluster_metadata-0", "ringlog.properties"] {
+            run("rm", ["-rf", &format!("{}/{name}", paths[1])]).unwrap();
+        }
+        start_third(&mut cluster, voters, &[paths[2].clone(), paths[1].clone()]);
+        assert_eq!(read(&mut cluster.client(3), &topic, 0), [b"first"]);
+    }
+}
+
+#[test]
+fn a_single_node_cannot_do_without_its_first_directory() {
+    let root = Dir::empty();
+    let paths = three(&root);
+    launch(&paths).start().stop(Signal::TERM);
+    let log = launch(&paths[1..]).refusal();
+    assert!(log.contains("this node's metadata was in"), "{log}");
 }
 
 #[test]

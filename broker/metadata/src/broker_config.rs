@@ -68,6 +68,8 @@ use Kind::*;
 
 /// The limit on new connections per second. A listener can have its own (KIP-612).
 pub const CREATION_RATE: &str = "max.connection.creation.rate";
+/// The setting that limits the copying between a broker's log directories.
+pub const MOVE_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
 /// The settings that have an effect only on a controller of a cluster.
 pub const OF_CONTROLLERS: [&str; 7] = [

@@ -160,6 +160,9 @@ impl ConfigSources<'_> {
         let node = self.node_id.to_string();
         let dynamic = [self.dynamic(&node), self.dynamic("")];
         let served = broker_config::SETTINGS.iter().map(|setting| setting.name);
+        // Kafka lists a throttle only while it is set, and tools rely on that.
+        let served =
+            served.filter(|it| *it != broker_config::MOVE_RATE || self.broker_value(it).is_some());
         let set = dynamic.into_iter().flatten().flat_map(|configs| configs.keys());
         let security = self.statics.keys().filter(|name| is_for_security(name));
         let names: BTreeSet<&str> = served.chain(set.chain(security).map(String::as_str)).collect();

@@ -45,6 +45,7 @@ use ringlog_wire::batch::{Batch, BatchHeader, HEADER_BYTES};
 use ringlog_wire::error::ErrorCode;
 pub use verification::{Claim, Guard, VERIFICATIONS_MAX, Verifications};
 
+use crate::datadir::homes::Extent;
 use crate::slab::Key;
 use crate::tier::replica::Tier;
 
@@ -306,6 +307,11 @@ impl<M: Memory> Partition<M> {
             Isolation::Committed => self.last_stable_offset(),
             Isolation::Replica => self.log.durable_offset(),
         }
+    }
+
+    /// How much the log has.
+    pub fn extent(&self) -> Extent {
+        Extent { bytes: self.log.size_bytes(), end_offset: self.log.end_offset() }
     }
 
     /// Whether a batch belongs to a transaction that its coordinator has to confirm (rule 33 of

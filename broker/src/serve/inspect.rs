@@ -57,14 +57,20 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
     if let Some(given) = config.cluster_id.as_ref().filter(|it| **it != root.cluster_id) {
         return Err(format!("it belongs to cluster {}, not to {given}", root.cluster_id));
     }
-    let steps = datadir::controller_steps(ours.as_deref());
-    let has_own_log = ours.is_some() && (steps.is_empty() || config.is_own_quorum());
-    // A directory that should not be the first one is refused later, with a better explanation.
     let listed =
         read(data, DIRECTORIES)?.and_then(|it| Listed::parse(&it).ok()).unwrap_or_default();
+    // Ringlog has formatted such a directory as a further one, and it has become the first.
+    let of_kafka = [datadir::METADATA_DIR, datadir::BOOTSTRAP_CHECKPOINT];
+    let was_further = ours.is_none()
+        && !listed.is_empty()
+        && !entries.iter().any(|entry| of_kafka.contains(&entry.name.as_str()));
+    let steps = datadir::controller_steps(ours.as_deref().or(was_further.then_some(&[])));
+    let has_own_log = ours.is_some() && (steps.is_empty() || config.is_own_quorum());
+    // A directory that should not be the first one is refused later, with a better explanation.
     let is_other = |it: &Listed| it.id != root.directory && !config.lost_dirs.contains(&it.id);
     let knows_retention = has_own_log
-        || listed.first().is_some_and(is_other)
+        || was_further
+        || listed.first().is_some_and(is_other) && config.controller.is_some()
         || config.has_kafka_configuration
         || takeover::has_explicit_retention(&config.statics);
     match config.user() {

@@ -98,7 +98,7 @@ impl FurtherDirs {
             }
         }
         dirs.check_given_up(config)?;
-        dirs.check_first(config, contents)?;
+        dirs.check_first(config, first, contents)?;
         dirs.check_identities(config, first, contents)?;
         Ok(dirs)
     }
@@ -146,17 +146,31 @@ impl FurtherDirs {
         }
     }
 
-    /// Checks that the directory for the metadata is the one that had it before.
-    fn check_first(&self, config: &Config, contents: Option<&Contents>) -> Result<(), String> {
+    /// Checks that the directory for the metadata is the one that had it before, or may succeed it.
+    fn check_first(
+        &self,
+        config: &Config,
+        first: &DataDir,
+        contents: Option<&Contents>,
+    ) -> Result<(), String> {
         let own = contents.map(|it| it.root.directory);
         let is_used = self.usable.iter().any(|it| it.root.is_some());
+        let is_retired = |old: &Listed| {
+            let mut configured = config.log_dirs.iter().chain([&config.data_dir]);
+            configured.all(|path| name(path) != old.path)
+                && self.listed.iter().any(|it| Some(it.id) == own)
+                && self.missing.iter().any(|it| it.id == old.id)
+                && can_fetch_metadata(config, first)
+        };
         let why = match self.listed.first() {
             _ if own.is_none() && is_used && (self.listed.is_empty() || config.is_own_quorum()) => {
                 "it is empty, but other log directories are in use, so it should have this node's \
                  metadata. Mount its disk, or correct metadata.log.dir"
                     .into()
             }
-            Some(Listed { id, path }) if own != Some(*id) && !config.lost_dirs.contains(id) => {
+            Some(old @ Listed { id, path })
+                if own != Some(*id) && !config.lost_dirs.contains(id) && !is_retired(old) =>
+            {
                 format!(
                     "this node's metadata was in {path}. Mount that disk, or name its directory in \
                  metadata.log.dir. If it is lost for good, and the cluster has other controllers, \
@@ -270,6 +284,15 @@ impl FurtherDirs {
             .flatten()
             .filter(|it| epochs.iter().all(|other| *other == Some(*it)))
     }
+}
+
+/// Whether the node gets its metadata from other nodes if `first` has none. In a directory from
+/// `kafka-storage format`, a controller could begin a new log instead.
+fn can_fetch_metadata(config: &Config, first: &DataDir) -> bool {
+    config.controller.as_ref().is_none_or(|it| {
+        it.voters.len().max(it.bootstrap.len()) > 1
+            && first.exists(datadir::BOOTSTRAP_CHECKPOINT).is_ok_and(|exists| !exists)
+    })
 }
 
 /// Keeps a controller from beginning anew in `metadata.log.dir`, while its log is in `log.dirs`.

@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use ringlog_client::requests;
-use ringlog_metadata::access::Operation::{Alter, ClusterAction, Describe, Read, Write};
+use ringlog_metadata::access::Operation::{Alter, ClusterAction, Delete, Describe, Read, Write};
 use ringlog_metadata::access::acls::ALLOW;
 use ringlog_metadata::access::{Principal, Resource};
 use ringlog_wire::ErrorCode::{self, ClusterAuthorizationFailed, TopicAuthorizationFailed};
@@ -529,4 +529,16 @@ fn a_reset_of_a_share_group_names_a_forbidden_topic_even_without_a_coordinator()
     let response: AlterShareGroupOffsetsResponse = guest(&broker).call(&API, 0, &request);
     assert!(!response.error_code.is_none());
     assert_eq!(response.responses[0].partitions[0].error_code, TopicAuthorizationFailed);
+}
+
+#[test]
+fn a_deletion_of_share_offsets_names_a_forbidden_topic_even_without_a_coordinator() {
+    use api::delete_share_group_offsets::*;
+    let broker = start();
+    grant(&broker, &[(Delete, Resource::group("g"))]);
+    let topics = vec![DeleteShareGroupOffsetsRequestTopic { topic_name: "t".into() }];
+    let request = DeleteShareGroupOffsetsRequest { group_id: "g".into(), topics };
+    let response: DeleteShareGroupOffsetsResponse = guest(&broker).call(&API, 0, &request);
+    assert!(!response.error_code.is_none());
+    assert_eq!(response.responses[0].error_code, TopicAuthorizationFailed);
 }

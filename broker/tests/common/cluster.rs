@@ -27,6 +27,8 @@ pub struct Cluster {
     pub session_ms: u32,
     /// The next node's `--listen`, if it has more than its usual listener.
     pub listen: Option<String>,
+    /// The next node's `--data-dir`, if it is not the usual one.
+    pub log_dirs: Option<PathBuf>,
     /// Further settings of the next node, as `name=value`.
     pub settings: Vec<String>,
     /// The flags that set the next node's retention.
@@ -41,6 +43,7 @@ impl Cluster {
             first_port: free_ports(PORTS).port(),
             session_ms: 15_000,
             listen: None,
+            log_dirs: None,
             settings: Vec::new(),
             retention: "--set log.retention.ms=-1",
         }
@@ -97,7 +100,7 @@ impl Cluster {
             self.retention
         );
         let mut command = ringlog(&flags);
-        command.arg("--data-dir").arg(self.data(id));
+        command.arg("--data-dir").arg(self.log_dirs.clone().unwrap_or(self.data(id)));
         command.args(self.settings.iter().map(|setting| format!("--set={setting}")));
         let listed: Vec<_> =
             voters.iter().map(|id| format!("{id}@{}", self.controller_address(*id))).collect();

@@ -8,11 +8,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use ringlog_metadata::cluster::directories::CORDONED;
 use ringlog_metadata::config_value::{list_items, trim};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
 use ringlog_metadata::{
-    MetadataError, TopicImage, broker_config, features, group_config, names, tiering, topic_config,
+    Image, MetadataError, TopicImage, broker_config, features, group_config, names, tiering,
+    topic_config,
 };
 use ringlog_wire::ErrorCode;
 use ringlog_wire::records::{ClearElrRecord, ConfigRecord, MetadataRecord, PartitionChangeRecord};
@@ -135,7 +137,8 @@ impl Controller {
         let next = match resource.kind {
             RESOURCE_TOPIC => {
                 let next = apply_changes(resource, start, &existing)?;
-                self.check_topic(name, &next)?;
+                let is_known = |name: &str| topic_config::find(name).is_some();
+                self.check_topic(name, &without_inherited(&next, &existing, is_known))?;
                 next
             }
             RESOURCE_BROKER => {
@@ -152,7 +155,8 @@ impl Controller {
             }
             RESOURCE_GROUP => {
                 let next = apply_changes(resource, start, &existing)?;
-                self.check_group(name, &next)?;
+                let is_known = |name: &str| group_config::find(name).is_some();
+                self.check_group(name, &without_inherited(&next, &existing, is_known))?;
                 if existing.is_empty() && !next.is_empty() {
                     check_room_for_group(name, *group_count)?;
                     *group_count += 1;
@@ -248,6 +252,7 @@ impl Controller {
                 refuse_inert(if name.parse() == Ok(self.node.id) { &asked } else { &[] })
             })
             .map_err(|text| (ErrorCode::InvalidRequest, text))?;
+        check_cordon_support(self.image(), resource)?;
         if !self.has_elr() {
             return Ok(());
         }
@@ -300,6 +305,28 @@ impl Controller {
         }
         cleared
     }
+}
+
+/// Checks that the metadata can record the cordon that `resource` sets, if it sets one.
+///
+/// # Errors
+/// INVALID_CONFIG.
+pub fn check_cordon_support(image: &Image, resource: &ResourceChange) -> Result<(), MetadataError> {
+    let is_set = resource.kind == RESOURCE_BROKER
+        && resource.changes.iter().any(|(name, op, _)| name == CORDONED && *op != Op::Delete);
+    if is_set && image.written_version() < features::CORDONS_FROM {
+        let text = format!("{CORDONED} needs metadata.version 4.3-IV0.");
+        return refuse(ErrorCode::InvalidConfig, text);
+    }
+    Ok(())
+}
+
+/// The configs that need a check. Another version of Kafka may have stored some that are unknown
+/// here. They stay as they are, and must not prevent other changes.
+fn without_inherited(next: &Configs, existing: &Configs, is_known: fn(&str) -> bool) -> Configs {
+    let mut checked = next.clone();
+    checked.retain(|name, value| is_known(name) || existing.get(name) != Some(value));
+    checked
 }
 
 /// Checks that a group may get its first config when `group_count` other groups have configs.

@@ -193,7 +193,7 @@ impl Controller {
     }
 
     /// Appends records that need not be atomic together, in as many batches as it takes.
-    pub(super) fn append_split(
+    pub(crate) fn append_split(
         &mut self,
         now_ms: i64,
         mut records: Vec<MetadataRecord>,

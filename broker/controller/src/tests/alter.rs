@@ -3,9 +3,10 @@
 //!
 //! Numbered rules are those of `wire/PROTOCOL.md`.
 
-use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::{CreatableTopic, CreateTopicsRequest};
+use ringlog_wire::records::{ConfigRecord, FeatureLevelRecord};
 
 use super::*;
 use crate::decisions::alter::{Change, ConfigChanges, Op, ResourceChange};
@@ -361,4 +362,40 @@ fn a_key_store_that_is_set_to_the_same_path_again_gets_a_record() {
     assert_eq!(changed(&mut controller, RESOURCE_BROKER, "1", &changes).len(), 2);
     assert_eq!(changed(&mut controller, RESOURCE_BROKER, "1", &changes).len(), 1);
     assert_eq!(changed(&mut controller, RESOURCE_BROKER, "1", &changes[1..]).len(), 0);
+}
+
+#[test]
+fn a_setting_of_another_kafka_version_prevents_no_other_change() {
+    for (kind, inherited, other) in [
+        (RESOURCE_TOPIC, "message.format.version", "retention.ms=5"),
+        (RESOURCE_TOPIC, "message.timestamp.difference.max.ms", "retention.ms=5"),
+        (RESOURCE_GROUP, "of.a.later.version", "share.auto.offset.reset=earliest"),
+    ] {
+        let mut controller = with_topics();
+        let record = ConfigRecord {
+            resource_type: kind,
+            resource_name: "t1".into(),
+            name: inherited.into(),
+            value: Some("3".into()),
+        };
+        controller.append_split(NOW_MS, vec![record.into()], &mut Batches::new());
+        assert_eq!(changed(&mut controller, kind, "t1", &[other]).len(), 1);
+        let request = ask(vec![resource(kind, "t1", &[&format!("{inherited}=2")])]);
+        let (results, _) = alter(&mut controller, &request);
+        assert!(matches!(results[..], [Err((ErrorCode::InvalidConfig, _))]));
+        assert_eq!(changed(&mut controller, kind, "t1", &[&format!("-{inherited}")]).len(), 1);
+    }
+}
+
+#[test]
+fn a_cordon_can_only_be_removed_below_its_metadata_version() {
+    let mut controller = with_topics();
+    changed(&mut controller, RESOURCE_BROKER, "1", &["cordoned.log.dirs=/a"]);
+    let feature_level = features::CORDONS_FROM - 1;
+    let older = FeatureLevelRecord { name: "metadata.version".into(), feature_level };
+    controller.append_split(NOW_MS, vec![older.into()], &mut Batches::new());
+    let request = ask(vec![resource(RESOURCE_BROKER, "1", &["cordoned.log.dirs=*"])]);
+    let (results, _) = alter(&mut controller, &request);
+    assert!(matches!(results[..], [Err((ErrorCode::InvalidConfig, _))]));
+    assert_eq!(changed(&mut controller, RESOURCE_BROKER, "1", &["-cordoned.log.dirs"]).len(), 1);
 }

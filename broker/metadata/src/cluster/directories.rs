@@ -17,6 +17,7 @@ use ringlog_wire::Uuid;
 use ringlog_wire::api::assign_replicas_to_dirs::{Directory, Partition, Topic};
 
 use super::fitness::Fitness;
+use crate::broker_config::MOVE_RATE;
 use crate::image::NO_LEADER;
 use crate::topic_config::ConfigSources;
 use crate::{Image, PartitionImage, TopicPartition, by_topic, names, tiering};
@@ -88,7 +89,7 @@ pub fn cordon_warning(sources: ConfigSources<'_>, log_dirs: &[PathBuf]) -> Optio
 
 /// The most bytes per second that a broker may copy between its directories, if there is a limit.
 pub fn move_rate(sources: ConfigSources<'_>) -> Option<i64> {
-    let rate = setting(sources, "replica.alter.log.dirs.io.max.bytes.per.second")?;
+    let rate = setting(sources, MOVE_RATE)?;
     rate.trim().parse().ok().filter(|rate| *rate < i64::MAX).map(|rate: i64| rate.max(1))
 }
 

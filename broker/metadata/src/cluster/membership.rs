@@ -156,6 +156,7 @@ impl Membership {
         // Another broker's controlled shutdown ends only when all brokers have reported its offset.
         let is_leaving = |it: &BrokerImage| it.in_controlled_shutdown && !it.fenced;
         let is_awaited = applied > self.reported_offset && image.brokers.values().any(is_leaving);
+        let is_awaited = is_awaited || self.changed_cordons(image).is_some();
         let is_settled = match self.phase {
             Phase::Starting => false,
             // The first heartbeat moves the leaderships and the second fences the broker. In
@@ -231,7 +232,7 @@ impl Membership {
     }
 
     /// The cordoned directories, if the controller has recorded others.
-    fn changed_cordons(&self, image: &Image) -> Option<Vec<Uuid>> {
+    pub fn changed_cordons(&self, image: &Image) -> Option<Vec<Uuid>> {
         let own = image.brokers.get(&self.registration.broker_id)?;
         let recorded = own.cordoned_directories.as_deref().unwrap_or_default();
         let is_supported = image.metadata_version() >= Some(crate::features::CORDONS_FROM);

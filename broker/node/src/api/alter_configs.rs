@@ -8,7 +8,8 @@
 use std::collections::HashMap;
 
 use ringlog_controller::decisions::alter::{
-    Change, Op, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding, check_repetitions,
+    Change, Op, RESOURCE_BROKER_LOGGER, ResourceChange, check_before_forwarding,
+    check_cordon_support, check_repetitions,
 };
 use ringlog_metadata::MetadataError;
 use ringlog_metadata::cluster::directories::{CORDONED, check_cordoned};
@@ -71,6 +72,7 @@ impl Checked {
         let check = |(change, once): (&ResourceChange, Result<(), MetadataError>)| {
             once.and_then(|()| check_before_forwarding(change))?;
             check_cordons(world, change)?;
+            check_cordon_support(&world.image, change)?;
             check_batch_limit(world, change)?;
             Ok(change.name.clone().expect("a resource with an invalid name is refused"))
         };

@@ -3,7 +3,8 @@
 //! The handler only notes the request in the table of all shards, where the owner of the partition
 //! finds it within a second. As in Kafka, a path has to be spelled exactly, and if a partition is
 //! listed under two directories, the last one counts. A partition that has no replica here gets
-//! REPLICA_NOT_AVAILABLE, but a later replica is created in the directory.
+//! REPLICA_NOT_AVAILABLE or UNKNOWN_TOPIC_OR_PARTITION, but a later replica is created in the
+//! directory.
 
 use std::collections::BTreeMap;
 
@@ -35,11 +36,15 @@ fn request_move(world: &World, path: &str, name: &str, index: i32) -> Result<(),
     refuse_if(dirs.absent.iter().any(|it| it.path == path), ErrorCode::KafkaStorageError)?;
     let dir = dirs.open.iter().position(|it| it.path == path).ok_or(ErrorCode::LogDirNotFound)?;
     refuse_if(dirs.open[dir].is_down(), ErrorCode::KafkaStorageError)?;
-    let (of, _) = world.placed(name, index)?;
-    let present = dirs.dir_of(of);
+    let known = world.placed(name, index).map(|(of, _)| of);
+    let present = known.ok().and_then(|of| dirs.dir_of(of));
     // Naming the present directory cancels a move, which a cordon must not prevent.
     let is_barred = present != Some(dir) && is_cordoned(world.config_sources(), path);
     refuse_if(is_barred, ErrorCode::InvalidReplicaAssignment)?;
+    if present.is_none() {
+        dirs.homes().prefer(name, index, dir);
+    }
+    let of = known?;
     // A move is the way out of a full disk.
     let is_offline =
         world.offline.cause(of.topic, of.index).is_some_and(|it| it != Cause::DiskFull)

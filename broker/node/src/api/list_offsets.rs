@@ -64,8 +64,9 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListOffsetsRequest) 
                 timestamp: partition.timestamp,
                 isolation,
                 timeout,
-                is_for_any_replica: (body.replica_id, partition.timestamp)
-                    == (DEBUGGING_REPLICA, LATEST),
+                // Only the leader knows how far the uploads are.
+                is_for_any_replica: body.replica_id == DEBUGGING_REPLICA
+                    && ![LATEST_TIERED, EARLIEST_PENDING_UPLOAD].contains(&partition.timestamp),
             });
             let place = known.and_then(|topic| topic.place(index));
             places.push(world.and(match place {

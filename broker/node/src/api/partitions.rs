@@ -1,6 +1,7 @@
 //! The operations that API handlers can request from a partition, and their results.
 
 use ringlog_metadata::{Isolation, TopicPartition};
+use ringlog_partition::datadir::homes::Extent;
 use ringlog_partition::topics::Place;
 use ringlog_storage::epochs::EpochEnd;
 use ringlog_storage::transaction::Marker;
@@ -60,7 +61,8 @@ pub struct OffsetLookup {
     pub timestamp: i64,
     /// The isolation level, which limits the offsets that may be returned.
     pub isolation: Isolation,
-    /// Whether a follower answers too, with the end of its log and the epoch of its last record.
+    /// Whether a follower answers too. Its latest offset is the end of its log, with the epoch of
+    /// its last record.
     pub is_for_any_replica: bool,
     /// How long the client lets its request wait, if it says so (KIP-1075).
     pub timeout: Option<std::time::Duration>,
@@ -95,13 +97,4 @@ impl OffsetFound {
         let (offset, timestamp, leader_epoch) = found.unwrap_or((-1, -1, -1));
         OffsetFound { entry: lookup.entry, error: ErrorCode::None, offset, timestamp, leader_epoch }
     }
-}
-
-/// How much a log has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Extent {
-    /// The bytes of its batches.
-    pub bytes: u64,
-    /// The offset after its last record.
-    pub end_offset: i64,
 }

@@ -164,12 +164,19 @@ pub fn delete(
     let (id, topics) = (group_id.clone(), ids.iter().flatten().copied().collect());
     let event = move |to| Event::Share(share::Event::DeleteOffsets { to, group_id, topics });
     request.call_group(view, Delete, &id, event, move |answer| {
+        let topics = names.into_iter().zip(ids);
         let results = match results_of(answer) {
             Ok(results) => results,
-            Err(error) => return refused(error),
+            Err(error) => {
+                // The group's error does not hide a forbidden topic.
+                let responses = topics
+                    .filter(|(_, id)| *id == Err(ErrorCode::TopicAuthorizationFailed))
+                    .map(|(name, id)| deleted(name, id, &StateResults::new()))
+                    .collect();
+                return DeleteShareGroupOffsetsResponse { responses, ..refused(error) };
+            }
         };
-        let topics = names.into_iter().zip(ids).map(|(name, id)| deleted(name, id, &results));
-        let mut responses: Vec<_> = topics.collect();
+        let mut responses: Vec<_> = topics.map(|(name, id)| deleted(name, id, &results)).collect();
         // This is Kafka's order.
         responses.sort_by_key(|it| {
             (it.error_code != ErrorCode::TopicAuthorizationFailed, !it.error_code.is_none())

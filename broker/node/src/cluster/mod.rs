@@ -202,7 +202,9 @@ impl MembershipThread {
         self.links().into_iter().for_each(|link| link.set_destination(core, active.clone()));
         let Some(delta) = delta else { return Ok(()) };
         self.image = Arc::clone(&delta.new);
-        self.watchdog.has_news |= self.watchdog.has_problem();
+        // A changed setting may be a cordon.
+        self.watchdog.has_news |=
+            self.watchdog.has_problem() || delta.changed_configs().next().is_some();
         // Do not log the old changes that a starting broker catches up with.
         if self.deltas.is_some() {
             log_brokers(&delta, self.start.node_id, self.stop_at.is_some());
@@ -363,7 +365,10 @@ impl MembershipThread {
             self.requests.poll(core, &cluster.resolver, self.start.node_id, epoch);
         }
         self.forwarding.expire(core, &shards.remote, outage.clone());
-        self.forwarding.release(core.now(), &shards.remote, applied_offset);
+        // A cordon takes effect only when a heartbeat has told the controller its directories.
+        let awaits_cordon = self.membership.changed_cordons(&self.image).is_some();
+        let effective_offset = if awaits_cordon { -1 } else { applied_offset };
+        self.forwarding.release(core.now(), &shards.remote, effective_offset);
         self.forwarding.poll(core, &cluster.resolver, outage.is_none());
     }
 

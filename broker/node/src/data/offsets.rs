@@ -168,29 +168,19 @@ impl OffsetLookups {
         for (at, (lookup, place)) in lookups.iter().zip(&places).enumerate() {
             match *place {
                 Err(code) => results[at] = OffsetFound::error(lookup, code),
-                Ok(Place::Leader(slot)) => match self.offset_here(cx, lookup, slot) {
-                    Ok(Ok(found)) => results[at] = OffsetFound::of(lookup, found),
-                    Ok(Err(search)) => {
-                        if lookup.timestamp >= 0 && hides_committed(cx, lookup, slot) {
-                            if_not_found[at] = ErrorCode::OffsetNotAvailable;
+                Ok(Place::Leader(slot) | Place::Follower(slot)) => {
+                    match self.offset_here(cx, lookup, slot) {
+                        Ok(Ok(found)) => results[at] = OffsetFound::of(lookup, found),
+                        Ok(Err(search)) => {
+                            if lookup.timestamp >= 0 && hides_committed(cx, lookup, slot) {
+                                if_not_found[at] = ErrorCode::OffsetNotAvailable;
+                            }
+                            searches.push((at, slot, search));
                         }
-                        searches.push((at, slot, search));
+                        Err(code) => results[at] = OffsetFound::error(lookup, code),
                     }
-                    Err(code) => results[at] = OffsetFound::error(lookup, code),
-                },
-                Ok(Place::Follower(slot))
-                    if lookup.is_for_any_replica && cx.logs.get(slot).is_some() =>
-                {
-                    results[at] = OffsetFound::of(lookup, log_end(cx, slot));
                 }
                 Ok(Place::OtherShard(shard)) => remote.push(shard, *lookup),
-                Ok(Place::Follower(slot)) => {
-                    let hosted = cx.logs.get(slot);
-                    let code =
-                        hosted.and_then(|it| it.partition.check_epoch(lookup.leader_epoch).err());
-                    results[at] =
-                        OffsetFound::error(lookup, code.unwrap_or(ErrorCode::NotLeaderOrFollower));
-                }
                 Ok(Place::Opening | Place::NoReplica) => {
                     results[at] = OffsetFound::error(lookup, ErrorCode::NotLeaderOrFollower);
                 }
@@ -233,7 +223,15 @@ impl OffsetLookups {
     ) -> Result<Result<Found, (i64, i64, i64)>, ErrorCode> {
         let hosted = cx.logs.get(slot).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let partition = &hosted.partition;
-        partition.check_epoch(lookup.leader_epoch)?;
+        let leads = match partition.check_epoch(lookup.leader_epoch) {
+            // A stalled broker resigns before its partitions learn of the new leader.
+            Ok(()) => cx.world.place(hosted.of) != Some(Place::Follower(slot)),
+            Err(ErrorCode::NotLeaderOrFollower) => false,
+            Err(code) => return Err(code),
+        };
+        if !leads && !lookup.is_for_any_replica {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         if [LATEST, MAX_TIMESTAMP].contains(&lookup.timestamp) && hides_committed(cx, lookup, slot)
         {
             return Err(ErrorCode::OffsetNotAvailable);
@@ -242,6 +240,7 @@ impl OffsetLookups {
             (partition.earliest_offset(), partition.log.local_start_offset());
         let high = partition.readable_offset(lookup.isolation);
         Ok(match lookup.timestamp {
+            LATEST if !leads => Ok(log_end(cx, slot)),
             LATEST => Ok(Some((high, -1, partition.leader_epoch))),
             EARLIEST => Ok(with_epoch(cx, slot, start)),
             EARLIEST_LOCAL => Ok(with_epoch(cx, slot, local_start)),

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringlog_coordinators::Markers;
 use ringlog_partition::gather::{ByShard, Gathers};
-use ringlog_partition::replica::{Acks, Advanced, Waiter, WaitsFor};
+use ringlog_partition::replica::{Acks, Advanced, Role, Waiter, WaitsFor};
 use ringlog_partition::slab::Key;
 use ringlog_partition::topics::Place;
 use ringlog_storage::producer::ProducerEntry;
@@ -20,7 +20,7 @@ use ringlog_wire::error::ErrorCode;
 
 use crate::api::ReplyTo;
 use crate::api::outcome::{PartitionCall, Respond};
-use crate::api::partitions::{Answer, Answers, Extent, PartitionRequest, PartitionRequests};
+use crate::api::partitions::{Answer, Answers, PartitionRequest, PartitionRequests};
 use crate::context::Context;
 use crate::coordinators::Coordinators;
 use crate::data::PARTS_WAIT_MAX;
@@ -251,6 +251,12 @@ impl PartitionCalls {
                     });
                     None
                 }
+                Ok((of, Place::Opening, PartitionRequest::Size))
+                    if cx.world.role(of) != Role::NoReplica =>
+                {
+                    let size = cx.shared.dirs.homes().get(of).map(|it| Answer::Size(it.closed));
+                    Some(size.ok_or(ErrorCode::NotLeaderOrFollower))
+                }
                 Ok((_, place, subrequest)) => {
                     let answer = self.answer_here(cx, place, subrequest, &mut told);
                     if let (&Ok(Answer::LowWatermark(log_start)), Place::Leader(slot)) =
@@ -461,10 +467,7 @@ impl PartitionCalls {
                 found.sort_unstable_by_key(|state| state.producer_id);
                 Ok(Answer::Producers(found))
             }
-            PartitionRequest::Size => Ok(Answer::Size(Extent {
-                bytes: partition.log.size_bytes(),
-                end_offset: partition.log.end_offset(),
-            })),
+            PartitionRequest::Size => Ok(Answer::Size(partition.extent())),
             PartitionRequest::WriteMarker { .. } => unreachable!("a marker is answered later"),
         }
     }

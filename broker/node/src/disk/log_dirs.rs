@@ -194,7 +194,8 @@ impl LogDirs {
         let usable: Vec<_> = usable.map(|(at, dir)| (drawbacks(dir), at)).collect();
         let fewest = usable.iter().min()?.0;
         let best: Vec<_> = usable.iter().filter(|it| it.0 == fewest).map(|it| it.1).collect();
-        self.homes().choose(of, shard, &best)
+        let topic = sources.image.topic(of.topic).map_or("", |it| &it.name);
+        self.homes().choose(of, topic, shard, &best)
     }
 
     /// The state of each directory, for `/metrics`, `/health` and the console.

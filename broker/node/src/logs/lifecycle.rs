@@ -429,7 +429,6 @@ impl Lifecycle {
     pub fn drop_topic(&mut self, cx: &mut Context<'_>, id: Uuid) {
         let Some(topic) = cx.world.topics.remove(id) else { return };
         cx.disk.dirs.iter_mut().for_each(|dir| dir.fences.forget(id));
-        cx.shared.dirs.homes().forget_topic(id);
         if let Some(counts) = cx.counters.apart.remove(&id) {
             cx.counters.gone.add(&counts);
         }
@@ -619,6 +618,7 @@ fn take_out(cx: &mut Context<'_>, slot: Key, code: ErrorCode) -> Option<Hosted> 
     cx.disk.handles.close_readers(slot);
     cx.counters.apart.entry(hosted.of.topic).or_default().add(&hosted.counts);
     cx.emit(Event::Advanced(slot, advanced));
+    cx.shared.dirs.homes().set_closed(hosted.of, hosted.partition.extent());
     cx.world.set_place(hosted.of, Place::Opening);
     Some(hosted)
 }

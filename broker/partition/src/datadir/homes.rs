@@ -5,7 +5,19 @@
 use std::collections::BTreeMap;
 
 use ringlog_metadata::TopicPartition;
-use ringlog_wire::Uuid;
+
+/// The most directories that are remembered for replicas that are not here. Clients choose the
+/// names, and this many take at most 8 MB.
+const PREFERRED_MAX: usize = 20_000;
+
+/// How much a log has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Extent {
+    /// The bytes of its batches.
+    pub bytes: u64,
+    /// The offset after its last record.
+    pub end_offset: i64,
+}
 
 /// Where one replica is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +30,8 @@ pub struct Home {
     pub wanted: usize,
     /// The copy that is being made.
     pub future: Option<Future>,
+    /// What the log had when it was last closed, for example for its move.
+    pub closed: Extent,
 }
 
 /// The copy of a log that is being moved. Kafka calls it a future replica.
@@ -45,8 +59,9 @@ pub struct Homes {
     homes: BTreeMap<TopicPartition, Home>,
     /// The number of logs, by directory and by shard.
     counts: Vec<Vec<usize>>,
-    /// The directories that were asked for before their replicas came to this broker.
-    preferred: BTreeMap<TopicPartition, usize>,
+    /// The directories that were asked for before their replicas came to this broker, by topic
+    /// name and index. The topic need not exist yet.
+    preferred: BTreeMap<(String, i32), usize>,
     /// Counts the changes of [`Home::wanted`], so that a shard need not look for moves otherwise.
     pub requests: u64,
 }
@@ -76,7 +91,8 @@ impl Homes {
     /// Records a replica that has no entry.
     pub fn insert(&mut self, of: TopicPartition, dir: usize, shard: usize) {
         self.counts[dir][shard] += 1;
-        let earlier = self.homes.insert(of, Home { dir, shard, wanted: dir, future: None });
+        let home = Home { dir, shard, wanted: dir, future: None, closed: Extent::default() };
+        let earlier = self.homes.insert(of, home);
         assert!(earlier.is_none(), "a replica has one home");
     }
 
@@ -86,14 +102,16 @@ impl Homes {
     pub fn choose(
         &mut self,
         of: TopicPartition,
+        topic: &str,
         shard: usize,
         candidates: &[usize],
     ) -> Option<usize> {
-        let preferred = self.preferred.get(&of).copied();
+        let name = (topic.to_string(), of.index);
+        let preferred = self.preferred.get(&name).copied();
         let rank =
             |&dir: &usize| (preferred != Some(dir), self.count(dir), self.counts[dir][shard]);
         let dir = candidates.iter().copied().min_by_key(rank)?;
-        self.preferred.remove(&of);
+        self.preferred.remove(&name);
         self.insert(of, dir, shard);
         Some(dir)
     }
@@ -105,19 +123,27 @@ impl Homes {
         Some(home)
     }
 
-    /// Forgets the directories that were asked for a deleted topic.
-    pub fn forget_topic(&mut self, topic: Uuid) {
-        self.preferred.retain(|of, _| of.topic != topic);
+    /// Asks for a replica that is not here yet to be created in `dir`.
+    pub fn prefer(&mut self, topic: &str, index: i32, dir: usize) {
+        if self.preferred.len() >= PREFERRED_MAX {
+            self.preferred.pop_first();
+        }
+        self.preferred.insert((topic.into(), index), dir);
     }
 
-    /// Asks for a replica to be in `dir`. Naming its present directory cancels a move. A replica
-    /// that is not here yet will be created there.
+    /// Asks for a replica to be in `dir`. Naming its present directory cancels a move.
     pub fn request(&mut self, of: TopicPartition, dir: usize) {
-        match self.homes.get_mut(&of) {
-            Some(home) => home.wanted = dir,
-            None => _ = self.preferred.insert(of, dir),
+        if let Some(home) = self.homes.get_mut(&of) {
+            home.wanted = dir;
+            self.requests += 1;
         }
-        self.requests += 1;
+    }
+
+    /// Records what a log has that is being closed.
+    pub fn set_closed(&mut self, of: TopicPartition, extent: Extent) {
+        if let Some(home) = self.homes.get_mut(&of) {
+            home.closed = extent;
+        }
     }
 
     /// Records the state of a replica's copy.
@@ -129,8 +155,9 @@ impl Homes {
 
     /// A replica's copy in `dir` has become its log.
     pub fn moved(&mut self, of: TopicPartition, dir: usize) {
-        if let Some(Home { shard, wanted, .. }) = self.remove(of) {
+        if let Some(Home { shard, wanted, closed, .. }) = self.remove(of) {
             self.insert(of, dir, shard);
+            self.set_closed(of, closed);
             self.request(of, wanted);
         }
     }
@@ -138,6 +165,8 @@ impl Homes {
 
 #[cfg(test)]
 mod tests {
+    use ringlog_wire::Uuid;
+
     use super::*;
 
     fn partition(index: i32) -> TopicPartition {
@@ -148,7 +177,7 @@ mod tests {
     fn every_shard_uses_every_directory() {
         let mut homes = Homes::new(2, 2);
         for index in 0..40 {
-            homes.choose(partition(index), index as usize % 2, &[0, 1]);
+            homes.choose(partition(index), "t", index as usize % 2, &[0, 1]);
         }
         assert_eq!(homes.counts, [[10, 10], [10, 10]]);
     }
@@ -156,10 +185,10 @@ mod tests {
     #[test]
     fn a_directory_that_was_asked_for_is_chosen_only_if_it_is_a_candidate() {
         let mut homes = Homes::new(3, 1);
-        (0..3).for_each(|index| homes.request(partition(index), 2));
-        assert_eq!(homes.choose(partition(0), 0, &[0, 1, 2]), Some(2));
-        assert_eq!(homes.choose(partition(1), 0, &[]), None);
-        assert_eq!(homes.choose(partition(1), 0, &[0, 1, 2]), Some(2));
-        assert_eq!(homes.choose(partition(2), 0, &[1]), Some(1));
+        (0..3).for_each(|index| homes.prefer("t", index, 2));
+        assert_eq!(homes.choose(partition(0), "t", 0, &[0, 1, 2]), Some(2));
+        assert_eq!(homes.choose(partition(1), "t", 0, &[]), None);
+        assert_eq!(homes.choose(partition(1), "t", 0, &[0, 1, 2]), Some(2));
+        assert_eq!(homes.choose(partition(2), "t", 0, &[1]), Some(1));
     }
 }

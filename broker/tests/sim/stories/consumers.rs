@@ -143,3 +143,28 @@ fn a_follower_checks_the_leader_epoch_before_it_says_that_it_does_not_lead() {
         }
     });
 }
+
+#[test]
+fn a_follower_looks_up_offsets_only_for_the_debugging_replica() {
+    use list_offsets::*;
+    tell(Setup { brokers: 2, ..Setup::DEFAULT }, async |story| {
+        story.create_topic(LIVE, 1, &[1, 2], &[]).await;
+        story.produce(LIVE, "first").await;
+        sim::sleep(seconds(1)).await;
+        let between = sim::wall_ms();
+        story.produce(LIVE, "second").await;
+        sim::sleep(seconds(2)).await;
+        let lookups =
+            [(EARLIEST, 0), (EARLIEST_LOCAL, 0), (between, 1), (MAX_TIMESTAMP, 1), (LATEST, 2)];
+        for (timestamp, offset) in lookups {
+            let ask = async |replica_id| {
+                let request = ringlog_client::requests::list_offsets(LIVE, [(0, timestamp)]);
+                let request = ListOffsetsRequest { replica_id, ..request };
+                let response: ListOffsetsResponse = story.call(2, &API, 8, &request).await.unwrap();
+                response.topics[0].partitions[0].clone()
+            };
+            assert_eq!(ask(DEBUGGING_REPLICA).await.offset, offset, "{timestamp}");
+            assert_eq!(ask(-1).await.error_code, ErrorCode::NotLeaderOrFollower);
+        }
+    });
+}

@@ -5,6 +5,7 @@ use ringlog_shard::fs::DataDir;
 use ringlog_shard::sim::{self, Crash, DiskFault};
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_replica_log_dirs::{self, AlterReplicaLogDirsResponse};
+use ringlog_wire::api::describe_log_dirs::{self, DescribeLogDirsRequest, DescribeLogDirsResponse};
 
 use super::health::{assert_logged, assert_problems, tell_with_log};
 use super::records::record;
@@ -49,6 +50,24 @@ impl Story {
         self.produce(topic, "first").await;
         self.move_to(1, topic, disk).await;
     }
+}
+
+#[test]
+fn a_replica_is_described_at_every_step_of_its_move() {
+    tell_with_own(ALONE, async |story| {
+        story.create_on("orders", &[1], 0).await;
+        assert_eq!(story.ask_to_move(1, "orders", 1).await, ErrorCode::None);
+        let mut client = story.connect(1);
+        while !story.is_only_on(1, "orders", 1) {
+            let request = DescribeLogDirsRequest { topics: None };
+            let response: DescribeLogDirsResponse =
+                client.call(&describe_log_dirs::API, 5, &request).await.unwrap();
+            let topics = response.results.iter().flat_map(|dir| &dir.topics);
+            let replicas = topics.flat_map(|topic| &topic.partitions);
+            let logs = replicas.filter(|it| !it.is_future_key && it.partition_size > 0);
+            assert_eq!(logs.count(), 1, "{response:?}");
+        }
+    });
 }
 
 #[test]
