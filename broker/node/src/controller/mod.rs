@@ -306,9 +306,11 @@ impl ControllerThread {
         if has_changed && is_active {
             tracing::info!(epoch, "this node is the active controller");
             // If the last leader has crashed, the broker of its process is gone too.
-            let last_leader = quorum.last_contact().map(|(id, _)| id);
-            self.probes.locate(last_leader, self.peers.leader_ip);
-            self.probes.suspect(&self.node, last_leader, Suspicion::Disconnected);
+            if let Some((id, heard_ms)) = quorum.last_contact() {
+                self.probes.note_contact(id, heard_ms);
+                self.probes.locate(Some(id), self.peers.leader_ip);
+                self.probes.suspect(&self.node, Some(id), Suspicion::Disconnected);
+            }
         }
         std::mem::replace(&mut self.logged, now) != self.logged || has_changed
     }

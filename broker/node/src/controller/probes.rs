@@ -106,6 +106,11 @@ impl Probes {
         self.heard_from.extend(broker.zip(ip));
     }
 
+    /// A node was alive at `heard_ms`, so the connections that it has closed before prove nothing.
+    pub fn note_contact(&mut self, id: i32, heard_ms: i64) {
+        self.closed_ms.retain(|it, at_ms| *it != id || *at_ms >= heard_ms);
+    }
+
     /// A broker has sent a heartbeat, so it is alive.
     pub fn acquit(&mut self, broker: Option<i32>) {
         let Some(id) = broker else { return };
