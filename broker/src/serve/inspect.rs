@@ -10,7 +10,7 @@ use ringlog_metadata::cluster::survey::{Answers, SURVEY_FILE};
 use ringlog_metadata::{Image, ids, tiering};
 use ringlog_node::random_uuid;
 use ringlog_partition::datadir;
-use ringlog_partition::datadir::several::{DIRECTORIES, Listed};
+use ringlog_partition::datadir::several::DIRECTORIES;
 use ringlog_partition::datadir::{
     DataDirError, Found, Kind, OwnedFiles, Root, Step, User, takeover,
 };
@@ -57,20 +57,14 @@ pub(super) fn inspect(data: &DataDir, config: &Config) -> Result<Option<Contents
     if let Some(given) = config.cluster_id.as_ref().filter(|it| **it != root.cluster_id) {
         return Err(format!("it belongs to cluster {}, not to {given}", root.cluster_id));
     }
-    let listed =
-        read(data, DIRECTORIES)?.and_then(|it| Listed::parse(&it).ok()).unwrap_or_default();
-    // Ringlog has formatted such a directory as a further one, and it has become the first.
-    let of_kafka = [datadir::METADATA_DIR, datadir::BOOTSTRAP_CHECKPOINT];
-    let was_further = ours.is_none()
-        && !listed.is_empty()
-        && !entries.iter().any(|entry| of_kafka.contains(&entry.name.as_str()));
+    // A further directory may have become the first. If it must not, that is refused later.
+    let has = |name: &str| entries.iter().any(|entry| entry.name == name);
+    let is_from_kafka = has(datadir::METADATA_DIR) || has(datadir::BOOTSTRAP_CHECKPOINT);
+    let was_further = ours.is_none() && has(DIRECTORIES) && !is_from_kafka;
     let steps = datadir::controller_steps(ours.as_deref().or(was_further.then_some(&[])));
     let has_own_log = ours.is_some() && (steps.is_empty() || config.is_own_quorum());
-    // A directory that should not be the first one is refused later, with a better explanation.
-    let is_other = |it: &Listed| it.id != root.directory && !config.lost_dirs.contains(&it.id);
     let knows_retention = has_own_log
         || was_further
-        || listed.first().is_some_and(is_other) && config.controller.is_some()
         || config.has_kafka_configuration
         || takeover::has_explicit_retention(&config.statics);
     match config.user() {

@@ -33,7 +33,7 @@ pub const LONG_MS: i32 = 240_000;
 
 /// Delays the first retention check by a day. Most tests' records have timestamps in 1970, and must
 /// not expire when a test runs slowly.
-const NO_RETENTION_CHECK: &str = "log.initial.task.delay.ms=86400000";
+pub const NO_RETENTION_CHECK: &str = "log.initial.task.delay.ms=86400000";
 
 /// How a broker is to be started.
 #[derive(Clone, Debug)]

@@ -136,8 +136,8 @@ fn the_users_of_nodes_can_be_deleted_only_after_a_rotation() {
     cli.out("topic create --topic t --partitions 1 --config min.insync.replicas=3");
     let users = cli.out("user list");
     for name in OLD {
-        cli.fails(&format!("user delete {name}"), 1, REFUSAL);
-        cli.fails(&format!("user password {name}"), 1, REFUSAL);
+        cli.fails(&format!("user delete {name}"), 7, REFUSAL);
+        cli.fails(&format!("user password {name}"), 7, REFUSAL);
         cli.feed(&format!("user password {name}"), name.as_bytes());
     }
     assert_eq!(cli.out("user list"), users);
@@ -154,7 +154,9 @@ fn the_users_of_nodes_can_be_deleted_only_after_a_rotation() {
         start_as(&mut cluster, 3, OLD[0], OLD[1]);
         cluster.await_healthy(3);
     }
-    OLD.iter().for_each(|name| cli.fails(&format!("user delete {name}"), 1, REFUSAL));
+    // A new controller learns the user of node 3 from its next heartbeat.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    OLD.iter().for_each(|name| cli.fails(&format!("user delete {name}"), 7, REFUSAL));
     start_as(&mut cluster, 3, "next", "next");
     cluster.await_healthy(3);
     OLD.iter().for_each(|name| drop(cli.out(&format!("user delete {name}"))));

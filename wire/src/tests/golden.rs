@@ -91,6 +91,7 @@ fn describe_log_dirs_version_5() {
     };
     let response = DescribeLogDirsResponse {
         fitness: 0,
+        unfit_dirs: Vec::new(),
         problems: Vec::new(),
         warnings: Vec::new(),
         throttle_time_ms: 0,

@@ -19,10 +19,12 @@ use crate::records::control;
 
 const SEEDS: u64 = 20;
 /// The tagged fields that only Ringlog has.
-const OWN: [&str; 9] = [
+const OWN: &[&str] = &[
     "metadata_offset",
     "log_ends",
     "fitness",
+    "unfit_dirs",
+    "scram_user",
     "problems",
     "warnings",
     "expected_cluster_id",
@@ -56,7 +58,7 @@ where
         assert!(rest.is_empty(), "the oracle reads all of it");
         let (mut their_tree, mut our_tree) = (tree(&read), tree(&ours));
         our_tree.leave_out(&NEWER, &their_tree);
-        our_tree.leave_out(&OWN, &their_tree);
+        our_tree.leave_out(OWN, &their_tree);
         if std::any::type_name::<Ours>().contains("FetchSnapshot") {
             their_tree.leave_out(&UNSPOKEN, &our_tree);
         }
@@ -93,6 +95,7 @@ fn envelope_agrees() {
 fn broker_heartbeat_agrees() {
     let without_own_fields = |it: &mut broker_heartbeat::BrokerHeartbeatRequest| {
         (it.log_ends, it.usage) = Default::default();
+        it.scram_user.clear();
     };
     for version in 0..=1 {
         check_with::<_, theirs::BrokerHeartbeatRequest>(version, without_own_fields);
@@ -115,6 +118,7 @@ fn fetch_agrees() {
 fn describe_log_dirs_agrees() {
     let without_own_fields = |it: &mut describe_log_dirs::DescribeLogDirsResponse| {
         (it.fitness, it.problems, it.warnings) = Default::default();
+        it.unfit_dirs.clear();
     };
     // The oracle's schemas end at 4; version 5 is in `golden`.
     for version in 1..=4 {

@@ -71,7 +71,7 @@ impl NodeUsers {
         request.deletions.retain(|it| !refused.contains(&it.name));
         request.upsertions.retain(|it| !refused.contains(&it.name));
         let why = "Nodes log in to each other as this user, so the change would lock them out. Add \
-                   another user, and restart each node with that one in its sasl.jaas.config first.";
+                   another user, and restart each node with that one in sasl.jaas.config first.";
         let result = |user| AlterUserScramCredentialsResult {
             user,
             error_code: ErrorCode::PolicyViolation,

@@ -204,7 +204,7 @@ impl MembershipThread {
         self.image = Arc::clone(&delta.new);
         // A changed setting may be a cordon.
         self.watchdog.has_news |=
-            self.watchdog.has_problem() || delta.changed_configs().next().is_some();
+            self.watchdog.has_problem() || !delta.changed_configs().is_empty();
         // Do not log the old changes that a starting broker catches up with.
         if self.deltas.is_some() {
             log_brokers(&delta, self.start.node_id, self.stop_at.is_some());
