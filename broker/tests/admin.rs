@@ -606,7 +606,8 @@ fn rule_65_partitions_stay_where_they_are() {
     let topic =
         ListPartitionReassignmentsTopics { name: "t".into(), partition_indexes: vec![0, 7] };
     for topics in [None, Some(vec![]), Some(vec![topic])] {
-        let request = ListPartitionReassignmentsRequest { timeout_ms: 5000, topics };
+        let request =
+            ListPartitionReassignmentsRequest { timeout_ms: 5000, topics, include_plan: false };
         let told: ListPartitionReassignmentsResponse =
             client.call(&list_partition_reassignments::API, 0, &request);
         assert_eq!((told.error_code, told.topics.len()), (ErrorCode::None, 0));

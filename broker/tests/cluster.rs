@@ -6,16 +6,14 @@ use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
 
-use ringlog_client::requests;
 use ringlog_metadata::cluster::balance;
-use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_TOPIC};
+use ringlog_metadata::image::RESOURCE_TOPIC;
 use ringlog_node::api::table::{ListenerKind, TABLE};
 use ringlog_storage::journal;
 use ringlog_testkit::http;
 use ringlog_wire::api::create_topics::{
     self, CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest, CreateTopicsResponse,
 };
-use ringlog_wire::api::describe_configs::{self, DescribeConfigsResponse};
 use ringlog_wire::api::quorum::StatusResponse;
 use ringlog_wire::api::remove_raft_voter::{self, RemoveRaftVoterRequest};
 use ringlog_wire::header::RequestHeader;
@@ -61,15 +59,6 @@ impl Cluster {
             let found = (sum("ringlog_group_lag"), sum("ringlog_group_lag_unknown_partitions"));
             (found == (lag.into(), 0.0)).then_some(())
         });
-    }
-
-    /// Whether broker `id` says that a topic, or the broker itself, has a replication throttle.
-    fn is_throttled(&self, id: u16, resource_type: i8, name: &str) -> bool {
-        let request = requests::describe_configs(resource_type, &[name], None);
-        let told: DescribeConfigsResponse =
-            self.client(id).call(&describe_configs::API, 4, &request);
-        let mut set = told.results[0].configs.iter().filter(|it| it.config_source <= 2);
-        set.any(|it| it.name.contains("throttled"))
     }
 
     /// The sum of the end offsets of a topic's partitions.
@@ -310,30 +299,40 @@ fn a_voter_restarts_as_a_broker_only_after_it_was_removed() {
 }
 
 #[test]
-fn balance_removes_all_throttles_although_the_broker_that_it_asks_has_died() {
+#[ignore = "slow: .ci/run runs it"]
+fn a_plan_outlives_its_command_and_does_not_throttle_a_restarted_broker() {
     let mut cluster = Cluster::new();
     cluster.start(1, &[1]);
-    cluster.await_healthy(1);
-    let client = &mut cluster.client(1);
-    let topic = client.create("orders", 1);
-    // At one byte a second, these records keep the move from ending.
-    (0..30).for_each(|_| _ = client.append(&topic, 0, batch(&[&vec![0; 1_000_000]])));
-    (2..=3).for_each(|id| cluster.start_broker(id));
-    let wait = format!("cluster status --brokers 3 --wait {}", TIMEOUT.as_secs());
-    assert_eq!(cluster.cli(2).run(&wait, b"").0, 0);
-    let words = "cluster balance --replication-factor 3 --throttle 1 --yes";
-    let mut balance = spawn(&mut cluster.cli(2).command(words), &cluster.dir.path().join("log"));
-    eventually("the throttle", || cluster.is_throttled(3, RESOURCE_BROKER, "3").then_some(()));
-    cluster.kill(2);
-    assert!(!balance.terminate().unwrap().success());
-
-    eventually("the end of the throttles", || {
-        let of_topic = cluster.is_throttled(1, RESOURCE_TOPIC, "orders");
-        (!of_topic && !cluster.is_throttled(3, RESOURCE_BROKER, "3")).then_some(())
-    });
     cluster.start_broker(2);
-    eventually("the start", || cluster.log(2).contains("serving").then_some(()));
-    assert!(!cluster.is_throttled(2, RESOURCE_BROKER, "2"));
+    let cli = cluster.cli(1);
+    cli.out("topic create t --partitions 1 --replication-factor 2 --config min.insync.replicas=1");
+    // At one byte a second, nobody could copy these records.
+    let write = || cli.feed("produce t", ("x".repeat(500_000) + "\n").repeat(40).as_bytes());
+    write();
+    cluster.start_broker(3);
+    let words = "cluster balance --replication-factor 3 --throttle 1 --yes";
+    let balance = spawn(&mut cli.command(words), &cluster.dir.path().join("log"));
+    cluster.await_status("the move", |it| it["plan"]["moving_partitions"] == 1);
+    balance.kill().unwrap();
+    assert!(cluster.tool("status").1.contains("moves 1 partition"));
+
+    (2..=3).for_each(|id| cluster.kill(id));
+    write();
+    let get = |address, path| http::get(address, path).unwrap_or_default();
+    let controller = cluster.http_address(1);
+    wait_until("the warning", || get(controller, "/health").1.contains("these brokers: 2, 3"));
+    let page = Page::scrape(controller).unwrap();
+    let gauge = |name| page.sum(&format!("ringlog_balance_{name}"), &[]);
+    assert_eq!(["stalled", "throttle_bytes", "moving_partitions"].map(gauge), [1.0; 3]);
+    assert_eq!(cluster.tool("status").1.matches("makes no progress").count(), 1);
+    cluster.spawn("--roles broker", 2, &[1]);
+    wait_until("broker 2 is in sync", || get(controller, "/health").1.contains("brokers: 3."));
+
+    cluster.spawn("--roles broker", 3, &[1]);
+    cluster.await_status("progress", |it| it["plan"]["problem"].is_null());
+    cluster.expect("balance --replication-factor 3 --yes", "already carrying out");
+    cluster.await_status("the end", |it| it["is_healthy"] == true && it["plan"].is_null());
+    assert!(!cli.out("settings list --cluster").contains("balance"));
 }
 
 #[test]
@@ -349,12 +348,12 @@ fn cancel_ends_the_moves_and_the_throttle_of_the_controller() {
     cluster.start_broker(2);
 
     let has_setting = |name| cli.out("settings list --cluster").contains(name);
-    eventually("the move", || {
-        (has_setting(balance::THROTTLE) && !has_setting(balance::PENDING)).then_some(())
-    });
+    cluster.await_status("the move", |it| it["plan"]["moving_partitions"] == 1);
+    assert!(has_setting(balance::THROTTLE));
     cluster.expect("cancel", "1 move is cancelled");
     assert!(!has_setting(balance::THROTTLE) && has_setting(balance::RATE));
-    cluster.await_status("the end of the move", |it| it["is_healthy"] == true);
+    cluster
+        .await_status("the end of the move", |it| it["is_healthy"] == true && it["plan"].is_null());
     assert!((0..2).all(|index| client.offset_as(7, &topic, index, -1).offset == 15));
 }
 
@@ -394,7 +393,7 @@ fn a_node_has_caught_up_only_when_its_replicas_are_in_sync() {
 
 #[test]
 #[ignore = "slow: .ci/run runs it"]
-fn a_broker_with_more_topics_than_one_request_may_change_is_decommissioned() {
+fn a_broker_with_more_topics_than_one_round_may_change_is_decommissioned() {
     let mut cluster = Cluster::new();
     cluster.session_ms = 600_000;
     cluster.start(1, &[1]);
@@ -407,7 +406,6 @@ fn a_broker_with_more_topics_than_one_request_may_change_is_decommissioned() {
         assert!(told.topics.iter().all(|it| it.error_code.is_none()));
     }
     cluster.expect("decommission 2 --yes", "Broker 2 has no replicas");
-    assert!(!cluster.is_throttled(1, RESOURCE_TOPIC, "t999"));
 }
 
 #[test]

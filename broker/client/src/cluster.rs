@@ -11,6 +11,7 @@ use ringlog_wire::api::describe_log_dirs::{
     self, DescribeLogDirsRequest, DescribeLogDirsResponse, Fitness,
 };
 use ringlog_wire::api::describe_quorum::ReplicaState;
+use ringlog_wire::api::list_partition_reassignments::PlanStatus;
 use serde::Serialize;
 
 use crate::client::{Bootstrap, Client};
@@ -18,7 +19,7 @@ use crate::error::{ErrorKind, Result, check};
 use crate::handle::{Admin, now};
 use crate::health::Health;
 use crate::topics::{Partition, Topic};
-use crate::view::{Quorum, address_of, describe_brokers};
+use crate::view::{Quorum, address_of, describe_brokers, read_plan};
 
 /// A voter counts as unreachable if it has not fetched for this many milliseconds.
 const SILENT_MS: i64 = 3000;
@@ -52,6 +53,36 @@ pub struct ClusterStatus {
     pub partitions: usize,
     /// The partitions that are not healthy.
     pub unhealthy_partitions: Vec<UnhealthyPartition>,
+    /// The plan for moving replicas that the controller carries out, if any.
+    pub plan: Option<PlanProgress>,
+}
+
+/// How far the controller has come with a plan.
+#[derive(Clone, Debug, Serialize)]
+pub struct PlanProgress {
+    /// What the plan is for, such as `decommission 3`.
+    pub task: String,
+    /// How many partitions are being moved. It is 0 while the controller prepares moves.
+    pub moving_partitions: i32,
+    /// What those moves still have to copy.
+    pub bytes_left: i64,
+    /// The throttle of each broker, or 0.
+    pub bytes_per_second: i64,
+    /// A warning, if the plan makes no progress.
+    pub problem: Option<String>,
+}
+
+impl PlanProgress {
+    /// The plan in the controller's answer, if it has one.
+    pub fn of(status: &PlanStatus) -> Option<PlanProgress> {
+        Some(PlanProgress {
+            task: status.task.clone()?,
+            moving_partitions: status.moving_partitions,
+            bytes_left: status.bytes_left,
+            bytes_per_second: status.bytes_per_second,
+            problem: status.problem.clone(),
+        })
+    }
 }
 
 /// The state of the controller quorum.
@@ -259,11 +290,18 @@ impl Admin {
         reports.sort_by_key(|it| it.id);
         problems.splice(..0, reports.iter().filter_map(|it| it.write_problem.clone()));
         problems.extend(merged(&reports, |it| &it.problems));
+        let plan = quorum.as_ref().ok().and_then(|_| self.with_any(read_plan).ok());
+        let plan = plan.as_ref().and_then(PlanProgress::of);
+        let mut warnings = merged(&reports, |it| &it.warnings);
+        // A controller that is also a broker has already said it.
+        let stall = plan.as_ref().and_then(|it| it.problem.clone());
+        warnings.extend(stall.filter(|stall| !warnings.iter().any(|it| it.ends_with(stall))));
         Ok(ClusterStatus {
             cluster_id: cluster.cluster_id,
             is_healthy: problems.is_empty(),
             problems,
-            warnings: merged(&reports, |it| &it.warnings),
+            warnings,
+            plan,
             quorum: quorum.ok().map(|it| it.status()),
             is_quorum_hidden,
             brokers,

@@ -37,7 +37,9 @@ pub mod view;
 mod words;
 
 pub use self::client::{Bootstrap, Client};
-pub use self::cluster::{Broker, ClusterStatus, QuorumStatus, UnhealthyPartition, Voter};
+pub use self::cluster::{
+    Broker, ClusterStatus, PlanProgress, QuorumStatus, UnhealthyPartition, Voter,
+};
 pub use self::connection::{CallError, Cause, Connection, open_stream, read_frame};
 pub use self::consumer::{Consumer, ReadOptions, Start};
 pub use self::error::{Error, ErrorKind, Result, check};

@@ -4,6 +4,9 @@ use ringlog_wire::api::describe_cluster::{
     self, DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 use ringlog_wire::api::describe_quorum::{self, DescribeQuorumResponse, PartitionData};
+use ringlog_wire::api::list_partition_reassignments::{
+    self, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, PlanStatus,
+};
 use ringlog_wire::api::metadata::{self, MetadataRequest, MetadataResponse};
 
 use crate::client::{Client, address};
@@ -17,8 +20,6 @@ pub struct Partition {
     pub topic: String,
     /// The partition's index.
     pub index: i32,
-    /// Whether the topic belongs to the brokers.
-    pub is_internal: bool,
     /// The leader's node id, or -1.
     pub leader: i32,
     /// The leader epoch, which rises with each election.
@@ -69,7 +70,6 @@ impl View {
             partitions.extend(topic.partitions.into_iter().map(|it| Partition {
                 topic: topic.name.clone().unwrap_or_default(),
                 index: it.partition_index,
-                is_internal: topic.is_internal,
                 leader: it.leader_id,
                 leader_epoch: it.leader_epoch,
                 replicas: it.replica_nodes,
@@ -84,6 +84,18 @@ impl View {
     pub fn running(&self) -> impl Iterator<Item = &DescribeClusterBroker> {
         self.brokers.iter().filter(|broker| !broker.is_fenced)
     }
+}
+
+/// Asks the active controller about its plan. An Apache controller has none, and takes none.
+pub fn read_plan(client: &mut Client) -> Result<PlanStatus> {
+    let request = ListPartitionReassignmentsRequest {
+        topics: Some(Vec::new()),
+        include_plan: true,
+        ..Default::default()
+    };
+    let response: ListPartitionReassignmentsResponse =
+        client.call(&list_partition_reassignments::API, &request)?;
+    check(response.error_code, &response.error_message).map(|()| response.plan)
 }
 
 /// The state of the controller quorum.

@@ -44,7 +44,7 @@ pub(crate) fn resolve(
             warn_of_stronger_synonym(sources, setting, report);
         }
         let is_idle = !is_controller && broker_config::OF_CONTROLLERS.contains(&name.as_str());
-        let is_state = [balance::PENDING, balance::THROTTLE].contains(&name.as_str());
+        let is_state = balance::STATE.contains(&name.as_str());
         let misplaced = is_idle.then_some(NO_CONTROLLER).or(is_state.then_some(ONLY_DYNAMIC));
         if let Some(reason) = no_effect::of_broker(name).or(misplaced) {
             without_effect.entry(reason).or_default().push(&given.origin.place);

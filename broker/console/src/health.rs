@@ -242,8 +242,9 @@ fn many_partitions(survey: &Survey) -> Vec<String> {
 }
 
 fn waiting_balancing(survey: &Survey) -> Vec<String> {
-    let obstacle = survey.status.controller.as_ref().and_then(|it| it.balancing?.obstacle());
-    Vec::from_iter(obstacle.map(|why| format!("The balancing of the cluster has to wait. {why}")))
+    Vec::from_iter(
+        survey.status.controller.as_ref().and_then(|it| it.balancing.as_ref()?.problem()),
+    )
 }
 
 fn stalled_or_failed(survey: &Survey) -> Vec<String> {

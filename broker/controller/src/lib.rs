@@ -2,7 +2,7 @@
 //!
 //! - [`quorum`]: the KRaft protocol, which replicates the metadata log among the controllers.
 //! - [`decisions`]: what the active controller writes to that log.
-//! - [`plan`]: where replicas should be, so that the brokers carry even loads.
+//! - [`plan`]: where replicas should be, by racks, disks, topics and load.
 #![forbid(unsafe_code)]
 
 pub mod decisions;

@@ -43,7 +43,6 @@ pub const NAME_BYTES_MAX: usize = 1000;
 /// because they never expire.
 pub const UNKNOWN_MAX: usize = 1000;
 
-const OF_BALANCING: &str = "ringlog.auto.balance.";
 const NONE: &str = "\0";
 const MIGRATIONS: &[&str] = &["bidirectional", "disabled", "downgrade", "upgrade"];
 const GROUP_PROTOCOLS: &[&str] = &["classic", "consumer", "share", "streams"];
@@ -253,8 +252,9 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "replica.selector.class", Text, NONE, Static;
     "replica.socket.timeout.ms", Int(1, INT_MAX), "30000", Static;
     "ringlog.auto.balance.bytes.per.second", Long(0, LONG_MAX), "0", Dynamic;
-    "ringlog.auto.balance.pending", Boolean, "false", Dynamic;
-    "ringlog.auto.balance.throttled.rate", Long(1, LONG_MAX), NONE, Dynamic;
+    "ringlog.balance.pending", Boolean, "false", Dynamic;
+    "ringlog.balance.plan", Text, NONE, Dynamic;
+    "ringlog.balance.throttled.rate", Long(1, LONG_MAX), NONE, Dynamic;
     "ringlog.durability", Word(DURABILITIES), "written", Dynamic;
     "ringlog.remote.storage", Text, NONE, Static;
     "ringlog.validation", Word(VALIDATIONS), "records", Dynamic;
@@ -352,7 +352,7 @@ pub fn check_scope(broker: &str, asked: &[&str]) -> Result<(), String> {
     if broker.is_empty() {
         refuse("These configs need a broker id, they have no cluster default", is_per_broker)?;
     } else {
-        refuse("These configs apply only to the whole cluster", |it| it.starts_with(OF_BALANCING))?;
+        refuse("These configs apply only to the whole cluster", is_for_balancing)?;
     }
     Ok(())
 }
@@ -361,6 +361,10 @@ pub fn check_scope(broker: &str, asked: &[&str]) -> Result<(), String> {
 /// only at its start, although Kafka takes some of them while it runs.
 pub fn is_for_sasl(name: &str) -> bool {
     name.contains("sasl.") || name.ends_with("connections.max.reauth.ms")
+}
+
+fn is_for_balancing(name: &str) -> bool {
+    name.starts_with("ringlog.") && name.contains(".balance.")
 }
 
 /// Neither Ringlog nor Kafka would ever read such a setting.

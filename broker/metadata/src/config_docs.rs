@@ -403,13 +403,16 @@ const BROKERS: &[(&str, &str)] = &[
     ("replica.socket.timeout.ms",
      "A follower reconnects to a leader that has been silent for this many milliseconds."),
     ("ringlog.auto.balance.bytes.per.second",
-     "If this is not 0, the active controller balances the cluster when a new broker joins. Each \
-      broker then copies about this many bytes per second, besides the new records."),
-    ("ringlog.auto.balance.pending",
+     "If this is not 0, the active controller moves replicas when a new broker joins or a disk is \
+      nearly full. Each broker then copies about this many bytes per second, besides new records."),
+    ("ringlog.balance.pending",
      "The controller sets this default of the cluster when a new broker joins, and removes it when \
-      the moves begin. It has no effect in a configuration file."),
-    ("ringlog.auto.balance.throttled.rate",
-     "The controller sets this default of the cluster while it balances. It is the bytes per \
+      the cluster is balanced. It has no effect in a configuration file."),
+    ("ringlog.balance.plan",
+     "This default of the cluster holds the plan that the controller carries out. `ringlog cluster \
+      balance` and `decommission` set it. It has no effect in a configuration file."),
+    ("ringlog.balance.throttled.rate",
+     "The controller sets this default of the cluster while it moves replicas. It is the bytes per \
       second that each broker may send and receive for the moves. It has no effect in a \
       configuration file."),
     ("ringlog.remote.storage",

@@ -32,7 +32,7 @@ messages! {
         /// in-sync replicas have all crashed.
         log_ends: Vec<LogEnd> => 0+ ignorable, tag 10000;
         /// Ringlog's own field, which Kafka ignores: what the controller needs to balance the
-        /// cluster. It is present only now and then, while a balancing is pending.
+        /// cluster. It is present only now and then, during a plan or while a disk is nearly full.
         usage: BrokerUsage => 0+ ignorable, tag 10001, default BrokerUsage::default();
         /// Ringlog's own field: the SCRAM user as whom the broker logs in to other brokers, if any.
         scram_user: String => 0+ ignorable, tag 10040;
@@ -40,14 +40,16 @@ messages! {
 
     /// How much a broker stores and receives.
     BrokerUsage, flexible 0 {
-        /// Whether the other fields have values.
+        /// Whether the next three fields have values.
         is_present: bool => 0+;
         /// The size of the log directories that take new replicas, in bytes, or -1 if unknown.
         total_bytes: i64 => 0+;
-        /// The free bytes of those directories.
+        /// The bytes that would be free if all those directories were as full as the fullest.
         free_bytes: i64 => 0+;
-        /// The partitions that the broker leads. Those that are left out count as empty and idle.
+        /// The partitions that the broker leads, or copies for a move. Empty ones are left out.
         partitions: Vec<PartitionUsage> => 0+;
+        /// Whether the broker asks for a plan, because one of its disks is nearly full.
+        is_nearly_full: bool => 0+, tag 0;
     }
 
     /// How much a partition stores and receives.
@@ -56,7 +58,7 @@ messages! {
         topic_id: Uuid => 0+;
         /// The partition's index.
         partition_index: i32 => 0+;
-        /// The size of the leader's log.
+        /// The size of the broker's log.
         bytes: i64 => 0+;
         /// What producers have written in the last seconds.
         bytes_per_second: i64 => 0+;

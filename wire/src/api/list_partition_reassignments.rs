@@ -21,6 +21,8 @@ messages! {
         timeout_ms: i32 => 0+, default 60_000;
         /// The topics to list; null means all.
         topics: Option<Vec<ListPartitionReassignmentsTopics>> => 0+, null 0+;
+        /// Ringlog's own field, which Kafka ignores: whether the response should have `plan`.
+        include_plan: bool => 0+ ignorable, tag 10002;
     }
 
     /// Partitions of a topic.
@@ -41,6 +43,26 @@ messages! {
         error_message: Option<String> => 0+, null 0+, default Some(String::new());
         /// One entry for each topic.
         topics: Vec<OngoingTopicReassignment> => 0+;
+        /// Ringlog's own field: the controller's plan, if the request asks for it.
+        plan: PlanStatus => 0+ ignorable, tag 10002, default PlanStatus::default();
+    }
+
+    /// How far a Ringlog controller has come with its plan for moving replicas.
+    PlanStatus, flexible 0 {
+        /// Whether the controller can carry out plans, for which all brokers must be Ringlogs.
+        takes_plans: bool => 0+;
+        /// What the plan is for, or null if there is none.
+        task: Option<String> => 0+, null 0+;
+        /// How many partitions are being moved.
+        moving_partitions: i32 => 0+;
+        /// What those moves still have to copy.
+        bytes_left: i64 => 0+;
+        /// The throttle of each broker, or 0.
+        bytes_per_second: i64 => 0+;
+        /// A warning, if the plan makes no progress.
+        problem: Option<String> => 0+, null 0+;
+        /// The last task that this controller has done to its end.
+        completed: Option<String> => 0+, null 0+;
     }
 
     /// A topic with partitions that are being reassigned.

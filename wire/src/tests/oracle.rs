@@ -31,6 +31,8 @@ const OWN: &[&str] = &[
     "node_id",
     "shared_commit",
     "usage",
+    "include_plan",
+    "plan",
 ];
 
 fn check<Ours, Theirs>(version: i16)
@@ -112,6 +114,20 @@ fn fetch_agrees() {
         check_with::<_, theirs::FetchRequest>(version, without_own_field);
         check::<fetch::FetchResponse, theirs::FetchResponse>(version);
     }
+}
+
+#[test]
+fn list_partition_reassignments_agrees() {
+    use list_partition_reassignments::{
+        ListPartitionReassignmentsRequest as Request,
+        ListPartitionReassignmentsResponse as Response,
+    };
+    check_with::<Request, theirs::ListPartitionReassignmentsRequest>(0, |it| {
+        it.include_plan = false
+    });
+    check_with::<Response, theirs::ListPartitionReassignmentsResponse>(0, |it| {
+        it.plan = Default::default()
+    });
 }
 
 #[test]
@@ -222,10 +238,6 @@ apis! {
         AlterPartitionReassignmentsRequest
         AlterPartitionReassignmentsResponse
         alter_partition_reassignments::API.versions();
-    list_partition_reassignments_agrees: list_partition_reassignments
-        ListPartitionReassignmentsRequest
-        ListPartitionReassignmentsResponse
-        list_partition_reassignments::API.versions();
     alter_replica_log_dirs_agrees: alter_replica_log_dirs
         AlterReplicaLogDirsRequest
         AlterReplicaLogDirsResponse

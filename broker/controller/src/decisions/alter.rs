@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use ringlog_metadata::cluster::directories::CORDONED;
+use ringlog_metadata::cluster::balance;
 use ringlog_metadata::config_value::{list_items, trim};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
@@ -253,6 +254,9 @@ impl Controller {
             })
             .map_err(|text| (ErrorCode::InvalidRequest, text))?;
         check_cordon_support(self.image(), resource)?;
+        if let Some(job) = next.get(balance::PLAN).filter(|_| asked.contains(&balance::PLAN)) {
+            self.check_job(job)?;
+        }
         if !self.has_elr() {
             return Ok(());
         }

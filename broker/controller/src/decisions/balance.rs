@@ -1,319 +1,483 @@
-//! Balances the cluster when a broker joins, if [`balance::RATE`] is set.
+//! Carries out the plans that move replicas: those that an operator asks for, and with
+//! [`balance::RATE`] those for a new broker or a nearly full disk.
 //!
 //! ```text
-//! a new broker ──► PENDING: the brokers report their usage ──► a plan, in small steps
-//!              ──► THROTTLE: the moves run ──► preferred leaders are elected ──► done
+//! PLAN or PENDING is set ──► the brokers report ──► a round is planned, in small steps
+//!          ▲                                                       │
+//!          └── unless it was the last ◄── its moves run under THROTTLE
 //! ```
 //!
 //! Invariants:
-//! - The two settings in the metadata log are the only state that must survive. A new controller
-//!   collects the reports and makes the plan again.
-//! - [`balance::THROTTLE`] is written before the moves, and [`balance::PENDING`] is removed after
-//!   them. So whichever records survive a failover, no move is unthrottled and no join is lost.
-//! - The moves begin only while all brokers run, all replicas are in sync, and no other move is in
-//!   progress.
+//! - The settings in the metadata log are the only state that must survive. A new controller waits
+//!   for the running moves, and plans again. That finds nothing if the task is done.
+//! - [`balance::THROTTLE`] is written before the moves and removed after them, and the task is
+//!   removed last. So whichever records survive a failover, no move is unthrottled and no task is
+//!   lost.
+//! - A round does not wait for replicas that are out of sync, because those on a full disk stay so
+//!   until it has run. No move ends with fewer in-sync replicas than its partition needs.
 
-use std::collections::BTreeMap;
-use std::fmt;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ringlog_metadata::cluster::balance;
-use ringlog_metadata::image::RESOURCE_BROKER;
-use ringlog_metadata::{Image, PartitionImage, TopicPartition};
+use ringlog_metadata::cluster::balance::{self, Job, Task};
+use ringlog_metadata::image::{NO_LEADER, RESOURCE_BROKER, RESOURCE_TOPIC};
+use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;
+use ringlog_metadata::{
+    Image, MetadataError, PartitionImage, TopicImage, TopicPartition, features, tiering,
+};
+use ringlog_wire::ErrorCode;
 use ringlog_wire::api::alter_partition_reassignments::ReassignablePartition;
-use ringlog_wire::api::broker_heartbeat::BrokerUsage;
+use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
+use ringlog_wire::api::list_partition_reassignments::PlanStatus;
 use ringlog_wire::records::{ConfigRecord, MetadataRecord};
 
+use super::alter::{ConfigChanges, Op, ResourceChange};
+use super::balancer::{Balancer, Balancing, Obstacle, Phase};
 use super::elections::PartitionChange;
 use super::leaders::Batch;
 use super::machine::{Batches, Controller};
 use super::sessions::Notice;
-use crate::plan::{Disks, Plan, Usage};
+use crate::plan::{self, Move, NoBroker, Plan, Round};
 
 /// How often all partitions are searched for moves, in milliseconds.
 const SEARCH_INTERVAL_MS: i64 = 1000;
-/// For how many milliseconds the cluster must be at rest before it is planned. Brokers that are
-/// started together then share one plan.
+/// For how many milliseconds no round is planned after a join, a round or an obstacle. Brokers that
+/// are started together then share one plan, and the reports show the space that was set free.
 const REST_MS: i64 = 10_000;
-/// The operator hears of an obstacle when it has lasted this many milliseconds.
-const PATIENCE_MS: i64 = 30_000;
-/// The planning compares about this many pairs of a partition and a broker at a time, so that the
-/// controller stays responsive.
-const PAIRS_PER_STEP: usize = 500_000;
-/// The most partitions that change in one round. If a plan has more, the balancing stays pending,
-/// and the rest is planned again afterwards.
+/// The operator hears of an obstacle when a plan has made no progress for this many milliseconds.
+/// A throttle can pause the copying for 11 seconds, and a report takes 5.
+const STALLED_MS: i64 = 30_000;
+/// For how many milliseconds after a plan a nearly full disk begins no new one. That plan has done
+/// what it could, or the operator has cancelled it.
+const RELIEF_PAUSE_MS: i64 = 300_000;
+/// How much planning is done at a time, so that the controller stays responsive.
+const WORK_PER_STEP: u64 = 4_000_000;
+/// The most partitions that change in one round. The rest is planned again afterwards.
 const MOVES_MAX: usize = 5000;
-
-/// Why a balancing cannot begin. Its text says what the operator can do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Obstacle {
-    /// This broker is fenced, or is shutting down.
-    Absent(i32),
-    /// Partitions are being moved.
-    Moves,
-    /// This broker has a replica that is not in sync.
-    Behind(i32),
-    /// This broker has not reported its usage.
-    Unreported(i32),
-}
-
-impl fmt::Display for Obstacle {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Obstacle::Absent(id) => write!(
-                out,
-                "Broker {id} is not running. Start it, or run `ringlog cluster decommission {id}`."
-            ),
-            Obstacle::Moves => write!(out, "Other moves of partitions have to end first."),
-            Obstacle::Behind(id) => write!(
-                out,
-                "Broker {id} has replicas that are not in sync. If that lasts, see its /health."
-            ),
-            Obstacle::Unreported(id) => write!(
-                out,
-                "Broker {id} does not report the sizes of its partitions. If it is Apache Kafka or \
-                 an older Ringlog, run `ringlog cluster balance`."
-            ),
-        }
-    }
-}
-
-/// How far a balancing has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Balancing {
-    /// The controller collects reports, or makes its plan.
-    Prepares,
-    /// The controller has been waiting for a while.
-    Waits(Obstacle),
-    /// This many partitions are still being moved.
-    Moves(usize),
-}
-
-impl Balancing {
-    /// What the controller has been waiting for, if anything.
-    pub fn obstacle(self) -> Option<Obstacle> {
-        if let Balancing::Waits(obstacle) = self { Some(obstacle) } else { None }
-    }
-}
-
-/// What the active controller remembers about a balancing.
-#[derive(Default)]
-pub(super) struct Balancer {
-    state: Option<Balancing>,
-    /// When the balancing became pending, or the controller became active.
-    began_ms: i64,
-    /// When the last broker joined, or the cluster was last seen not to be at rest.
-    disturbed_ms: i64,
-    /// When the partitions are next searched for moves.
-    next_search_ms: i64,
-    /// The last report of each broker since the last disturbance.
-    reports: BTreeMap<i32, BrokerUsage>,
-    draft: Option<Draft>,
-}
-
-/// A plan that is being made.
-struct Draft {
-    plan: Plan,
-    /// The partitions of the plan, each with its partition epoch at the beginning.
-    partitions: Vec<(TopicPartition, i32)>,
-    usage: Usage,
-}
-
-impl Balancer {
-    /// Takes the report in a broker's heartbeat, if it has one and it is wanted.
-    pub fn note_usage(&mut self, broker: i32, usage: &BrokerUsage) {
-        if usage.is_present && self.state.is_some() {
-            self.reports.insert(broker, usage.clone());
-        }
-    }
-
-    /// Forgets what is known about the cluster, because it is changing.
-    fn disturb(&mut self, now_ms: i64) {
-        (self.disturbed_ms, self.draft) = (now_ms, None);
-        self.reports.clear();
-    }
-
-    /// Puts the reports into the order of `partitions`.
-    fn usage(&self, partitions: &[(TopicPartition, i32)]) -> Usage {
-        let reported = self.reports.values().flat_map(|report| &report.partitions);
-        let reported: BTreeMap<_, _> =
-            reported.map(|it| ((it.topic_id, it.partition_index), it)).collect();
-        let figures = |(of, _): &(TopicPartition, i32)| match reported.get(&(of.topic, of.index)) {
-            Some(it) => (it.bytes.max(0) as f64, it.bytes_per_second.max(0) as f64),
-            None => (0.0, 0.0),
-        };
-        let (bytes, traffic) = partitions.iter().map(figures).unzip();
-        let known = self.reports.iter().filter(|(_, report)| report.total_bytes >= 0);
-        let disks = known.map(|(id, it)| {
-            (*id, Disks { total_bytes: it.total_bytes as f64, free_bytes: it.free_bytes as f64 })
-        });
-        Usage { bytes, traffic, disks: disks.collect() }
-    }
-}
 
 /// The record that sets a default of the cluster, or removes it.
 fn setting(name: &str, value: Option<String>) -> MetadataRecord {
-    let (resource_type, resource_name) = (RESOURCE_BROKER, String::new());
-    MetadataRecord::Config(ConfigRecord { resource_type, resource_name, name: name.into(), value })
+    MetadataRecord::Config(ConfigRecord {
+        resource_type: RESOURCE_BROKER,
+        resource_name: String::new(),
+        name: name.into(),
+        value,
+    })
 }
 
-fn all_partitions(image: &Image) -> impl Iterator<Item = &PartitionImage> {
-    image.topics.values().flat_map(|topic| topic.partitions.values())
+fn all_partitions(image: &Image) -> impl Iterator<Item = (TopicPartition, &PartitionImage)> {
+    image.topics.values().flat_map(|topic| {
+        topic.partitions.iter().map(|(&index, it)| (TopicPartition { topic: topic.id, index }, it))
+    })
 }
 
 fn is_moving(partition: &PartitionImage) -> bool {
     !partition.adding.is_empty() || !partition.removing.is_empty()
 }
 
-/// What keeps the cluster from being at rest, if anything.
-fn disturbance(image: &Image) -> Option<Obstacle> {
-    let absent = image.brokers.values().find(|it| !it.is_active());
-    absent.map(|it| Obstacle::Absent(it.id)).or_else(|| {
-        all_partitions(image).find_map(|it| match is_moving(it) {
-            true => Some(Obstacle::Moves),
-            false => {
-                it.replicas.iter().find(|id| !it.isr.contains(id)).copied().map(Obstacle::Behind)
-            }
-        })
+/// What in the metadata keeps a round of `task` from beginning, if anything.
+fn obstacle_to(task: Task, image: &Image) -> Option<Obstacle> {
+    let needs_all = matches!(task, Task::Grow | Task::Balance { .. });
+    if let Some(absent) = image.brokers.values().find(|it| needs_all && !it.is_active()) {
+        return Some(Obstacle::Absent(absent.id));
+    }
+    all_partitions(image).find_map(|(of, it)| {
+        let name = || &image.topics[&of.topic].name;
+        if it.leader == NO_LEADER && task.demands_copy(name(), &it.replicas) {
+            return Some(Obstacle::NoLeader(format!("{}-{}", name(), of.index)));
+        }
+        is_moving(it).then_some(Obstacle::Moves)
     })
 }
 
+/// The moves that are running.
+#[derive(Default)]
+struct Moving {
+    partitions: usize,
+    bytes_copied: i64,
+    bytes_left: i64,
+    /// The most bytes per second of new records that a broker sends or receives for them.
+    growth: i64,
+    /// The brokers whose replicas have to get in sync.
+    awaited: BTreeSet<i32>,
+}
+
+impl Moving {
+    fn measure(image: &Image, balancer: &Balancer) -> Moving {
+        let add = |sum: &mut i64, amount: i64| *sum = sum.saturating_add(amount.max(0));
+        let mut moving = Moving::default();
+        let mut sent = BTreeMap::new();
+        let mut received = BTreeMap::new();
+        for (of, it) in all_partitions(image).filter(|(_, it)| is_moving(it)) {
+            moving.partitions += 1;
+            let original = balancer.usage(of, &it.replicas);
+            let behind = || it.replicas.iter().filter(|id| !it.isr.contains(id));
+            moving.awaited.extend(behind().filter(|id| !it.removing.contains(id)));
+            for id in behind().filter(|id| it.adding.contains(id)) {
+                let copied = balancer.usage(of, &[*id]).bytes;
+                add(&mut moving.bytes_copied, copied);
+                add(&mut moving.bytes_left, original.bytes - copied);
+                add(sent.entry(it.leader).or_default(), original.bytes_per_second);
+                add(received.entry(*id).or_default(), original.bytes_per_second);
+            }
+        }
+        moving.growth = sent.into_values().chain(received.into_values()).max().unwrap_or(0);
+        moving
+    }
+}
+
 impl Controller {
-    /// How far the balancing has come, if there is one.
+    /// What the metadata log tells this controller to do.
+    fn job(&self) -> Option<Job> {
+        let rate = balance::rate(self.config_sources());
+        match balance::planned(self.image()) {
+            Some(job) if job.task.is_automatic() => {
+                Some(Job { rate: rate.unwrap_or(job.rate), ..job })
+            }
+            None if balance::is_pending(self.image()) => {
+                Some(Job { task: Task::Grow, rate: rate? })
+            }
+            other => other,
+        }
+    }
+
+    /// How far the plan has come, if there is one.
     pub fn balancing(&self) -> Option<Balancing> {
-        self.sessions.balancer.state
+        let task = self.job().map(|it| it.task);
+        let throttle = balance::throttle(self.image());
+        let known = Some(&self.sessions.balancer.status).filter(|it| it.task == task);
+        (task.is_some() || throttle.is_some()).then(|| Balancing {
+            task,
+            throttle,
+            ..known.cloned().unwrap_or_default()
+        })
+    }
+
+    /// The same for the commands.
+    pub(super) fn plan_status(&self) -> PlanStatus {
+        let balancing = self.balancing();
+        let task = balancing.as_ref().map(Balancing::name);
+        let it = balancing.unwrap_or_default();
+        // An Apache broker neither reports nor obeys the throttle.
+        let mut running = self.image().brokers.values().filter(|it| it.is_active());
+        PlanStatus {
+            takes_plans: running.all(|it| features::has_log_ends(&it.features)),
+            task,
+            moving_partitions: it.moving_partitions as i32,
+            bytes_left: it.bytes_left,
+            bytes_per_second: it.throttle.unwrap_or(0),
+            problem: it.problem(),
+            completed: self.sessions.balancer.completed.map(|it| it.to_string()),
+        }
+    }
+
+    /// Checks a new value of [`balance::PLAN`]. It may change the rate of an operator's plan, but
+    /// not its task.
+    pub(super) fn check_job(&self, value: &str) -> Result<(), MetadataError> {
+        let running = balance::planned(self.image()).map(|it| it.task);
+        let text = match (Job::parse(value), running) {
+            (None, _) => format!(
+                "{} is not valid. Use `ringlog cluster balance` or `decommission` to set it.",
+                balance::PLAN
+            ),
+            (Some(new), Some(task)) if new.task != task && !task.is_automatic() => format!(
+                "The plan `{task}` has not ended. Wait for that, or run `ringlog cluster cancel`."
+            ),
+            (Some(_), _) => return Ok(()),
+        };
+        Err((ErrorCode::InvalidRequest, text))
+    }
+
+    /// Changes one of the [`balance::STATE`] settings, unless it has that value.
+    fn store(&mut self, now_ms: i64, name: &str, value: Option<String>, out: &mut Batches) {
+        if self.image().cluster_config(name) != value.as_deref() {
+            self.append_split(now_ms, vec![setting(name, value)], out);
+        }
     }
 
     /// A broker is about to register for the first time.
     pub(super) fn request_balancing(&mut self, now_ms: i64, out: &mut Batches) {
         if balance::rate(self.config_sources()).is_some() && !self.image().topics.is_empty() {
-            self.sessions.balancer.disturb(now_ms);
-            self.append_split(now_ms, vec![setting(balance::PENDING, Some("true".into()))], out);
+            self.sessions.balancer.rest_until(now_ms + REST_MS);
+            self.store(now_ms, balance::PENDING, Some("true".into()), out);
         }
     }
 
-    /// Takes the next step of a balancing, if there is one.
+    /// Takes what a broker's heartbeat says about its disks and partitions.
+    pub(super) fn note_usage(
+        &mut self,
+        now_ms: i64,
+        broker: i32,
+        usage: &BrokerUsage,
+        out: &mut Batches,
+    ) {
+        if usage.is_present && balance::is_active(self.image()) {
+            self.sessions.balancer.note_report(broker, usage);
+        } else if usage.is_nearly_full
+            && now_ms >= self.sessions.balancer.next_relief_ms
+            && self.image().brokers.len() > 1
+            && !balance::is_active(self.image())
+            && let Some(rate) = balance::rate(self.config_sources())
+        {
+            let job = Job { task: Task::Relieve, rate };
+            self.store(now_ms, balance::PLAN, Some(job.to_string()), out);
+        }
+    }
+
+    /// Takes the next step of the plan, if there is one.
     pub(super) fn balance(&mut self, now_ms: i64, out: &mut Batches) {
-        let rate = balance::rate(self.config_sources());
-        if rate.is_none() && balance::is_pending(self.image()) {
-            self.append_split(now_ms, vec![setting(balance::PENDING, None)], out);
+        if balance::rate(self.config_sources()).is_none() {
+            self.store(now_ms, balance::PENDING, None, out);
         }
-        let is_pending = balance::is_pending(self.image());
+        let job = self.job();
         let is_throttled = balance::throttle(self.image()).is_some();
-        let (brokers, balancer) = (self.image().brokers.len(), &mut self.sessions.balancer);
-        if !is_pending && !is_throttled {
-            *balancer = Balancer::default();
-            return;
+        let balancer = &mut self.sessions.balancer;
+        let task = job.map(|it| it.task);
+        if task == Some(Task::Grow) && balancer.status.task != task {
+            // A new controller does not know when the last broker has joined.
+            balancer.rest_until(now_ms + REST_MS);
         }
-        if balancer.state.is_none() || is_throttled {
-            balancer.began_ms = now_ms;
-            balancer.disturb(now_ms);
+        balancer.turn_to(task, now_ms);
+        if job.is_none() && !is_throttled {
+            return balancer.reports.clear();
         }
-        let visits = PAIRS_PER_STEP / brokers.max(1) + 1;
-        let is_planned = balancer.draft.as_mut().is_some_and(|draft| draft.plan.spread(visits));
-        if now_ms < balancer.next_search_ms && !is_planned {
+        balancer.next_relief_ms = now_ms + RELIEF_PAUSE_MS;
+        let planned = match &mut balancer.phase {
+            Phase::Planning(plan) => {
+                balancer.progressed_ms = now_ms;
+                plan.advance(WORK_PER_STEP).map(|is_done| is_done.then(|| plan.round())).transpose()
+            }
+            Phase::Waiting | Phase::Moving { .. } => None,
+        };
+        if now_ms < balancer.next_search_ms && planned.is_none() {
             return;
         }
         balancer.next_search_ms = now_ms + SEARCH_INTERVAL_MS;
-        match (is_throttled, rate) {
-            (false, Some(rate)) => self.prepare_moves(now_ms, (rate, is_planned), out),
-            _ => self.watch_moves(now_ms, out),
-        }
-    }
-
-    /// Ends the balancing when its last move has ended.
-    fn watch_moves(&mut self, now_ms: i64, out: &mut Batches) {
-        let moves = all_partitions(self.image()).filter(|it| is_moving(it)).count();
-        self.sessions.balancer.state = Some(Balancing::Moves(moves));
-        if moves == 0 {
-            self.elect_preferred_leaders(now_ms, out);
-            self.append_split(now_ms, vec![setting(balance::THROTTLE, None)], out);
-            self.sessions.notices.push(Notice::Balanced);
-        }
-    }
-
-    /// Begins the plan when nothing is in the way, and the moves when the plan is complete.
-    fn prepare_moves(&mut self, now_ms: i64, (rate, is_planned): (i64, bool), out: &mut Batches) {
-        let (image, balancer) = (self.staged.staged(), &mut self.sessions.balancer);
-        let disturbance = disturbance(image);
-        if disturbance.is_some() {
-            balancer.disturb(now_ms);
-        }
-        let is_at_rest = now_ms - balancer.disturbed_ms >= REST_MS;
-        let unreported = image.brokers.keys().find(|id| !balancer.reports.contains_key(id));
-        let unreported = unreported.filter(|_| is_at_rest).map(|id| Obstacle::Unreported(*id));
-        let obstacle = disturbance.or(unreported);
-
-        let lasting = obstacle.filter(|_| now_ms - balancer.began_ms >= PATIENCE_MS);
-        let state = lasting.map_or(Balancing::Prepares, Balancing::Waits);
-        if balancer.state.replace(state) != Some(state) {
-            self.sessions.notices.extend(lasting.map(Notice::BalancingWaits));
-        }
-        if obstacle.is_some() || !is_at_rest {
-            return;
-        }
-        match balancer.draft.take() {
-            Some(draft) if is_planned => self.begin_moves(now_ms, draft, rate, out),
-            draft => self.sessions.balancer.draft = draft.or_else(|| Some(self.draft())),
-        }
-    }
-
-    /// Begins a plan for the present cluster.
-    fn draft(&self) -> Draft {
-        let image = self.image();
-        let (mut partitions, mut replicas, mut is_fixed) = (Vec::new(), Vec::new(), Vec::new());
-        for topic in image.topics.values().filter(|topic| !topic.partitions.is_empty()) {
-            let min_isr = PartitionChange::new(self.config_sources(), topic, 0).min_isr(usize::MAX);
-            for (&index, it) in &topic.partitions {
-                partitions.push((TopicPartition { topic: topic.id, index }, it.partition_epoch));
-                replicas.push(it.replicas.clone());
-                // A partition with fewer replicas than its minimum would refuse writes while a
-                // further replica catches up.
-                is_fixed.push(it.replicas.len() < min_isr);
-            }
-        }
-        let racks = image.brokers.values().map(|it| (it.id, it.rack.clone())).collect();
-        let usage = self.sessions.balancer.usage(&partitions);
-        let mut plan = Plan::new(replicas, racks, &usage);
-        plan.fix(|at| is_fixed[at]);
-        Draft { plan, partitions, usage }
-    }
-
-    /// Writes the moves of a complete plan. It leaves out the partitions that have changed since
-    /// the plan was begun, and the moves that would be refused to an operator too.
-    fn begin_moves(&mut self, now_ms: i64, draft: Draft, rate: i64, out: &mut Batches) {
-        let Draft { plan, partitions, usage } = draft;
-        let (mut batch, mut bytes) = (Batch::default(), 0.0);
-        // The new records that each broker has to send, and to receive, for the moves.
-        let (mut sent, mut received) = (BTreeMap::<i32, f64>::new(), BTreeMap::<i32, f64>::new());
-        let mut moves = plan.into_moves().into_iter();
-        while batch.records.len() < MOVES_MAX
-            && let Some((at, target)) = moves.next()
+        let has_moves = is_throttled || matches!(balancer.phase, Phase::Moving { .. });
+        let step = match job {
+            Some(job) if !has_moves => self.prepare_round(now_ms, job, planned, out),
+            _ => self.watch_moves(now_ms, job, out),
+        };
+        let balancer = &mut self.sessions.balancer;
+        if let Err(obstacle) = step
+            && (now_ms - balancer.progressed_ms >= STALLED_MS
+                || matches!(obstacle, Obstacle::Refused(_)))
+            && balancer.status.obstacle.as_ref() != Some(&obstacle)
         {
-            let (TopicPartition { topic, index }, epoch) = partitions[at];
-            let Some(topic) = self.image().topic(topic) else { continue };
-            let PartitionImage { replicas, leader, partition_epoch, .. } =
-                &topic.partitions[&index];
+            balancer.status.obstacle = Some(obstacle.clone());
+            self.sessions.notices.push(Notice::PlanStalls(obstacle));
+        }
+    }
+
+    /// Begins to plan when nothing is in the way, and begins the moves once they are `planned`.
+    fn prepare_round(
+        &mut self,
+        now_ms: i64,
+        job: Job,
+        planned: Option<Result<Round, NoBroker>>,
+        out: &mut Batches,
+    ) -> Result<(), Obstacle> {
+        let step = match (obstacle_to(job.task, self.image()), planned) {
+            (Some(obstacle), _) => Err(obstacle),
+            (None, Some(Ok(round))) => self.begin_moves(now_ms, job, round, out),
+            (None, Some(Err(why))) => Err(self.explain(&why)),
+            (None, None) => return self.begin_planning(now_ms, job.task),
+        };
+        step.inspect_err(|_| self.sessions.balancer.rest_until(now_ms + REST_MS))
+    }
+
+    fn explain(&self, why: &NoBroker) -> Obstacle {
+        let image = self.image();
+        Obstacle::Refused(match tiering::check_brokers(image, image.brokers.keys()) {
+            Err(text) if tiering::is_enabled(image, &why.topic) => format!("{why}. {text}"),
+            _ => format!("{why}."),
+        })
+    }
+
+    fn unreported_broker(&self) -> Option<i32> {
+        let mut running = self.image().brokers.values().filter(|it| it.is_active()).map(|it| it.id);
+        running.find(|id| !self.sessions.balancer.reports.contains_key(id))
+    }
+
+    fn begin_planning(&mut self, now_ms: i64, task: Task) -> Result<(), Obstacle> {
+        let image = self.image();
+        let balancer = &self.sessions.balancer;
+        if now_ms < balancer.rests_until_ms || !matches!(balancer.phase, Phase::Waiting) {
+            return Ok(());
+        }
+        if let Some(id) = self.unreported_broker() {
+            return Err(Obstacle::Unreported(id));
+        }
+        let brokers = image.brokers.values().map(|it| plan::Broker {
+            id: it.id,
+            rack: it.rack.clone(),
+            is_running: it.is_active(),
+            has_bucket: tiering::check_brokers(image, [it.id].iter()).is_ok(),
+            disks: balancer.reports.get(&it.id).and_then(|report| report.disks),
+        });
+        let topics = image.topics_by_name().filter(|it| !it.partitions.is_empty());
+        let topics = topics.map(|it| self.topic_to_plan(task, it)).collect();
+        let plan = Plan::new(task, &Vec::from_iter(brokers), topics);
+        self.sessions.balancer.phase = Phase::Planning(Box::new(plan));
+        Ok(())
+    }
+
+    fn topic_to_plan(&self, task: Task, topic: &TopicImage) -> plan::Topic {
+        // A partition with fewer replicas than its minimum refuses writes while a further replica
+        // catches up. Only an operator may accept that.
+        let replicas_min = match task.is_automatic() {
+            true => PartitionChange::new(self.config_sources(), topic, 0).min_isr(usize::MAX),
+            false => 0,
+        };
+        let partitions = topic.partitions.iter().map(|(&index, it)| {
+            let of = TopicPartition { topic: topic.id, index };
+            let PartitionUsage { bytes, bytes_per_second, .. } =
+                self.sessions.balancer.usage(of, &it.replicas);
+            let is_fixed = it.leader == NO_LEADER || it.replicas.len() < replicas_min;
+            let replicas = it.replicas.clone();
+            plan::Partition { index, replicas, bytes, bytes_per_second, is_fixed }
+        });
+        plan::Topic {
+            name: topic.name.to_string(),
+            is_tiered: tiering::is_enabled(self.image(), &topic.name),
+            partitions: partitions.collect(),
+        }
+    }
+
+    /// Writes the moves of a round. Those that are too many, or that the cluster has outdated
+    /// during the planning, are left to the next round.
+    fn begin_moves(
+        &mut self,
+        now_ms: i64,
+        job: Job,
+        round: Round,
+        out: &mut Batches,
+    ) -> Result<(), Obstacle> {
+        let image = self.image();
+        let is_current = |it: &&Move| {
+            let now =
+                image.topic_named(&it.topic).and_then(|topic| topic.partitions.get(&it.index));
+            let is_running = |id| image.brokers.get(&id).is_some_and(|it| it.is_active());
+            now.is_some_and(|now| now.replicas == it.from) && it.added().all(is_running)
+        };
+        let mut batch = Batch::default();
+        let mut refusal = None;
+        for Move { topic, index, to, .. } in round.moves.iter().filter(is_current).take(MOVES_MAX) {
             let asked =
-                ReassignablePartition { partition_index: index, replicas: Some(target.clone()) };
-            if *partition_epoch != epoch
-                || self.plan_move(&topic.name, &asked, false, &mut batch).is_err()
-            {
-                continue;
-            }
-            for added in target.into_iter().filter(|id| !replicas.contains(id)) {
-                bytes += usage.bytes[at];
-                *sent.entry(*leader).or_default() += usage.traffic[at];
-                *received.entry(added).or_default() += usage.traffic[at];
+                ReassignablePartition { partition_index: *index, replicas: Some(to.clone()) };
+            if let Err((_, why)) = self.plan_move(topic, &asked, true, &mut batch) {
+                refusal =
+                    Some(Obstacle::Refused(format!("{topic}-{index} cannot be moved. {why}")));
             }
         }
-        // Without this allowance, a partition that grows faster than `rate` would never catch up.
-        let growth = sent.into_values().chain(received.into_values()).fold(0.0, f64::max);
-        let bytes_per_second = rate.saturating_add(growth as i64);
-        let (partitions, bytes) = (batch.records.len(), bytes as u64);
-        self.sessions.notices.push(Notice::BalancingBegins { partitions, bytes, bytes_per_second });
-        let mut records = vec![setting(balance::THROTTLE, Some(bytes_per_second.to_string()))];
-        records.append(&mut batch.records);
-        records.extend(moves.next().is_none().then(|| setting(balance::PENDING, None)));
-        self.append_split(now_ms, records, out);
+        let partitions = batch.records.len();
+        if partitions > 0 {
+            self.store(now_ms, balance::THROTTLE, Some(job.rate.to_string()), out);
+            self.append_split(now_ms, batch.records, out);
+            self.sessions.notices.push(Notice::MovesBegin { task: job.task, partitions });
+        } else if let Some(refusal) = refusal {
+            return Err(refusal);
+        }
+        let is_last = round.is_last && partitions == round.moves.len();
+        let Round { uneven_partitions, crowded_brokers, .. } = round;
+        if is_last && (uneven_partitions > 0 || !crowded_brokers.is_empty()) {
+            self.sessions.notices.push(Notice::GoalsMissed { uneven_partitions, crowded_brokers });
+        }
+        self.sessions.balancer.phase = Phase::Moving { is_last };
+        self.watch_moves(now_ms, Some(job), out)
+    }
+
+    /// Follows the running moves, and ends the round with the last of them. Without a `job`, they
+    /// are what a cancelled plan has left.
+    fn watch_moves(
+        &mut self,
+        now_ms: i64,
+        job: Option<Job>,
+        out: &mut Batches,
+    ) -> Result<(), Obstacle> {
+        let moving = Moving::measure(self.image(), &self.sessions.balancer);
+        let balancer = &mut self.sessions.balancer;
+        let has_progressed = moving.partitions == 0
+            || moving.partitions != balancer.status.moving_partitions
+            || moving.bytes_copied > balancer.bytes_copied;
+        if has_progressed {
+            balancer.progressed_ms = now_ms;
+            balancer.status.obstacle = None;
+        }
+        balancer.bytes_copied = moving.bytes_copied;
+        balancer.status.moving_partitions = moving.partitions;
+        balancer.status.bytes_left = moving.bytes_left;
+        if moving.partitions == 0 {
+            return self.end_round(now_ms, job.map(|it| it.task), out);
+        }
+        if let Some(job) = job.filter(|_| self.unreported_broker().is_none()) {
+            // Without the growth, a partition that gets more than the rate would never catch up.
+            let wanted = job.rate.saturating_add(moving.growth);
+            let is_close = |it: i64| it.abs_diff(wanted) <= job.rate.unsigned_abs() / 10;
+            if !balance::throttle(self.image()).is_some_and(is_close) {
+                self.store(now_ms, balance::THROTTLE, Some(wanted.to_string()), out);
+            }
+        }
+        if has_progressed { Ok(()) } else { Err(Obstacle::NotCopying(moving.awaited)) }
+    }
+
+    fn end_round(
+        &mut self,
+        now_ms: i64,
+        task: Option<Task>,
+        out: &mut Batches,
+    ) -> Result<(), Obstacle> {
+        let was_last = matches!(self.sessions.balancer.phase, Phase::Moving { is_last: true });
+        self.sessions.balancer.rest_until(now_ms + REST_MS);
+        self.store(now_ms, balance::THROTTLE, None, out);
+        let Some(task) = task else { return Ok(()) };
+        if task != Task::Relieve {
+            self.elect_preferred_leaders(now_ms, out);
+        }
+        // Somebody may have cancelled a move, or created a topic.
+        let has_replicas =
+            |id| all_partitions(self.image()).any(|(_, it)| it.replicas.contains(&id));
+        if was_last && !task.leaving().is_some_and(has_replicas) {
+            self.complete(now_ms, task, out)?;
+        }
+        Ok(())
+    }
+
+    fn complete(&mut self, now_ms: i64, task: Task, out: &mut Batches) -> Result<(), Obstacle> {
+        if let Task::Balance { min_isr: count @ 1.., .. } = task {
+            self.set_min_isr(now_ms, count, out).map_err(|(_, why)| Obstacle::Refused(why))?;
+        }
+        let ends_pending = match task {
+            Task::Grow | Task::Balance { .. } => true,
+            // Balancing would fill a running broker again. It waits until a stopped one is removed.
+            Task::Decommission(id) => self.image().brokers.get(&id).is_some_and(|it| !it.fenced),
+            Task::Relieve => false,
+        };
+        if ends_pending {
+            self.store(now_ms, balance::PENDING, None, out);
+        }
+        self.store(now_ms, balance::PLAN, None, out);
+        self.sessions.balancer.turn_to(None, now_ms);
+        self.sessions.balancer.completed = Some(task);
+        self.sessions.notices.push(Notice::PlanCompleted(task));
+        Ok(())
+    }
+
+    /// Sets the cluster's default, and the values that internal topics have of their own.
+    fn set_min_isr(
+        &mut self,
+        now_ms: i64,
+        count: u16,
+        out: &mut Batches,
+    ) -> Result<(), MetadataError> {
+        let resource = |kind, name: &str| ResourceChange {
+            kind,
+            name: Ok(name.into()),
+            changes: vec![(MIN_INSYNC_REPLICAS.into(), Op::Set, Some(count.to_string()))],
+        };
+        let logs = balance::OWN_MIN_ISR.iter().filter(|it| self.image().topic_named(it).is_some());
+        let logs = logs.map(|name| resource(RESOURCE_TOPIC, name));
+        let resources = logs.chain([resource(RESOURCE_BROKER, "")]).collect();
+        let changes = ConfigChanges { resources, ..ConfigChanges::default() };
+        self.alter_configs(now_ms, &changes, out).into_iter().collect()
     }
 }

@@ -256,7 +256,7 @@ impl Controller {
             (_, false) => false,
         };
         self.compare_logs(now_ms, request, out);
-        self.sessions.balancer.note_usage(id, &request.usage);
+        self.note_usage(now_ms, id, &request.usage, out);
         let (end, is_fenced) = (self.next_offset(), self.image().brokers[&id].fenced);
         let waits = end > before || should_shut_down;
         if should_shut_down {

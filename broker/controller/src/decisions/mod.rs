@@ -7,7 +7,7 @@
 //! |--|--|
 //! | brokers: registration, heartbeats, fencing | `brokers`, `sessions` |
 //! | partitions: leaders, in-sync replicas, moves | `elections`, `leaders`, `outage`, `reassign` |
-//! | balancing when a broker joins | `balance` |
+//! | plans that move replicas | `balance`, `balancer` |
 //! | topics | `create`, `grow`, `delete`, `placement` |
 //! | settings and features | `alter`, `upgrade` |
 //! | SCRAM users and delegation tokens | `users`, `tokens` |
@@ -23,6 +23,7 @@
 mod acls;
 pub mod alter;
 mod balance;
+mod balancer;
 mod brokers;
 mod create;
 mod delete;
@@ -43,7 +44,7 @@ pub mod tokens;
 mod upgrade;
 pub mod users;
 
-pub use balance::{Balancing, Obstacle};
+pub use balancer::{Balancing, Obstacle};
 pub use machine::{Batches, Controller, Settings};
 pub use node::{ControllerNode, NodeStart, OwnRequest};
 pub use sessions::Notice;

@@ -2,10 +2,11 @@
 //!
 //! Invariants: the first replica is on an active broker, and leaders go round all active brokers.
 //! A partition uses as many racks as it can. A fenced broker gets a replica only if the active
-//! brokers are too few.
+//! brokers are too few, and so does a broker that is being decommissioned.
 
 use std::collections::BTreeMap;
 
+use ringlog_metadata::cluster::balance;
 use ringlog_metadata::{BrokerImage, Image, MetadataError};
 use ringlog_wire::ErrorCode;
 
@@ -22,7 +23,7 @@ pub(super) fn place(
         broker.directories.is_empty() || broker.directories.iter().any(|it| !cordoned.contains(it))
     };
     let usable = image.brokers.values().filter(has_open_directory);
-    let (active, fenced): (Vec<_>, Vec<_>) = usable.partition(|broker| broker.is_active());
+    let (mut active, fenced): (Vec<_>, Vec<_>) = usable.partition(|broker| broker.is_active());
     let refuse = |why: String| {
         let text = format!("Unable to replicate the partition {factor} time(s): {why}");
         Err((ErrorCode::InvalidReplicationFactor, text))
@@ -39,6 +40,9 @@ pub(super) fn place(
              are registered or some brokers have all their log directories cordoned.",
             active.len() + fenced.len()
         ));
+    }
+    if let Some(job) = balance::planned(image).filter(|_| active.len() > factor.max(1)) {
+        active.retain(|broker| job.task.leaving() != Some(broker.id));
     }
     let ring = alternate_racks(active);
     Ok((first..first + count).map(|number| replicas_of(number, factor, &ring, &fenced)).collect())

@@ -166,6 +166,12 @@ impl Controller {
                 topics.push(OngoingTopicReassignment { name: topic.name.to_string(), partitions });
             }
         }
-        ListPartitionReassignmentsResponse { error_message: None, topics, ..Default::default() }
+        let plan = if request.include_plan { self.plan_status() } else { Default::default() };
+        ListPartitionReassignmentsResponse {
+            error_message: None,
+            topics,
+            plan,
+            ..Default::default()
+        }
     }
 }

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 
 use ringlog_metadata::TopicPartition;
+use ringlog_metadata::cluster::balance::Task;
 
-use super::balance::{Balancer, Obstacle};
+use super::balancer::{Balancer, Obstacle};
 use super::outage::Report;
 
 /// Something that the operator should read in the controller's log.
@@ -21,19 +22,24 @@ pub enum Notice {
     ElectionsWait(usize),
     /// This many partitions went back to their preferred leaders.
     Rebalanced(usize),
-    /// A broker has joined, but the cluster cannot be balanced yet.
-    BalancingWaits(Obstacle),
-    /// The controller has begun the moves that balance the cluster.
-    BalancingBegins {
+    /// The plan makes no progress.
+    PlanStalls(Obstacle),
+    /// The controller has begun a round of a plan.
+    MovesBegin {
+        /// What the plan is for.
+        task: Task,
         /// The partitions that get other replicas or another preferred leader.
         partitions: usize,
-        /// The size of the replicas that are copied.
-        bytes: u64,
-        /// The throttle of each broker.
-        bytes_per_second: i64,
     },
-    /// Those moves are finished or cancelled.
-    Balanced,
+    /// The plan leaves its two highest goals unmet.
+    GoalsMissed {
+        /// How many partitions are uneven over the racks.
+        uneven_partitions: usize,
+        /// The brokers that lack room.
+        crowded_brokers: Vec<i32>,
+    },
+    /// The plan is carried out.
+    PlanCompleted(Task),
 }
 
 /// A broker that has been heard from recently.

@@ -1,35 +1,142 @@
-//! The settings through which a controller that balances the cluster by itself directs the brokers,
-//! and the reports that it gets from them (`broker/docs/balancing.md`).
+//! The settings in which the controller keeps its plan for moving replicas, and the reports that it
+//! gets from the brokers (`broker/docs/balancing.md`).
 //!
-//! [`PENDING`] and [`THROTTLE`] are defaults of the cluster in the metadata log. They are all that
-//! a new controller needs to know to go on.
+//! [`PLAN`], [`PENDING`] and [`THROTTLE`] are defaults of the cluster in the metadata log. They are
+//! all that a new controller needs to know to go on.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::fmt;
 
 use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
 
 use crate::Image;
 use crate::config_value::trim;
+use crate::internal_topics::Kind;
 use crate::topic_config::ConfigSources;
 
-/// The operator's setting: the bytes per second at which each broker copies, or 0 for never.
+/// The operator's setting: the bytes per second at which each broker copies for the plans that the
+/// controller begins by itself, or 0 for never.
 pub const RATE: &str = "ringlog.auto.balance.bytes.per.second";
-/// Is true from the first registration of a broker until the last moves begin.
-pub const PENDING: &str = "ringlog.auto.balance.pending";
+/// Holds a [`Job`] until it is done. Removing it cancels the moves that have not begun.
+pub const PLAN: &str = "ringlog.balance.plan";
+/// Is true from the first registration of a broker until the cluster is balanced. It stands for
+/// [`Task::Grow`], which has to wait while there is a [`PLAN`].
+pub const PENDING: &str = "ringlog.balance.pending";
 /// Is set during the moves. It limits what each broker sends, and what it receives, for the
 /// replicas that are being added, in bytes per second.
-pub const THROTTLE: &str = "ringlog.auto.balance.throttled.rate";
+pub const THROTTLE: &str = "ringlog.balance.throttled.rate";
+/// The settings that hold the controller's state.
+pub const STATE: [&str; 3] = [PLAN, PENDING, THROTTLE];
 
+/// The internal topics that are created with their own `min.insync.replicas`.
+pub const OWN_MIN_ISR: [&str; 2] = [Kind::Transactions.topic(), Kind::Shares.topic()];
+/// A disk is *nearly full* if less than this part of it is free. No plan fills it further.
+pub const FREE_SHARE_MIN: f64 = 0.1;
+/// The replicas that the internal topics should have, as in Kafka's defaults.
+const INTERNAL_REPLICAS: usize = 3;
 /// The most partitions that a broker reports, so that its heartbeat stays within the limits of a
 /// request.
 const PARTITIONS_MAX: usize = 100_000;
+
+/// What a plan is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Task {
+    /// `ringlog cluster balance`.
+    Balance {
+        /// Each partition gets at least this many replicas.
+        replicas: u16,
+        /// The cluster's `min.insync.replicas` at the end, or 0 to leave it.
+        min_isr: u16,
+    },
+    /// `ringlog cluster decommission` of this broker.
+    Decommission(i32),
+    /// Balances the cluster because a broker has joined.
+    Grow,
+    /// Makes room on the disks that lack it, because one is nearly full.
+    Relieve,
+}
+
+impl Task {
+    /// Whether the controller begins this task by itself.
+    pub fn is_automatic(self) -> bool {
+        matches!(self, Task::Grow | Task::Relieve)
+    }
+
+    /// The broker that has to give up all its replicas.
+    pub fn leaving(self) -> Option<i32> {
+        if let Task::Decommission(id) = self { Some(id) } else { None }
+    }
+
+    /// How many replicas the partitions of a topic must get, as far as there are brokers.
+    pub fn replicas_min(self, topic: &str) -> usize {
+        let Task::Balance { replicas, .. } = self else { return 0 };
+        Kind::of_topic(topic).map_or(0, |_| INTERNAL_REPLICAS).max(replicas.into())
+    }
+
+    /// Whether the task cannot be done without copying a partition that has these replicas.
+    pub fn demands_copy(self, topic: &str, replicas: &[i32]) -> bool {
+        self.leaving().is_some_and(|id| replicas.contains(&id))
+            || replicas.len() < self.replicas_min(topic)
+    }
+}
+
+impl fmt::Display for Task {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Task::Balance { replicas: 0, min_isr: 0 } => write!(out, "balance"),
+            Task::Balance { replicas, min_isr } => {
+                write!(out, "balance replicas {replicas} min-isr {min_isr}")
+            }
+            Task::Decommission(id) => write!(out, "decommission {id}"),
+            Task::Grow => write!(out, "grow"),
+            Task::Relieve => write!(out, "relieve"),
+        }
+    }
+}
+
+/// A task and its speed. Its text, such as `decommission 3 at 50000000`, is the value of [`PLAN`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Job {
+    /// What has to be done.
+    pub task: Task,
+    /// The bytes per second at which each broker copies, besides the new records.
+    pub rate: i64,
+}
+
+impl Job {
+    /// Reads a value of [`PLAN`].
+    pub fn parse(text: &str) -> Option<Job> {
+        let (task, rate) = trim(text).split_once(" at ")?;
+        let task = match Vec::from_iter(task.split(' '))[..] {
+            ["balance"] => Task::Balance { replicas: 0, min_isr: 0 },
+            ["balance", "replicas", replicas, "min-isr", min_isr] => {
+                Task::Balance { replicas: replicas.parse().ok()?, min_isr: min_isr.parse().ok()? }
+            }
+            ["decommission", id] => Task::Decommission(id.parse().ok()?),
+            ["relieve"] => Task::Relieve,
+            _ => return None,
+        };
+        Some(Job { task, rate: rate.parse().ok().filter(|rate| *rate > 0)? })
+    }
+}
+
+impl fmt::Display for Job {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{} at {}", self.task, self.rate)
+    }
+}
 
 /// The value of [`RATE`] for the controller that has these `sources`, unless it is 0.
 pub fn rate(sources: ConfigSources<'_>) -> Option<i64> {
     let of_cluster = sources.image.cluster_config(RATE);
     let value = of_cluster.or(sources.statics.get(RATE).map(String::as_str))?;
     trim(value).parse().ok().filter(|rate| *rate > 0)
+}
+
+/// The value of [`PLAN`], if it is set.
+pub fn planned(image: &Image) -> Option<Job> {
+    Job::parse(image.cluster_config(PLAN)?)
 }
 
 /// The value of [`PENDING`].
@@ -42,6 +149,42 @@ pub fn throttle(image: &Image) -> Option<i64> {
     trim(image.cluster_config(THROTTLE)?).parse().ok()
 }
 
+/// Whether the controller has a plan or its moves, and so needs the brokers' reports.
+pub fn is_active(image: &Image) -> bool {
+    planned(image).is_some() || is_pending(image) || throttle(image).is_some()
+}
+
+/// One or all of a broker's log directories that take new replicas.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Disks {
+    /// The size of their volumes. It is 0 if the broker takes no new replicas.
+    pub total_bytes: i64,
+    /// The free space of their volumes.
+    pub free_bytes: i64,
+}
+
+impl Disks {
+    /// All directories of a broker, or `None` if the size of one is unknown. A plan does not choose
+    /// among them, so together they count as full as the fullest.
+    pub fn together(dirs: impl Iterator<Item = Disks>) -> Option<Disks> {
+        let mut total_bytes = 0i64;
+        let mut free_share = 1f64;
+        for dir in dirs {
+            if dir.total_bytes <= 0 {
+                return None;
+            }
+            total_bytes = total_bytes.saturating_add(dir.total_bytes);
+            free_share = free_share.min(dir.free_bytes as f64 / dir.total_bytes as f64);
+        }
+        Some(Disks { total_bytes, free_bytes: (free_share * total_bytes as f64) as i64 })
+    }
+
+    /// Whether less than [`FREE_SHARE_MIN`] is free.
+    pub fn is_nearly_full(self) -> bool {
+        (self.free_bytes as f64) < FREE_SHARE_MIN * self.total_bytes as f64
+    }
+}
+
 /// Puts a broker's report together from those of its shards.
 #[derive(Debug, Default)]
 pub struct Collector {
@@ -49,13 +192,13 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// Notes the partitions that a shard leads. Once all `shards` have reported, it returns the
-    /// report. `disks` are the total and the free bytes of the directories that take new replicas.
+    /// Notes the partitions of a shard. Once all `shards` have reported, it returns the report.
     pub fn add(
         &mut self,
-        (shard, shards): (usize, usize),
+        shard: usize,
+        shards: usize,
         partitions: Vec<PartitionUsage>,
-        mut disks: impl Iterator<Item = (u64, u64)>,
+        disks: Option<Disks>,
     ) -> Option<BrokerUsage> {
         self.by_shard.insert(shard, partitions);
         if self.by_shard.len() < shards {
@@ -65,11 +208,24 @@ impl Collector {
         let mut partitions: Vec<_> = all.filter(|it| it.bytes > 0).collect();
         partitions.sort_by_key(|it| Reverse(it.bytes));
         partitions.truncate(PARTITIONS_MAX);
-        let sums = disks.try_fold((0i64, 0i64), |(totals, frees), (total, free)| {
-            let add = i64::saturating_add_unsigned;
-            (total > 0).then(|| (add(totals, total), add(frees, free)))
-        });
-        let (total_bytes, free_bytes) = sums.unwrap_or((-1, -1));
-        Some(BrokerUsage { is_present: true, total_bytes, free_bytes, partitions })
+        Some(BrokerUsage {
+            is_present: true,
+            total_bytes: disks.map_or(-1, |it| it.total_bytes),
+            free_bytes: disks.map_or(-1, |it| it.free_bytes),
+            partitions,
+            is_nearly_full: false,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_disk_does_not_hide_a_full_one() {
+        let disk = |free_bytes| Disks { total_bytes: 1000, free_bytes };
+        let both = Disks::together([disk(1000), disk(50)].into_iter());
+        assert_eq!(both, Some(Disks { total_bytes: 2000, free_bytes: 100 }));
     }
 }

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use ringlog_metadata::cluster::admission;
 use ringlog_metadata::cluster::admission::Applicant;
-use ringlog_metadata::cluster::balance::{self, Collector};
+use ringlog_metadata::cluster::balance::{self, Collector, Disks};
 use ringlog_metadata::cluster::directories::{Directories, is_cordoned};
 use ringlog_metadata::cluster::fitness::Fitness;
 use ringlog_metadata::cluster::membership::{Membership, Phase, Request};
@@ -29,7 +29,7 @@ use ringlog_metadata::{Delta, DeltaQueue, Image, TopicPartition};
 use ringlog_shard::buf::ReadBuf;
 use ringlog_shard::fs::DataDir;
 use ringlog_shard::{CloseReason, ConnId, Remote, Service, ShardId};
-use ringlog_wire::api::broker_heartbeat::PartitionUsage;
+use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
 use ringlog_wire::api::broker_registration::BrokerRegistrationResponse;
 use ringlog_wire::api::{broker_heartbeat, broker_registration};
 use ringlog_wire::{ErrorCode, Uuid};
@@ -104,6 +104,16 @@ struct Shards {
 }
 
 impl Shards {
+    /// The log directories that take new replicas.
+    fn disks(&self, membership: &Membership) -> Option<Disks> {
+        let cordoned = membership.cordoned.as_deref().unwrap_or_default();
+        let open = self.dirs.open.iter().filter(|it| !it.is_down() && !cordoned.contains(&it.id));
+        Disks::together(open.map(|dir| dir.space.figures()).map(|it| Disks {
+            total_bytes: it.total_bytes as i64,
+            free_bytes: it.free_bytes as i64,
+        }))
+    }
+
     fn broadcast(&self, message: impl Fn() -> Message) {
         (0..self.remote.shards()).for_each(|it| self.remote.post(ShardId(it as u16), message()));
     }
@@ -337,11 +347,9 @@ impl MembershipThread {
 
     /// Takes a shard's part of the report for a controller that balances the cluster.
     fn measured(&mut self, shard: usize, partitions: Vec<PartitionUsage>) {
-        let Some(Shards { dirs, usage, .. }) = &mut self.shards else { return };
-        let cordoned = self.membership.cordoned.as_deref().unwrap_or_default();
-        let open = dirs.open.iter().filter(|dir| !dir.is_down() && !cordoned.contains(&dir.id));
-        let disks = open.map(|dir| dir.space.figures()).map(|it| (it.total_bytes, it.free_bytes));
-        if let Some(report) = usage.add((shard, self.start.shards), partitions, disks) {
+        let Some(shards) = &mut self.shards else { return };
+        let disks = shards.disks(&self.membership);
+        if let Some(report) = shards.usage.add(shard, self.start.shards, partitions, disks) {
             self.membership.usage = Some(report);
         }
     }
@@ -351,8 +359,10 @@ impl MembershipThread {
         let (applied_offset, outage) = (self.applied_offset(), self.outage());
         let (Some(shards), cluster) = (&mut self.shards, &self.start.cluster) else { return };
         cluster.set_broker_epoch(self.membership.epoch());
-        if is_tick && !balance::is_pending(&self.image) {
+        if is_tick && !balance::is_active(&self.image) {
             shards.usage = Collector::default();
+            let is_nearly_full = shards.disks(&self.membership).is_some_and(Disks::is_nearly_full);
+            self.membership.usage = Some(BrokerUsage { is_nearly_full, ..BrokerUsage::default() });
         }
         if let Some(delta) = self.unsent.take().filter(|_| !shards.are_stopping) {
             shards.broadcast(|| Message::Delta(Arc::clone(&delta)));

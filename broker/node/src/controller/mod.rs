@@ -285,13 +285,16 @@ impl ControllerThread {
                 Notice::Rebalanced(partitions) => {
                     tracing::info!(partitions, "returned partitions to their preferred leaders")
                 }
-                Notice::BalancingWaits(obstacle) => {
-                    tracing::warn!(why = %obstacle, "the balancing of the cluster has to wait")
+                Notice::PlanStalls(why) => tracing::warn!(%why, "the plan makes no progress"),
+                Notice::MovesBegin { task, partitions } => {
+                    tracing::info!(%task, partitions, "moving partitions for a plan")
                 }
-                Notice::BalancingBegins { partitions, bytes, bytes_per_second } => {
-                    tracing::info!(partitions, bytes, bytes_per_second, "balancing the cluster")
-                }
-                Notice::Balanced => tracing::info!("the moves that balance the cluster have ended"),
+                Notice::GoalsMissed { uneven_partitions, crowded_brokers } => tracing::warn!(
+                    uneven_partitions,
+                    ?crowded_brokers,
+                    "the plan leaves partitions uneven over the racks, or disks over 80 % full"
+                ),
+                Notice::PlanCompleted(task) => tracing::info!(%task, "the plan is carried out"),
             }
         }
         let (quorum, is_active) = (&self.node.quorum, self.node.active().is_some());

@@ -1,5 +1,5 @@
-//! Measures the partitions that a shard leads, while the controller wants to
-//! [balance] the cluster.
+//! Measures the partitions that a shard leads or copies for a move, while the controller has a
+//! [plan](balance).
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub struct UsageMeter {
 impl UsageMeter {
     /// Once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        if !balance::is_pending(&cx.world.image) {
+        if !balance::is_active(&cx.world.image) {
             *self = UsageMeter::default();
             return;
         }
@@ -42,17 +42,21 @@ impl UsageMeter {
     }
 
     fn report(&self, cx: &Context<'_>, span_ms: u64) {
-        let usage = |(slot, before): (&Key, &u64)| {
-            let hosted = cx.logs.get(*slot)?;
-            let written = hosted.counts.bytes_in.saturating_sub(*before);
-            (cx.world.place(hosted.of) == Some(Place::Leader(*slot))).then(|| PartitionUsage {
+        let usage = |slot: Key| {
+            let hosted = cx.logs.get(slot)?;
+            let before = self.bytes_in.get(&slot).copied().unwrap_or(0);
+            let written = hosted.counts.bytes_in.saturating_sub(before);
+            let assigned = cx.world.image.partition(hosted.of.topic, hosted.of.index)?;
+            let is_wanted = cx.world.place(hosted.of) == Some(Place::Leader(slot))
+                || assigned.adding.contains(&cx.shared.config.node_id);
+            is_wanted.then(|| PartitionUsage {
                 topic_id: hosted.of.topic,
                 partition_index: hosted.of.index,
                 bytes: hosted.partition.log.size_bytes() as i64,
                 bytes_per_second: (written * 1000 / span_ms) as i64,
             })
         };
-        let partitions = self.bytes_in.iter().filter_map(usage).collect();
+        let partitions = cx.logs.keys().filter_map(usage).collect();
         cx.shared.cluster.post(MembershipMessage::Usage { shard: cx.world.shard, partitions });
     }
 }

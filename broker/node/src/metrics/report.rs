@@ -7,7 +7,6 @@
 
 use std::collections::BTreeMap;
 
-use ringlog_controller::decisions::Balancing;
 use ringlog_metadata::quota::Quota;
 use ringlog_shard::process::ProcessStats;
 use ringlog_wire::api;
@@ -165,14 +164,18 @@ fn quorum(text: &mut Text, it: &ControllerStatus) {
     text.gauge("ringlog_quorum_has_leader", help, u64::from(it.leader.is_some()));
     let help = "1 while this controller is a voter and has not failed.";
     text.gauge("ringlog_quorum_is_voting", help, u64::from(it.is_voter && !it.has_failed));
-    let (is_pending, moving) = match it.balancing {
-        Some(Balancing::Moves(partitions)) => (false, partitions),
-        other => (other.is_some(), 0),
-    };
-    let help = "1 while the active controller prepares to balance the cluster, or has to wait.";
+    let plan = it.balancing.clone().unwrap_or_default();
+    let is_pending = plan.task.is_some() && plan.moving_partitions == 0;
+    let help = "1 while the active controller prepares the moves of a plan, or has to wait.";
     text.gauge("ringlog_balance_pending", help, u64::from(is_pending));
-    let help = "Partitions that are still being moved while the controller balances the cluster.";
-    text.gauge("ringlog_balance_moving_partitions", help, moving);
+    let help = "Partitions that are being moved for the active controller's plan.";
+    text.gauge("ringlog_balance_moving_partitions", help, plan.moving_partitions);
+    let help = "What the running moves of the active controller's plan still have to copy.";
+    text.gauge("ringlog_balance_remaining_bytes", help, plan.bytes_left as u64);
+    let help = "What each broker may send and receive in a second for a plan's moves, or 0.";
+    text.gauge("ringlog_balance_throttle_bytes", help, plan.throttle.unwrap_or(0) as u64);
+    let help = "1 while the active controller's plan makes no progress.";
+    text.gauge("ringlog_balance_stalled", help, u64::from(plan.obstacle.is_some()));
 }
 
 /// The broker's place in its cluster, and the progress of its start.

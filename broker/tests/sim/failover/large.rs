@@ -212,3 +212,25 @@ fn three_new_brokers_get_their_share_although_the_controller_dies() {
         });
     }
 }
+
+#[test]
+fn a_full_disk_is_relieved_by_a_new_broker_or_by_one_that_has_room() {
+    let settings = &["ringlog.auto.balance.bytes.per.second=1000000"];
+    for running in [3, 4] {
+        tell(Setup { brokers: 4, settings, ..Setup::DEFAULT }, running, async move |story| {
+            let mut offsets = story.create_partitions(6).await;
+            story.write_to_all(2, &mut offsets).await;
+            // Brokers 1 and 4 share a rack.
+            story.node(1).machine.fill_disk(10 << 20, seconds(600));
+            if running == 3 {
+                story.await_metadata(2, "broker 1 is out of sync", |it| !is_in_sync(it)).await;
+                story.start(4);
+            }
+            let is_relieved = |all: &MetadataResponse| {
+                is_in_sync(all) && partitions(all).all(|it| !it.replica_nodes.contains(&1))
+            };
+            story.await_metadata(2, "broker 4 has taken over", is_relieved).await;
+            story.write_to_all(2, &mut offsets).await;
+        });
+    }
+}

@@ -18,7 +18,8 @@ use ringlog_wire::api::list_offsets::{
     ListOffsetsTopic,
 };
 
-use super::moves::{SHOWN_MAX, reassign};
+use super::direct::reassign;
+use super::moves::SHOWN_MAX;
 use crate::output::{is_confirmed, say};
 use crate::table;
 

@@ -1,6 +1,7 @@
 //! `ringlog cluster …` shows the health of a cluster, and moves partitions between its brokers. It
-//! uses only Kafka's protocol, so it also works with Apache Kafka.
+//! also works with Apache Kafka.
 
+mod direct;
 mod forced;
 mod moves;
 mod status;
@@ -31,12 +32,12 @@ pub enum ClusterCommand {
     /// Show the controllers, the brokers and everything that is wrong. The exit code is 0 only if
     /// the cluster is healthy
     Status(status::StatusArgs),
-    /// Spread the replicas, their bytes, their traffic and the leaders evenly over the running
-    /// brokers. This also gives the internal topics up to 3 replicas
+    /// Spread the replicas over the racks, make room on full disks, and even out each topic and
+    /// the load. This also gives the internal topics up to 3 replicas
     Balance {
         /// Also add replicas to every topic that has fewer than this many
         #[arg(long, value_name = "COUNT")]
-        replication_factor: Option<usize>,
+        replication_factor: Option<u16>,
         /// Afterwards, set min.insync.replicas to this count as the default of the cluster, and for
         /// the logs of transactions and share groups
         #[arg(long, value_name = "COUNT")]
@@ -54,8 +55,8 @@ pub enum ClusterCommand {
         #[command(flatten)]
         moves: moves::MoveArgs,
     },
-    /// Cancel all moves of partitions that are in progress or that the controller is about to
-    /// begin, and remove their throttle
+    /// Cancel the controller's plan and all moves of partitions that are in progress, and remove
+    /// all replication throttles of topics and brokers
     Cancel,
     /// Give each partition without a leader the running replica with the newest records as its
     /// leader. Records that this replica lacks are then lost
@@ -75,7 +76,8 @@ pub fn run(args: &ClusterArgs) -> Result<ExitCode> {
     let done = match &args.command {
         ClusterCommand::Status(args) => return status::run(bootstrap, args),
         ClusterCommand::Balance { replication_factor, min_insync_replicas, moves } => {
-            moves::balance(bootstrap, *replication_factor, *min_insync_replicas, moves)
+            let replicas = replication_factor.unwrap_or(0);
+            moves::balance(bootstrap, replicas, min_insync_replicas.unwrap_or(0), moves)
         }
         ClusterCommand::Decommission { node_id, moves } => {
             moves::decommission(bootstrap, *node_id, moves)

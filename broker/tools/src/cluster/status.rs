@@ -7,6 +7,7 @@ use clap::Args;
 use ringlog_client::{Admin, Bootstrap, ClusterStatus, Health, Result, Voter, counted, now};
 use serde_json::json;
 
+use super::{direct, moves};
 use crate::output::say;
 use crate::table;
 
@@ -69,6 +70,7 @@ fn text(status: &ClusterStatus) -> String {
     });
     let head = ["BROKER", "ADDRESS", "STATE", "RACK", "LEADERS", "REPLICAS"];
     text += &format!("\n{}\n", table::render(&head, &rows.collect::<Vec<_>>()));
+    text.extend(status.plan.iter().map(|plan| moves::progress(plan) + "\n"));
     text.extend(status.warnings.iter().map(|warning| format!("Warning: {warning}\n")));
     match status.is_healthy {
         true => format!(
@@ -118,7 +120,8 @@ pub fn wait_until_healthy(
 }
 
 pub fn run(bootstrap: &Bootstrap, args: &StatusArgs) -> Result<ExitCode> {
-    let status = wait(bootstrap, args.brokers, args.wait.unwrap_or(0), || true)?;
+    let mut status = wait(bootstrap, args.brokers, args.wait.unwrap_or(0), || true)?;
+    status.warnings.extend(direct::forgotten_throttle(bootstrap, &status));
     say(&if args.json { json(&status) } else { text(&status) });
     Ok(if status.is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -1,12 +1,13 @@
-//! Measures what a plan has to weigh: the size and the traffic of each partition, and the disks of
-//! each broker. It uses DescribeLogDirs, which Apache brokers answer too.
+//! Makes a plan in the command. For that it measures the size and the traffic of each partition,
+//! and the disks of each broker. It uses DescribeLogDirs, which Apache brokers answer too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringlog_client::view::{View, address_of};
-use ringlog_client::{Bootstrap, Client, Result, check, now};
-use ringlog_controller::plan::{BYTES_MIN, Disks, Usage};
+use ringlog_client::{Bootstrap, Client, Error, Result, check, now};
+use ringlog_controller::plan::{BYTES_MIN, Broker, Partition, Plan, Round, Topic};
+use ringlog_metadata::cluster::balance::{Disks, Task};
 use ringlog_shard::threads;
 use ringlog_wire::api::describe_log_dirs::{
     self, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
@@ -20,26 +21,67 @@ const WATCH: Duration = Duration::from_secs(5);
 /// The directories of each running broker.
 type Answers = BTreeMap<i32, Vec<DescribeLogDirsResult>>;
 
-/// Measures the cluster. If a broker does not answer, it says so and returns no figures.
-pub fn measure(bootstrap: &Bootstrap, view: &View) -> Usage {
-    try_measure(bootstrap, view).unwrap_or_else(|why| {
-        say(&format!("The sizes are not known, so the plan only counts replicas: {why}"));
-        Usage::default()
-    })
+/// What is known about a cluster's load. Each list is empty, or has an entry for each partition.
+#[derive(Default)]
+struct Usage {
+    bytes: Vec<i64>,
+    traffic: Vec<i64>,
+    disks: BTreeMap<i32, Disks>,
 }
 
-fn try_measure(bootstrap: &Bootstrap, view: &View) -> Result<Usage> {
-    let (began, first) = (now(), ask_all(bootstrap, view)?);
-    let (bytes, mut traffic) = (sizes(view, &first), Vec::new());
-    if bytes.iter().sum::<f64>() >= BYTES_MIN {
+/// Measures the cluster, and plans the next round of `task`.
+pub fn plan(bootstrap: &Bootstrap, view: &View, task: Task) -> Result<Round> {
+    let mut leaderless = view.partitions.iter().filter(|it| it.leader < 0);
+    if let Some(lost) = leaderless.find(|it| task.demands_copy(&it.topic, &it.replicas)) {
+        return Err(Error::refused(format!(
+            "{} has no leader, so it cannot be copied. Start its brokers first. If its records \
+             are lost for good, delete the topic, or start its node with an empty directory",
+            lost.name()
+        )));
+    }
+    let usage = measure(bootstrap, view).unwrap_or_else(|why| {
+        say(&format!("The sizes are not known, so the plan only counts replicas: {why}"));
+        Usage::default()
+    });
+    let brokers = view.brokers.iter().map(|it| Broker {
+        id: it.broker_id,
+        rack: it.rack.clone(),
+        is_running: !it.is_fenced,
+        // Only the controller knows that.
+        has_bucket: true,
+        disks: usage.disks.get(&it.broker_id).copied(),
+    });
+    let mut topics = BTreeMap::<&str, Vec<Partition>>::new();
+    for (at, it) in view.partitions.iter().enumerate() {
+        topics.entry(&it.topic).or_default().push(Partition {
+            index: it.index,
+            replicas: it.replicas.clone(),
+            bytes: usage.bytes.get(at).copied().unwrap_or(0),
+            bytes_per_second: usage.traffic.get(at).copied().unwrap_or(0),
+            is_fixed: it.leader < 0,
+        });
+    }
+    let topics = topics.into_iter().map(|(name, partitions)| Topic {
+        name: name.into(),
+        is_tiered: false,
+        partitions,
+    });
+    let plan = Plan::new(task, &Vec::from_iter(brokers), topics.collect());
+    plan.complete().map_err(|why| Error::refused(why.to_string()))
+}
+
+fn measure(bootstrap: &Bootstrap, view: &View) -> Result<Usage> {
+    let began = now();
+    let first = ask_all(bootstrap, view)?;
+    let bytes = sizes(view, &first);
+    let mut traffic = Vec::new();
+    if bytes.iter().copied().fold(0, i64::saturating_add) >= BYTES_MIN {
         say(&format!("Measuring the traffic for {} seconds.", WATCH.as_secs()));
         std::thread::sleep(WATCH);
-        let (later, seconds) =
-            (sizes(view, &ask_all(bootstrap, view)?), (now() - began).as_secs_f64());
+        let later = sizes(view, &ask_all(bootstrap, view)?);
+        let seconds = (now() - began).as_secs() as i64;
         // Retention can hide the growth of a partition, which then counts as idle.
-        traffic.extend(
-            later.iter().zip(&bytes).map(|(later, first)| (later - first).max(0.0) / seconds),
-        );
+        traffic.extend(later.iter().zip(&bytes).map(|(new, old)| (new - old).max(0) / seconds));
     }
     let disks = first.iter().filter_map(|(id, dirs)| Some((*id, disks(dirs)?))).collect();
     Ok(Usage { bytes, traffic, disks })
@@ -57,7 +99,7 @@ fn ask_all(bootstrap: &Bootstrap, view: &View) -> Result<Answers> {
 }
 
 /// The bytes of the largest replica of each partition.
-fn sizes(view: &View, answers: &Answers) -> Vec<f64> {
+fn sizes(view: &View, answers: &Answers) -> Vec<i64> {
     let mut largest = BTreeMap::<_, i64>::new();
     for topic in answers.values().flatten().flat_map(|dir| &dir.topics) {
         for replica in &topic.partitions {
@@ -65,17 +107,14 @@ fn sizes(view: &View, answers: &Answers) -> Vec<f64> {
             *bytes = replica.partition_size.max(*bytes);
         }
     }
-    let size = |topic, index| largest.get(&(topic, index)).map_or(0.0, |bytes| *bytes as f64);
+    let size = |topic, index| largest.get(&(topic, index)).copied().unwrap_or(0);
     view.partitions.iter().map(|it| size(it.topic.as_str(), it.index)).collect()
 }
 
 /// The directories that take new replicas, or `None` if the broker does not tell their sizes.
 fn disks(dirs: &[DescribeLogDirsResult]) -> Option<Disks> {
-    let mut usable = dirs.iter().filter(|dir| dir.error_code.is_none() && !dir.is_cordoned);
-    usable.try_fold(Disks::default(), |sum, dir| {
-        (dir.total_bytes > 0).then_some(Disks {
-            total_bytes: sum.total_bytes + dir.total_bytes as f64,
-            free_bytes: sum.free_bytes + dir.usable_bytes as f64,
-        })
-    })
+    let usable = dirs.iter().filter(|dir| dir.error_code.is_none() && !dir.is_cordoned);
+    Disks::together(
+        usable.map(|it| Disks { total_bytes: it.total_bytes, free_bytes: it.usable_bytes }),
+    )
 }

@@ -1,12 +1,12 @@
-//! The controller balances the cluster when a broker joins.
+//! The controller carries out an operator's plans, and those for a new broker or a full disk.
 
-use ringlog_metadata::cluster::balance;
+use ringlog_metadata::cluster::balance::{self, Task};
 use ringlog_metadata::cluster::throttle::{self, Side};
 use ringlog_metadata::image::RESOURCE_BROKER;
 use ringlog_wire::api::broker_heartbeat::{BrokerUsage, PartitionUsage};
 
 use super::*;
-use crate::decisions::{Balancing, Notice, Obstacle};
+use crate::decisions::{Notice, Obstacle};
 
 const ALL: &[i32] = &[1, 2, 3, 4];
 const RATE: i64 = 1_000_000;
@@ -34,6 +34,11 @@ impl Cluster {
 
     /// Lets time pass, in which all brokers run, and the `reporting` ones report every second.
     fn report(&mut self, seconds: i64, reporting: &[i32]) {
+        self.report_with_full(seconds, reporting, &[]);
+    }
+
+    /// The same, but the disks of the `full` brokers have no space.
+    fn report_with_full(&mut self, seconds: i64, reporting: &[i32], full: &[i32]) {
         for _ in 0..seconds {
             self.wait(1000, ALL);
             for broker in reporting {
@@ -44,10 +49,15 @@ impl Cluster {
                     bytes: 1 << 24,
                     bytes_per_second: TRAFFIC,
                 });
-                let (total_bytes, partitions) = (1 << 40, partitions.collect());
-                let usage =
-                    BrokerUsage { is_present: true, total_bytes, free_bytes: 1 << 39, partitions };
-                self.controller.sessions.balancer.note_usage(*broker, &usage);
+                let is_nearly_full = full.contains(broker);
+                let usage = BrokerUsage {
+                    is_present: true,
+                    total_bytes: 1 << 30,
+                    free_bytes: if is_nearly_full { 0 } else { 1 << 40 },
+                    partitions: partitions.collect(),
+                    is_nearly_full,
+                };
+                self.controller.note_usage(self.now_ms, *broker, &usage, &mut self.out);
             }
         }
     }
@@ -85,9 +95,25 @@ impl Cluster {
     }
 
     fn is_at_rest(&self) -> bool {
-        let image = self.controller.image();
-        let has_settings = balance::is_pending(image) || balance::throttle(image).is_some();
-        !has_settings && self.controller.balancing().is_none()
+        !balance::is_active(self.controller.image()) && self.controller.balancing().is_none()
+    }
+
+    fn moving(&self) -> Option<usize> {
+        self.controller.balancing().map(|it| it.moving_partitions)
+    }
+
+    fn obstacle(&self) -> Option<Obstacle> {
+        self.controller.balancing()?.obstacle
+    }
+
+    /// Asks for a plan as the commands do, or cancels it. Returns whether that is accepted.
+    fn ask(&mut self, job: Option<&str>) -> bool {
+        let op = if job.is_some() { Op::Set } else { Op::Delete };
+        let changes = vec![(balance::PLAN.into(), op, job.map(String::from))];
+        let resources =
+            vec![ResourceChange { kind: RESOURCE_BROKER, name: Ok("".into()), changes }];
+        let changes = ConfigChanges { resources, ..ConfigChanges::default() };
+        self.controller.alter_configs(0, &changes, &mut self.out)[0].is_ok()
     }
 }
 
@@ -101,10 +127,10 @@ fn a_new_broker_gets_its_share_whenever_the_controller_changes() {
             cluster.report(seconds, ALL);
         };
         pass(&mut cluster, 5);
-        assert_eq!(cluster.controller.balancing(), Some(Balancing::Prepares));
+        assert_eq!(cluster.moving(), Some(0));
         pass(&mut cluster, 15);
         pass(&mut cluster, 2);
-        assert_eq!(cluster.controller.balancing(), Some(Balancing::Moves(18)));
+        assert_eq!(cluster.moving(), Some(18));
 
         let (index, _) = cluster.partitions().find(|(_, it)| it.adding == [4]).unwrap();
         let image = cluster.controller.image();
@@ -112,7 +138,7 @@ fn a_new_broker_gets_its_share_whenever_the_controller_changes() {
         assert_eq!([rate(4), rate(2)], [Some(RATE + 18 * TRAFFIC), None]);
 
         cluster.catch_up();
-        pass(&mut cluster, 2);
+        pass(&mut cluster, 13);
         assert!(ALL.iter().all(|id| cluster.share(*id) == (18, 6)) && cluster.is_at_rest());
     }
 }
@@ -148,17 +174,15 @@ fn nothing_moves_without_the_setting_or_for_a_broker_that_returns() {
 fn the_operator_hears_which_broker_is_in_the_way() {
     let mut cluster = joined(3, RATE);
     cluster.report(35, &[1, 2, 4]);
-    assert_eq!(cluster.controller.balancing(), Some(Balancing::Waits(Obstacle::Unreported(3))));
+    assert_eq!(cluster.obstacle(), Some(Obstacle::Unreported(3)));
     cluster.wait(15_000, &[1, 2, 4]);
-    cluster.report(15, ALL);
     let notices = cluster.controller.sessions.notices.iter();
-    let waits: Vec<_> = notices.filter(|it| matches!(it, Notice::BalancingWaits(_))).collect();
-    let expected = [Obstacle::Unreported, Obstacle::Absent, Obstacle::Behind];
-    let expected = expected.map(|obstacle| Notice::BalancingWaits(obstacle(3)));
+    let waits: Vec<_> = notices.filter(|it| matches!(it, Notice::PlanStalls(_))).collect();
+    let expected = [Obstacle::Unreported, Obstacle::Absent];
+    let expected = expected.map(|obstacle| Notice::PlanStalls(obstacle(3)));
     assert_eq!((waits, cluster.share(4)), (expected.iter().collect(), (0, 0)));
-    cluster.catch_up();
     cluster.report(15, ALL);
-    assert_eq!(cluster.controller.balancing(), Some(Balancing::Moves(18)));
+    assert_eq!(cluster.moving(), Some(18));
 }
 
 #[test]
@@ -173,11 +197,103 @@ fn a_large_plan_is_carried_out_in_rounds() {
     let (mut cluster, mut rounds) = (joined_with(8000, 3, RATE), 0);
     while rounds == 0 || !cluster.is_at_rest() {
         cluster.report(13, ALL);
-        assert!(matches!(cluster.controller.balancing(), Some(Balancing::Moves(..=5000))));
+        assert!(matches!(cluster.moving(), Some(1..=5000)));
         cluster.catch_up();
         cluster.report(2, ALL);
         rounds += 1;
     }
     let (replicas, leaders) = cluster.share(4);
-    assert!(rounds == 2 && replicas.abs_diff(6000) < 200 && leaders.abs_diff(2000) < 100);
+    assert!(rounds == 2 && replicas == 6000 && leaders == 2000);
+}
+
+#[test]
+fn a_decommission_and_its_throttle_end_whichever_records_survive_a_failover() {
+    let mut whole = joined(3, 0);
+    whole.report(1, ALL);
+    assert!(whole.ask(Some("decommission 1 at 1000")));
+    let asked = whole.out.len();
+    whole.report(3, ALL);
+    whole.catch_up();
+    whole.report(2, ALL);
+    assert_eq!(whole.controller.plan_status().completed.as_deref(), Some("decommission 1"));
+    for survivors in asked..=whole.out.len() {
+        let mut cluster = joined(3, 0);
+        cluster.controller.staged = Fold::new(Image::new("cluster"));
+        cluster.controller.staged.apply_batches(&whole.out[..survivors].concat()).unwrap();
+        cluster.fail_over();
+        for _ in 0..2 {
+            for (index, _) in cluster.partitions().filter(|(_, it)| it.adding == [4]) {
+                let image = cluster.controller.image();
+                let rate = |id| throttle::rate(image, (Side::Follower, id), ("t", index), id);
+                assert!(rate(4).is_some() && rate(2).is_none());
+            }
+            cluster.report(13, ALL);
+        }
+        cluster.catch_up();
+        cluster.report(13, ALL);
+        assert!(cluster.share(1) == (0, 0) && cluster.share(4) == (24, 8) && cluster.is_at_rest());
+    }
+}
+
+#[test]
+fn a_running_plan_can_get_another_rate_or_be_cancelled_but_not_replaced() {
+    let mut cluster = joined(3, 0);
+    assert!(!cluster.ask(Some("decommission 1")) && cluster.ask(Some("decommission 1 at 1000")));
+    cluster.report(3, ALL);
+    let placed = crate::decisions::placement::place(cluster.controller.image(), 3, 0, 8).unwrap();
+    assert!(!placed.concat().contains(&1));
+    assert!(!cluster.ask(Some("balance at 1000")) && cluster.ask(Some("decommission 1 at 9000")));
+    cluster.report(1, ALL);
+    assert_eq!(balance::throttle(cluster.controller.image()), Some(9000 + 24 * TRAFFIC));
+    assert!(cluster.ask(None));
+    cluster.report(1, ALL);
+    assert_eq!(cluster.controller.plan_status().task.as_deref(), Some("cancelled"));
+    cluster.catch_up();
+    cluster.report(1, ALL);
+    assert!(cluster.is_at_rest() && cluster.controller.plan_status().completed.is_none());
+}
+
+#[test]
+fn moves_stall_only_while_nothing_is_copied() {
+    let mut cluster = joined(3, 0);
+    cluster.ask(Some("decommission 1 at 1000"));
+    cluster.report(35, ALL);
+    assert_eq!(cluster.obstacle(), Some(Obstacle::NotCopying([4].into())));
+    for bytes in 1..4 {
+        let partitions = vec![PartitionUsage { topic_id: id(900), bytes, ..Default::default() }];
+        let usage = BrokerUsage { is_present: true, partitions, ..Default::default() };
+        cluster.controller.note_usage(cluster.now_ms, 4, &usage, &mut cluster.out);
+        cluster.report(20, &[1, 2, 3]);
+        let status = cluster.controller.plan_status();
+        assert_eq!((status.problem, status.bytes_left), (None, (24 << 24) - bytes));
+    }
+}
+
+#[test]
+fn the_minimum_of_in_sync_replicas_rises_only_after_the_replicas_have_arrived() {
+    let mut cluster = joined(1, 0);
+    cluster.ask(Some("balance replicas 4 min-isr 3 at 1000"));
+    for expected in ["2", "3"] {
+        cluster.report(3, ALL);
+        assert_eq!(
+            cluster.controller.image().cluster_config("min.insync.replicas"),
+            Some(expected)
+        );
+        cluster.catch_up();
+    }
+    assert!(cluster.share(4) == (24, 6) && cluster.is_at_rest());
+}
+
+#[test]
+fn a_full_disk_begins_a_plan_only_with_the_setting_and_not_again_at_once() {
+    let mut cluster = joined(3, 0);
+    cluster.report_with_full(3, ALL, &[1]);
+    assert!(cluster.is_at_rest());
+    cluster.controller.settings.statics.insert(balance::RATE.into(), RATE.to_string());
+    cluster.report_with_full(4, ALL, &[1]);
+    assert_eq!(cluster.controller.balancing().unwrap().task, Some(Task::Relieve));
+    cluster.catch_up();
+    cluster.report_with_full(60, ALL, &[1]);
+    // A fifth of the disk holds 12.8 replicas.
+    assert!(cluster.share(1).0 == 11 && cluster.share(4).0 == 13 && cluster.is_at_rest());
 }

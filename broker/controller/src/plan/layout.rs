@@ -1,0 +1,572 @@
+//! Where a plan has put the replicas so far, and what a change would do to each of its goals.
+//!
+//! Brokers and racks are named by their positions. One topic at a time is *selected*, and its
+//! partitions are named by their positions too.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use ringlog_metadata::cluster::balance::{Disks, FREE_SHARE_MIN, Task};
+
+use super::{BYTES_MIN, Broker, Partition, Topic};
+
+/// Load moves between two brokers only if they differ by more than this part of a fair share.
+const TOLERANCE: f64 = 0.05;
+/// Two partitions trade brokers only if one has this many times the bytes or the traffic of the
+/// other. Otherwise two copies would gain next to nothing.
+const TRADE_RATIO_MIN: f64 = 1.5;
+/// The traffic does not count while all partitions together get fewer bytes per second than this.
+const TRAFFIC_MIN: f64 = 1e6;
+/// A broker *lacks room* if less than this part of its disks is free.
+const FREE_SHARE_WANTED: f64 = 0.2;
+/// A volume that other programs fill still has room while it could take all partitions and this
+/// many bytes, which is twice the margin at which a broker refuses producers.
+const AMPLE_BYTES: f64 = (2u64 << 30) as f64;
+/// A change must gain more than this rounding error, or two brokers could trade for ever.
+const GAIN_MIN: f64 = 1e-13;
+/// Judging a change takes about as long as this many comparisons of two brokers.
+pub const JUDGING_WORK: u64 = 20;
+
+/// The goals, from the highest to the lowest. Each is a sum that a plan lowers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Goal {
+    /// The pairs of a partition's replicas that share a rack.
+    Racks,
+    /// The bytes of room that brokers lack.
+    Room,
+    /// The pairs of a topic's replicas that share a broker.
+    Replicas,
+    /// The pairs of a topic's preferred leaders that share a broker.
+    Leaders,
+    /// The squares of the brokers' loads: first of what they store, and then of what they lead.
+    Load,
+}
+
+/// What a change adds to the sum of each [`Goal`]. Arrays compare in the order of the goals.
+type Cost = [f64; 5];
+
+/// A number of replicas with their bytes and their traffic, and a number of leaders with their
+/// traffic. All are whole numbers, so that sums do not depend on their order.
+type Weight = [f64; 5];
+const REPLICAS: usize = 0;
+const BYTES: usize = 1;
+const TRAFFIC: usize = 2;
+const LEADERS: usize = 3;
+const STORED: Range<usize> = 0..3;
+const LED: Range<usize> = 3..5;
+
+/// Two brokers change places in one partition, or in two. If a partition has only one of them, that
+/// replica moves. If it has both, only their order changes.
+#[derive(Clone, Copy, Debug)]
+pub struct Exchange {
+    from: usize,
+    to: usize,
+    partition: usize,
+    partner: Option<usize>,
+}
+
+impl Exchange {
+    fn partitions(self) -> impl Iterator<Item = usize> {
+        std::iter::once(self.partition).chain(self.partner)
+    }
+}
+
+/// A broker in the plan.
+#[derive(Default)]
+struct Node {
+    id: i32,
+    rack: usize,
+    may_lead: bool,
+    /// Whether it takes new replicas.
+    is_open: bool,
+    has_bucket: bool,
+    /// What it has of the selected topic.
+    replicas: f64,
+    leaders: f64,
+    /// What it has of all topics.
+    carried: Weight,
+    /// The inverse of its fair share, or 0 for a kind of weight that does not count.
+    scale: Weight,
+    /// The most bytes that it can carry without lacking room.
+    bytes_wanted: f64,
+    /// The most bytes that it may be given.
+    bytes_max: f64,
+    /// The bytes that leave it. They make no room in this round, because their moves may end last.
+    leaving_bytes: f64,
+}
+
+impl Node {
+    /// The room that it would lack with these further bytes.
+    fn shortage(&self, bytes: f64) -> f64 {
+        (self.carried[BYTES] + bytes - self.bytes_wanted).max(0.0)
+    }
+
+    /// Whether it carries so much more of a kind of weight than `other` that a change is justified.
+    fn exceeds(&self, other: &Node, kind: usize) -> bool {
+        self.carried[kind] * self.scale[kind] - other.carried[kind] * other.scale[kind] > TOLERANCE
+    }
+}
+
+/// A partition in the plan.
+struct Assignment {
+    current: Vec<usize>,
+    target: Vec<usize>,
+    /// How many replicas it must have.
+    factor: usize,
+    bytes: f64,
+    traffic: f64,
+    is_fixed: bool,
+    is_tiered: bool,
+}
+
+impl Assignment {
+    fn position(&self, node: usize) -> Option<usize> {
+        self.target.iter().position(|it| *it == node)
+    }
+
+    /// The weight of the replica at this position.
+    fn weight(&self, position: Option<usize>) -> Weight {
+        match position {
+            Some(0) => [1.0, self.bytes, self.traffic, 1.0, self.traffic],
+            Some(_) => [1.0, self.bytes, self.traffic, 0.0, 0.0],
+            None => Weight::default(),
+        }
+    }
+
+    /// Adds the partition to its brokers, or with the `sign` -1 takes it off them.
+    fn count(&self, nodes: &mut [Node], sign: f64) {
+        for (position, node) in self.target.iter().enumerate() {
+            let node = &mut nodes[*node];
+            let weight = self.weight(Some(position));
+            node.replicas += sign;
+            node.leaders += sign * weight[LEADERS];
+            node.carried.iter_mut().zip(weight).for_each(|(sum, it)| *sum += sign * it);
+        }
+        for node in self.current.iter().filter(|it| !self.target.contains(it)) {
+            nodes[*node].leaving_bytes += sign * self.bytes;
+        }
+    }
+
+    fn may_go_to(&self, node: &Node) -> bool {
+        let fits = node.carried[BYTES] + self.bytes <= node.bytes_max;
+        node.is_open && fits && (node.has_bucket || !self.is_tiered)
+    }
+
+    fn count_in_rack(&self, nodes: &[Node], rack: usize) -> f64 {
+        self.target.iter().filter(|it| nodes[**it].rack == rack).count() as f64
+    }
+
+    /// What it costs [`Goal::Racks`] if a replica goes from one rack to another.
+    fn rack_cost(&self, nodes: &[Node], from: usize, to: usize) -> f64 {
+        if from == to {
+            return 0.0;
+        }
+        pairs_cost(self.count_in_rack(nodes, from), self.count_in_rack(nodes, to), 1.0)
+    }
+}
+
+/// How many more pairs there are within two groups after `moved` members have changed over.
+fn pairs_cost(from: f64, to: f64, moved: f64) -> f64 {
+    moved * (to - from + moved)
+}
+
+/// The brokers and the partitions of a plan.
+pub struct Layout {
+    nodes: Vec<Node>,
+    racks: usize,
+    /// The broker that is being decommissioned.
+    leaving: Option<usize>,
+    topics: Vec<Vec<Assignment>>,
+    selected: usize,
+    /// The inverse of the whole cluster's weight, or 0 for a kind that does not count.
+    scale: Weight,
+    /// Whether a good change was left out, because its space is free only after this round.
+    pub has_postponed: bool,
+    /// The effort so far, in comparisons of two brokers.
+    pub work: u64,
+}
+
+impl Layout {
+    pub fn new(task: Task, brokers: &[Broker], topics: &[Topic]) -> Layout {
+        let mut racks = BTreeMap::new();
+        let mut nodes = Vec::new();
+        for Broker { id, rack, is_running, has_bucket, disks } in brokers {
+            let new_rack = racks.len();
+            let may_lead = *is_running && task.leaving() != Some(*id);
+            nodes.push(Node {
+                id: *id,
+                rack: *racks.entry(rack).or_insert(new_rack),
+                may_lead,
+                is_open: may_lead && disks.is_none_or(|it| it.total_bytes > 0),
+                has_bucket: *has_bucket,
+                ..Node::default()
+            });
+        }
+        let open = nodes.iter().filter(|it| it.is_open).count();
+        let mut positions: BTreeMap<i32, usize> = nodes.iter().map(|it| it.id).zip(0..).collect();
+        // A replica can be on a broker that is no longer registered. These share a further rack.
+        let mut position = |id: &i32| {
+            *positions.entry(*id).or_insert_with(|| {
+                nodes.push(Node { id: *id, rack: racks.len(), ..Node::default() });
+                nodes.len() - 1
+            })
+        };
+        let mut assign = |topic: &Topic, it: &Partition| {
+            let current: Vec<usize> = it.replicas.iter().map(&mut position).collect();
+            Assignment {
+                factor: task.replicas_min(&topic.name).min(open).max(current.len()),
+                target: current.clone(),
+                current,
+                bytes: it.bytes.max(0) as f64,
+                traffic: it.bytes_per_second.max(0) as f64,
+                is_fixed: it.is_fixed
+                    || it.replicas.is_empty()
+                    || task.leaving().is_some_and(|id| !it.replicas.contains(&id)),
+                is_tiered: topic.is_tiered,
+            }
+        };
+        let of_topic =
+            |topic: &Topic| topic.partitions.iter().map(|it| assign(topic, it)).collect();
+        let topics: Vec<Vec<_>> = topics.iter().map(of_topic).collect();
+        topics.iter().flatten().for_each(|it| it.count(&mut nodes, 1.0));
+        let mut layout = Layout {
+            leaving: task.leaving().and_then(|id| positions.get(&id).copied()),
+            nodes,
+            racks: racks.len() + 1,
+            topics,
+            selected: 0,
+            scale: Weight::default(),
+            has_postponed: false,
+            work: 0,
+        };
+        layout.set_shares(brokers);
+        layout
+    }
+
+    /// Gives each broker its fair share and its limits. Larger disks get a larger share of bytes.
+    fn set_shares(&mut self, brokers: &[Broker]) {
+        let sum = |of: fn(&Assignment) -> f64| self.topics.iter().flatten().map(of).sum::<f64>();
+        let inverse = |counts: bool, total: f64| if counts { 1.0 / total } else { 0.0 };
+        let bytes = sum(|it| it.bytes);
+        let traffic = sum(|it| it.traffic);
+        self.scale = [
+            1.0 / sum(|it| it.factor as f64),
+            inverse(bytes >= BYTES_MIN as f64, sum(|it| it.bytes * it.factor as f64)),
+            inverse(traffic >= TRAFFIC_MIN, sum(|it| it.traffic * it.factor as f64)),
+            1.0 / sum(|_| 1.0),
+            inverse(traffic >= TRAFFIC_MIN, traffic),
+        ];
+        let size = |broker: &Broker| broker.disks.map(|it| it.total_bytes as f64);
+        let open = || brokers.iter().zip(&self.nodes).filter(|(_, node)| node.is_open);
+        let all_disks: Option<f64> = open().map(|(broker, _)| size(broker)).sum();
+        let open = open().count() as f64;
+        for (at, node) in self.nodes.iter_mut().enumerate() {
+            let disks = brokers.get(at).and_then(|it| it.disks).filter(|_| node.is_open);
+            node.scale = self.scale.map(|it| it * open);
+            if let Some((own, all)) = disks.zip(all_disks) {
+                node.scale[BYTES] = self.scale[BYTES] * all / own.total_bytes as f64;
+            }
+            let limit = |free_share: f64| match disks {
+                Some(Disks { total_bytes, free_bytes }) => {
+                    let kept = (free_share * total_bytes as f64).min(bytes + AMPLE_BYTES);
+                    node.carried[BYTES] + free_bytes as f64 - kept.round()
+                }
+                None => f64::INFINITY,
+            };
+            node.bytes_wanted = limit(FREE_SHARE_WANTED);
+            node.bytes_max = limit(FREE_SHARE_MIN);
+        }
+    }
+
+    /// Selects a topic.
+    pub fn select(&mut self, topic: usize) {
+        self.selected = topic;
+        self.work += self.nodes.len() as u64;
+        for node in &mut self.nodes {
+            node.replicas = 0.0;
+            node.leaders = 0.0;
+        }
+        for it in &self.topics[topic] {
+            it.target.iter().for_each(|node| self.nodes[*node].replicas += 1.0);
+            it.target.iter().take(1).for_each(|node| self.nodes[*node].leaders += 1.0);
+        }
+    }
+
+    fn partition(&self, at: usize) -> &Assignment {
+        &self.topics[self.selected][at]
+    }
+
+    fn edit(&mut self, at: usize, edit: impl FnOnce(&mut Vec<usize>)) {
+        let it = &mut self.topics[self.selected][at];
+        it.count(&mut self.nodes, -1.0);
+        edit(&mut it.target);
+        it.count(&mut self.nodes, 1.0);
+    }
+
+    /// Replaces a partition's replica on the leaving broker, and adds the replicas that it lacks.
+    /// Returns false if no broker can take one.
+    pub fn place(&mut self, at: usize) -> bool {
+        if self.partition(at).is_fixed {
+            return true;
+        }
+        let vacated = self.leaving.and_then(|node| self.partition(at).position(node));
+        if let Some(position) = vacated {
+            self.edit(at, |target| _ = target.remove(position));
+        }
+        while self.partition(at).target.len() < self.partition(at).factor {
+            self.work += JUDGING_WORK * self.nodes.len() as u64;
+            let it = self.partition(at);
+            let position = vacated.unwrap_or(it.target.len());
+            let weight = it.weight(Some(position));
+            let cost = |node: &Node| {
+                [
+                    it.count_in_rack(&self.nodes, node.rack),
+                    node.shortage(it.bytes) - node.shortage(0.0),
+                    node.replicas,
+                    node.leaders * weight[LEADERS],
+                    STORED.map(|kind| self.load_cost(node, kind, weight[kind])).sum(),
+                ]
+            };
+            let takers = self.nodes.iter().enumerate();
+            let takers = takers.filter(|(to, node)| !it.target.contains(to) && it.may_go_to(node));
+            let Some(to) = cheapest(takers.map(|(to, node)| (cost(node), to))) else {
+                return false;
+            };
+            self.edit(at, |target| target.insert(position, to));
+        }
+        true
+    }
+
+    /// The changes of one partition that may serve `goal`, or any goal if that is the load. This is
+    /// where a plan spends its time, so it only compares, and leaves the judging to others.
+    pub fn candidates(&mut self, partition: usize, goal: Goal) -> Vec<Exchange> {
+        let it = &self.topics[self.selected][partition];
+        let nodes = &self.nodes[..];
+        let mut found = Vec::new();
+        if it.is_fixed {
+            return found;
+        }
+        let mut add = |from, to| found.push(Exchange { from, to, partition, partner: None });
+        if goal >= Goal::Leaders {
+            it.target[1..].iter().for_each(|to| add(it.target[0], *to));
+        }
+        let mut rack_costs = Vec::new();
+        for &from in &it.target {
+            let giver = &nodes[from];
+            let is_crowded = giver.shortage(0.0) > 0.0;
+            let may_give = match goal {
+                Goal::Racks => it.count_in_rack(nodes, giver.rack) > 1.0,
+                Goal::Room => is_crowded,
+                // If others gave first, they would have to be refilled with further copies.
+                Goal::Replicas => {
+                    let has_more =
+                        |it: &Node| it.replicas > giver.replicas && it.rack == giver.rack;
+                    giver.replicas > 1.0 && !nodes.iter().any(|it| it.is_open && has_more(it))
+                }
+                Goal::Leaders => false,
+                Goal::Load => true,
+            };
+            if !may_give {
+                continue;
+            }
+            self.work += (nodes.len() + self.racks) as u64;
+            rack_costs.clear();
+            rack_costs.extend((0..self.racks).map(|rack| it.rack_cost(nodes, giver.rack, rack)));
+            for (to, taker) in nodes.iter().enumerate() {
+                let surplus = giver.replicas - taker.replicas;
+                let may_gain = if rack_costs[taker.rack] != 0.0 || goal == Goal::Racks {
+                    rack_costs[taker.rack] < 0.0
+                } else if is_crowded || surplus > 1.0 {
+                    true
+                } else {
+                    goal == Goal::Load
+                        && surplus == 1.0
+                        && STORED.into_iter().any(|kind| giver.exceeds(taker, kind))
+                };
+                if may_gain && !it.target.contains(&to) {
+                    add(from, to);
+                }
+            }
+        }
+        found
+    }
+
+    /// The ways in which two partitions can trade brokers.
+    pub fn trades(&self, partition: usize, partner: usize) -> impl Iterator<Item = Exchange> {
+        let one = self.partition(partition);
+        let other = self.partition(partner);
+        let is_larger = one.bytes > TRADE_RATIO_MIN * other.bytes;
+        let is_busier = one.traffic > TRADE_RATIO_MIN * other.traffic;
+        let may_gain = move |it: &Exchange| {
+            let exceeds = |kind| self.nodes[it.from].exceeds(&self.nodes[it.to], kind);
+            is_larger && exceeds(BYTES)
+                || is_busier && (exceeds(TRAFFIC) || LED.into_iter().any(exceeds))
+        };
+        let may_trade = (is_larger || is_busier) && !one.is_fixed && !other.is_fixed;
+        let pairs = one.target.iter().zip(&other.target).take_while(move |_| may_trade);
+        let partner = Some(partner);
+        pairs.map(move |(&from, &to)| Exchange { from, to, partition, partner }).filter(may_gain)
+    }
+
+    /// Makes the best of the changes that serve `goal` or a higher one. Returns false if none does.
+    pub fn make_best(&mut self, candidates: &[Exchange], goal: Goal) -> bool {
+        self.work += JUDGING_WORK * candidates.len() as u64;
+        let mut is_any_good = false;
+        let good = candidates.iter().filter_map(|it| Some((self.judge(*it, goal)?, *it)));
+        let good = good.inspect(|_| is_any_good = true);
+        let best = cheapest(good.filter(|(_, it)| self.fits_in_round(*it)));
+        match best {
+            Some(best) => self.make(best),
+            None => self.has_postponed |= is_any_good,
+        }
+        best.is_some()
+    }
+
+    fn make(&mut self, exchange: Exchange) {
+        let Exchange { from, to, .. } = exchange;
+        for at in exchange.partitions() {
+            self.edit(at, |target| {
+                for node in target.iter_mut().filter(|it| [from, to].contains(it)) {
+                    *node = if *node == from { to } else { from };
+                }
+            });
+        }
+    }
+
+    /// The cost of a change, if it is allowed and serves `goal` or a higher one.
+    fn judge(&self, exchange: Exchange, goal: Goal) -> Option<Cost> {
+        let from = &self.nodes[exchange.from];
+        let to = &self.nodes[exchange.to];
+        let mut flow = Weight::default();
+        let mut racks = 0.0;
+        let mut copies = false;
+        for it in exchange.partitions().map(|at| self.partition(at)) {
+            let given = it.weight(it.position(exchange.from));
+            let taken = it.weight(it.position(exchange.to));
+            flow = std::array::from_fn(|kind| flow[kind] + given[kind] - taken[kind]);
+            if given[REPLICAS] != taken[REPLICAS] {
+                let [giver, taker] = if given[REPLICAS] > 0.0 { [from, to] } else { [to, from] };
+                let cost = it.rack_cost(&self.nodes, giver.rack, taker.rack);
+                // No partition pays for the racks of another, and no broker for another's room.
+                let is_harmless = cost == 0.0 && giver.is_open && taker.shortage(it.bytes) == 0.0;
+                if !it.may_go_to(taker) || !(cost < 0.0 || is_harmless) {
+                    return None;
+                }
+                racks += cost;
+                copies = true;
+            } else if !from.may_lead || !to.may_lead {
+                return None;
+            }
+        }
+        let mut load = 0.0;
+        let mut is_uneven = false;
+        for kind in if copies { STORED } else { LED } {
+            load += self.load_cost(from, kind, -flow[kind]) + self.load_cost(to, kind, flow[kind]);
+            is_uneven |= flow[kind] > 0.0 && from.exceeds(to, kind);
+        }
+        let shortage = |bytes: f64| from.shortage(-bytes) + to.shortage(bytes);
+        let cost = [
+            racks,
+            shortage(flow[BYTES]) - shortage(0.0),
+            pairs_cost(from.replicas, to.replicas, flow[REPLICAS]),
+            pairs_cost(from.leaders, to.leaders, flow[LEADERS]),
+            load,
+        ];
+        let deciding = cost.iter().position(|it| *it != 0.0)?;
+        // Leaders can be spread without copying, so they alone justify no copy.
+        let lowest_reason = if copies { Goal::Replicas } else { Goal::Leaders };
+        let is_justified = deciding <= lowest_reason.min(goal) as usize
+            || goal == Goal::Load && is_uneven && load < -GAIN_MIN;
+        (cost[deciding] < 0.0 && is_justified).then_some(cost)
+    }
+
+    /// What it costs [`Goal::Load`] if a broker gets this amount of a kind of weight.
+    fn load_cost(&self, node: &Node, kind: usize, amount: f64) -> f64 {
+        amount * (2.0 * node.carried[kind] + amount) * node.scale[kind] * self.scale[kind]
+    }
+
+    /// Whether the new replicas also fit beside those that are about to leave.
+    fn fits_in_round(&self, exchange: Exchange) -> bool {
+        let fits = |it: &Assignment, at: usize| {
+            let node = &self.nodes[at];
+            node.carried[BYTES] + node.leaving_bytes + it.bytes <= node.bytes_max
+                || it.target.contains(&at)
+                || it.current.contains(&at)
+        };
+        let mut partitions = exchange.partitions().map(|at| self.partition(at));
+        partitions.all(|it| fits(it, exchange.from) && fits(it, exchange.to))
+    }
+
+    /// Passes a leadership of the selected topic along a chain of brokers, to one that leads at
+    /// least two fewer than the first. That helps where those two share no partition. Returns false
+    /// if there is no such chain, and then no order of the replicas would be more even.
+    pub fn pass_leadership_on(&mut self) -> bool {
+        let nodes = &self.nodes;
+        let leading = || (0..nodes.len()).filter(|at| nodes[*at].may_lead);
+        let fewest = leading().map(|at| nodes[at].leaders).fold(f64::INFINITY, f64::min);
+        let mut starts = Vec::from_iter(leading().filter(|at| nodes[*at].leaders > fewest + 1.0));
+        if starts.is_empty() {
+            return false;
+        }
+        starts.sort_by_key(|at| Reverse(nodes[*at].leaders as u64));
+        let partitions = &self.topics[self.selected];
+        self.work += JUDGING_WORK * partitions.len() as u64;
+        let mut led = vec![Vec::new(); nodes.len()];
+        for (at, it) in partitions.iter().enumerate().filter(|(_, it)| !it.is_fixed) {
+            led[it.target[0]].push(at);
+        }
+        // What a broker with more leaders has reached in vain is of no use to the later ones.
+        let mut is_seen = vec![false; nodes.len()];
+        let mut reached_by: Vec<Option<Exchange>> = vec![None; nodes.len()];
+        for start in starts {
+            let is_new = !std::mem::replace(&mut is_seen[start], true);
+            let mut queue = VecDeque::from_iter(is_new.then_some(start));
+            while let Some(from) = queue.pop_front() {
+                if nodes[from].leaders + 1.0 < nodes[start].leaders {
+                    let chain = std::iter::successors(reached_by[from], |it| reached_by[it.from]);
+                    chain.for_each(|it| self.make(it));
+                    return true;
+                }
+                for &partition in &led[from] {
+                    for &to in &partitions[partition].target {
+                        if nodes[to].may_lead && !std::mem::replace(&mut is_seen[to], true) {
+                            reached_by[to] = Some(Exchange { from, to, partition, partner: None });
+                            queue.push_back(to);
+                        }
+                    }
+                }
+            }
+        }
+        false
+    }
+
+    /// The node ids that each partition of a topic should have.
+    pub fn targets(&self, topic: usize) -> impl Iterator<Item = Vec<i32>> {
+        self.topics[topic].iter().map(|it| it.target.iter().map(|at| self.nodes[*at].id).collect())
+    }
+
+    /// How many partitions would be better spread over the racks with another open broker.
+    pub fn uneven_partitions(&self) -> usize {
+        let mut open = vec![Vec::new(); self.racks];
+        for (at, node) in self.nodes.iter().enumerate().filter(|(_, it)| it.is_open) {
+            open[node.rack].push(at);
+        }
+        let is_uneven = |it: &&Assignment| {
+            let count = |rack| it.count_in_rack(&self.nodes, rack);
+            let most = it.target.iter().map(|at| count(self.nodes[*at].rack)).fold(0.0, f64::max);
+            let has_taker = |rack: usize| open[rack].iter().any(|at| !it.target.contains(at));
+            most > 1.0 && (0..self.racks).any(|rack| count(rack) + 1.0 < most && has_taker(rack))
+        };
+        self.topics.iter().flatten().filter(is_uneven).count()
+    }
+
+    /// The ids of the brokers that lack room.
+    pub fn crowded_brokers(&self) -> Vec<i32> {
+        self.nodes.iter().filter(|it| it.shortage(0.0) > 0.0).map(|it| it.id).collect()
+    }
+}
+
+fn cheapest<T>(choices: impl Iterator<Item = (Cost, T)>) -> Option<T> {
+    choices.reduce(|best, it| if it.0 < best.0 { it } else { best }).map(|(_, choice)| choice)
+}
