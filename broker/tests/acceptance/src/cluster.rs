@@ -9,6 +9,7 @@ mod bad_input;
 mod bench;
 pub(super) mod chaos;
 mod clients;
+mod drain;
 mod failover;
 mod grow;
 pub(super) mod harness;
@@ -58,6 +59,8 @@ pub enum Experiment {
     Upgrade(upgrade::Arguments),
     /// Add a fourth node under load, and check that the cluster balances itself
     Grow,
+    /// Empty one of three brokers with `ringlog cluster decommission`, and balance them again
+    Drain(Topology),
     /// How soon writes go on after a leader is killed or paused
     Failover(failover::Arguments),
     /// Time, memory and CPU for creating many partitions, failing over and restarting
@@ -94,6 +97,7 @@ pub fn run(place: &Place, experiment: &Experiment) -> Result<(), Failure> {
         Experiment::Replace(it) => ("replace", replace::run(place, it, &mut promises)),
         Experiment::Upgrade(it) => ("upgrade", upgrade::run(place, it, &mut promises)),
         Experiment::Grow => ("grow", grow::run(place, &mut promises)),
+        Experiment::Drain(it) => ("drain", drain::run(place, it, &mut promises)),
         Experiment::Failover(it) => ("failover", failover::run(place, it, &mut promises)),
         Experiment::Scale(it) => ("scale", failover::scale(place, it, &mut promises)),
         Experiment::Image => ("image", image::run(place, &mut promises)),
