@@ -134,7 +134,8 @@ pub(super) struct Replayed {
     pub logs: BTreeSet<(Uuid, i32)>,
     /// The logs whose segments could not be written. They stay closed until that succeeds.
     pub stranded: BTreeMap<(Uuid, i32), Arc<Leftover>>,
-    /// Whether a part of a journal was unreadable.
+    /// Whether flushed records are missing. A power cut explains a torn last frame, and any loss in
+    /// a journal that is never flushed.
     pub is_damaged: bool,
 }
 
@@ -143,6 +144,7 @@ impl Replayed {
     fn note(
         &mut self,
         (log, entries): ((Uuid, i32), &[Entry<'_>]),
+        kind: Kind,
         partition: &str,
         result: Result<Restored, DiskError>,
     ) -> u64 {
@@ -155,7 +157,7 @@ impl Replayed {
         if !missing.is_empty() {
             let what = "segments are missing, so their records in the journal are dropped";
             tracing::error!(partition, ?missing, "{what}");
-            self.is_damaged = true;
+            self.is_damaged |= kind == Kind::Flushed;
         }
         bytes
     }
@@ -187,7 +189,7 @@ fn restore(
         } else if is_torn {
             tracing::warn!(journal, "the last write to a journal is incomplete, and is left out");
         }
-        replayed.is_damaged |= lost_bytes > 0 || is_torn;
+        replayed.is_damaged |= lost_bytes > 0 && name.kind == Kind::Flushed;
         replayed.logs.extend(logs.keys());
         logs.iter().try_for_each(|(log, it)| replicas.check_not_moved(dir, *log, it))?;
         let work = dirs.clone().filter(|(log, _)| logs.contains_key(log)).collect();
@@ -198,7 +200,7 @@ fn restore(
         });
         let written = restored
             .into_iter()
-            .map(|(log, dir, result)| replayed.note((log, &logs[&log]), dir, result));
+            .map(|(log, dir, result)| replayed.note((log, &logs[&log]), name.kind, dir, result));
         if let bytes @ 1.. = written.sum::<u64>() {
             tracing::info!(journal, bytes, "replayed a journal");
         }

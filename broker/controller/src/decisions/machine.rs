@@ -66,7 +66,10 @@ pub(super) struct TooLarge;
 impl Controller {
     /// A controller that continues the log after the records in `fold`, which are all committed.
     pub(crate) fn new(node: Node, settings: Settings, fold: Fold, epoch: i32) -> Controller {
-        let (sessions, committed_end) = (Sessions::default(), fold.staged().applied.offset + 1);
+        let fenced = fold.staged().brokers.values().filter(|it| it.fenced);
+        let long_absent = fenced.map(|it| it.epoch).collect();
+        let sessions = Sessions { long_absent, ..Sessions::default() };
+        let committed_end = fold.staged().applied.offset + 1;
         let mutations = Mutations::new(Window::of_controller(&settings.statics));
         let mut token_ids = TokenIds::default();
         if let Some(TokenSettings { key, .. }) = &settings.tokens {

@@ -179,8 +179,13 @@ impl Controller {
         let is_settled = |id: &i32| {
             let can_report =
                 image.brokers.get(id).is_some_and(|it| features::has_log_ends(&it.features));
+            // A broker that was away before the outage is not about to return with the others.
+            let was_away = image
+                .brokers
+                .get(id)
+                .is_some_and(|it| it.fenced && self.sessions.long_absent.contains(&it.epoch));
             let is_dispensable = match can_report {
-                true => has_waited && partner.and_then(end_of).is_some(),
+                true => (has_waited || was_away) && partner.and_then(end_of).is_some(),
                 false => has_waited || is_usable(image, partition, *id),
             };
             end_of(*id).is_some() || !own.is_damaged && is_dispensable

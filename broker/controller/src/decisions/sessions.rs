@@ -1,7 +1,7 @@
 //! What the active controller remembers about brokers outside the log. A new controller begins with
 //! a fresh session for every broker that is not fenced.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringlog_metadata::TopicPartition;
 use ringlog_metadata::cluster::balance::Task;
@@ -81,6 +81,8 @@ pub(super) struct Sessions {
     /// The last two replicas of a partition that had every committed record, from the crash of one
     /// of them until the leader changes the ISR.
     pub last_pairs: BTreeMap<TopicPartition, [i32; 2]>,
+    /// The epochs of the brokers that were fenced already when this controller became active.
+    pub long_absent: BTreeSet<i64>,
     /// When the sessions were last checked.
     pub checked_ms: i64,
     /// When partitions were last returned to their preferred leaders.

@@ -20,7 +20,7 @@ use ringlog_partition::slab::Key;
 use ringlog_partition::topics::Place;
 use ringlog_shard::Queue;
 use ringlog_storage::{
-    AppendError, Disk, DiskError, Log, LogConfig, LookBack, OpenError, RecoveryHint,
+    AppendError, Disk, DiskError, Durability, Log, LogConfig, LookBack, OpenError, RecoveryHint,
     RecoveryReport, Truncation, journal,
 };
 use ringlog_wire::Uuid;
@@ -135,7 +135,10 @@ impl Lifecycle {
         name: Arc<TopicName>,
         high_watermark: i64,
     ) -> Result<(), AppendError> {
-        let is_damaged = report.is_loss() || log.end_offset() < high_watermark;
+        // A power cut may tear or take whatever was not flushed, so that is no damage.
+        let is_synced = log.config().durability == Durability::Synced;
+        let is_damaged =
+            report.lost_below_recovery_point || is_synced && log.end_offset() < high_watermark;
         // The settings may have changed while the log was being opened.
         let (rules, config) = cx.world.settings_of(&name.name);
         let mut partition = Partition::new(name, of.index, rules, log, high_watermark);

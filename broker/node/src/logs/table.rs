@@ -71,7 +71,7 @@ pub struct Hosted {
     /// It leaves the table when nothing is in flight. Its directory goes too, unless it leaves
     /// because its topic has become tiered.
     pub deleted: bool,
-    /// Whether recovery has found records missing, and the partition has had no leader since.
+    /// Whether recovery has missed flushed records, and the partition has had no leader since.
     pub is_damaged: bool,
     /// When the log failed, in steady-clock milliseconds.
     pub failed_ms: Option<i64>,

@@ -201,3 +201,24 @@ fn deleted_records_stay_deleted_after_a_crash_of_all_nodes() {
         assert_eq!(story.offsets(EARLIEST).await, [1; 3]);
     });
 }
+
+#[test]
+fn two_nodes_with_torn_tails_go_on_without_a_third_that_has_been_away() {
+    tell(Duration::ZERO, async |story| {
+        story.node(3).stop().await;
+        story.write_everywhere(1).await;
+        for id in [1, 2] {
+            story.node(id).crash(Crash::Kill);
+            let mut files = story.node(id).copy_files();
+            let journals = files.iter_mut().filter(|(path, _)| path.ends_with(".cached"));
+            let last_bytes =
+                journals.filter_map(|(_, bytes)| bytes.iter_mut().rfind(|it| **it != 0));
+            assert!(last_bytes.map(std::mem::take).count() > 0, "no journal has records");
+            story.node(id).restore_files(&files);
+        }
+        story.start(1);
+        story.start(2);
+        let took = story.write_everywhere(1).await;
+        assert!(took < seconds(5), "{took:?}");
+    });
+}
