@@ -129,11 +129,9 @@ fn uncommitted_messages_are_marked_and_a_hanging_transaction_is_aborted() {
     assert!(code == 0 && warning.contains("1 message came from aborted"), "{warning}");
 
     let abort = "transaction abort t --partition 0 --start-offset";
-    assert_eq!(cli.json("transaction list")[0]["is_hanging"], false, "it has written recently");
-    cli.fails(&format!("{abort} 4"), 7, "does not hang");
-    cli.fails("transaction list --hanging --silent-for 0", 1, "some transactions hang");
-    cli.fails(&format!("{abort} 2 --silent-for 0"), 6, "no open transaction");
-    cli.out(&format!("{abort} 4 --silent-for 0"));
+    assert_eq!(cli.json("transaction list")[0]["is_hanging"], false, "it has just begun");
+    cli.fails(&format!("{abort} 2"), 6, "no open transaction");
+    cli.out(&format!("{abort} 4"));
     assert_eq!(marks(), "0 aborted 2 - 4 aborted 5 - ");
     assert_eq!(cli.out("consume t --read-committed --print offset"), "2\n5\n");
 }

@@ -468,10 +468,10 @@ fn the_commands_tell_aborted_and_open_transactions_from_committed_ones() {
     let marked = cli.out("consume t --print value,transaction");
     assert_eq!(marked, "a\t-\nb\taborted\nc\t-\nd\tundecided\n");
     // The coordinator knows the open transaction, so nobody else may end it.
-    let open = &cli.json("transaction list --silent-for 0")[0];
+    let open = &cli.json("transaction list")[0];
     assert!(open["transactional_id"] == "one" && open["is_hanging"] == false, "{open}");
-    let abort = "transaction abort t --partition 0 --start-offset 6 --silent-for 0";
-    cli.fails(abort, 7, "does not hang");
+    let abort = "transaction abort t --partition 0 --start-offset 6";
+    cli.fails(abort, 7, "may still be ended by its coordinator");
     assert_eq!(cli.out("consume --topic t --read-committed"), "a\nc\n");
     assert_eq!(cli.out("consume --topic t --read-committed --last 2"), "a\nc\n");
 }

@@ -106,7 +106,7 @@ pub struct ProducerEntry {
     pub timestamp: i64,
     /// The offset of its last record or marker, which orders producers for eviction. It is -1 if
     /// the producer came from a snapshot that has no such offset.
-    heard_at: i64,
+    pub heard_at: i64,
     /// How many passes of [`ProducerTable::expire`] have seen it since its last batch.
     looks: u8,
     batches: [BatchEntry; BATCHES_MAX],
@@ -410,6 +410,12 @@ impl ProducerTable {
     /// The first offset of the oldest open transaction.
     pub fn first_unstable_offset(&self) -> Option<i64> {
         self.open.first_key_value().map(|(&offset, _)| offset)
+    }
+
+    /// Whether the producer has a transaction open that is older than `epoch`.
+    pub fn is_open_before(&self, producer_id: i64, epoch: i16) -> bool {
+        self.get(producer_id)
+            .is_some_and(|it| it.transaction_first_offset.is_some() && it.epoch < epoch)
     }
 
     /// The open transactions, oldest first: (first offset, producer).

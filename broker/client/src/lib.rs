@@ -52,6 +52,6 @@ pub use self::reset::{ResetPartition, ResetPlan, ResetTarget, Selection};
 pub use self::security::Security;
 pub use self::settings::{Scope, Setting, SettingSource};
 pub use self::topics::{CreatedTopic, NewTopic, Partition, Topic, TopicSummary};
-pub use self::transactions::{HANGS_AFTER_MS, OpenTransaction};
+pub use self::transactions::OpenTransaction;
 pub use self::trim::Trim;
 pub use self::words::counted;

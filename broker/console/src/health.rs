@@ -104,6 +104,7 @@ const WARNINGS: &[Check] = &[
     filling_coordinators,
     many_partitions,
     stuck_letters,
+    settled_transactions,
     saturated_shards,
     waiting_balancing,
     many_connections,
@@ -486,12 +487,21 @@ fn hanging_transactions(survey: &Survey) -> Vec<String> {
     let mut held = PartitionList::default();
     survey.snapshots.iter().flat_map(|it| &it.hanging_transactions).for_each(|it| held.push(it));
     let text = format!(
-        "Transactions stay open beyond transaction.max.timeout.ms, so read_committed consumers \
-         stand still ({} in all: {held}). Find them with `ringlog transaction list --hanging`, \
-         and abort them.",
+        "Transactions stay open and cannot be settled yet, so read_committed consumers stand still \
+         ({} in all: {held}). Check that all partitions of __transaction_state take writes.",
         held.count()
     );
     problem_if(held.count() > 0, &text)
+}
+
+fn settled_transactions(survey: &Survey) -> Vec<String> {
+    let partition = survey.snapshots.iter().find_map(|it| it.recently_settled.as_ref());
+    Vec::from_iter(partition.map(|partition| {
+        format!(
+            "Hanging transactions were settled, for example in {partition}. Consumers may have \
+             seen only a part of them. The log names each one."
+        )
+    }))
 }
 
 fn refused_clients(survey: &Survey) -> Vec<String> {

@@ -64,6 +64,13 @@ impl Clock {
         future.into_iter().for_each(|time_ms| self.of_wall(time_ms));
     }
 
+    /// Converts the timestamps in a leader's questions to the steady clock.
+    pub fn read_questions(self, event: &mut txn::Event) {
+        if let txn::Event::Inquire { questions, .. } = event {
+            questions.iter_mut().for_each(|it| self.of_wall(&mut it.timestamp));
+        }
+    }
+
     /// Converts the timestamps of outgoing transaction records to wall-clock time.
     pub fn stamp_transactions(self, output: &mut txn::Output) {
         for record in &mut output.records {

@@ -90,6 +90,14 @@ pub enum Answer {
 }
 
 impl Answer {
+    /// What an answer to [`txn::Event::Inquire`] says about the question at this position.
+    pub fn finding<E>(answer: &Result<Answer, E>, at: usize) -> txn::settle::Finding {
+        match answer {
+            Ok(Answer::Transaction(txn::Response::Findings(all))) if at < all.len() => all[at],
+            _ => txn::settle::Finding::NoAnswer,
+        }
+    }
+
     /// The approximate bytes of memory that the response takes. Only responses that can be large
     /// are measured.
     pub fn bytes(&self) -> usize {
@@ -273,7 +281,8 @@ impl Machine {
             (State::Groups(groups), Event::Group(event)) => {
                 of_groups(groups.step(clock.now_ms, event, &topics, new_uuid), clock)
             }
-            (State::Transactions(transactions), Event::Transaction(event)) => {
+            (State::Transactions(transactions), Event::Transaction(mut event)) => {
+                clock.read_questions(&mut event);
                 transactions.follow_features(topics.metadata.image);
                 of_transactions(transactions.step(clock.now_ms, event, next_producer_id), clock)
             }

@@ -256,6 +256,18 @@ impl<'a> Context<'a> {
         self.call_coordinator(caller, of, CoordinatorRequest::Transaction(Box::new(event)));
     }
 
+    /// Whether a verified write has to wait, because the log in `slot` has lost the marker of the
+    /// producer's previous transaction. The write would make both transactions one. This starts to
+    /// settle the previous one.
+    pub fn must_settle_first(&mut self, slot: Key, producer_id: i64, epoch: i16) -> bool {
+        let producers = self.logs.get(slot).map(|it| it.partition.log.producers());
+        let is_open = producers.is_some_and(|it| it.is_open_before(producer_id, epoch));
+        if is_open {
+            self.emit(Event::Superseded { slot, producer_id, epoch });
+        }
+        is_open
+    }
+
     /// Sends a request to the coordinator of partition `of`, on whichever shard it runs. `caller`
     /// gets the response, or the error if `of` is one.
     pub fn call_coordinator(

@@ -15,6 +15,7 @@ use ringlog_shard::ConnId;
 use ringlog_shard::buf::Slice;
 use ringlog_wire::ErrorCode;
 use ringlog_wire::api::create_topics::CreatableTopic;
+use ringlog_wire::api::list_transactions::{Question, TransactionState};
 
 use crate::api::Reply;
 use crate::api::fetch::Fetched;
@@ -40,6 +41,21 @@ pub struct RemoteMarker {
     /// The key of the pending request that gets a result for each partition.
     pub call_key: Key,
     pub markers: Markers,
+}
+
+/// A leader's questions about open transactions, for the coordinators of one other broker.
+pub struct Inquiry {
+    pub caller: CoordinatorCaller,
+    pub broker: i32,
+    /// The partitions of `__transaction_state` that the broker is believed to lead.
+    pub coordinators: Vec<i32>,
+    pub questions: Vec<Question>,
+}
+
+/// An inquiry for which an Apache broker has listed the producers' transactional ids.
+pub struct ListedInquiry {
+    pub inquiry: Inquiry,
+    pub listed: Vec<TransactionState>,
 }
 
 /// The part of this shard that gets the answer of a share coordinator.
@@ -106,6 +122,12 @@ pub enum Event {
     SendMarker(i32, RemoteMarker),
     /// A verification must be sent to the broker with this id.
     SendVerification(i32, Verification),
+    /// An inquiry must be sent to its broker.
+    SendInquiry(Inquiry),
+    /// The broker of an inquiry must describe the ids that it has listed.
+    DescribeListed(ListedInquiry),
+    /// A coordinator has confirmed this epoch, but the log has an earlier transaction open.
+    Superseded { slot: Key, producer_id: i64, epoch: i16 },
     /// Asks the share coordinator of a share partition, wherever it runs. Retriable errors are
     /// retried for about 10 seconds.
     AskShareState(StateCaller, ShareKey, StateRequest),

@@ -13,6 +13,7 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use ringlog_coordinators::group::OffsetsCursor;
+use ringlog_coordinators::txn;
 use ringlog_metadata::access::Subject;
 use ringlog_metadata::cluster::holds::Holds;
 use ringlog_metadata::{Delta, Isolation, TopicPartition};
@@ -191,10 +192,20 @@ pub enum CoordinatorCaller {
     Produce(Key),
     /// Offsets that wait for their transaction to be verified.
     OffsetCommit(Key),
+    /// The round of questions about open transactions that has this number.
+    Inquiry(u64),
     /// A call of this node to a share coordinator.
     ShareState(Key),
     /// A DescribeShareGroupOffsets request, and the position of the group within that request.
     ShareOffsets(Key, usize),
+}
+
+impl Message {
+    /// The answer to questions about open transactions. A missing finding counts as no answer.
+    pub fn findings(caller: CoordinatorCaller, findings: Vec<txn::settle::Finding>) -> Message {
+        let answer = ringlog_coordinators::Answer::Transaction(txn::Response::Findings(findings));
+        Message::Coordinated { caller, answer: Ok(answer) }
+    }
 }
 
 /// The high watermark of each partition, or why its leader has not told it.

@@ -371,6 +371,9 @@ impl Parts {
                 CoordinatorCaller::OffsetCommit(key) => {
                     coordinators.offsets_verified(cx, key, answer);
                 }
+                CoordinatorCaller::Inquiry(round) => {
+                    partition_calls.settlements.answered(cx, coordinators, round, answer);
+                }
                 CoordinatorCaller::ShareState(key) => {
                     let result = ringlog_coordinators::Answer::state_result(answer);
                     self.coordinator_calls.share_state.answered(cx, key, result);
@@ -519,7 +522,10 @@ impl Parts {
                 Event::PieceAnswered(conn, reply) => {
                     self.admin.long_requests.answered(cx, conn, *reply)
                 }
-                Event::Elected(slot) => self.coordinators.schedule_load(slot),
+                Event::Elected(slot) => {
+                    self.coordinators.schedule_load(slot);
+                    self.partition_calls.settlements.elected(cx, slot);
+                }
                 Event::Resigned(slot) => {
                     self.coordinators.unload(cx, slot);
                     self.shares.partitions.resigned(cx, slot);
@@ -533,6 +539,11 @@ impl Parts {
                 }
                 Event::SendMarker(leader, marker) => self.peers.write_marker(cx, leader, marker),
                 Event::SendVerification(broker, asked) => self.peers.verify(cx, broker, asked),
+                Event::SendInquiry(inquiry) => self.peers.inquire(cx, inquiry),
+                Event::DescribeListed(listed) => self.peers.describe_listed(cx, listed),
+                Event::Superseded { slot, producer_id, epoch } => {
+                    self.partition_calls.settlements.superseded(cx, slot, producer_id, epoch)
+                }
                 Event::AskShareState(caller, key, request) => {
                     self.coordinator_calls.share_state.ask(cx, caller, key, request)
                 }

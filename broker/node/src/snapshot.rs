@@ -100,7 +100,8 @@ pub fn snapshot(
         shortages: cx.counters.refusals.figures(cx.core.steady_ms()),
         failing: if is_first { cx.shared.outcomes().lasting(cx.core.now()) } else { Vec::new() },
         connection_warnings: if is_first { cx.shared.connections.warnings() } else { Vec::new() },
-        hanging_transactions: parts.producers.transactions.hanging(cx),
+        hanging_transactions: parts.partition_calls.settlements.hanging(cx),
+        recently_settled: parts.partition_calls.settlements.recently_settled(cx),
         on_low_space: on_low_space(cx),
         figures,
     }

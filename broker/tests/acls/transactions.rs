@@ -1,6 +1,6 @@
 //! A client with the right to one transactional id must not write into another id's transaction.
 
-use ringlog_metadata::access::Operation::{Read, Write};
+use ringlog_metadata::access::Operation::{Alter, Read, Write};
 use ringlog_metadata::access::Resource;
 use ringlog_wire::ErrorCode::{self, InvalidProducerIdMapping, InvalidTxnState};
 use ringlog_wire::api::produce::{self, ProduceResponse};
@@ -15,6 +15,7 @@ use super::{grant, guest, start, with};
 use crate::common::client::produce_request;
 use crate::common::records::{build, idempotent};
 use crate::common::{Broker, Client, eventually, now_ms};
+use crate::transactional_log::End;
 use crate::transactions::{init, settled};
 
 /// Starts a broker on which the guest may use the topic `t`, the group `g` and the id `guest`.
@@ -115,4 +116,23 @@ fn a_pattern_finds_only_visible_ids_and_may_not_be_costly() {
     for costly in ["(?i)[ -\u{10FFFF}]".into(), r"\pL".repeat(17), "a".repeat(5000)] {
         assert_eq!(list(&costly).0, ErrorCode::InvalidRegularExpression);
     }
+}
+
+#[test]
+fn an_operator_cannot_abort_a_live_transaction_whose_id_is_hidden() {
+    use ringlog_wire::api::list_transactions::{self, *};
+    let broker = start_with_guest();
+    grant(&broker, &[(Alter, Resource::CLUSTER)]);
+    let topic = broker.client().create("t", 1);
+    let mut owner = init(&broker, "owner");
+    assert_eq!(owner.produce(&broker, 12, &topic, 0, "v0"), ErrorCode::None);
+    let abort = End::abort((owner.producer_id, owner.epoch));
+    assert_eq!(abort.write(&mut guest(&broker), &topic, &[0]), [ErrorCode::ConcurrentTransactions]);
+    // Only brokers may ask the question that can fence a producer.
+    let request = with!(ListTransactionsRequest { questions: vec![Default::default()] });
+    let response: ListTransactionsResponse =
+        guest(&broker).call(&list_transactions::API, 0, &request);
+    assert_eq!(response.error_code, ErrorCode::ClusterAuthorizationFailed);
+    assert_eq!(owner.end(&broker, 5, true), ErrorCode::None);
+    assert_eq!(settled(&broker, &topic, 0, 2).0, ["v0"]);
 }

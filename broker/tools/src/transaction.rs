@@ -1,7 +1,7 @@
 //! The commands of `ringlog transaction`, which find and abort hanging transactions (KIP-664).
 
 use clap::{Args, Subcommand};
-use ringlog_client::{HANGS_AFTER_MS, OpenTransaction, Result};
+use ringlog_client::{OpenTransaction, Result};
 
 use crate::connect::ConnectArgs;
 use crate::names::TopicName;
@@ -13,11 +13,6 @@ use crate::{table, time};
 pub struct TransactionArgs {
     #[command(flatten)]
     connect: ConnectArgs,
-    /// A transaction hangs only if its producer has been silent for this long. Use at least the
-    /// cluster's transaction.max.timeout.ms
-    #[arg(long, global = true, value_name = "SECONDS")]
-    #[arg(default_value_t = (HANGS_AFTER_MS / 1000) as u32)]
-    silent_for: u32,
     #[command(subcommand)]
     command: TransactionCommand,
 }
@@ -36,7 +31,7 @@ enum TransactionCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Abort a hanging transaction in one partition. A transaction that does not hang is refused
+    /// Abort a hanging transaction in one partition. The broker refuses if that is not safe
     Abort {
         #[command(flatten)]
         topic: TopicName,
@@ -54,19 +49,19 @@ enum TransactionCommand {
 /// # Errors
 /// One sentence that says what is wrong.
 pub fn run(args: &TransactionArgs, out: &mut String) -> Result<()> {
-    let (admin, silent_ms) = (&mut args.connect.admin()?, i64::from(args.silent_for) * 1000);
+    let admin = &mut args.connect.admin()?;
     match &args.command {
         TransactionCommand::List { topic, hanging, json } => {
-            let mut open = admin.open_transactions(topic.as_deref(), silent_ms)?;
-            open.retain(|it| it.is_hanging || !hanging);
+            let mut open = admin.open_transactions(topic.as_deref())?;
+            open.retain(|it| it.is_hanging == Some(true) || !hanging);
             *out += &if *json { json_line(&open) } else { list(&open) };
             match *hanging && !open.is_empty() {
-                true => Err("some transactions hang. `ringlog transaction abort` ends one".into()),
+                true => Err("some transactions hang, and cannot be settled yet".into()),
                 false => Ok(()),
             }
         }
         TransactionCommand::Abort { topic, partition, start_offset } => {
-            admin.abort_transaction((topic.get(), *partition, *start_offset), silent_ms)?;
+            admin.abort_transaction(topic.get(), *partition, *start_offset)?;
             let place = format!("offset {start_offset} of {}-{partition}", topic.get());
             *out += &format!("aborted the transaction at {}\n", printable(&place));
             Ok(())
@@ -83,7 +78,7 @@ fn list(open: &[OpenTransaction]) -> String {
             it.producer_id.to_string(),
             or_dash(it.transactional_id.as_ref()),
             time::format(it.last_timestamp),
-            if it.is_hanging { "hanging" } else { "open" }.into(),
+            it.is_hanging.map_or("unknown", |hangs| if hangs { "hanging" } else { "open" }).into(),
         ]
     };
     let head =

@@ -65,5 +65,7 @@ messages! {
         coordinator_epoch: i32 => 0+;
         /// The first offset of the producer's open transaction, or -1.
         current_txn_start_offset: i64 => 0+, default -1;
+        /// Ringlog's own field, which Kafka ignores: 1 if the open transaction hangs, and else 0.
+        hanging: i8 => 0+ ignorable, tag 10040, default -1;
     }
 }

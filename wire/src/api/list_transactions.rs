@@ -10,6 +10,9 @@ use crate::message::messages;
 pub const API: Api =
     Api { key: 66, name: "ListTransactions", min: 0, max: 2, advertised_min: 0, flexible_from: 0 };
 
+/// The most questions in one request.
+pub const QUESTIONS_MAX: usize = 128;
+
 messages! {
     /// Lists the transactional ids that a broker coordinates.
     ListTransactionsRequest, flexible 0 {
@@ -21,6 +24,26 @@ messages! {
         duration_filter: i64 => 1+, default -1;
         /// The regular expression of the transactional ids wanted; null or empty for all.
         transactional_id_pattern: Option<String> => 2+, null 2+;
+        /// Ringlog's own field, which Kafka ignores: what a partition's leader wants to know.
+        questions: Vec<Question> => 0+ ignorable, tag 10040;
+        /// Ringlog's own field: the partitions of `__transaction_state` that have to answer.
+        coordinators: Vec<i32> => 0+ ignorable, tag 10041;
+    }
+
+    /// A leader's question about a transaction that is open in its partition.
+    Question, flexible 0 {
+        /// The topic's name.
+        topic: String => 0+;
+        /// The partition's index.
+        partition: i32 => 0+;
+        /// The producer id.
+        producer_id: i64 => 0+;
+        /// The epoch of the transaction's records.
+        producer_epoch: i16 => 0+;
+        /// The timestamp of the transaction's last batch, in milliseconds since 1970.
+        timestamp: i64 => 0+;
+        /// Whether all coordinators have said that they do not run the transaction.
+        is_abandoned: bool => 0+;
     }
 
     /// The transactional ids.
@@ -33,6 +56,8 @@ messages! {
         unknown_state_filters: Vec<String> => 0+;
         /// The ids that this broker coordinates.
         transaction_states: Vec<TransactionState> => 0+;
+        /// Ringlog's own field: the answer to each question, in place of the ids.
+        findings: Vec<i8> => 0+ ignorable, tag 10040;
     }
 
     /// A transactional id.

@@ -33,6 +33,10 @@ const OWN: &[&str] = &[
     "usage",
     "include_plan",
     "plan",
+    "questions",
+    "coordinators",
+    "findings",
+    "hanging",
 ];
 
 fn check<Ours, Theirs>(version: i16)

@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex};
 
 use hyper::Method;
 use ringlog_client::{
-    Admin, Error, ErrorKind, HANGS_AFTER_MS, NewMessage, NewTopic, ResetPlan, ResetTarget, Scope,
-    Selection, Start, Trim,
+    Admin, Error, ErrorKind, NewMessage, NewTopic, ResetPlan, ResetTarget, Scope, Selection, Start,
+    Trim,
 };
 use ringlog_config::Config;
 use ringlog_node::clocks::Clocks;
@@ -81,7 +81,7 @@ static OPERATIONS: &[Operation] = &[
     post("group/delete", delete_group),
     get("settings", settings),
     post("settings/change", change_settings),
-    get("transactions", |admin, _| json(admin.open_transactions(None, HANGS_AFTER_MS)?)),
+    get("transactions", |admin, _| json(admin.open_transactions(None)?)),
     post("transaction/abort", abort_transaction),
     get("users", access::users),
     post("user/save", access::save_user),
@@ -247,7 +247,7 @@ fn abort_transaction(admin: &mut Admin, call: &Call<'_>) -> Answer {
         start_offset: i64,
     }
     let Place { topic, partition, start_offset } = parse(call.body)?;
-    admin.abort_transaction((&topic, partition, start_offset), HANGS_AFTER_MS)?;
+    admin.abort_transaction(&topic, partition, start_offset)?;
     call.done("abort a transaction", &format!("{topic}-{partition} at {start_offset}"), ())
 }
 

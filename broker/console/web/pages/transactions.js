@@ -29,8 +29,8 @@ const columns = (reload) => [
   actions((it) => it.is_hanging && html`
     <${ConfirmButton} action="Abort" question="Abort this transaction?" path="transaction/abort"
       body=${it} onDone=${reload}>
-      No coordinator will ever end it. Its messages in ${it.topic}-${it.partition} will count as
-      ${' '}aborted, and consumers go on behind them.
+      Its messages in ${it.topic}-${it.partition} will count as aborted, and consumers go on.
+      ${' '}The broker refuses if a coordinator may still end the transaction.
     <//>`),
 ];
 

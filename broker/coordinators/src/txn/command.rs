@@ -9,6 +9,7 @@ use ringlog_wire::api::list_transactions::ListTransactionsResponse;
 use ringlog_wire::error::ErrorCode;
 use ringlog_wire::records::TransactionRecord;
 
+use super::settle::Finding;
 use crate::Ticket;
 use crate::memory::heap_bytes;
 
@@ -81,6 +82,8 @@ pub enum Response {
     Describe(TransactionState),
     /// The response to [`super::Event::List`], with the transactions of this partition only.
     List(ListTransactionsResponse),
+    /// The response to [`super::Event::Inquire`], in the order of the questions.
+    Findings(Vec<Finding>),
 }
 
 impl Response {

@@ -16,6 +16,11 @@ pub const MARKER_RETRY_MS: i64 = 50;
 /// Milliseconds until the abort of a timed-out transaction is retried, if the abort needs a new
 /// producer id and none is available.
 pub const PRODUCER_ID_RETRY_MS: i64 = 100;
+/// The bytes of past decisions that a coordinator remembers: about 800 small transactions.
+pub(super) const DECISIONS_BYTES_MAX: usize = 64 * 1024;
+/// By how many milliseconds a record's timestamp can precede the start of its transaction, because
+/// the record waits in its producer. An older timestamp does not identify a transaction.
+pub(super) const RECORD_LEAD_MS_MAX: i64 = 2000;
 /// The approximate memory of a transaction in progress in bytes, excluding its id and partitions.
 pub(super) const ENTRY_BYTES: usize = 1_200;
 /// The approximate memory of a transaction's topic in bytes, excluding the topic's name.

@@ -7,6 +7,7 @@ use ringlog_wire::api::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use ringlog_wire::api::add_partitions_to_txn::AddPartitionsToTxnTransaction;
 use ringlog_wire::api::end_txn::EndTxnRequest;
 use ringlog_wire::api::init_producer_id::InitProducerIdRequest;
+use ringlog_wire::api::list_transactions::Question;
 use ringlog_wire::error::ErrorCode;
 
 use super::state::State;
@@ -109,6 +110,13 @@ pub enum Event {
         to: Ticket,
         /// The request's filters, which all coordinators share.
         filters: Arc<Filters>,
+    },
+    /// A partition's leader asks about transactions that it may have to settle.
+    Inquire {
+        /// The request to answer.
+        to: Ticket,
+        /// The transactions, of any coordinator.
+        questions: Vec<Question>,
     },
     /// Topics were deleted, so their partitions need no marker.
     TopicsDeleted {

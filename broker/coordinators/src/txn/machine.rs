@@ -14,13 +14,14 @@ use ringlog_metadata::internal_topics::Kind;
 use ringlog_wire::records::TransactionRecord;
 
 use super::ProducerIds;
-use super::command::Output;
+use super::command::{Output, Response};
 use super::config::{
     ENTRY_BYTES, PARTITION_BYTES, PRODUCER_ID_RETRY_MS, TIMER_BYTES_MAX, TIMER_IDS_MAX,
     TOPIC_BYTES, TxnConfig,
 };
 use super::event::Event;
 use super::idle::{IdleIds, idle_bytes};
+use super::inquiry::Decisions;
 use super::markers::PendingMarkers;
 use super::record::{ReplayError, record_of, tombstone, transaction_of};
 use super::state::{Ending, Transaction};
@@ -36,6 +37,7 @@ pub struct Transactions {
     pub(super) entries: BTreeMap<Arc<str>, Entry>,
     deadlines: BTreeSet<(i64, Arc<str>)>,
     idle: IdleIds,
+    pub(super) decisions: Decisions,
     /// The sweep of idle ids does not go on before this time.
     sweep_from_ms: i64,
     pub(super) meter: Meter,
@@ -62,6 +64,7 @@ impl Transactions {
             entries: BTreeMap::new(),
             deadlines: BTreeSet::new(),
             idle: IdleIds::default(),
+            decisions: Decisions::default(),
             sweep_from_ms: i64::MIN,
             meter: Meter::new(Kind::Transactions, memory),
             is_expiration_suspended: false,
@@ -125,6 +128,10 @@ impl Transactions {
                 self.describe(to, transactional_id, &mut out);
             }
             Event::List { to, filters } => self.list(now_ms, to, &filters, &mut out),
+            Event::Inquire { to, questions } => {
+                let findings = self.inquire(now_ms, &questions, ids, &mut out);
+                out.reply(to, Response::Findings(findings));
+            }
             Event::TopicsDeleted { topics } => self.topics_deleted(now_ms, &topics, &mut out),
         }
         out
@@ -197,6 +204,7 @@ impl Transactions {
         let entries = std::mem::take(&mut self.entries);
         self.deadlines.clear();
         self.idle = IdleIds::default();
+        self.decisions = Decisions::default();
         self.meter.clear();
         let waiting =
             |entry: Entry| entry.markers.into_iter().flat_map(PendingMarkers::into_tickets);
@@ -270,6 +278,9 @@ impl Transactions {
         }
         if transaction.state.is_idle() {
             return self.idle.insert(id, &transaction);
+        }
+        if transaction.state.is_prepared() {
+            self.decisions.note(&transaction);
         }
         self.entries.insert(id.clone(), Entry { transaction, markers, deadline_ms: None, bytes });
     }

@@ -7,6 +7,7 @@
 //! event     what comes in                            end       EndTxn, fencing, completion
 //! command   what goes out                            markers   markers written, failed, gone
 //! query     DescribeTransactions, ListTransactions   idle      ids without a transaction
+//! settle    a leader ends a hanging transaction      inquiry   the answers to that leader
 //! ```
 //!
 //! The coordinator is a pure state machine: it takes events and the time, and returns records and
@@ -31,10 +32,12 @@ mod end;
 mod event;
 mod idle;
 mod init;
+mod inquiry;
 mod machine;
 mod markers;
 mod query;
 pub mod record;
+pub mod settle;
 pub mod state;
 
 #[cfg(test)]

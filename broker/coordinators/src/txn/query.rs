@@ -52,6 +52,7 @@ impl Transactions {
             // The caller fills this in once, when it merges all coordinators' responses.
             unknown_state_filters: Vec::new(),
             transaction_states: shown.collect(),
+            findings: Vec::new(),
         };
         out.reply(to, Response::List(response));
     }

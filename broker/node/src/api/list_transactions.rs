@@ -7,12 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ringlog_coordinators::group::consumer::regex;
+use ringlog_coordinators::txn::settle::Finding;
 use ringlog_coordinators::txn::{Event, Filters, IdFilter, Response};
 use ringlog_coordinators::{Answer, CoordinatorRequest, txn};
-use ringlog_metadata::access::Operation::Describe;
+use ringlog_metadata::access::Operation::{ClusterAction, Describe};
 use ringlog_metadata::access::{KeptRights, Resource};
 use ringlog_metadata::internal_topics::Kind;
-use ringlog_wire::api::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
+use ringlog_wire::api::list_transactions::{
+    ListTransactionsRequest, ListTransactionsResponse, QUESTIONS_MAX,
+};
 use ringlog_wire::error::ErrorCode;
 
 use super::coordinators::available;
@@ -42,6 +45,12 @@ impl Budget {
 
 /// Answers a ListTransactions request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListTransactionsRequest) -> Outcome {
+    if !body.questions.is_empty() {
+        return inquire(view, request, body).unwrap_or_else(|error_code| {
+            let response = ListTransactionsResponse { error_code, ..Default::default() };
+            Outcome::Reply(request.reply_to().answer(&response))
+        });
+    }
     let to = request.reply_to();
     let budget = Arc::new(Budget::default());
     let (filters, unknown) = match filters(body, view.guard.kept(), Arc::clone(&budget)) {
@@ -68,6 +77,36 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListTransactionsRequ
         response
     };
     request.call_each_coordinator(view, Kind::Transactions, subrequest, respond)
+}
+
+/// Answers the questions of a partition's leader. Unlike a list, the answer leaves out no
+/// coordinator and no transactional id.
+fn inquire(
+    view: &View<'_>,
+    request: &Request<'_>,
+    body: ListTransactionsRequest,
+) -> Result<Outcome, ErrorCode> {
+    view.guard.check(ClusterAction, Resource::CLUSTER)?;
+    let ListTransactionsRequest { questions, coordinators, .. } = body;
+    let count = questions.len();
+    // Each coordinator gets a copy, so the size of the questions is limited too.
+    if count > QUESTIONS_MAX || questions.iter().any(|it| it.topic.len() > u8::MAX.into()) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let own = view.own_coordinators(Kind::Transactions);
+    if !own.iter().map(|it| it.index).eq(coordinators) {
+        return Err(ErrorCode::NotCoordinator);
+    }
+    let subrequest = move || {
+        let questions = questions.clone();
+        CoordinatorRequest::Transaction(Box::new(move |to| Event::Inquire { to, questions }))
+    };
+    let respond = move |_: &View<'_>, answers: Vec<_>| {
+        let greatest = |at| answers.iter().map(|it| Answer::finding(it, at)).max();
+        let findings = (0..count).map(|at| greatest(at).unwrap_or(Finding::NoAnswer) as i8);
+        ListTransactionsResponse { findings: findings.collect(), ..Default::default() }
+    };
+    Ok(request.call_each_coordinator(view, Kind::Transactions, subrequest, respond))
 }
 
 /// Parses the request's filters. Also returns the state names that are unknown.

@@ -21,9 +21,19 @@ pub enum PartitionRequest {
     Producers,
     /// The total size of the partition's segments.
     Size,
-    /// Writes a marker that ends a producer's transaction. `version` is the transaction version,
-    /// and `is_own` is true if the marker comes from a coordinator on this broker.
-    WriteMarker { marker: Marker, version: i8, is_own: bool },
+    /// Writes a marker that ends a producer's transaction. `version` is the transaction version.
+    WriteMarker { marker: Marker, version: i8, source: MarkerSource },
+}
+
+/// Who asks for a marker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MarkerSource {
+    /// A coordinator on this broker.
+    OwnCoordinator,
+    /// A coordinator on another broker.
+    OtherCoordinator,
+    /// Anyone else. The leader asks the coordinators before it ends a transaction.
+    Operator,
 }
 
 /// A list of operations. Each has its partition and that partition's location, or the error from

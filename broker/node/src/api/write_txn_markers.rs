@@ -4,6 +4,7 @@
 //! coordinator, or from an administrator who aborts a hanging transaction (`kafka-transactions
 //! abort`, rule 43 of `wire/PROTOCOL.md`). The response is sent once every marker is replicated.
 
+use ringlog_metadata::access::{Operation, Resource};
 use ringlog_storage::transaction::Marker;
 use ringlog_wire::api::write_txn_markers::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
@@ -11,11 +12,12 @@ use ringlog_wire::api::write_txn_markers::{
 };
 use ringlog_wire::error::ErrorCode;
 
-use super::partitions::{Answers, PartitionRequest};
+use super::partitions::{Answers, MarkerSource, PartitionRequest};
 use super::{Outcome, Request, World, denied};
 
 /// Answers a WriteTxnMarkers request.
 pub fn handle(world: &World, request: &Request<'_>, body: WriteTxnMarkersRequest) -> Outcome {
+    let source = source_of(world, request);
     let mut subrequests = Vec::new();
     for ending in &body.markers {
         let marker = Marker {
@@ -25,7 +27,7 @@ pub fn handle(world: &World, request: &Request<'_>, body: WriteTxnMarkersRequest
             coordinator_epoch: ending.coordinator_epoch,
         };
         let version = ending.transaction_version;
-        let subrequest = PartitionRequest::WriteMarker { marker, version, is_own: false };
+        let subrequest = PartitionRequest::WriteMarker { marker, version, source };
         for topic in &ending.topics {
             subrequests.extend(topic.partition_indexes.iter().map(|index| {
                 world.placed(&topic.name, *index).map(|(of, place)| (of, place, subrequest))
@@ -33,6 +35,19 @@ pub fn handle(world: &World, request: &Request<'_>, body: WriteTxnMarkersRequest
         }
     }
     request.call_partitions(subrequests, move |answers| response(&body, answers))
+}
+
+/// Tells coordinators from operators. A super user has a broker's rights, so the client id counts
+/// too. Whoever forges it could also do worse with those rights.
+fn source_of(world: &World, request: &Request<'_>) -> MarkerSource {
+    let id = request.client_id.unwrap_or_default();
+    let is_named = id.starts_with("ringlog-") && id.ends_with("-markers")
+        || id.starts_with("broker-") && id.ends_with("-txn-marker-sender");
+    let guard = world.policy().guard(request);
+    match is_named && guard.allows(Operation::ClusterAction, Resource::CLUSTER) {
+        true => MarkerSource::OtherCoordinator,
+        false => MarkerSource::Operator,
+    }
 }
 
 /// Answers a client that lacks the right on the cluster.

@@ -116,6 +116,9 @@ impl Coordinators {
         producer: (i64, i16),
         guard: Guard,
     ) -> Result<(), ErrorCode> {
+        if cx.must_settle_first(slot, producer.0, producer.1) {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
         let hosted = cx.logs.get_mut(slot).ok_or(ErrorCode::NotCoordinator)?;
         if hosted.partition.is_under_min_isr() {
             return Err(ErrorCode::CoordinatorNotAvailable);

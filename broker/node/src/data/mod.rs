@@ -7,6 +7,7 @@ pub mod offsets;
 mod opening;
 pub mod partition_calls;
 pub mod produce;
+mod settlements;
 
 use std::time::Duration;
 

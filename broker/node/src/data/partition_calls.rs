@@ -9,8 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ringlog_coordinators::Markers;
+use ringlog_metadata::internal_topics::TRANSACTIONS_TOPIC;
 use ringlog_partition::gather::{ByShard, Gathers};
-use ringlog_partition::replica::{Acks, Advanced, Role, Waiter, WaitsFor};
+use ringlog_partition::replica::{Advanced, Role};
 use ringlog_partition::slab::Key;
 use ringlog_partition::topics::Place;
 use ringlog_storage::producer::ProducerEntry;
@@ -20,12 +21,14 @@ use ringlog_wire::error::ErrorCode;
 
 use crate::api::ReplyTo;
 use crate::api::outcome::{PartitionCall, Respond};
-use crate::api::partitions::{Answer, Answers, PartitionRequest, PartitionRequests};
+use crate::api::partitions::{
+    Answer, Answers, MarkerSource, PartitionRequest, PartitionRequests,
+};
 use crate::context::Context;
 use crate::coordinators::Coordinators;
 use crate::data::PARTS_WAIT_MAX;
+use crate::data::settlements::{MarkerCaller, Settlements, append_marker, led};
 use crate::event::{Event, RemoteMarker};
-use crate::memory::PoolMemory;
 use crate::message::{AfterCheckpoint, Answered, Message, RequestEntry};
 use crate::refusals::{Fault, Lack};
 
@@ -95,6 +98,8 @@ pub struct PartitionCalls {
     postponed: VecDeque<MarkerWrite>,
     /// How many markers this turn has appended or refused.
     markers_in_turn: usize,
+    /// Ends the transactions that no coordinator will end.
+    pub settlements: Settlements,
 }
 
 impl PartitionCalls {
@@ -154,9 +159,10 @@ impl PartitionCalls {
         let Markers { producer_id, producer_epoch, coordinator_epoch, committed, .. } = markers;
         let marker = Marker { producer_id, producer_epoch, coordinator_epoch, committed };
         let version = markers.transaction_version;
+        let source = MarkerSource::OwnCoordinator;
         let subrequest = |(topic, index): &(String, i32)| {
             let (of, place) = cx.world.placed(topic, *index)?;
-            Ok((of, place, PartitionRequest::WriteMarker { marker, version, is_own: true }))
+            Ok((of, place, PartitionRequest::WriteMarker { marker, version, source }))
         };
         let subrequests = markers.partitions.iter().map(subrequest).collect();
         let origin = Origin::Coordinator(coordinator, markers);
@@ -288,14 +294,15 @@ impl PartitionCalls {
         key
     }
 
-    /// Whether markers wait for [`PartitionCalls::resume`].
+    /// Whether markers or questions wait for [`PartitionCalls::resume`].
     pub fn has_postponed(&self) -> bool {
-        !self.postponed.is_empty()
+        !self.postponed.is_empty() || self.settlements.has_work()
     }
 
     /// Appends the markers for which earlier turns had no time. The shard calls this once a turn.
     pub fn resume(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
         self.markers_in_turn = 0;
+        self.settlements.ask(cx);
         self.write_postponed(cx, coordinators);
     }
 
@@ -306,7 +313,7 @@ impl PartitionCalls {
             self.markers_in_turn += 1;
             // The sender repeats the markers of a request that has timed out.
             if self.pending.get(write.call_key).is_some()
-                && let Err(code) = Self::write_marker(cx, coordinators, &write)
+                && let Err(code) = self.write_marker(cx, coordinators, &write)
             {
                 let refusal = Answered { entry: write.entry, result: Err(code) };
                 self.answered(cx, coordinators, write.call_key, [refusal]);
@@ -343,6 +350,7 @@ impl PartitionCalls {
 
     /// Times deletions and markers out, once a second.
     pub fn tick(&mut self, cx: &mut Context<'_>, coordinators: &mut Coordinators) {
+        self.settlements.tick(cx, coordinators);
         for key in self.pending.overdue(cx.core.now()) {
             self.answer(cx, coordinators, key);
         }
@@ -370,11 +378,12 @@ impl PartitionCalls {
 
     /// Appends a marker. Its entry is answered once the marker is replicated.
     fn write_marker(
+        &mut self,
         cx: &mut Context<'_>,
         coordinators: &mut Coordinators,
         &MarkerWrite { call_key, entry, place, subrequest }: &MarkerWrite,
     ) -> Result<(), ErrorCode> {
-        let PartitionRequest::WriteMarker { mut marker, version, is_own } = subrequest else {
+        let PartitionRequest::WriteMarker { mut marker, version, source } = subrequest else {
             unreachable!("only this is answered later")
         };
         let slot = match place {
@@ -384,36 +393,32 @@ impl PartitionCalls {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
         };
-        cx.make_room_for_records(0);
-        let now_ms = cx.core.wall_ms();
-        let hosted = cx.logs.get_mut(slot).filter(|hosted| !hosted.deleted);
-        let partition = &mut hosted.ok_or(ErrorCode::NotLeaderOrFollower)?.partition;
-        if is_own
+        let producers = led(cx, slot).ok_or(ErrorCode::NotLeaderOrFollower)?.log.producers();
+        let known = producers.get(marker.producer_id);
+        if source == MarkerSource::OwnCoordinator
             && cx.shared.config.is_single_node()
-            && let Some(known) = partition.log.producers().get(marker.producer_id)
+            && let Some(known) = known
         {
             // A single node has no other coordinator. Its own markers must be written even if a
             // client has claimed a higher epoch with WriteTxnMarkers, or the transaction would
             // never end.
             marker.coordinator_epoch = marker.coordinator_epoch.max(known.coordinator_epoch);
         }
-        let (memory, mut advanced) = (&mut PoolMemory(cx.core.pool()), Advanced::default());
-        let appended = partition.append_marker(now_ms, memory, &marker, version, &mut advanced)?;
-        let waiter = Waiter {
-            what: WaitsFor::Marker,
-            shard: cx.world.shard,
-            request: call_key,
-            entry,
-            base_offset: appended.base_offset,
-            log_append_time: -1,
-        };
-        partition.wait(Acks::All, appended.last_offset + 1, waiter);
-        // A group coordinator learns of a marker in its log before it can append anything else.
-        for (marker, _) in &advanced.ended {
-            coordinators.marker_appended(cx, slot, marker);
+        let caller = MarkerCaller { call_key, entry, committed: marker.committed };
+        if source != MarkerSource::Operator {
+            // A marker has the epoch of its transaction or the next one, so it must not end an
+            // older transaction. The coordinator repeats it after this error.
+            let epoch = marker.producer_epoch.saturating_sub(1);
+            if cx.must_settle_first(slot, marker.producer_id, epoch) {
+                return Err(ErrorCode::NotEnoughReplicas);
+            }
+        } else if known.is_some_and(|it| it.transaction_first_offset.is_some())
+            && known.is_some_and(|it| it.epoch <= marker.producer_epoch)
+            && cx.world.topics.named(TRANSACTIONS_TOPIC).is_some()
+        {
+            return self.settlements.request(cx, slot, marker.producer_id, caller);
         }
-        cx.logs.touch(slot);
-        Ok(())
+        append_marker(cx, coordinators, slot, &marker, version, &[caller])
     }
 
     /// Answers one entry from a partition of this shard. `told` counts the producers listed so far.
@@ -465,6 +470,9 @@ impl PartitionCalls {
                 let mut found: Vec<_> =
                     producers.iter().map(|(id, entry)| producer_state(id, entry)).collect();
                 found.sort_unstable_by_key(|state| state.producer_id);
+                for state in found.iter_mut().filter(|it| it.current_txn_start_offset >= 0) {
+                    state.hanging = self.settlements.is_hanging(cx, slot, state.producer_id).into();
+                }
                 Ok(Answer::Producers(found))
             }
             PartitionRequest::Size => Ok(Answer::Size(partition.extent())),
@@ -490,5 +498,6 @@ fn producer_state(producer_id: i64, entry: &ProducerEntry) -> ProducerState {
         last_timestamp: entry.timestamp,
         coordinator_epoch: entry.coordinator_epoch,
         current_txn_start_offset: entry.transaction_first_offset.unwrap_or(-1),
+        ..ProducerState::default()
     }
 }

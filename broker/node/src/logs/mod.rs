@@ -12,5 +12,4 @@ pub mod producers;
 pub mod pulse;
 pub mod retention;
 pub mod table;
-pub mod transactions;
 pub mod usage;

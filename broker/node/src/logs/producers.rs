@@ -14,7 +14,6 @@ use crate::account::Use;
 use crate::context::{Context, TICK};
 use crate::logs::checkpoint_choice::CheckpointChoice;
 use crate::logs::checkpoints::Checkpoints;
-use crate::logs::transactions::OpenTransactions;
 use crate::refusals::{Fault, Lack};
 
 /// The most producers that are checked for expiry in one turn, which keeps turns short.
@@ -29,8 +28,6 @@ const EVICTED_SHARE: usize = 16;
 pub struct ProducerUpkeep {
     /// When the last round of checkpoints began, on the steady clock, milliseconds.
     pub round_ms: i64,
-    /// Finds the transactions that never end.
-    pub transactions: OpenTransactions,
     /// The logs that evict producers next, in rotation.
     to_evict: VecDeque<Key>,
     /// The logs that this round has not reached yet.
@@ -121,7 +118,6 @@ impl ProducerUpkeep {
 
     /// Once a tick: begins a round of checkpoints when it is due.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        self.transactions.tick(cx);
         let now_ms = cx.core.steady_ms();
         let interval_ms = cx.shared.config.defaults.log_flush_offset_checkpoint_interval_ms;
         if now_ms - self.round_ms >= interval_ms {

@@ -284,6 +284,10 @@ pub struct LogFaults {
     pub corrupt_reads: u64,
     /// Moves between log directories that were given up after an error.
     pub moves_failed: u64,
+    /// Hanging transactions that a leader has ended.
+    pub transactions_settled: u64,
+    /// Those of them whose outcome no coordinator knew.
+    pub transactions_forgotten: u64,
 }
 
 impl Default for Counters {

@@ -65,6 +65,7 @@ pub fn page(snapshots: &[Snapshot], info: &ProcessInfo) -> String {
     super::backups::families(&mut text, &info.status);
     console(&mut text, &info.status);
     refusals(&mut text, snapshots, &info.status);
+    hanging_transactions(&mut text, snapshots);
     let tier_reads: Vec<_> = shards.iter().map(|shard| shard.figures.tier_reads).collect();
     text.sums(&super::tier_reads::SUMS, &tier_reads);
     let shares: Vec<_> = shards.iter().map(|shard| shard.figures.shares).collect();
@@ -103,6 +104,12 @@ struct Shard<'a> {
 
 fn total(shards: &[Shard<'_>], figure: impl Fn(&Figures) -> u64) -> u64 {
     shards.iter().map(|shard| figure(shard.figures)).sum()
+}
+
+fn hanging_transactions(text: &mut Text, snapshots: &[Snapshot]) {
+    let hanging = snapshots.iter().map(|it| it.hanging_transactions.len() as u64).sum::<u64>();
+    let help = "Hanging transactions that could not be settled so far.";
+    text.gauge("ringlog_transactions_hanging", help, hanging);
 }
 
 fn refusals(text: &mut Text, snapshots: &[Snapshot], status: &ProcessStatus) {
@@ -548,6 +555,12 @@ fn replicas(text: &mut Text, shards: &[Shard<'_>]) {
     let corrupt = total(shards, |figures| figures.faults.corrupt_reads);
     let help = "Reads that found a damaged segment.";
     text.counter("ringlog_corrupt_reads_total", help, corrupt);
+    let settled = total(shards, |figures| figures.faults.transactions_settled);
+    let help = "Hanging transactions that the leader of a partition has ended there.";
+    text.counter("ringlog_transactions_settled_total", help, settled);
+    let forgotten = total(shards, |figures| figures.faults.transactions_forgotten);
+    let help = "Settled transactions that were aborted because no coordinator knew their outcome.";
+    text.counter("ringlog_transactions_forgotten_total", help, forgotten);
     let segments =
         total(shards, |figures| figures.cleanup.expired.by_size + figures.cleanup.expired.by_time);
     let help = "Segments deleted by retention.ms or retention.bytes.";

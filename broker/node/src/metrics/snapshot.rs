@@ -313,6 +313,8 @@ pub struct Snapshot {
     pub connection_warnings: Vec<String>,
     /// The partitions with a transaction that should have ended, each with its first offset.
     pub hanging_transactions: Vec<String>,
+    /// A partition in which a hanging transaction was settled in the last 10 minutes.
+    pub recently_settled: Option<String>,
     /// The replicas in the log directories whose space [is low](SpaceFigures::is_low).
     pub on_low_space: Vec<ReplicaSize>,
     /// The full metrics, if they were requested.

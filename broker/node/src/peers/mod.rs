@@ -1,13 +1,14 @@
 //! A shard's requests to other brokers. A [`Follower`] replicates their partitions,
 //! [`transactions`] sends markers and verifications, and [`share_state`] calls their share
 //! coordinators. [`dead_letters`] produces to their dead-letter topics. Requests from other brokers
-//! arrive like any client's requests.
+//! arrive like any client's requests. [`inquiries`] asks about transactions that stay open.
 //!
-//! A shard has at most five connections to each broker, however many partitions they share. Share
+//! A shard has at most seven connections to each broker, however many partitions they share. Share
 //! groups add up to 20, depending on how many groups are busy at the same time.
 
 mod dead_letters;
 mod ends;
+mod inquiries;
 pub mod link;
 pub mod resolver;
 mod share_state;
@@ -25,7 +26,9 @@ use self::link::{Destination, Link};
 use self::share_state::StateSender;
 use self::transactions::Sender;
 use crate::context::Context;
-use crate::event::{DeadLetters, EndLookup, RemoteMarker, RemoteStateCall, Verification};
+use crate::event::{
+    DeadLetters, EndLookup, Inquiry, ListedInquiry, RemoteMarker, RemoteStateCall, Verification,
+};
 use crate::replication::follower::Follower;
 
 /// The connections to one broker. Markers wait for replication, so verifications have their own.
@@ -33,15 +36,24 @@ struct Peer {
     follower: Follower,
     markers: Sender<RemoteMarker>,
     verifications: Sender<Verification>,
+    inquiries: Sender<Inquiry>,
+    descriptions: Sender<ListedInquiry>,
     ends: Sender<EndLookup>,
     letters: Sender<DeadLetters>,
     share_state: StateSender,
 }
 
 impl Peer {
-    fn links(&self) -> [&Link; 5] {
-        let Peer { follower, markers, verifications, ends, letters, .. } = self;
-        [&follower.link, &markers.link, &verifications.link, &ends.link, &letters.link]
+    fn links(&self) -> [&Link; 7] {
+        [
+            &self.follower.link,
+            &self.markers.link,
+            &self.verifications.link,
+            &self.inquiries.link,
+            &self.descriptions.link,
+            &self.ends.link,
+            &self.letters.link,
+        ]
     }
 
     fn all_links(&self) -> impl Iterator<Item = &Link> {
@@ -51,15 +63,16 @@ impl Peer {
     /// Updates the broker's address. A fenced broker has no address, so pending calls fail at once
     /// and their callers look up the new leader.
     fn locate(&mut self, cx: &mut Context<'_>, id: i32) {
-        let Peer { follower, markers, verifications, ends, letters, share_state } = self;
         let links = [
-            &mut follower.link,
-            &mut markers.link,
-            &mut verifications.link,
-            &mut ends.link,
-            &mut letters.link,
+            &mut self.follower.link,
+            &mut self.markers.link,
+            &mut self.verifications.link,
+            &mut self.inquiries.link,
+            &mut self.descriptions.link,
+            &mut self.ends.link,
+            &mut self.letters.link,
         ];
-        for link in links.into_iter().chain(share_state.links_mut()) {
+        for link in links.into_iter().chain(self.share_state.links_mut()) {
             link.set_destination(cx.core, Destination::broker(cx.world, id));
         }
     }
@@ -79,6 +92,8 @@ impl Peers {
                 follower: Follower::new(link("fetcher"), id),
                 markers: Sender::new(link("markers")),
                 verifications: Sender::new(link("verifications")),
+                inquiries: Sender::new(link("inquiries")),
+                descriptions: Sender::new(link("descriptions")),
                 ends: Sender::new(link("share-lag")),
                 letters: Sender::new(link("dead-letters")),
                 share_state: StateSender::default(),
@@ -128,6 +143,16 @@ impl Peers {
         self.peer(cx, id).verifications.push(cx.core.now(), verification);
     }
 
+    /// Asks the transaction coordinators of another broker about open transactions.
+    pub fn inquire(&mut self, cx: &mut Context<'_>, inquiry: Inquiry) {
+        self.peer(cx, inquiry.broker).inquiries.push(cx.core.now(), inquiry);
+    }
+
+    /// Continues an inquiry at an Apache broker.
+    pub fn describe_listed(&mut self, cx: &mut Context<'_>, listed: ListedInquiry) {
+        self.peer(cx, listed.inquiry.broker).descriptions.push(cx.core.now(), listed);
+    }
+
     /// Sends a request to a share coordinator on broker `id`.
     pub fn ask_share_state(&mut self, cx: &mut Context<'_>, id: i32, call: RemoteStateCall) {
         self.peer(cx, id).share_state.push(call);
@@ -150,6 +175,8 @@ impl Peers {
             peer.follower.poll(cx);
             peer.markers.poll(cx, &cluster.resolver);
             peer.verifications.poll(cx, &cluster.resolver);
+            peer.inquiries.poll(cx, &cluster.resolver);
+            peer.descriptions.poll(cx, &cluster.resolver);
             peer.ends.poll(cx, &cluster.resolver);
             peer.letters.poll(cx, &cluster.resolver);
             peer.share_state.poll(cx, *id);
@@ -177,6 +204,8 @@ impl Peers {
                 [true, ..] => peer.follower.received(cx, conn, bytes),
                 [_, true, ..] => peer.markers.received(cx, bytes),
                 [_, _, true, ..] => peer.verifications.received(cx, bytes),
+                [.., true, _, _, _] => peer.inquiries.received(cx, bytes),
+                [.., true, _, _] => peer.descriptions.received(cx, bytes),
                 [.., true, _] => peer.ends.received(cx, bytes),
                 [.., true] => peer.letters.received(cx, bytes),
                 _ => peer.share_state.received(cx, conn, bytes),
@@ -198,6 +227,8 @@ impl Peers {
                 [true, ..] => peer.follower.closed(cx, why),
                 [_, true, ..] => peer.markers.closed(cx, why),
                 [_, _, true, ..] => peer.verifications.closed(cx, why),
+                [.., true, _, _, _] => peer.inquiries.closed(cx, why),
+                [.., true, _, _] => peer.descriptions.closed(cx, why),
                 [.., true, _] => peer.ends.closed(cx, why),
                 [.., true] => peer.letters.closed(cx, why),
                 _ => peer.share_state.closed(cx, conn, why),

@@ -61,6 +61,11 @@ pub trait Call: Sized {
 
     /// Passes the result to the caller. A partition that the response omits gets a retriable error.
     fn answer(self, cx: &mut Context<'_>, response: &Self::Response);
+
+    /// Tells the caller that there is no response.
+    fn fail(self, cx: &mut Context<'_>) {
+        self.answer(cx, &Self::Response::default());
+    }
 }
 
 struct Queued<C> {
@@ -101,7 +106,7 @@ impl<C: Call> Sender<C> {
                 self.link.send(cx.core, C::API, TIMEOUT, |_| C::request(&calls));
             }
         } else if self.link.is_down() {
-            self.queued.drain(..).for_each(|it| it.call.answer(cx, &C::Response::default()));
+            self.queued.drain(..).for_each(|it| it.call.fail(cx));
         }
     }
 
@@ -122,7 +127,7 @@ impl<C: Call> Sender<C> {
         if let Some(why) = self.link.closed(cx.core.now(), why) {
             tracing::debug!(api = C::API.name, why, "a connection to a broker has failed");
         }
-        self.sent.drain(..).for_each(|it| it.call.answer(cx, &C::Response::default()));
+        self.sent.drain(..).for_each(|it| it.call.fail(cx));
     }
 }
 

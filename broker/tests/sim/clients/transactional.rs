@@ -70,12 +70,17 @@ impl Transactional {
         tracing::debug!(self.id, transaction, "begin");
         // Version 1 can identify topics only by name, so it uses a topic that is never recreated.
         let topics = if self.is_version_2 { &TOPICS[..] } else { &[STABLE_TOPIC] };
+        let mut last = None;
         for _ in 0..client.random.range(1..4) {
             let partition = client.pick_partition(topics).await?;
             self.run(client, Step::AddPartition(partition)).await?;
             self.producer.add_batch(client, partition, Some(transaction));
+            last = Some(partition);
         }
         self.run(client, Step::Produce).await?;
+        if let Some(partition) = last.filter(|_| client.random.percent(15)) {
+            self.abort_as_operator(client, partition).await?;
+        }
         if client.random.percent(50) {
             let partition = client.pick_partition(&[STABLE_TOPIC]).await?;
             self.run(client, Step::AddOffsets).await?;
@@ -90,6 +95,21 @@ impl Transactional {
         self.run(client, Step::End { commit }).await?;
         client.history().transactions[transaction].committed = commit.then(sim::elapsed);
         Ok(())
+    }
+
+    /// Asks one leader to abort the live transaction. If it obeys, the commit breaks atomicity.
+    async fn abort_as_operator(&self, client: &mut Client, of: Partition) -> Outcome {
+        use ringlog_wire::api::write_txn_markers::*;
+        let (producer_id, producer_epoch) = self.producer.identity.expect("it is initialised");
+        let topics = vec![WritableTxnMarkerTopic {
+            name: of.topic.into(),
+            partition_indexes: vec![of.index],
+        }];
+        let marker =
+            WritableTxnMarker { producer_id, producer_epoch, topics, ..Default::default() };
+        let request = WriteTxnMarkersRequest { markers: vec![marker] };
+        let port = client.leader(of).await?;
+        client.call::<WriteTxnMarkersResponse>(port, &API, 1, &request).await.map(drop)
     }
 
     async fn run(&mut self, client: &mut Client, step: Step) -> Outcome {

@@ -132,9 +132,8 @@ async fn long_poll(client: &mut Client) -> Outcome {
 }
 
 async fn read_everything(client: &mut Client) {
-    let is_stable = !client.history().may_have_lost(sim::elapsed());
     read_records(client).await;
-    for group in TRANSACTIONAL_IDS.into_iter().filter(|_| is_stable).chain([PLAIN_GROUP]) {
+    for group in TRANSACTIONAL_IDS.into_iter().chain([PLAIN_GROUP]) {
         let fetch = async |client: &mut Client| {
             offsets::fetch(client, group, offsets::VERSION_BY_NAME).await
         };
@@ -142,13 +141,11 @@ async fn read_everything(client: &mut Client) {
     }
 }
 
-/// Reads each partition from its start to its end.
+/// Reads each partition from its start to its end. No transaction may hang, even after a loss.
 pub async fn read_records(client: &mut Client) {
-    // After an allowed loss, the coordinator may have forgotten a transaction and never end it.
-    let is_stable = !client.history().may_have_lost(sim::elapsed());
     let partitions = eventually(client, "metadata", partitions).await;
     for &partition in &partitions {
-        let mut consumer = Consumer::new(is_stable);
+        let mut consumer = Consumer::new(true);
         let read = async |client: &mut Client| {
             // A DeleteTopics request that has timed out may take effect after its client has ended.
             let is_listed = client.leaders().await?.contains_key(&partition);

@@ -35,6 +35,7 @@ pub mod records;
 mod repair;
 mod replication;
 mod restarts;
+mod settling;
 mod share_state;
 mod switching;
 mod tiering;

@@ -114,7 +114,7 @@ fn a_clients_own_mistakes_leave_the_broker_healthy() {
 }
 
 #[test]
-fn a_transaction_that_outlives_every_timeout_is_reported() {
+fn a_transaction_that_outlives_every_timeout_is_reported_and_aborted() {
     let settings =
         &["transaction.partition.verification.enable=false", "transaction.max.timeout.ms=20000"];
     tell_with_own(Setup { settings, ..ALONE }, async |story| {
@@ -125,8 +125,7 @@ fn a_transaction_that_outlives_every_timeout_is_reported() {
         assert_problems(&story, 1, &[]).await;
         sim::sleep(seconds(20)).await;
         assert_problems(&story, 1, &["orders-0 at offset 1"]).await;
-        story.end_transaction("orders", false).await;
-        sim::sleep(seconds(7)).await;
+        sim::sleep(seconds(20)).await;
         assert_problems(&story, 1, &[]).await;
     });
 }

@@ -5,6 +5,7 @@
 //! world       the coordinator over a log that loses its unflushed tail, requests in any order
 //! partitions  the partition leaders: they verify, append and write markers by Kafka's epoch rules
 //! checks      crashes, and the invariants
+//! settling    a simulation of its own, in which logs lose acknowledged records
 //! ```
 //!
 //! Invariants: all partitions of a transaction get the same decision, once. An acknowledged commit
@@ -15,6 +16,7 @@
 mod checks;
 mod partitions;
 mod producers;
+mod settling;
 mod world;
 
 use ringlog_simulation::seeds;

@@ -389,7 +389,7 @@ fn producer_id(rng: &mut Random, next_id: &mut i64) -> Option<i64> {
     })
 }
 
-fn read(response: Response) -> (ErrorCode, Option<(i64, i16)>) {
+pub(super) fn read(response: Response) -> (ErrorCode, Option<(i64, i16)>) {
     match response {
         Response::InitProducerId(told) => {
             (told.error_code, Some((told.producer_id, told.producer_epoch)))
@@ -401,6 +401,8 @@ fn read(response: Response) -> (ErrorCode, Option<(i64, i16)>) {
         Response::AddOffsets(told) => (told.error_code, None),
         Response::EndTxn(told) => (told.error_code, Some((told.producer_id, told.producer_epoch))),
         Response::Verify(told) => (told.first().expect("the partition").2, None),
-        Response::Describe(_) | Response::List(_) => unreachable!("nobody asks"),
+        Response::Describe(_) | Response::List(_) | Response::Findings(_) => {
+            unreachable!("nobody asks")
+        }
     }
 }

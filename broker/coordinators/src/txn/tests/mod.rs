@@ -273,6 +273,7 @@ fn show_command(command: &Command) -> String {
 
 fn show_response(response: &Response) -> String {
     match response {
+        Response::Findings(it) => format!("Findings {it:?}"),
         Response::InitProducerId(it) => {
             format!("InitProducerId {} {}/{}", it.error_code, it.producer_id, it.producer_epoch)
         }

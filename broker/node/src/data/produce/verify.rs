@@ -149,7 +149,11 @@ impl Produces {
         for (batch, owner) in pending.waiting {
             self.queues.backlog.remove(batch.of.topic, batch.memory.bytes());
             let place = pending.asked.binary_search(&batch.of);
-            let code = answers[place.expect("it was asked about")];
+            let mut code = answers[place.expect("it was asked about")];
+            let (producer_id, epoch) = batch.producer;
+            if code.is_none() && cx.must_settle_first(batch.slot, producer_id, epoch) {
+                code = ErrorCode::ConcurrentTransactions;
+            }
             if let Some(hosted) = cx.logs.get_mut(batch.slot) {
                 hosted.partition.set_verifying(batch.producer, batch.guard, None);
             }

@@ -1,0 +1,412 @@
+//! Seeded simulation of leaders that [settle](crate::txn::settle) transactions. It runs the
+//! production coordinator, producer tables and cases. Leaders ask at any moment, as they do for an
+//! operator. Markers, questions and answers are delayed, and deposed coordinators answer too.
+//!
+//! Invariants:
+//! - A transaction is settled only if its marker or its coordinator's state was lost.
+//! - A leader commits only what a producer has asked to commit. After a leader's abort, the
+//!   producer cannot commit.
+//! - A commit of version 2 stays a commit, if Ringlog's coordinator has lost nothing.
+//! - In the end, no transaction is open.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringlog_simulation::{Random, seeds};
+use ringlog_storage::producer::{ProducerBatch, ProducerTable};
+use ringlog_storage::transaction::Marker;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::list_transactions::Question;
+
+use super::partitions::{PARTITIONS, Write};
+use super::producers::{Producer, What};
+use super::world::read;
+use crate::Ticket;
+use crate::txn::settle::{Case, Finding};
+use crate::txn::{
+    Command, Event, Markers, Output, Response, TransactionRecord, Transactions, TxnConfig,
+};
+
+const PRODUCERS: usize = 2;
+const STEPS: usize = 1000;
+/// The ticket of a leader's question. The other tickets are the indexes of producers.
+const LEADER: Ticket = Ticket(u64::MAX);
+
+enum Batch {
+    Records(ProducerBatch, usize),
+    Marker(Marker),
+}
+
+/// The progress of a leader's question.
+enum Asking {
+    Idle,
+    Sent(Question),
+    Answered(Finding),
+}
+
+struct Leader {
+    log: Vec<Batch>,
+    table: ProducerTable,
+    cases: BTreeMap<i64, (Case, Asking)>,
+    /// The latest transaction in the log, by producer id.
+    latest: BTreeMap<i64, usize>,
+}
+
+impl Leader {
+    fn with(log: Vec<Batch>) -> Leader {
+        let table = ProducerTable::new(1000);
+        let mut leader =
+            Leader { log: Vec::new(), table, cases: BTreeMap::new(), latest: BTreeMap::new() };
+        log.into_iter().for_each(|batch| leader.append(batch));
+        leader
+    }
+
+    fn append(&mut self, batch: Batch) {
+        match &batch {
+            Batch::Records(records, txn) => {
+                self.table.update(records);
+                self.latest.insert(records.producer_id, *txn);
+            }
+            Batch::Marker(it) => _ = self.table.update_marker(it, self.log.len() as i64, 0),
+        }
+        self.log.push(batch);
+    }
+
+    fn must_settle_first(&mut self, producer_id: i64, epoch: i16) -> bool {
+        let is_open = self.table.is_open_before(producer_id, epoch);
+        if let Some((case, _)) = self.cases.get_mut(&producer_id) {
+            case.is_superseded |= is_open;
+        }
+        is_open
+    }
+}
+
+/// What has really happened to a transaction.
+#[derive(Default)]
+struct Truth {
+    is_of_version_2: bool,
+    wants_commit: bool,
+    is_committed: bool,
+    is_aborted_by_leader: bool,
+    /// The partitions that have had a marker after its records.
+    ended_in: BTreeSet<usize>,
+}
+
+struct World {
+    rng: Random,
+    now_ms: i64,
+    config: TxnConfig,
+    /// Whether leaders use only what an Apache coordinator would tell them.
+    is_apache: bool,
+    /// How far the producers' timestamps lag.
+    lag_ms: i64,
+    coordinator: Transactions,
+    coordinator_epoch: i32,
+    deposed: Option<Transactions>,
+    log: Vec<Vec<TransactionRecord>>,
+    has_lost_state: bool,
+    next_producer_id: i64,
+    /// Each producer, with its request in flight.
+    producers: Vec<(Producer, Option<What>)>,
+    /// The markers in flight, each for one partition.
+    markers: Vec<Markers>,
+    leaders: Vec<Leader>,
+    transactions: usize,
+    truth: BTreeMap<usize, Truth>,
+    settled: Vec<Finding>,
+}
+
+impl World {
+    fn new(seed: u64) -> World {
+        let mut rng = Random::new(seed);
+        let config = TxnConfig {
+            transaction_abort_timed_out_transaction_cleanup_interval_ms: 50,
+            transaction_version: if rng.chance(1, 4) { 0 } else { 2 },
+            ..TxnConfig::default()
+        };
+        World {
+            is_apache: rng.chance(1, 4),
+            lag_ms: if rng.chance(1, 4) { 500_000 } else { 0 },
+            rng,
+            now_ms: 1_000_000,
+            coordinator: Transactions::new(config.clone(), &Default::default()),
+            config,
+            coordinator_epoch: 0,
+            deposed: None,
+            log: Vec::new(),
+            has_lost_state: false,
+            next_producer_id: 0,
+            producers: Vec::new(),
+            markers: Vec::new(),
+            leaders: PARTITIONS.iter().map(|_| Leader::with(Vec::new())).collect(),
+            transactions: 0,
+            truth: BTreeMap::new(),
+            settled: Vec::new(),
+        }
+    }
+
+    /// Returns the finding behind each settlement.
+    fn run(mut self) -> Vec<Finding> {
+        self.producers = (0..PRODUCERS).map(|id| (self.new_producer(id), None)).collect();
+        let loses_markers = self.rng.chance(3, 4);
+        let loses_state = self.rng.chance(1, 3);
+        for _ in 0..STEPS {
+            self.pass(3);
+            let partition = self.rng.index(PARTITIONS.len());
+            match self.rng.index(200) {
+                0..50 => self.producer_acts(),
+                50..90 => self.marker_arrives(),
+                90..94 if loses_markers => {
+                    let mut log = std::mem::take(&mut self.leaders[partition].log);
+                    log.truncate(log.len().saturating_sub(self.rng.index(4)));
+                    self.leaders[partition] = Leader::with(log);
+                }
+                94 => self.fail_over(loses_state),
+                95 => self.pass(300),
+                _ => self.leader_acts(partition),
+            }
+        }
+        self.deposed = None;
+        for _ in 0..100 {
+            self.pass(100_000);
+            (0..2 * PARTITIONS.len()).for_each(|_| self.marker_arrives());
+            (0..PARTITIONS.len()).for_each(|partition| self.leader_acts(partition));
+            if self.leaders.iter().all(|it| it.table.first_unstable_offset().is_none()) {
+                return self.settled;
+            }
+        }
+        panic!("a transaction hangs for ever");
+    }
+
+    fn new_producer(&mut self, id: usize) -> Producer {
+        Producer::new(id, self.config.transaction_version == 2 && self.rng.chance(2, 3))
+    }
+
+    fn pass(&mut self, span_ms: i64) {
+        self.now_ms += span_ms;
+        if self.coordinator.next_deadline_ms().is_some_and(|it| it <= self.now_ms) {
+            let output = self.coordinator.timer(self.now_ms, &mut || None);
+            self.carry_out(output);
+        }
+    }
+
+    fn fail_over(&mut self, loses_state: bool) {
+        if loses_state {
+            self.log.truncate(self.log.len().saturating_sub(self.rng.index(12)));
+            self.has_lost_state = true;
+            // The lost records may be those that have fenced a producer.
+            self.truth.values_mut().for_each(|it| it.is_aborted_by_leader = false);
+        }
+        let mut next = Transactions::new(self.config.clone(), &Default::default());
+        self.log.iter().flatten().for_each(|it| next.replay(it.clone()).expect("a state"));
+        self.coordinator_epoch += 1;
+        let output = next.loaded(self.now_ms, self.coordinator_epoch);
+        let deposed = std::mem::replace(&mut self.coordinator, next);
+        self.deposed = (!loses_state).then_some(deposed);
+        self.markers.clear();
+        self.producers.iter_mut().for_each(|(_, request)| *request = None);
+        self.carry_out(output);
+    }
+
+    /// Returns the response for a leader, if there is one.
+    fn carry_out(&mut self, output: Output) -> Option<Response> {
+        self.log.extend(Some(output.records).filter(|it| !it.is_empty()));
+        let mut for_leader = None;
+        for command in output.commands {
+            match command {
+                Command::Reply { to: LEADER, response } => for_leader = Some(response),
+                Command::Reply { to, response } => {
+                    let (code, identity) = read(response);
+                    self.tell(to.0 as usize, code, identity);
+                }
+                Command::WriteMarkers(all) => {
+                    let each = all.partitions.chunks(1);
+                    self.markers
+                        .extend(each.map(|it| Markers { partitions: it.into(), ..all.clone() }));
+                }
+            }
+        }
+        for_leader
+    }
+
+    fn step(&mut self, event: Event) -> Output {
+        self.next_producer_id += 1;
+        self.coordinator.step(self.now_ms, event, &mut || Some(self.next_producer_id))
+    }
+
+    fn producer_acts(&mut self) {
+        let who = self.rng.index(PRODUCERS);
+        if self.producers[who].1.is_some() {
+            return;
+        }
+        if self.producers[who].0.dead || self.rng.chance(1, 50) {
+            self.producers[who].0 = self.new_producer(who);
+        }
+        let (producer, request) = &mut self.producers[who];
+        let what = *request.insert(producer.next(&mut self.rng, &mut self.transactions));
+        if let What::Write(write) = what
+            && let Some(entry) = self.leaders[write.partition].table.get(write.producer_id)
+            && entry.epoch == write.producer_epoch
+            && entry.transaction_first_offset.is_some()
+        {
+            // A leader does not verify a batch of an open transaction.
+            return self.tell(who, ErrorCode::None, None);
+        }
+        let event = producer.event(Ticket(who as u64), what);
+        let output = self.step(event);
+        if let What::End { txn, committed: true } = what {
+            let truth = self.truth.entry(txn).or_default();
+            truth.wants_commit = true;
+            if !output.records.is_empty() {
+                assert!(!truth.is_aborted_by_leader, "the live transaction {txn} was aborted");
+                truth.is_committed = true;
+            }
+        }
+        self.carry_out(output);
+    }
+
+    fn tell(&mut self, who: usize, mut code: ErrorCode, identity: Option<(i64, i16)>) {
+        let what = self.producers[who].1.take().expect("a request is in flight");
+        if let (What::Write(write), ErrorCode::None) = (what, code) {
+            code = self.append(write);
+        }
+        self.producers[who].0.told(&mut self.rng, what, code, identity);
+    }
+
+    fn append(&mut self, write: Write) -> ErrorCode {
+        let Write { producer_id, producer_epoch: epoch, .. } = write;
+        let leader = &mut self.leaders[write.partition];
+        if leader.table.get(producer_id).is_some_and(|it| it.epoch > epoch) {
+            return ErrorCode::InvalidProducerEpoch;
+        }
+        if leader.must_settle_first(producer_id, epoch) {
+            return ErrorCode::ConcurrentTransactions;
+        }
+        let records = ProducerBatch {
+            producer_id,
+            epoch,
+            first_sequence: -1,
+            offset_delta: 0,
+            base_offset: leader.log.len() as i64,
+            timestamp: self.now_ms - self.lag_ms,
+            transactional: true,
+        };
+        leader.append(Batch::Records(records, write.txn));
+        self.truth.entry(write.txn).or_default().is_of_version_2 = write.second;
+        ErrorCode::None
+    }
+
+    fn marker_arrives(&mut self) {
+        if self.markers.is_empty() {
+            return;
+        }
+        let mut sent = self.markers.swap_remove(self.rng.index(self.markers.len()));
+        let Markers { producer_id, producer_epoch, coordinator_epoch, committed, .. } = sent;
+        let marker = Marker { producer_id, producer_epoch, coordinator_epoch, committed };
+        let (topic, partition) = sent.partitions.remove(0);
+        let at = PARTITIONS.iter().position(|it| *it == (&*topic, partition)).expect("it exists");
+        let leader = &mut self.leaders[at];
+        let result = if leader.must_settle_first(producer_id, producer_epoch - 1) {
+            ErrorCode::NotEnoughReplicas
+        } else if leader.table.check_marker(&marker, sent.transaction_version).is_err() {
+            ErrorCode::InvalidProducerEpoch
+        } else {
+            leader.append(Batch::Marker(marker));
+            if let Some(txn) = leader.latest.get(&producer_id) {
+                self.truth.entry(*txn).or_default().ended_in.insert(at);
+            }
+            ErrorCode::None
+        };
+        let output = self.step(Event::MarkerWritten {
+            transactional_id: sent.transactional_id,
+            producer_id,
+            producer_epoch,
+            coordinator_epoch,
+            topic,
+            partition,
+            result,
+        });
+        self.carry_out(output);
+    }
+
+    /// Takes the next step for each of a partition's cases.
+    fn leader_acts(&mut self, at: usize) {
+        let Leader { table, cases, .. } = &mut self.leaders[at];
+        for (_, id) in table.open_transactions() {
+            let new = || (Case::open(self.now_ms, table, id).expect("it is open"), Asking::Idle);
+            cases.entry(id).or_insert_with(new);
+        }
+        for (id, (mut case, asking)) in std::mem::take(cases) {
+            let table = &self.leaders[at].table;
+            let (topic, index) = PARTITIONS[at];
+            let next = match asking {
+                Asking::Idle => case.ask(table, topic, index).map(Asking::Sent),
+                Asking::Sent(question) => Some(Asking::Answered(self.answer(question))),
+                Asking::Answered(finding) => {
+                    if let Some(marker) = case.answered(self.now_ms, table, finding, &self.config) {
+                        self.settle(at, marker, finding);
+                    }
+                    Some(Asking::Idle)
+                }
+            };
+            self.leaders[at].cases.extend(next.map(|next| (id, (case, next))));
+        }
+    }
+
+    fn answer(&mut self, question: Question) -> Finding {
+        let deposed = self.deposed.as_mut().filter(|_| self.rng.chance(1, 3));
+        let mut event = Event::Inquire { to: LEADER, questions: vec![question.clone()] };
+        if self.is_apache {
+            let mut listed = deposed.as_deref().unwrap_or(&self.coordinator).iter();
+            match listed.find(|(_, it)| it.producer_id == question.producer_id) {
+                // An ACL hides one of the ids.
+                None | Some(("t0", _)) => return Finding::Unproven,
+                Some((id, _)) => {
+                    event = Event::Describe { to: LEADER, transactional_id: id.into() }
+                }
+            }
+        }
+        let output = match deposed.map(|it| it.step(self.now_ms, event.clone(), &mut || None)) {
+            None => self.step(event),
+            Some(output) if output.records.is_empty() => output,
+            Some(_) => {
+                // Its records are never committed, so it answers nothing any more.
+                self.deposed = None;
+                return Finding::NoAnswer;
+            }
+        };
+        match self.carry_out(output) {
+            Some(Response::Findings(findings)) => findings[0],
+            Some(Response::Describe(it)) => Finding::of_description(&question, &it),
+            other => panic!("a leader gets {other:?}"),
+        }
+    }
+
+    fn settle(&mut self, at: usize, marker: Marker, finding: Finding) {
+        let leader = &mut self.leaders[at];
+        let txn = leader.latest[&marker.producer_id];
+        let truth = self.truth.entry(txn).or_default();
+        let what = format!("transaction {txn} is settled in partition {at} as {finding:?}");
+        assert!(truth.wants_commit || !marker.committed, "the uncommitted {what}");
+        if !self.has_lost_state {
+            assert!(truth.ended_in.contains(&at), "the live {what}");
+            assert!(truth.is_committed || !marker.committed, "the aborted {what}");
+            let is_known = truth.is_committed && truth.is_of_version_2 && !self.is_apache;
+            assert!(marker.committed || !is_known, "the committed {what}");
+        }
+        truth.is_aborted_by_leader |= !marker.committed;
+        assert_eq!(leader.table.check_marker(&marker, 0), Ok(()));
+        leader.append(Batch::Marker(marker));
+        self.settled.push(finding);
+    }
+}
+
+#[test]
+fn no_live_transaction_is_settled_and_none_hangs() {
+    let chosen = seeds::chosen(200);
+    let mut counts = BTreeMap::<Finding, u64>::new();
+    seeds::run(chosen.clone(), |seed| {
+        World::new(seed).run().into_iter().for_each(|it| *counts.entry(it).or_default() += 1);
+    });
+    println!("{counts:?}");
+    assert!(chosen.count() < 200 || counts.len() == 5, "a finding never settles anything");
+}

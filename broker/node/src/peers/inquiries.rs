@@ -1,0 +1,82 @@
+//! Asks the coordinators of another broker about open transactions (`broker/KRAFT.md` F3).
+//!
+//! The questions are a tagged field of ListTransactions. An Apache broker ignores them and lists
+//! the producers' transactional ids, so a DescribeTransactions request follows.
+
+use ringlog_coordinators::txn::settle::Finding;
+use ringlog_wire::api::Api;
+use ringlog_wire::api::describe_transactions::{
+    self, DescribeTransactionsRequest, DescribeTransactionsResponse,
+};
+use ringlog_wire::api::list_transactions::{
+    self, ListTransactionsRequest, ListTransactionsResponse,
+};
+
+use super::transactions::Call;
+use crate::context::Context;
+use crate::event::{Event, Inquiry, ListedInquiry};
+use crate::message::Message;
+
+impl Call for Inquiry {
+    const API: &'static Api = &list_transactions::API;
+    type Request = ListTransactionsRequest;
+    type Response = ListTransactionsResponse;
+    /// Each request carries one call.
+    type Key = ();
+
+    fn key(&self) {}
+
+    fn request(calls: &[&Inquiry]) -> ListTransactionsRequest {
+        let Inquiry { questions, coordinators, .. } = calls[0];
+        ListTransactionsRequest {
+            producer_id_filters: questions.iter().map(|it| it.producer_id).collect(),
+            questions: questions.clone(),
+            coordinators: coordinators.clone(),
+            ..Default::default()
+        }
+    }
+
+    fn answer(self, cx: &mut Context<'_>, response: &ListTransactionsResponse) {
+        if !response.error_code.is_none() {
+            self.fail(cx);
+        } else if response.findings.is_empty() {
+            let listed = response.transaction_states.clone();
+            cx.emit(Event::DescribeListed(ListedInquiry { inquiry: self, listed }));
+        } else {
+            let findings = response.findings.iter().map(|it| Finding::from_id(*it));
+            cx.post(cx.world.shard, Message::findings(self.caller, findings.collect()));
+        }
+    }
+
+    fn fail(self, cx: &mut Context<'_>) {
+        cx.post(cx.world.shard, Message::findings(self.caller, Vec::new()));
+    }
+}
+
+impl Call for ListedInquiry {
+    const API: &'static Api = &describe_transactions::API;
+    type Request = DescribeTransactionsRequest;
+    type Response = DescribeTransactionsResponse;
+    /// Each request carries one call.
+    type Key = ();
+
+    fn key(&self) {}
+
+    fn request(calls: &[&ListedInquiry]) -> DescribeTransactionsRequest {
+        let ids = calls[0].listed.iter().map(|it| it.transactional_id.clone());
+        DescribeTransactionsRequest { transactional_ids: ids.collect() }
+    }
+
+    fn answer(self, cx: &mut Context<'_>, response: &DescribeTransactionsResponse) {
+        let findings = self.inquiry.questions.iter().map(|question| {
+            let mut states = response.transaction_states.iter();
+            match self.listed.iter().find(|it| it.producer_id == question.producer_id) {
+                None => Finding::Unproven,
+                Some(listed) => states
+                    .find(|it| it.transactional_id == listed.transactional_id)
+                    .map_or(Finding::NoAnswer, |it| Finding::of_description(question, it)),
+            }
+        });
+        cx.post(cx.world.shard, Message::findings(self.inquiry.caller, findings.collect()));
+    }
+}

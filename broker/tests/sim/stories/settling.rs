@@ -1,0 +1,227 @@
+//! Transactions whose marker or whose coordinator's state is lost, and an operator's abort.
+
+use ringlog_client::requests;
+use ringlog_console::health::health;
+use ringlog_metadata::internal_topics::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ringlog_shard::sim;
+use ringlog_wire::ErrorCode;
+use ringlog_wire::api::fetch::FetchRequest;
+use ringlog_wire::api::{
+    Api, end_txn, init_producer_id, offset_fetch, produce, txn_offset_commit, write_txn_markers,
+};
+use ringlog_wire::batch::{BatchBuilder, BatchOptions};
+use ringlog_wire::message::Message;
+
+use super::files::Files;
+use super::health::{assert_logged, assert_problems, survey, tell_with_log};
+use super::records::ALL;
+use super::{POLL, Setup, Story, seconds, tell_with_own};
+use crate::clients::requests::{fetch_request, produce_request};
+
+const PAIR: Setup = Setup { brokers: 2, ..Setup::DEFAULT };
+/// The broker with the records and the offsets, and the one with the transaction's coordinator.
+const LEADER: i32 = 1;
+const COORDINATOR: i32 = 2;
+/// The transactional id, and the group.
+const ID: &str = "story";
+/// The versions of EndTxn for transaction versions 1 and 2.
+const END_1: i16 = 4;
+const END_2: i16 = 5;
+
+fn error_of(response: &impl Message) -> ErrorCode {
+    response.errors().into_iter().find(|it| !it.is_none()).unwrap_or(ErrorCode::None)
+}
+
+struct Producer {
+    story: Story,
+    id: i64,
+    epoch: i16,
+}
+
+impl Producer {
+    async fn start(story: &Story) -> Producer {
+        story.create_topic("orders", 1, &[LEADER], &[]).await;
+        story.create_topic(OFFSETS_TOPIC, 1, &[LEADER], &[]).await;
+        story.create_topic(TRANSACTIONS_TOPIC, 2, &[COORDINATOR], &[]).await;
+        sim::sleep(seconds(2)).await;
+        let request = requests::init_producer_id(Some(ID), 600_000);
+        let given: init_producer_id::InitProducerIdResponse =
+            story.call(COORDINATOR, &init_producer_id::API, 4, &request).await.unwrap();
+        assert_eq!(given.error_code, ErrorCode::None);
+        Producer { story: story.clone(), id: given.producer_id, epoch: given.producer_epoch }
+    }
+
+    /// Repeats a request to the leader until it succeeds.
+    async fn insist<R: Message + std::fmt::Debug>(
+        &self,
+        api: &Api,
+        version: i16,
+        request: impl Message + std::fmt::Debug,
+    ) -> R {
+        let deadline = sim::elapsed() + seconds(20);
+        loop {
+            let response: R = self.story.call(LEADER, api, version, &request).await.unwrap();
+            sim::sleep(POLL).await;
+            if error_of(&response).is_none() {
+                return response;
+            }
+            assert!(sim::elapsed() < deadline, "{response:?}");
+        }
+    }
+
+    /// Begins a transaction that has `number` as a record and as the group's offset.
+    async fn write(&self, number: i64, timestamp: i64) {
+        use txn_offset_commit::*;
+        let mut batch = BatchBuilder::new(BatchOptions::transactional(self.id, self.epoch, 0));
+        batch.push(timestamp, None, Some(number.to_string().as_bytes()), &[]);
+        let request = produce_request("orders", &[0], ALL, &batch.finish());
+        self.insist::<produce::ProduceResponse>(&produce::API, 12, request).await;
+        let mut topic = TxnOffsetCommitRequestTopic { name: "orders".into(), ..Default::default() };
+        topic.partitions.push(TxnOffsetCommitRequestPartition {
+            committed_offset: number,
+            ..Default::default()
+        });
+        let request = TxnOffsetCommitRequest {
+            transactional_id: ID.into(),
+            group_id: ID.into(),
+            producer_id: self.id,
+            producer_epoch: self.epoch,
+            topics: vec![topic],
+            ..Default::default()
+        };
+        self.insist::<TxnOffsetCommitResponse>(&API, VERSION_THAT_ADDS_MIN, request).await;
+    }
+
+    async fn end(&mut self, version: i16, committed: bool) -> ErrorCode {
+        let request = end_txn::EndTxnRequest {
+            transactional_id: ID.into(),
+            producer_id: self.id,
+            producer_epoch: self.epoch,
+            committed,
+        };
+        let response: end_txn::EndTxnResponse =
+            self.story.call(COORDINATOR, &end_txn::API, version, &request).await.unwrap();
+        self.epoch = self.epoch.max(response.producer_epoch);
+        sim::sleep(seconds(2)).await;
+        response.error_code
+    }
+
+    async fn abort_as_operator(&self) -> ErrorCode {
+        use write_txn_markers::*;
+        let topic = WritableTxnMarkerTopic { name: "orders".into(), partition_indexes: vec![0] };
+        let markers = vec![WritableTxnMarker {
+            producer_id: self.id,
+            producer_epoch: self.epoch,
+            topics: vec![topic],
+            ..Default::default()
+        }];
+        let response = self.story.call(LEADER, &API, 1, &WriteTxnMarkersRequest { markers }).await;
+        error_of(&response.map(|it: WriteTxnMarkersResponse| it).unwrap())
+    }
+
+    /// Waits until nothing is open, and checks the committed records and the group's offset.
+    async fn assert_committed(&self, numbers: &[&str]) {
+        let request = FetchRequest { isolation_level: 1, ..fetch_request(&["orders"], 0) };
+        assert_eq!(self.story.consume_with(request).await, numbers);
+        let mut request = requests::offset_fetch(ID, None);
+        request.require_stable = true;
+        let found: offset_fetch::OffsetFetchResponse =
+            self.insist(&offset_fetch::API, 9, request).await;
+        let offset = found.groups[0].topics.first().map(|it| it.partitions[0].committed_offset);
+        assert_eq!(offset.map(|it| it.to_string()).as_deref(), numbers.last().copied());
+    }
+}
+
+/// Restarts a broker that has lost everything since it had these files.
+async fn roll_back(story: &Story, id: i32, files: &Files) {
+    story.kill(id);
+    story.broker(id).restore_files(files);
+    story.start(id).await;
+}
+
+#[test]
+fn a_lost_marker_is_written_again_with_the_decision_of_its_coordinator() {
+    for (version, committed) in [(END_1, true), (END_1, false), (END_2, true), (END_2, false)] {
+        tell_with_log(PAIR, async move |story, log| {
+            let mut producer = Producer::start(&story).await;
+            producer.write(1, sim::wall_ms()).await;
+            let files = story.broker(LEADER).copy_files();
+            assert_eq!(producer.end(version, committed).await, ErrorCode::None);
+            roll_back(&story, LEADER, &files).await;
+            sim::sleep(seconds(3)).await;
+            assert_eq!(story.metric(LEADER, "ringlog_transactions_settled_total").await, 2);
+            assert_eq!(story.metric(LEADER, "ringlog_transactions_forgotten_total").await, 0);
+            producer.assert_committed(if committed { &["1"] } else { &[] }).await;
+            assert_logged(&log.take(), &["settled a hanging transaction", "orders-0"]);
+            let warnings = health(&survey(&story, LEADER).await).body["warnings"].to_string();
+            assert!(warnings.contains("transactions were settled"), "{warnings}");
+        });
+    }
+}
+
+#[test]
+fn the_next_transaction_does_not_decide_one_that_has_lost_its_marker() {
+    for committed in [true, false] {
+        tell_with_own(Setup::DEFAULT, async move |story| {
+            let mut producer = Producer::start(&story).await;
+            producer.write(1, sim::wall_ms()).await;
+            let files = story.broker(LEADER).copy_files();
+            producer.end(END_2, committed).await;
+            // A missing coordinator delays the settlement. The producer's own one is available.
+            for broker in [COORDINATOR, 3] {
+                story.add_partition(TRANSACTIONS_TOPIC, vec![broker]).await;
+            }
+            story.stop(3).await;
+            roll_back(&story, LEADER, &files).await;
+            sim::sleep(seconds(65)).await;
+            assert_eq!(story.metric(LEADER, "ringlog_transactions_hanging").await, 2);
+            let other = story.clone();
+            sim::spawn(async move {
+                sim::sleep(seconds(2)).await;
+                other.launch(3);
+            });
+            producer.write(2, sim::wall_ms()).await;
+            assert_eq!(producer.end(END_2, !committed).await, ErrorCode::None);
+            producer.assert_committed(if committed { &["1"] } else { &["2"] }).await;
+        });
+    }
+}
+
+#[test]
+fn a_transaction_that_its_coordinator_has_lost_is_aborted_and_cannot_commit() {
+    for has_operator in [false, true] {
+        tell_with_own(PAIR, async move |story| {
+            let mut producer = Producer::start(&story).await;
+            producer.write(1, sim::wall_ms()).await;
+            producer.end(END_2, true).await;
+            let files = story.broker(COORDINATOR).copy_files();
+            producer.write(2, sim::wall_ms()).await;
+            roll_back(&story, COORDINATOR, &files).await;
+            sim::sleep(seconds(2)).await;
+            if has_operator {
+                assert_eq!(producer.abort_as_operator().await, ErrorCode::None);
+            }
+            sim::sleep(seconds(15)).await;
+            assert_eq!(story.metric(LEADER, "ringlog_transactions_forgotten_total").await, 2);
+            producer.assert_committed(&["1"]).await;
+            assert_eq!(producer.end(END_1, true).await, ErrorCode::ProducerFenced);
+        });
+    }
+}
+
+#[test]
+fn neither_its_leader_nor_an_operator_aborts_a_live_transaction_with_old_timestamps() {
+    tell_with_own(PAIR, async |story| {
+        let mut producer = Producer::start(&story).await;
+        producer.write(1, sim::wall_ms() - 3_600_000).await;
+        sim::sleep(seconds(70)).await;
+        assert_problems(&story, LEADER, &[]).await;
+        assert_eq!(producer.abort_as_operator().await, ErrorCode::ConcurrentTransactions);
+        story.stop(COORDINATOR).await;
+        assert_eq!(producer.abort_as_operator().await, ErrorCode::CoordinatorNotAvailable);
+        story.start(COORDINATOR).await;
+        sim::sleep(seconds(2)).await;
+        assert_eq!(producer.end(END_2, true).await, ErrorCode::None);
+        producer.assert_committed(&["1"]).await;
+    });
+}
