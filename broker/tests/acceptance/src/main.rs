@@ -4,6 +4,7 @@
 //! | command | what it does |
 //! |--|--|
 //! | `crash` | kills the broker at random moments; no acknowledged record may be lost |
+//! | `power-cuts` | cuts the power under transactions; all consumers must go on by themselves |
 //! | `hostile` | runs malicious and overloading clients alongside well-behaved ones |
 //! | `exactly-once` | runs transactions, Kafka Streams and Kafka Connect while killing the broker |
 //! | `equality` | checks that compaction and retention give the same logs as in Apache Kafka |
@@ -45,6 +46,7 @@ mod kcat;
 mod large_machine;
 mod loadgen;
 mod oracle;
+mod power_cuts;
 mod prober;
 mod promises;
 mod queues;
@@ -81,6 +83,8 @@ struct Arguments {
 enum Suite {
     /// Kill the broker at random moments under load; no acknowledged record may be lost
     Crash(crash::Arguments),
+    /// Cut the power of all nodes under transactions; all consumers must go on (needs root)
+    PowerCuts(power_cuts::Arguments),
     /// Run third-party clients and kafka-dump-log against each Ringlog configuration
     Clients(clients::Arguments),
     /// Ringlog and Apache brokers in one cluster, under Apache Kafka's controllers
@@ -125,6 +129,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
     }
     match arguments.suite {
         Suite::Crash(arguments) => crash::run(&place, &arguments),
+        Suite::PowerCuts(arguments) => power_cuts::run(&place, &arguments),
         Suite::Clients(arguments) => clients::run(&place, &arguments),
         Suite::Cluster(experiment) => cluster::run(&place, &experiment),
         Suite::Tier(arguments) => tier::run(&place, &arguments),

@@ -82,6 +82,11 @@ pub fn exactly_once(place: &Place, python: Python) -> Result<ExactlyOnce, Failur
     Ok(ExactlyOnce { class_path, python })
 }
 
+/// Brings the Python program of `power-cuts` up to date, and returns its command.
+pub fn power_cuts(place: &Place) -> Result<Vec<String>, Failure> {
+    Ok(Installer::new(place, &Kafka::absent()).python("confluent-kafka", "power_cuts.py")?.1)
+}
+
 /// The commands that print the transcripts of `cargo acceptance queues`.
 pub struct ShareScripts {
     pub java: Vec<String>,

@@ -72,10 +72,29 @@ impl Disk {
         // Without `-b`, a small file system gets blocks of 1 KiB, as no broker's disk has.
         let options = ["-q", "-b", "4096", "-E", "lazy_journal_init"];
         process::output_of(Command::new("mkfs.ext4").args(options).arg(&image))?;
-        process::output_of(
-            Command::new("mount").args(["-o", "loop,noinit_itable"]).arg(&image).arg(path),
-        )?;
-        Ok(Self(path.into()))
+        let disk = Self(path.into());
+        disk.attach().map(|()| disk)
+    }
+
+    fn attach(&self) -> Result<(), Failure> {
+        let mut mount = Command::new("mount");
+        mount.args(["-o", "loop,noinit_itable"]).arg(self.0.with_extension("ext4")).arg(&self.0);
+        process::output_of(&mut mount).map(drop)
+    }
+
+    /// Stops the file system without a flush, so that it loses what a power cut would take.
+    pub fn cut_power(&self) -> Result<(), Failure> {
+        // This is EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH.
+        let script = "import fcntl, os, struct, sys; \
+            fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
+        process::output_of(Command::new("python3").args(["-c", script]).arg(&self.0)).map(drop)
+    }
+
+    /// Brings the file system back after [`Disk::cut_power`].
+    pub fn mount_again(&self) -> Result<(), Failure> {
+        // The ring of a killed process keeps its files open for a moment.
+        ringlog_testkit::eventually(|| process::output_of(Command::new("umount").arg(&self.0)))?;
+        self.attach()
     }
 
     /// Blocks all writes to the disk, buffered and direct ones alike.
