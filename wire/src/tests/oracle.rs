@@ -135,6 +135,30 @@ fn list_partition_reassignments_agrees() {
 }
 
 #[test]
+fn describe_producers_agrees() {
+    use describe_producers::*;
+    check::<DescribeProducersRequest, theirs::DescribeProducersRequest>(0);
+    check_with::<DescribeProducersResponse, theirs::DescribeProducersResponse>(0, |it| {
+        let partitions = it.topics.iter_mut().flat_map(|it| &mut it.partitions);
+        partitions.flat_map(|it| &mut it.active_producers).for_each(|it| it.hanging = -1);
+    });
+}
+
+#[test]
+fn list_transactions_agrees() {
+    use list_transactions::*;
+    for version in API.versions() {
+        check_with::<ListTransactionsRequest, theirs::ListTransactionsRequest>(version, |it| {
+            it.questions.clear();
+            it.coordinators.clear();
+        });
+        check_with::<ListTransactionsResponse, theirs::ListTransactionsResponse>(version, |it| {
+            it.findings.clear();
+        });
+    }
+}
+
+#[test]
 fn describe_log_dirs_agrees() {
     let without_own_fields = |it: &mut describe_log_dirs::DescribeLogDirsResponse| {
         (it.fitness, it.problems, it.warnings) = Default::default();
@@ -250,8 +274,6 @@ apis! {
         delete_records::API.versions();
     offset_for_leader_epoch_agrees: offset_for_leader_epoch OffsetForLeaderEpochRequest
         OffsetForLeaderEpochResponse offset_for_leader_epoch::API.versions();
-    describe_producers_agrees: describe_producers DescribeProducersRequest
-        DescribeProducersResponse describe_producers::API.versions();
     join_group_agrees: join_group JoinGroupRequest JoinGroupResponse join_group::API.versions();
     sync_group_agrees: sync_group SyncGroupRequest SyncGroupResponse sync_group::API.versions();
     heartbeat_agrees: heartbeat HeartbeatRequest HeartbeatResponse heartbeat::API.versions();
@@ -274,8 +296,6 @@ apis! {
     end_txn_agrees: end_txn EndTxnRequest EndTxnResponse end_txn::API.versions();
     describe_transactions_agrees: describe_transactions DescribeTransactionsRequest
         DescribeTransactionsResponse describe_transactions::API.versions();
-    list_transactions_agrees: list_transactions ListTransactionsRequest ListTransactionsResponse
-        list_transactions::API.versions();
     // The oracle's schemas end here; the versions after them are in `kafka` and `golden`.
     offset_commit_agrees: offset_commit OffsetCommitRequest OffsetCommitResponse 2..=9;
     offset_fetch_agrees: offset_fetch OffsetFetchRequest OffsetFetchResponse 1..=9;

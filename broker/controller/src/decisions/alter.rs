@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-use ringlog_metadata::cluster::directories::CORDONED;
 use ringlog_metadata::cluster::balance;
+use ringlog_metadata::cluster::directories::CORDONED;
 use ringlog_metadata::config_value::{list_items, trim};
 use ringlog_metadata::image::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC};
 use ringlog_metadata::topic_config::MIN_INSYNC_REPLICAS;

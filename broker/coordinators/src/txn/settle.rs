@@ -20,7 +20,7 @@ use ringlog_storage::transaction::Marker;
 use ringlog_wire::api::describe_transactions::TransactionState;
 use ringlog_wire::api::list_transactions::Question;
 
-use super::config::{RECORD_LEAD_MS_MAX, TxnConfig};
+use super::config::TxnConfig;
 use super::state::State;
 
 /// The milliseconds until the first question about an open transaction, and between later ones.
@@ -31,6 +31,9 @@ const RETRY_MS: i64 = 500;
 const MARKERS_MS: i64 = 15_000;
 /// A transaction hangs if no coordinator has claimed to run it for this many milliseconds.
 const UNCLAIMED_MS_MAX: i64 = 60_000;
+/// We assume that a producer takes this many milliseconds from a record to a transaction after its
+/// restart. Nothing else tells that transaction from the record's own at an Apache coordinator.
+pub(super) const RESTART_MS_MIN: i64 = 150;
 
 /// What a coordinator says about an open transaction. The greatest of all coordinators' findings
 /// counts. The numbers go over the wire.
@@ -71,7 +74,7 @@ impl Finding {
         let has_partition = topics.any(|it| it.partitions.contains(&question.partition));
         // In transaction version 1, a commit in the next epoch is that of a restarted producer.
         let had_begun = described.transaction_start_time_ms
-            <= question.timestamp.saturating_add(RECORD_LEAD_MS_MAX);
+            <= question.timestamp.saturating_add(RESTART_MS_MIN);
         match (i32::from(described.producer_epoch) - i32::from(question.producer_epoch), state) {
             (0, _) if has_partition => Finding::Running,
             (1, State::PrepareCommit | State::PrepareAbort) => Finding::Running,

@@ -21,9 +21,7 @@ use ringlog_wire::error::ErrorCode;
 
 use crate::api::ReplyTo;
 use crate::api::outcome::{PartitionCall, Respond};
-use crate::api::partitions::{
-    Answer, Answers, MarkerSource, PartitionRequest, PartitionRequests,
-};
+use crate::api::partitions::{Answer, Answers, MarkerSource, PartitionRequest, PartitionRequests};
 use crate::context::Context;
 use crate::coordinators::Coordinators;
 use crate::data::PARTS_WAIT_MAX;

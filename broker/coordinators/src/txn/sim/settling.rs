@@ -21,7 +21,7 @@ use super::partitions::{PARTITIONS, Write};
 use super::producers::{Producer, What};
 use super::world::read;
 use crate::Ticket;
-use crate::txn::settle::{Case, Finding};
+use crate::txn::settle::{Case, Finding, RESTART_MS_MIN};
 use crate::txn::{
     Command, Event, Markers, Output, Response, TransactionRecord, Transactions, TxnConfig,
 };
@@ -251,6 +251,9 @@ impl World {
             // A leader does not verify a batch of an open transaction.
             return self.tell(who, ErrorCode::None, None);
         }
+        if self.is_apache && matches!(what, What::Init { .. }) {
+            self.now_ms += RESTART_MS_MIN;
+        }
         let event = producer.event(Ticket(who as u64), what);
         let output = self.step(event);
         if let What::End { txn, committed: true } = what {
@@ -310,10 +313,15 @@ impl World {
         } else if leader.table.check_marker(&marker, sent.transaction_version).is_err() {
             ErrorCode::InvalidProducerEpoch
         } else {
-            leader.append(Batch::Marker(marker));
-            if let Some(txn) = leader.latest.get(&producer_id) {
-                self.truth.entry(*txn).or_default().ended_in.insert(at);
+            let open = leader.table.get(producer_id).and_then(|it| it.transaction_first_offset);
+            for batch in open.into_iter().flat_map(|first| &leader.log[first as usize..]) {
+                if let Batch::Records(records, txn) = batch
+                    && records.producer_id == producer_id
+                {
+                    self.truth.entry(*txn).or_default().ended_in.insert(at);
+                }
             }
+            leader.append(Batch::Marker(marker));
             ErrorCode::None
         };
         let output = self.step(Event::MarkerWritten {
@@ -386,7 +394,9 @@ impl World {
         let txn = leader.latest[&marker.producer_id];
         let truth = self.truth.entry(txn).or_default();
         let what = format!("transaction {txn} is settled in partition {at} as {finding:?}");
-        assert!(truth.wants_commit || !marker.committed, "the uncommitted {what}");
+        // A coordinator that has lost state can itself have sent another transaction's marker.
+        let is_repeated = self.has_lost_state && truth.ended_in.contains(&at);
+        assert!(truth.wants_commit || is_repeated || !marker.committed, "the uncommitted {what}");
         if !self.has_lost_state {
             assert!(truth.ended_in.contains(&at), "the live {what}");
             assert!(truth.is_committed || !marker.committed, "the aborted {what}");
