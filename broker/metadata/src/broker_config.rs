@@ -252,9 +252,9 @@ pub const SETTINGS: &[BrokerSetting] = settings! {
     "replica.selector.class", Text, NONE, Static;
     "replica.socket.timeout.ms", Int(1, INT_MAX), "30000", Static;
     "ringlog.auto.balance.bytes.per.second", Long(0, LONG_MAX), "0", Dynamic;
-    "ringlog.balance.pending", Boolean, "false", Dynamic;
-    "ringlog.balance.plan", Text, NONE, Dynamic;
-    "ringlog.balance.throttled.rate", Long(1, LONG_MAX), NONE, Dynamic;
+    "ringlog.auto.balance.pending", Boolean, "false", Dynamic;
+    "ringlog.auto.balance.plan", Text, NONE, Dynamic;
+    "ringlog.auto.balance.throttled.rate", Long(1, LONG_MAX), NONE, Dynamic;
     "ringlog.durability", Word(DURABILITIES), "written", Dynamic;
     "ringlog.remote.storage", Text, NONE, Static;
     "ringlog.validation", Word(VALIDATIONS), "records", Dynamic;
@@ -364,7 +364,7 @@ pub fn is_for_sasl(name: &str) -> bool {
 }
 
 fn is_for_balancing(name: &str) -> bool {
-    name.starts_with("ringlog.") && name.contains(".balance.")
+    name.starts_with("ringlog.auto.balance.")
 }
 
 /// Neither Ringlog nor Kafka would ever read such a setting.

@@ -405,13 +405,13 @@ const BROKERS: &[(&str, &str)] = &[
     ("ringlog.auto.balance.bytes.per.second",
      "If this is not 0, the active controller moves replicas when a new broker joins or a disk is \
       nearly full. Each broker then copies about this many bytes per second, besides new records."),
-    ("ringlog.balance.pending",
+    ("ringlog.auto.balance.pending",
      "The controller sets this default of the cluster when a new broker joins, and removes it when \
       the cluster is balanced. It has no effect in a configuration file."),
-    ("ringlog.balance.plan",
+    ("ringlog.auto.balance.plan",
      "This default of the cluster holds the plan that the controller carries out. `ringlog cluster \
       balance` and `decommission` set it. It has no effect in a configuration file."),
-    ("ringlog.balance.throttled.rate",
+    ("ringlog.auto.balance.throttled.rate",
      "The controller sets this default of the cluster while it moves replicas. It is the bytes per \
       second that each broker may send and receive for the moves. It has no effect in a \
       configuration file."),

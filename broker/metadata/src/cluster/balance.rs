@@ -19,13 +19,13 @@ use crate::topic_config::ConfigSources;
 /// controller begins by itself, or 0 for never.
 pub const RATE: &str = "ringlog.auto.balance.bytes.per.second";
 /// Holds a [`Job`] until it is done. Removing it cancels the moves that have not begun.
-pub const PLAN: &str = "ringlog.balance.plan";
+pub const PLAN: &str = "ringlog.auto.balance.plan";
 /// Is true from the first registration of a broker until the cluster is balanced. It stands for
 /// [`Task::Grow`], which has to wait while there is a [`PLAN`].
-pub const PENDING: &str = "ringlog.balance.pending";
+pub const PENDING: &str = "ringlog.auto.balance.pending";
 /// Is set during the moves. It limits what each broker sends, and what it receives, for the
 /// replicas that are being added, in bytes per second.
-pub const THROTTLE: &str = "ringlog.balance.throttled.rate";
+pub const THROTTLE: &str = "ringlog.auto.balance.throttled.rate";
 /// The settings that hold the controller's state.
 pub const STATE: [&str; 3] = [PLAN, PENDING, THROTTLE];
 
