@@ -48,6 +48,16 @@ pub enum QueryKind {
 }
 
 impl Event {
+    /// Whether handling this event takes time in proportion to the coordinator's whole state.
+    pub fn visits_everything(&self) -> bool {
+        match self {
+            Event::Transaction(txn::Event::Inquire { questions, .. }) => {
+                questions.iter().any(|it| it.is_abandoned)
+            }
+            _ => self.query() == Some(QueryKind::List),
+        }
+    }
+
     /// The kind of query that this event is, if it changes nothing.
     pub fn query(&self) -> Option<QueryKind> {
         use group::Event::{ConsumerDescribe, Describe, Fetch, List};

@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 use ringlog_coordinators::memory::Memory;
 use ringlog_coordinators::{
     Answer, Clock, Command, CoordinatorRequest, Decision, Event, ImageView, Machine, Markers,
-    QueryKind, StepContext, Ticket, group, txn,
+    StepContext, Ticket, group, txn,
 };
 use ringlog_metadata::internal_topics::Kind;
 use ringlog_metadata::{Delta, TopicPartition};
@@ -139,7 +139,7 @@ pub struct Coordinators {
     pub producer_ids: ProducerIdPool,
     /// The transactional InitProducerId requests that wait for the next block of ids.
     initialising: Vec<(Ticket, Event)>,
-    /// The requests for lists that wait for their turn. Each visits its coordinator's whole state.
+    /// The lists that wait for their turn, and other requests that visit the whole state.
     lists: VecDeque<(Ticket, Event)>,
     /// The metadata offset of the last change to any topic.
     topics_version: i64,
@@ -256,9 +256,7 @@ impl Coordinators {
         let pending = PendingCaller { shard: from, caller, slot, query: None };
         let ticket = Ticket(self.callers.insert(pending).to_u64());
         match subrequest.event(ticket) {
-            event if event.query() == Some(QueryKind::List) => {
-                self.lists.push_back((ticket, event))
-            }
+            event if event.visits_everything() => self.lists.push_back((ticket, event)),
             event => self.dispatch(cx, slot, ticket, event),
         }
     }
