@@ -40,7 +40,8 @@ enum Batch {
 enum Asking {
     Idle,
     Sent(Question),
-    Answered(Finding),
+    /// The answer, and how often the coordinator had lost state until then.
+    Answered(Finding, usize),
 }
 
 struct Leader {
@@ -103,7 +104,7 @@ struct World {
     coordinator_epoch: i32,
     deposed: Option<Transactions>,
     log: Vec<Vec<TransactionRecord>>,
-    has_lost_state: bool,
+    state_losses: usize,
     next_producer_id: i64,
     /// Each producer, with its request in flight.
     producers: Vec<(Producer, Option<What>)>,
@@ -133,7 +134,7 @@ impl World {
             coordinator_epoch: 0,
             deposed: None,
             log: Vec::new(),
-            has_lost_state: false,
+            state_losses: 0,
             next_producer_id: 0,
             producers: Vec::new(),
             markers: Vec::new(),
@@ -192,7 +193,7 @@ impl World {
     fn fail_over(&mut self, loses_state: bool) {
         if loses_state {
             self.log.truncate(self.log.len().saturating_sub(self.rng.index(12)));
-            self.has_lost_state = true;
+            self.state_losses += 1;
             // The lost records may be those that have fenced a producer.
             self.truth.values_mut().for_each(|it| it.is_aborted_by_leader = false);
         }
@@ -348,10 +349,12 @@ impl World {
             let (topic, index) = PARTITIONS[at];
             let next = match asking {
                 Asking::Idle => case.ask(table, topic, index).map(Asking::Sent),
-                Asking::Sent(question) => Some(Asking::Answered(self.answer(question))),
-                Asking::Answered(finding) => {
+                Asking::Sent(question) => {
+                    Some(Asking::Answered(self.answer(question), self.state_losses))
+                }
+                Asking::Answered(finding, losses) => {
                     if let Some(marker) = case.answered(self.now_ms, table, finding, &self.config) {
-                        self.settle(at, marker, finding);
+                        self.settle(at, &case, marker, finding, losses);
                     }
                     Some(Asking::Idle)
                 }
@@ -389,21 +392,24 @@ impl World {
         }
     }
 
-    fn settle(&mut self, at: usize, marker: Marker, finding: Finding) {
+    fn settle(&mut self, at: usize, case: &Case, marker: Marker, finding: Finding, losses: usize) {
         let leader = &mut self.leaders[at];
+        // After the loss of a marker, a fenced producer can add a transaction that gets no marker.
+        let has_lost_marker = matches!(&leader.log[case.first_offset as usize],
+            Batch::Records(_, first) if self.truth[first].ended_in.contains(&at));
         let txn = leader.latest[&marker.producer_id];
         let truth = self.truth.entry(txn).or_default();
         let what = format!("transaction {txn} is settled in partition {at} as {finding:?}");
         // A coordinator that has lost state can itself have sent another transaction's marker.
-        let is_repeated = self.has_lost_state && truth.ended_in.contains(&at);
+        let is_repeated = self.state_losses > 0 && truth.ended_in.contains(&at);
         assert!(truth.wants_commit || is_repeated || !marker.committed, "the uncommitted {what}");
-        if !self.has_lost_state {
-            assert!(truth.ended_in.contains(&at), "the live {what}");
+        if self.state_losses == 0 {
+            assert!(has_lost_marker, "the live {what}");
             assert!(truth.is_committed || !marker.committed, "the aborted {what}");
             let is_known = truth.is_committed && truth.is_of_version_2 && !self.is_apache;
             assert!(marker.committed || !is_known, "the committed {what}");
         }
-        truth.is_aborted_by_leader |= !marker.committed;
+        truth.is_aborted_by_leader |= !marker.committed && losses == self.state_losses;
         assert_eq!(leader.table.check_marker(&marker, 0), Ok(()));
         leader.append(Batch::Marker(marker));
         self.settled.push(finding);
