@@ -166,7 +166,9 @@ impl Controller {
                 topics.push(OngoingTopicReassignment { name: topic.name.to_string(), partitions });
             }
         }
-        let plan = if request.include_plan { self.plan_status() } else { Default::default() };
+        // A request that names topics may be a piece of a long one, whose responses are joined.
+        let has_plan = request.include_plan && request.topics.as_ref().is_none_or(Vec::is_empty);
+        let plan = if has_plan { self.plan_status() } else { Default::default() };
         ListPartitionReassignmentsResponse {
             error_message: None,
             topics,
