@@ -315,9 +315,8 @@ impl Settlements {
 
     /// The partition and the first offset of each hanging transaction.
     pub fn hanging(&self, cx: &Context<'_>) -> Vec<String> {
-        let config = transaction_config(&cx.shared.config.defaults);
         let all = self.watched.iter();
-        let hanging = all.filter(|(_, it)| it.case.is_hanging(cx.core.steady_ms(), &config));
+        let hanging = all.filter(|(it, _)| self.is_hanging(cx, it.slot, it.producer_id));
         let named = hanging.filter_map(|(subject, it)| {
             let name = it.partition(cx, subject.slot)?.log.dir().display();
             Some(format!("{name} at offset {}", it.case.first_offset))
