@@ -49,6 +49,9 @@ const STALLED_MS: i64 = 30_000;
 /// For how many milliseconds after a plan a nearly full disk begins no new one. That plan has done
 /// what it could, or the operator has cancelled it.
 const RELIEF_PAUSE_MS: i64 = 300_000;
+/// For how many milliseconds a disk counts as nearly full. Its broker says so at least every 5
+/// seconds.
+const NEARLY_FULL_MS: i64 = 15_000;
 /// How much planning is done at a time, so that the controller stays responsive.
 const WORK_PER_STEP: u64 = 4_000_000;
 /// The most partitions that change in one round. The rest is planned again afterwards.
@@ -210,6 +213,9 @@ impl Controller {
         usage: &BrokerUsage,
         out: &mut Batches,
     ) {
+        let nearly_full = &mut self.sessions.balancer.nearly_full;
+        nearly_full.retain(|_, said_ms| now_ms - *said_ms < NEARLY_FULL_MS);
+        nearly_full.extend(usage.is_nearly_full.then_some((broker, now_ms)));
         if usage.is_present && balance::is_active(self.image()) {
             self.sessions.balancer.note_report(broker, usage);
         } else if usage.is_nearly_full

@@ -106,6 +106,8 @@ pub(super) struct Balancer {
     pub phase: Phase,
     /// By broker.
     pub reports: BTreeMap<i32, Report>,
+    /// The brokers that have a nearly full disk, each with the time at which it has last said so.
+    pub nearly_full: BTreeMap<i32, i64>,
     /// The size of the new replicas at the last search.
     pub bytes_copied: i64,
     /// When the plan last made progress.

@@ -157,7 +157,9 @@ impl Controller {
         planned: usize,
     ) -> Result<Vec<Vec<i32>>, MetadataError> {
         let image = self.image();
-        placement::place(image, factor as usize, image.partition_count() + planned, count)
+        let first = image.partition_count() + planned;
+        let nearly_full = self.sessions.balancer.nearly_full.keys().copied();
+        placement::place(image, factor as usize, first, count, nearly_full)
     }
 
     fn describe(&self, name: &str, plan: &Plan) -> CreatableTopicResult {

@@ -2,7 +2,8 @@
 //!
 //! Invariants: the first replica is on an active broker, and leaders go round all active brokers.
 //! A partition uses as many racks as it can. A fenced broker gets a replica only if the active
-//! brokers are too few, and so does a broker that is being decommissioned.
+//! brokers are too few, and so does a broker that is being decommissioned. A broker whose disk is
+//! nearly full gets none, unless the racks need it.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +18,7 @@ pub(super) fn place(
     factor: usize,
     first: usize,
     count: usize,
+    nearly_full: impl Iterator<Item = i32>,
 ) -> Result<Vec<Vec<i32>>, MetadataError> {
     let has_open_directory = |broker: &&BrokerImage| {
         let cordoned = broker.cordoned_directories.as_deref().unwrap_or_default();
@@ -44,21 +46,34 @@ pub(super) fn place(
     if let Some(job) = balance::planned(image).filter(|_| active.len() > factor.max(1)) {
         active.retain(|broker| job.task.leaving() != Some(broker.id));
     }
-    let ring = alternate_racks(active);
+    for id in nearly_full {
+        let others = Vec::from_iter(active.iter().copied().filter(|it| it.id != id));
+        if rack_pairs(&others, factor).is_some_and(|it| Some(it) == rack_pairs(&active, factor)) {
+            active = others;
+        }
+    }
+    let ring = Vec::from_iter(rank_in_racks(&active).into_iter().map(|(_, broker)| broker));
     Ok((first..first + count).map(|number| replicas_of(number, factor, &ring, &fenced)).collect())
 }
 
-/// Orders brokers so that neighbours are in different racks where possible.
-fn alternate_racks(brokers: Vec<&BrokerImage>) -> Vec<&BrokerImage> {
+/// How many pairs of a partition's replicas must share a rack, or `None` if the brokers are too
+/// few.
+fn rack_pairs(brokers: &[&BrokerImage], factor: usize) -> Option<usize> {
+    Some(rank_in_racks(brokers).get(..factor.max(1))?.iter().map(|(position, _)| position).sum())
+}
+
+/// Orders brokers so that neighbours are in different racks where possible. Each comes with its
+/// position in its rack.
+fn rank_in_racks<'a>(brokers: &[&'a BrokerImage]) -> Vec<(usize, &'a BrokerImage)> {
     let mut seen = BTreeMap::<&Option<String>, usize>::new();
     let mut ranked = Vec::new();
-    for broker in brokers {
+    for &broker in brokers {
         let count = seen.entry(&broker.rack).or_default();
         ranked.push((*count, broker));
         *count += 1;
     }
     ranked.sort_by_key(|(position, broker)| (*position, &broker.rack));
-    ranked.into_iter().map(|(_, broker)| broker).collect()
+    ranked
 }
 
 fn replicas_of(

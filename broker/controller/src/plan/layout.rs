@@ -218,7 +218,8 @@ impl Layout {
                 factor: task.replicas_min(&topic.name).min(open).max(current.len()),
                 target: current.clone(),
                 current,
-                bytes: it.bytes.max(0) as f64,
+                // An empty replica has to leave a full disk too, or it could take no writes.
+                bytes: it.bytes.max(1) as f64,
                 traffic: it.bytes_per_second.max(0) as f64,
                 is_fixed: it.is_fixed
                     || it.replicas.is_empty()

@@ -223,6 +223,15 @@ fn a_relief_moves_only_what_a_full_disk_has_too_much() {
 }
 
 #[test]
+fn empty_replicas_leave_a_full_disk() {
+    let mut cluster = Cluster::new("aaa");
+    cluster.add(6, 2, 3);
+    cluster.brokers[0].disks = Some(Disks { total_bytes: 1000 * MB, free_bytes: 0 });
+    cluster.run(BALANCE);
+    assert_eq!(cluster.spread(&cluster.topics[0], 2), [0, 6, 6]);
+}
+
+#[test]
 fn a_broker_is_emptied_only_if_the_others_can_take_its_replicas() {
     let mut cluster = Cluster::new("aaaab");
     cluster.add(6, 3, 3);

@@ -213,7 +213,7 @@ impl Collector {
             total_bytes: disks.map_or(-1, |it| it.total_bytes),
             free_bytes: disks.map_or(-1, |it| it.free_bytes),
             partitions,
-            is_nearly_full: false,
+            is_nearly_full: disks.is_some_and(Disks::is_nearly_full),
         })
     }
 }

@@ -240,7 +240,7 @@ fn a_running_plan_can_get_another_rate_or_be_cancelled_but_not_replaced() {
     let mut cluster = joined(3, 0);
     assert!(!cluster.ask(Some("decommission 1")) && cluster.ask(Some("decommission 1 at 1000")));
     cluster.report(3, ALL);
-    let placed = crate::decisions::placement::place(cluster.controller.image(), 3, 0, 8).unwrap();
+    let placed = cluster.controller.place_replicas(3, 8, 0).unwrap();
     assert!(!placed.concat().contains(&1));
     assert!(!cluster.ask(Some("balance at 1000")) && cluster.ask(Some("decommission 1 at 9000")));
     cluster.report(1, ALL);
@@ -296,4 +296,21 @@ fn a_full_disk_begins_a_plan_only_with_the_setting_and_not_again_at_once() {
     cluster.report_with_full(60, ALL, &[1]);
     // A fifth of the disk holds 12.8 replicas.
     assert!(cluster.share(1).0 == 11 && cluster.share(4).0 == 13 && cluster.is_at_rest());
+}
+
+#[test]
+fn new_partitions_avoid_a_full_disk_unless_their_racks_need_it() {
+    let mut cluster = Cluster::with(30, &["a", "a", "b", "c"]);
+    cluster.controller.settings.replication_factor = 1;
+    cluster.create(CreatableTopic { num_partitions: 1, ..Default::default() });
+    let used = |cluster: &Cluster, factor| {
+        let placed = cluster.controller.place_replicas(factor, 8, 0).unwrap().concat();
+        Vec::from_iter(ALL.iter().copied().filter(|id| placed.contains(id)))
+    };
+    cluster.report_with_full(1, ALL, &[1, 4]);
+    assert_eq!(used(&cluster, 2), [2, 3]);
+    assert_eq!(used(&cluster, 3), [2, 3, 4]);
+    assert_eq!(used(&cluster, 4), ALL);
+    cluster.report(20, ALL);
+    assert_eq!(used(&cluster, 2), ALL);
 }
