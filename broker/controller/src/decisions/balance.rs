@@ -197,7 +197,7 @@ impl Controller {
         }
     }
 
-    /// A broker is about to register for the first time.
+    /// A broker is about to register for the first time, or has been removed.
     pub(super) fn request_balancing(&mut self, now_ms: i64, out: &mut Batches) {
         if balance::rate(self.config_sources()).is_some() && !self.image().topics.is_empty() {
             self.sessions.balancer.rest_until(now_ms + REST_MS);
@@ -454,7 +454,7 @@ impl Controller {
         }
         let ends_pending = match task {
             Task::Grow | Task::Balance { .. } => true,
-            // Balancing would fill a running broker again. It waits until a stopped one is removed.
+            // Balancing would fill a running broker again. Its removal asks for it anew.
             Task::Decommission(id) => self.image().brokers.get(&id).is_some_and(|it| !it.fenced),
             Task::Relieve => false,
         };

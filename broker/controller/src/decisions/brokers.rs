@@ -338,6 +338,7 @@ impl Controller {
         records.push(UnregisterBrokerRecord { broker_id: id, broker_epoch }.into());
         self.append_split(now_ms, records, out);
         self.sessions.by_broker.remove(&id);
+        self.request_balancing(now_ms, out);
         Ok(())
     }
 

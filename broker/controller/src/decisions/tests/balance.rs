@@ -314,3 +314,16 @@ fn new_partitions_avoid_a_full_disk_unless_their_racks_need_it() {
     cluster.report(20, ALL);
     assert_eq!(used(&cluster, 2), ALL);
 }
+
+#[test]
+fn a_broker_that_joins_during_a_decommission_gets_its_plan_after_the_removal() {
+    let mut cluster = joined(3, RATE);
+    cluster.ask(Some("decommission 1 at 1000"));
+    cluster.report(13, ALL);
+    cluster.register(5, |it| it.rack = Some("a".into())).unwrap();
+    cluster.catch_up();
+    cluster.report(30, ALL);
+    assert!(cluster.is_at_rest() && cluster.share(5) == (0, 0));
+    cluster.controller.unregister_broker(cluster.now_ms, 1, &mut cluster.out).unwrap();
+    assert_eq!(cluster.controller.balancing().unwrap().task, Some(Task::Grow));
+}
