@@ -248,7 +248,7 @@ fn a_node_of_a_cluster_can_do_without_its_first_directory() {
         // This first directory is not empty, so its replica waits for it.
         start_third(&mut cluster, voters, &paths[2..]);
         wait_until("the problem", || health(&cluster).1.contains("no longer in log.dirs"));
-        for name in ["__cluster_metadata-0", "ringlog.properties"] {
+        for name in ["__cluster_metadata-0", "ringlog.properties", "ringlog.directories"] {
             run("rm", ["-rf", &format!("{}/{name}", paths[1])]).unwrap();
         }
         start_third(&mut cluster, voters, &[paths[2].clone(), paths[1].clone()]);

@@ -308,7 +308,9 @@ fn check_no_metadata_elsewhere(config: &Config) -> Result<(), String> {
 pub(super) const LOCKED: &str =
     "another broker has it locked; stop that broker or use another directory";
 const HAS_METADATA: &str = "it has this node's metadata, so put it first in log.dirs, or name it \
-    in metadata.log.dir. Nothing was touched.";
+    in metadata.log.dir. If the node has since run without it, remove __cluster_metadata-0, \
+    ringlog.properties and ringlog.directories from the former first directory, and list that one \
+    last. Nothing was touched.";
 const NOT_MOUNTED: &str = "it has lost its files, or its disk is not mounted";
 
 /// Describes an absent directory, which had this `id` if that is known.
