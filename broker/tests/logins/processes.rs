@@ -150,12 +150,14 @@ fn the_users_of_nodes_can_be_deleted_only_after_a_rotation() {
         cluster.await_healthy(3);
     }
     // Neither the forwarding broker nor the active controller is to have the old users itself.
-    while is_active(&cluster) {
+    // After its restart, node 3 has told that controller its users.
+    loop {
         start_as(&mut cluster, 3, OLD[0], OLD[1]);
         cluster.await_healthy(3);
+        if !is_active(&cluster) {
+            break;
+        }
     }
-    // A new controller learns the user of node 3 from its next heartbeat.
-    std::thread::sleep(std::time::Duration::from_secs(1));
     OLD.iter().for_each(|name| cli.fails(&format!("user delete {name}"), 7, REFUSAL));
     start_as(&mut cluster, 3, "next", "next");
     cluster.await_healthy(3);
