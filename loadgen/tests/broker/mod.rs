@@ -360,6 +360,10 @@ impl State {
                 return Err(ErrorCode::InvalidTxnState);
             }
             let expected = producer.sequences.entry(partition).or_insert(0);
+            // A node that fails can take a batch whose answer never reaches the client.
+            if header.base_sequence < *expected && self.failure.is_some() {
+                return Err(ErrorCode::DuplicateSequenceNumber);
+            }
             if *expected != header.base_sequence {
                 return Err(ErrorCode::OutOfOrderSequenceNumber);
             }
