@@ -173,7 +173,7 @@ impl<'a> Values<'a> {
             "assignments" if self.api == "SyncGroup" => self.known.members.len(),
             "assignments" => usize::from(self.known.is_node),
             "configs" if self.api == "CreateTopics" => usize::from(!self.is_narrow),
-            "forgotten_topics_data" | "deletions" => usize::from(!self.is_narrow),
+            "forgotten_topics_data" | "deletions" | "questions" => usize::from(!self.is_narrow),
             "acknowledgement_batches" => usize::from(self.acquired.is_some()),
             "log_dirs" | "listeners" | "acknowledge_types" => 1,
             "features" => FEATURES.split(' ').count(),
