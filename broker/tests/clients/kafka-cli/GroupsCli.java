@@ -160,7 +160,9 @@ final class GroupsCli {
                     TRANSACTIONS, "describe-producers", "--topic", topic, "--partition", "0");
             // Producers stand in the order of their ids, and those without a transaction say None.
             String start = cli.found("(?m)(\\d+)[ \\t]*$");
-            cli.check("kafka-transactions/abort", 0, KafkaCli::text, "", TRANSACTIONS, "abort",
+            cli.check("kafka-transactions/abort", KafkaCli.ANY_STATUS,
+                    said -> said.contains("concurrent operation") ? "concurrent operation" : said,
+                    "", TRANSACTIONS, "abort",
                     "--topic", topic, "--partition", "0", "--start-offset", start);
             cli.check("kafka-transactions/forceTerminateTransaction", 0, KafkaCli::text, "",
                     TRANSACTIONS, "forceTerminateTransaction", "--transactionalId", name);

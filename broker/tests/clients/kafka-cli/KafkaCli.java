@@ -40,6 +40,8 @@ import org.apache.kafka.common.utils.internals.Exit;
  */
 public final class KafkaCli {
     private static final int AWAITED_TRIES_MAX = 20;
+    /** For a tool whose exit status depends on the broker. Its answer still has that status. */
+    static final int ANY_STATUS = Integer.MIN_VALUE;
     static final String TOOLS = "org.apache.kafka.tools.";
 
     /** Ends a tool that exits. */
@@ -385,7 +387,7 @@ public final class KafkaCli {
             exit = -1;
             detail = "";
         }
-        if (exit != status) {
+        if (exit != status && status != ANY_STATUS) {
             result = "fail";
             detail = "exit " + exit + " where " + status + " was expected: " + said.strip();
         }

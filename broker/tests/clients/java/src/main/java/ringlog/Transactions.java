@@ -251,9 +251,14 @@ final class Transactions {
         ProducerState state = producers(admin, place).get(0);
         answers.note("producers", state.currentTransactionStartOffset() + " last sequence "
                 + state.lastSequence());
-        admin.abortTransaction(new AbortTransactionSpec(place, state.producerId(),
-                (short) state.producerEpoch(), state.coordinatorEpoch().orElse(-1))).all().get();
-        untilShown(broker, topic);
+        AbortTransactionSpec abort = new AbortTransactionSpec(place, state.producerId(),
+                (short) state.producerEpoch(), state.coordinatorEpoch().orElse(-1));
+        try {
+            admin.abortTransaction(abort).all().get();
+            untilShown(broker, topic);
+        } catch (java.util.concurrent.ExecutionException refusal) {
+            answers.note("abort", Broker.errorName(refusal));
+        }
         answers.note("aborted by hand", producers(admin, place).get(0)
                 .currentTransactionStartOffset());
         admin.fenceProducers(List.of(name)).all().get();
