@@ -60,10 +60,7 @@ impl Mount {
 
     /// Shuts the file system down, so that it answers EIO.
     fn shut_down(&self) {
-        // This is EXT4_IOC_SHUTDOWN, with the flag that flushes nothing.
-        let script = "import fcntl, os, struct, sys
-fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, struct.pack('I', 2))";
-        run("python3", ["-c", script, &self.at.display().to_string()]).expect("it is ours");
+        ringlog_testkit::process::shut_down_file_system(&self.at).expect("it is ours");
     }
 
     pub fn remount(&self) {

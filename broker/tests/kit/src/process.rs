@@ -287,6 +287,15 @@ pub fn run<S: AsRef<OsStr>>(
     output_of(Command::new(program).args(arguments))
 }
 
+/// Shuts an ext4 file system down without a flush. It loses what a power cut would take, and
+/// answers EIO until it is mounted again. This needs root and `python3`.
+pub fn shut_down_file_system(mount_point: &Path) -> Result<(), Failure> {
+    // This is EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH.
+    let script = "import fcntl, os, struct, sys; \
+        fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
+    output_of(Command::new("python3").args(["-c", script]).arg(mount_point)).map(drop)
+}
+
 /// Pins the main thread to one core. Threads and processes that it starts later inherit this.
 pub fn pin_to(cpu: usize) -> Result<(), Failure> {
     let arguments = ["-pc".to_string(), cpu.to_string(), std::process::id().to_string()];

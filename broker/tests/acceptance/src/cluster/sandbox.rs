@@ -84,10 +84,7 @@ impl Disk {
 
     /// Stops the file system without a flush, so that it loses what a power cut would take.
     pub fn cut_power(&self) -> Result<(), Failure> {
-        // This is EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH.
-        let script = "import fcntl, os, struct, sys; \
-            fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587d, struct.pack('I', 2))";
-        process::output_of(Command::new("python3").args(["-c", script]).arg(&self.0)).map(drop)
+        process::shut_down_file_system(&self.0)
     }
 
     /// Brings the file system back after [`Disk::cut_power`].
