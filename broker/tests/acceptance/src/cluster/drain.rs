@@ -2,13 +2,18 @@
 //! all nodes are Ringlogs, the commands make the moves themselves (`broker/docs/balancing.md`).
 
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use ringlog_testkit::place::Place;
-use ringlog_testkit::{Failure, process};
+use ringlog_testkit::process::{Signal, Subprocess};
+use ringlog_testkit::{Failure, TemporaryFolder, process};
 
-use super::harness::{Cluster, Options, Topology, require, words};
+use super::harness::{Cluster, Options, Partition, Topology, require, words};
 use crate::promises::Promises;
+
+fn is_moving(partition: &Partition) -> bool {
+    partition.topic == "drained" && partition.replicas.len() > 2
+}
 
 /// Runs the experiment.
 pub fn run(place: &Place, topology: &Topology, promises: &mut Promises) -> Result<(), Failure> {
@@ -37,6 +42,39 @@ pub fn run(place: &Place, topology: &Topology, promises: &mut Promises) -> Resul
         })?;
         let status = ringlog("cluster status --wait")?;
         require(!status.contains("throttle") && !status.contains("plan"), status)?;
+    }
+
+    promises.part = "interrupted command";
+    // A throttle lets the first records through, so the replicas have to be larger.
+    let flags = words("--topic drained --message-bytes 1000 --messages 120000");
+    process::output_of(&mut cluster.loadgen.command("produce", &bootstrap, &flags))?;
+    let folder = TemporaryFolder::new(place.work(), "drain")?;
+    for signal in [Signal::TERM, Signal::HUP] {
+        // At one byte a second, the moves cannot end.
+        let line =
+            format!("cluster decommission 3 --throttle 1 --yes --bootstrap-server {bootstrap}");
+        let log = folder.write("command.log", "");
+        let mut command = Subprocess::spawn(
+            "the command",
+            Command::new(&program).args(words(&line)),
+            &log,
+            &log,
+        )?;
+        command.wait_for(Duration::from_millis(100), || {
+            require(cluster.partitions_at(2)?.iter().any(is_moving), "no move runs")
+        })?;
+        command.signal(signal)?;
+        require(!command.await_exit(Duration::from_secs(120))?.success(), "it claims success")?;
+        if command.log_text().contains("The controller goes on") {
+            ringlog("cluster cancel")?;
+        }
+        cluster.await_partitions("no move runs", |all| !all.iter().any(is_moving))?;
+        for scope in ["--topic drained", "--broker 1", "--broker 2", "--broker 3"] {
+            cluster.wait_until("the throttle is gone", |_| {
+                let settings = ringlog(&format!("settings list {scope}"))?;
+                require(!settings.contains("throttled"), settings)
+            })?;
+        }
     }
 
     promises.part = "forgotten throttle";
