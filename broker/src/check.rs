@@ -57,7 +57,8 @@ pub fn run(config: &Config, clocks: Clocks) -> ExitCode {
     for refusal in refusals {
         println!("FATAL {}", with_remedy(refusal, &config.data_dir));
     }
-    let (shards, mib) = (config.shards, config.memory_per_shard >> 20);
+    let shards = config.shards;
+    let mib = config.memory_per_shard >> 20;
     println!(
         "      would run {shards} shards with {mib} MiB each, data in {}",
         config.data_dir.display()

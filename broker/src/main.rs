@@ -102,7 +102,8 @@ fn main() -> ExitCode {
 /// so the variable is named first.
 fn exit_with_usage(error: &clap::Error) -> ! {
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-    let (usage, value) = (context(ContextKind::InvalidArg), context(ContextKind::InvalidValue));
+    let usage = context(ContextKind::InvalidArg);
+    let value = context(ContextKind::InvalidValue);
     let option = usage.trim_start_matches('-').split(' ').next();
     let command = Cli::command();
     let argument = command.get_arguments().find(|argument| argument.get_long() == option);
@@ -306,7 +307,8 @@ fn machine() -> Result<Machine, String> {
         std::fs::read_to_string(path)
             .map_err(|error| format!("{path}: {error} (is /proc mounted?)"))
     };
-    let (status, meminfo) = (read("/proc/self/status")?, read("/proc/meminfo")?);
+    let status = read("/proc/self/status")?;
+    let meminfo = read("/proc/meminfo")?;
     let field = |text: &str, name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
         line.map(|rest| rest.trim().to_string()).ok_or_else(|| format!("/proc has no {name}"))

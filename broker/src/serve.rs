@@ -123,7 +123,8 @@ impl Starting {
         let data = create_directory(&config)?;
         let volume = data.volume().map(Arc::new).map_err(in_dir(&config))?;
         let (lock, contents, further) = take_directory(&data, &config)?;
-        let (lock, space) = (Arc::new(lock), Arc::new(DiskSpace::new(data.clone())));
+        let lock = Arc::new(lock);
+        let space = Arc::new(DiskSpace::new(data.clone()));
         space.release_if_short();
         let watcher = Watcher::start(&config.tls, clocks, &status)?;
         let starting = Starting {
@@ -164,7 +165,8 @@ impl Starting {
             logs::open(&config, dirs, (image, &cluster.placement), &progress)?;
         let partitions: usize = logs.iter().map(Vec::len).sum();
         let connections = Connections::new(connection_limits(&config));
-        let (statics, node_id) = (&config.statics, config.node_id);
+        let statics = &config.statics;
+        let node_id = config.node_id;
         connections.reconfigure(ConfigSources { image, statics, node_id });
         let shared = Arc::new(Shared {
             answering: AtomicUsize::new(config.shards),
@@ -197,12 +199,14 @@ impl Starting {
         if let Some(http) = &http {
             http.serve(handle.remote());
         }
-        let (config, serving) = (shared.config.clone(), Arc::clone(&status));
+        let config = shared.config.clone();
+        let serving = Arc::clone(&status);
         let on_ready = Box::new(move || {
             log_serving(&config, backend, partitions, (clocks.now)() - begun);
             serving.lock().has_served = true;
         });
-        let (shards, offline) = (handle.remote(), Arc::clone(&shared.offline));
+        let shards = handle.remote();
+        let offline = Arc::clone(&shared.offline);
         let dirs = Arc::clone(&shared.dirs);
         let serve = MembershipMessage::Serve { shards, offline, dirs, is_intact, on_ready };
         shared.cluster.post(serve);
@@ -380,7 +384,8 @@ fn finish_dir(
     logs: &[ClosedLog],
     is_complete: bool,
 ) -> Result<bool, String> {
-    let (log_dir, homes) = (&shared.dirs.open[dir], shared.dirs.homes());
+    let log_dir = &shared.dirs.open[dir];
+    let homes = shared.dirs.homes();
     let in_dir = |error: &dyn Display| format!("{}: {error}", log_dir.path);
     log_dir.check_mounted().map_err(|error| in_dir(&error))?;
     // A log without a home was deleted during the stop.

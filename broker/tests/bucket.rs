@@ -76,8 +76,10 @@ fn a_directory_behaves_as_a_bucket() {
 
 #[test]
 fn a_directory_is_closed_to_other_users_and_follows_no_link_to_a_folder() {
-    let (dir, outside) = (Dir::empty(), Dir::empty());
-    let (store, temp) = (&*open(&dir), dir.path().join(".ringlog/temp"));
+    let dir = Dir::empty();
+    let outside = Dir::empty();
+    let store = &*open(&dir);
+    let temp = dir.path().join(".ringlog/temp");
     fs::create_dir_all(&temp).unwrap();
     fs::write(temp.join("not-ours"), "").unwrap();
     ask(store, Request::put("a/b".into(), Vec::new())).unwrap();
@@ -156,7 +158,8 @@ fn await_entries(store: &dyn Store, topic: &Topic, count: usize) {
 #[test]
 fn the_objects_of_deleted_and_untiered_topics_are_removed() {
     let dir = Dir::empty();
-    let (broker, store) = (start(&dir), &*open(&dir));
+    let broker = start(&dir);
+    let store = &*open(&dir);
     let client = &mut broker.client();
     let topics = ["deleted", "untiered", "kept"].map(|name| fill(client, name));
     topics.iter().for_each(|topic| await_entries(store, topic, 4));
@@ -192,7 +195,8 @@ fn check(bucket: &Dir) -> String {
 #[test]
 fn a_broker_waits_for_its_bucket_and_leaves_that_of_another_cluster_alone() {
     let dir = Dir::fresh();
-    let (broker, store) = (start(&dir), &*open(&dir));
+    let broker = start(&dir);
+    let store = &*open(&dir);
     let topic = fill(&mut broker.client(), "t");
     await_health(&broker, "does not exist; create or mount it");
     assert!(check(&dir).starts_with("FATAL"));

@@ -177,7 +177,8 @@ fn the_oldest_records_go_first_whichever_partition_has_them() {
 #[test]
 fn a_full_cache_gives_way_to_chunks_of_other_sizes() {
     let (_broker, mut client) = start(Options { memory: "32M", ..Options::default() });
-    let (large, wide) = (client.create("large", 1), client.create("wide", 64));
+    let large = client.create("large", 1);
+    let wide = client.create("wide", 64);
     fill(&mut client, &large, 0..1, 26);
     // Each batch starts a new chunk of 256 KiB, so the request needs almost 4 times its own size.
     client.append_to_all(&wide, 0..64, &batch_of_size(66_000));

@@ -88,7 +88,8 @@ fn only_a_missing_key_is_not_found_and_errors_quote_no_secret() {
             failed(r#"403 Forbidden: Denied (message: "[hidden] is old")"#),
         ),
     ] {
-        let (answer, request) = (server.send(Request::get("k".into())), server.receive());
+        let answer = server.send(Request::get("k".into()));
+        let request = server.receive();
         assert_eq!(request.head[0], "GET /b/p/k HTTP/1.1");
         request.respond(status, body);
         assert_eq!(answer.recv().unwrap(), Err(expected));
@@ -98,7 +99,8 @@ fn only_a_missing_key_is_not_found_and_errors_quote_no_secret() {
 #[test]
 fn the_conditions_of_gcs_are_generation_numbers() {
     let server = Scripted::open("gs://b");
-    let (stored, failed) = (Response::Stored(Version("8".into())), BucketError::ConditionFailed);
+    let stored = Response::Stored(Version("8".into()));
+    let failed = BucketError::ConditionFailed;
     for (condition, number) in
         [(Condition::Absent, 0), (Condition::Unchanged(Version("7".into())), 7)]
     {
@@ -107,7 +109,8 @@ fn the_conditions_of_gcs_are_generation_numbers() {
         {
             let put =
                 Request::Put { key: "k".into(), bytes: vec![1], condition: condition.clone() };
-            let (answer, request) = (server.send(put), server.receive());
+            let answer = server.send(put);
+            let request = server.receive();
             assert!(request.head.contains(&format!("x-goog-if-generation-match: {number}")));
             request.respond(status, "");
             assert_eq!(answer.recv().unwrap().as_ref(), expected);
@@ -120,7 +123,8 @@ fn a_put_outlasts_a_second_of_throttling() {
     for (url, status) in [("s3://b", "503 Slow Down"), ("gs://b", "429 Too Many Requests")] {
         let server = Scripted::open(url);
         let answer = server.send(Request::put("k".into(), vec![1]));
-        let (mut request, began) = (server.receive(), Instant::now());
+        let mut request = server.receive();
+        let began = Instant::now();
         while began.elapsed() < Duration::from_secs(1) {
             request.respond(status, "");
             request = server.receive();

@@ -340,7 +340,8 @@ fn cancel_ends_the_moves_and_the_throttle_of_the_controller() {
     let mut cluster = Cluster::new();
     cluster.start(1, &[1]);
     cluster.await_healthy(1);
-    let (client, cli) = (&mut cluster.client(1), cluster.cli(1));
+    let client = &mut cluster.client(1);
+    let cli = cluster.cli(1);
     let topic = client.try_create_with("orders", 2, &[("min.insync.replicas", "1")]).unwrap();
     // At one byte a second, these records keep the move from ending.
     (0..30).for_each(|at| _ = client.append(&topic, at % 2, batch(&[&vec![0; 1_000_000]])));
@@ -446,7 +447,8 @@ fn garbage_on_the_controller_listener_harms_nobody() {
     for api in TABLE.iter().filter(|it| it.is_served_by(ListenerKind::Controller)).map(|it| it.api)
     {
         for _ in 0..40 {
-            let (version, mut frame) = (random.i16(api.min..=api.max), vec![0; 4]);
+            let version = random.i16(api.min..=api.max);
+            let mut frame = vec![0; 4];
             let header =
                 RequestHeader { key: api.key, version, correlation_id: 1, client_id: None };
             header.encode(api.is_flexible(version), &mut frame);
@@ -467,7 +469,8 @@ fn garbage_on_the_controller_listener_harms_nobody() {
 
 #[test]
 fn nodes_replicate_through_tls_and_short_sessions_and_one_with_a_wrong_password_stays_out() {
-    let (mut cluster, authority) = (Cluster::new(), Authority::new("ca"));
+    let mut cluster = Cluster::new();
+    let authority = Authority::new("ca");
     let keys = cluster.dir.write("node.pem", authority.issue("node", 2100));
     let trusted = cluster.dir.write("ca.pem", authority.pem());
     let peers = [(); 3].map(|()| free_ports(1));

@@ -184,7 +184,8 @@ fn a_retry_after_a_lost_response_writes_nothing_twice() {
     let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
     let advertised = format!("advertised.listeners=PLAINTEXT://{}", proxy.local_addr().unwrap());
     let (broker, cli) = start(&[advertised.leak()]);
-    let (to, produced) = (broker.address(), Arc::new(AtomicUsize::new(0)));
+    let to = broker.address();
+    let produced = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&produced);
     std::thread::spawn(move || {
         for client in proxy.incoming().flatten() {
@@ -296,7 +297,8 @@ fn members_of_both_protocols_are_shown_and_hostile_names_are_escaped() {
         let joined = join_new(&mut client, HOSTILE);
         let assigned_partitions = vec![TopicPartition { topic: "t".into(), partitions: vec![1] }];
         let assignment = ConsumerProtocolAssignment { assigned_partitions, user_data: None };
-        let (member_id, assignment) = (joined.member_id.clone(), assignment.to_bytes(0));
+        let member_id = joined.member_id.clone();
+        let assignment = assignment.to_bytes(0);
         let request = SyncGroupRequest {
             group_id: HOSTILE.into(),
             generation_id: joined.generation_id,
@@ -323,7 +325,8 @@ fn a_huge_assignment_is_bounded_and_breaks_no_table() {
         let assigned_partitions = vec![TopicPartition { topic, partitions: (0..count).collect() }];
         let assignment = ConsumerProtocolAssignment { assigned_partitions, user_data: None };
         let joined = join_new(&mut client, "g");
-        let (member_id, assignment) = (joined.member_id.clone(), assignment.to_bytes(0));
+        let member_id = joined.member_id.clone();
+        let assignment = assignment.to_bytes(0);
         let request = SyncGroupRequest {
             group_id: "g".into(),
             generation_id: joined.generation_id,
@@ -361,7 +364,8 @@ fn the_console_gets_settings_with_their_meaning_and_messages_that_are_cut() {
     let own: Vec<_> = settings.iter().filter(|it| it.source == SettingSource::Topic).collect();
     assert!(matches!(own[..], [it] if it.name == "retention.ms" && it.documentation.is_some()));
     let headers = vec![("ab".into(), Some(b"cd".to_vec())), ("e".into(), None)];
-    let (key, value) = (Some(vec![0xff]), Some("äöü".into()));
+    let key = Some(vec![0xff]);
+    let value = Some("äöü".into());
     let message = NewMessage { key, value, headers, ..NewMessage::default() };
     assert!(admin.produce("typo", message.clone()).is_err());
     admin.produce("t", message).expect("it is written");
@@ -427,7 +431,8 @@ fn times_are_read_and_written() {
     }
     assert_eq!(time::parse("2026-12-31 20:00:00.5+01:30"), Ok(1_798_741_800_500));
     assert_eq!(time::parse("2100-03-01"), Ok(4_107_542_400_000));
-    let (before, ago) = (now_ms(), time::parse("2h").expect("a duration"));
+    let before = now_ms();
+    let ago = time::parse("2h").expect("a duration");
     assert!((before..=now_ms()).contains(&(ago + 7_200_000)));
     for bad in ["2100-02-29", "2026-13-01", "2026-01-01T24:00", "-5", "h", "", "1.5h"] {
         assert!(time::parse(bad).is_err(), "{bad}");

@@ -67,7 +67,8 @@ impl Table {
 
     /// Returns one character per offset from `start`: the record's value, or a dot if it is gone.
     fn read(&mut self, start: i64) -> String {
-        let (mut from, mut values) = (start, BTreeMap::new());
+        let mut from = start;
+        let mut values = BTreeMap::new();
         while from < self.end {
             let data = self.client.fetch(&self.topic, 0, from);
             assert_eq!(data.error_code, ErrorCode::None, "at offset {from}");
@@ -75,7 +76,8 @@ impl Table {
             assert!(!rest.is_empty(), "the consumer is stuck at offset {from}");
             values.extend(records::read(rest).iter().map(|it| (it.offset, it.value[0] as char)));
             while let Ok((batch, after)) = Batch::parse(rest) {
-                (from, rest) = (batch.header().next_offset(), after);
+                from = batch.header().next_offset();
+                rest = after;
             }
         }
         (start..self.end).map(|offset| values.get(&offset).unwrap_or(&'.')).collect()

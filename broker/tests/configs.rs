@@ -65,7 +65,8 @@ fn describe(
     keys: Option<&[&str]>,
 ) -> DescribeConfigsResult {
     let mut request = requests::describe_configs(kind, &[name], keys);
-    (request.include_synonyms, request.include_documentation) = (true, version >= 3);
+    request.include_synonyms = true;
+    request.include_documentation = version >= 3;
     let mut response: DescribeConfigsResponse =
         client.call(&describe_configs::API, version, &request);
     response.results.remove(0)
@@ -527,7 +528,9 @@ fn refuse(client: &mut Client, topic: CreatableTopic, code: ErrorCode, text: &st
 #[test]
 fn a_groups_settings_are_described_listed_and_kept_over_a_restart() {
     const SESSION: &str = "consumer.session.timeout.ms";
-    let (from_cluster, from_default, from_group) = (3, 5, 8);
+    let from_cluster = 3;
+    let from_default = 5;
+    let from_group = 8;
     let listed = |client: &mut Client| -> Vec<String> {
         let request = ListConfigResourcesRequest { resource_types: vec![GROUP] };
         let response: ListConfigResourcesResponse =

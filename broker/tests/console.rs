@@ -30,7 +30,8 @@ const SASL: [&str; 5] = [
 ];
 
 fn configure(flags: Flags) -> Result<Config, String> {
-    let (cpus, memory) = (Some("none".into()), Some("512M".into()));
+    let cpus = Some("none".into());
+    let memory = Some("512M".into());
     let weaker = Flags { cpus, memory, shards: Some(1), ..Flags::default() };
     let machine =
         Machine { cpus: vec![0], siblings: vec![], cpu_quota: None, memory_bytes: 4 << 30 };
@@ -69,7 +70,8 @@ impl Node {
             let listen = Some(format!("IN://{}", free_ports(1)));
             configure(Flags { listen, ..flags.clone() }).unwrap()
         });
-        let (port, kafka) = (server.http().port(), config.listeners[0].address);
+        let port = server.http().port();
+        let kafka = config.listeners[0].address;
         Node { _server: Some(server), port, kafka, tls: None, _dir: dir }
     }
 
@@ -132,15 +134,18 @@ fn new_topic(name: &str) -> Value {
 #[test]
 fn the_address_and_the_listeners_decide_who_gets_in() {
     use ConsoleAccess::{Login, Off, Open};
-    let (plain, both) = ("PLAINTEXT://127.0.0.1:1", "PLAINTEXT://127.0.0.1:1,IN://127.0.0.1:2");
+    let plain = "PLAINTEXT://127.0.0.1:1";
+    let both = "PLAINTEXT://127.0.0.1:1,IN://127.0.0.1:2";
     let access = |listen: &str, http: &str, console| {
         let map = "listener.security.protocol.map=IN:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT";
         let has_sasl = listen.contains("IN:");
         let flags = if has_sasl { settings(&[SASL[0], SASL[1], map]) } else { Flags::default() };
-        let (listen, http_listen) = (Some(listen.into()), Some(http.into()));
+        let listen = Some(listen.into());
+        let http_listen = Some(http.into());
         configure(Flags { listen, http_listen, console, ..flags }).map(|it| it.console.access)
     };
-    let (first, second) = (ListenerId(0), ListenerId(1));
+    let first = ListenerId(0);
+    let second = ListenerId(1);
     assert_eq!(access(plain, "127.0.0.1:3", None), Ok(Open(first)));
     assert_eq!(access(both, "127.0.0.1:3", None), Ok(Login(second)));
     assert_eq!(access(both, "127.0.0.1:3", Some(ConsoleFlag::Open)), Ok(Open(first)));
@@ -217,7 +222,8 @@ fn a_user_has_exactly_their_own_rights() {
     let node = Node::start(settings(&SASL));
     let forged = format!("{OWN}\r\nCookie: ringlog_1_0=");
     assert_eq!([OWN, &forged].map(|headers| node.get(headers, "topics").status), [401; 2]);
-    let (root, bob) = (node.log_in("root"), node.log_in("bob"));
+    let root = node.log_in("root");
+    let bob = node.log_in("bob");
     node.post(&root, "topic/create", new_topic("secret")).ok();
     node.post(&root, "produce", json!({"topic": "secret", "value": "x"})).ok();
     assert_eq!(node.get(&bob, "topics").ok(), json!([]));
@@ -257,7 +263,8 @@ fn guessing_passwords_is_stopped_and_sessions_go_on() {
 
 #[test]
 fn with_tls_the_console_logs_in_but_never_shows_the_nodes_certificate() {
-    let (authority, stores) = (Authority::new("test"), Dir::fresh());
+    let authority = Authority::new("test");
+    let stores = Dir::fresh();
     let store = |name, text| format!("ssl.{name}.location={}", stores.write(name, text).display());
     let key = store("keystore", authority.issue("node", 3000));
     let lines = [&SASL[..4], &["listener.security.protocol.map=IN:SASL_SSL", &key]].concat();
@@ -293,7 +300,8 @@ fn pages_of_messages_miss_none_and_repeat_none() {
             found["messages"].as_array().unwrap().iter().map(|it| it["value"]["text"].to_string());
         (texts.collect::<Vec<_>>(), found["next"].clone(), found["is_complete"] == true)
     };
-    let (mut all, mut start) = (Vec::new(), json!("beginning"));
+    let mut all = Vec::new();
+    let mut start = json!("beginning");
     for page in 1..=5 {
         let (texts, next, is_complete) = search(json!({ "start": start }));
         assert_eq!(is_complete, page == 5);
@@ -422,7 +430,8 @@ fn an_acl_with_a_host_closes_the_console_unless_the_operator_has_chosen_it() {
     std::fs::write(&file, properties).unwrap();
     for (console, status) in [(None, 401), (Some(ConsoleFlag::Login), 200)] {
         let node = Node::start(Flags { console, ..settings(&SASL) });
-        let (bob, cli) = (node.log_in("bob"), Cli(node.kafka.to_string()));
+        let bob = node.log_in("bob");
+        let cli = Cli(node.kafka.to_string());
         let acl = format!(
             "--deny-principal User:bob --host 10.0.0.7 --operation All --topic t \
              --command-config {}",
@@ -454,8 +463,10 @@ fn a_browser_gets_the_metrics_only_under_a_known_host_name() {
 #[test]
 fn the_cookie_alone_is_no_session() {
     let node = Node::start(settings(&SASL));
-    let (root, bob) = (node.log_in("root"), node.log_in("bob"));
-    let (cookie, key) = (root.rsplit_once("\r\n").unwrap().0, bob.rsplit_once("\r\n").unwrap().1);
+    let root = node.log_in("root");
+    let bob = node.log_in("bob");
+    let cookie = root.rsplit_once("\r\n").unwrap().0;
+    let key = bob.rsplit_once("\r\n").unwrap().1;
     for headers in [cookie.to_string(), format!("{cookie}\r\n{key}")] {
         assert_eq!(node.get(&headers, "topics").status, 401);
     }
@@ -465,7 +476,8 @@ fn the_cookie_alone_is_no_session() {
 #[test]
 fn requests_without_their_bodies_lock_out_neither_other_users_nor_probes() {
     let node = Node::start(settings(&SASL));
-    let (root, bob) = (node.log_in("root"), node.log_in("bob"));
+    let root = node.log_in("root");
+    let bob = node.log_in("bob");
     let stall = |name: &str, headers: &str| {
         let head = format!("POST /api/{name} HTTP/1.1\r\n{headers}\r\nContent-Length: 9\r\n\r\n");
         let mut stream = node.connect();
@@ -481,7 +493,8 @@ fn requests_without_their_bodies_lock_out_neither_other_users_nor_probes() {
     stalled.extend((0..64).map(|_| stall("login", OWN)));
     // A probe that is slow to send its request outlasts the next connections.
     eventually("the answer to a probe", || {
-        let (mut probe, mut answer) = (node.connect(), String::new());
+        let mut probe = node.connect();
+        let mut answer = String::new();
         stalled.extend((0..3).map(|_| stall("login", OWN)));
         node.send("GET /ready", OWN, "");
         probe.write_all(b"GET /ready HTTP/1.1\r\n\r\n").ok()?;
@@ -501,7 +514,8 @@ fn a_failed_login_is_logged_with_the_address_and_without_the_name_also_after_man
     ];
     let node =
         Launch { flags: "--shards 1 --memory 64M", environment, ..Launch::default() }.start();
-    let (kafka, port) = (node.address, node.address.port() + 1);
+    let kafka = node.address;
+    let port = node.address.port() + 1;
     let browser = Node { _server: None, port, kafka, tls: None, _dir: Dir::fresh() };
     let bob = browser.log_in("bob");
     for _ in 0..30 {

@@ -55,7 +55,8 @@ impl Member {
             ..ConsumerGroupHeartbeatRequest::default()
         };
         let client = coordinator(broker, group);
-        let (group, id) = (group.into(), id.into());
+        let group = group.into();
+        let id = id.into();
         Member { client, group, id, epoch: 0, owned: Vec::new(), first, lists: false }
     }
 
@@ -103,7 +104,8 @@ impl Member {
 
     fn commit(&mut self, epoch: i32, offset: i64) -> ErrorCode {
         let mut request = requests::offset_commit(&self.group, "t", [0], offset, "");
-        (request.member_id, request.generation_id_or_member_epoch) = (self.id.clone(), epoch);
+        request.member_id = self.id.clone();
+        request.generation_id_or_member_epoch = epoch;
         let told: OffsetCommitResponse = self.client.call(&offset_commit::API, 9, &request);
         told.topics[0].partitions[0].error_code
     }
@@ -190,7 +192,8 @@ fn rule_76_members_go_on_over_a_restart() {
         settle(&mut one, &mut two, (2, 2));
         let epoch = one.epoch;
         assert_eq!(one.commit(epoch, 7), ErrorCode::None);
-        let (before, owned) = (one.describe(), one.owned.clone());
+        let before = one.describe();
+        let owned = one.owned.clone();
         let broker = broker.restart();
         one.client = coordinator(&broker, "g");
         two.client = coordinator(&broker, "g");

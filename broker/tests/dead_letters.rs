@@ -71,7 +71,9 @@ fn compressed_records_are_copied_as_far_as_the_batch_has_room() {
     let letter = |offset| Letter { offset, delivery_count: 1, cause: Cause::Rejected };
     let originals = compressed(&batch(&[b"a", b"b", b"c"]), Compression::Zstd, 3);
     let written = |batch_bytes_max| {
-        let (group, topic, all) = ("g".into(), "t".into(), [1, 2, 7].map(letter).into());
+        let group = "g".into();
+        let topic = "t".into();
+        let all = [1, 2, 7].map(letter).into();
         let letters = Letters { group, topic, partition: 0, all, now_ms: 0, batch_bytes_max };
         let (batch, offsets) = letters.batch(&originals);
         (values(&batch).concat(), offsets)
@@ -91,7 +93,8 @@ fn letters_wait_over_a_restart_for_a_topic_that_accepts_them() {
 
     // Now the record has to be read from the disk.
     let broker = broker.restart();
-    let (cli, mut bob) = (Cli::of(&broker), Worker::new(&broker, "bob", &topic, 1));
+    let cli = Cli::of(&broker);
+    let mut bob = Worker::new(&broker, "bob", &topic, 1);
     wait_until("a report", || {
         assert_eq!(bob.glance(), []);
         get(&broker, "/health").1.contains("lacks the setting errors.deadletterqueue.group.enable")
@@ -169,7 +172,8 @@ fn letters_go_to_the_broker_that_leads_their_partition() {
     cluster.settings = vec!["share.coordinator.state.topic.num.partitions=1".into()];
     cluster.start(1, &[1]);
     cluster.await_healthy(1);
-    let (cli, topic) = (cluster.cli(1), cluster.client(1).create("jobs", 1));
+    let cli = cluster.cli(1);
+    let topic = cluster.client(1).create("jobs", 1);
     initialize(&mut cluster.client(1), &topic, 1, (1, 0));
     cluster.start_broker(2);
     let request =

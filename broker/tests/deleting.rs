@@ -181,7 +181,8 @@ fn rule_64_segments_below_the_start_leave_the_disk_and_it_survives_a_restart() {
 fn crashed(broker: &Broker) -> Dir {
     // A copy fails if the broker removes a deleted topic's directory in the middle of it.
     eventually("a complete copy", || {
-        let (root, copy) = (broker.dir().path(), Dir::fresh());
+        let root = broker.dir().path();
+        let copy = Dir::fresh();
         let done = Command::new("cp").args(["-a", "-T"]).arg(root).arg(copy.path()).status();
         done.expect("cp runs").success().then_some(copy)
     })
@@ -225,7 +226,8 @@ fn where_a_deleted_topic_began_is_nothing_to_the_next_of_its_name() {
 fn what_was_deleted_before_a_start_stays_deleted_whatever_is_written_first() {
     for broker in brokers() {
         let mut client = broker.client();
-        let (topic, _) = (client.create("t", 4), client.create("other", 1));
+        let topic = client.create("t", 4);
+        let _ = client.create("other", 1);
         for index in 0..4 {
             client.append(&topic, index, batch(&[b"a".as_slice(); 10]));
             assert_eq!(delete(&mut client, &topic, index, 8), (8, ErrorCode::None));
@@ -246,7 +248,8 @@ fn what_was_deleted_before_a_start_stays_deleted_whatever_is_written_first() {
 #[test]
 fn rule_45_a_deletion_ends_the_wait_of_those_below() {
     for broker in brokers() {
-        let (mut reader, mut admin) = (broker.client(), broker.client());
+        let mut reader = broker.client();
+        let mut admin = broker.client();
         let topic = admin.create("t", 2);
         for index in 0..2 {
             admin.append(&topic, index, batch(&[b"a"]));

@@ -15,7 +15,8 @@ fn a_moment_without_descriptors_stops_nothing() {
     let flags = "--shards 1 --memory 64M --set log.segment.bytes=1048576 \
                  --set log.flush.offset.checkpoint.interval.ms=1000";
     let broker = Launch { flags, descriptors: Some(1024), ..Launch::default() }.start();
-    let (mut client, mut admin) = (broker.client(), broker.client());
+    let mut client = broker.client();
+    let mut admin = broker.client();
     let topic = admin.create("rolled", 3);
     for _ in 0..2 {
         client.append_to_all(&topic, 0..3, &batch_of_size(700_000));

@@ -303,7 +303,8 @@ fn rule_58_gaps_in_a_log_that_was_compacted_are_normal() {
     let dir = broker.stop();
     let log = dir.path().join("t-0/00000000000000000000.log");
     let bytes = std::fs::read(&log).unwrap();
-    let (first, third) = (&bytes[..sent[0]], &bytes[sent[0] + sent[1]..]);
+    let first = &bytes[..sent[0]];
+    let third = &bytes[sent[0] + sent[1]..];
     let (parsed, _) = Batch::parse(third).unwrap();
     let record = parsed.body().len() / 3;
     let body = [&parsed.body()[..record], &parsed.body()[2 * record..]].concat();

@@ -52,7 +52,8 @@ impl Mount {
         let mount = Mount { image, at: Dir::fresh().path().into() };
         std::fs::create_dir(&mount.at).unwrap();
         std::fs::File::create(&mount.image).unwrap().set_len(mebibytes << 20).unwrap();
-        let (image, at) = (mount.image.display().to_string(), mount.at.display().to_string());
+        let image = mount.image.display().to_string();
+        let at = mount.at.display().to_string();
         run("mkfs.ext4", [&["-q", "-F", "-m", "0"], options, &[&image]].concat()).unwrap();
         run("mount", ["-o", "loop", &image, &at]).expect("root and a loop device");
         mount
@@ -64,7 +65,8 @@ impl Mount {
     }
 
     pub fn remount(&self) {
-        let (image, at) = (self.image.display().to_string(), self.at.display().to_string());
+        let image = self.image.display().to_string();
+        let at = self.at.display().to_string();
         eventually("the last file's end", || run("umount", [&at]).ok());
         run("mount", ["-o", "loop", &image, &at]).expect("it was mounted before");
     }
@@ -220,14 +222,16 @@ fn a_full_disk_stops_producers_and_nothing_else() {
     let options = Options { set: vec!["log.segment.bytes=4194304", KEEP], ..Options::default() };
     let broker = Broker::start_on(Dir::at(mount.at.join("data")), options);
     let mut client = broker.client();
-    let (other, topic) = (client.create("other", 1), client.create("full", 1));
+    let other = client.create("other", 1);
+    let topic = client.create("full", 1);
     client.append(&other, 0, batch(&[b"kept"]));
     client.append(&topic, 0, batch(&[&value(0)]));
     fill(&filler, 12 << 20);
     let mut acknowledged = produce_until_full(&mut client, &topic, 1);
     fill_up(&mount.at.join("last"));
     // The disk stays full for a while. Existing records can still be read.
-    let (begun, mut refused) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut refused = 0;
     while begun.elapsed() < FULL_FOR {
         let answer = client.produce(&topic, 0, batch(&[&value(acknowledged)]));
         match answer.error_code.is_none() {
@@ -269,7 +273,8 @@ fn a_full_disk_under_memory_gives_no_offset_out_twice_in_one_epoch() {
     let set = vec!["log.segment.bytes=4194304", "ringlog.durability=memory", KEEP];
     let broker =
         Broker::start_on(Dir::at(mount.at.join("data")), Options { set, ..Options::default() });
-    let (mut client, mut reader) = (broker.client(), broker.client());
+    let mut client = broker.client();
+    let mut reader = broker.client();
     let topic = client.create("full", 1);
     let mut seen = std::collections::BTreeMap::new();
     let mut next = 0;
@@ -284,7 +289,8 @@ fn a_full_disk_under_memory_gives_no_offset_out_twice_in_one_epoch() {
             let before =
                 seen.insert((head.partition_leader_epoch, head.base_offset), value.clone());
             assert!(before.is_none_or(|before| before == value), "two records at {head:?}");
-            (*from, rest) = (head.next_offset(), more);
+            *from = head.next_offset();
+            rest = more;
         }
         data.error_code
     };
@@ -483,8 +489,8 @@ fn offsets_that_wait_for_the_disk_hold_a_bounded_share_of_memory() {
 #[ignore = "needs root and a loop device"]
 fn the_operator_is_told_of_a_full_disk_once_and_of_a_slow_one() {
     let mount = Mount::new(64, &[]);
-    let (flags, data) =
-        ("--shards 1 --memory 64M --set log.retention.ms=-1", Some(mount.at.join("data")));
+    let flags = "--shards 1 --memory 64M --set log.retention.ms=-1";
+    let data = Some(mount.at.join("data"));
     let broker = Launch { flags, data, ..Launch::default() }.start();
     let mut client = broker.client();
     let topic = client.create("full", 1);
@@ -521,7 +527,8 @@ fn producers_wait_for_the_memory_of_another_shard() {
     // Together these requests need more memory than one shard has.
     const REQUESTS: usize = 45;
     let mount = Mount::new(256, &[]);
-    let (flags, data) = ("--shards 2 --memory 64M --io direct", Some(mount.at.join("data")));
+    let flags = "--shards 2 --memory 64M --io direct";
+    let data = Some(mount.at.join("data"));
     let broker = Launch { flags, data, ..Launch::default() }.start();
     let mut client = broker.client();
     let topic = client.create("flooded", 2);
@@ -548,8 +555,8 @@ fn producers_wait_for_the_memory_of_another_shard() {
 #[ignore = "needs root and a loop device"]
 fn a_first_batch_that_the_disk_refused_is_not_overtaken_by_the_second() {
     let mount = Mount::new(64, &[]);
-    let (flags, data) =
-        ("--shards 1 --memory 64M --set log.retention.ms=-1", Some(mount.at.join("data")));
+    let flags = "--shards 1 --memory 64M --set log.retention.ms=-1";
+    let data = Some(mount.at.join("data"));
     let broker = Launch { flags, data, ..Launch::default() }.start();
     let mut client = broker.client();
     let topic = client.create("full", 1);

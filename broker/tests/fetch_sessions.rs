@@ -42,7 +42,8 @@ impl Reader {
         if changed.is_empty() {
             request.topics.clear();
         }
-        (request.session_id, request.session_epoch) = (self.id, self.epoch);
+        request.session_id = self.id;
+        request.session_epoch = self.epoch;
         request.max_wait_ms = wait_ms;
         self.epoch += 1;
         request
@@ -114,7 +115,8 @@ fn what_was_acknowledged_is_found_at_once() {
         let mut reader = Reader::begin(broker.client(), 13, &topic, &all);
         let mut behind = Vec::new();
         for n in 0..2000 {
-            let (index, offset) = ((n % 6) as i32, n / 6);
+            let index = (n % 6) as i32;
+            let offset = n / 6;
             writer.append(&topic, index, batch(&[b"a"]));
             let found = told(&reader.next(&topic, &behind, 0));
             assert_eq!(found, [(index, NONE, 1)], "after {n} others");
@@ -154,14 +156,16 @@ fn rule_49_ids_and_epochs() {
     reader.epoch += 1;
     // Epoch -1 closes the session and gets a full response. The session id is then unknown.
     let mut request = fetch_request(&topic, &[(1, 0)]);
-    (request.session_id, request.session_epoch) = (reader.id, -1);
+    request.session_id = reader.id;
+    request.session_epoch = -1;
     let response = reader.ask(&request);
     assert_eq!((told(&response), response.session_id), (vec![(1, NONE, 0)], 0));
     assert_eq!(code(&|_| (), &mut reader), unknown);
     // Epoch 0 with an existing session id closes that session and opens a new one.
     let mut reader = Reader::begin(reader.client, 12, &topic, &[(0, 0)]);
     let mut request = fetch_request(&topic, &[(1, 0)]);
-    (request.session_id, request.session_epoch) = (reader.id, 0);
+    request.session_id = reader.id;
+    request.session_epoch = 0;
     let response: FetchResponse = reader.client.call(&fetch::API, 12, &request);
     assert!(response.session_id > 0 && response.session_id != reader.id);
     assert_eq!(code(&|_| (), &mut reader), unknown);
@@ -180,7 +184,8 @@ fn rule_49_partitions_join_and_are_forgotten() {
             assert_eq!(told(&reader.next(&topic, &[(3, 0), (1, 1)], 0)).len(), 2, "new ones");
             assert_eq!(told(&reader.next(&topic, &[], 0)), [(3, NONE, 1)]);
             let forget = |partitions: Vec<i32>| {
-                let (topic, topic_id) = (topic.name.clone(), topic.id);
+                let topic_id = topic.id;
+                let topic = topic.name.clone();
                 vec![ForgottenTopic { topic, topic_id, partitions }]
             };
             let mut request = reader.request(&topic, &[(1, 0)], 0);
@@ -375,7 +380,8 @@ fn rule_49_what_is_named_and_forgotten_at_once_is_forgotten() {
         FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
     let gone = ForgottenTopic { topic: "t".into(), partitions: vec![1], ..Default::default() };
     let mut request = reader.request(&topic, &[], 0);
-    (request.topics, request.forgotten_topics_data) = (vec![named], vec![gone]);
+    request.topics = vec![named];
+    request.forgotten_topics_data = vec![gone];
     assert_eq!(told(&reader.ask(&request)), []);
 }
 

@@ -36,7 +36,8 @@ fn brokers() -> Vec<Broker> {
 #[test]
 fn rule_45_a_fetch_that_waits_is_woken_by_a_produce() {
     for broker in brokers() {
-        let (mut reader, mut writer) = (broker.client(), broker.client());
+        let mut reader = broker.client();
+        let mut writer = broker.client();
         let topic = writer.create("t", 2);
         for index in 0..2 {
             let request = waiting(&topic, &[(0, 0), (1, 0)], 1, LONG_MS);
@@ -57,7 +58,8 @@ fn rule_45_a_fetch_that_waits_is_woken_by_a_produce() {
 #[test]
 fn rule_45_a_fetch_waits_for_its_min_bytes() {
     for broker in brokers() {
-        let (mut reader, mut writer) = (broker.client(), broker.client());
+        let mut reader = broker.client();
+        let mut writer = broker.client();
         let topic = writer.create("t", 2);
         let one = batch_of_size(1000);
         let request = waiting(&topic, &[(0, 0), (1, 0)], 3 * one.len() as i32, LONG_MS);
@@ -110,7 +112,8 @@ fn rule_45_a_wait_ends_with_what_there_is() {
 #[test]
 fn rule_45_a_deleted_topic_ends_the_wait() {
     let broker = Broker::start();
-    let (mut reader, mut admin) = (broker.client(), broker.client());
+    let mut reader = broker.client();
+    let mut admin = broker.client();
     let topic = admin.create("t", 1);
     let id = reader.send(&fetch::API, 12, &waiting(&topic, &[(0, 0)], 1, LONG_MS));
     std::thread::sleep(Duration::from_millis(50));
@@ -575,7 +578,8 @@ fn many_readers_and_writers_over_the_bus() {
     let topic = broker.client().create("t", 4);
     std::thread::scope(|scope| {
         for index in 0..4 {
-            let (topic, broker) = (&topic, &broker);
+            let topic = &topic;
+            let broker = &broker;
             scope.spawn(move || {
                 let mut client = broker.client();
                 for n in 0..200 {
@@ -602,7 +606,8 @@ fn many_readers_and_writers_over_the_bus() {
 #[test]
 fn a_fetch_that_waits_holds_back_what_is_behind_it() {
     for broker in brokers() {
-        let (mut reader, mut writer) = (broker.client(), broker.client());
+        let mut reader = broker.client();
+        let mut writer = broker.client();
         let topic = writer.create("t", 2);
         let end = |writer: &mut Client| writer.offset_as(5, &topic, 1, -1).offset;
         for round in 0..3 {

@@ -63,7 +63,9 @@ impl Load {
     /// Sends a window of requests; returns the first error.
     fn produce(&mut self, client: &mut Client) -> Result<(), ErrorCode> {
         let send = |number: i64| {
-            let (producer_id, producer_epoch, base_sequence) = (7, 0, number as i32);
+            let producer_id = 7;
+            let producer_epoch = 0;
+            let base_sequence = number as i32;
             let options = BatchOptions {
                 producer_id,
                 producer_epoch,
@@ -210,7 +212,8 @@ fn a_broker_that_is_killed_on_a_full_disk_starts_on_it() {
 #[ignore = "needs root and a loop device"]
 fn metadata_changes_go_on_when_a_disk_without_any_reserve_has_space_again() {
     let (mount, broker) = start(64);
-    let (mut client, filler) = (broker.client(), mount.at.join("filler"));
+    let mut client = broker.client();
+    let filler = mount.at.join("filler");
     client.create("t", 1);
     // Each of these changes needs a new block of the disk.
     let change = |client: &mut Client, number: usize| {
@@ -219,8 +222,8 @@ fn metadata_changes_go_on_when_a_disk_without_any_reserve_has_space_again() {
         crate::configs::set(client, crate::compaction::TOPIC, "t", &[&replicas]);
     };
     std::thread::scope(|scope| {
-        let (is_told, mut other) =
-            (|| !broker.lines_with("cannot be written: retrying").is_empty(), broker.client());
+        let is_told = || !broker.lines_with("cannot be written: retrying").is_empty();
+        let mut other = broker.client();
         let changes = scope.spawn(move || (1..).find(|at| (change(&mut other, *at), is_told()).1));
         eventually("the end of the reserve", || {
             fill_up(&filler);
@@ -320,7 +323,8 @@ fn a_cleaned_segment_that_does_not_fit_leaves_room_for_offsets() {
 #[ignore = "needs root and a loop device"]
 fn a_full_disk_allows_metadata_changes_and_a_clean_stop_and_keeps_producers_in_order() {
     let (mount, mut broker) = start(96);
-    let (mut client, filler) = (broker.client(), mount.at.join("filler"));
+    let mut client = broker.client();
+    let filler = mount.at.join("filler");
     let topic = client.create("kept", 1);
     client.create("deleted", 1);
     // After a restart, the metadata log has no preallocated space.
@@ -372,7 +376,8 @@ fn a_deleted_directory_that_could_not_be_renamed_goes_later_or_at_the_next_start
 #[ignore = "needs root and a loop device"]
 fn a_file_system_that_turns_read_only_is_reported_and_still_read() {
     let (mount, mut broker) = start(64);
-    let (mut client, at) = (broker.client(), mount.at.to_str().unwrap());
+    let mut client = broker.client();
+    let at = mount.at.to_str().unwrap();
     let mut loads = ["idle", "busy"].map(|name| Load::new(&mut client, name, &[]));
     loads.iter_mut().for_each(|load| load.produce(&mut client).expect("a sound disk"));
     run("sync", ["-f", at]).unwrap();
@@ -402,13 +407,15 @@ fn a_rotten_batch_is_refused_to_its_reader_and_logged_once() {
     let dir = Dir::fresh();
     let mut broker = start_in(dir.path());
     let mut client = broker.client();
-    let (topic, records) = (client.create("rotten", 1), batch(&[&[b'x'; 5000]]));
+    let topic = client.create("rotten", 1);
+    let records = batch(&[&[b'x'; 5000]]);
     for _ in 0..10 {
         client.append(&topic, 0, records.clone());
     }
     broker.restart(Signal::TERM);
     let path = dir.path().join("rotten-0/00000000000000000000.log");
-    let (mut bytes, third) = (fs::read(&path).unwrap(), 2 * records.len()..3 * records.len());
+    let mut bytes = fs::read(&path).unwrap();
+    let third = 2 * records.len()..3 * records.len();
     bytes[third.start + 1000] ^= 1;
     fs::write(&path, bytes).unwrap();
 

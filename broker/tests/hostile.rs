@@ -130,8 +130,8 @@ fn mutate(frame: &mut Vec<u8>, random: &mut Rng) {
         }
         // Duplicate or remove a range of bytes.
         8 | 9 => {
-            let (at, to) =
-                (4 + random.usize(..frame.len() - 4), 4 + random.usize(..frame.len() - 4));
+            let at = 4 + random.usize(..frame.len() - 4);
+            let to = 4 + random.usize(..frame.len() - 4);
             let piece = frame[at.min(to)..at.max(to)].to_vec();
             match random.usize(..2) {
                 0 => frame.splice(at..at, piece).for_each(drop),
@@ -217,11 +217,15 @@ fn malformed_frames_do_no_harm() {
     check_service(&mut good, &topic);
     let frames = good_frames(&topic);
     let mut random = Rng::with_seed(20_261_121);
-    let (mut stream, mut refused, mut read) = (open(&broker), 0, Vec::new());
-    let (mut before, mut threads_before) = (0, 0);
+    let mut stream = open(&broker);
+    let mut refused = 0;
+    let mut read = Vec::new();
+    let mut before = 0;
+    let mut threads_before = 0;
     for n in 0..frames_max {
         if n == frames_max / 10 {
-            (before, threads_before) = (resident_bytes(), threads());
+            before = resident_bytes();
+            threads_before = threads();
         }
         let frame = match random.usize(..16) {
             0 => sealed_frame(&topic, &mut random),
@@ -337,16 +341,19 @@ fn unfinished_frames_are_bounded_together() {
 fn clients_whose_requests_pile_up_are_slowed_down_and_not_closed() {
     let _alone = alone();
     let broker = Broker::start_with(Options { http: "127.0.0.1:0", ..Options::default() });
-    let (idle, topic) = (broker.client().create("idle", 1), broker.client().create("t", 1));
+    let idle = broker.client().create("idle", 1);
+    let topic = broker.client().create("t", 1);
     let waits = fetch::FetchRequest { max_wait_ms: 2000, ..fetch_request(&idle, &[(0, 0)]) };
     let request = produce_request(1, &topic, 0, batch_of_size(50_000));
-    let (clients, requests) = (200, 20);
+    let clients = 200;
+    let requests = 20;
     let frames = frame_of(&produce::API, 13, &request).repeat(requests);
     let frames = [frame_of(&fetch::API, 12, &waits), frames].concat();
     let mut held_max = 0.0_f64;
     std::thread::scope(|scope| {
         let start = |_| {
-            let (mut client, frames) = (broker.client(), &frames);
+            let mut client = broker.client();
+            let frames = &frames;
             client.stream.socket.set_read_timeout(Some(TIMEOUT)).unwrap();
             scope.spawn(move || {
                 client.stream.write_all(frames).expect("nobody is refused");
@@ -482,7 +489,8 @@ fn requests_may_come_in_any_pieces() {
 fn pipelined_requests_are_answered_in_order_beside_others() {
     let _alone = alone();
     let broker = Broker::start();
-    let (mut good, mut greedy) = (broker.client(), broker.client());
+    let mut good = broker.client();
+    let mut greedy = broker.client();
     let topic = good.create("t", 1);
     let mut writer = greedy.stream.socket.try_clone().unwrap();
     let requests = 10_000;
@@ -526,7 +534,8 @@ fn pipelined_requests_are_handled_though_their_client_leaves() {
 fn a_client_that_does_not_read_holds_nobody_up() {
     let _alone = alone();
     let broker = Broker::start();
-    let (mut good, mut lazy) = (broker.client(), broker.client());
+    let mut good = broker.client();
+    let mut lazy = broker.client();
     let topic = good.create("t", 1);
     good.append(&topic, 0, batch_of_size(1_000_000));
     let before = resident_bytes();

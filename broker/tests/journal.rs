@@ -24,7 +24,8 @@ fn other_shards_replay_many_laps_and_leave_deleted_topics_out() {
         let dir = Dir::fresh();
         let mut broker = launch(flags, &dir).start();
         let mut client = broker.client();
-        let (kept, old) = (client.create("kept", PARTITIONS), client.create("again", 1));
+        let kept = client.create("kept", PARTITIONS);
+        let old = client.create("again", 1);
         let written: Vec<_> = (0..100).map(|number| vec![number; 900]).collect();
         for value in &written {
             client.append_to_all(&kept, 0..PARTITIONS, &batch(&[value]));

@@ -51,7 +51,8 @@ struct Place {
 
 impl Place {
     fn new() -> Place {
-        let (dir, one) = (Dir::empty(), free_ports(3).port());
+        let dir = Dir::empty();
+        let one = free_ports(3).port();
         Place { dir, one, two: one + 1, controller: one + 2 }
     }
 
@@ -178,7 +179,8 @@ fn the_variables_of_a_container_configure_the_broker() {
 
 #[test]
 fn ringlogs_flags_and_variables_win_over_kafkas() {
-    let (place, file) = (Place::new(), "node.id=1\nlog.dirs=file\nlisteners=PLAINTEXT://:$TWO");
+    let place = Place::new();
+    let file = "node.id=1\nlog.dirs=file\nlisteners=PLAINTEXT://:$TWO";
     let variables = "KAFKA_NODE_ID=2 RINGLOG_NODE_ID=3 KAFKA_LOG_DIRS=variable";
     let _running = place.serve(file, variables, &["--listen", ":$ONE", "--advertised-host", "h"]);
     assert_eq!(advertised(place.one), format!("3@h:{}", place.one));
@@ -240,7 +242,8 @@ fn kafkas_sample_of_a_broker_asks_the_controller_and_does_not_serve_alone() {
 fn kafkas_sample_of_a_controller_runs_once_it_names_its_voters() {
     let file = "process.roles=controller\nnode.id=1\nlisteners=CONTROLLER://:$CONTROLLER
         advertised.listeners=CONTROLLER://localhost:$CONTROLLER\n";
-    let (place, file) = (Place::new(), format!("{file}{SAMPLE_COMMON}"));
+    let place = Place::new();
+    let file = format!("{file}{SAMPLE_COMMON}");
     let _running = place.run(&file, "", &[]);
     eventually("the advice", || place.log().contains("To found a new cluster, give").then_some(()));
 
@@ -252,7 +255,8 @@ fn kafkas_sample_of_a_controller_runs_once_it_names_its_voters() {
 
 #[test]
 fn a_start_and_a_check_report_all_problems_and_create_nothing() {
-    let (place, file) = (Place::new(), "listeners=TLS://:$ONE\nlog.dirs=a,a");
+    let place = Place::new();
+    let file = "listeners=TLS://:$ONE\nlog.dirs=a,a";
     for arguments in [&[][..], &["check"]] {
         let log = place.refusal(file, "KAFKA_NUM_PARTITIONS=0 RINGLOG_LOG=a=[", arguments);
         let mut places: Vec<_> = log.lines().map(|line| line.split(": ").nth(1).unwrap()).collect();

@@ -54,7 +54,9 @@ fn large_batches_come_in_any_pieces() {
         let broker = Broker::start_with(Options { io, ..Options::default() });
         let mut client = broker.client();
         let topic = client.create("t", 1);
-        let (mut sent, mut offset, mut id) = (Vec::new(), 0, 100);
+        let mut sent = Vec::new();
+        let mut offset = 0;
+        let mut id = 100;
         for version in [3, 8, 9, 12, 13] {
             for (bytes, first) in
                 [(140_000, 20), (250_000, 300), (600_000, 200_000), (1_000_000, 5000)]
@@ -89,7 +91,8 @@ fn large_batches_come_in_any_pieces() {
 #[test]
 fn others_write_while_a_large_batch_comes() {
     let broker = Broker::start_with(Options { memory: "128M", ..Options::two_shards() });
-    let (mut slow, mut other) = (broker.client(), broker.client());
+    let mut slow = broker.client();
+    let mut other = broker.client();
     let topic = slow.create("t", 2);
     for index in 0..2 {
         let mut sent = Vec::new();

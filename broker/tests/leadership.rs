@@ -28,7 +28,8 @@ fn start() -> (Broker, i32, Topic) {
         "replica.lag.time.max.ms=600000",
     ];
     let broker = Broker::start_with(Options { set, ..Options::two_shards() });
-    let (own, topic) = (broker.config.node_id, broker.client().create("t", 2));
+    let own = broker.config.node_id;
+    let topic = broker.client().create("t", 2);
     broker.client().append_to_all(&topic, 0..2, &batch(&[b"first"]));
     (broker, own, topic)
 }
@@ -89,7 +90,8 @@ fn a_follower_refuses_clients_also_after_a_restart_until_it_is_elected() {
 fn waiting_requests_are_answered_when_leadership_is_lost() {
     let (broker, own, topic) = start();
     assign(&broker, "t", &[own, OTHER], &[own, OTHER]);
-    let (mut producer, mut consumer) = (broker.client(), broker.client());
+    let mut producer = broker.client();
+    let mut consumer = broker.client();
     let mut write = produce_request(-1, &topic, 0, batch(&[b"never replicated"]));
     write.timeout_ms = 60_000;
     let read = fetch_request(&topic, &[(0, 1)]);

@@ -79,7 +79,8 @@ fn with_assignment<T>(paths: &[String], dir: usize, work: impl FnOnce() -> T) ->
     let segment = format!("{}/__cluster_metadata-0/{:020}.log", paths[0], 0);
     let id = id_of(&paths[dir]);
     let mentions = || fs::read(&segment).unwrap().windows(16).filter(|it| *it == id.0).count();
-    let (before, result) = (mentions(), work());
+    let before = mentions();
+    let result = work();
     wait_until("the replica's assignment", || mentions() > before);
     result
 }
@@ -268,7 +269,8 @@ fn a_single_node_cannot_do_without_its_first_directory() {
 #[test]
 fn an_absent_directory_keeps_its_replicas_offline_until_it_is_back_or_given_up() {
     let root = Dir::empty();
-    let (paths, aside) = (three(&root), root.path().join("aside"));
+    let paths = three(&root);
+    let aside = root.path().join("aside");
     let mut broker = launch(&paths).start();
     let mut client = broker.client();
     let topic = client.create("t", 3);
@@ -503,7 +505,8 @@ fn a_log_that_is_set_aside_gets_its_records_from_the_journal() {
     let mut broker = launch(&paths).start();
     let topic = with_assignment(&paths, 2, || broker.client().create("t", 3));
     let index = placement(&mut broker.client(), "t")[1][0];
-    let (name, backup) = (format!("t-{index}"), format!("{}-backup", paths[1]));
+    let name = format!("t-{index}");
+    let backup = format!("{}-backup", paths[1]);
     broker.client().append(&topic, index, batch(&[b"first"]));
     broker.stop(Signal::KILL);
     run("cp", ["-a", &paths[1], &backup]).unwrap();
@@ -588,7 +591,8 @@ fn neither_of_two_logs_is_set_aside_if_the_journal_cannot_be_replayed() {
     let [own, other] = [0, 2].map(|dir| format!("{}/t-0", paths[dir]));
     run("cp", ["-a", &own, &other]).unwrap();
     // A directory in the segment's place makes the replay fail, even for root.
-    let (segment, saved) = (format!("{own}/{:020}.log", 0), format!("{}-segment", paths[0]));
+    let segment = format!("{own}/{:020}.log", 0);
+    let saved = format!("{}-segment", paths[0]);
     fs::rename(&segment, &saved).unwrap();
     fs::create_dir(&segment).unwrap();
     let log = launch(&paths).refusal();
@@ -607,7 +611,8 @@ fn a_log_can_be_moved_by_hand_only_after_a_clean_stop() {
     let paths = three(&root);
     let (mut broker, topic) = with_one_record(&paths);
     broker.stop(Signal::KILL);
-    let (own, other) = (format!("{}/t-0", paths[0]), format!("{}/t-0", paths[1]));
+    let own = format!("{}/t-0", paths[0]);
+    let other = format!("{}/t-0", paths[1]);
     fs::rename(&own, &other).unwrap();
     let log = launch(&paths).refusal();
     assert!(log.contains("Move it back"), "{log}");

@@ -115,7 +115,8 @@ fn kafkas_group_records_are_written_back_byte_for_byte() {
         let (batch, after) = Batch::parse(rest).unwrap();
         for record in batch.records().map(Result::unwrap) {
             let decoded = GroupRecord::decode(record.key.unwrap(), record.value).unwrap();
-            let (mut key, mut value) = (Vec::new(), Vec::new());
+            let mut key = Vec::new();
+            let mut value = Vec::new();
             let value = decoded.encode(&mut key, &mut value).then_some(&value[..]);
             assert_eq!((Some(&key[..]), value), (record.key, record.value), "{decoded:?}");
         }
@@ -173,7 +174,8 @@ fn what_a_crash_leaves_is_no_damage_but_a_flipped_bit_in_it_is() {
                  --set log.segment.bytes=1048576";
     let mut broker = Launch { flags, data: Some(dir.path().into()), ..Launch::default() }.start();
     let mut client = broker.client();
-    let (rolled, short) = (client.create("rolled", 1), client.create("short", 1));
+    let rolled = client.create("rolled", 1);
+    let short = client.create("short", 1);
     commit_offset(&mut client, &rolled);
     for _ in 0..30 {
         client.append(&rolled, 0, batch_of_size(100_000));
@@ -205,7 +207,8 @@ fn what_a_crash_leaves_is_no_damage_but_a_flipped_bit_in_it_is() {
 
 #[test]
 fn hostile_files_cause_no_panic() {
-    let (dir, mut random) = (copy_of_kafka(), Random::new(24));
+    let dir = copy_of_kafka();
+    let mut random = Random::new(24);
     for _ in 0..40 {
         for (name, _) in dir.files() {
             let mut bytes = fs::read(Path::new(KAFKA).join(&name)).unwrap();

@@ -214,7 +214,8 @@ impl Bench {
         };
         let from: Vec<_> = indexes.iter().map(at_end).collect();
         let mut request = fetch_request(&self.topic, &from);
-        (request.session_id, request.session_epoch) = (0, 0);
+        request.session_id = 0;
+        request.session_epoch = 0;
         let what = format!("fetch that begins a session of {}", indexes.len());
         let response: FetchResponse = timed(&what, || self.client.call(&fetch::API, 12, &request));
         assert!(response.session_id > 0, "there is room for a session");
@@ -226,7 +227,8 @@ impl Bench {
         let expected: Vec<_> = indexes.iter().map(|index| (*index, self.code(*index))).collect();
         assert_eq!(told, expected);
         let mut request = fetch_request(&self.topic, &[]);
-        (request.session_id, request.session_epoch) = (response.session_id, 1);
+        request.session_id = response.session_id;
+        request.session_epoch = 1;
         // Every incremental response repeats the partitions with errors, and omits the idle ones.
         let mut expected = expected;
         expected.retain(|(_, code)| *code != OK);
@@ -375,7 +377,8 @@ fn wakes_though_it_rests(reader: &mut Client, bench: &mut Bench) {
         let count = from.len() as i32;
         let mut request = fetch_request(&bench.topic, &from);
         // A single append is smaller than `min_bytes`. It takes several to complete the fetch.
-        (request.max_wait_ms, request.min_bytes) = (common::LONG_MS, 300);
+        request.max_wait_ms = common::LONG_MS;
+        request.min_bytes = 300;
         let id = reader.send(&fetch::API, 12, &request);
         for index in [7, 3000, 9999, 5000].map(|index| index % count) {
             bench.client.append(&bench.topic, index, batch(&[&[round; 100]]));

@@ -74,7 +74,8 @@ fn stall_recreation(dir: &Dir) -> StalledRecreation {
             Some(metadata_high_watermark(&mut client)).filter(|now| *now > committed)
         });
     };
-    let (mut deleter, mut creator) = (broker.client(), broker.client());
+    let mut deleter = broker.client();
+    let mut creator = broker.client();
     let request = DeleteTopicsRequest { topic_names: vec!["t".into()], ..Default::default() };
     deleter.send(&delete_topics::API, 5, &request);
     await_commit("the deletion is committed");

@@ -135,7 +135,8 @@ fn the_limit_keeps_the_active_groups_with_the_largest_lag() {
     let order = ["late", "slow", "current", "abandoned"];
     for series_max in 1..=21 {
         let page = page_of(&groups, series_max);
-        let (named, fitting) = (named(&page), series_max / 5);
+        let named = named(&page);
+        let fitting = series_max / 5;
         assert_eq!(named.len(), 5 * fitting);
         assert_eq!(BTreeSet::from_iter(named), order[..fitting].iter().copied().collect());
         assert_eq!(page.get(NOT_LISTED, &[]), Some((20 - 5 * fitting) as f64));
@@ -167,7 +168,8 @@ fn offsets_beyond_the_end_and_unknown_ends_add_no_lag() {
 
 #[test]
 fn a_name_is_escaped_or_left_out() {
-    let (longest, too_long) = ("x".repeat(255), "x".repeat(256));
+    let longest = "x".repeat(255);
+    let too_long = "x".repeat(256);
     let shown = [r#"a",topic="b"} 1 \"#, "gruppe-ä", "", &longest];
     let hidden = ["a\nringlog_healthy 0", "\u{1b}[2J", "a\0", "\u{9b}2J", &too_long];
     let groups: Vec<_> = shown.iter().chain(&hidden).map(|id| group(id, true, &[0])).collect();

@@ -31,7 +31,8 @@ fn filled(target: &Target, codec: Compression) -> Topic {
 
 fn ask(target: &Target, version: i16, topic: &Topic, timestamp: i64) -> String {
     let answer = target.client().offset_as(version, topic, 0, timestamp);
-    let (code, epoch) = (answer.error_code.name(), answer.leader_epoch);
+    let code = answer.error_code.name();
+    let epoch = answer.leader_epoch;
     format!("{code} @{} at {} of {epoch}", answer.offset, answer.timestamp)
 }
 

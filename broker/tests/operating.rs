@@ -90,10 +90,8 @@ fn check_the_rest(page: &Page, shards: usize, bytes: usize) {
         assert!(page.get("ringlog_shard_submissions_total", &of) > Some(0.0));
         for name in ["requests", "chunks", "tail_cache", "read_cache", "reads", "bus", "calls"] {
             let of = [("shard", &*shard), ("use", name)];
-            let (used, budget) = (
-                page.get("ringlog_memory_used_bytes", &of),
-                page.get("ringlog_memory_budget_bytes", &of),
-            );
+            let used = page.get("ringlog_memory_used_bytes", &of);
+            let budget = page.get("ringlog_memory_budget_bytes", &of);
             assert!(used.is_some() && used <= budget, "{name}: {used:?} of {budget:?}");
         }
     }

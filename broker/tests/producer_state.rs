@@ -45,7 +45,8 @@ fn beyond_the_budget_the_longest_silent_are_forgotten_and_counted() {
     for producer in 0..PRODUCERS {
         client.append_to_all(&topic, 0..PARTITIONS, &first_batch(producer));
     }
-    let (page, of) = (broker.metrics(), [("use", "producers")]);
+    let page = broker.metrics();
+    let of = [("use", "producers")];
     let used = page.sum("ringlog_memory_used_bytes", &of);
     assert!(used > 0.0 && used <= page.sum("ringlog_memory_budget_bytes", &of));
     assert!(page.sum("ringlog_producers_evicted_total", &[]) > 0.0);
@@ -70,7 +71,8 @@ fn five_thousand_partitions_restart_quickly_and_checkpoint_without_a_pause() {
         client.append_to_all(&topic, 0..100, &idempotent(producer, 0, 0, 1));
     }
     // Checkpoints start 60 s after startup and are spread over 30 s.
-    let (begun, mut waits) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut waits = Vec::new();
     while begun.elapsed() < Duration::from_secs(90) {
         let sent = Instant::now();
         client.append(&topic, 98 + waits.len() as i32 % 4, batch(&[b"beside checkpoints"]));

@@ -354,7 +354,9 @@ fn check_codes(seen: &mut Vec<ErrorCode>, response: &ProduceResponse) {
 fn idempotent_batches() -> Vec<Vec<u8>> {
     let good = |n| idempotent(5, 0, n, 1);
     let large = reheaded(&batch_of_size(1_100_000), |header| {
-        (header.producer_id, header.producer_epoch, header.base_sequence) = (5, 0, 0);
+        header.producer_id = 5;
+        header.producer_epoch = 0;
+        header.base_sequence = 0;
     });
     vec![
         good(0),
@@ -679,7 +681,8 @@ fn batches_of_a_request_open_to_a_hundred_mebibytes_together() {
     for _ in 0..2 {
         let response: ProduceResponse = client.call(&produce::API, 9, &request);
         let codes = response.responses[0].partition_responses.iter().map(|told| told.error_code);
-        let (none, large) = (ErrorCode::None, ErrorCode::MessageTooLarge);
+        let none = ErrorCode::None;
+        let large = ErrorCode::MessageTooLarge;
         assert_eq!(codes.collect::<Vec<_>>(), [none, none, none, large]);
     }
 }

@@ -356,7 +356,8 @@ fn a_name_in_another_encoding_is_no_reason_to_leave() {
 fn rule_59_metadata_of_all_of_none_and_by_id() {
     let broker = Broker::start();
     let mut client = broker.client();
-    let (a, b) = (client.create("a", 1), client.create("b", 2));
+    let a = client.create("a", 1);
+    let b = client.create("b", 2);
     let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
     let none = MetadataRequest::default();
     for version in metadata::API.versions() {
@@ -641,7 +642,8 @@ fn rule_62_topics_are_refused_with_kafkas_codes() {
 fn deletions_are_refused_with_kafkas_codes() {
     let broker = Broker::start();
     let mut client = broker.client();
-    let (a, id) = (client.create("a", 1), Uuid([3; 16]));
+    let a = client.create("a", 1);
+    let id = Uuid([3; 16]);
     let named = |name: &str| DeleteTopicState { name: Some(name.into()), topic_id: Uuid::ZERO };
     let cases = [
         (vec![named("nope")], vec![UnknownTopicOrPartition]),

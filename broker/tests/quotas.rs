@@ -94,8 +94,8 @@ fn rule_77_a_producer_is_answered_at_once_and_then_not_read() {
 fn buffered_requests_without_acks_wait_until_the_quota_is_removed() {
     let (broker, topic) = start(&[]);
     quota(&broker, "set --user ANONYMOUS producer_byte_rate=1");
-    let (mut client, request) =
-        (broker.client(), produce_request(0, &topic, 0, batch_of_size(5000)));
+    let mut client = broker.client();
+    let request = produce_request(0, &topic, 0, batch_of_size(5000));
     let write = |out: &mut Vec<u8>| request.write(10, out);
     let frame = ringlog_wire::client::encode_request(&api::produce::API, 10, 0, None, write);
     std::io::Write::write_all(&mut client.stream, &frame.repeat(3)).expect("the broker reads");
@@ -171,7 +171,8 @@ fn request_time_throttles_clients_but_not_followers() {
     assert_eq!(response.throttle_time_ms, HOUR_MS, "at most one sample");
     let request = fetch_request(&topic, &[(0, 0)]);
     assert!(fetch(&mut broker.client(), &request).throttle_time_ms > HOUR_MS / 2);
-    let (mut follower, request) = (broker.client(), FetchRequest { replica_id: 2, ..request });
+    let mut follower = broker.client();
+    let request = FetchRequest { replica_id: 2, ..request };
     for _ in 0..2 {
         assert_eq!(fetch(&mut follower, &request).throttle_time_ms, 0);
     }
@@ -208,7 +209,8 @@ fn an_address_over_its_connection_rate_is_disconnected() {
     let mut open = broker.client();
     open.append(&topic, 0, batch_of_size(100));
     quota(&broker, "set --ip 127.0.0.1 connection_creation_rate=1");
-    let (begun, mut served) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut served = 0;
     eventually("a refusal", || {
         (!is_served(&broker)).then_some(()).or_else(|| {
             served += 1;

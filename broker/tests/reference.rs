@@ -223,10 +223,14 @@ fn metrics_of_a_broker() -> String {
 /// The metrics of the process, including those that this machine's kernel may not provide.
 fn metrics_of_the_process() -> String {
     let mut process = ringlog_shard::process::stats();
-    (process.resident_bytes, process.virtual_bytes) = (Some(0), Some(0));
-    (process.open_files, process.open_files_max) = (Some(0), Some(0));
-    (process.disk_read_bytes, process.disk_written_bytes) = (Some(0), Some(0));
-    (process.threads, process.cpu_seconds) = (Some(0), Some(0.0));
+    process.resident_bytes = Some(0);
+    process.virtual_bytes = Some(0);
+    process.open_files = Some(0);
+    process.open_files_max = Some(0);
+    process.disk_read_bytes = Some(0);
+    process.disk_written_bytes = Some(0);
+    process.threads = Some(0);
+    process.cpu_seconds = Some(0.0);
     let status = ProcessStatus { controller: Some(Default::default()), ..Default::default() };
     let info = ProcessInfo {
         process,

@@ -120,7 +120,8 @@ impl Nodes {
         for &id in self.ids.iter().rev() {
             self.cluster.start(id, &self.voters());
         }
-        let (brokers, seconds) = (self.ids.len(), TIMEOUT.as_secs());
+        let brokers = self.ids.len();
+        let seconds = TIMEOUT.as_secs();
         self.cluster.expect(&format!("status --brokers {brokers} --wait {seconds}"), "is healthy");
         self
     }
@@ -222,14 +223,16 @@ fn a_node_is_restored_beside_its_running_predecessor_and_then_once_more() {
     old.write(&local, 0, "gh");
     old.commit("billing", "orders", 2, 2);
     old.commit("billing", "local", 1, 2);
-    let (definitions, old_producer) = (old.definitions(), old.new_producer_id());
+    let definitions = old.definitions();
+    let old_producer = old.new_producer_id();
     bucket.await_end(&orders, 0, 3);
     bucket.await_end(&orders, 1, 1);
     bucket.await_backups("local", 3, 2);
     assert!(old.get("/metrics").contains("ringlog_backup_age_seconds{backup=\"metadata\"}"));
     assert_told(old.restore("--yes"), 1, &["it is not empty"]);
 
-    let (new, owner) = (Nodes::new(&bucket, &[2]), fs::read(bucket.path("cluster")).unwrap());
+    let new = Nodes::new(&bucket, &[2]);
+    let owner = fs::read(bucket.path("cluster")).unwrap();
     let plan =
         ["users 1, quotas 1", "groups 1", "empty: local.", "end (2).", "Nothing was changed"];
     assert_told(new.restore(""), 0, &plan);
@@ -382,8 +385,8 @@ fn a_lost_folder_and_the_segments_beyond_an_old_manifest_are_named() {
     fs::remove_dir_all(bucket.path(&folder(1))).unwrap();
     let lines = ["orders-1 has nothing in the bucket", &beyond, "an old version", "damage=1"];
     assert_told(bucket.verify(), 1, &lines);
-    let (absent, beyond) =
-        (format!("empty: orders-1 ({}).", folder(1)), format!(": {beyond}. The"));
+    let absent = format!("empty: orders-1 ({}).", folder(1));
+    let beyond = format!(": {beyond}. The");
     assert_told(new.restore(""), 0, &[&absent, &beyond, "DELETES"]);
     assert_told(new.restore("--yes"), 0, &[&absent, &beyond, "this restore loses data"]);
 }

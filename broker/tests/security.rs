@@ -142,7 +142,8 @@ fn a_quota_filter_is_checked_and_matches_nothing() {
 #[test]
 fn no_user_has_a_scram_credential() {
     use api::describe_user_scram_credentials::*;
-    let (target, check) = (Target::start(), check::<DescribeUserScramCredentialsResponse>);
+    let target = Target::start();
+    let check = check::<DescribeUserScramCredentialsResponse>;
     let all = DescribeUserScramCredentialsRequest { users: None };
     assert_eq!(check(&mut target.client(), &API, &all, &[]).results, []);
     let users = ["a", "b", "b"].map(|name| UserName { name: name.into() });

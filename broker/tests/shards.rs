@@ -25,7 +25,8 @@ fn a_large_request_is_copied_only_into_the_logs() {
     let broker = start("--shards 4 --memory 512M --io-backend io_uring");
     let mut client = broker.client();
     let topic = client.create("t", 16);
-    let (small, large) = (batch_of_size(60_000), batch_of_size(900_000));
+    let small = batch_of_size(60_000);
+    let large = batch_of_size(900_000);
     for index in 0..16 {
         client.append_to_all(&topic, 0..16, &small);
         client.append(&topic, index, large.clone());
@@ -51,7 +52,8 @@ fn a_request_costs_one_message_and_one_answer_for_each_shard_that_it_touches() {
         let topic = client.create("t", 64);
         client.append_to_all(&topic, 0..64, &batch(&[b"first"]));
         let messages = || broker.metrics().sum("ringlog_shard_bus_messages_total", &[]);
-        let (before, began) = (messages(), std::time::Instant::now());
+        let before = messages();
+        let began = std::time::Instant::now();
         (0..REQUESTS).for_each(|_| client.append_to_all(&topic, 0..64, &batch(&[b"more"])));
         // The shards also report to each other a few times a second.
         let reports = (began.elapsed().as_secs_f64() + 1.0) * 10.0 * shards as f64;

@@ -102,7 +102,10 @@ impl Worker {
         let mut all = Vec::new();
         while all.len() < count {
             let missing = (count - all.len()) as i32;
-            all.extend(jobs(&self.call(|it| (it.max_records, it.min_bytes) = (missing, 1))));
+            all.extend(jobs(&self.call(|it| {
+                it.max_records = missing;
+                it.min_bytes = 1;
+            })));
         }
         all
     }
@@ -184,8 +187,8 @@ pub fn start(partitions: i32, settings: &[&str]) -> (Broker, Client, Topic) {
 fn verdicts_and_delivery_counts_outlive_a_restart() {
     let (broker, mut client, topic) = start(1, &[]);
     client.append(&topic, 0, batch(6));
-    let (mut ann, mut bob) =
-        (Worker::new(&broker, "ann", &topic, 1), Worker::new(&broker, "bob", &topic, 1));
+    let mut ann = Worker::new(&broker, "ann", &topic, 1);
+    let mut bob = Worker::new(&broker, "bob", &topic, 1);
     assert_eq!(ann.take(5), delivery(1, 0..5));
     assert_eq!(bob.take(1), delivery(1, [5]));
     assert_eq!(bob.acknowledge(&[(4..6, &[ACK_ACCEPT])]), InvalidRecordState);
@@ -291,8 +294,10 @@ fn only_so_many_records_are_in_flight_and_a_batch_is_finished() {
     let mut ann = Worker::new(&broker, "ann", &topic, 1);
     let whole_batches = |records, bytes| {
         move |it: &mut ShareFetchRequest| {
-            (it.share_acquire_mode, it.min_bytes) = (0, 1);
-            (it.max_records, it.max_bytes) = (records, bytes);
+            it.share_acquire_mode = 0;
+            it.min_bytes = 1;
+            it.max_records = records;
+            it.max_bytes = bytes;
         }
     };
     assert_eq!(jobs(&ann.call(whole_batches(500, 1))), delivery(1, 0..40));

@@ -90,7 +90,8 @@ fn describe(client: &mut Client) -> DescribedGroup {
 /// The start offset and the lag of the partitions of one topic, or of all that have a state.
 fn lags(client: &mut Client, topic: Option<(&str, &[i32])>) -> Result<Vec<(i64, i64)>, ErrorCode> {
     let topics = topic.map(|(name, partitions)| {
-        let (topic_name, partitions) = (name.into(), partitions.to_vec());
+        let topic_name = name.into();
+        let partitions = partitions.to_vec();
         vec![DescribeShareGroupOffsetsRequestTopic { topic_name, partitions }]
     });
     let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id: GROUP.into(), topics }];
@@ -105,7 +106,8 @@ fn alteration(topic: &str, offsets: &[(i32, i64)]) -> AlterShareGroupOffsetsRequ
     let partitions = offsets.iter().map(|&(partition_index, start_offset)| {
         AlterShareGroupOffsetsRequestPartition { partition_index, start_offset }
     });
-    let (topic_name, partitions) = (topic.into(), partitions.collect());
+    let topic_name = topic.into();
+    let partitions = partitions.collect();
     let topics = vec![AlterShareGroupOffsetsRequestTopic { topic_name, partitions }];
     AlterShareGroupOffsetsRequest { group_id: GROUP.into(), topics }
 }

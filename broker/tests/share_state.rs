@@ -173,7 +173,9 @@ fn large_reads_of_several_connections_are_all_answered_in_full() {
     let reads = vec![(0, StateRequest::Read { leader_epoch: 0 }); 24];
     std::thread::scope(|scope| {
         for mut client in [(); 6].map(|()| broker.client()) {
-            let (topic, reads, batches) = (&topic, &reads, &batches);
+            let topic = &topic;
+            let reads = &reads;
+            let batches = &batches;
             scope.spawn(move || {
                 let states = ask_all::<Read>(GROUP, &mut client, topic, reads);
                 assert_eq!(states.iter().flatten().filter(|it| it.batches == *batches).count(), 24);

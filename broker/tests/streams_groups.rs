@@ -71,7 +71,8 @@ impl Member {
         });
         if told.error_code.is_none() {
             let next = &mut self.next;
-            (next.member_epoch, next.topology) = (told.member_epoch, None);
+            next.member_epoch = told.member_epoch;
+            next.topology = None;
             next.active_tasks = told.active_tasks.clone().or(next.active_tasks.take());
             next.standby_tasks = told.standby_tasks.clone().or(next.standby_tasks.take());
         }

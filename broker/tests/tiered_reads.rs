@@ -159,7 +159,9 @@ fn a_session_reads_many_partitions_from_their_beginning_on_all_shards() {
     (0..4).for_each(|index| fill(&mut client, &topic, index, now_ms(), 44));
     (0..4).for_each(|index| await_offset(&mut client, &topic, index, EARLIEST_LOCAL, 40));
 
-    let (mut next, mut session_id, mut changed) = ([0; 4], 0, Vec::from_iter(0..4));
+    let mut next = [0; 4];
+    let mut session_id = 0;
+    let mut changed = Vec::from_iter(0..4);
     for session_epoch in 0.. {
         let from: Vec<_> = changed.drain(..).map(|it| (it, next[it as usize])).collect();
         let request = FetchRequest {
@@ -172,9 +174,11 @@ fn a_session_reads_many_partitions_from_their_beginning_on_all_shards() {
         session_id = response.session_id;
         let mut count = 0;
         for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
-            let (found, next) = (offsets(data), &mut next[data.partition_index as usize]);
+            let found = offsets(data);
+            let next = &mut next[data.partition_index as usize];
             assert_eq!(found, Vec::from_iter(*next..*next + found.len() as i64));
-            (*next, count) = (*next + found.len() as i64, count + found.len());
+            *next = *next + found.len() as i64;
+            count = count + found.len();
             changed.push(data.partition_index);
         }
         assert!(count <= 6 && session_id != 0, "{count} records exceed max_bytes");
@@ -192,7 +196,8 @@ fn a_session_reads_many_partitions_from_their_beginning_on_all_shards() {
 fn offsets_cover_both_tiers_also_after_a_restart_and_a_deletion() {
     let bucket = Bucket::new();
     let broker = bucket.start(Dir::fresh(), 1, &[]);
-    let (mut client, time) = (broker.client(), now_ms() - 10_000);
+    let mut client = broker.client();
+    let time = now_ms() - 10_000;
     let topic = create(&mut client, 1, &[]);
     let ask = |client: &mut Client, questions: &[i64]| -> Vec<i64> {
         let answers = questions.iter().map(|it| client.offset_as(11, &topic, 0, *it));
@@ -297,12 +302,15 @@ fn retention_counts_both_tiers() {
 fn a_damaged_or_deleted_object_is_reported_until_it_is_back() {
     let bucket = Bucket::new();
     let broker = bucket.start(Dir::fresh(), 1, &[]);
-    let (mut client, time) = (broker.client(), now_ms());
+    let mut client = broker.client();
+    let time = now_ms();
     let topic = create(&mut client, 1, &[]);
     fill(&mut client, &topic, 0, time, 64);
     await_offset(&mut client, &topic, 0, EARLIEST_LOCAL, 60);
-    let (damaged, deleted) = (bucket.part(&topic, 0), bucket.part(&topic, 20));
-    let (mut bytes, kept) = (std::fs::read(&damaged).unwrap(), std::fs::read(&deleted).unwrap());
+    let damaged = bucket.part(&topic, 0);
+    let deleted = bucket.part(&topic, 20);
+    let mut bytes = std::fs::read(&damaged).unwrap();
+    let kept = std::fs::read(&deleted).unwrap();
     bytes[1000] ^= 1;
     std::fs::write(&damaged, bytes).unwrap();
     std::fs::remove_file(&deleted).unwrap();
@@ -350,7 +358,8 @@ fn the_commands_name_the_offsets_that_are_missing_in_a_wrong_bucket() {
 fn a_slow_or_dead_bucket_holds_back_no_other_partition() {
     let bucket = Bucket::new();
     let broker = bucket.start(Dir::fresh(), 2, &[]);
-    let (mut client, time) = (broker.client(), now_ms());
+    let mut client = broker.client();
+    let time = now_ms();
     let topic = create(&mut client, 3, &[]);
     // One of the two remote partitions is on another shard than the connection.
     for (index, end) in [(0, 44), (1, 44), (2, 2)] {

@@ -92,7 +92,8 @@ fn await_close(mut client: Client) {
 #[test]
 fn large_batches_get_through_and_a_client_that_does_not_read_is_held_back() {
     let site = Site::new();
-    let (broker, tls) = (site.launch(&[]).start(), site.authority.client(None));
+    let broker = site.launch(&[]).start();
+    let tls = site.authority.client(None);
     let mut client = connect(broker.address, &tls);
     let topic = client.create("large", 1);
     let mut random = fastrand::Rng::with_seed(1);
@@ -117,7 +118,8 @@ fn large_batches_get_through_and_a_client_that_does_not_read_is_held_back() {
 
 #[test]
 fn only_a_valid_certificate_that_a_rule_maps_gets_in() {
-    let (site, stranger) = (Site::new(), Authority::new("test"));
+    let site = Site::new();
+    let stranger = Authority::new("test");
     let rules = ("KAFKA_SSL_PRINCIPAL_MAPPING_RULES", "RULE:^CN=(a.*)$/$1/");
     let required = site.launch(&[REQUIRED, rules]).start();
     let own = ("KAFKA_LISTENER_NAME_SSL_SSL_CLIENT_AUTH", "requested");
@@ -138,7 +140,8 @@ fn only_a_valid_certificate_that_a_rule_maps_gets_in() {
     assert!(!is_served(required.address, &site.authority.client(None)));
     await_line(&required, "has shown no certificate");
     eventually("the counts", || {
-        let (page, labels) = (required.metrics(), [("listener", "SSL")]);
+        let page = required.metrics();
+        let labels = [("listener", "SSL")];
         let counts = ["ringlog_tls_handshakes_total", "ringlog_tls_handshake_failures_total"];
         (counts.map(|name| page.get(name, &labels)) == [Some(2.0), Some(3.0)]).then_some(())
     });
@@ -173,7 +176,8 @@ fn the_mapped_subject_is_the_principal_and_no_file_is_read_without_the_right() {
 #[test]
 fn the_wrong_protocol_and_half_a_handshake_get_one_line_each() {
     let site = Site::new();
-    let (broker, tls) = (site.launch(&[]).start(), site.authority.client(None));
+    let broker = site.launch(&[]).start();
+    let tls = site.authority.client(None);
     let mut plain = broker.client();
     plain.send(&api_versions::API, 3, &ApiVersionsRequest::default());
     await_close(plain);
@@ -207,7 +211,8 @@ fn the_wrong_protocol_and_half_a_handshake_get_one_line_each() {
 fn a_changed_file_is_taken_in_and_a_bad_one_is_refused() {
     let site = Site::new();
     let broker = site.launch(&[REQUIRED]).start();
-    let (first, mut open) = (site.shown(broker.address), connect(broker.address, &site.user("a")));
+    let first = site.shown(broker.address);
+    let mut open = connect(broker.address, &site.user("a"));
     for (store, words) in [
         ("garbage".to_string(), "not a PEM file"),
         (site.authority.issue("other", 3000), "the subject would change"),
@@ -243,7 +248,8 @@ fn a_request_changes_the_store_and_resolves_no_placeholder_and_shows_no_secret()
     let variables =
         [("KAFKA_SSL_KEY_PASSWORD", &*password), ("KAFKA_SSL_KEYSTORE_LOCATION", &*location)];
     let mut broker = site.launch(&variables).start();
-    let (first, mut admin) = (site.shown(broker.address), connect(broker.address, &site.user("a")));
+    let first = site.shown(broker.address);
+    let mut admin = connect(broker.address, &site.user("a"));
     let mut set = |changes: &[&str]| alter(&mut admin, BROKER, "1", changes);
     for (path, words) in
         [(&*secrets, "not a PEM"), ("/dev/zero", "not a file"), (&*location, "${file:")]
@@ -288,8 +294,10 @@ fn a_broker_does_not_start_without_the_store_that_a_request_has_given_it() {
 
 #[test]
 fn the_controller_listener_demands_a_certificate_also_while_it_founds_its_cluster() {
-    let (site, at) = (Site::new(), free_ports(2));
-    let (listeners, own) = (format!("CONTROLLER://{at}"), format!("1@{at}"));
+    let site = Site::new();
+    let at = free_ports(2);
+    let listeners = format!("CONTROLLER://{at}");
+    let own = format!("1@{at}");
     let with_absent = format!("{own},2@127.0.0.1:{}", at.port() + 1);
     for voters in [with_absent, own] {
         let mut launch = site.launch(&[
@@ -347,7 +355,9 @@ fn a_request_for_a_setting_that_no_listener_would_obey_is_refused() {
 
 #[test]
 fn a_restarted_controller_does_not_trust_an_authority_that_a_request_has_removed() {
-    let (site, removed, at) = (Site::new(), Authority::new("removed"), free_ports(2));
+    let site = Site::new();
+    let removed = Authority::new("removed");
+    let at = free_ports(2);
     let narrow = site.write("narrow", &site.authority.pem());
     site.write("trust", &(site.authority.pem() + &removed.pem()));
     let stranger = site.authority.client(Some(&removed.issue("admin", 3000)));

@@ -152,7 +152,8 @@ fn assert_fails_with(command: &mut Command, start: &str) {
 fn the_sample_configuration_serves_two_shards_as_one_broker_on_a_host_name() {
     let listen = format!("localhost:{}", free_ports(1).port());
     let args = ["--config", SAMPLE, "--http-listen", "localhost:0"];
-    let (cli, mut described) = (Cli(listen.clone()), String::new());
+    let cli = Cli(listen.clone());
+    let mut described = String::new();
     log_of(ringlog("--shards 2 --listen").arg(listen).args(args), |_| {
         cli.out("topic create --topic t");
         described = cli.out("topic describe --topic t");
@@ -227,7 +228,8 @@ fn help_groups_the_flags_under_headings() {
 
 #[test]
 fn version_names_the_commit() {
-    let (version, commit) = (env!("CARGO_PKG_VERSION"), env!("RINGLOG_COMMIT"));
+    let version = env!("CARGO_PKG_VERSION");
+    let commit = env!("RINGLOG_COMMIT");
     let (code, out, _) = outputs(ringlog("").arg("--version"));
     assert_eq!((code, out), (0, format!("ringlog {version} (commit {commit})\n")));
 }

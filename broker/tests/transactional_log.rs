@@ -128,7 +128,8 @@ pub fn visible(data: &PartitionData) -> Vec<(i64, Vec<u8>)> {
     let mut aborted = data.aborted_transactions.clone().expect("a list (rule 49b)");
     aborted.sort_by_key(|txn| txn.first_offset);
     let mut skipping = Vec::new();
-    let (mut found, mut rest) = (Vec::new(), &data.records.as_ref().expect("rule 44")[..]);
+    let mut found = Vec::new();
+    let mut rest = &data.records.as_ref().expect("rule 44")[..];
     while !rest.is_empty() {
         let (batch, after) = Batch::parse(rest).expect("whole batches");
         let header = batch.header();
@@ -148,7 +149,8 @@ pub fn visible(data: &PartitionData) -> Vec<(i64, Vec<u8>)> {
 
 /// The end offset (exclusive) of each batch in the response.
 fn ends(data: &PartitionData) -> Vec<i64> {
-    let (mut found, mut rest) = (Vec::new(), &data.records.as_ref().expect("rule 44")[..]);
+    let mut found = Vec::new();
+    let mut rest = &data.records.as_ref().expect("rule 44")[..];
     while !rest.is_empty() {
         let (batch, after) = Batch::parse(rest).expect("whole batches");
         batch.verify_crc().expect("a good batch");
@@ -250,7 +252,8 @@ fn rule_38_the_bound_is_exclusive_and_cuts_a_fetch() {
 #[test]
 fn rule_45_a_reader_of_committed_records_waits_for_the_marker() {
     for broker in brokers() {
-        let (mut reader, mut writer) = (broker.client(), broker.client());
+        let mut reader = broker.client();
+        let mut writer = broker.client();
         let topic = writer.create("t", 3);
         for index in 0..3 {
             produce(&mut writer, &topic, index, transactional(A, 0, &[b"first"])).unwrap();
@@ -275,7 +278,8 @@ fn rule_45_a_reader_of_committed_records_waits_for_the_marker() {
 #[test]
 fn rule_49_a_session_of_committed_records_is_woken_by_the_marker() {
     for broker in brokers() {
-        let (mut reader, mut writer) = (broker.client(), broker.client());
+        let mut reader = broker.client();
+        let mut writer = broker.client();
         let topic = writer.create("t", 3);
         let all = [(0, 0), (1, 0), (2, 0)];
         let first =
@@ -475,7 +479,8 @@ fn fill(client: &mut Client, topic: &Topic) -> i64 {
 
 /// Reads the whole partition with `read_committed`. Returns the offsets of the delivered records.
 fn drain(client: &mut Client, topic: &Topic) -> Vec<i64> {
-    let (mut from, mut found) = (0, Vec::new());
+    let mut from = 0;
+    let mut found = Vec::new();
     loop {
         let data = read_committed(client, topic, 0, from);
         assert_eq!(data.error_code, ErrorCode::None);
@@ -520,7 +525,8 @@ fn a_broken_index_is_rebuilt_from_the_log() {
     let topic = client.create("t", 1);
     fill(&mut client, &topic);
     drop(client);
-    let (options, dir) = (broker.options.clone(), broker.stop());
+    let options = broker.options.clone();
+    let dir = broker.stop();
     let files = dir.files();
     let mut indexes = files.iter().filter(|(name, _)| name.ends_with(".txnindex"));
     let path = dir.path().join(&indexes.next().expect("an index").0);
@@ -538,7 +544,8 @@ fn rule_55_an_open_transaction_hides_the_largest_timestamp_behind_it() {
     let broker = Broker::start_with(unverified(1));
     let mut client = broker.client();
     let topic = client.create("t", 2);
-    let (behind, before) = (0, 1);
+    let behind = 0;
+    let before = 1;
     for (index, first_ms) in [(behind, now_ms() - 60_000), (before, now_ms() + 120_000)] {
         client.append(&topic, index, batch_at(first_ms, &[b"first"]));
         let open = transactional(PRODUCER, 0, &[b"open"]);
@@ -552,7 +559,8 @@ fn rule_55_an_open_transaction_hides_the_largest_timestamp_behind_it() {
         assert_eq!(response.topics[0].partitions[0].error_code, ErrorCode::None);
         response.topics[0].partitions[0].offset
     };
-    let (uncommitted, committed) = (0, 1);
+    let uncommitted = 0;
+    let committed = 1;
     assert_eq!(largest(behind, uncommitted), 2);
     assert_eq!(largest(behind, committed), -1, "not the largest of the visible records");
     assert_eq!(largest(before, committed), 0);

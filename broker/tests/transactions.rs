@@ -59,7 +59,8 @@ pub fn init(broker: &Broker, id: &str) -> Producer {
         }
     });
     assert_eq!(told.error_code, ErrorCode::None);
-    let (producer_id, epoch) = (told.producer_id, told.producer_epoch);
+    let producer_id = told.producer_id;
+    let epoch = told.producer_epoch;
     Producer { id: id.into(), producer_id, epoch, sequence: 0 }
 }
 
@@ -125,7 +126,8 @@ impl Producer {
         });
         if version >= 5 && told.error_code.is_none() {
             assert_eq!((told.producer_id, told.producer_epoch), (self.producer_id, self.epoch + 1));
-            (self.epoch, self.sequence) = (told.producer_epoch, 0);
+            self.epoch = told.producer_epoch;
+            self.sequence = 0;
         }
         told.error_code
     }
@@ -234,7 +236,8 @@ fn a_transaction_is_committed_on_a_full_disk() {
     let mount = Mount::new(256, &[]);
     let broker =
         Broker::start_on(crate::common::Dir::at(mount.at.join("data")), Options::default());
-    let (topic, probe) = (broker.client().create("t", 1), broker.client().create("probe", 1));
+    let topic = broker.client().create("t", 1);
+    let probe = broker.client().create("probe", 1);
     let mut producer = init(&broker, "full");
     assert_eq!(producer.produce(&broker, 12, &topic, 0, "v1"), ErrorCode::None);
     fill_up(&mount.at.join("filler"));
@@ -458,7 +461,8 @@ fn the_coordinators_write_what_apache_kafka_can_write_again() {
 #[test]
 fn the_commands_tell_aborted_and_open_transactions_from_committed_ones() {
     let broker = Broker::start();
-    let (topic, cli) = (broker.client().create("t", 1), Cli::of(&broker));
+    let topic = broker.client().create("t", 1);
+    let cli = Cli::of(&broker);
     let mut producer = init(&broker, "one");
     for (value, end) in [("a", Some(true)), ("b", Some(false)), ("c", Some(true)), ("d", None)] {
         assert_eq!(producer.add(&broker, &topic, 0), ErrorCode::None);

@@ -179,7 +179,8 @@ impl Cluster {
     /// Makes these topics the run's.
     fn adopt(&mut self, topics: &[metadata::MetadataResponseTopic]) {
         for topic in topics {
-            let (name, id) = (topic.name.clone().unwrap_or_default(), topic.topic_id);
+            let name = topic.name.clone().unwrap_or_default();
+            let id = topic.topic_id;
             let partitions = self.partitions()..self.partitions() + topic.partitions.len();
             let replicas = topic.partitions.first().map_or(1, |it| it.replica_nodes.len());
             self.by_name.insert(name.clone(), self.topics.len());

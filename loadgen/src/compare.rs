@@ -176,8 +176,8 @@ impl Session<'_> {
         let mut order: Vec<&Configuration> = self.configurations.iter().collect();
         for round in 1..=self.arguments.rounds {
             for configuration in order.iter().take_while(|_| !interrupt::was_asked()) {
-                let (options, label) =
-                    (configuration.options(workload, rate)?, &configuration.label);
+                let options = configuration.options(workload, rate)?;
+                let label = &configuration.label;
                 let rate = options.producing.rate;
                 if self.results.row(workload, rate, label).failure.is_some() {
                     continue;

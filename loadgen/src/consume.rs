@@ -211,14 +211,15 @@ impl Client for Consumer {
         if let Some(commits) = self.commits.as_mut().filter(|_| link == COORDINATOR) {
             return commits.receive(cx, ready);
         }
-        let (Route { link, session, retry_at, .. }, mut errors) =
-            (&mut self.routes[link], Vec::new());
+        let Route { link, session, retry_at, .. } = &mut self.routes[link];
+        let mut errors = Vec::new();
         link.receive(cx, ready, |cx, sent, body| {
             self.state.take_response(cx, session, sent, body).map(|found| errors = found)
         })?;
         for (what, code) in errors {
             link.refused(cx, &format!("read {what}"), code)?;
-            (session.epoch, *retry_at) = (0, cx.now + RETRY_PAUSE);
+            session.epoch = 0;
+            *retry_at = cx.now + RETRY_PAUSE;
         }
         Ok(())
     }
@@ -297,7 +298,8 @@ impl State {
         let decoded = has_aborted.then(|| FetchResponse::read(sent.version, body)).transpose()?;
         let mut decoded =
             decoded.into_iter().flat_map(|it| it.responses).flat_map(|it| it.partitions);
-        let (mut errors, before) = (Vec::new(), cx.second.fetch.messages);
+        let mut errors = Vec::new();
+        let before = cx.second.fetch.messages;
         for told in response.topics() {
             let topic = cx.cluster.find(told.name, told.topic_id)?;
             for data in told.partitions() {
@@ -313,7 +315,8 @@ impl State {
             }
         }
         let since = session.waits_since.take_if(|_| errors.is_empty()).unwrap_or(sent.at);
-        let (meter, now) = (&mut cx.second.fetch, cx.now);
+        let meter = &mut cx.second.fetch;
+        let now = cx.now;
         if let messages @ 1.. = meter.messages - before {
             meter.requests += 1;
             meter.waited(now, &DueTimes::at(since, messages));
@@ -331,7 +334,8 @@ impl State {
         aborted: Vec<AbortedTransaction>,
     ) -> Result<bool, Error> {
         let reader = &mut self.readers[at];
-        let (before, checks) = (reader.position, cx.checks.get_mut(self.group));
+        let before = reader.position;
+        let checks = cx.checks.get_mut(self.group);
         reader.take(data.records, aborted, checks, &mut cx.second.fetch).map_err(|error| {
             let name = cx.cluster.name_of(reader.partition);
             Error::protocol(format!("{name} at offset {}: {error}", reader.position))

@@ -357,7 +357,8 @@ impl Options {
         let message_bytes = producing.message_bytes;
         let request = [message_bytes.max(32), batch_messages, producing.partitions_per_request];
         let positions = product(&[partitions, producing.producers.max(consuming.groups)]);
-        let (bytes_min, fetch_max) = (if self.verify { STAMP_BYTES } else { 0 }, i32::MAX as usize);
+        let bytes_min = if self.verify { STAMP_BYTES } else { 0 };
+        let fetch_max = i32::MAX as usize;
         for (name, value, low, high) in [
             ("--topics × --partitions", partitions, 1, 1_000_000),
             ("--producers in all", product(&[sets, producing.producers]), 0, CLIENTS_MAX),
@@ -389,7 +390,8 @@ pub struct CpuList(pub Vec<usize>);
 
 /// Parses a list such as `0,4-7`. This process must be allowed to run on each of the CPUs.
 pub fn parse_cpus(text: &str) -> Result<CpuList, String> {
-    let (allowed, mut cpus) = (crate::machine::allowed_cpus(), std::collections::BTreeSet::new());
+    let allowed = crate::machine::allowed_cpus();
+    let mut cpus = std::collections::BTreeSet::new();
     for range in text.split(',') {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         let bounds = first.parse::<usize>().ok().zip(last.parse().ok()).filter(|it| it.0 <= it.1);

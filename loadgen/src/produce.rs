@@ -99,7 +99,8 @@ impl Producer {
         producers: usize,
         partitions: Range<usize>,
     ) -> Result<Producer, Error> {
-        let (options, id) = (&cx.options.producing, cx.shared.id << 16 | number as u64);
+        let options = &cx.options.producing;
+        let id = cx.shared.id << 16 | number as u64;
         let is_fixed = options.batch_messages.is_some();
         let fitting = (REQUEST_BYTES / cx.batches.record_bytes).max(1.0) as u64;
         let limits = Limits {
@@ -110,7 +111,8 @@ impl Producer {
             request_messages: if is_fixed { u64::MAX } else { fitting },
         };
         let accumulator = Accumulator::new(limits, &cx.leaders[partitions.clone()]);
-        let (share, leaders) = ((number as u64, producers as u64), accumulator.destinations.len());
+        let share = (number as u64, producers as u64);
+        let leaders = accumulator.destinations.len();
         let source = Source::new(cx.options, &cx.batches, share, partitions.len(), leaders.max(1));
         let open = |requests| {
             Transactions::open(cx, token(client, COORDINATOR), format!("loadgen-{id:x}"), requests)
@@ -120,7 +122,8 @@ impl Producer {
             let ask = || cx.cluster.connect_to_any()?.init_producer_id(None);
             identity = Some(retry(cx.options.timeout(), ask)?);
         }
-        let (served, acknowledged_at) = (0, 0);
+        let served = 0;
+        let acknowledged_at = 0;
         let mut producer = Producer {
             client,
             state: State {
@@ -195,7 +198,8 @@ impl Producer {
 
     /// Sends the requests that are due on the route at this position.
     fn send(&mut self, cx: &mut Context<'_>, position: usize) {
-        let (Route { link, in_flight }, state) = (&mut self.routes[position], &mut self.state);
+        let Route { link, in_flight } = &mut self.routes[position];
+        let state = &mut self.state;
         loop {
             while in_flight.len() < cx.options.producing.inflight {
                 let due_at = state.accumulator.destinations[position].due_at;
@@ -330,7 +334,8 @@ impl Client for Producer {
         self.give_up(cx, true);
         let in_flight = self.routes.iter().flat_map(|route| route.in_flight.iter().flatten());
         in_flight.for_each(|batch| count_given_up(cx, &batch.due, true));
-        let (counts, served) = (&mut cx.counts, self.state.served);
+        let counts = &mut cx.counts;
+        let served = self.state.served;
         let ended_at = if let Phase::Finished(at) = self.phase { at } else { cx.now };
         counts.produced_after = counts.produced_after.max(ended_at as f64 / SECOND as f64);
         counts.served_least = counts.served_least.into_iter().chain([served]).min();
@@ -353,7 +358,8 @@ impl State {
     /// Writes the body of a Produce request. Going through `ProduceRequest` would cost an
     /// allocation and another copy for each batch.
     fn encode(&self, cx: &mut Context<'_>, request: &mut [Batch], version: i16, out: &mut Vec<u8>) {
-        let (cluster, flexible) = (cx.cluster, API.is_flexible(version));
+        let cluster = cx.cluster;
+        let flexible = API.is_flexible(version);
         let end_structure = |out: &mut Vec<u8>| out.extend(flexible.then_some(0));
         let number = |batch: &Batch| self.partitions.start + batch.partition;
         out.put_string(flexible, self.transactions.as_ref().map(|it| it.id.as_str()));
@@ -438,7 +444,9 @@ impl State {
         let number = self.partitions.start + batch.partition;
         cx.second.produce.arrived(cx.now, &due, bytes);
         if let Some(log) = &mut cx.ack_log {
-            let (producer, partition, last) = (self.id, number as i32, first + due.count() - 1);
+            let producer = self.id;
+            let partition = number as i32;
+            let last = first + due.count() - 1;
             log.push(&Acknowledged { producer, partition, first, last, base_offset });
         }
         if let Some(arrivals) = cx.shared.arrivals.as_ref().filter(|_| base_offset >= 0) {

@@ -71,7 +71,8 @@ impl Work {
         seconds: f64,
     ) -> Work {
         let rate = |count: u64| if seconds > 0.0 { count as f64 / seconds } else { 0.0 };
-        let (messages_per_second, megabytes_per_second) = (rate(messages), rate(bytes) / 1e6);
+        let messages_per_second = rate(messages);
+        let megabytes_per_second = rate(bytes) / 1e6;
         let latency = Latency::of(latencies);
         Work {
             messages,

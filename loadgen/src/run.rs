@@ -53,7 +53,8 @@ fn new_id() -> u64 {
 fn with_topics(options: &Options) -> Result<Report, Error> {
     let message_bytes = Batches::new(options, 1)?.bytes_per_message();
     let name = format!("loadgen-{:010x}", new_id());
-    let (mut cluster, mut made) = (Cluster::new(options), Temporary::default());
+    let mut cluster = Cluster::new(options);
+    let mut made = Temporary::default();
     let opened = cluster.open_topics(options, &name, &mut made);
     let cluster = Arc::new(cluster);
     let result = opened.and_then(|()| {
@@ -165,15 +166,20 @@ fn write_backlog(
     say!("Writing a backlog of {:.2} GB.", backlog / 1e9);
     let mut filling = options.clone();
     filling.messages = Some((backlog / message_bytes) as u64);
-    (filling.duration, filling.warmup, filling.hdr_log, filling.json) = (None, 0.0, None, true);
+    filling.duration = None;
+    filling.warmup = 0.0;
+    filling.hdr_log = None;
+    filling.json = true;
     filling.producing.producers = options.producing.producers.max(1);
-    (filling.producing.rate, filling.consuming.groups) = (0, 0);
+    filling.producing.rate = 0;
+    filling.consuming.groups = 0;
     let failure = measure(&filling, cluster, Plan::default())?.counts.failure;
     failure.map_or(Ok(()), |why| Err(Error::Broker(format!("writing the backlog: {why}"))))
 }
 
 fn measure(options: &Options, cluster: &Arc<Cluster>, plan: Plan) -> Result<Report, Error> {
-    let (workers, groups) = (options.workers(), options.consuming.groups);
+    let workers = options.workers();
+    let groups = options.consuming.groups;
     let producers = partition_sets(options, cluster).len() * options.producing.producers;
     let shared = &Shared {
         options,
@@ -187,7 +193,8 @@ fn measure(options: &Options, cluster: &Arc<Cluster>, plan: Plan) -> Result<Repo
         has_failed: false.into(),
     };
     let log = options.hdr_log.as_deref().map(HdrLog::create).transpose()?;
-    let (mut collector, connected) = (Collector::new(options, log), Barrier::new(workers + 1));
+    let mut collector = Collector::new(options, log);
+    let connected = Barrier::new(workers + 1);
     let work = |index: usize, sender: Sender<Closed>| {
         if let Some(cpus) = &options.cpus {
             // `run` has shown that the kernel allows these CPUs.
@@ -231,8 +238,8 @@ fn open_worker<'a>(
     collector: Sender<Closed>,
 ) -> Result<Worker<'a>, Error> {
     let Options { producing, consuming, .. } = shared.options;
-    let (sets, workers) =
-        (partition_sets(shared.options, &shared.cluster), shared.options.workers());
+    let sets = partition_sets(shared.options, &shared.cluster);
+    let workers = shared.options.workers();
     let mut worker = Worker::new(shared, index, collector)?;
     let Worker { cx, clients, .. } = &mut worker;
     let producers = sets.len() * producing.producers;
@@ -243,11 +250,13 @@ fn open_worker<'a>(
     }
     for number in (index..plan.groups.len() * consuming.consumers).step_by(workers) {
         crate::interrupt::check()?;
-        let (group, member) = (number / consuming.consumers, number % consuming.consumers);
+        let group = number / consuming.consumers;
+        let member = number % consuming.consumers;
         let own = sets[group / consuming.groups].clone().skip(member).step_by(consuming.consumers);
         let end = |partition: usize| plan.ends.as_ref().map(|ends| ends[partition]);
         let readers = own.map(|it| Reader::new(it, plan.starts[it], end(it))).collect();
-        let (name, group) = (&plan.groups[group], group % consuming.groups);
+        let name = &plan.groups[group];
+        let group = group % consuming.groups;
         clients.push(Box::new(Consumer::open(cx, clients.len(), name, group, readers)?));
     }
     if shared.options.verify {

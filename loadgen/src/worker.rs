@@ -171,11 +171,13 @@ impl<'a> Worker<'a> {
         index: usize,
         collector: Sender<Closed>,
     ) -> Result<Worker<'a>, Error> {
-        let (options, cluster) = (shared.options, &*shared.cluster);
+        let options = shared.options;
+        let cluster = &*shared.cluster;
         let failed = |error| Error::io("create a poll", error);
         let poll = Poll::new().map_err(failed)?;
         let waker = Waker::new(poll.registry(), WAKER).map_err(failed)?;
-        let (begin_at, changes) = (nanos(options.warmup), cluster.changes());
+        let begin_at = nanos(options.warmup);
+        let changes = cluster.changes();
         let leaders = cluster.view().leaders.clone();
         let cx = Context {
             shared,
@@ -208,7 +210,8 @@ impl<'a> Worker<'a> {
     pub fn run(mut self) -> Counts {
         let shared = self.cx.shared;
         let (start, unix) = shared.start();
-        (self.cx.start, self.cx.unix_start) = (start, unix.as_nanos() as u64);
+        self.cx.start = start;
+        self.cx.unix_start = unix.as_nanos() as u64;
         if let Err(error) = self.drive() {
             shared.has_failed.store(true, Ordering::Relaxed);
             self.cx.counts.failure = Some(error.to_string());
@@ -231,7 +234,9 @@ impl<'a> Worker<'a> {
         let options = self.cx.options;
         let spin_micros = options.spin_micros.or(options.cpus.as_ref().map(|_| 1500));
         let spin = Nanos::from(spin_micros.unwrap_or(0)) * 1000;
-        let (mut events, mut tick_at, mut finished) = (Events::with_capacity(1024), 0, 0);
+        let mut events = Events::with_capacity(1024);
+        let mut tick_at = 0;
+        let mut finished = 0;
         self.wakes = vec![NEVER; self.clients.len()];
         self.step_all()?;
         loop {
@@ -309,7 +314,8 @@ impl<'a> Worker<'a> {
 
     fn close_seconds(&mut self) {
         while self.cx.now as i64 - self.cx.begin_at as i64 >= (self.number + 1) * SECOND as i64 {
-            let (worker, second) = (self.index, std::mem::take(&mut self.cx.second));
+            let worker = self.index;
+            let second = std::mem::take(&mut self.cx.second);
             let closed = Closed { worker, number: self.number, second, is_last: false };
             self.collector.send(closed).expect("the collector outlives the workers");
             self.number += 1;
@@ -318,7 +324,8 @@ impl<'a> Worker<'a> {
 
     fn tick(&mut self) -> Result<(), Error> {
         let cx = &mut self.cx;
-        let (view, changes) = (cx.cluster.view(), cx.cluster.changes());
+        let view = cx.cluster.view();
+        let changes = cx.cluster.changes();
         let mut has_news = changes != cx.changes;
         if has_news {
             cx.changes = changes;
@@ -328,7 +335,8 @@ impl<'a> Worker<'a> {
         drop(view);
         if self.give_up_at == NEVER && (has_failed || crate::interrupt::was_asked()) {
             self.give_up_at = cx.now + STOP_TIMEOUT;
-            (cx.stop_at, cx.drain) = (cx.stop_at.min(cx.now), cx.drain.min(SECOND / 2));
+            cx.stop_at = cx.stop_at.min(cx.now);
+            cx.drain = cx.drain.min(SECOND / 2);
             has_news = true;
         }
         if has_news { self.step_all() } else { Ok(()) }
@@ -352,7 +360,8 @@ mod tests {
 
     #[test]
     fn a_wait_is_not_rounded_up_and_ends_with_an_event() {
-        let (mut poll, mut events) = (Poll::new().unwrap(), Events::with_capacity(1));
+        let mut poll = Poll::new().unwrap();
+        let mut events = Events::with_capacity(1);
         let waker = mio::Waker::new(poll.registry(), mio::Token(0)).unwrap();
         let mut wait = |micros| {
             let began = Instant::now();

@@ -108,7 +108,8 @@ fn read(name: &str) -> Result<File, String> {
         Some(_) => Err(format!("`{name}` must be a table")),
         None => Ok(Vec::new()),
     };
-    let (full_load, fixed_rate) = (section("full-load")?, section("fixed-rate")?);
+    let full_load = section("full-load")?;
+    let fixed_rate = section("fixed-rate")?;
     Ok(File { always: words(table, folder)?, full_load, fixed_rate })
 }
 

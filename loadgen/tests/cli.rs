@@ -104,7 +104,8 @@ fn logs_are_rounds_unless_they_overlap_in_time() {
         let mut log = hdr_log::HdrLog::create(&site.1.path().join(name)).unwrap();
         logged.intervals.iter().for_each(|it| log.write(&it.tag, it.second, &it.latencies));
         let mut report = Report { began: began.into(), ..logged.report.clone() };
-        (report.counts.seconds, report.work.messages_per_second) = (40.0, 500.0);
+        report.counts.seconds = 40.0;
+        report.work.messages_per_second = 500.0;
         log.finish(&report).unwrap();
     }
     let line = "compare --log a=a1 a=a2 a=a3 b=b1 b=b2 b=b3 ab=a1 ab=a2 ab=a3 ab=b1 ab=b2 ab=b3";

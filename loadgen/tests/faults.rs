@@ -88,7 +88,8 @@ fn a_disk_is_not_filled() {
 
 #[test]
 fn a_bootstrap_address_that_hangs_is_tried_only_once() {
-    let (broker, silent) = (Broker::start(1), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let broker = Broker::start(1);
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addresses = format!("{},{}", silent.local_addr().unwrap(), broker.addresses[0]);
     run(&broker, &format!("--messages 9 --bootstrap-server {addresses}"));
     silent.set_nonblocking(true).unwrap();

@@ -7,7 +7,9 @@ use crate::{Broker, run};
 /// Measures a pause that begins at `start`, as a fraction of the run, and lasts a fifth of the run.
 /// Returns the measured p50, p99 and p99.9 of both latencies, each divided by the true value.
 fn measure(partitions: usize, start: f64, seconds: f64) -> Vec<f64> {
-    let (broker, delay, pause) = (Broker::start(1), 0.2, seconds / 5.0);
+    let broker = Broker::start(1);
+    let delay = 0.2;
+    let pause = seconds / 5.0;
     let [from, to] = [0.0, pause].map(|it| Duration::from_secs_f64(start * seconds + it));
     broker.state().delay = Duration::from_secs_f64(delay);
     broker.state().pause = from..to;
@@ -51,7 +53,8 @@ fn messages_that_were_due_count_even_if_they_are_never_sent() {
         broker.state().pause = Duration::ZERO..Duration::from_secs(pause);
         let line = format!("--rate 1000 --batch-messages 1 --duration 1 --groups 2 {options}");
         let report = crate::try_run(&broker, &line).unwrap();
-        let (latency, counts) = (report.work.latency.unwrap(), &report.counts);
+        let latency = report.work.latency.unwrap();
+        let counts = &report.counts;
         assert_eq!((latency.count, report.end_to_end_latency.unwrap().count), (1000, 2000));
         assert_eq!(report.work.messages + counts.unsent + counts.unanswered, 1000);
         assert_eq!(

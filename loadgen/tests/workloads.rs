@@ -93,7 +93,8 @@ fn workers_divide_the_load_and_their_results_are_merged() {
     let cpus: Vec<_> =
         ringlog_loadgen::machine::allowed_cpus().iter().take(2).map(usize::to_string).collect();
     let folder = TemporaryFolder::empty();
-    let (cpus, path) = (cpus.join(","), folder.path().join("log"));
+    let cpus = cpus.join(",");
+    let path = folder.path().join("log");
     let line = "--verify --messages 6000 --rate 50k --groups 3 --consumers 3 --spin-micros 0";
     let report =
         run(&Broker::start(2), &format!("{line} --cpus {cpus} --hdr-log {}", path.display()));

@@ -49,7 +49,8 @@ struct Arguments {
 fn compare(arguments: Arguments) -> Result<ExitCode, Failure> {
     let place = Place::find(arguments.work, arguments.binaries)?;
     place.build(&["ringlog", "ringlog-loadgen"])?;
-    let (jars, folder) = (Kafka::fetch(&place)?, TemporaryFolder::new(place.work(), "perf")?);
+    let jars = Kafka::fetch(&place)?;
+    let folder = TemporaryFolder::new(place.work(), "perf")?;
     // After Ctrl-C, this process waits for the page and then deletes Kafka's data.
     ringlog_loadgen::interrupt::watch()?;
     let ports: Vec<u16> = (0..arguments.nodes).map(|_| free_ports(2).port()).collect();

@@ -23,7 +23,8 @@ pub(crate) struct Clock {
 
 impl Clock {
     pub(crate) fn new() -> Clock {
-        let (now, wall_ms) = (seam::now(), seam::wall_ms());
+        let now = seam::now();
+        let wall_ms = seam::wall_ms();
         Clock { now, wall_ms, started: now, origin_ms: wall_ms, suspended_ms: suspended_ms() }
     }
 

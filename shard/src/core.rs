@@ -472,7 +472,8 @@ impl<M> Core<M> {
             return;
         }
         found.receiving = Receiving::On;
-        let (key, fd) = (Conns::key(conn), found.descriptor());
+        let key = Conns::key(conn);
+        let fd = found.descriptor();
         if stage.is_some_and(|stage| stage == Stage::Handshaking || found.paused) {
             // The next bytes may end the handshake's step or the landing, and then none may follow.
             self.ring.receive_once(key, fd, Group::Small, self.limits.small_buffer_bytes);

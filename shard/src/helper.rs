@@ -178,7 +178,8 @@ impl Threads {
             is_dropped: false,
             has_panicked: false,
         });
-        let (work, ended) = (Condvar::new(), Condvar::new());
+        let work = Condvar::new();
+        let ended = Condvar::new();
         let pool = Arc::new(Pool { name, threads_max, prepare, state, work, ended });
         pool.spawn()?;
         Ok(Arc::new(Threads(pool)))
@@ -286,9 +287,11 @@ mod tests {
     fn a_pool_grows_to_its_limit_while_jobs_block_and_shrinks_afterwards() {
         let threads = Threads::start("test", 8, || {}).unwrap();
         assert_eq!(count(&threads), 1);
-        let (release, (started, starts)) = (Arc::new(Barrier::new(9)), channel());
+        let release = Arc::new(Barrier::new(9));
+        let (started, starts) = channel();
         for _ in 0..8 {
-            let (release, started) = (release.clone(), started.clone());
+            let release = release.clone();
+            let started = started.clone();
             let job = move || {
                 started.send(()).unwrap();
                 release.wait();

@@ -74,7 +74,8 @@ mod tests {
 
     /// The load of a shard that has one busy turn of `busy_ms` in a second.
     fn load(busy_ms: u64, connections: usize) -> Load {
-        let (start, load) = (Instant::now(), Load::default());
+        let start = Instant::now();
+        let load = Load::default();
         let mut meter = Meter::new(start);
         let turn = start + Duration::from_millis(1000 - busy_ms);
         meter.busy_since = Some(turn);

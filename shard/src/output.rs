@@ -111,7 +111,8 @@ impl Output {
 
     /// The first `bytes_max` bytes of the queue, for a connection that encrypts them.
     pub(crate) fn front(&self, bytes_max: usize) -> Vec<IoSlice<'_>> {
-        let (mut skip, mut room) = (self.taken, bytes_max);
+        let mut skip = self.taken;
+        let mut room = bytes_max;
         let slices = self.pieces.iter().map_while(|piece| {
             let bytes = &piece.bytes()[std::mem::take(&mut skip)..];
             let length = bytes.len().min(room);
@@ -123,7 +124,8 @@ impl Output {
 
     /// Removes the first `bytes` of the queue. A queue uses either this or [`Output::take`].
     pub(crate) fn advance(&mut self, bytes: usize, spares: &mut Spares) {
-        (self.bytes, self.taken) = (self.bytes - bytes, self.taken + bytes);
+        self.bytes = self.bytes - bytes;
+        self.taken = self.taken + bytes;
         let mut whole = 0;
         while let Some(piece) = self.pieces.get(whole).filter(|it| it.bytes().len() <= self.taken) {
             self.taken -= piece.bytes().len();
@@ -133,7 +135,8 @@ impl Output {
     }
 
     pub(crate) fn clear(&mut self, spares: &mut Spares) {
-        (self.bytes, self.taken) = (0, 0);
+        self.bytes = 0;
+        self.taken = 0;
         self.pieces.drain(..).for_each(|piece| spares.keep(piece));
     }
 }
@@ -148,7 +151,8 @@ mod tests {
         let mut pool = Pool::new("test", 1 << 20).unwrap();
         let mut chunk = pool.take(16 << 10).unwrap();
         chunk.append(b"slice");
-        let (mut output, mut spares) = (Output::default(), Spares::default());
+        let mut output = Output::default();
+        let mut spares = Spares::default();
         output.push(b"a", &mut spares);
         output.push(b"b", &mut spares);
         output.push_slice(chunk.slice(0..5));

@@ -44,7 +44,8 @@ fn spread(cpus: &[usize]) -> Option<Vec<usize>> {
 
     let online = CpuSet::online().ok()?;
     let cache_of = |it: &CpuLocation| (it.numa_node, it.package, it.cache_domain);
-    let (mut seen, mut caches) = (BTreeSet::new(), BTreeMap::<_, Vec<&CpuLocation>>::new());
+    let mut seen = BTreeSet::new();
+    let mut caches = BTreeMap::<_, Vec<&CpuLocation>>::new();
     for location in cpus.iter().filter_map(|cpu| online.iter().find(|it| it.cpu == *cpu)) {
         if seen.insert((location.package, location.core)) {
             caches.entry(cache_of(location)).or_default().push(location);

@@ -72,7 +72,9 @@ fn finding(
     (level, remedy): (Level, &str),
 ) -> Finding {
     let (level, remedy) = if fine { (Level::Ok, "") } else { (level, remedy) };
-    let (found, expected, remedy) = (found.into(), expected.into(), remedy.into());
+    let found = found.into();
+    let expected = expected.into();
+    let remedy = remedy.into();
     Finding { name, level, found, expected, remedy }
 }
 

@@ -142,7 +142,8 @@ pub(crate) fn finish_steps<S: Service>(shard: &mut impl Plaintext<S>) -> bool {
         let core = shard.parts().1;
         let bytes_max = core.handshakes.bytes_max();
         let Some(channel) = core.channel(conn) else { continue };
-        (channel.session, channel.stage) = (Some(session), Stage::Handshaking);
+        channel.session = Some(session);
+        channel.stage = Stage::Handshaking;
         match outcome {
             Ok(None) if channel.handshake_bytes > bytes_max => {
                 core.fail_handshake(conn, "the peer's handshake is too large");

@@ -222,7 +222,8 @@ where
     let file_threads = (backend == Backend::Epoll).then(|| FileThreads::start(config));
     let file_threads = file_threads.transpose().map_err(first_shard)?;
     let (told, reports) = channel();
-    let (mut threads, mut gates) = (Vec::new(), Vec::new());
+    let mut threads = Vec::new();
+    let mut gates = Vec::new();
     for bus in bus::connect::<S::Message>(config.shards, config.lane_capacity()) {
         let id = bus.me();
         let mailbox = mailboxes[id.index()].clone();
@@ -234,10 +235,12 @@ where
         let helpers = Helpers { groups, handshakes: Helper::ordered(&for_tls) };
         let listening = std::mem::take(&mut listening[id.index()]);
         let name = format!("{}-{id}", config.thread_name);
-        let (config, file_threads) = (config.clone(), file_threads.clone());
+        let config = config.clone();
+        let file_threads = file_threads.clone();
         let setup = ShardSetup { id, config, bus, mailbox, helpers, file_threads, listening };
         let (gate, opened) = channel();
-        let (make, told) = (make.clone(), told.clone());
+        let make = make.clone();
+        let told = told.clone();
         let thread = std::thread::Builder::new()
             .name(name)
             .spawn(move || shard_thread(setup, &*make, &told, &opened))
@@ -282,7 +285,8 @@ fn check(config: &ShardConfig) -> Result<(), StartError> {
     if !config.lane_messages.is_power_of_two() || !config.ring_entries.is_power_of_two() {
         return wrong("lane_messages and ring_entries must be powers of two");
     }
-    let (large, small) = (config.receive_buffers, config.receive_small_buffers);
+    let large = config.receive_buffers;
+    let small = config.receive_small_buffers;
     if !large.is_power_of_two() || !small.is_power_of_two() || large > 16384 || small > 16384 {
         return wrong("receive buffers must be a power of two, at most 16384");
     }
@@ -335,7 +339,8 @@ fn shard_thread<S: Service>(
     told: &Sender<Report>,
     opened: &Receiver<()>,
 ) -> io::Result<()> {
-    let (id, host) = (setup.id, setup.config.host);
+    let id = setup.id;
+    let host = setup.config.host;
     pin(&setup.config, id);
     let core = match furnish(setup) {
         Ok(core) => core,

@@ -63,6 +63,7 @@ pub struct CoreStats {
 /// Processor time of the calling thread.
 pub(crate) fn thread_cpu() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    let (secs, nanos) = (u64::try_from(time.tv_sec), u32::try_from(time.tv_nsec));
+    let secs = u64::try_from(time.tv_sec);
+    let nanos = u32::try_from(time.tv_nsec);
     Duration::new(secs.unwrap_or(0), nanos.unwrap_or(0))
 }

@@ -109,7 +109,8 @@ impl Service for Writer {
                 core.stop();
             }
             READ.. => {
-                let (number, read) = (token - READ, read.unwrap());
+                let number = token - READ;
+                let read = read.unwrap();
                 let expected = if number == WRITES { Vec::new() } else { fill(number) };
                 assert_eq!(result.unwrap() as usize, expected.len());
                 assert!(*read == expected[..]);
@@ -173,7 +174,8 @@ fn what_is_written_is_read(backend: Backend) {
 
 fn what_is_written_is_read_with_a_short_queue_and_unregistered_memory(backend: Backend) {
     round_trip(backend, "short", |config| {
-        (config.ring_entries, config.registered_bytes_max) = (4, 0)
+        config.ring_entries = 4;
+        config.registered_bytes_max = 0;
     });
 }
 

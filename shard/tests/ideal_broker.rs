@@ -96,7 +96,8 @@ fn work(steps: u64) {
 
 impl IdealBroker {
     fn handle_request(&mut self, core: &mut Core<Message>, conn: ConnId) {
-        let (me, all) = (core.shard(), self.workload.batches_per_request);
+        let me = core.shard();
+        let all = self.workload.batches_per_request;
         let own = (0..all).filter(|_| self.random.usize(..core.shards()) == me.index()).count();
         let request = self.requests.insert((conn, usize::from(own > 0) + usize::from(own < all)));
         if own < all {
@@ -239,7 +240,8 @@ fn produce(workload: &Workload, broker: SocketAddr, end: Instant) {
 /// The percentage of a core that all shards use together, and their journal writes per second.
 fn measure(workload: &'static Workload, steps_per_batch: u64, shards: usize) -> (f64, f64) {
     let broker = start(workload, steps_per_batch, shards);
-    let (address, end) = (broker.local_addrs()[0], Instant::now() + WARM_UP + MEASURED);
+    let address = broker.local_addrs()[0];
+    let end = Instant::now() + WARM_UP + MEASURED;
     let producers = std::thread::spawn(move || produce(workload, address, end));
     let count = || {
         let (sender, counts) = channel();
@@ -261,14 +263,17 @@ fn measure(workload: &'static Workload, steps_per_batch: u64, shards: usize) -> 
 fn summary(figures: impl Iterator<Item = f64>, places: usize) -> String {
     let mut all = Vec::from_iter(figures);
     all.sort_by(f64::total_cmp);
-    let (least, median, most) = (all[0], all[all.len() / 2], all[all.len() - 1]);
+    let least = all[0];
+    let median = all[all.len() / 2];
+    let most = all[all.len() - 1];
     format!("{median:.places$} ({least:.places$}–{most:.places$})")
 }
 
 #[test]
 #[ignore = "a measurement: cargo test --release --test shard ideal_broker -- --ignored --nocapture"]
 fn the_least_cost_of_a_second_shard() {
-    let (steps, begun) = (500_000_000, Instant::now());
+    let steps = 500_000_000;
+    let begun = Instant::now();
     work(black_box(steps));
     let steps_per_second = steps as f64 / begun.elapsed().as_secs_f64();
     println!("| | work, % | one shard, % | two, % | ratio | one shard's writes/s | two shards' |");

@@ -81,7 +81,8 @@ impl Service for Player {
         match message {
             Message::Play { rounds, pause } => {
                 assert_eq!(from, core.shard());
-                (self.left, self.pause) = (rounds, pause);
+                self.left = rounds;
+                self.pause = pause;
                 self.ping(core);
             }
             Message::Ping => assert!(core.post(from, Message::Pong).is_ok()),
@@ -204,7 +205,8 @@ fn ping_pong_on_the_glommio_host(backend: Backend) {
 fn a_full_lane_answers_and_loses_nothing(backend: Backend) {
     let (handle, reports) = start(backend, |config| config.lane_messages = 64);
     handle.post(ShardId(0), Message::Flood(0));
-    let (mut sent, mut taken) = (None, 0);
+    let mut sent = None;
+    let mut taken = 0;
     while sent != Some(taken) {
         match reports.recv_timeout(Duration::from_secs(10)).unwrap() {
             Report::Flooded { sent: 0, taken: number } => taken = number,
@@ -243,7 +245,10 @@ fn unordered_jobs_run_beside_each_other(backend: Backend) {
 
 fn timers_fire_and_not_early(backend: Backend) {
     for host in [Host::Bare, Host::Glommio] {
-        let (handle, reports) = start(backend, |config| (config.shards, config.host) = (1, host));
+        let (handle, reports) = start(backend, |config| {
+            config.shards = 1;
+            config.host = host;
+        });
         let report = reports.recv_timeout(Duration::from_secs(10)).unwrap();
         let Report::Timer(after) = report else { panic!("not a timer: {report:?}") };
         assert!(after >= Duration::from_millis(20), "{after:?}");
@@ -261,7 +266,10 @@ fn coalescing_delays_messages(backend: Backend) {
 
 fn coalescing_does_not_delay_timers(backend: Backend) {
     let coalesce = Duration::from_secs(3);
-    let (handle, reports) = start(backend, |it| (it.shards, it.coalesce) = (1, coalesce));
+    let (handle, reports) = start(backend, |it| {
+        it.shards = 1;
+        it.coalesce = coalesce;
+    });
     let report = reports.recv_timeout(Duration::from_secs(10)).unwrap();
     assert!(matches!(report, Report::Timer(after) if after < coalesce), "{report:?}");
     handle.stop();
@@ -307,7 +315,8 @@ fn ping_pong_latency() {
         {
             let cpus = Some(vec![0, 1]);
             let change = |config: &mut ShardConfig| {
-                (config.host, config.cpus) = (host, cpus);
+                config.host = host;
+                config.cpus = cpus;
                 config.spin = Duration::from_micros(spin);
             };
             let rounds = if pause == 0 { 200_000 } else { 5000 };

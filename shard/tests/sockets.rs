@@ -122,7 +122,8 @@ impl Service for Echo {
         if landing.missing() > 0 {
             return core.land(conn, landing);
         }
-        let (first, len) = (landing[0], landing.len());
+        let first = landing[0];
+        let len = landing.len();
         let chunk = landing.into_chunk(&[7; LAND_START], &[first]);
         assert!(chunk.bytes()[..LAND_START] == [7; LAND_START]);
         core.send_slice(conn, chunk.slice(LAND_START..LAND_START + len));

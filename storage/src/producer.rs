@@ -337,13 +337,15 @@ impl ProducerTable {
             return Err(ProducerError::TableFull);
         }
         let Some(entry) = self.producers.get(&marker.producer_id) else { return Ok(()) };
-        let (current, found) = (entry.epoch, marker.producer_epoch);
+        let current = entry.epoch;
+        let found = marker.producer_epoch;
         let is_again = found == current && entry.transaction_first_offset.is_none();
         let is_new = found > current || is_again || (version < 2 && found == current);
         if !is_new {
             return Err(ProducerError::InvalidEpoch { current, found });
         }
-        let (current, found) = (entry.coordinator_epoch, marker.coordinator_epoch);
+        let current = entry.coordinator_epoch;
+        let found = marker.coordinator_epoch;
         if found < current {
             return Err(ProducerError::CoordinatorFenced { current, found });
         }
@@ -497,7 +499,9 @@ impl ProducerTable {
             silent.insert((offset, id));
         }
         entry.begin_epoch(epoch);
-        (entry.heard_at, entry.timestamp, entry.looks) = (offset, timestamp, 0);
+        entry.heard_at = offset;
+        entry.timestamp = timestamp;
+        entry.looks = 0;
         entry
     }
 

@@ -58,7 +58,10 @@ impl RemoteChunk {
         let base_offset = i64::from_be_bytes(fields.take()?);
         let max_timestamp = i64::from_be_bytes(fields.take()?);
         let mut number = || fields.take().map(u32::from_be_bytes);
-        let (part, position, bytes, crc) = (number()?, number()?, number()?, number()?);
+        let part = number()?;
+        let position = number()?;
+        let bytes = number()?;
+        let crc = number()?;
         Some(RemoteChunk { base_offset, max_timestamp, part, position, bytes, crc })
     }
 }
@@ -113,7 +116,8 @@ impl RemoteIndex {
     /// damaged, have an unknown version, or describe another segment.
     pub fn decode(offsets: Range<i64>, bytes: &[u8]) -> Option<RemoteIndex> {
         let mut fields = Fields { bytes };
-        let (version, crc) = (fields.take()?, fields.take()?);
+        let version = fields.take()?;
+        let crc = fields.take()?;
         if i16::from_be_bytes(version) != VERSION
             || u32::from_be_bytes(crc) != crc32c::crc32c(fields.bytes)
             || (i64::from_be_bytes(fields.take()?)..i64::from_be_bytes(fields.take()?)) != offsets

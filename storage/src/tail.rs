@@ -118,11 +118,16 @@ impl<C: Chunk> Tail<C> {
     /// A batch that begins in memory at or before the one that holds `offset`.
     pub fn batch_before(&self, offset: i64) -> Option<BatchAt> {
         // Binary search. A chunk in which no batch begins uses the next chunk's first batch.
-        let (mut low, mut high, mut found) = (0, self.chunks.len(), None);
+        let mut low = 0;
+        let mut high = self.chunks.len();
+        let mut found = None;
         while low < high {
             let middle = low.midpoint(high);
             match self.chunks.range(middle..high).find_map(|placed| placed.first_batch) {
-                Some(first) if first.offset <= offset => (low, found) = (middle + 1, Some(first)),
+                Some(first) if first.offset <= offset => {
+                    low = middle + 1;
+                    found = Some(first);
+                }
                 _ => high = middle,
             }
         }

@@ -162,8 +162,10 @@ pub(crate) fn check_index_size(bytes: u64) -> Result<(), TxnIndexError> {
 fn decode_entry(reader: &mut Fields<'_>) -> Option<AbortedTxn> {
     let version = i16::from_be_bytes(reader.take()?);
     let mut field = || Some(i64::from_be_bytes(reader.take()?));
-    let (producer_id, first_offset) = (field()?, field()?);
-    let (last_offset, last_stable_offset) = (field()?, field()?);
+    let producer_id = field()?;
+    let first_offset = field()?;
+    let last_offset = field()?;
+    let last_stable_offset = field()?;
     let is_sane = version == VERSION
         && producer_id >= 0
         && (0..last_offset).contains(&first_offset)

@@ -20,7 +20,8 @@ impl Address {
     /// Reads `HOST:PORT`.
     pub fn parse(text: &str) -> Option<Address> {
         let (host, port) = text.trim().rsplit_once(':')?;
-        let (host, port) = (host.trim_matches(['[', ']']).to_string(), port.parse().ok()?);
+        let host = host.trim_matches(['[', ']']).to_string();
+        let port = port.parse().ok()?;
         (!host.is_empty() && !host.contains('/')).then_some(Address { host, port })
     }
 }

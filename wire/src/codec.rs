@@ -140,7 +140,8 @@ impl<'a> Reader<'a> {
     /// fields. Decoding may allocate at most 2/3 of their weight.
     #[inline]
     pub fn limited(bytes: &'a [u8], elements_max: usize) -> Reader<'a> {
-        let (input, weight_left) = (Reader::new(bytes), elements_max * ELEMENT_WEIGHT);
+        let input = Reader::new(bytes);
+        let weight_left = elements_max * ELEMENT_WEIGHT;
         Reader { allowance: input.allowance.min(weight_left / 3 * 2), weight_left, ..input }
     }
 
@@ -380,7 +381,8 @@ impl<'a> Reader<'a> {
             if known && field.remaining() != 0 {
                 return Err(DecodeError::Tag(tag));
             }
-            (self.allowance, self.weight_left) = (field.allowance, field.weight_left);
+            self.allowance = field.allowance;
+            self.weight_left = field.weight_left;
         }
         Ok(())
     }

@@ -56,7 +56,8 @@ impl<'a> RequestHeader<'a> {
     #[inline]
     pub fn parse(api: &Api, bytes: &'a [u8]) -> Result<(RequestHeader<'a>, &'a [u8])> {
         let mut input = Reader::limited(bytes, REQUEST_ELEMENTS_MAX);
-        let (key, version) = (input.i16()?, input.i16()?);
+        let key = input.i16()?;
+        let version = input.i16()?;
         let header = RequestHeader {
             key,
             version,

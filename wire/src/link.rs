@@ -258,7 +258,10 @@ mod tests {
     const STREAM: StreamId = StreamId { topic: [7; 16], index: 1, serial: 2 };
 
     fn records(bytes: u32) -> Push {
-        let (from, high_watermark, log_start, wants_confirmation) = (5, 4, 3, true);
+        let from = 5;
+        let high_watermark = 4;
+        let log_start = 3;
+        let wants_confirmation = true;
         Push::Records {
             stream: STREAM,
             from,
@@ -302,7 +305,8 @@ mod tests {
     fn headers_are_collected_from_any_pieces() {
         let bytes = [encoded(Push::Alive), encoded(records(0))].concat();
         for piece_bytes in 1..=bytes.len() {
-            let (mut decoder, mut found) = (PushDecoder::default(), Vec::new());
+            let mut decoder = PushDecoder::default();
+            let mut found = Vec::new();
             for mut piece in bytes.chunks(piece_bytes) {
                 while let Some(push) = decoder.next(&mut piece).unwrap() {
                     found.push(push);

@@ -242,7 +242,8 @@ impl<T: Wire> Nullable for Vec<T> {
         // Single bytes, such as the acknowledgements of records, get no answers of their own.
         input.weigh(if size_of::<T>() == 1 { count / 8 } else { count })?;
         input.charge(count, size_of::<T>())?;
-        let (mut elements, name_bytes) = (Vec::with_capacity(count), input.name_bytes);
+        let mut elements = Vec::with_capacity(count);
+        let name_bytes = input.name_bytes;
         for _ in 0..count {
             elements.push(T::decode(Form { nullable: false, ..form }, input)?);
             input.name_bytes = name_bytes;

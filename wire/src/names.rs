@@ -110,7 +110,8 @@ mod tests {
 
     #[test]
     fn texts_show_no_more_of_a_name_than_a_topic_can_have() {
-        let (longest, longer) = ("x".repeat(249), "é".repeat(32_000));
+        let longest = "x".repeat(249);
+        let longer = "é".repeat(32_000);
         for (name, is_shown) in [("", ""), ("a/b", "a/b"), (&longest, &longest)] {
             assert_eq!(shown(name), is_shown);
         }

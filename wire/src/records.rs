@@ -181,7 +181,8 @@ impl MetadataRecord {
     pub fn decode_value(value: &[u8]) -> Result<(MetadataRecord, i16)> {
         let mut input = Reader::new(value);
         let frame_version = input.uvarint()?;
-        let (key, version) = (input.uvarint()?, input.uvarint()?);
+        let key = input.uvarint()?;
+        let version = input.uvarint()?;
         let version = i16::try_from(version).unwrap_or(i16::MAX);
         if frame_version != FRAME_VERSION {
             return Err(DecodeError::Unknown { key, version });

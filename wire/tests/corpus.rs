@@ -212,7 +212,9 @@ fn add_frames() {
 
 /// Adds a report, and a push with and without its checksum.
 fn add_link_messages() {
-    let (stream, mut report, mut push) = (StreamId::default(), Vec::new(), Vec::new());
+    let stream = StreamId::default();
+    let mut report = Vec::new();
+    let mut push = Vec::new();
     let actions = [Action::Confirm { offset: 1, log_start: 0 }, Action::Stop];
     let entries = actions.map(|action| Entry { stream, action }).to_vec();
     Report { entries, ..Report::default() }.encode(&mut report);

@@ -244,7 +244,8 @@ impl Client {
             }
             false => Box::new(s3(bucket, variables)?.build().map_err(failed)?),
         };
-        let (requests, large_puts) = (Semaphore::new(REQUESTS_MAX), Semaphore::new(LARGE_PUTS_MAX));
+        let requests = Semaphore::new(REQUESTS_MAX);
+        let large_puts = Semaphore::new(LARGE_PUTS_MAX);
         Ok(Client { store, prefix, is_gcs, secrets, requests, large_puts })
     }
 
@@ -259,7 +260,8 @@ impl Client {
     /// The body of a refusal can repeat the request's headers, so only its code and its message
     /// are quoted. The text has no key and no time, so it is the same for each attempt.
     fn describe(&self, error: &Error) -> String {
-        let (whole, cause) = (error.to_string(), self.secrets.hide(&cause(error)));
+        let whole = error.to_string();
+        let cause = self.secrets.hide(&cause(error));
         let parts = match status(&cause) {
             Some(status) => [Some(status), element(&cause, "Code")],
             None => [Some(cause.split('<').next().unwrap_or_default()), None],

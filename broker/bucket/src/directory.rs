@@ -63,7 +63,8 @@ pub(crate) fn open(root: PathBuf) -> Result<Arc<dyn Store>, String> {
     let (sender, requests) = mpsc::channel::<(Request, Done)>();
     let requests = Arc::new(Mutex::new(requests));
     for _ in 0..THREADS {
-        let (requests, directory) = (Arc::clone(&requests), Directory(root.clone()));
+        let requests = Arc::clone(&requests);
+        let directory = Directory(root.clone());
         let run = move || {
             uring::run_in_background();
             let next = || requests.lock().ok()?.recv().ok();
@@ -209,7 +210,8 @@ impl Directory {
     }
 
     fn temporary(&self) -> io::Result<Temporary> {
-        let (lock, temp) = (self.open_lock("temp.lock")?, self.0.join(OWN).join("temp"));
+        let lock = self.open_lock("temp.lock")?;
+        let temp = self.0.join(OWN).join("temp");
         create_folder(&temp)?;
         if lock.try_lock().is_ok() {
             // A leftover that cannot be removed must not make all puts fail.
@@ -252,7 +254,8 @@ impl Directory {
     }
 
     fn put(&self, key: &str, bytes: &[u8], condition: &Condition) -> io::Result<Answer> {
-        let (path, temporary) = (self.path(key)?, self.temporary()?);
+        let path = self.path(key)?;
+        let temporary = self.temporary()?;
         let mut file = writing().create_new(true).open(&temporary.path)?;
         file.write_all(bytes)?;
         file.sync_all()?;
@@ -293,7 +296,8 @@ impl Directory {
 
     /// Deletes a file, or a folder if `key` ends with a slash.
     fn delete(&self, key: &str) -> io::Result<()> {
-        let (path, temporary) = (self.path(key)?, self.temporary()?);
+        let path = self.path(key)?;
+        let temporary = self.temporary()?;
         let lock = self.lock_names()?;
         if path.is_dir() == key.ends_with('/') {
             found(fs::rename(&path, &temporary.path))?;

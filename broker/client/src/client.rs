@@ -180,7 +180,8 @@ impl Client {
 
     fn version(&self, api: &Api) -> Result<i16> {
         self.connection.newest_version(api).ok_or_else(|| {
-            let (address, name) = (self.address(), api.name);
+            let address = self.address();
+            let name = api.name;
             let why = format!("{address} supports no version of {name} that Ringlog can use");
             Error { code: Some(ringlog_wire::ErrorCode::UnsupportedVersion), ..Error::refused(why) }
         })

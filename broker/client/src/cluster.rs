@@ -280,7 +280,8 @@ impl Admin {
             matches!(it.health, Health::UnderReplicated | Health::BelowMinIsr)
         }));
         let unhealthy = partitions(&topics).filter_map(|(topic, it)| {
-            let (problem, topic) = (it.problem.clone()?, topic.into());
+            let problem = it.problem.clone()?;
+            let topic = topic.into();
             Some(UnhealthyPartition { topic, partition: it.partition, health: it.health, problem })
         });
         let brokers = Vec::from_iter(cluster.brokers.iter().map(|it| broker(it, &topics)));
@@ -393,7 +394,8 @@ fn shortage(topics: &[Topic], what: &str, test: fn(&Partition) -> bool) -> Optio
         missing.collect::<BTreeSet<_>>().iter().map(ToString::to_string).collect();
     let names = found.iter().take(NAMED_MAX).map(|(topic, it)| format!("{topic}-{}", it.partition));
     (!found.is_empty()).then(|| {
-        let (count, brokers) = (found.len(), brokers.join(", "));
+        let count = found.len();
+        let brokers = brokers.join(", ");
         let names = names.collect::<Vec<_>>().join(", ");
         let subject = match count {
             1 => format!("The partition {names} has {what}. It waits"),

@@ -237,7 +237,8 @@ impl Consumer {
         }
         let wait = wait.min(admin.timeout() / 2) / by_leader.len().max(1) as u32;
         self.round = self.round.wrapping_add(1);
-        let (mut codecs, bytes_max) = (std::mem::take(&mut self.codecs), self.options.bytes_max);
+        let mut codecs = std::mem::take(&mut self.codecs);
+        let bytes_max = self.options.bytes_max;
         let mut delivery = Delivery {
             codecs: &mut codecs,
             bytes_max,
@@ -363,7 +364,8 @@ impl Admin {
     pub fn tail(&mut self, options: &ReadOptions, count: usize) -> Result<(Vec<Message>, Start)> {
         let options = ReadOptions { follow: false, ..options.clone() };
         let keys = self.partitions(&options.topic, &options.partitions)?;
-        let (mut unread, mut messages) = (BTreeMap::new(), Vec::new());
+        let mut unread = BTreeMap::new();
+        let mut messages = Vec::new();
         for ((_, partition), bounds) in self.bounds(&keys, options.read_committed) {
             match bounds {
                 Ok(bounds) => drop(unread.insert(partition, bounds)),
@@ -375,7 +377,8 @@ impl Admin {
             }
         }
         let behind = Start::Offsets(unread.iter().map(|(index, it)| (*index, it.end)).collect());
-        let (mut newest, mut found) = (BTreeMap::new(), BTreeMap::<i32, usize>::new());
+        let mut newest = BTreeMap::new();
+        let mut found = BTreeMap::<i32, usize>::new();
         // Compaction and transactions leave offsets without a message, so the window may have to
         // grow backwards.
         let mut window = i64::try_from(count).unwrap_or(i64::MAX);

@@ -120,19 +120,22 @@ impl Delivery<'_> {
         index: i32,
         cursor: &mut Cursor,
     ) -> io::Result<()> {
-        let (high_watermark, last_stable) = (long(input)?, long(input)?);
+        let high_watermark = long(input)?;
+        let last_stable = long(input)?;
         // The log start offset.
         skip(input, 8)?;
         let mut aborted = Aborted::default();
         for _ in 0..count(input)? {
-            let (producer, first_offset) = (long(input)?, long(input)?);
+            let producer = long(input)?;
+            let first_offset = long(input)?;
             aborted.ahead.insert((first_offset, producer));
         }
         // The preferred read replica.
         skip(input, 4)?;
         let mut left = count(input)?;
         while left >= OVERHEAD_BYTES as u64 && !self.is_stopped && !cursor.is_done() {
-            let (offset, size) = (long(input)?, count(input)?);
+            let offset = long(input)?;
+            let size = count(input)?;
             left -= OVERHEAD_BYTES as u64;
             // The broker may cut the last batch off.
             if size > left {
@@ -187,8 +190,8 @@ impl Delivery<'_> {
             Ok(()) if self.is_stopped => return Ok(()),
             Ok(()) => {}
             Err(why) if matches!(why.kind(), InvalidData | UnexpectedEof) => {
-                let (offset, last) =
-                    (cursor.position.max(offsets.start), offsets.end.wrapping_sub(1));
+                let offset = cursor.position.max(offsets.start);
+                let last = offsets.end.wrapping_sub(1);
                 let problem = Some(format!("offsets {offset} to {last} cannot be read: {why}"));
                 let message = Message { partition, offset, problem, ..Message::default() };
                 self.is_stopped = (self.each)(message).is_break();
@@ -206,7 +209,8 @@ impl Delivery<'_> {
         partition: i32,
         cursor: &mut Cursor,
     ) -> io::Result<()> {
-        let (size, bytes_max) = (header.size() - HEADER_BYTES, self.bytes_max);
+        let size = header.size() - HEADER_BYTES;
+        let bytes_max = self.bytes_max;
         let compression = header.compression().map_err(invalid_data)?;
         let mut deliver = |records: &mut dyn BufRead| {
             for _ in 0..header.records_count {

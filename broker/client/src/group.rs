@@ -159,7 +159,8 @@ impl Progress {
         let mut progress = Progress::default();
         for topic in &found.topics {
             for it in &topic.partitions {
-                let (name, index) = (&topic.topic_name, it.partition_index);
+                let name = &topic.topic_name;
+                let index = it.partition_index;
                 if let Err(why) = check(it.error_code, &it.error_message) {
                     progress.problem =
                         Some(format!("The lag is incomplete: {name}-{index}: {why}"));

@@ -141,7 +141,8 @@ impl Admin {
     /// # Errors
     /// No broker answers.
     pub fn describe_listed(&mut self, listed: Vec<GroupSummary>) -> Result<Vec<Group>> {
-        let (mut found, mut room) = (ByGroup::new(), ASSIGNMENTS_BYTES_MAX);
+        let mut found = ByGroup::new();
+        let mut room = ASSIGNMENTS_BYTES_MAX;
         for chunk in listed.chunks(GROUPS_PER_REQUEST_MAX) {
             let names: Vec<String> = chunk.iter().map(|it| it.name.clone()).collect();
             found.extend(self.read_groups(&names, &mut room)?);
@@ -209,7 +210,8 @@ impl Admin {
     }
 
     fn coordinators(&mut self, names: &[String]) -> Result<ByGroup<i32>> {
-        let (key, coordinator_keys) = (String::new(), names.to_vec());
+        let key = String::new();
+        let coordinator_keys = names.to_vec();
         let request = FindCoordinatorRequest { key, key_type: KEY_GROUP, coordinator_keys };
         let response: FindCoordinatorResponse = self.call(&FIND_COORDINATOR, &request)?;
         let found = response.coordinators.into_iter().map(|it| {
@@ -223,7 +225,8 @@ impl Admin {
     /// Asks the coordinators once for the members and the committed offsets of the groups.
     /// `room` is what is left of [`ASSIGNMENTS_BYTES_MAX`].
     fn read_groups(&mut self, names: &[String], room: &mut usize) -> Result<ByGroup<Group>> {
-        let (mut groups, mut by_coordinator) = (ByGroup::new(), BTreeMap::<i32, Vec<_>>::new());
+        let mut groups = ByGroup::new();
+        let mut by_coordinator = BTreeMap::<i32, Vec<_>>::new();
         for (name, coordinator) in self.coordinators(names)? {
             match coordinator {
                 Ok(id) => by_coordinator.entry(id).or_default().push(name),
@@ -269,7 +272,8 @@ impl Admin {
         let is_other_type = |error: &Error| {
             error.kind == ErrorKind::NotFound || error.code == Some(ErrorCode::UnsupportedVersion)
         };
-        let (mut all, mut rest) = (ByGroup::new(), names.to_vec());
+        let mut all = ByGroup::new();
+        let mut rest = names.to_vec();
         for describe in DESCRIBES {
             if rest.is_empty() {
                 break;

@@ -152,7 +152,8 @@ impl Message {
         let record = &mut input;
         // The attributes have no meaning.
         skip(record, 1)?;
-        let (timestamp_delta, offset_delta) = (varint(record)?, varint(record)?);
+        let timestamp_delta = varint(record)?;
+        let offset_delta = varint(record)?;
         if !(0..=i64::from(batch.last_offset_delta)).contains(&offset_delta) {
             return Err(malformed());
         }
@@ -167,7 +168,8 @@ impl Message {
             value: payload(record, bytes_max)?,
             ..Message::default()
         };
-        let (count, mut room) = (length(record)?.ok_or_else(malformed)?, bytes_max);
+        let count = length(record)?.ok_or_else(malformed)?;
+        let mut room = bytes_max;
         while message.headers.len() < count.min(HEADERS_MAX) {
             let name = payload(record, room)?.ok_or_else(malformed)?;
             if name.is_cut() {

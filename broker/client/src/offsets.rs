@@ -124,7 +124,8 @@ impl Admin {
         let mut offsets = Offsets::new();
         for topic in response.topics {
             for it in topic.partitions {
-                let (name, index) = (&topic.name, it.partition_index);
+                let name = &topic.name;
+                let index = it.partition_index;
                 let offset =
                     match it.error_code.is_none() {
                         true => Ok(it.offset),

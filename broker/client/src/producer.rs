@@ -224,7 +224,9 @@ impl Producer {
         let base_sequence = self.sequences.get(&index).copied().unwrap_or(0);
         let options =
             BatchOptions { producer_id, producer_epoch, base_sequence, ..Default::default() };
-        let (mut builder, mut places, now) = (BatchBuilder::new(options), Vec::new(), wall_ms());
+        let mut builder = BatchBuilder::new(options);
+        let mut places = Vec::new();
+        let now = wall_ms();
         for &place in queue {
             let it = &messages[place];
             if !places.is_empty() && builder.size() + it.size() > self.batch_bytes_max {
@@ -254,7 +256,8 @@ impl Producer {
         pending: &mut BTreeMap<i32, Pending>,
         written: &mut dyn FnMut(usize, Written),
     ) -> Result<()> {
-        let (mut by_leader, mut failures) = (BTreeMap::<i32, Vec<_>>::new(), Vec::new());
+        let mut by_leader = BTreeMap::<i32, Vec<_>>::new();
+        let mut failures = Vec::new();
         for (index, batch) in &*pending {
             match admin.leader(&self.topic, *index) {
                 Ok(leader) => {
@@ -333,8 +336,8 @@ impl Admin {
     /// # Errors
     /// As for [`Producer::open`] and [`Producer::send`].
     pub fn produce(&mut self, topic: &str, message: NewMessage) -> Result<Written> {
-        let (mut producer, mut written) =
-            (Producer::open(self, topic, Compression::None, false)?, None);
+        let mut producer = Producer::open(self, topic, Compression::None, false)?;
+        let mut written = None;
         producer.send(self, &[message], &mut |_, at| written = Some(at))?;
         written.ok_or_else(Error::incomplete)
     }

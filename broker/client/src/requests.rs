@@ -49,7 +49,9 @@ pub fn create_topic<'a>(
     let configs = settings
         .into_iter()
         .map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
-    let (name, assignments, configs) = (name.into(), Vec::new(), configs.collect());
+    let name = name.into();
+    let assignments = Vec::new();
+    let configs = configs.collect();
     let topic = CreatableTopic { name, num_partitions, replication_factor, assignments, configs };
     CreateTopicsRequest { topics: vec![topic], ..Default::default() }
 }
@@ -75,7 +77,8 @@ pub fn delete_records(
     timeout_ms: i32,
 ) -> DeleteRecordsRequest {
     let partition = |(partition_index, offset)| DeleteRecordsPartition { partition_index, offset };
-    let (name, partitions) = (topic.into(), before.into_iter().map(partition).collect());
+    let name = topic.into();
+    let partitions = before.into_iter().map(partition).collect();
     DeleteRecordsRequest { topics: vec![DeleteRecordsTopic { name, partitions }], timeout_ms }
 }
 
@@ -123,7 +126,8 @@ pub fn alter_configs<'a>(
 
 /// Asks for the state of the controller quorum.
 pub fn describe_quorum() -> DescribeQuorumRequest {
-    let (topic_name, partitions) = (METADATA_TOPIC.into(), vec![PartitionAsked::default()]);
+    let topic_name = METADATA_TOPIC.into();
+    let partitions = vec![PartitionAsked::default()];
     DescribeQuorumRequest { topics: vec![TopicAsked { topic_name, partitions }] }
 }
 
@@ -135,7 +139,8 @@ pub fn produce(
     timeout_ms: i32,
 ) -> ProduceRequest {
     let data = |(index, batch)| PartitionProduceData { index, records: Some(batch) };
-    let (name, partition_data) = (topic.into(), batches.into_iter().map(data).collect());
+    let name = topic.into();
+    let partition_data = batches.into_iter().map(data).collect();
     let topic_data = vec![TopicProduceData { name, partition_data, topic_id: Uuid::ZERO }];
     ProduceRequest { transactional_id: None, acks, timeout_ms, topic_data }
 }
@@ -194,7 +199,8 @@ pub fn offset_commit(
         committed_metadata: Some(metadata.into()),
         ..Default::default()
     };
-    let (name, partitions) = (topic.into(), partitions.into_iter().map(partition).collect());
+    let name = topic.into();
+    let partitions = partitions.into_iter().map(partition).collect();
     let topics = vec![OffsetCommitRequestTopic { name, partitions, topic_id: Uuid::ZERO }];
     OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() }
 }
@@ -207,7 +213,8 @@ pub fn offset_fetch(group: &str, partition: Option<(&str, i32)>) -> OffsetFetchR
         vec![OffsetFetchRequestTopics { name, partition_indexes, topic_id: Uuid::ZERO }]
     };
     let asked = partition.map(|(topic, index)| (topic.to_string(), vec![index]));
-    let (group_id, topics) = (group.into(), asked.clone().map(new));
+    let group_id = group.into();
+    let topics = asked.clone().map(new);
     let groups = vec![OffsetFetchRequestGroup { group_id, topics, ..Default::default() }];
     OffsetFetchRequest {
         group_id: group.into(),

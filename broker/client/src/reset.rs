@@ -133,7 +133,8 @@ impl Admin {
             _ => BTreeMap::new(),
         };
         let partitions = bounds.into_iter().map(|(key, bounds)| {
-            let (bounds, committed) = (bounds?, commits.get(&key).copied());
+            let bounds = bounds?;
+            let committed = commits.get(&key).copied();
             let wanted = match (target, committed) {
                 (ResetTarget::Earliest, _) => bounds.start,
                 (ResetTarget::Latest, _) => bounds.end,
@@ -178,7 +179,8 @@ impl Admin {
             topic_name,
             partitions,
         });
-        let (group_id, topics) = (plan.group.clone(), topics.collect());
+        let group_id = plan.group.clone();
+        let topics = topics.collect();
         let request = AlterShareGroupOffsetsRequest { group_id, topics };
         self.retrying(|admin| {
             let coordinator = admin.coordinator(&plan.group)?;
@@ -205,7 +207,8 @@ impl Admin {
             partitions,
             ..Default::default()
         });
-        let (group_id, topics) = (plan.group.clone(), topics.collect());
+        let group_id = plan.group.clone();
+        let topics = topics.collect();
         let request = OffsetCommitRequest { group_id, topics, ..Default::default() };
         self.retrying(|admin| {
             let coordinator = admin.coordinator(&plan.group)?;

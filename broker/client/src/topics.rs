@@ -223,7 +223,8 @@ impl Admin {
 
     /// Adds the offsets of each tier to the tiered partitions whose leaders have answered before.
     fn measure_tiers(&mut self, topics: &mut [Topic]) {
-        let (mut keys, mut partitions) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut partitions = Vec::new();
         for topic in topics.iter_mut().filter(|topic| topic.is_tiered) {
             for partition in topic.partitions.iter_mut().filter(|it| it.start_offset.is_some()) {
                 keys.push((topic.name.clone(), partition.partition));
@@ -300,7 +301,8 @@ impl Admin {
             partition.size_bytes = sizes.get(key).copied();
             match &bounds[key] {
                 Ok(it) => {
-                    (partition.start_offset, partition.end_offset) = (Some(it.start), Some(it.end));
+                    partition.start_offset = Some(it.start);
+                    partition.end_offset = Some(it.end);
                 }
                 Err(why) if partition.health != Health::Offline && is_refusal(why) => {
                     partition.health = Health::Offline;
@@ -357,8 +359,8 @@ impl Admin {
             return Err(Error::invalid("a topic needs at least 1 partition and 1 replica"));
         }
         let settings = new.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let (partitions, replicas) =
-            (new.partitions.unwrap_or(-1), new.replication_factor.unwrap_or(-1));
+        let partitions = new.partitions.unwrap_or(-1);
+        let replicas = new.replication_factor.unwrap_or(-1);
         let mut request = requests::create_topic(&new.name, partitions, replicas, settings);
         request.timeout_ms = self.broker_timeout_ms();
         let response: CreateTopicsResponse = self.call(&create_topics::API, &request)?;

@@ -41,7 +41,8 @@ impl Admin {
             let options = ReadOptions { partitions, start, ..ReadOptions::new(topic) };
             Consumer::open(self, &options).map(|consumer| consumer.positions())
         };
-        let (starts, kept) = (offsets_at(Start::Beginning)?, offsets_at(first_kept)?);
+        let starts = offsets_at(Start::Beginning)?;
+        let kept = offsets_at(first_kept)?;
         let mut plan = Vec::new();
         for (_, partition) in keys {
             let (Some(&start), Some(&before)) = (starts.get(&partition), kept.get(&partition))

@@ -100,7 +100,8 @@ impl ControllerConfig {
 /// Gives a cluster of `nodes` combined nodes as many replicas as it can hold, up to 3, unless the
 /// operator has chosen otherwise. So its topics survive the loss of a node by default.
 pub(crate) fn replicate_by_default(defaults: &mut BrokerDefaults, nodes: usize) {
-    let (mut set, factor) = (std::mem::take(&mut defaults.set), nodes.min(3));
+    let mut set = std::mem::take(&mut defaults.set);
+    let factor = nodes.min(3);
     let min_isr = if factor == 3 { 2 } else { 1 };
     for (name, _) in REPLICA_COUNTS.iter().chain(&[("min.insync.replicas", "1")]) {
         let count = if name.ends_with("factor") { factor } else { min_isr };

@@ -50,7 +50,8 @@ pub(crate) fn resolve(sources: &Sources, report: &mut Report) -> Directories {
 }
 
 fn log_dirs(sources: &Sources, report: &mut Report) -> (Vec<PathBuf>, Option<Origin>) {
-    let (list, single) = (sources.setting("log.dirs"), sources.setting("log.dir"));
+    let list = sources.setting("log.dirs");
+    let single = sources.setting("log.dir");
     if let (Some(list), Some(single)) = (&list, &single) {
         report.overridden(single, list);
     }

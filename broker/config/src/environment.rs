@@ -41,7 +41,8 @@ pub(crate) fn setting_name(variable: &str, value: &str) -> Option<String> {
 /// the setting and the value that such a variable stands for.
 pub(crate) fn secret_file(variable: &str, file: &str) -> Option<(String, String)> {
     const SECRETS: &str = "/etc/kafka/secrets";
-    let (path, content) = (format!("{SECRETS}/{file}"), format!("${{directory:{SECRETS}:{file}}}"));
+    let path = format!("{SECRETS}/{file}");
+    let content = format!("${{directory:{SECRETS}:{file}}}");
     let (name, value) = match variable.strip_prefix("KAFKA_SSL_")? {
         "KEYSTORE_FILENAME" => ("ssl.keystore.location", path),
         "TRUSTSTORE_FILENAME" => ("ssl.truststore.location", path),

@@ -24,7 +24,8 @@ pub(crate) fn lacks_equals_sign(line: &str) -> String {
 
 /// Reads the `text` of the file at `path`. Keys that have a problem are left out.
 pub(crate) fn parse(path: &str, text: &str, report: &mut Report) -> File {
-    let (source, mut file) = (Source { path, text }, File::default());
+    let source = Source { path, text };
+    let mut file = File::default();
     let root = match DeTable::parse(text) {
         Ok(root) => root,
         Err(error) => {
@@ -40,7 +41,8 @@ pub(crate) fn parse(path: &str, text: &str, report: &mut Report) -> File {
             file.add_setting(&place, name, &source.setting_value(value), report);
         } else if let ("set", Some(items)) = (&*key, value.get_ref().as_array()) {
             for item in items {
-                let (place, line) = (source.place(item.span().start), source.setting_value(item));
+                let place = source.place(item.span().start);
+                let line = source.setting_value(item);
                 match line.split_once('=') {
                     Some((name, value)) => file.add_setting(&place, name.trim(), value, report),
                     None => report.problem(place, lacks_equals_sign(&line)),

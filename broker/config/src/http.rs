@@ -137,7 +137,8 @@ pub(crate) fn resolve(
     let own = [sources.network.host_name.as_str(), "localhost"];
     let hosts = listed.chain(bound).chain(advertised).chain(own);
     let hosts = hosts.map(|it| it.trim().to_lowercase()).filter(|it| !it.is_empty()).collect();
-    let (is_automatic, schema_registry) = (flag == ConsoleFlag::Auto, registry(sources, report));
+    let is_automatic = flag == ConsoleFlag::Auto;
+    let schema_registry = registry(sources, report);
     (listen, ConsoleConfig { access, is_automatic, hosts, schema_registry })
 }
 

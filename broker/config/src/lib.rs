@@ -588,7 +588,8 @@ pub fn parse_list(text: &str) -> Result<Vec<usize>, String> {
                 .parse::<usize>()
                 .map_err(|_| format!("expected a list such as 0,2,4-7, or none, found {text:?}"))
         };
-        let (low, high) = (parse(low)?, parse(high)?);
+        let low = parse(low)?;
+        let high = parse(high)?;
         if low > high || high >= 1 << 16 {
             return Err(format!("expected a range from low to high, found {part:?}"));
         }

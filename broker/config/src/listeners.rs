@@ -107,7 +107,8 @@ fn choose(
     report: &mut Report,
 ) -> (Option<Entries>, Option<Entries>) {
     let name = named_for_brokers(sources).unwrap_or(PLAINTEXT.into());
-    let (setting, mut advertised) = (sources.setting("listeners"), sources.setting(ADVERTISED));
+    let setting = sources.setting("listeners");
+    let mut advertised = sources.setting(ADVERTISED);
     // Without `listeners`, Kafka's container image listens on the ports that are advertised.
     let implied = advertised.clone().filter(|it| it.origin.level == Level::KafkaVariable);
     let option = sources.option("--listen", sources.flags.listen.as_ref());
@@ -259,7 +260,8 @@ impl<'a> Overrides<'a> {
         advertised: Option<&Entries>,
         report: &mut Report,
     ) -> Overrides<'a> {
-        let (flags, setting) = (&sources.flags, advertised.and(sources.setting(ADVERTISED)));
+        let flags = &sources.flags;
+        let setting = advertised.and(sources.setting(ADVERTISED));
         let mut wins = |option: &Given| overrides(option, setting.as_ref(), report);
         let host = sources.option("--advertised-host", flags.advertised_host.as_ref());
         let host = host.filter(&mut wins);
@@ -380,7 +382,8 @@ fn controller_names(sources: &Sources) -> Vec<String> {
 
 /// Checks the protocol map, and refuses each of the broker's listeners that has no protocol.
 fn check_protocols(sources: &Sources, bound: Option<&Entries>, report: &mut Report) {
-    let (protocols, controllers) = (protocol_map(sources, report), controller_names(sources));
+    let protocols = protocol_map(sources, report);
+    let controllers = controller_names(sources);
     let Some(Entries { items, origin }) = bound else { return };
     for Entry { name, .. } in items.iter().filter(|entry| entry.is_named) {
         if !protocols.contains_key(name) && !controllers.contains(name) {
@@ -396,7 +399,8 @@ fn check_protocols(sources: &Sources, bound: Option<&Entries>, report: &mut Repo
 /// Refuses a controller listener without a protocol if another listener is protected. It would be
 /// PLAINTEXT, and whoever reaches a controller can change every password.
 pub(crate) fn check_controller_is_mapped(sources: &Sources, own: &[Listener], report: &mut Report) {
-    let (name, map) = (controller_name(sources), sources.setting(PROTOCOL_MAP));
+    let name = controller_name(sources);
+    let map = sources.setting(PROTOCOL_MAP);
     let protects = |item: &str| !item.to_uppercase().ends_with(":PLAINTEXT");
     let is_any_protected = map.iter().flat_map(Given::items).any(protects)
         || own.iter().any(|listener| listener.protocol != SecurityProtocol::Plaintext);

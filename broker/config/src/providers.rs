@@ -42,7 +42,8 @@ pub(crate) fn is_of_providers(name: &str) -> bool {
 pub(crate) fn resolve(sources: &mut Sources, report: &mut Report) {
     let kinds = declared(sources, report);
     for at in 0..sources.settings.len() {
-        let (setting, later) = (&sources.settings[at], &sources.settings[at + 1..]);
+        let setting = &sources.settings[at];
+        let later = &sources.settings[at + 1..];
         if setting.given.value.contains("${") && later.iter().all(|it| it.name != setting.name) {
             let value = substitute(sources, &kinds, &setting.given.value);
             if let Some(value) = report.check(&setting.given.origin, value) {

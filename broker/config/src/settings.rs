@@ -80,7 +80,8 @@ fn check_order(sources: &Sources, defaults: &BrokerDefaults, report: &mut Report
 
 /// Says why the broker cannot start with a setting.
 fn check(setting: &Setting) -> Result<(), String> {
-    let (name, value) = (setting.name.as_str(), setting.given.value.as_str());
+    let name = setting.name.as_str();
+    let value = setting.given.value.as_str();
     let base = broker_config::without_listener(name).unwrap_or(name);
     let is_for_ringlog = setting.written_for == WrittenFor::Ringlog;
     check_authorization(name, value)?;

@@ -385,7 +385,8 @@ fn the_bucket_comes_from_any_source_and_lets_topics_be_tiered() {
         assert_eq!([&config.tier.url, &config.statics[ENABLE]], ["file:///a", "true"]);
     }
     assert_refused("", "--remote-storage=/a", "--remote-storage: ", "file:///DIRECTORY");
-    let (off, flag) = (format!("{ENABLE}=false"), "--remote-storage=file:///a");
+    let off = format!("{ENABLE}=false");
+    let flag = "--remote-storage=file:///a";
     assert_refused(&off, flag, "server.properties:1: ", "conflicts with --remote-storage");
     let plugin = format!("{ENABLE}=true\nremote.log.storage.manager.class.name=a.B");
     let warnings = resolve(&plugin, "").unwrap().warnings.join("\n");

@@ -103,7 +103,8 @@ impl Sources {
         let text = str::from_utf8(bytes).map_err(|error| format!("TOML must be UTF-8: {error}"));
         if let Some(text) = self.report.check(path, text) {
             let file = file::parse(path, text, &mut self.report);
-            (self.flags, self.origins) = (file.flags, file.origins);
+            self.flags = file.flags;
+            self.origins = file.origins;
             self.settings.extend(file.settings);
         }
     }

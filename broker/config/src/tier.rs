@@ -47,7 +47,8 @@ pub(crate) fn resolve(
     statics: &mut BTreeMap<String, String>,
     report: &mut Report,
 ) -> TierConfig {
-    let (setting, enable) = (sources.setting(URL_SETTING), sources.setting(SYSTEM_ENABLE));
+    let setting = sources.setting(URL_SETTING);
+    let enable = sources.setting(SYSTEM_ENABLE);
     let option = sources.option("--remote-storage", sources.flags.remote_storage.as_ref());
     let option = option.filter(|option| sources::overrides(option, setting.as_ref(), report));
     let Some(url) = option.or(setting).filter(|url| !url.value.is_empty()) else {

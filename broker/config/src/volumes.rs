@@ -84,7 +84,8 @@ mod tests {
 
     #[test]
     fn a_volume_of_kafka_is_used_and_a_doubt_is_refused() {
-        let (confluent, bitnami) = ("var/lib/kafka/data", "bitnami/kafka/data");
+        let confluent = "var/lib/kafka/data";
+        let bitnami = "bitnami/kafka/data";
         for (paths, expected) in [
             (&["own/"][..], "own"),
             (&["var/lib/kafka/data/meta.properties", "own/"], confluent),

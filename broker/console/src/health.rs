@@ -129,7 +129,8 @@ impl Verdict {
     /// Runs the checks. `word` is the status if none of them finds anything.
     fn of(survey: &Survey, checks: &[Check], word: &str) -> Verdict {
         let reasons = survey.run(checks);
-        let (is_good, opening) = (reasons.is_empty(), survey.status.opening);
+        let is_good = reasons.is_empty();
+        let opening = survey.status.opening;
         let mut body = match survey.shards {
             0 => json!({
                 "logs": opening.logs,
@@ -627,7 +628,8 @@ mod tests {
         ];
         for (snapshots, healthy, is_ready, why) in cases {
             let survey = Survey { shards: 2, snapshots, ..Survey::default() };
-            let (health, ready) = (health(&survey), ready(&survey));
+            let health = health(&survey);
+            let ready = ready(&survey);
             assert_eq!((health.is_good, ready.is_good), (healthy, is_ready), "{survey:?}");
             let text = health.line() + &ready.line();
             assert!(text.contains(why), "{text}");
@@ -708,7 +710,8 @@ mod tests {
     fn a_recovery_is_healthy_but_not_ready_and_shows_its_progress() {
         let mut survey = Survey::default();
         survey.status.opening = OpeningProgress { logs: 9, logs_done: 2, bytes_read: 1234 };
-        let (health, ready) = (health(&survey), ready(&survey));
+        let health = health(&survey);
+        let ready = ready(&survey);
         assert_eq!((health.is_good, ready.is_good), (true, false));
         let body = json!({"status": "starting", "logs": 9, "logs_opening": 7, "bytes_read": 1234});
         assert_eq!(health.body, body);
@@ -724,7 +727,8 @@ mod tests {
 
     #[test]
     fn a_broker_that_has_served_stays_ready_while_no_controller_can_unfence_it() {
-        let (snapshots, status) = (vec![shard(0), fenced()], without_controller());
+        let snapshots = vec![shard(0), fenced()];
+        let status = without_controller();
         let survey = Survey { shards: 2, snapshots, status, was_ready: true };
         assert!(ready(&survey).is_good);
         assert!(!ready(&Survey { was_ready: false, ..survey.clone() }).is_good);

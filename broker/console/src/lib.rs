@@ -92,9 +92,11 @@ pub fn begin_survey(
     status: Arc<SharedStatus>,
 ) -> impl FnOnce() -> Survey + use<> {
     let detail = Detail::All { partitions_max: 0 };
-    let (shards, answers) = (remote.shards(), shards::request_snapshots(remote, detail));
+    let shards = remote.shards();
+    let answers = shards::request_snapshots(remote, detail);
     move || {
-        let (snapshots, status) = (answers.try_iter().collect(), status.lock().clone());
+        let snapshots = answers.try_iter().collect();
+        let status = status.lock().clone();
         Survey { shards, snapshots, status, was_ready: false }
     }
 }

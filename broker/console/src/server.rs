@@ -174,7 +174,8 @@ where
 
 async fn drain(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> std::io::Result<()> {
     poll_fn(|cx| Pin::new(&mut stream).poll_shutdown(cx)).await?;
-    let (mut bytes, mut drained) = ([0; 1024], 0);
+    let mut bytes = [0; 1024];
+    let mut drained = 0;
     while drained < DRAIN_BYTES_MAX {
         let mut buffer = ReadBuf::new(&mut bytes);
         poll_fn(|cx| Pin::new(&mut stream).poll_read(cx, &mut buffer)).await?;

@@ -131,7 +131,8 @@ impl Shards {
         clocks: Clocks,
     ) -> Shards {
         let started_seconds = (clocks.wall_ms)() as f64 / 1e3;
-        let (node_id, groups) = (config.node_id, GroupMetrics::start(config, clocks));
+        let node_id = config.node_id;
+        let groups = GroupMetrics::start(config, clocks);
         Shards {
             remote,
             status,
@@ -217,7 +218,8 @@ impl Shards {
     }
 
     fn take_survey(&self, detail: Detail) -> Survey {
-        let (shards, snapshots) = (self.shards(), self.ask(detail));
+        let shards = self.shards();
+        let snapshots = self.ask(detail);
         Survey { shards, snapshots, status: self.status.lock().clone(), was_ready: self.was_ready }
     }
 

@@ -139,7 +139,9 @@ mod tests {
         for ahead_ms in [-10 * DAY_MS, 0, DAY_MS] {
             // The process started with a clock that was wrong by so much, and was set right.
             let clock = Clock { now_ms: NOW_MS + ahead_ms, wall_ms: NOW_MS };
-            let (mut none, mut now, mut later) = (-1, clock.now_ms, clock.now_ms + 5);
+            let mut none = -1;
+            let mut now = clock.now_ms;
+            let mut later = clock.now_ms + 5;
             [&mut none, &mut now, &mut later]
                 .into_iter()
                 .for_each(|time_ms| clock.to_wall(time_ms));

@@ -313,7 +313,8 @@ impl Machine {
     /// record.
     pub fn query(&mut self, event: Event, clock: Clock, topics: ImageView<'_>) -> Answer {
         assert!(event.query().is_some(), "only a query may come before the end of the replay");
-        let (new_uuid, next_producer_id) = (&mut Uuid::default, &mut || None);
+        let new_uuid = &mut Uuid::default;
+        let next_producer_id = &mut || None;
         let context = StepContext { clock, end_offset: -1, topics, new_uuid, next_producer_id };
         let mut decision = self.step(event, context);
         assert!(decision.records.is_empty(), "a query changes nothing");
@@ -424,7 +425,8 @@ fn of_shares(records: &[ShareRecord], command: Option<Command>) -> Decision {
 /// A record's key and value; `encode` says whether there is a value.
 fn encoded(encode: impl FnOnce(&mut Vec<u8>, &mut Vec<u8>) -> bool) -> (Vec<u8>, Option<Vec<u8>>) {
     // Most records fit, so that encoding does not reallocate.
-    let (mut key, mut value) = (Vec::with_capacity(64), Vec::with_capacity(96));
+    let mut key = Vec::with_capacity(64);
+    let mut value = Vec::with_capacity(96);
     let has_value = encode(&mut key, &mut value);
     (key, has_value.then_some(value))
 }

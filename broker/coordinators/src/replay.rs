@@ -205,7 +205,8 @@ mod tests {
     fn commit(offset: i64) -> KeyAndValue {
         let key = OffsetCommitKey { group: "g".into(), topic: "t".into(), partition: 0 };
         let value = Some(OffsetCommitValue { offset, ..OffsetCommitValue::default() });
-        let (mut written, mut told) = (Vec::new(), Vec::new());
+        let mut written = Vec::new();
+        let mut told = Vec::new();
         GroupRecord::OffsetCommit { key, value }.encode(&mut written, &mut told);
         (Some(written), Some(told))
     }
@@ -213,7 +214,8 @@ mod tests {
     fn transaction(transaction_status: i8) -> KeyAndValue {
         let key = TransactionLogKey { transactional_id: "t".into() };
         let value = TransactionLogValue { transaction_status, ..TransactionLogValue::default() };
-        let (mut written, mut told) = (Vec::new(), Vec::new());
+        let mut written = Vec::new();
+        let mut told = Vec::new();
         let record = TransactionRecord::TransactionLog { key, value: Some(value) };
         record.encode(&mut written, &mut told);
         (Some(written), Some(told))
@@ -315,7 +317,10 @@ mod tests {
         let snappy = [&[body.len() as u8, (body.len() as u8 - 1) << 2][..], &body].concat();
         let compressed = rebodied(
             &good,
-            |header| (header.attributes, header.last_offset_delta) = (2, 5),
+            |header| {
+                header.attributes = 2;
+                header.last_offset_delta = 5;
+            },
             &snappy,
         );
         let (taken, done) = read(Kind::Groups, &compressed);

@@ -70,7 +70,8 @@ impl Image {
             }
             MetadataRecord::ClearElr(it) => self.clear_elr(&it.topic_name, offset, changed)?,
             MetadataRecord::Config(record) => {
-                let (kind, resource) = (record.resource_type, &record.resource_name);
+                let kind = record.resource_type;
+                let resource = &record.resource_name;
                 self.set_config(kind, resource, &record.name, record.value.as_deref());
                 changed.configs.insert((kind, resource.clone()));
             }
@@ -253,7 +254,8 @@ impl Image {
                 partition: record.partition_id,
             })?;
         let changed = partition.changed_by(record);
-        let (replicas, directories) = (changed.replicas.len(), changed.directories.len());
+        let replicas = changed.replicas.len();
+        let directories = changed.directories.len();
         if replicas != directories {
             return Err(FoldError::Directories { offset, replicas, directories });
         }
@@ -359,7 +361,8 @@ impl Image {
         record: &ProducerIdsRecord,
         offset: i64,
     ) -> Result<(), FoldError> {
-        let (next, found) = (self.next_producer_id, record.next_producer_id);
+        let next = self.next_producer_id;
+        let found = record.next_producer_id;
         if found < next {
             return Err(FoldError::ProducerIds { offset, next, found });
         }

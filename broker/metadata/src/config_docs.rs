@@ -537,7 +537,8 @@ mod tests {
         for setting in group_config::SETTINGS {
             assert!(of_group(setting.name).is_some(), "{}", setting.name);
         }
-        let (documented, brokers) = (BROKERS.iter(), broker_config::SETTINGS);
+        let documented = BROKERS.iter();
+        let brokers = broker_config::SETTINGS;
         for (name, _) in documented {
             assert!(brokers.iter().any(|setting| setting.name == *name), "{name}");
         }

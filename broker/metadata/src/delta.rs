@@ -141,7 +141,8 @@ impl Delta {
         if replaced.is_empty() {
             return None;
         }
-        let (mut image, mut keys) = (Image::clone(&self.old), ChangedKeys::default());
+        let mut image = Image::clone(&self.old);
+        let mut keys = ChangedKeys::default();
         for topic in replaced {
             image.remove_topic(topic, &mut keys);
         }

@@ -64,7 +64,8 @@ impl ConfigSources<'_> {
     /// Every source that has a value for a broker setting.
     fn broker_synonyms(&self, name: &str) -> Vec<Synonym> {
         let node = self.node_id.to_string();
-        let (broker, cluster) = (self.dynamic(&node), self.dynamic(""));
+        let broker = self.dynamic(&node);
+        let cluster = self.dynamic("");
         let names = broker_config::synonyms_of(name);
         let mut found = Vec::new();
         for source in [Source::Broker, Source::Cluster, Source::Static, Source::Default] {
@@ -123,7 +124,8 @@ impl ConfigSources<'_> {
     pub fn describe_group(&self, group_id: &str, wanted: &Wanted<'_>) -> Vec<Entry> {
         let own = self.image.configs_of(RESOURCE_GROUP, group_id);
         let entry = |setting: &group_config::GroupSetting| {
-            let (name, broker_name) = (setting.name, setting.broker_name());
+            let name = setting.name;
+            let broker_name = setting.broker_name();
             let synonym = |name: &str, value: &str, source| Synonym {
                 name: name.to_string(),
                 value: Some(setting.kind.normal(value)),

@@ -257,7 +257,8 @@ impl<'a> Values<'a> {
     /// The group's own number, clamped to the broker's bounds, which may have been narrowed since
     /// the number was set.
     fn own_number(self, name: &str) -> Option<i32> {
-        let (value, sources) = (number(self.own(name)?)?, self.sources?);
+        let value = number(self.own(name)?)?;
+        let sources = self.sources?;
         let value = bound(sources, name, "max").map_or(value, |(_, max)| value.min(max));
         Some(bound(sources, name, "min").map_or(value, |(_, min)| value.max(min)))
     }

@@ -144,7 +144,9 @@ pub struct PartitionImage {
 impl PartitionImage {
     /// A partition whose only replica leads it.
     pub fn single(leader: i32, leader_epoch: i32) -> PartitionImage {
-        let (replicas, isr, directories) = (vec![leader], vec![leader], vec![DIRECTORY_MIGRATING]);
+        let replicas = vec![leader];
+        let isr = vec![leader];
+        let directories = vec![DIRECTORY_MIGRATING];
         PartitionImage { replicas, isr, directories, leader, leader_epoch, ..Default::default() }
     }
 }

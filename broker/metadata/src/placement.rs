@@ -113,7 +113,8 @@ impl Placement {
         replicas: &mut [usize],
         saturated: &[bool],
     ) {
-        let (shards, mut owners) = (replicas.len(), published.to_vec());
+        let shards = replicas.len();
+        let mut owners = published.to_vec();
         owners.extend((owners.len()..topic.partitions.len()).map(|index| index % shards));
         is_final.resize(owners.len(), false);
         let mut by_role = BTreeMap::<ReplicaRole, Vec<usize>>::new();
@@ -132,7 +133,8 @@ impl Placement {
             for index in new {
                 let rank = |&it: &usize| (alike[it], of_topic[it], saturated[it], replicas[it]);
                 let shard = (0..shards).min_by_key(rank).expect("there is a shard");
-                (owners[index], is_final[index]) = (shard, true);
+                owners[index] = shard;
+                is_final[index] = true;
                 for counts in [&mut alike[..], &mut of_topic, replicas] {
                     counts[shard] += 1;
                 }
@@ -185,7 +187,8 @@ mod tests {
 
     #[test]
     fn a_growing_topic_keeps_its_owners_and_stays_even() {
-        let (placement, mut before) = (Placement::new(0, 4), Owners::default());
+        let placement = Placement::new(0, 4);
+        let mut before = Owners::default();
         for partitions in 1..=48 {
             let owners = placement.place(&topic(7, partitions, 2, 2), &[], |_| false);
             assert!(owners.starts_with(&before));
@@ -202,7 +205,8 @@ mod tests {
 
     #[test]
     fn the_replicas_that_a_reassignment_brings_are_even() {
-        let (placement, mut topic) = (Placement::new(1, 2), topic(7, 200, 1, 1));
+        let placement = Placement::new(1, 2);
+        let mut topic = topic(7, 200, 1, 1);
         let mut owners = placement.place(&topic, &[], |_| false);
         for index in (0..200).step_by(2) {
             let moved = PartitionImage { replicas: vec![1], ..Default::default() };

@@ -115,7 +115,8 @@ pub fn decode(cluster_id: &str, id: SnapshotId, mut bytes: &[u8]) -> Result<Imag
     while !bytes.is_empty() {
         let (batch, rest) = Batch::parse(bytes).map_err(SnapshotError::Corrupt)?;
         batch.verify_crc().map_err(SnapshotError::Corrupt)?;
-        let (offset, control) = (fold.staged().applied.offset + 1, first_control_record(&batch));
+        let offset = fold.staged().applied.offset + 1;
+        let control = first_control_record(&batch);
         let is_header = matches!(control, Some(ControlRecord::SnapshotHeader(_)));
         if batch.header().base_offset != offset || is_header != (offset == 0) {
             return Err(SnapshotError::Incomplete);

@@ -88,7 +88,8 @@ pub fn log_brokers(delta: &Delta, node_id: i32, is_stopping: bool) {
 }
 
 fn log_partitions(change: &Change, list: &PartitionList) {
-    let (count, partitions) = (list.count(), list.to_string());
+    let count = list.count();
+    let partitions = list.to_string();
     match change {
         Change::LeaderLost { from } => tracing::warn!(
             last_leader = from,

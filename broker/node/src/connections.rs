@@ -227,7 +227,8 @@ mod tests {
 
     #[test]
     fn logs_and_connections_share_the_descriptors() {
-        let (table, client) = (connections(100, 100, ""), address("10.0.0.1"));
+        let table = connections(100, 100, "");
+        let client = address("10.0.0.1");
         let connect_all = || (0..100).take_while(|_| table.enter(client).is_ok()).count();
         assert_eq!(table.reserve_descriptors(0, 100, 1), 6, "three quarters at most");
         assert_eq!(connect_all(), 2);

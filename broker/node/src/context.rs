@@ -66,7 +66,8 @@ pub struct Common {
 impl Common {
     /// The state of a shard that knows `image` and has no log yet.
     pub fn new(shared: Arc<Shared>, account: Account, shard: usize, image: Arc<Image>) -> Common {
-        let (config, offline) = (shared.config.clone(), Arc::clone(&shared.offline));
+        let config = shared.config.clone();
+        let offline = Arc::clone(&shared.offline);
         let limits = Limits {
             chunk_bytes: config.download_cache_bytes(),
             index_bytes: config.download_index_bytes(),
@@ -229,7 +230,8 @@ impl<'a> Context<'a> {
     ) {
         let store = self.shared.config.tier.store.as_ref().expect("the broker has a bucket");
         let post = self.core.return_address();
-        let (traffic, asked) = (Arc::clone(&self.shared.tier.traffic), Asked::of(&request));
+        let traffic = Arc::clone(&self.shared.tier.traffic);
+        let asked = Asked::of(&request);
         let done = move |answer: Answer| {
             traffic.count(asked, &answer);
             post(Message::Completed(Box::new(then(answer))))

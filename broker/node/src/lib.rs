@@ -167,7 +167,8 @@ impl NodeShard {
     fn new(shared: Arc<Shared>, shard: usize, image: Arc<Image>, startup: Startup) -> NodeShard {
         let coordinators = Coordinators::new(image.applied.offset);
         let dirs = shared.dirs.open.len();
-        let (disk, lifecycle) = (DiskParts::new(dirs), Lifecycle::new(dirs));
+        let disk = DiskParts::new(dirs);
+        let lifecycle = Lifecycle::new(dirs);
         let account = Account::new(shared.config.memory_per_shard as usize);
         NodeShard {
             pool_size: PoolSize::new(&account),
@@ -195,8 +196,11 @@ impl NodeShard {
 
     /// Tells the loop when this shard has something to do even if nothing arrives.
     fn schedule(&mut self, core: &mut ShardCore) {
-        let (cx, clients, parts) = (self.common.context(core), &self.clients, &self.parts);
-        let (now, is_serving) = (cx.core.now(), !cx.world.stopping);
+        let cx = self.common.context(core);
+        let clients = &self.clients;
+        let parts = &self.parts;
+        let now = cx.core.now();
+        let is_serving = !cx.world.stopping;
         let next_tick = *self.next_tick.get_or_insert(now + TICK);
         let polls = cx.outbox.messages_held() > 0
             || !cx.outbox.undiagnosed.is_empty()
@@ -211,7 +215,8 @@ impl NodeShard {
             [is_busy.then_some(now), polls.then(|| now + POLL_INTERVAL), self.pool_size.deadline()];
         let upkeep = parts.producers.deadline(now).filter(|_| is_serving);
         let logs = parts.log_timers_deadline(&cx).filter(|_| is_serving);
-        let (logins, throttles) = (clients.login_deadline(), clients.throttles.deadline());
+        let logins = clients.login_deadline();
+        let throttles = clients.throttles.deadline();
         let later = [parts.deadline(&cx), upkeep, logs, logins, throttles, Some(next_tick)];
         cx.core.wake_at(soon.into_iter().chain(later).flatten().min());
     }

@@ -119,7 +119,8 @@ impl<W: Write> Write for WithLoggerNames<W> {
 
 /// Splits a filter into the levels of loggers and the other directives.
 fn parse(filter: &str) -> (Levels, Vec<String>) {
-    let (mut levels, mut other_directives) = (BTreeMap::new(), Vec::new());
+    let mut levels = BTreeMap::new();
+    let mut other_directives = Vec::new();
     for directive in filter.split(',').map(str::trim).filter(|it| !it.is_empty()) {
         let (name, level) = match directive.split_once('=') {
             Some(both) => both,

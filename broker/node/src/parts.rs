@@ -138,7 +138,8 @@ impl Parts {
             self.admin.long_requests.begin(cx, list, request);
             return 0;
         }
-        let (to, mut decompressed) = (request.reply_to(), 0);
+        let to = request.reply_to();
+        let mut decompressed = 0;
         let admitted = row.right.admit(&cx.world.policy().guard(request), &cx.world.image, request);
         match (admitted, row.handler()) {
             (Err(refusal), _) => self.carry_out(cx, to, refusal),
@@ -224,7 +225,8 @@ impl Parts {
     }
 
     fn forward(&mut self, cx: &mut Context<'_>, asker: Forwarder, wrapped: Wrapped) {
-        let (shard, key) = (cx.world.shard, self.admin.forwarded.insert(asker));
+        let shard = cx.world.shard;
+        let key = self.admin.forwarded.insert(asker);
         cx.shared.cluster.post(MembershipMessage::Forward(Forward { shard, key, wrapped }));
     }
 

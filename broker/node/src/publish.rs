@@ -148,7 +148,8 @@ fn log_new_problems(cx: &Context<'_>, before: &[String]) {
 /// get their first replica here may get another shard.
 fn add_topic(cx: &mut Context<'_>, topic: &TopicImage, changed: &BTreeSet<i32>) {
     let owners = cx.shared.cluster.placement.place(topic, changed, |it| is_saturated(cx, it));
-    let (name, shard) = (TopicName { name: (&*topic.name).into(), id: topic.id }, cx.world.shard);
+    let name = TopicName { name: (&*topic.name).into(), id: topic.id };
+    let shard = cx.world.shard;
     let places = &mut cx.world.topics.add(Arc::new(name)).places;
     let place = |index: usize| match owners[index] {
         owner if owner == shard => Place::NoReplica,

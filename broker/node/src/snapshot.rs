@@ -109,7 +109,8 @@ pub fn snapshot(
 
 /// The sums of this shard. This visits no partition.
 pub fn totals(cx: &mut Context<'_>) -> Totals {
-    let (counters, core) = (&cx.counters, cx.core.stats());
+    let counters = &cx.counters;
+    let core = cx.core.stats();
     let of_api = |key: i16| counters.apis[key as usize].latency.clone();
     let mut writes = counters.disk[DiskKindOf::Write as usize].latency.clone();
     writes.add(&counters.disk[DiskKindOf::Journal as usize].latency);
@@ -277,7 +278,8 @@ fn walk_logs(
 /// The uses of the account, followed by the pool and its parts.
 fn memory(cx: &mut Context<'_>, parts: &Parts, cached: u64) -> Vec<MemoryUse> {
     let share = |name, used, budget| MemoryUse { name, used, budget };
-    let (used, budget) = (cx.core.pool().used_bytes() as u64, cx.core.pool().budget_bytes() as u64);
+    let used = cx.core.pool().used_bytes() as u64;
+    let budget = cx.core.pool().budget_bytes() as u64;
     let reading = cx.core.pool().reading_bytes() as u64;
     let reading_budget = budget / READING_SHARE as u64;
     let (downloads, downloads_budget) = cx.downloads.memory();

@@ -192,9 +192,11 @@ impl FetchSession {
             self.active.insert((entry.turn, place));
             return;
         }
-        let (topic, turn) = (Arc::clone(&member.name), self.turns);
+        let topic = Arc::clone(&member.name);
+        let turn = self.turns;
         self.turns += 1;
-        let (sent_high_watermark, sent_log_start) = (NEVER_SENT, NEVER_SENT);
+        let sent_high_watermark = NEVER_SENT;
+        let sent_log_start = NEVER_SENT;
         let entry = Some(Entry { topic, index, wanted, sent_high_watermark, sent_log_start, turn });
         let place = match self.free.pop() {
             Some(place) => place,
@@ -494,7 +496,8 @@ impl Sessions {
         }
         session.used_ms = now_ms;
         session.epoch = next_epoch(session.epoch);
-        let (is_empty, owner) = (session.count() == 0, session.owner);
+        let is_empty = session.count() == 0;
+        let owner = session.owner;
         self.bytes = self.bytes + session.bytes - before;
         if is_empty || has_overlong_name(asked) || !self.make_room(now_ms, owner, 0) {
             self.remove(key);
@@ -671,7 +674,8 @@ mod tests {
         assert!(create(&mut sessions, 2 * later, &[]).is_some());
         assert!(sessions.get(large).is_none() && sessions.get(larger).is_some());
         let mut sessions = Sessions::new(9, bytes(2, 4));
-        let (a, b) = (create(&mut sessions, 0, &[0, 1]), create(&mut sessions, 9, &[0, 1]));
+        let a = create(&mut sessions, 0, &[0, 1]);
+        let b = create(&mut sessions, 9, &[0, 1]);
         assert_eq!(create(&mut sessions, EVICT_AFTER_MS, &[0]), None);
         assert_eq!(create(&mut sessions, 9 * EVICT_AFTER_MS, &[0, 1, 2, 3, 4, 5]), None);
         let c = create(&mut sessions, EVICT_AFTER_MS + 1, &[0]).expect("the oldest goes");
@@ -682,9 +686,10 @@ mod tests {
 
     #[test]
     fn forgotten_partitions_and_long_names_hold_no_uncounted_memory() {
-        let (mut sessions, many) = (Sessions::new(9, bytes(2, 1500)), Vec::from_iter(0..1000));
-        let (key, topic) =
-            (create(&mut sessions, 0, &many).expect("room"), Named::Id(Uuid([1; 16])));
+        let mut sessions = Sessions::new(9, bytes(2, 1500));
+        let many = Vec::from_iter(0..1000);
+        let key = create(&mut sessions, 0, &many).expect("room");
+        let topic = Named::Id(Uuid([1; 16]));
         let forgotten: Vec<_> = (1..1000).map(|index| (topic.clone(), index)).collect();
         assert!(sessions.update(key, 0, &[], &forgotten));
         assert!(sessions.get(key).unwrap().topics[&topic].places.capacity() < 32);
@@ -696,8 +701,8 @@ mod tests {
 
     #[test]
     fn a_follower_evicts_a_consumer_but_not_the_reverse() {
-        let (mut sessions, follower) =
-            (Sessions::new(1, usize::MAX), Owner { is_follower: true, ..CONSUMER });
+        let mut sessions = Sessions::new(1, usize::MAX);
+        let follower = Owner { is_follower: true, ..CONSUMER };
         create(&mut sessions, 0, &[0, 1]).expect("room");
         let key = sessions.create(0, &mut counter(), (0, 1), follower, asked(&[0])).expect("room");
         assert!(sessions.update(key, 2 * EVICT_AFTER_MS, &[], &NONE));

@@ -163,7 +163,8 @@ mod tests {
     #[test]
     #[allow(clippy::disallowed_methods, reason = "there is no other way to make an Instant")]
     fn a_request_ends_with_its_last_part_or_at_its_deadline() {
-        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
         let mut gathers = Gathers::default();
         let [quick, slow, slower] = [1, 2, 3].map(|seconds| {
             let key = gathers.insert(());

@@ -246,7 +246,8 @@ impl<M: Memory> Partition<M> {
         let leader_id = if role == Role::Follower { metadata.leader } else { NO_LEADER };
         let follows_it = matches!(&self.state, State::Follower(it) if it.leader_id == leader_id);
         if has_changed && leads {
-            let (start, end) = (self.log.log_start_offset(), self.log.end_offset());
+            let start = self.log.log_start_offset();
+            let end = self.log.end_offset();
             self.state = State::Leader(Leader::new(self.leader_epoch, start, end));
         } else if !leads && (has_changed || !follows_it) {
             self.state = State::Follower(Follower::new(leader_id));

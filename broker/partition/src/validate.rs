@@ -364,7 +364,8 @@ fn problem_of(seen: &Seen, is_ours: bool, context: BatchContext<'_>) -> Option<P
     if !limits || seen.timestamp == NO_TIMESTAMP || is_timestamp_in_range(seen.timestamp, context) {
         return None;
     }
-    let (timestamp, low) = (seen.timestamp, now_ms.saturating_sub(rules.timestamp_before_max_ms));
+    let timestamp = seen.timestamp;
+    let low = now_ms.saturating_sub(rules.timestamp_before_max_ms);
     let high = now_ms.saturating_add(rules.timestamp_after_max_ms);
     Some(Problem::TimestampOutOfRange { timestamp, low, high })
 }
@@ -606,7 +607,8 @@ mod tests {
 
     #[test]
     fn a_refusal_names_no_more_records_than_it_may() {
-        let (bytes, rules) = (at(0, &[5000; 300], 1), timely());
+        let bytes = at(0, &[5000; 300], 1);
+        let rules = timely();
         let rules = TopicRules { message_bytes_max: 1 << 20, ..rules };
         for (problems_max, named) in [(0, 0), (7, 7), (1000, RECORD_PROBLEMS_MAX)] {
             let context =

@@ -226,7 +226,8 @@ impl Serialize for Datum<'_, '_> {
 fn decimal(bytes: &[u8], scale: u64) -> Option<String> {
     let (first, rest) = bytes.split_first().filter(|_| bytes.len() <= 16 && scale <= 38)?;
     let number = rest.iter().fold(i128::from(*first as i8), |sum, it| sum << 8 | i128::from(*it));
-    let (sign, scale) = (if number < 0 { "-" } else { "" }, scale as usize);
+    let sign = if number < 0 { "-" } else { "" };
+    let scale = scale as usize;
     let digits = format!("{:01$}", number.unsigned_abs(), scale + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale);
     Some(format!("{sign}{whole}.{fraction}").trim_end_matches('.').into())

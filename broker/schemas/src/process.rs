@@ -124,9 +124,11 @@ pub fn serve() -> io::Result<()> {
     limit(Resource::Core, 0)?;
     limit(Resource::Data, MEMORY_BYTES_MAX)?;
     let registry = Registry::new(&std::env::var(URL_VARIABLE).map_err(io::Error::other)?);
-    let (mut input, mut head) = (io::stdin().lock(), [[0; 4]; 2]);
+    let mut input = io::stdin().lock();
+    let mut head = [[0; 4]; 2];
     while input.read_exact(head.as_flattened_mut()).is_ok() {
-        let ([id, length], mut data) = (head.map(u32::from_be_bytes), Vec::new());
+        let [id, length] = head.map(u32::from_be_bytes);
+        let mut data = Vec::new();
         input.by_ref().take(length.into()).read_to_end(&mut data)?;
         let used_seconds = clock_gettime(ClockId::ProcessCPUTime).tv_sec as u64;
         limit(Resource::Cpu, used_seconds + CPU_SECONDS_MAX)?;

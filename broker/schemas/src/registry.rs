@@ -83,7 +83,8 @@ pub(crate) struct Registry {
 impl Registry {
     /// The registry at `url`, which may have a user and a password. Nothing is fetched yet.
     pub fn new(url: &str) -> Registry {
-        let (agent, url) = (web::agent(url, TIMEOUT), url.trim_end_matches('/').into());
+        let agent = web::agent(url, TIMEOUT);
+        let url = url.trim_end_matches('/').into();
         Registry { url, agent, cache: RefCell::default() }
     }
 
@@ -93,7 +94,8 @@ impl Registry {
             return known;
         }
         let mut fetch = Fetch { registry: self, until: now() + 2 * TIMEOUT, bytes: 0 };
-        let (schema, mut cache) = (fetch.schema(id).map(Rc::new), self.cache.borrow_mut());
+        let schema = fetch.schema(id).map(Rc::new);
+        let mut cache = self.cache.borrow_mut();
         let (scope, why) = match schema {
             Ok(schema) => {
                 cache.insert(id, Rc::clone(&schema), fetch.bytes);
@@ -123,7 +125,8 @@ impl Cache {
 
     fn insert(&mut self, id: u32, schema: Rc<Schema>, bytes: usize) {
         if self.bytes > CACHE_BYTES_MAX {
-            (self.schemas, self.bytes) = (HashMap::new(), 0);
+            self.schemas = HashMap::new();
+            self.bytes = 0;
         }
         self.bytes += bytes.max(ENTRY_BYTES_MIN);
         self.schemas.insert(id, schema);
@@ -141,7 +144,8 @@ struct Fetch<'a> {
 impl Fetch<'_> {
     fn schema(&mut self, id: u32) -> Result<Schema, Failure> {
         let main = self.get(&format!("schemas/ids/{id}"))?;
-        let (mut seen, mut all) = (HashSet::new(), Vec::new());
+        let mut seen = HashSet::new();
+        let mut all = Vec::new();
         let parsed = match main.schema_type.as_deref().unwrap_or("AVRO") {
             "JSON" => Ok(Schema::Json),
             "AVRO" => {

@@ -35,10 +35,13 @@ impl Watcher {
         if tls.listeners().is_empty() {
             return Ok(None);
         }
-        let ((stop, stopped), refreshing) = (channel(), Arc::default());
+        let (stop, stopped) = channel();
+        let refreshing = Arc::default();
         let watcher =
             Watcher { tls: tls.clone(), refreshing: Arc::clone(&refreshing), _stop: stop };
-        let (tls, status, mut warns_at) = (tls.clone(), Arc::clone(status), i64::MIN);
+        let tls = tls.clone();
+        let status = Arc::clone(status);
+        let mut warns_at = i64::MIN;
         let watch = move || {
             loop {
                 refresh(&tls, &refreshing);
@@ -82,8 +85,10 @@ fn refresh(tls: &Tls, refreshing: &Mutex<()>) {
 }
 
 fn status_of(listener: &ListenerTls) -> TlsStatus {
-    let (name, state) = (&listener.name, listener.state());
-    let (chain, trusted) = (&state.material.chain, &state.material.trusted);
+    let name = &listener.name;
+    let state = listener.state();
+    let chain = &state.material.chain;
+    let trusted = &state.material.trusted;
     let describe = |store, it: &Certificate| CertificateStatus {
         store,
         subject: it.subject.clone(),
@@ -135,7 +140,8 @@ pub fn security_warnings(config: &Config, now: i64) -> Vec<String> {
 fn certificate_warnings(tls: &Tls, now: i64) -> Vec<String> {
     let mut warnings = Vec::new();
     for listener in tls.listeners() {
-        let (name, material) = (&listener.name, listener.state().material);
+        let name = &listener.name;
+        let material = listener.state().material;
         // An old authority may stay in a trust store beside its successor.
         let last_trusted = material.trusted.iter().max_by_key(|it| it.expires_seconds);
         let own = material.chain.iter().map(|it| ("key", it));

@@ -105,7 +105,8 @@ fn node(
     directory: Uuid,
     incarnation: Uuid,
 ) -> Node {
-    let (name, (host, port)) = (controller.listener.clone(), controller.advertised.host_port());
+    let name = controller.listener.clone();
+    let (host, port) = controller.advertised.host_port();
     Node {
         id: config.node_id,
         directory,
@@ -154,8 +155,9 @@ impl Founding {
         run_steps(&starting.data, &[datadir::founding_step(directory)])
             .map_err(in_dir(&starting.config))?;
         let (report, verdicts) = channel();
-        let (config, own, status) =
-            (starting.config.clone(), controller.clone(), Arc::clone(&starting.status));
+        let config = starting.config.clone();
+        let own = controller.clone();
+        let status = Arc::clone(&starting.status);
         let make = move |_| {
             FoundingThread::new(&config, &own, directory, Arc::clone(&status), report.clone())
         };
@@ -302,7 +304,8 @@ pub(super) fn run(
     contents: &Contents,
     incarnation: Uuid,
 ) -> Result<Owned<ControllerMessage>, String> {
-    let (Starting { config, data, status, space, .. }, root) = (starting, &contents.root);
+    let Starting { config, data, status, space, .. } = starting;
+    let root = &contents.root;
     let mut loaded =
         load(config, controller, data, (contents, &starting.further)).map_err(in_dir(config))?;
     // The controller writes these records only to a log that has no metadata.
@@ -329,21 +332,24 @@ pub(super) fn run(
         statics: topology::statics(config),
         tokens: config.logins.tokens.clone(),
     };
-    let (node, joins_voters) =
-        (node(config, controller, root.directory, incarnation), controller.joins_voters);
+    let node = node(config, controller, root.directory, incarnation);
+    let joins_voters = controller.joins_voters;
     let start = NodeStart { node, settings, image, initial, joins_voters };
     let quorum = quorum_config(config, controller, root);
     let parts = Mutex::new(Some((quorum, stored, start, store, logins)));
-    let (status, is_alone, wall_ms) =
-        (Arc::clone(status), !config.is_broker, starting.clocks.wall_ms);
-    let (own, is_decided) = (config.clone(), config.is_authorizer_decided());
+    let status = Arc::clone(status);
+    let is_alone = !config.is_broker;
+    let wall_ms = starting.clocks.wall_ms;
+    let own = config.clone();
+    let is_decided = config.is_authorizer_decided();
     let make = move |_| {
         let (quorum, stored, start, store, logins) =
             parts.lock().expect("taken once").take().expect("there is one thread");
         let seed = u128::from_be_bytes(random_uuid().0) as u64;
         // The thread's steady clock begins at the wall clock.
         let node = ControllerNode::new(Quorum::new(wall_ms(), quorum, stored, seed), start);
-        let (resolver, status) = (Resolver::new(&own.cluster, None), Arc::clone(&status));
+        let resolver = Resolver::new(&own.cluster, None);
+        let status = Arc::clone(&status);
         ControllerThread::new(node, store, resolver, status, is_alone, logins, &own)
             .with_authorizer_decided(is_decided)
     };
@@ -372,7 +378,8 @@ pub fn force_quorum(config: Config, clocks: Clocks, is_confirmed: bool) -> Resul
         contents.ok_or("it is empty".to_string()).map_err(in_dir(&config))?;
     let Loaded { stored, image, repairs, .. } =
         Loaded::read(&data, &root).map_err(in_dir(&config))?;
-    let (id, last) = (config.node_id, stored.log.last());
+    let id = config.node_id;
+    let last = stored.log.last();
     let survivor = bootstrap::voter(
         id,
         root.directory,

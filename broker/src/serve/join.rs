@@ -115,7 +115,8 @@ pub fn join(config: Config, clocks: Clocks) -> Result<Joining, String> {
 impl Registering {
     fn begin(starting: &Starting, contents: Option<Contents>) -> Result<Registering, String> {
         let Starting { config, data, further, status, lock, .. } = starting;
-        let (incarnation, own) = (random_uuid(), config.controller.as_ref().zip(contents.as_ref()));
+        let incarnation = random_uuid();
+        let own = config.controller.as_ref().zip(contents.as_ref());
         let run = |(own, contents)| controller::run(starting, own, contents, incarnation);
         let controller = own.map(run).transpose()?;
         let handle = controller.as_ref().zip(own).map(|(thread, (own, _))| thread.handle(own));
@@ -126,13 +127,15 @@ impl Registering {
             status,
             Some((incarnation, handle)),
         )?;
-        let (reports, lock) = (Mutex::new(reports), Arc::clone(lock));
+        let reports = Mutex::new(reports);
+        let lock = Arc::clone(lock);
         let membership = MembershipHandle { thread, reports, controller, lock };
         Ok(Registering { membership, root: contents.map(|it| it.root), directory, cluster })
     }
 
     fn open_directory(&mut self, starting: &Starting, image: &Image) -> Result<Root, String> {
-        let (data, node_id) = (&starting.data, starting.config.node_id);
+        let data = &starting.data;
+        let node_id = starting.config.node_id;
         let Some(root) = self.root.take() else {
             let identity =
                 Identity { cluster_id: image.cluster_id.to_string(), directory: self.directory };
@@ -183,12 +186,13 @@ fn start_membership(
     status: &Arc<SharedStatus>,
     process: Option<(Uuid, Option<OwnController>)>,
 ) -> Result<Started, String> {
-    let (settings, root) = (config.cluster.clone(), contents.map(|it| &it.root));
+    let settings = config.cluster.clone();
+    let root = contents.map(|it| &it.root);
     let cluster_id = root.map(|root| &root.cluster_id).or(config.cluster_id.as_ref());
     let cluster_id = cluster_id.or(further.cluster_id()).cloned();
     let directory = root.map_or_else(|| ids::draw(&mut random_uuid, |_| false), |it| it.directory);
-    let (applicant, is_dry_run) =
-        (applicant(config, (directory, contents), further), process.is_none());
+    let applicant = applicant(config, (directory, contents), further);
+    let is_dry_run = process.is_none();
     let (incarnation_id, own) = process.unwrap_or_default();
 
     // A directory that a registration leaves out counts as replaced, and its replicas as empty. So

@@ -171,7 +171,8 @@ fn restore(
     replicas: &Replicas<'_>,
 ) -> Result<Replayed, String> {
     let data = &dir.data;
-    let (files, mut replayed) = (find(data)?, Replayed::default());
+    let files = find(data)?;
+    let mut replayed = Replayed::default();
     let dirs = found.partitions.iter().filter_map(|it| Some(((*ids.get(&it.0)?, it.2), it)));
     for &name in &files.journals {
         let journal = name.path();
@@ -252,7 +253,8 @@ pub(super) fn replay(
     listing: &Listing,
     replicas: &Replicas<'_>,
 ) -> Result<Replayed, String> {
-    let (data, mut replayed) = (&dir.data, restore(dir, root, listing, replicas)?);
+    let data = &dir.data;
+    let mut replayed = restore(dir, root, listing, replicas)?;
     // The directory of a replica that is no longer here is set aside, and its name is used again.
     replayed.stranded.retain(|log, _| replicas.places.contains_key(log));
     if replayed.stranded.is_empty() {

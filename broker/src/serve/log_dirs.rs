@@ -71,7 +71,8 @@ impl FurtherDirs {
         first: &DataDir,
         contents: Option<&Contents>,
     ) -> Result<FurtherDirs, String> {
-        let (mut dirs, mut troubled) = (FurtherDirs::default(), Vec::new());
+        let mut dirs = FurtherDirs::default();
+        let mut troubled = Vec::new();
         if !config.is_broker && contents.is_none() {
             check_no_metadata_elsewhere(config)?;
         }

@@ -90,7 +90,8 @@ pub(super) fn open(
     (image, placement): (&Image, &Placement),
     progress: &Progress<'_>,
 ) -> Result<Opened, String> {
-    let (metadata, first_id) = (first.data.clone(), first.root.directory);
+    let metadata = first.data.clone();
+    let first_id = first.root.directory;
     let (open, roots) = prepare(config, first, std::mem::take(&mut further.usable), image)?;
     let homes = Homes::new(open.len(), config.shards);
     let mut dirs = LogDirs::new(open, std::mem::take(&mut further.absent), homes);
@@ -188,7 +189,8 @@ fn prepare(
 ) -> Result<(Vec<LogDir>, Vec<Root>), String> {
     let mut all = BTreeMap::new();
     for it in further {
-        let (disk, path) = (it.disk, it.data.root().display().to_string());
+        let disk = it.disk;
+        let path = it.data.root().display().to_string();
         all.insert(
             disk,
             prepare_further(config, it, image).map_err(|why| format!("{path}: {why}"))?,
@@ -293,7 +295,8 @@ fn give_homes(
         }
     }
     let sources = ConfigSources { image, statics: &config.statics, node_id: config.node_id };
-    let (mut created, mut homeless) = (BTreeSet::new(), Vec::new());
+    let mut created = BTreeSet::new();
+    let mut homeless = Vec::new();
     for live in recovered[0].live.iter().filter(|it| dirs.dir_of(partition_of(it)).is_none()) {
         let of = partition_of(live);
         if may_create(live) && dirs.choose(of, shard_of(of), sources).is_some() {

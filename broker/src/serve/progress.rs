@@ -40,7 +40,8 @@ impl Progress<'_> {
         logs: Vec<(&DataDir, L)>,
         open: impl Fn(&mut CountingDisk<'_>, L) -> R + Sync,
     ) -> Vec<R> {
-        let (count, is_recovery) = (logs.len(), !is_clean && !logs.is_empty());
+        let count = logs.len();
+        let is_recovery = !is_clean && !logs.is_empty();
         self.status.lock().opening.logs = count;
         if is_recovery {
             tracing::info!(logs = count, "no clean stop is recorded: recovering the logs");
@@ -70,7 +71,8 @@ impl Progress<'_> {
         let now = (self.clocks.now)();
         if *next_line <= now {
             *next_line = now + LINE_INTERVAL;
-            let (read_mib, elapsed_s) = (bytes_read >> 20, (now - self.begun).as_secs());
+            let read_mib = bytes_read >> 20;
+            let elapsed_s = (now - self.begun).as_secs();
             tracing::info!(logs_done, logs, read_mib, elapsed_s, "still opening the logs");
         }
     }

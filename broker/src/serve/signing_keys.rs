@@ -33,7 +33,8 @@ pub(super) fn start(config: &Config, status: &Arc<SharedStatus>) -> Result<(), S
             return Err(format!("{}: {why}", source.origin));
         }
         report(source, status, &first);
-        let (source, status) = (source.clone(), Arc::downgrade(status));
+        let source = source.clone();
+        let status = Arc::downgrade(status);
         std::thread::Builder::new()
             .name("signing-keys".into())
             .spawn(move || refresh(&source, &status, first.is_ok()))
@@ -43,7 +44,8 @@ pub(super) fn start(config: &Config, status: &Arc<SharedStatus>) -> Result<(), S
 }
 
 fn refresh(source: &KeySource, status: &Weak<SharedStatus>, mut is_current: bool) {
-    let (mut fetched_at, mut backoff) = (Instant::now(), source.backoff);
+    let mut fetched_at = Instant::now();
+    let mut backoff = source.backoff;
     while status.strong_count() > 0 {
         std::thread::sleep(POLL_INTERVAL);
         let age = fetched_at.elapsed();
@@ -53,7 +55,8 @@ fn refresh(source: &KeySource, status: &Weak<SharedStatus>, mut is_current: bool
         }
         let loaded = load(source);
         backoff = if is_current { source.backoff } else { source.backoff_max.min(2 * backoff) };
-        (fetched_at, is_current) = (Instant::now(), loaded.is_ok());
+        fetched_at = Instant::now();
+        is_current = loaded.is_ok();
         if let Some(status) = status.upgrade() {
             report(source, &status, &loaded);
         }

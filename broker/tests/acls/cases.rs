@@ -244,7 +244,8 @@ pub fn all() -> Vec<Case> {
 fn share_fetches() -> Vec<Case> {
     use api::share_acknowledge::{self as acknowledge, *};
     use api::share_fetch::{self as fetch, ShareFetchRequest, ShareFetchResponse};
-    let (group_id, member_id) = (|| Some(G.to_owned()), || Some("m".to_owned()));
+    let group_id = || Some(G.to_owned());
+let member_id = || Some("m".to_owned());
     let topics = |scene: &Scene, acknowledgement_batches| vec![AcknowledgeTopic {
         topic_id: scene.topic.id,
         partitions: vec![AcknowledgePartition { partition_index: 0, acknowledgement_batches }],
@@ -553,7 +554,8 @@ fn about_state<A: StateApi>(request: StateRequest) -> Case {
         let request = A::of("group-s", vec![(scene.topic.id, 0, request.clone())]);
         summary(&client.call::<_, A::Response>(A::API, version, &request))
     };
-    let (needs, versions) = (vec![(ClusterAction, CLUSTER)], 0..=i16::MAX);
+    let needs = vec![(ClusterAction, CLUSTER)];
+    let versions = 0..=i16::MAX;
     Case { api: A::API, what: "", needs, versions, only_on: None, call: Box::new(call) }
 }
 

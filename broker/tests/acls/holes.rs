@@ -26,7 +26,8 @@ use crate::common::{Broker, Client, Dir, LONG_MS, Options, eventually, free_port
 fn a_forbidden_topic_fails_alone_and_nothing_is_written_to_it() {
     let broker = start();
     let mut admin = broker.client();
-    let (own, other) = (admin.create("own", 1), admin.create("other", 2));
+    let own = admin.create("own", 1);
+    let other = admin.create("other", 2);
     grant(&broker, &[(Write, Resource::topic("own"))]);
     let mut request = produce_request(-1, &other, 0, batch(&[b"v"]));
     request.topic_data.extend(produce_request(-1, &own, 0, batch(&[b"v"])).topic_data);
@@ -127,7 +128,8 @@ fn a_peer_link_needs_cluster_action_for_as_long_as_it_is_open() {
     let broker = Broker::start_with(Options { set, ..Options::two_shards() });
     super::close_to_others(&mut broker.client());
     let open = || {
-        let (mut client, report) = (guest(&broker), with!(Report { is_keepalive: true }));
+        let mut client = guest(&broker);
+        let report = with!(Report { is_keepalive: true });
         let frame = encode_request(&link::API, link::API.max, 1, None, |out| report.encode(out));
         client.stream.write_all(&frame).unwrap();
         client
@@ -186,7 +188,8 @@ fn a_regular_expression_matches_only_the_topics_that_the_member_may_describe() {
     use api::find_coordinator::{self, FindCoordinatorRequest, FindCoordinatorResponse};
     let broker = start();
     let mut admin = broker.client();
-    let (own, _) = (admin.create("t-own", 1), admin.create("t-other", 1));
+    let own = admin.create("t-own", 1);
+    let _ = admin.create("t-other", 1);
     grant(&broker, &[(Read, Resource::group("g")), (Read, Resource::topic("t-own"))]);
     let find = with!(FindCoordinatorRequest { key: "g".into() });
     admin.call::<_, FindCoordinatorResponse>(&find_coordinator::API, 3, &find);
@@ -220,7 +223,8 @@ fn a_member_whose_topics_another_user_has_subscribed_reveals_no_topic() {
         topic_partitions: Some(Vec::new()),
     });
     assert_eq!(admin.call::<_, ConsumerGroupHeartbeatResponse>(&API, 1, &request).errors(), []);
-    (request.subscribed_topic_names, request.subscribed_topic_regex) = (None, Some(String::new()));
+    request.subscribed_topic_names = None;
+    request.subscribed_topic_regex = Some(String::new());
     let response: ConsumerGroupHeartbeatResponse = guest(&broker).call(&API, 1, &request);
     assert_eq!(response.error_code, ErrorCode::TopicAuthorizationFailed);
     assert_eq!(response.assignment, None);
@@ -231,7 +235,8 @@ fn the_regular_expression_of_another_member_reveals_no_topic() {
     use api::consumer_group_heartbeat::*;
     let broker = start();
     let mut admin = crate::groups::coordinator(&broker, "g");
-    let (own, other) = (admin.create("t-own", 4), admin.create("t-other", 1));
+    let own = admin.create("t-own", 4);
+    let other = admin.create("t-other", 1);
     grant(&broker, &[(Read, Resource::group("g")), (Read, Resource::topic("t-own"))]);
     let joining = |member_id: &str| {
         with!(ConsumerGroupHeartbeatRequest {
@@ -249,7 +254,8 @@ fn the_regular_expression_of_another_member_reveals_no_topic() {
     };
     let mut rejoin = || topics(admin.call(&API, 1, &joining("admin")));
     eventually("the resolution", || (rejoin().len() == 2).then_some(()));
-    let (mut client, mut member_epoch) = (guest(&broker), 0);
+    let mut client = guest(&broker);
+    let mut member_epoch = 0;
     client.call::<_, ConsumerGroupHeartbeatResponse>(&API, 1, &joining("guest"));
     // The guest gets all partitions when the first member has left.
     let leave = ConsumerGroupHeartbeatRequest { member_epoch: EPOCH_LEAVE, ..joining("admin") };
@@ -325,7 +331,8 @@ fn the_upgrade_of_a_classic_group_reveals_no_topic() {
     broker.client().create("hidden", 1);
     grant(&broker, &[(Read, Resource::group("*")), (Read, Resource::topic("own"))]);
     let upgrade = |subscribed: &str, assigned: &str| {
-        let (group_id, mut client) = (format!("{subscribed}-{assigned}"), guest(&broker));
+        let group_id = format!("{subscribed}-{assigned}");
+        let mut client = guest(&broker);
         crate::groups::coordinator(&broker, &group_id);
         let metadata =
             with!(ConsumerProtocolSubscription { topics: vec![subscribed.into()] }).to_bytes(1);
@@ -371,7 +378,8 @@ fn write_on_all_topics_does_not_reach_the_offsets_of_groups() {
     crate::groups::coordinator(&broker, "g");
     let topic = Topic { name: "__consumer_offsets".into(), id: ringlog_wire::Uuid::ZERO };
     let errors = || {
-        let (mut client, request) = (guest(&broker), produce_request(-1, &topic, 0, Vec::new()));
+        let mut client = guest(&broker);
+        let request = produce_request(-1, &topic, 0, Vec::new());
         let id = client.send_as("__admin_client", &produce::API, 9, &request);
         client.receive::<ProduceResponse>(&produce::API, 9, id).errors()
     };
@@ -493,7 +501,8 @@ fn a_controller_without_a_leader_serves_only_super_users() {
 #[test]
 fn a_controller_without_an_authorizer_reports_acls_and_does_not_start_again() {
     const PROBLEM: &str = "the cluster has ACLs, but this node has no authorizer";
-    let (own, dir) = (free_ports(2), Dir::fresh());
+    let own = free_ports(2);
+    let dir = Dir::fresh();
     let flags = format!("{OPEN} --node-id 1 --voters 1@{own}");
     let first = Launch { flags: flags.leak(), ..Launch::default() }.start();
     super::close_to_others(&mut first.client());

@@ -85,7 +85,8 @@ fn answers(client: &mut Client, scene: &Scene, case: &Case, newest: i16) -> Stri
 
 /// Runs every case on each listener that serves its API. Returns one line for each client.
 fn transcript(addresses: [SocketAddr; 2]) -> Vec<String> {
-    let (cases, mut admin) = (cases::all(), Client::connect(addresses[0]));
+    let cases = cases::all();
+    let mut admin = Client::connect(addresses[0]);
     let mut scene = Scene::build(&mut admin);
     let all = cases.iter().enumerate().flat_map(|(number, case)| clients(number, case));
     let mut creations: Vec<_> = all.flat_map(|(.., acls)| acls).collect();
@@ -108,7 +109,8 @@ fn transcript(addresses: [SocketAddr; 2]) -> Vec<String> {
             for (name, host, _) in clients(number, case) {
                 let answers =
                     answers(&mut connect(host, address), &scene, case, served.max_version);
-                let (api, what) = (case.api.name, case.what);
+                let api = case.api.name;
+                let what = case.what;
                 lines.push(format!("{listener:?} | {api} | {what} | {name} | {answers}"));
                 found.push((name, answers));
             }

@@ -21,7 +21,8 @@ use crate::transactions::{init, settled};
 /// Starts a broker on which the guest may use the topic `t`, the group `g` and the id `guest`.
 fn start_with_guest() -> Broker {
     let broker = start();
-    let (topic, id) = (Resource::topic("t"), Resource::transactional_id("guest"));
+    let topic = Resource::topic("t");
+    let id = Resource::transactional_id("guest");
     grant(&broker, &[(Write, topic), (Read, topic), (Read, Resource::group("g")), (Write, id)]);
     init(&broker, "guest");
     broker
@@ -30,8 +31,10 @@ fn start_with_guest() -> Broker {
 #[test]
 fn a_writer_of_the_topic_cannot_add_a_batch_to_the_transaction_of_another() {
     let broker = start_with_guest();
-    let (topic, mut owner) = (broker.client().create("t", 1), init(&broker, "owner"));
-    let (id, epoch) = (owner.producer_id, owner.epoch);
+    let topic = broker.client().create("t", 1);
+    let mut owner = init(&broker, "owner");
+    let id = owner.producer_id;
+    let epoch = owner.epoch;
     let intrude = |version, epoch, sequence| {
         let records =
             build(BatchOptions::transactional(id, epoch, sequence), now_ms(), &[b"v-guest"]);
@@ -57,7 +60,8 @@ fn a_writer_of_the_topic_cannot_add_a_batch_to_the_transaction_of_another() {
 #[test]
 fn a_restarted_broker_learns_again_whose_transaction_is_open() {
     let broker = start_with_guest();
-    let (topic, mut owner) = (broker.client().create("t", 1), init(&broker, "owner"));
+    let topic = broker.client().create("t", 1);
+    let mut owner = init(&broker, "owner");
     assert_eq!(owner.produce(&broker, 12, &topic, 0, "v0"), ErrorCode::None);
     let broker = broker.restart();
     let is_final = |code: &ErrorCode| {

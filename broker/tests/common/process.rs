@@ -77,7 +77,8 @@ impl Launch {
     }
 
     fn begin(self) -> Process {
-        let (scratch, address) = (Dir::empty(), free_ports(2));
+        let scratch = Dir::empty();
+        let address = free_ports(2);
         Process { child: self.spawn(&scratch, address), launch: self, scratch, address }
     }
 

@@ -22,7 +22,8 @@ pub fn of(api: &Api) -> &'static Schema {
 }
 
 fn request<M: Message + Edit>(version: i16, editor: &mut Editor<'_>) -> Vec<u8> {
-    let (mut message, mut body) = (M::default(), Vec::new());
+    let mut message = M::default();
+    let mut body = Vec::new();
     message.edit(version, &mut Vec::new(), editor);
     message.write(version, &mut body);
     body

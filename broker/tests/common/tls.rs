@@ -38,7 +38,8 @@ impl Authority {
 
     /// A key store in PEM for `CN=name` on this machine, which is valid until `last_year` begins.
     pub fn issue(&self, name: &str, last_year: i32) -> String {
-        let (mut params, key) = (named(name), KeyPair::generate().unwrap());
+        let mut params = named(name);
+        let key = KeyPair::generate().unwrap();
         params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
         key.serialize_pem() + &params.signed_by(&key, &self.0).unwrap().pem()
     }
@@ -76,12 +77,16 @@ pub fn version_1_and_its_offspring(issuer: &str, subject: &str) -> (String, Stri
     };
     let ecdsa_with_sha_256 = der(SEQUENCE, &[&[6, 8, 42, 134, 72, 206, 61, 4, 3, 2]]);
     let validity = der(SEQUENCE, &[&der(23, &[b"200101000000Z"]), &der(24, &[b"29990101000000Z"])]);
-    let (key, serial) = (KeyPair::generate().unwrap(), [2, 1, 1]);
-    let (issuer, own, public_key) = (name(issuer), name(subject), key.subject_public_key_info());
+    let key = KeyPair::generate().unwrap();
+    let serial = [2, 1, 1];
+    let issuer = name(issuer);
+    let own = name(subject);
+    let public_key = key.subject_public_key_info();
     let fields =
         der(SEQUENCE, &[&serial, &ecdsa_with_sha_256, &issuer, &validity, &own, &public_key]);
     let text = STANDARD.encode(der(SEQUENCE, &[&fields, &ecdsa_with_sha_256, &[3, 2, 0, 0]]));
-    let (signer, admin) = (Issuer::new(named(subject), key), KeyPair::generate().unwrap());
+    let signer = Issuer::new(named(subject), key);
+    let admin = KeyPair::generate().unwrap();
     (
         format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n"),
         admin.serialize_pem() + &named("admin").signed_by(&admin, &signer).unwrap().pem(),
@@ -91,8 +96,8 @@ pub fn version_1_and_its_offspring(issuer: &str, subject: &str) -> (String, Stri
 /// Connects, and completes the client's side of the handshake. With TLS 1.3 the broker judges the
 /// client's certificate only after that.
 pub fn handshake(to: SocketAddr, tls: &ClientTls) -> io::Result<(ClientConnection, TcpStream)> {
-    let (mut session, mut stream) =
-        (tls.connection("localhost").unwrap(), ringlog_shard::net::connect(to, TIMEOUT)?);
+    let mut session = tls.connection("localhost").unwrap();
+    let mut stream = ringlog_shard::net::connect(to, TIMEOUT)?;
     session.complete_io(&mut stream)?;
     Ok((session, stream))
 }

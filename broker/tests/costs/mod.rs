@@ -91,7 +91,10 @@ fn a_client_of_a_big_cluster_is_answered() {
     let mut number = 0;
     let errors = node.errors(&api::describe_configs::API, 4, &mut |path, field| match field {
         Field::Length(it) => *it = 10_000,
-        Field::Text(it) => (*it, number) = (format!("topic-{number}"), number + 1),
+        Field::Text(it) => {
+            *it = format!("topic-{number}");
+            number = number + 1;
+        }
         field => node.fill(path, field),
     });
     assert_eq!(errors, [ErrorCode::UnknownTopicOrPartition; 10_000]);
@@ -151,7 +154,8 @@ fn the_downgrade_of_a_group_with_many_protocols_costs_no_more_than_its_joins() {
     }
     let joined = node.shard_cpu();
     assert_eq!(heartbeat(-1), []);
-    let (joins, downgrade) = (joined - start, node.shard_cpu() - joined);
+    let joins = joined - start;
+    let downgrade = node.shard_cpu() - joined;
     assert!(downgrade < 5 * joins, "{downgrade:?} after {joins:?}");
 }
 
@@ -159,7 +163,8 @@ fn the_downgrade_of_a_group_with_many_protocols_costs_no_more_than_its_joins() {
 fn a_long_name_is_not_hashed_for_each_of_its_partitions() {
     let node = Node::start(true);
     let [short, long] = [200, 32_000].map(|bytes| {
-        let (api, start) = (&api::add_partitions_to_txn::API, node.shard_cpu());
+        let api = &api::add_partitions_to_txn::API;
+        let start = node.shard_cpu();
         let errors = node.errors(api, 3, &mut |path, field| match (last(path), field) {
             ("name", Field::Text(it)) => *it = "x".repeat(bytes),
             ("partitions", Field::Length(it)) => *it = 29_000,
@@ -175,13 +180,17 @@ fn a_long_name_is_not_hashed_for_each_of_its_partitions() {
 fn one_group_leaves_memory_to_the_others() {
     let node = Node::start(true);
     let join = |group: &str, member: usize, topics: usize| {
-        let (api, mut number) = (&api::consumer_group_heartbeat::API, 0);
+        let api = &api::consumer_group_heartbeat::API;
+        let mut number = 0;
         node.errors(api, 1, &mut |path, field| match (last(path), field) {
             ("group_id", Field::Text(it)) => *it = group.into(),
             ("member_id", Field::Text(it)) => *it = member.to_string(),
             ("topic_partitions", Field::Length(it)) => *it = 0,
             (_, Field::Length(it)) => *it = topics,
-            (_, Field::Text(it)) => (*it, number) = (format!("{number:0240}"), number + 1),
+            (_, Field::Text(it)) => {
+                *it = format!("{number:0240}");
+                number = number + 1;
+            }
             (_, field) => node.fill(path, field),
         })
     };
@@ -205,9 +214,11 @@ fn a_batch_that_is_slow_to_compress_takes_neither_the_shard_nor_much_memory() {
     let mut client = node.process.client();
     configs::set(&mut client, TOPIC, "t", &["compression.type=zstd", "compression.zstd.level=22"]);
     let batch = gzip(BatchOptions::default(), -1, 32 << 20);
-    let (all, shard) = (node.process_cpu(), node.shard_cpu());
+    let all = node.process_cpu();
+    let shard = node.shard_cpu();
     client.append(&node.topic, 1, batch);
-    let (all, shard) = (node.process_cpu() - all, node.shard_cpu() - shard);
+    let all = node.process_cpu() - all;
+    let shard = node.shard_cpu() - shard;
     let peak = node.peak_bytes();
     assert!(shard < all / 2 && peak < REQUEST_BYTES_MAX, "{shard:?} of {all:?}, {peak} bytes");
 }

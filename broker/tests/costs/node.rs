@@ -153,8 +153,10 @@ impl Node {
     /// that the shard has used between two of its answers, which no turn can have exceeded. The
     /// client does not wait for an answer before it asks again, or two turns would count as one.
     pub fn longest_turn<R: Send>(&self, work: impl FnOnce() -> R + Send) -> (Duration, R) {
-        let (client, mut longest) = (self.process.client(), Duration::ZERO);
-        let (mut socket, mut answers) = (&client.stream.socket, vec![0; 1 << 20]);
+        let client = self.process.client();
+        let mut longest = Duration::ZERO;
+        let mut socket = &client.stream.socket;
+        let mut answers = vec![0; 1 << 20];
         socket.set_nonblocking(true).unwrap();
         let empty_fetch = frame(&api::fetch::API, 4, &mut |_, _| {});
         let mut before = self.shard_cpu();

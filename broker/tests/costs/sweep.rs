@@ -49,7 +49,9 @@ fn cases(row: &Row) -> Vec<Case> {
     use Shape::{Aliases, Distinct, LongAround, LongInside, Repeated, Value};
     let mut cases: Vec<Case> = Vec::new();
     for version in row.api.versions().rev() {
-        let (mut arrays, mut values, mut ids) = (Vec::new(), Vec::new(), Vec::new());
+        let mut arrays = Vec::new();
+        let mut values = Vec::new();
+        let mut ids = Vec::new();
         frame(row.api, version, &mut |path, field| match field {
             Field::IsPresent(it) => *it = true,
             Field::Length(it) => {
@@ -64,7 +66,8 @@ fn cases(row: &Row) -> Vec<Case> {
         let of_arrays = arrays.iter().flat_map(|path| shapes.map(|shape| (path, shape)));
         for (path, shape) in of_arrays.chain(values.iter().map(|path| (path, Value))) {
             let inside = |all: &[Vec<&str>]| all.iter().filter(|it| it.starts_with(path)).count();
-            let (arrays, strings) = (inside(&arrays), inside(&values));
+            let arrays = inside(&arrays);
+            let strings = inside(&values);
             let applies = match shape {
                 Aliases => strings > 0 && inside(&ids) > 0,
                 LongInside => strings > 0,
@@ -95,11 +98,13 @@ impl Case {
     }
 
     fn frame(&self, node: &Node, row: &Row, length: usize, serial: usize) -> Vec<u8> {
-        let (shape, api) = (self.shape, row.api.name);
+        let shape = self.shape;
+        let api = row.api.name;
         let joins = api == "JoinGroup" || api.ends_with("GroupHeartbeat");
         let mut count = 0_u32;
         frame(row.api, self.version, &mut |path, field| {
-            let (is_inside, name) = (path.starts_with(&self.path), last(path));
+            let is_inside = path.starts_with(&self.path);
+            let name = last(path);
             let is_long = match shape {
                 Shape::Value | Shape::LongInside => is_inside,
                 _ => shape == Shape::LongAround && !is_inside,
@@ -157,7 +162,8 @@ struct Sweep {
 impl Sweep {
     /// Returns the cases that cost too much.
     fn run(&self, rows: &[&Row], has_rights: bool) -> Vec<String> {
-        let (mut node, mut failures) = (Node::start(has_rights), Vec::new());
+        let mut node = Node::start(has_rights);
+        let mut failures = Vec::new();
         let rows = rows.iter().filter(|row| has_rights || row.is_served_by(ListenerKind::Broker));
         let all = rows.flat_map(|row| cases(row).into_iter().map(move |case| (*row, case)));
         for (serial, (row, case)) in all.enumerate().step_by(self.step) {
@@ -168,9 +174,13 @@ impl Sweep {
                     false => Client::connect(node.controller),
                 };
                 let (turn, response) = node.longest_turn(|| exchange(&mut client, &frame));
-                let (peak, answer) = (node.peak_bytes(), response.map(|it| it.len()));
-                let (Case { version, shape, .. }, path) = (&case, case.path.join("."));
-                let (api, ms, mib) = (row.api.name, turn.as_millis(), peak >> 20);
+                let peak = node.peak_bytes();
+                let answer = response.map(|it| it.len());
+                let Case { version, shape, .. } = &case;
+                let path = case.path.join(".");
+                let api = row.api.name;
+                let ms = turn.as_millis();
+                let mib = peak >> 20;
                 let line = format!(
                     "{ms} ms, {mib} MiB: {api} v{version} {path} {shape:?} {length}, \
                      rights {has_rights}, response {answer:?}"
@@ -202,8 +212,8 @@ fn a_sample_of_long_requests_stays_within_the_memory_bound() {
 #[test]
 #[ignore = "takes minutes, and needs an optimised build"]
 fn no_long_request_takes_too_much_memory_or_too_long_a_turn() {
-    let (apis, length) =
-        (std::env::var("RINGLOG_SWEEP_APIS"), std::env::var("RINGLOG_SWEEP_LENGTH"));
+    let apis = std::env::var("RINGLOG_SWEEP_APIS");
+    let length = std::env::var("RINGLOG_SWEEP_LENGTH");
     let mut rows = Vec::from_iter(TABLE);
     if let Ok(apis) = apis {
         rows.retain(|row| apis.split(',').any(|name| name == row.api.name));

@@ -47,7 +47,8 @@ fn check_survival(broker: &Broker) {
 
 fn a_request_panics() {
     let broker = broker_with("group.consumer.assignors", "none");
-    let (client, waiter) = (&mut broker.client(), &mut broker.client());
+    let client = &mut broker.client();
+    let waiter = &mut broker.client();
     client.create("t", 1);
     insist(client, "FindCoordinator coordinator_keys=g");
     insist(client, "OffsetCommit version=8 group_id=kept topics name=t partitions");

@@ -39,7 +39,8 @@ pub struct Knowledge {
 impl Knowledge {
     /// Takes on a new identity.
     pub fn begin_role(&mut self, random: &mut Rng, group: String, is_node: bool) {
-        (self.is_node, self.acquired) = (is_node, None);
+        self.is_node = is_node;
+        self.acquired = None;
         self.texts.remove("member_id");
         self.texts.extend([
             ("group_id", group),
@@ -66,8 +67,10 @@ impl Knowledge {
     /// Reads a response, and returns its first error.
     pub fn learn(&mut self, schema: &Schema, version: i16, body: &[u8]) -> Option<ErrorCode> {
         use ErrorCode::*;
-        let (api, producer_epoch) = (schema.api.name, self.number("producer_epoch"));
-        let (mut error, mut place) = (Option::None, Acquired::default());
+        let api = schema.api.name;
+        let producer_epoch = self.number("producer_epoch");
+        let mut error = Option::None;
+        let mut place = Acquired::default();
         if matches!(api, "ShareFetch" | "ShareAcknowledge") {
             self.acquired.take();
             *self.numbers.entry("share_session_epoch").or_default() += 1;

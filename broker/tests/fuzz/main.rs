@@ -80,7 +80,9 @@ fn watch_shards(node: &Process, are_actors_done: impl Fn() -> bool) {
 
 fn round(seed: u64, counts: &Mutex<Counts>) {
     println!("RINGLOG_SEED={seed}");
-    let (mut random, dir, controller) = (Rng::with_seed(seed), Dir::fresh(), free_ports(1));
+    let mut random = Rng::with_seed(seed);
+    let dir = Dir::fresh();
+    let controller = free_ports(1);
     let mut node = start(&dir, controller, random.usize(1..=2));
     let mut actors = Vec::from_iter((0..ACTORS).map(|_| Actor::new(random.fork(), counts)));
     for signal in [Some(Signal::KILL), Some(Signal::TERM), None] {
@@ -129,7 +131,9 @@ fn no_sequence_of_requests_makes_the_node_panic() {
     assert!(API_LIST.iter().all(|api| schema::of(api).api == api));
     let seed = seeds::single();
     let seconds = variable("RINGLOG_FUZZ_SECONDS").unwrap_or(0);
-    let (counts, begun, mut rounds) = (Mutex::default(), Instant::now(), 0);
+    let counts = Mutex::default();
+    let begun = Instant::now();
+    let mut rounds = 0;
     while begun.elapsed().as_secs() < seconds
         || (rounds < ROUNDS_FOR_REACH && !unreached(&counts.lock().unwrap()).is_empty())
     {

@@ -31,7 +31,8 @@ pub fn send(client: &mut Client, line: &str) -> impl FnOnce(&mut Client) -> Erro
     let frame = encode_request(schema.api, version, 1, None, |out| out.extend(body));
     client.stream.write_all(&frame).expect("the broker reads");
     move |client| {
-        let (frame, mut error) = (client.frame().expect("an answer"), ErrorCode::None);
+        let frame = client.frame().expect("an answer");
+        let mut error = ErrorCode::None;
         let (_, body) = header::parse_response(schema.api, version, &frame).expect("a header");
         (schema.response)(version, body, &mut |_, field| match field {
             Field::Error(code) if error.is_none() => error = *code,

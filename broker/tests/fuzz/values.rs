@@ -103,7 +103,8 @@ impl<'a> Values<'a> {
             return;
         }
         let mut names = path.iter().rev().map(|it| it.trim_start_matches("v3_and_below_"));
-        let (name, parent) = (names.next().unwrap_or(""), names.next().unwrap_or(""));
+        let name = names.next().unwrap_or("");
+        let parent = names.next().unwrap_or("");
         match &mut field {
             _ if path[0] == "topology" && path.len() > 1 => self.topology(parent, name, &mut field),
             Field::Bool(it) => {

@@ -37,7 +37,8 @@ fn counter() -> Uuid {
 fn rules(provider: &Provider) -> JwtRules {
     let keys = Arc::<SigningKeys>::default();
     assert_eq!(keys.replace(provider.key_set().as_bytes()), Ok(1));
-    let (issuer, audiences) = ("issuer".into(), vec!["kafka".into()]);
+    let issuer = "issuer".into();
+    let audiences = vec!["kafka".into()];
     JwtRules { keys, issuer, audiences, subject_claim: "sub".into(), clock_skew_ms: 30_000 }
 }
 
@@ -234,8 +235,10 @@ fn scram_refuses_other_nonces_replays_truncations_and_other_identities() {
 #[test]
 fn scram_refuses_a_password_that_was_replaced_during_the_login() {
     // The second listener has another salt for the same user.
-    let (before, after) = (Listener::new(None), Listener::new(None));
-    let (mut connection, bare) = (before.with(SCRAM), "n=alice,r=client");
+    let before = Listener::new(None);
+    let after = Listener::new(None);
+    let mut connection = before.with(SCRAM);
+    let bare = "n=alice,r=client";
     let challenge = connection.say(format!("n,,{bare}")).0.auth_bytes;
     connection.listener = &after;
     let proof = scram_proof(Hash::Sha256, "alice-secret", (bare, &challenge), str::to_string);
@@ -245,7 +248,8 @@ fn scram_refuses_a_password_that_was_replaced_during_the_login() {
 #[test]
 fn scram_treats_an_unknown_user_like_a_wrong_password() {
     let attempt = |listener: &Listener, name: &str| {
-        let (mut connection, bare) = (listener.with(SCRAM), format!("n={name},r=client"));
+        let mut connection = listener.with(SCRAM);
+        let bare = format!("n={name},r=client");
         let (first, event) = connection.say(format!("n,,{bare}"));
         assert_eq!((first.error_code, event), (ErrorCode::None, None));
         let proof = scram_proof(Hash::Sha256, "wrong", (&bare, &first.auth_bytes), str::to_string);
@@ -255,7 +259,8 @@ fn scram_treats_an_unknown_user_like_a_wrong_password() {
         (challenge.split_once(",s=").unwrap().1.to_string(), refusal)
     };
     let listener = Listener::new(None);
-    let (real, made_up) = (attempt(&listener, "alice"), attempt(&listener, "nobody-secret"));
+    let real = attempt(&listener, "alice");
+    let made_up = attempt(&listener, "nobody-secret");
     assert_eq!((made_up.0.len(), &made_up.1), (real.0.len(), &real.1));
     assert_eq!(attempt(&Listener::new(None), "nobody-secret"), made_up, "another node agrees");
     assert_ne!(attempt(&listener, "somebody").0, made_up.0);
@@ -330,7 +335,8 @@ fn a_bearer_token_ends_its_session_and_is_refused_in_two_steps() {
 #[test]
 fn a_token_needs_the_providers_signature_and_all_of_its_claims() {
     let provider = Provider::new();
-    let (rules, good) = (rules(&provider), claims(START + 60));
+    let rules = rules(&provider);
+    let good = claims(START + 60);
     let validate = |token: &str| rules.validate(START * 1000, token).map(|(name, _)| name);
     let with = |name: &str, value: Value| {
         let mut claims = good.clone();
@@ -397,7 +403,9 @@ fn random_frames_admit_nobody_who_has_not_shown_a_secret() {
     for seed in seeds::chosen(5) {
         let random = &mut fastrand::Rng::with_seed(seed);
         for _ in 0..1000 {
-            let (mut connection, mut is_in, mut has_ended) = (listener.connect(), false, false);
+            let mut connection = listener.connect();
+            let mut is_in = false;
+            let mut has_ended = false;
             for round in 0..8 {
                 let message = random.choice(&messages).unwrap();
                 let mut frame = match if round == 0 { random.u8(..2) } else { random.u8(..8) } {
@@ -422,7 +430,8 @@ fn random_frames_admit_nobody_who_has_not_shown_a_secret() {
                     let has = |secret: &[u8]| frame.windows(secret.len()).any(|it| it == secret);
                     let has_secret = has(b"alice-secret") || has(valid.as_bytes());
                     assert!(who.name == "alice" && has_secret && !has_ended, "RINGLOG_SEED={seed}");
-                    (is_in, logins) = (true, logins + 1);
+                    is_in = true;
+                    logins = logins + 1;
                 }
                 has_ended |= step.closes;
             }
@@ -434,7 +443,8 @@ fn random_frames_admit_nobody_who_has_not_shown_a_secret() {
 #[test]
 fn no_changed_token_is_valid_and_no_key_set_causes_a_panic() {
     let provider = Provider::new();
-    let (rules, valid) = (rules(&provider), provider.token(START + 60));
+    let rules = rules(&provider);
+    let valid = provider.token(START + 60);
     let header = json!({"alg": "ES256", "kid": "one"}).to_string();
     for seed in seeds::chosen(5) {
         let random = &mut fastrand::Rng::with_seed(seed);

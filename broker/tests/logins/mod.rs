@@ -44,7 +44,8 @@ fn configure(file: &str, variables: &[(&str, &str)], flags: Flags) -> Result<Con
     let mut sources = Sources::default();
     sources.add_file("server.properties", file.as_bytes());
     sources.add_environment(variables.iter().map(|(name, value)| (name.into(), value.into())));
-    let (cpus, memory) = (Some("none".into()), Some("64M".into()));
+    let cpus = Some("none".into());
+    let memory = Some("64M".into());
     sources.add_flags(Flags { cpus, memory, shards: Some(1), ..flags });
     let machine =
         Machine { cpus: vec![0], siblings: vec![], cpu_quota: None, memory_bytes: 4 << 30 };
@@ -132,7 +133,8 @@ fn scram_proof(
 ) -> String {
     let challenge = str::from_utf8(challenge).unwrap();
     let parts: Vec<_> = challenge.split(',').map(|part| &part[2..]).collect();
-    let (salt, iterations) = (STANDARD.decode(parts[1]).unwrap(), parts[2].parse().unwrap());
+    let salt = STANDARD.decode(parts[1]).unwrap();
+    let iterations = parts[2].parse().unwrap();
     let salted = hash.salt_password(password.as_bytes(), &salt, iterations);
     let proved = format!("c=biws,r={}", nonce(parts[0]));
     let proof = hash.proof(&salted, format!("{bare},{challenge},{proved}").as_bytes());
@@ -170,12 +172,14 @@ impl Provider {
 
     fn key_set(&self) -> String {
         let (x, y) = self.0.public_key_raw()[1..].split_at(32);
-        let (x, y) = (URL_SAFE_NO_PAD.encode(x), URL_SAFE_NO_PAD.encode(y));
+        let x = URL_SAFE_NO_PAD.encode(x);
+        let y = URL_SAFE_NO_PAD.encode(y);
         json!({"keys": [{"kty": "EC", "crv": "P-256", "kid": "one", "x": x, "y": y}]}).to_string()
     }
 
     fn sign(&self, header: &Value, claims: &Value) -> String {
-        let (signed, key) = (unsigned(header, claims), self.0.serialize_der());
+        let signed = unsigned(header, claims);
+        let key = self.0.serialize_der();
         let key = EncodingKey::from_ec_der(&key);
         let signature = jsonwebtoken::crypto::sign(signed.as_bytes(), &key, Algorithm::ES256);
         format!("{signed}.{}", signature.unwrap())

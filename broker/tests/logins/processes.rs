@@ -37,7 +37,8 @@ fn log_in(to: SocketAddr, name: &str) -> Client {
 
 #[test]
 fn clients_that_hold_much_memory_are_closed_and_users_are_served() {
-    let (dir, controller) = (Dir::fresh(), free_ports(1));
+    let dir = Dir::fresh();
+    let controller = free_ports(1);
     let node = launch(&dir, 1, (controller, 1)).start();
     let unfinished = [&500_000u32.to_be_bytes()[..], &[0; 400_000]].concat();
     // The broker's budget for input is 8 MiB, and so is the controller's for clients.
@@ -60,7 +61,8 @@ fn clients_that_hold_much_memory_are_closed_and_users_are_served() {
 
 #[test]
 fn a_controller_that_has_caught_up_ends_the_sessions_of_outdated_passwords() {
-    let (dir, first) = (Dir::fresh(), free_ports(3));
+    let dir = Dir::fresh();
+    let first = free_ports(3);
     let start = |id| launch(&dir, id, (first, 3)).start_unready();
     let third = || {
         let address = SocketAddr::new(first.ip(), first.port() + 2);

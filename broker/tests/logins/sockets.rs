@@ -134,7 +134,8 @@ fn a_flood_of_failed_logins_leaves_few_log_lines_and_no_connections() {
     let flags = "--shards 1 --memory 64M --set sasl.enabled.mechanisms=SCRAM-SHA-256 \
                  --set listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT \
                  --set connection.failed.authentication.delay.ms=0";
-    let (process, begun) = (Launch { flags, ..Launch::default() }.start(), Instant::now());
+    let process = Launch { flags, ..Launch::default() }.start();
+    let begun = Instant::now();
     for _ in 0..1000 {
         assert!(!can_log_in(process.client(), Hash::Sha256, "mistyped-secret", ""));
     }
@@ -161,11 +162,13 @@ fn a_session_is_renewed_on_its_connection_or_lapses() {
 #[test]
 fn signing_keys_are_fetched_again_and_health_says_when_that_fails() {
     let http = TcpListener::bind("127.0.0.1:0").unwrap();
-    let (address, page) = (http.local_addr().unwrap(), Arc::new(Mutex::new(String::new())));
+    let address = http.local_addr().unwrap();
+    let page = Arc::new(Mutex::new(String::new()));
     let served = Arc::clone(&page);
     std::thread::spawn(move || {
         for mut stream in http.incoming().flatten() {
-            let (_, body) = (stream.read(&mut [0; 4096]), served.lock().unwrap().clone());
+            let _ = stream.read(&mut [0; 4096]);
+            let body = served.lock().unwrap().clone();
             let _ =
                 write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
         }
@@ -182,7 +185,8 @@ fn signing_keys_are_fetched_again_and_health_says_when_that_fails() {
         authenticate(&mut client, &bearer(&token)).session_lifetime_ms > 0
     };
     let complains = || node.get("/health").contains("keys for OAUTHBEARER cannot be fetched");
-    let (old, new) = (Provider::new(), Provider::new());
+    let old = Provider::new();
+    let new = Provider::new();
     assert!(complains() && !is_accepted(&old));
     *page.lock().unwrap() = old.key_set();
     eventually("the first keys", || (!complains()).then_some(()));

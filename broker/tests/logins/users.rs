@@ -147,7 +147,8 @@ fn describe(client: &mut Client) -> DescribeDelegationTokenResponse {
 }
 
 fn log_in(node: &Node, token: &CreateDelegationTokenResponse) -> Option<Client> {
-    let (mut client, password) = (node.client(), STANDARD.encode(&token.hmac));
+    let mut client = node.client();
+    let password = STANDARD.encode(&token.hmac);
     let response = scram(&mut client, Sha512, (&token.token_id, &password), ",tokenauth=true");
     (response.session_lifetime_ms > 0).then_some(client)
 }
@@ -155,8 +156,9 @@ fn log_in(node: &Node, token: &CreateDelegationTokenResponse) -> Option<Client> 
 #[test]
 fn a_token_logs_its_owner_in_until_it_is_expired_and_leads_to_no_other_token() {
     let (_dir, node) = Node::start(TOKENS);
-    let (mut alice, mut bob, mut root) =
-        (node.as_user("alice"), node.as_user("bob"), node.as_user("root"));
+    let mut alice = node.as_user("alice");
+    let mut bob = node.as_user("bob");
+    let mut root = node.as_user("root");
     let token = create(&mut alice, "", 3_600_000);
     assert_eq!((token.error_code, &*token.principal_name), (None, "alice"));
     assert_eq!(token.hmac, Sha512.hmac(b"key", token.token_id.as_bytes()));
@@ -210,7 +212,8 @@ fn the_tokens_of_others_need_rights_also_at_the_controller() {
     const USER: i8 = 7;
     let dir = Dir::fresh();
     let node = Node::start_in(&dir, &format!("{CONTROLLER}{TOKENS}{ACLS}"), true);
-    let (mut root, mut alice) = (node.as_user("root"), node.as_user("alice"));
+    let mut root = node.as_user("root");
+    let mut alice = node.as_user("alice");
     let allow = |resource_type, name: &str, operation| {
         let creations = vec![AclCreation {
             resource_type,

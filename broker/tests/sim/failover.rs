@@ -311,8 +311,8 @@ fn a_voter_keeps_its_vote_when_its_broker_is_unregistered() {
     tell(Duration::ZERO, async |story| {
         let (victim, via) = story.victim(false).await;
         story.node(victim).crash(Crash::Kill);
-        let (request, port) =
-            (UnregisterBrokerRequest { broker_id: victim }, story.node(via).address.port());
+        let request = UnregisterBrokerRequest { broker_id: victim };
+        let port = story.node(via).address.port();
         let response: StatusResponse =
             story.client().call(port, &unregister_broker::API, 0, &request).await.unwrap();
         assert_eq!(response.error_code, ErrorCode::None);

@@ -91,8 +91,8 @@ pub async fn inject(node: &Node) {
 }
 
 async fn strike(node: &Node, fault: Fault, random: &mut Random) {
-    let (machine, span) =
-        (node.broker.machine, Duration::from_millis(random.range(1..SPAN_MS_MAX)));
+    let machine = node.broker.machine;
+    let span = Duration::from_millis(random.range(1..SPAN_MS_MAX));
     let disk = machine.disk(if node.disks > 1 { random.index(node.disks) } else { 0 });
     tracing::info!(machine = %machine.ip(), ?fault, ?span, ?disk, "fault");
     match fault {

@@ -26,7 +26,8 @@ fn set_name(id: i32, ip: IpAddr) {
 
 /// Makes a node known by its name. All nodes have the same ports for each other.
 fn name(node: &Broker) {
-    let (ip, port) = (node.machine.ip(), node.address.port());
+    let ip = node.machine.ip();
+    let port = node.address.port();
     let listeners = |host: String| {
         format!(
             "PLAINTEXT://{host}:{port},PEERS://{host}:9092,CONTROLLER://{host}:{CONTROLLER_PORT}"
@@ -59,7 +60,9 @@ async fn assert_no_leader_has_moved(story: &Story) {
 
 /// Fails if a broker other than `victim` is fenced before the result is dropped.
 fn forbid_fencing_except(story: &Story, victim: i32) -> Rc<()> {
-    let (guard, cluster, mut client) = (Rc::new(()), story.cluster.clone(), story.client());
+    let guard = Rc::new(());
+    let cluster = story.cluster.clone();
+    let mut client = story.client();
     let watched = Rc::downgrade(&guard);
     sim::spawn(async move {
         while watched.strong_count() > 0 {
@@ -109,7 +112,8 @@ fn a_follower_leaves_a_broker_that_tells_no_id_when_the_name_moves_on() {
                 break (stream, request);
             }
         };
-        let (to, mut out) = (header::parse_prefix(&request[4..]).unwrap(), Vec::new());
+        let to = header::parse_prefix(&request[4..]).unwrap();
+        let mut out = Vec::new();
         let start =
             header::begin_response(&api_versions::API, to.version, to.correlation_id, &mut out);
         let api_keys = api_versions::advertised();
@@ -142,7 +146,8 @@ fn a_cluster_is_founded_although_a_name_has_first_led_to_the_wrong_node() {
         if node.id == 3 {
             set_name(2, node.machine.ip());
         }
-        let (id, ip) = (node.id, node.machine.ip());
+        let id = node.id;
+        let ip = node.machine.ip();
         sim::spawn(async move {
             sim::sleep(seconds(1)).await;
             set_name(id, ip);

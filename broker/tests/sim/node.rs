@@ -37,7 +37,8 @@ pub struct Node {
 impl Node {
     /// Creates a node with random settings, without starting it.
     pub fn draw(has_queue: bool, disks: usize) -> Node {
-        let (broker, mut random) = (Broker::new(1), sim::random());
+        let broker = Broker::new(1);
+        let mut random = sim::random();
         let (flag, durability) = match random.range(0..10) {
             0 => (DurabilityFlag::Memory, Durability::Memory),
             1..5 => (DurabilityFlag::Written, Durability::Written),
@@ -107,7 +108,8 @@ impl Node {
 
     /// Starts the broker with a random number of shards. Only a fault may make the start fail.
     pub async fn start(&self) {
-        let (broker, deadline) = (&self.broker, sim::elapsed() + STOP_SPAN_MAX);
+        let broker = &self.broker;
+        let deadline = sim::elapsed() + STOP_SPAN_MAX;
         self.started.set(Some(sim::elapsed()));
         broker.start(deadline).await;
         while broker.is_up() && !broker.with_server(Server::has_served) {
@@ -145,7 +147,8 @@ impl Node {
         let Some(started) = self.started.get().filter(|_| !self.broker.is_up()) else { return };
         self.started.set(None);
         let crash = self.planned_crash.take().filter(|_| !self.broker.has_exited.get());
-        let (now, losses) = (sim::elapsed(), &mut self.history.borrow_mut().losses);
+        let now = sim::elapsed();
+        let losses = &mut self.history.borrow_mut().losses;
         let survives =
             |loses_cache| if loses_cache { Durability::Synced } else { Durability::Written };
         if let Some(how) = crash {

@@ -47,7 +47,8 @@ impl Nodes {
         let voters = nodes.iter().map(voter).collect::<Vec<_>>().join(",");
         for node in &nodes {
             let mut flags = node.flags.borrow_mut();
-            (flags.join, flags.voters) = (None, Some(voters.clone()));
+            flags.join = None;
+            flags.voters = Some(voters.clone());
         }
         Nodes::new(nodes)
     }
@@ -141,7 +142,8 @@ impl Nodes {
         let voters = Nodes::quorum(client, node).await.map(|it| it.current_voters);
         let voter = voters.into_iter().flatten().find(|it| it.replica_id == node.id);
         if let Some(voter) = voter.filter(|_| !self.is_damaged.get()) {
-            let (voter_id, voter_directory_id) = (node.id, voter.replica_directory_id);
+            let voter_id = node.id;
+            let voter_directory_id = voter.replica_directory_id;
             self.removed.borrow_mut().insert(voter_id, voter_directory_id);
             let request = RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id };
             let _ = client.call::<StatusResponse>(0, &remove_raft_voter::API, 0, &request).await;
@@ -188,7 +190,8 @@ pub fn flip_metadata(node: &Broker, end: &str) {
         let dir = "__cluster_metadata-0";
         let files = root.list(dir).unwrap_or_default();
         if let Some(file) = files.iter().rfind(|it| it.name.ends_with(end) && it.bytes > 0) {
-            let (path, at) = (format!("{dir}/{}", file.name), sim::random().range(0..file.bytes));
+            let path = format!("{dir}/{}", file.name);
+            let at = sim::random().range(0..file.bytes);
             // The CRC does not cover a batch's epoch, so this avoids the headers' first bytes.
             let bytes = root.read_file(&path).unwrap();
             let at = (at as usize..bytes.len()).find(|at| bytes[*at].is_ascii_lowercase());
@@ -227,10 +230,13 @@ pub fn draw_faults() -> Vec<u64> {
 /// Injects these kinds of faults until the time `until`. When this returns, all of them are over,
 /// and the clients have ended.
 pub async fn inject(cluster: &Rc<Nodes>, kinds: &[u64], until: Duration) {
-    let (mut random, running) = (sim::random(), Rc::new(()));
+    let mut random = sim::random();
+    let running = Rc::new(());
     let percent = random.pick(&[20, 40, 70]);
     while sim::elapsed() < until && !kinds.is_empty() {
-        let (cluster, running, kind) = (cluster.clone(), running.clone(), random.pick(kinds));
+        let cluster = cluster.clone();
+        let running = running.clone();
+        let kind = random.pick(kinds);
         if random.percent(percent) {
             sim::spawn(async move {
                 strike(&cluster, kind, &running).await;
@@ -249,7 +255,8 @@ async fn strike(cluster: &Rc<Nodes>, kind: u64, running: &Rc<()>) {
     let mut random = sim::random();
     pause(&mut random, 1).await;
     let node = &cluster.nodes[random.index(cluster.nodes.len())];
-    let (machine, span) = (node.machine, Duration::from_millis(random.range(1..5000)));
+    let machine = node.machine;
+    let span = Duration::from_millis(random.range(1..5000));
     let is_synced = node.flags.borrow().durability == Some(DurabilityFlag::Synced);
     let how = if is_synced && random.percent(50) { Crash::PowerLoss } else { Crash::Kill };
     tracing::info!(node = node.id, kind, ?span, "fault");

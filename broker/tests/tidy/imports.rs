@@ -65,7 +65,8 @@ pub fn graph<'a>(sources: &'a [Source], folder: &str) -> Graph<'a> {
 /// The strongly connected components: the largest sets of files that all reach each other.
 pub fn cycles<'a>(graph: &Graph<'a>) -> BTreeSet<Vec<&'a str>> {
     let reachable_from = |start: &'a str| {
-        let (mut reached, mut stack) = (BTreeSet::new(), vec![start]);
+        let mut reached = BTreeSet::new();
+        let mut stack = vec![start];
         while let Some(file) = stack.pop() {
             stack.extend(graph[file].keys().copied().filter(|next| reached.insert(*next)));
         }
@@ -89,7 +90,8 @@ impl<'a> Crate<'a> {
     fn parse(&mut self, id: Segments<'a>, file: &'a str, tokens: &[&'a str]) {
         const ITEMS: [&str; 7] = ["struct", "enum", "trait", "type", "fn", "const", "static"];
         let mut module = Module { file, ..Module::default() };
-        let (mut at, mut depth) = (0, 0);
+        let mut at = 0;
+        let mut depth = 0;
         while at < tokens.len() {
             let previous = tokens[..at].last().copied().unwrap_or_default();
             match tokens[at..] {
@@ -167,7 +169,8 @@ impl<'a> Crate<'a> {
     ) -> Option<Target<'a>> {
         let module = &self.modules[id];
         let full = [&id[..], &[name]].concat();
-        let (is_defined, import) = (module.defined.contains(name), module.imported.get(name));
+        let is_defined = module.defined.contains(name);
+        let import = module.imported.get(name);
         // A module and a function may share a name; only the module can be followed by `::`.
         if self.modules.contains_key(&full) && (is_prefix || !is_defined && import.is_none()) {
             return Some(Target::Module(full));

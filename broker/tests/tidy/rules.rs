@@ -31,7 +31,8 @@ fn named(text: &str) -> BTreeSet<u32> {
     let mut found = BTreeSet::new();
     let names = text.split("fn rule").skip(1).filter_map(|rest| rest.split('(').next());
     for name in names {
-        let (mut from, mut last) = (None, None);
+        let mut from = None;
+        let mut last = None;
         for word in name.split('_').skip(1) {
             match word.trim_end_matches('b').parse::<u32>() {
                 Ok(rule) => {

@@ -70,7 +70,8 @@ fn large_types(sources: &[Source]) -> Vec<String> {
     let mut offenders = Vec::new();
     for (path, tokens) in &files {
         for at in (0..tokens.len()).filter(|at| tokens[*at] == "struct") {
-            let (name, fields) = (tokens[at + 1], elements(head_and_body(&tokens[at..]).1));
+            let name = tokens[at + 1];
+            let fields = elements(head_and_body(&tokens[at..]).1);
             if fields.len() <= FIELDS_MAX {
                 continue;
             }
@@ -129,7 +130,9 @@ fn a_cycle_is_reported_from_six_files_on() {
 fn a_large_type_is_reported_unless_it_is_plain_data() {
     let twenty: String =
         (0..20).map(|n| format!("pub f{n}: Map<fn() -> u8, [u8; 1 << 2]>,")).collect();
-    let (clone, getter, setter) = ("#[derive(Clone)]", "fn f(&self) {}", "fn f(&mut self) {}");
+    let clone = "#[derive(Clone)]";
+    let getter = "fn f(&self) {}";
+    let setter = "fn f(&mut self) {}";
     for (case, derive, extra_field, method, reason) in [
         ("at the limit", "", "", setter, None),
         ("a field only for tests", "", "#[cfg(test)] x: u8", setter, None),

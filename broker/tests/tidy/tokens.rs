@@ -37,7 +37,8 @@ pub fn bracketed<'t, 'a>(tokens: &'t [&'a str]) -> (&'t [&'a str], &'t [&'a str]
 
 /// The elements of a comma-separated list of fields or imports.
 pub fn elements<'t, 'a>(list: &'t [&'a str]) -> Vec<&'t [&'a str]> {
-    let (mut depth, mut angles) = (0, 0);
+    let mut depth = 0;
+    let mut angles = 0;
     let is_separator = |token: &&str| {
         match *token {
             "(" | "[" | "{" => depth += 1,

@@ -189,7 +189,8 @@ impl Selection {
     fn filters(&self) -> Result<Vec<DeleteAclsFilter>, String> {
         let allowed = self.allow_principal.iter().map(|it| (it, ALLOW));
         let principals = allowed.chain(self.deny_principal.iter().map(|it| (it, DENY)));
-        let (principals, hosts) = (or_any(principals.collect()), or_any(self.host.clone()));
+        let principals = or_any(principals.collect());
+        let hosts = or_any(self.host.clone());
         let mut filters = Vec::new();
         for resource in or_any(self.resources.each()) {
             let kind = resource.map(|it| it.kind);

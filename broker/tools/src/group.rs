@@ -192,7 +192,8 @@ fn description(group: &Group) -> String {
         row
     };
     let Group { name, state, kind, coordinator, .. } = group;
-    let (members, lag) = (group.members.len(), or_dash(group.lag));
+    let members = group.members.len();
+    let lag = or_dash(group.lag);
     let mut text = printable(&format!(
         "group {name}  state {state}  type {kind}  coordinator {coordinator}  members {members}  \
          lag {lag}"

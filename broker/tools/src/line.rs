@@ -66,8 +66,8 @@ fn decode(text: Option<String>, base64: Option<String>) -> Result<Option<Vec<u8>
 impl Line {
     /// The line of a message that was read.
     pub fn of(message: &Message) -> Line {
-        let ((key, key_base64), (value, value_base64)) =
-            (encode(&message.key), encode(&message.value));
+        let (key, key_base64) = encode(&message.key);
+        let (value, value_base64) = encode(&message.value);
         let headers = message.headers.iter().map(|header| {
             let (value, value_base64) = encode(&header.value);
             LineHeader { name: header.name.clone(), value, value_base64 }

@@ -37,7 +37,8 @@ pub fn say(text: &str) {
 
 /// Asks the user, unless `--yes` was given. Without a terminal, the answer is no.
 pub fn is_confirmed(question: &str, is_yes: bool) -> bool {
-    let (input, mut answer) = (std::io::stdin(), String::new());
+    let input = std::io::stdin();
+    let mut answer = String::new();
     if !is_yes && input.is_terminal() {
         eprint!("{question} [y/N] ");
         let _ = input.read_line(&mut answer);

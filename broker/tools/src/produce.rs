@@ -80,7 +80,8 @@ fn header(text: &str) -> std::result::Result<(String, String), String> {
 impl ProduceArgs {
     /// Reads the next message, or `None` at the end of the input.
     fn read(&self, input: &mut impl BufRead, is_first: bool) -> Result<Option<NewMessage>> {
-        let (mut input, mut bytes) = (input.take(LINE_BYTES_MAX), Vec::new());
+        let mut input = input.take(LINE_BYTES_MAX);
+        let mut bytes = Vec::new();
         let count = match self.input {
             Input::Whole => input.read_to_end(&mut bytes),
             Input::Lines | Input::Json => input.read_until(b'\n', &mut bytes),
@@ -144,7 +145,8 @@ fn write(
     count: &mut usize,
 ) -> Result<()> {
     let mut input = BufReader::with_capacity(CHUNK_BYTES, io::stdin());
-    let (mut chunk, mut chunk_bytes) = (Vec::new(), 0);
+    let mut chunk = Vec::new();
+    let mut chunk_bytes = 0;
     loop {
         let number = *count + chunk.len() + 1;
         let next = args.read(&mut input, number == 1).map(|message| {
@@ -167,6 +169,7 @@ fn write(
         if !goes_on {
             return Ok(());
         }
-        (chunk, chunk_bytes) = (Vec::new(), 0);
+        chunk = Vec::new();
+        chunk_bytes = 0;
     }
 }

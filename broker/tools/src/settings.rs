@@ -155,7 +155,8 @@ pub fn run_log_level(args: &LogLevelArgs, out: &mut String) -> Result<()> {
     if args.levels.is_empty() {
         return list_levels(admin, &brokers, out);
     }
-    let (mut set, mut delete) = (BTreeMap::new(), Vec::new());
+    let mut set = BTreeMap::new();
+    let mut delete = Vec::new();
     for text in &args.levels {
         match text.split_once('=').unwrap_or(("root", text)) {
             (logger, "") => delete.push(logger.into()),

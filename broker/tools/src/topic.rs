@@ -208,7 +208,8 @@ fn delete_records(admin: &mut Admin, args: &TrimArgs, is_json: bool, tell: Tell<
 }
 
 fn create(admin: &mut Admin, args: &CreateArgs, tell: Tell<'_>) -> Result<()> {
-    let (name, settings) = (args.topic.get(), pairs(&args.settings)?);
+    let name = args.topic.get();
+    let settings = pairs(&args.settings)?;
     let CreateArgs { partitions, replication_factor, .. } = *args;
     let new = NewTopic { name: name.into(), partitions, replication_factor, settings };
     match admin.create_topic(&new) {
@@ -265,7 +266,8 @@ fn describe(
     tell: Tell<'_>,
 ) -> Result<()> {
     let mut topics = admin.describe_topics(names)?;
-    let (mut text, mut unhealthy) = (String::new(), BTreeMap::<Health, usize>::new());
+    let mut text = String::new();
+    let mut unhealthy = BTreeMap::<Health, usize>::new();
     topics.retain_mut(|topic| {
         let whole = topic.summary();
         for partition in topic.partitions.iter().filter(|it| it.health != Health::Healthy) {
@@ -337,7 +339,9 @@ fn description(topic: &Topic, whole: &TopicSummary) -> String {
 }
 
 fn alter(admin: &mut Admin, args: &AlterArgs, tell: Tell<'_>) -> Result<()> {
-    let (name, set, delete) = (args.topic.get(), pairs(&args.settings)?, &args.delete_config);
+    let name = args.topic.get();
+    let set = pairs(&args.settings)?;
+    let delete = &args.delete_config;
     if args.partitions.is_none() && set.is_empty() && delete.is_empty() {
         return Err(Error::invalid(
             "nothing to alter: give --partitions, --config or --delete-config",

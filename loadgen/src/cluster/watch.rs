@@ -86,7 +86,8 @@ impl Watcher {
             // The broker may have come back at another address.
             cluster.refresh(&mut cluster.connect_to_any()?).and(Err(error))
         })?;
-        let (mut space_at, mut before) = (Instant::now(), BTreeMap::new());
+        let mut space_at = Instant::now();
+        let mut before = BTreeMap::new();
         loop {
             let wait = space_at.saturating_duration_since(Instant::now());
             let woken = cluster.wanted.wait_timeout_while(cluster.view(), wait, |view| {

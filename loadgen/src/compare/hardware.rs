@@ -50,7 +50,8 @@ fn write_files(path: &Path, span: Duration) -> io::Result<f64> {
     let mut memory = vec![0; PIECE_BYTES + ALIGNMENT];
     fastrand::fill(&mut memory);
     let piece = &memory[memory.as_ptr().align_offset(ALIGNMENT)..][..PIECE_BYTES];
-    let (began, mut pieces) = (Instant::now(), 0);
+    let began = Instant::now();
+    let mut pieces = 0;
     let goes_on = || began.elapsed() < span && !interrupt::was_asked();
     while goes_on() {
         let file = create(path)?;
@@ -76,7 +77,8 @@ fn create(path: &Path) -> io::Result<File> {
 pub fn copy_rate(cpus: &[usize], span: Duration) -> Result<f64, Error> {
     let copy = || {
         let mut memory = vec![1u8; PIECES_IN_MEMORY * PIECE_BYTES];
-        let (began, mut pieces) = (Instant::now(), 0);
+        let began = Instant::now();
+        let mut pieces = 0;
         while began.elapsed() < span {
             let [from, to] =
                 [0, PIECES_IN_MEMORY / 2].map(|it| (pieces + it) % PIECES_IN_MEMORY * PIECE_BYTES);

@@ -39,7 +39,9 @@ impl Nodes {
         let count = plan.cpus.len();
         let addresses = free_addresses(2 * count)?;
         let (clients, controllers) = addresses.split_at(count);
-        let (bootstrap, folders, processes) = (clients.join(","), Vec::new(), Vec::new());
+        let bootstrap = clients.join(",");
+        let folders = Vec::new();
+        let processes = Vec::new();
         let mut nodes = Nodes { bootstrap, folders, processes };
         for parent in parents {
             let folder = parent.join(format!("ringlog-compare-data-{}", std::process::id()));
@@ -64,7 +66,8 @@ impl Nodes {
     }
 
     fn add(&mut self, plan: &NodesPlan, address: &str, controllers: &[String]) -> io::Result<()> {
-        let (id, mut command) = (self.processes.len() + 1, Command::new(&plan.program));
+        let id = self.processes.len() + 1;
+        let mut command = Command::new(&plan.program);
         // These variables describe a real broker, such as the one of the container image.
         let names = std::env::vars_os().map(|variable| variable.0);
         for name in names.filter(|name| {

@@ -146,7 +146,9 @@ fn figures(results: &Results) -> Vec<&'static Figure> {
 
 /// One sentence that compares a row with its case's first.
 fn conclusion(case: &Case, row: &Row) -> Option<String> {
-    let (title, label, first) = (title(&case.workload, case.rate), &row.label, &case.rows[0]);
+    let title = title(&case.workload, case.rate);
+    let label = &row.label;
+    let first = &case.rows[0];
     if let Some(failure) = &row.failure {
         return Some(format!("In {title}, {label} failed: {failure}"));
     } else if *label == first.label || first.failure.is_some() {
@@ -198,7 +200,8 @@ fn warnings(results: &Results) -> Vec<String> {
 fn origin(results: &Results) -> String {
     let reports = results.rows().flat_map(|(_, row)| &row.rounds).flat_map(|round| &round.reports);
     let machines = reports.map(|report| {
-        let (crate::machine::Host { kernel, cpu, cpus }, version) = (&report.host, &report.version);
+        let crate::machine::Host { kernel, cpu, cpus } = &report.host;
+        let version = &report.version;
         format!("ringlog-loadgen {version} ran on {cpus} CPUs ({cpu}) with Linux {kernel}. ")
     });
     let words: Vec<_> = std::env::args_os().skip(1).map(|it| it.display().to_string()).collect();
@@ -291,7 +294,8 @@ pub fn write(results: &Results, folder: &Path) -> Result<PathBuf, Error> {
     );
     let write = |name, content: String| {
         // A full disk must not destroy the version from before.
-        let (unfinished, path) = (folder.join("unfinished"), folder.join(name));
+        let unfinished = folder.join("unfinished");
+        let path = folder.join(name);
         let written =
             std::fs::write(&unfinished, content).and_then(|()| std::fs::rename(unfinished, &path));
         written

@@ -122,7 +122,8 @@ fn configuration(
     label: String,
     pairs: &[(&str, &str)],
 ) -> Result<Configuration, Error> {
-    let (mut load, mut flags) = (Vec::new(), Vec::new());
+    let mut load = Vec::new();
+    let mut flags = Vec::new();
     for &(key, value) in pairs {
         if let Some((_, advice)) = RESERVED.iter().find(|reserved| reserved.0.contains(&key)) {
             return Err(Error::Usage(format!("{key} cannot be given in a comparison: {advice}")));
@@ -151,7 +152,8 @@ fn configuration(
             load_cpus,
         });
     }
-    let (program, nodes) = (find_program(target, &flags)?, count_nodes(pairs)?);
+    let program = find_program(target, &flags)?;
+    let nodes = count_nodes(pairs)?;
     let shards = value_of(pairs, "shards").and_then(|it| it.parse().ok());
     let per_node = shards.unwrap_or(broker_cpus.len() / nodes).max(1);
     // The nodes take the load's CPUs too, before two shards have to share one.

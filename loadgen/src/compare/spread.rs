@@ -37,7 +37,8 @@ impl Spread {
 
     /// The mean of the logarithms, and the variance of that mean. Noise scales with the value.
     fn logarithms(&self) -> (f64, f64) {
-        let (logarithms, count) = (self.0.iter().map(|it| it.max(1e-9).ln()), self.rounds() as f64);
+        let logarithms = self.0.iter().map(|it| it.max(1e-9).ln());
+        let count = self.rounds() as f64;
         let mean = logarithms.clone().sum::<f64>() / count;
         (mean, logarithms.map(|it| (it - mean).powi(2)).sum::<f64>() / (count - 1.0) / count)
     }
@@ -52,8 +53,8 @@ impl Spread {
     pub fn differs_from(&self, other: &Spread) -> Option<bool> {
         let extra_rounds = self.rounds().min(other.rounds()).checked_sub(ROUNDS_MIN)?;
         let limit = T_LIMITS[extra_rounds.min(T_LIMITS.len() - 1)];
-        let ((mean, variance), (other_mean, other_variance)) =
-            (self.logarithms(), other.logarithms());
+        let (mean, variance) = self.logarithms();
+        let (other_mean, other_variance) = other.logarithms();
         let noise = limit * (variance + other_variance).sqrt();
         Some((mean - other_mean).abs() > noise.max(DIFFERENCE_MIN))
     }

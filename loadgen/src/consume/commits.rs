@@ -49,10 +49,12 @@ impl Commits {
                     committed_offset: reader.position,
                     ..Default::default()
                 });
-                let (name, partitions) = (topic.name.clone(), partitions.collect());
+                let name = topic.name.clone();
+                let partitions = partitions.collect();
                 OffsetCommitRequestTopic { name, topic_id: topic.id, partitions }
             });
-            let (group_id, topics) = (self.group.clone(), topics.collect());
+            let group_id = self.group.clone();
+            let topics = topics.collect();
             let request = OffsetCommitRequest { group_id, topics, ..Default::default() };
             self.link.send(cx.now, &API, |version, out| request.write(version, out));
             self.due_at = cx.now + self.interval;

@@ -104,12 +104,14 @@ impl Reader {
     }
 
     fn corrupt(&self, checks: &mut Checks, error: &BatchError) {
-        let (partition, position) = (self.partition, self.position);
+        let partition = self.partition;
+        let position = self.position;
         checks.checker.corrupt(|| format!("partition {partition} offset {position}: {error}"));
     }
 
     fn check(&self, batch: Batch<'_>, checks: &mut Checks) -> Result<(), BatchError> {
-        let (header, partition) = (batch.header(), self.partition as i32);
+        let header = batch.header();
+        let partition = self.partition as i32;
         // Only the first batch may begin before the position.
         if header.base_offset > self.position
             || header.base_offset < self.position && self.position != self.start
@@ -181,7 +183,8 @@ mod tests {
     }
 
     fn read(start: i64, answers: &[&[u8]]) -> (Reader, Meter, Verdict) {
-        let (mut reader, mut meter) = (Reader::new(0, start, None), Meter::default());
+        let mut reader = Reader::new(0, start, None);
+        let mut meter = Meter::default();
         let mut checks = Checks::new(start == 0, None);
         for answer in answers {
             let _ = reader.take(answer, Vec::new(), Some(&mut checks), &mut meter);
@@ -223,7 +226,8 @@ mod tests {
         ]
         .concat();
         let aborted = [AbortedTransaction { producer_id: 7, first_offset: 0 }];
-        let (mut reader, mut taken) = (Reader::new(0, 0, None), Meter::default());
+        let mut reader = Reader::new(0, 0, None);
+        let mut taken = Meter::default();
         reader.take(&records, aborted.into(), None, &mut taken).unwrap();
         assert_eq!((reader.position, taken.messages), (6, 2));
     }

@@ -139,7 +139,8 @@ mod tests {
 
     #[test]
     fn each_group_counts_from_the_due_time_whatever_comes_first() {
-        let (arrivals, meter) = (Arrivals::new(2, 3), &mut Meter::default());
+        let arrivals = Arrivals::new(2, 3);
+        let meter = &mut Meter::default();
         for (millis, end) in [(3, 70), (5, 80), (6, 90)] {
             arrivals.of(1).read(millis * MS, 0, end, meter);
         }
@@ -155,7 +156,8 @@ mod tests {
 
     #[test]
     fn what_is_never_matched_takes_bounded_memory_and_is_still_counted() {
-        let (arrivals, meter) = (Arrivals::new(BATCHES_MAX / KEPT_MIN, 1), &mut Meter::default());
+        let arrivals = Arrivals::new(BATCHES_MAX / KEPT_MIN, 1);
+        let meter = &mut Meter::default();
         for offset in 1..=1000 {
             arrivals.of(0).acknowledged(MS, offset, DueTimes::at(0, 1), 1, meter);
             arrivals.of(1).read(MS, 0, offset, meter);

@@ -39,7 +39,8 @@ pub struct Collector<'a> {
 
 impl<'a> Collector<'a> {
     pub fn new(options: &'a Options, log: Option<HdrLog>) -> Collector<'a> {
-        let (reached, live) = (vec![i64::MIN; options.workers()], (!options.json).then(Live::new));
+        let reached = vec![i64::MIN; options.workers()];
+        let live = (!options.json).then(Live::new);
         let (pending, warm_up, measured) = Default::default();
         Collector { options, reached, pending, live, log, warm_up, measured }
     }
@@ -78,7 +79,8 @@ mod tests {
         let mut collector = Collector { reached: vec![-9; 2], ..Collector::new(&options, None) };
         // Worker 0 has 99 fast answers in each second, and worker 1 has a single slow one.
         let passed_on = [(0, -1), (0, 0), (0, 1), (1, -1), (1, 0)].map(|(worker, number)| {
-            let (mut second, (millis, count)) = (Second::default(), [(1, 99), (500, 1)][worker]);
+            let mut second = Second::default();
+            let (millis, count) = [(1, 99), (500, 1)][worker];
             second.produce.arrived(millis * MILLISECOND, &DueTimes::at(0, count), 9);
             collector.take(Closed { worker, number, second, is_last: (worker, number) == (1, 0) });
             (collector.warm_up.produce.messages, collector.measured.produce.messages)

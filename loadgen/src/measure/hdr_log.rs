@@ -47,7 +47,8 @@ impl HdrLog {
     pub fn write(&mut self, tag: &str, second: u64, latencies: &Histogram<u64>) {
         let mut bytes = Vec::new();
         self.serializer.serialize(latencies, &mut bytes).expect("no count reaches 2^63");
-        let (max_ms, text) = (latencies.max() as f64 / 1e6, BASE64_STANDARD.encode(bytes));
+        let max_ms = latencies.max() as f64 / 1e6;
+        let text = BASE64_STANDARD.encode(bytes);
         self.append(&format!("Tag={tag},{second}.000,1.000,{max_ms:.3},{text}\n"));
     }
 

@@ -25,12 +25,14 @@ impl Report {
         counts: Counts,
         usage: Usage,
     ) -> Report {
-        let (options, Collector { measured, warm_up, .. }) = (shared.options, seen);
+        let options = shared.options;
+        let Collector { measured, warm_up, .. } = seen;
         let (meter, before, seconds) = match options.has_producers() {
             true => (&measured.produce, &warm_up.produce, counts.produced_after - options.warmup),
             false => (&measured.fetch, &warm_up.fetch, counts.seconds),
         };
-        let (rate, elapsed) = (options.producing.rate, options.warmup + counts.seconds);
+        let rate = options.producing.rate;
+        let elapsed = options.warmup + counts.seconds;
         let messages_total = meter.messages + before.messages;
         // With `--messages`, a slow broker makes the run longer instead.
         let overdue = match options.seconds() {

@@ -85,7 +85,8 @@ impl Probe {
         let brokers = |fields| total(&mut self.processes.iter().map(|it| it.join("stat")), fields);
         let disks = |field| total(&mut self.devices.iter().cloned(), &[field]);
         let own = |fields| sum(Path::new("/proc/self/stat"), fields).unwrap_or(0.0);
-        let (user, user_and_system) = (&[11][..], &[11, 12][..]);
+        let user = &[11][..];
+        let user_and_system = &[11, 12][..];
         let user_nice_and_stolen = sum(Path::new("/proc/stat"), &[1, 2, 8]).unwrap_or(0.0);
         let other = user_nice_and_stolen - own(user) - brokers(user).unwrap_or(0.0);
         Usage {

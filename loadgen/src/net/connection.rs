@@ -147,7 +147,8 @@ impl Connection {
             self.start += size;
         }
         if self.start == self.filled {
-            (self.start, self.filled) = (0, 0);
+            self.start = 0;
+            self.filled = 0;
         }
         Ok(())
     }
@@ -192,7 +193,8 @@ mod tests {
         let mut connection = Connection::new(stream, "it", poll.registry(), Token(0)).unwrap();
         peer.write_all(&[0, 0, 0, 4, 1, 2, 3, 4]).unwrap();
         drop(peer);
-        let (mut frames, mut events) = (Vec::new(), Events::with_capacity(8));
+        let mut frames = Vec::new();
+        let mut events = Events::with_capacity(8);
         let until = Instant::now() + Duration::from_secs(5);
         let end = loop {
             assert!(Instant::now() < until, "the end goes unseen");

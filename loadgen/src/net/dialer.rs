@@ -58,7 +58,8 @@ impl Dialer {
         let broker = if let Target::Broker(id) = target { Some(*id) } else { None };
         let queue = self.queues.entry(broker).or_insert_with(|| {
             let (queue, orders) = channel();
-            let (cluster, waker) = (Arc::clone(&self.cluster), Arc::clone(&self.waker));
+            let cluster = Arc::clone(&self.cluster);
+            let waker = Arc::clone(&self.waker);
             let results = self.sender.clone();
             std::thread::spawn(move || serve(&cluster, &orders, &results, &waker));
             queue

@@ -124,7 +124,8 @@ impl Link {
         let listed = self.apis.iter().position(|it| it.key == api.key);
         let version = self.versions[listed.expect("the link was created with this API")];
         self.correlation_id = self.correlation_id.wrapping_add(1);
-        let (correlation_id, out) = (self.correlation_id, &mut self.output);
+        let correlation_id = self.correlation_id;
+        let out = &mut self.output;
         client::encode_request_into(api, version, correlation_id, Some(CLIENT_ID), out, |out| {
             body(version, out);
         });
@@ -213,7 +214,8 @@ impl Link {
     pub fn close(&mut self, cx: &mut Context<'_>) {
         if let State::Open(_) = self.state {
             self.state = State::Closed { retry_at: cx.now + RETRY_PAUSE };
-            (self.was_lost, self.written) = (true, 0);
+            self.was_lost = true;
+            self.written = 0;
             self.output.clear();
             self.sent.clear();
             cx.wake_at(cx.now);

@@ -112,8 +112,8 @@ impl Accumulator {
                 let partitions = VecDeque::new();
                 self.destinations.push(Destination { broker, partitions, due_at: NEVER });
             }
-            (self.partitions[partition].leader, self.partitions[partition].listed_in) =
-                (broker, None);
+            self.partitions[partition].leader = broker;
+            self.partitions[partition].listed_in = None;
             self.list(now, partition);
         }
     }
@@ -185,7 +185,9 @@ impl Accumulator {
         mut allows: impl FnMut(usize) -> bool,
     ) -> Vec<Batch> {
         let Destination { broker, partitions, due_at } = &mut self.destinations[destination];
-        let (broker, listed, was_due_at) = (*broker, partitions.len(), *due_at);
+        let broker = *broker;
+        let listed = partitions.len();
+        let was_due_at = *due_at;
         *due_at = NEVER;
         let mut request = Vec::with_capacity(listed.min(self.limits.request_batches));
         let mut messages = 0;
@@ -204,13 +206,15 @@ impl Accumulator {
             if own.retry_at.is_none() && own.waiting.front().is_some_and(may_go) {
                 let mut batch = own.waiting.pop_front().expect("it was just seen");
                 if batch.sequence.is_none() {
-                    (batch.sequence, batch.is_closed) = (Some(own.next_sequence), true);
+                    batch.sequence = Some(own.next_sequence);
+                    batch.is_closed = true;
                     // Kafka's sequence numbers begin at 0 again after 2^31 - 1.
                     own.next_sequence =
                         own.next_sequence.wrapping_add(batch.due.count() as i32) & i32::MAX;
                     self.unsettled += 1;
                 }
-                (own.in_flight, own.sent_to) = (own.in_flight + 1, broker);
+                own.in_flight = own.in_flight + 1;
+                own.sent_to = broker;
                 messages += batch.due.count();
                 request.push(batch);
             }
@@ -230,7 +234,8 @@ impl Accumulator {
     /// Takes back a batch that has to be sent again.
     pub fn failed(&mut self, now: Nanos, batch: Batch) {
         let own = &mut self.partitions[batch.partition];
-        (own.in_flight, own.retry_at) = (own.in_flight - 1, Some(now + RETRY_PAUSE));
+        own.in_flight = own.in_flight - 1;
+        own.retry_at = Some(now + RETRY_PAUSE);
         own.waiting.insert(own.waiting.partition_point(|it| it.first < batch.first), batch);
         self.route_at = self.route_at.min(now + RETRY_PAUSE);
     }

@@ -124,7 +124,8 @@ pub struct Batches {
 impl Batches {
     /// Builds the templates for a run with this many `partitions`.
     pub fn new(options: &Options, partitions: usize) -> Result<Batches, Error> {
-        let (producing, compression) = (&options.producing, options.producing.compression);
+        let producing = &options.producing;
+        let compression = options.producing.compression;
         let is_compressed = compression != Compression::None;
         let default = if is_compressed { Payload::Json } else { Payload::Random(1.0) };
         let payload = producing.payload.as_ref().unwrap_or(&default);
@@ -137,7 +138,9 @@ impl Batches {
         let transactional = producing.transactional.is_some();
         let mut set = |count: usize| {
             let options = BatchOptions { transactional, ..BatchOptions::default() };
-            let (key, mut set, mut bytes) = (key.as_ref().map(String::as_bytes), Vec::new(), 0);
+            let key = key.as_ref().map(String::as_bytes);
+            let mut set = Vec::new();
+            let mut bytes = 0;
             while bytes < TEMPLATE_BYTES {
                 let template = Template::new(options, key, values.by_ref().take(count));
                 bytes += template.header.size();
@@ -145,7 +148,8 @@ impl Batches {
             }
             set
         };
-        let (mut codecs, mut capacity) = (Codecs::new(), producing.batch_messages.unwrap_or(1));
+        let mut codecs = Codecs::new();
+        let mut capacity = producing.batch_messages.unwrap_or(1);
         let mut mean_bytes = |set: &[Template], to| {
             let count = set[0].places.len();
             let sample = set.iter().step_by(set.len().div_ceil(64));
@@ -153,7 +157,8 @@ impl Batches {
             let records = sizes.len() * count;
             sizes.sum::<usize>() as f64 / records as f64
         };
-        let (mut full, is_fixed) = (set(capacity), producing.batch_messages.is_some());
+        let mut full = set(capacity);
+        let is_fixed = producing.batch_messages.is_some();
         // The capacity and the gain of compression depend on each other, and settle quickly.
         for _ in (0..3).filter(|_| !is_fixed) {
             let margin = if is_compressed { COMPRESSION_MARGIN } else { 1.0 };
@@ -207,7 +212,8 @@ impl Batches {
         header.base_timestamp = (order.stamp.timestamp_ns / 1_000_000) as i64;
         header.max_timestamp = header.base_timestamp;
         if let Some((Identity { id, epoch }, sequence)) = order.sequence {
-            (header.producer_id, header.producer_epoch) = (id, epoch);
+            header.producer_id = id;
+            header.producer_epoch = epoch;
             header.base_sequence = sequence;
         }
         Batch::from_parts(header.sealed(batch.body()), batch.body())

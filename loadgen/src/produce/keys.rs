@@ -171,8 +171,8 @@ mod tests {
     #[test]
     fn all_keys_are_drawn_and_each_has_one_partition() {
         let mut seen = std::collections::BTreeMap::new();
-        let (mut sampler, mut random) =
-            (Sampler::new(Keys::Uniform(101)).unwrap(), Rng::with_seed(1));
+        let mut sampler = Sampler::new(Keys::Uniform(101)).unwrap();
+        let mut random = Rng::with_seed(1);
         for _ in 0..101_000 {
             *seen.entry(sampler.draw(&mut random)).or_insert(0) += 1;
             let key = sampler.draw_for(&mut random, 5, 7);

@@ -54,7 +54,8 @@ impl Payload {
                 value
             })),
             Payload::Sample(ref path) => {
-                let (mut text, name) = (Vec::new(), path.display());
+                let mut text = Vec::new();
+                let name = path.display();
                 std::fs::File::open(path)
                     .and_then(|file| file.take(SAMPLE_BYTES_MAX).read_to_end(&mut text))
                     .map_err(|error| Error::Usage(format!("--payload {name}: {error}")))?;

@@ -85,7 +85,8 @@ impl Source {
         partitions: usize,
         leaders: usize,
     ) -> Source {
-        let (producing, mut random) = (&options.producing, Rng::new());
+        let producing = &options.producing;
+        let mut random = Rng::new();
         let width = producing.partitions_per_request.min(partitions);
         let event_messages =
             producing.batch_messages.map_or(1, |_| batches.capacity * width) as u64;
@@ -165,7 +166,8 @@ impl Source {
     /// Cancels all events, and returns those that were due before `time`.
     pub fn give_up(&mut self, time: Nanos) -> Vec<DueTimes> {
         self.stop(time);
-        let (first, end) = (self.next, std::mem::replace(&mut self.end, self.next));
+        let first = self.next;
+        let end = std::mem::replace(&mut self.end, self.next);
         let step = (end - first).div_ceil(GROUPS_MAX).max(1);
         let group = |start: u64| {
             let events = step.min(end - start);
@@ -211,7 +213,8 @@ impl Source {
             Partitioner::Sticky { partition, bytes, record_bytes, batch_bytes } => {
                 let limit = *batch_bytes * if to.has_open_batch(*partition) { 2 } else { 1 };
                 if *bytes >= limit {
-                    (*partition, *bytes) = (self.random.usize(..partitions), 0);
+                    *partition = self.random.usize(..partitions);
+                    *bytes = 0;
                 }
                 let is_new = to.append(now, *partition, due);
                 *bytes += *record_bytes + usize::from(is_new) * HEADER_BYTES;
@@ -248,7 +251,8 @@ mod tests {
     #[test]
     fn producers_do_not_send_their_requests_in_step() {
         for line in ["sticky --rate 100k", "keyed --rate 50k"] {
-            let (mut producers, mut meter) = (producers(line), Meter::default());
+            let mut producers = producers(line);
+            let mut meter = Meter::default();
             let mut requests = [0; 500];
             // The producers begin with a backlog, as they do after any pause of the generator.
             for now in (20 * MILLISECOND..500 * MILLISECOND).step_by(50_000) {

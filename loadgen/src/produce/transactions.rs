@@ -136,12 +136,14 @@ impl Transactions {
         cx: &mut Context<'_>,
         ready: Readiness,
     ) -> Result<Option<Identity>, Error> {
-        let (mut code, mut next) = (None, None);
+        let mut code = None;
+        let mut next = None;
         self.link.receive(cx, ready, |_, sent, body| {
             if sent.api.key == end::API.key {
                 let answer = end::EndTxnResponse::read(sent.version, body)?;
                 let identity = Identity { id: answer.producer_id, epoch: answer.producer_epoch };
-                (code, next) = (Some(answer.error_code), (identity.id >= 0).then_some(identity));
+                code = Some(answer.error_code);
+                next = (identity.id >= 0).then_some(identity);
             } else {
                 // If one partition fails, the others report OPERATION_NOT_ATTEMPTED.
                 let errors = add::AddPartitionsToTxnResponse::read(sent.version, body)?.errors();

@@ -212,7 +212,8 @@ impl Checker {
         let baseline = self.baseline;
         self.last = *self.by_stream.entry((stamp.producer, stamp.partition)).or_insert_with(|| {
             let next = if baseline { stamp.sequence } else { 0 };
-            let (producer, partition) = (stamp.producer, stamp.partition);
+            let producer = stamp.producer;
+            let partition = stamp.partition;
             tracks.push(Track { producer, partition, next, holes: BTreeMap::new() });
             tracks.len() - 1
         });
@@ -221,7 +222,8 @@ impl Checker {
 
     fn hole(&mut self, at: usize, stamp: &Stamp, offset: i64) {
         let track = &mut self.tracks[at];
-        let (start, end) = (track.next, stamp.sequence);
+        let start = track.next;
+        let end = stamp.sequence;
         track.next = stamp.sequence + 1;
         self.verdict.verified += 1;
         if track.holes.len() < HOLES_MAX {
@@ -241,7 +243,8 @@ impl Checker {
 
     fn late(&mut self, at: usize, stamp: &Stamp, offset: i64) {
         let track = &mut self.tracks[at];
-        let (expected, sequence) = (track.next, stamp.sequence);
+        let expected = track.next;
+        let sequence = stamp.sequence;
         let what = if let Some((start, end)) = hole_of(track, sequence) {
             track.holes.remove(&start);
             if start < sequence {

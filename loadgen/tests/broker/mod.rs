@@ -145,7 +145,8 @@ impl Broker {
     /// One thread notes when each request arrives, and another one answers.
     fn accept(&self, mut stream: TcpStream) {
         stream.set_nodelay(true).unwrap();
-        let (node, mut input) = (self.clone(), stream.try_clone().unwrap());
+        let node = self.clone();
+        let mut input = stream.try_clone().unwrap();
         let (sender, requests) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
             while let Ok(content) = ringlog_client::read_frame(&mut input, frame::FRAME_BYTES_MAX) {
@@ -163,7 +164,8 @@ impl Broker {
     /// The bytes that answer a request, or `None` to close the connection.
     fn serve(&self, mut at: Instant, content: &[u8]) -> Option<Vec<u8>> {
         let prefix = header::parse_prefix(content).unwrap();
-        let (api, mut state) = (api::find(prefix.key).unwrap(), self.state());
+        let api = api::find(prefix.key).unwrap();
+        let mut state = self.state();
         if self.id == self.alive(&state) {
             return (state.failure?.1 == Failure::Hangs).then(Vec::new);
         }
@@ -218,7 +220,8 @@ fn answer(node: &Broker, api: &api::Api, version: i16, body: &[u8], out: &mut Ve
 }
 
 fn create(node: &Broker, _: i16, mut request: create_topics::CreateTopicsRequest) -> impl Message {
-    let (mut state, topic) = (node.state(), request.topics.remove(0));
+    let mut state = node.state();
+    let topic = request.topics.remove(0);
     state.logs = (0..topic.num_partitions).map(|_| Log::default()).collect();
     assert!(state.topic.replace(topic).is_none(), "there is room for one topic");
     create_topics::CreateTopicsResponse::default()
@@ -325,7 +328,8 @@ fn produce(node: &Broker, version: i16, request: produce::ProduceRequest) -> imp
                 ..Default::default()
             });
         }
-        let (name, topic_id) = (topic.name, topic.topic_id);
+        let name = topic.name;
+        let topic_id = topic.topic_id;
         responses.push(produce::TopicProduceResponse { name, topic_id, partition_responses });
     }
     drop(state);
@@ -404,7 +408,8 @@ fn fetch(node: &Broker, _: i16, request: fetch::FetchRequest) -> impl Message {
                     ..Default::default()
                 });
             }
-            let (name, topic_id) = (topic.topic.clone(), topic.topic_id);
+            let name = topic.topic.clone();
+            let topic_id = topic.topic_id;
             responses.push(fetch::FetchableTopicResponse { topic: name, topic_id, partitions });
         }
         let left = deadline.saturating_duration_since(Instant::now());
@@ -515,7 +520,8 @@ fn end_transaction(node: &Broker, version: i16, request: end_txn::EndTxnRequest)
         producer.sequences.clear();
     }
     state.commits += 1;
-    let (producer_id, producer_epoch) = (request.producer_id, producer.epoch);
+    let producer_id = request.producer_id;
+    let producer_epoch = producer.epoch;
     node.grown.notify_all();
     end_txn::EndTxnResponse { producer_id, producer_epoch, ..Default::default() }
 }

@@ -228,7 +228,8 @@ impl ReadBuf {
         let mut filled = 0;
         // A direct read that ends inside a block has reached the end of the file.
         while filled < bytes && (filled.is_multiple_of(BLOCK_BYTES) || !file.is_direct()) {
-            let (to, position) = (self.address_at(filled).cast(), at as i64 + filled as i64);
+            let to = self.address_at(filled).cast();
+            let position = at as i64 + filled as i64;
             // SAFETY: `filled..bytes` is within the piece (asserted), which nobody else has.
             match unsafe { libc::pread(file.as_raw_fd(), to, bytes - filled, position) } {
                 0 => break,

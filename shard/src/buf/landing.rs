@@ -47,7 +47,8 @@ impl Landing {
     /// Keeps only the first `len` received bytes, and expects no more.
     pub fn truncate(&mut self, len: usize) {
         assert!(len <= self.len, "only what came can be kept");
-        (self.len, self.end) = (len, self.start + len);
+        self.len = len;
+        self.end = self.start + len;
     }
 
     /// Turns the landing into a chunk. `before` fills the space before `start`, and must have
@@ -56,7 +57,8 @@ impl Landing {
         assert!(before.len() == self.start && head.len() <= self.len, "all bytes are there");
         // SAFETY: both ranges are within the piece, which nobody else has.
         unsafe {
-            let (start, first) = (self.piece.at(0).as_ptr(), self.piece.at(self.start).as_ptr());
+            let start = self.piece.at(0).as_ptr();
+            let first = self.piece.at(self.start).as_ptr();
             std::ptr::copy_nonoverlapping(before.as_ptr(), start, before.len());
             std::ptr::copy_nonoverlapping(head.as_ptr(), first, head.len());
         }
@@ -65,7 +67,8 @@ impl Landing {
 
     /// Receives missing bytes from a non-blocking socket, without io_uring. Returns how many.
     pub(crate) fn receive_from(&mut self, socket: BorrowedFd<'_>) -> io::Result<usize> {
-        let (to, missing) = (self.address().cast(), self.missing());
+        let to = self.address().cast();
+        let missing = self.missing();
         // SAFETY: `start + len..end` is within the piece, which nobody else has.
         let result = unsafe { libc::recv(socket.as_raw_fd(), to, missing, 0) };
         let bytes = usize::try_from(result).map_err(|_| io::Error::last_os_error())?;

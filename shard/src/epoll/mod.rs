@@ -61,13 +61,15 @@ impl Ring {
         threads: FileThreads,
         mailbox: &EventFd,
     ) -> io::Result<Ring> {
-        let (epoll, files) = (epoll::create(CreateFlags::CLOEXEC)?, Files::new(threads)?);
+        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
+        let files = Files::new(threads)?;
         let timer = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::CLOEXEC)?;
         for bell in [mailbox.as_fd(), files.bell().as_fd(), timer.as_fd()] {
             let data = EventData::new_u64(bell.as_raw_fd() as u64);
             epoll::add(&epoll, bell, data, EventFlags::IN | EventFlags::ET)?;
         }
-        let (events, sockets) = (Vec::with_capacity(EVENTS_MAX), Sockets::new(config));
+        let events = Vec::with_capacity(EVENTS_MAX);
+        let sockets = Sockets::new(config);
         Ok(Ring { epoll, timer, events, sockets, files, submissions: 0 })
     }
 

@@ -270,7 +270,8 @@ impl Watched {
     fn connect(&mut self, fd: BorrowedFd<'_>, to: SocketAddr) -> Option<Completion> {
         let result = match rustix::net::connect(fd, &to) {
             Err(Errno::INPROGRESS | Errno::ALREADY | Errno::INTR) => {
-                (self.is_writable, self.output) = (false, Some(Output::Connect(to)));
+                self.is_writable = false;
+                self.output = Some(Output::Connect(to));
                 return None;
             }
             Ok(()) | Err(Errno::ISCONN) => Ok(()),
@@ -334,7 +335,8 @@ impl Watched {
     }
 
     fn fail_input(&mut self, error: Errno, done: &mut Vec<Completion>) {
-        let (conn, listener) = (self.key, self.key as usize);
+        let conn = self.key;
+        let listener = self.key as usize;
         match self.input.take() {
             Some(Input::Accept { count }) => {
                 let failure = |_| Completion::Accepted { listener, result: Err(error.into()) };

@@ -58,7 +58,8 @@ fn file(name: &str) -> File {
 
 #[test]
 fn an_end_that_arrives_with_the_last_bytes_is_noticed() {
-    let (mut ring, (ours, mut peer)) = (ring(), connection());
+    let mut ring = ring();
+    let (ours, mut peer) = connection();
     ring.receive(1, ours.as_raw_fd(), Group::Small);
     ring.submit(Wait::No).unwrap();
     peer.write_all(b"last").unwrap();
@@ -69,7 +70,8 @@ fn an_end_that_arrives_with_the_last_bytes_is_noticed() {
 
 #[test]
 fn the_bytes_behind_urgent_data_arrive() {
-    let (mut ring, (ours, mut peer)) = (ring(), connection());
+    let mut ring = ring();
+    let (ours, mut peer) = connection();
     ring.receive(1, ours.as_raw_fd(), Group::Small);
     ring.submit(Wait::No).unwrap();
     socket2::SockRef::from(&peer).send_out_of_band(b"before!").unwrap();
@@ -80,7 +82,8 @@ fn the_bytes_behind_urgent_data_arrive() {
 
 #[test]
 fn connections_take_turns_with_the_only_buffer() {
-    let (mut ring, mut pairs) = (ring(), [0, 1, 2].map(|_| connection()));
+    let mut ring = ring();
+    let mut pairs = [0, 1, 2].map(|_| connection());
     for (conn, (ours, peer)) in (0..).zip(&mut pairs) {
         peer.write_all(&[7; 2 * BUFFER_BYTES]).unwrap();
         ours.peek(&mut [0]).unwrap();
@@ -91,8 +94,10 @@ fn connections_take_turns_with_the_only_buffer() {
 
 #[test]
 fn cancelling_completes_each_operation_once_and_returns_its_memory() {
-    let (mut ring, (ours, _peer)) = (ring(), connection());
-    let (mut pool, fd) = (Pool::new("test", 1 << 20).unwrap(), ours.as_raw_fd());
+    let mut ring = ring();
+    let (ours, _peer) = connection();
+    let mut pool = Pool::new("test", 1 << 20).unwrap();
+    let fd = ours.as_raw_fd();
     ring.land(1, fd, pool.landing(0..100).unwrap());
     ring.submit(Wait::No).unwrap();
     ring.cancel_receive(fd);
@@ -117,7 +122,8 @@ fn cancelling_completes_each_operation_once_and_returns_its_memory() {
 
 #[test]
 fn a_connection_attempt_reports_success_and_refusal() {
-    let (mut ring, listener) = (ring(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let mut ring = ring();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     // A port that a connection uses has no listener, and no other test can take it.
     let (_ours, peer) = connection();
     let refused = Some(io::ErrorKind::ConnectionRefused);
@@ -132,7 +138,9 @@ fn a_connection_attempt_reports_success_and_refusal() {
 
 #[test]
 fn stuck_flushes_hold_up_no_read_and_a_read_ends_with_the_file() {
-    let (mut ring, mut pool, file) = (ring(), Pool::new("test", 1 << 20).unwrap(), file("read"));
+    let mut ring = ring();
+    let mut pool = Pool::new("test", 1 << 20).unwrap();
+    let file = file("read");
     file.set_size(BLOCK_BYTES as u64 + 10).unwrap();
     let gate = Arc::new(RwLock::new(()));
     let _closed = gate.write().unwrap();
@@ -154,7 +162,9 @@ fn stuck_flushes_hold_up_no_read_and_a_read_ends_with_the_file() {
 
 #[test]
 fn a_dropped_ring_finishes_its_writes() {
-    let (mut ring, mut pool, file) = (ring(), Pool::new("test", 1 << 20).unwrap(), file("drop"));
+    let mut ring = ring();
+    let mut pool = Pool::new("test", 1 << 20).unwrap();
+    let file = file("drop");
     let mut chunk = pool.take(CHUNK_BYTES_MIN).unwrap();
     chunk.append(&[7; BLOCK_BYTES]);
     for block in 0..100 {

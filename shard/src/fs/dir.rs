@@ -245,7 +245,8 @@ impl DataDir {
             result => return result,
         };
         let path = self.path(path);
-        let (dir, spare) = (path.parent().unwrap_or(&self.0), path.with_file_name(spare));
+        let dir = path.parent().unwrap_or(&self.0);
+        let spare = path.with_file_name(spare);
         // Until an earlier swap is durable, a crash could give the spare its old name back.
         sync_dir(dir)?;
         let swap = || {

@@ -123,7 +123,8 @@ impl File {
             Err(error) => return Err(error.into()),
         };
         let told = found.stx_mask & StatxFlags::DIOALIGN.bits() != 0;
-        let (memory, offset) = (found.stx_dio_mem_align, found.stx_dio_offset_align);
+        let memory = found.stx_dio_mem_align;
+        let offset = found.stx_dio_offset_align;
         Ok((told && memory > 0 && offset > 0).then_some(DirectAlignment { memory, offset }))
     }
 

@@ -100,7 +100,8 @@ fn a_lock_is_refused_to_another_process() {
 
 #[test]
 fn random_bytes_differ() {
-    let (mut one, mut two) = ([0; 16], [0; 16]);
+    let mut one = [0; 16];
+    let mut two = [0; 16];
     random(&mut one).unwrap();
     random(&mut two).unwrap();
     assert_ne!(one, two);

@@ -238,7 +238,8 @@ impl Disk {
     pub(crate) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         tracing::trace!(?from, ?to, "rename");
         let inode = self.volume.find(from)?;
-        let ((source, old), (target, new)) = (self.volume.locate(from)?, self.volume.locate(to)?);
+        let (source, old) = self.volume.locate(from)?;
+        let (target, new) = self.volume.locate(to)?;
         match (inode, self.volume.entry(target, new)) {
             (Inode::File(_), Some(Inode::Dir(_))) => return error(libc::EISDIR),
             (Inode::Dir(_), Some(Inode::File(_))) => return error(libc::ENOTDIR),
@@ -253,7 +254,8 @@ impl Disk {
 
     /// Swaps the names of two files in the same directory.
     pub(crate) fn exchange(&mut self, one: &Path, other: &Path) -> io::Result<()> {
-        let ((dir, first), (_, second)) = (self.volume.locate(one)?, self.volume.locate(other)?);
+        let (dir, first) = self.volume.locate(one)?;
+        let (_, second) = self.volume.locate(other)?;
         let swapped =
             [(first, Some(self.volume.find(other)?)), (second, Some(self.volume.find(one)?))];
         self.begin_change(&[DiskFault::Directory])?;

@@ -135,7 +135,8 @@ impl Machine {
                 world.close(socket, how == Crash::PowerLoss);
             }
             let state = &mut world.machines[self.0];
-            (state.process, state.jobs) = (state.process + 1, 0);
+            state.process = state.process + 1;
+            state.jobs = 0;
             let mut shards: Vec<_> =
                 state.shards.drain(..).filter_map(|index| world.shards[index].take()).collect();
             for (_, op) in shards.iter_mut().flat_map(|it| std::mem::take(&mut it.file_ops)) {

@@ -98,7 +98,8 @@ impl Network {
 /// that a shard may send on a connection before its peer has read them.
 pub fn set_network(latency: Duration, window_bytes: usize) {
     with(|world| {
-        (world.net.latency, world.net.window_bytes) = (latency.as_micros() as Micros, window_bytes)
+        world.net.latency = latency.as_micros() as Micros;
+        world.net.window_bytes = window_bytes;
     });
 }
 
@@ -162,7 +163,9 @@ impl World {
         let peer = self.open_socket(to.ip());
         // The server's socket counts as closed until a listener takes it.
         let far = &mut self.net.sockets[peer];
-        (far.address, far.peer, far.is_closed) = (to, Some(socket), true);
+        far.address = to;
+        far.peer = Some(socket);
+        far.is_closed = true;
         self.net.sockets[socket].peer = Some(peer);
         self.transmit(socket, Packet::Connect);
     }
@@ -198,7 +201,9 @@ impl World {
         if std::mem::replace(&mut socket.is_closed, true) {
             return;
         }
-        (socket.reader, socket.sender, socket.connector) = (None, None, None);
+        socket.reader = None;
+        socket.sender = None;
+        socket.connector = None;
         let has_read_all = std::mem::take(&mut socket.inbox).is_empty();
         if !silent {
             let last = if has_read_all { Packet::End } else { Packet::Reset(libc::ECONNRESET) };

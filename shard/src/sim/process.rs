@@ -70,13 +70,15 @@ pub(crate) fn start_shards<S: Service>(
     // Some processes get short queues between shards, so that even a light load fills them.
     let lane_messages = super::random().pick(&[2, 16, config.lane_messages]);
     for bus in bus::connect(config.shards, lane_messages) {
-        let (id, mut listening) = (bus.me(), Vec::new());
+        let id = bus.me();
+        let mut listening = Vec::new();
         for (index, address) in addresses.iter_mut().enumerate() {
             let (socket, bound) = Socket::listen(address.port());
             *address = bound;
             listening.push(Listening { index, socket: seam::Socket::Simulated(socket) });
         }
-        let (mailbox, pool) = (Arc::new(Mailbox::new()?), Pool::new("chunks", config.memory)?);
+        let mailbox = Arc::new(Mailbox::new()?);
+        let pool = Pool::new("chunks", config.memory)?;
         mailboxes.push(mailbox.clone());
         let index = with(|world| world.add_shard(current()));
         let buffer_bytes = [config.receive_small_buffer_bytes, config.receive_buffer_bytes];

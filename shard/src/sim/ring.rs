@@ -92,7 +92,8 @@ impl Submitted {
 
 impl FileOp {
     pub(super) fn execute(self, disks: &mut [Disk]) -> Completion {
-        let (file, mut read) = (self.file.simulated(), None);
+        let file = self.file.simulated();
+        let mut read = None;
         let disk = &mut disks[file.disk];
         let result = match self.kind {
             FileOpKind::Write { at, range } => {
@@ -176,7 +177,8 @@ impl Ring {
     }
 
     fn start_receive(&mut self, conn: u64, fd: RawFd, receive: Receive) {
-        let (id, reader) = (fd as SocketId, Reader::Shard(self.owner(conn), receive));
+        let id = fd as SocketId;
+        let reader = Reader::Shard(self.owner(conn), receive);
         self.sockets.insert(conn, id);
         with(|world| {
             let before = world.net.sockets[id].reader.replace(reader);
@@ -241,11 +243,13 @@ impl Ring {
 
     /// The operation takes effect at some moment between its submission and its completion.
     fn start(&mut self, op: FileOp) {
-        let (shard, machine) = (self.shard, current());
+        let shard = self.shard;
+        let machine = current();
         with(|world| {
             let disk = &mut world.machine(machine).disks[op.file.simulated().disk];
             let done = disk.completion_time(NOW.get());
-            let (effect, key) = (world.random.range(NOW.get()..done), world.scheduled);
+            let effect = world.random.range(NOW.get()..done);
+            let key = world.scheduled;
             world.shard(shard).file_ops.insert(key, op);
             world.at(effect, move || {
                 with(|world| {

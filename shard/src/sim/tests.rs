@@ -110,7 +110,8 @@ async fn relay_through_a_partition_and_a_kill() {
     let (far, far_address) = start_relay(None);
     let (near, near_address) = start_relay(Some(far_address));
     partition(near.ip(), far.ip(), 5 * SECOND);
-    let (stream, mut echoed) = (Stream::connect(near_address), Vec::new());
+    let stream = Stream::connect(near_address);
+    let mut echoed = Vec::new();
     let sent: Vec<u8> = (0..100_000_u32).flat_map(u32::to_le_bytes).collect();
     stream.send(sent.clone());
     assert_eq!(stream.receive(4 * SECOND).await.unwrap_err().kind(), io::ErrorKind::TimedOut);

@@ -47,7 +47,8 @@ pub(super) fn read<'a>(file: &'a [u8], password: &str) -> Result<Entries<'a>, &'
 /// Decrypts a key into PKCS#8. Returns `None` if the password is wrong.
 pub(super) fn decrypt(key: &[u8], password: &str) -> Option<Vec<u8>> {
     let mut fields = SliceReader::new(AnyRef::from_der(key).ok()?.value()).ok()?;
-    let (_algorithm, data) = (AnyRef::decode(&mut fields).ok()?, AnyRef::decode(&mut fields).ok()?);
+    let _algorithm = AnyRef::decode(&mut fields).ok()?;
+    let data = AnyRef::decode(&mut fields).ok()?;
     let (salt, rest) = data.value().split_at_checked(SHA1_OUTPUT_LEN)?;
     let (encrypted, checksum) = rest.split_last_chunk::<SHA1_OUTPUT_LEN>()?;
     // Each block of the key stream is the hash of the password and the block before.
@@ -67,7 +68,8 @@ impl<'a> Reader<'a> {
         let mut entries = Entries::default();
         for _ in 0..self.number(4)? {
             let kind = self.number(4)?;
-            let (_alias, _time) = (self.counted(2)?, self.bytes(8)?);
+            let _alias = self.counted(2)?;
+            let _time = self.bytes(8)?;
             match kind {
                 KEY => {
                     let key = self.counted(4)?;

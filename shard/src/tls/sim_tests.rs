@@ -120,8 +120,10 @@ impl Service for Side {
 }
 
 fn start(role: Role) -> (SocketAddr, Arc<Mutex<Seen>>) {
-    let (machine, seen) = (Machine::add(), Arc::<Mutex<Seen>>::default());
-    let (address, shared) = (SocketAddr::new(machine.ip(), 7), seen.clone());
+    let machine = Machine::add();
+    let seen = Arc::<Mutex<Seen>>::default();
+    let address = SocketAddr::new(machine.ip(), 7);
+    let shared = seen.clone();
     let config = ShardConfig { listeners: vec![address], ..ShardConfig::default() };
     let make = move |_| Side { role: role.clone(), seen: shared.clone(), paused: None, echoed: 0 };
     machine.execute(|| crate::run(config, make).unwrap());
@@ -148,7 +150,8 @@ fn all_bytes_get_through_pauses_landings_and_a_close() {
             let (address, server) = start(Role::Server(server));
             let (_, client) = start(Role::Client(client, address));
             sim::sleep(60 * SECOND).await;
-            let (client, server) = (client.lock().unwrap(), server.lock().unwrap());
+            let client = client.lock().unwrap();
+            let server = server.lock().unwrap();
             assert!(client.bytes == pattern(), "{seed}: {} bytes", client.bytes.len());
             assert_eq!(
                 [&client.closed[..], &server.closed],
@@ -180,8 +183,8 @@ fn half_a_handshake_is_counted_as_input_until_it_times_out() {
         let stream = Stream::connect(address);
         stream.send([&[22, 3, 1, 8, 0][..], &[1; 995]].concat());
         let silent = SocketAddr::new(Machine::add().ip(), 8);
-        let (_listener, (_, client)) =
-            (Listener::bind(silent), start(Role::Client(client, silent)));
+        let _listener = Listener::bind(silent);
+        let (_, client) = start(Role::Client(client, silent));
         sim::sleep(9 * SECOND).await;
         assert_eq!(server.lock().unwrap().stashed, 1000);
         sim::sleep(3 * SECOND).await;

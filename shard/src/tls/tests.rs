@@ -23,7 +23,8 @@ fn params(common_name: &str, hosts: &[&str]) -> CertificateParams {
 /// fixed size, so that a seed replays its simulation.
 pub(super) fn stores(common_name: &str, hosts: &[&str]) -> [String; 2] {
     let key = || KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
-    let (mut root, own_key) = (params("root", &[]), key());
+    let mut root = params("root", &[]);
+    let own_key = key();
     let mut middle = params("middle", &[]);
     root.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     middle.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -59,7 +60,8 @@ fn talk(
     mut meddle: impl FnMut(usize, &mut Vec<u8>),
 ) -> Result<Vec<u8>, &'static str> {
     let mut from = Connection::from(client.connection(host).unwrap());
-    let (mut to, mut read) = (Connection::from(server.connection().unwrap()), Vec::new());
+    let mut to = Connection::from(server.connection().unwrap());
+    let mut read = Vec::new();
     from.writer().write_all(b"hello").unwrap();
     for number in 0..5 {
         let mut flight = Vec::new();
@@ -99,7 +101,8 @@ fn the_stores_of_openssl_and_keytool_are_read_with_their_password_only() {
         let error = load_pem(key, "version-1.crt", "hunter2").map(drop).unwrap_err();
         assert!(error.contains("cannot be decrypted") && !error.contains("hunter2"), "{error}");
     }
-    let (keys, trusted) = (data("openssl.p12"), data("keytool-trust.jks"));
+    let keys = data("openssl.p12");
+    let trusted = data("keytool-trust.jks");
     let with = |password| {
         load(&[
             ("ssl.keystore.location", &keys),
@@ -134,7 +137,8 @@ fn a_jks_store_is_read_with_its_two_passwords() {
 
 #[test]
 fn a_store_that_cannot_work_is_refused_with_advice() {
-    let ([own, _], [_, other]) = (stores("a", &[]), stores("b", &[]));
+    let [own, _] = stores("a", &[]);
+    let [_, other] = stores("b", &[]);
     let key = own.split("-----BEGIN ").nth(2).map(|it| format!("-----BEGIN {it}")).unwrap();
     let java = data("java.jceks");
     let mismatched = [("ssl.keystore.key", &*key), ("ssl.keystore.certificate.chain", &other)];
@@ -170,8 +174,8 @@ fn host_names_are_checked_as_in_java_and_the_authority_always() {
             b"hello"
         );
     }
-    let ((client, _), (_, server)) =
-        (sides(&stores("a", &[]), &UNCHECKED), sides(&stores("a", &[]), &[]));
+    let (client, _) = sides(&stores("a", &[]), &UNCHECKED);
+    let (_, server) = sides(&stores("a", &[]), &[]);
     assert!(talk((&client, &server), "a", |_, _| {}).unwrap_err().contains("not signed by"));
 }
 
@@ -212,7 +216,8 @@ fn damage(bytes: &mut Vec<u8>, state: &mut u64) {
         *state ^= *state << 17;
         (*state >> 8) as usize % end.max(1)
     };
-    let (at, length) = (below(bytes.len()), bytes.len());
+    let at = below(bytes.len());
+    let length = bytes.len();
     match below(6) {
         _ if bytes.is_empty() => bytes.extend([22, 3, 3, 0, below(9) as u8, 1, 0, 0, 0]),
         0 => bytes.truncate(at),
@@ -229,7 +234,8 @@ fn damaged_handshakes_and_certificates_cause_no_panic_and_deliver_no_other_bytes
     let stores = stores("a", &["a"]);
     let both = ["TLSv1.2", "TLSv1.3"].map(|it| sides(&stores, &[("ssl.enabled.protocols", it)]));
     let certificate = load_pem("sec1.key", "odd-subject.crt", "").unwrap().chain.remove(0).der;
-    let (mut state, mut refused) = (0x9e37_79b9_7f4a_7c15, 0);
+    let mut state = 0x9e37_79b9_7f4a_7c15;
+    let mut refused = 0;
     for round in 0..rounds {
         let (client, server) = &both[round % 2];
         let read = talk((client, server), "a", |number, flight| {

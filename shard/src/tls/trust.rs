@@ -56,7 +56,8 @@ impl Trust {
         algorithms: &WebPkiSupportedAlgorithms,
     ) -> Result<(), Error> {
         self.judge_pinned(own).unwrap_or_else(|| {
-            let (own, roots) = (ParsedCertificate::try_from(own)?, &self.authorities);
+            let own = ParsedCertificate::try_from(own)?;
+            let roots = &self.authorities;
             verify_server_cert_signed_by_trust_anchor(&own, roots, issuers, now, algorithms.all)
         })
     }
@@ -78,8 +79,8 @@ impl ClientVerifier {
         provider: Arc<CryptoProvider>,
         is_mandatory: bool,
     ) -> Self {
-        let (roots, algorithms) =
-            (Arc::clone(&trust.authorities), provider.signature_verification_algorithms);
+        let roots = Arc::clone(&trust.authorities);
+        let algorithms = provider.signature_verification_algorithms;
         let by_authorities = WebPkiClientVerifier::builder_with_provider(roots, provider).build();
         ClientVerifier { trust, by_authorities: by_authorities.ok(), algorithms, is_mandatory }
     }

@@ -351,7 +351,8 @@ impl Ring {
     /// Converts a raw completion into a `Completion`. Returns `None` if there is nothing to report.
     pub fn interpret(&mut self, raw: RawCompletion) -> Option<Completion> {
         let RawCompletion(entry) = raw;
-        let (kind, payload) = (entry.user_data() >> KIND_SHIFT, entry.user_data() & PAYLOAD_MASK);
+        let kind = entry.user_data() >> KIND_SHIFT;
+        let payload = entry.user_data() & PAYLOAD_MASK;
         let more = cqueue::more(entry.flags());
         if !more && kind != DOORBELL {
             assert!(self.outstanding > 0, "a completion belongs to a submission");
@@ -449,7 +450,8 @@ impl Ring {
         let Op::Read { ref file, at, ref mut buf, wanted, filled, .. } = op else {
             unreachable!("a read")
         };
-        let (to, len) = (buf.address_at(filled), (wanted - filled) as u32);
+        let to = buf.address_at(filled);
+        let len = (wanted - filled) as u32;
         let entry = self.registered.read(file.as_raw_fd(), to, len, at + filled as u64);
         self.start(entry, op);
     }
@@ -514,7 +516,8 @@ impl Ring {
         let Op::Send { conn, batch, .. } = self.release(slot) else {
             unreachable!("only sends complete in two steps")
         };
-        let (result, bytes) = (result.map(|bytes| bytes as usize), batch.bytes());
+        let result = result.map(|bytes| bytes as usize);
+        let bytes = batch.bytes();
         let is_reported = result.as_ref().is_ok_and(|sent| *sent == bytes);
         let released = Released { batch, result, was_copied: false, is_reported };
         let again = self.ops.insert(Op::Lent { conn, released }) as u64;

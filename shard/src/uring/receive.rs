@@ -154,7 +154,8 @@ impl BufferGroup {
     /// Lends `bytes` if they lie in one of this group's buffers, and a spare one can replace it.
     pub(super) fn lend(&mut self, bytes: &[u8]) -> Option<Lent> {
         let start = bytes.as_ptr().addr().checked_sub(self.memory.at(0).as_ptr().addr())?;
-        let (at, range) = (start / self.bytes, start..start + bytes.len());
+        let at = start / self.bytes;
+        let range = start..start + bytes.len();
         if at >= self.buffers.len() || range.end > (at + 1) * self.bytes {
             return None;
         }

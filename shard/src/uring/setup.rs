@@ -63,7 +63,8 @@ impl Ring {
     /// Makes a ring that belongs to the calling thread.
     pub fn new(config: RingConfig) -> io::Result<Ring> {
         let io = build(config.entries)?;
-        let (small, large) = (config.small, config.large);
+        let small = config.small;
+        let large = config.large;
         let groups = [
             BufferGroup::new(&io, Group::Small, 0, small.0, small.1)?,
             BufferGroup::new(&io, Group::Large, small.0, large.0, large.1)?,

@@ -131,7 +131,9 @@ pub fn forbid(errno: i32) -> io::Result<()> {
         step(BPF_RET, libc::SECCOMP_RET_ALLOW, 0, 0),
     ];
     let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
-    let (on, unused, mode): (c_ulong, c_ulong, c_ulong) = (1, 0, libc::SECCOMP_MODE_FILTER.into());
+    let on: c_ulong = 1;
+    let unused: c_ulong = 0;
+    let mode: c_ulong = libc::SECCOMP_MODE_FILTER.into();
     // SAFETY: the kernel copies the program, which lives until the call returns.
     let has_failed = unsafe {
         libc::prctl(libc::PR_SET_NO_NEW_PRIVS, on, unused, unused, unused) != 0

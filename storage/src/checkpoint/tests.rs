@@ -134,7 +134,8 @@ fn malformed_json_is_an_error() {
     let with_epoch = |epoch: &str| parse(&format!(r#"{{"version":0,"brokerEpoch":{epoch}}}"#));
     assert_eq!(with_epoch(r#"17,"unknown":[{"a":"b"}]"#), Ok(CleanShutdown { broker_epoch: 17 }));
     let deep = format!(r#"1,"unknown":{}"#, "[".repeat(1 << 20));
-    let (twice, too_large) = (r#"1,"brokerEpoch":2"#, "9223372036854775808");
+    let twice = r#"1,"brokerEpoch":2"#;
+    let too_large = "9223372036854775808";
     for epoch in ["", "01", "-", "1.5", "1e3", "true", "null", "\"1\"", "1,", "1}"] {
         assert!(with_epoch(epoch).is_err(), "{epoch:?}");
     }

@@ -74,7 +74,8 @@ impl Filter {
         if !header.is_transactional() {
             return None;
         }
-        let (producer, offset) = (header.producer_id, header.last_offset());
+        let producer = header.producer_id;
+        let offset = header.last_offset();
         let (_, txn) = self.aborted.range((producer, offset)..=(producer, i64::MAX)).next()?;
         (txn.first_offset <= offset).then_some(*txn)
     }
@@ -183,7 +184,8 @@ fn decompressed<'a>(batch: &Batch<'a>, codecs: &'a mut Codecs) -> Result<Batch<'
 fn checked_records<'a>(
     plain: &Batch<'a>,
 ) -> impl Iterator<Item = Result<(i64, Record<'a>), BatchError>> {
-    let (header, mut previous) = (*plain.header(), -1);
+    let header = *plain.header();
+    let mut previous = -1;
     plain.records().zip(0..).map(move |(record, index)| {
         let record = record?;
         if record.offset_delta <= previous || record.offset_delta > header.last_offset_delta {

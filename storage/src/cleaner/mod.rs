@@ -160,7 +160,9 @@ impl Cleaner {
         let base_offset = self.plan.segments[self.segment].offsets.start;
         self.filter.mapped_to = self.filter.mapped_to.max(base_offset);
         if self.filter.is_map_full || base_offset >= self.plan.dirty.end {
-            (self.phase, self.segment, self.position) = (Phase::Copying, 0, 0);
+            self.phase = Phase::Copying;
+            self.segment = 0;
+            self.position = 0;
             self.buffer.clear();
         }
         Ok(())
@@ -171,7 +173,8 @@ impl Cleaner {
             return output.finish(disk, &self.plan).map(Progress::Swap);
         }
         if self.output.is_none() {
-            let (first, end_offset) = (self.segment, self.filter.mapped_to);
+            let first = self.segment;
+            let end_offset = self.filter.mapped_to;
             if self.plan.segments[first].offsets.start >= end_offset {
                 return Ok(Progress::Done(end_offset));
             }
@@ -189,7 +192,8 @@ impl Cleaner {
     /// Maps or copies the next batches of the current segment, and moves on at its end.
     fn read_batches(&mut self, disk: &mut dyn Disk) -> Result<(), CleanError> {
         let source = &self.plan.segments[self.segment];
-        let (offsets, size) = (source.offsets.clone(), source.size);
+        let offsets = source.offsets.clone();
+        let size = source.size;
         let path = self.plan.dir.join(file_name(offsets.start, "log"));
         if self.position == 0 {
             self.filter.begin_segment(self.plan.aborted_in(disk, self.segment)?);
@@ -205,7 +209,8 @@ impl Cleaner {
             self.fill(disk, &path, first.size())?;
         }
         let end_offset = offsets.end.min(offsets.start.saturating_add(1 << 31));
-        let (mut used, mut work) = (0, 0);
+        let mut used = 0;
+        let mut work = 0;
         while self.position < size && work < work_max {
             let position = self.position;
             let corrupt = |error| CleanError::at(&path, position, error);
@@ -235,7 +240,8 @@ impl Cleaner {
         self.buffer.drain(..used);
         self.filter.trim();
         if self.position == size {
-            (self.segment, self.position) = (self.segment + 1, 0);
+            self.segment = self.segment + 1;
+            self.position = 0;
         }
         Ok(())
     }
@@ -243,7 +249,8 @@ impl Cleaner {
     /// Reads until the buffer holds `bytes`, or the rest of the segment.
     fn fill(&mut self, disk: &mut dyn Disk, path: &Path, bytes: usize) -> Result<(), DiskError> {
         let rest = self.plan.segments[self.segment].size - self.position;
-        let (held, wanted) = (self.buffer.len(), bytes.min(rest as usize));
+        let held = self.buffer.len();
+        let wanted = bytes.min(rest as usize);
         if held < wanted {
             self.buffer.resize(wanted, 0);
             let read = disk.read_at(path, self.position + held as u64, &mut self.buffer[held..])?;

@@ -48,7 +48,8 @@ impl Output {
     pub fn push(&mut self, header: &BatchHeader, body: &[u8]) {
         // A position that is too large makes the next write fail.
         if let Ok(position) = u32::try_from(self.written + self.buffer.len() as u64) {
-            let (last, interval) = (header.last_offset(), self.index_interval_bytes);
+            let last = header.last_offset();
+            let interval = self.index_interval_bytes;
             // A full index only makes lookups scan further.
             let _ = self.indexes.batch(position, last, header.max_timestamp, interval);
         }

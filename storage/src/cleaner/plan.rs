@@ -148,7 +148,9 @@ impl Plan {
         sizes: &BTreeMap<PathBuf, u64>,
     ) -> usize {
         let base_offset = self.segments[first].offsets.start;
-        let (mut log, mut index, mut timeindex) = (0, 0, 0);
+        let mut log = 0;
+        let mut index = 0;
+        let mut timeindex = 0;
         let fits = |source: &&Source| {
             let size = |suffix| sizes.get(&file_name(source.offsets.start, suffix)).unwrap_or(&0);
             log += source.size;

@@ -62,7 +62,8 @@ impl Fence {
 
     fn parse(parts: &[&str]) -> Option<Fence> {
         let [topic, partition, era, "fence"] = parts else { return None };
-        let (topic, partition) = (topic.parse().ok()?, partition.parse().ok()?);
+        let topic = topic.parse().ok()?;
+        let partition = partition.parse().ok()?;
         Some(Fence { topic, partition, era: era.parse().ok()? })
     }
 

@@ -123,7 +123,8 @@ impl<'a> Frame<'a> {
 
     pub fn next_entry(&mut self) -> Option<Entry<'a>> {
         let rest = &mut self.entries;
-        let (topic, partition) = (Uuid(take(rest)?), i32::from_be_bytes(take(rest)?));
+        let topic = Uuid(take(rest)?);
+        let partition = i32::from_be_bytes(take(rest)?);
         let [base_offset, end_offset] = [take(rest)?, take(rest)?].map(i64::from_be_bytes);
         let [position, length] = [take(rest)?, take(rest)?].map(u32::from_be_bytes);
         let bytes = rest.split_off(..length as usize)?;

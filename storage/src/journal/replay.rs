@@ -31,7 +31,9 @@ pub struct Contents<'a> {
 impl<'a> Contents<'a> {
     /// Reads `bytes`, the whole file of the journal `name`. Any bytes are accepted.
     pub fn parse(name: Name, bytes: &'a [u8], fences: &BTreeMap<(Uuid, i32), u64>) -> Self {
-        let (mut frames, mut broken, mut at) = (Vec::new(), Vec::new(), 0);
+        let mut frames = Vec::new();
+        let mut broken = Vec::new();
+        let mut at = 0;
         while let Some(rest) = bytes.get(at..) {
             let has_salt = rest.first_chunk() == Some(&name.salt.to_be_bytes());
             let frame = has_salt.then(|| Frame::parse(rest)).flatten();
@@ -45,7 +47,8 @@ impl<'a> Contents<'a> {
         frames.sort_by_key(|(frame, _)| frame.header.sequence);
         let (needed_from, end) =
             frames.last().map_or((0, 0), |(it, end)| (it.header.needed_from, *end));
-        let (mut contents, mut expected) = (Contents::default(), needed_from);
+        let mut contents = Contents::default();
+        let mut expected = needed_from;
         for (mut frame, _) in frames.into_iter().filter(|(it, _)| it.header.sequence >= needed_from)
         {
             contents.lost_bytes += frame.header.sequence.saturating_sub(expected);
@@ -106,7 +109,8 @@ pub fn restore(
     let files = disk.list(dir)?;
     let missing = select(&mut entries, files.iter().map(|it| it.name.as_str()), recovery_point);
     entries.sort_by_key(|entry| (entry.base_offset, entry.position));
-    let (mut joined, mut restored) = (Vec::new(), Restored { bytes: 0, missing });
+    let mut joined = Vec::new();
+    let mut restored = Restored { bytes: 0, missing };
     for entries in entries.chunk_by(|one, next| one.base_offset == next.base_offset) {
         let path = dir.join(file_name(entries[0].base_offset, "log"));
         for (index, entry) in entries.iter().enumerate() {

@@ -66,7 +66,8 @@ fn a_journal_may_end_anywhere() {
 #[test]
 fn the_replay_touches_no_flushed_segment_and_creates_none() {
     for (snapshot, recovery_point) in [("snapshot", 0), ("removed", 10)] {
-        let (mut disk, dir) = (SimDisk::new(1), Path::new("t-3"));
+        let mut disk = SimDisk::new(1);
+        let dir = Path::new("t-3");
         let path = |base, suffix| dir.join(crate::segment::file_name(base, suffix));
         disk.create_dir(dir).unwrap();
         for (base, suffix) in [(0, "log"), (10, "log"), (10, snapshot)] {

@@ -283,7 +283,8 @@ impl<M: Memory> Log<M> {
         marker: Option<&Marker>,
         put: impl FnOnce(&mut Tail<M::Chunk>, i64, &[u8; HEADER_BYTES]),
     ) -> Appended {
-        let (head, leader_epoch) = (header.encode(), header.partition_leader_epoch);
+        let head = header.encode();
+        let leader_epoch = header.partition_leader_epoch;
         // This is the base offset unless there is a gap. A read inside a gap must find this batch.
         let previous_end = self.end;
         let index_interval_bytes = self.config.index_interval_bytes;

@@ -105,7 +105,8 @@ impl<M: Memory> Log<M> {
                 if kind == Kind::Flushed {
                     writer.held = writer.held.max(end.position);
                 }
-                let (positions, end_offset) = (from..end.position, end.offset);
+                let positions = from..end.position;
+                let end_offset = end.offset;
                 out.push(Extent { file, base_offset, positions, end_offset });
             }
         }

@@ -62,7 +62,8 @@ impl<M: Memory> Log<M> {
             return None;
         }
         let dirty = self.cleanable(now_ms, high_watermark);
-        let (first, end) = (self.segment_for(dirty.start), self.segment_for(dirty.end));
+        let first = self.segment_for(dirty.start);
+        let end = self.segment_for(dirty.end);
         let is_busy = |segment: &Segment<M::Chunk>| {
             segment.writer.is_some() || self.pending.iter().any(|op| op.file == segment.file)
         };

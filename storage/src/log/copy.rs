@@ -145,7 +145,8 @@ impl LogCopy {
         bytes_max: u64,
     ) -> Result<(), CopyError> {
         let name = file_name(segment.base_offset, "log");
-        let (from, to) = (self.from.join(&name), self.to.join(&name));
+        let from = self.from.join(&name);
+        let to = self.to.join(&name);
         let at = self.of(&segment).map_or(0, |it| it.bytes);
         if at == 0 {
             self.copied.remove(&segment.base_offset);
@@ -177,7 +178,8 @@ impl LogCopy {
     }
 
     fn copy_file(&self, (source, target): Disks<'_>, name: &str) -> Result<(), DiskError> {
-        let (bytes, to) = (source.read_file(&self.from.join(name))?, self.to.join(name));
+        let bytes = source.read_file(&self.from.join(name))?;
+        let to = self.to.join(name);
         target.write_at(&to, 0, &bytes)?;
         target.truncate(&to, bytes.len() as u64)?;
         target.sync(&to)
@@ -254,12 +256,14 @@ fn read_batches(
         Ok(first) if first.size() > bytes.len() => bytes = read(first.size() as u64)?,
         _ => {}
     }
-    let (mut rest, mut end_offset) = (&bytes[..], None);
+    let mut rest = &bytes[..];
+    let mut end_offset = None;
     while let Ok((batch, after)) = Batch::parse(rest) {
         if batch.verify_crc().is_err() {
             return Ok(None);
         }
-        (rest, end_offset) = (after, Some(batch.header().last_offset().wrapping_add(1)));
+        rest = after;
+        end_offset = Some(batch.header().last_offset().wrapping_add(1));
     }
     bytes.truncate(bytes.len() - rest.len());
     Ok(end_offset.map(|end_offset| (bytes, end_offset)))

@@ -30,9 +30,12 @@ impl<M: Memory> Log<M> {
     }
 
     fn request_flush(&mut self, awaited_from: i64) {
-        let (end, flushed, size) = (self.end, self.flushed, self.active().size);
+        let end = self.end;
+        let flushed = self.flushed;
+        let size = self.active().size;
         let writer = self.writer_mut(self.segments.len() - 1);
-        (writer.due.write, writer.due.flush) = (size, size);
+        writer.due.write = size;
+        writer.due.flush = size;
         let flushes = &mut writer.flushes;
         flushes.drain(..flushes.partition_point(|flush| flush.end <= flushed));
         flushes.push_back(awaited_from..end);

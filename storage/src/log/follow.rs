@@ -33,7 +33,8 @@ impl<M: Memory> Log<M> {
         let next = header.base_offset.checked_add(i64::from(header.last_offset_delta) + 1);
         let next = next.ok_or(AppendError::Malformed)?;
         // Indexes hold 32-bit distances from their segment's base.
-        let (end, is_far) = (self.end, next.saturating_sub(self.end) > i64::from(i32::MAX));
+        let end = self.end;
+        let is_far = next.saturating_sub(self.end) > i64::from(i32::MAX);
         if header.base_offset < end || (is_far && self.active().size == 0) {
             let found = header.base_offset;
             return Err(AppendError::UnexpectedOffset { expected: self.end, found });
@@ -57,7 +58,9 @@ impl<M: Memory> Log<M> {
     /// Whether [`Log::adopt_as_follower`] takes these batches, which begin `start` bytes into their
     /// chunk: they continue the active segment without a gap, a marker or a roll.
     pub fn can_adopt(&self, now_ms: i64, headers: &[BatchHeader], start: usize) -> bool {
-        let (mut end, mut epoch, mut size) = (self.end, i32::MIN, self.active().size);
+        let mut end = self.end;
+        let mut epoch = i32::MIN;
+        let mut size = self.active().size;
         let is_aligned = size > 0 && start == self.last_block_bytes();
         is_aligned
             && headers.iter().all(|header| {

@@ -141,11 +141,14 @@ impl<M: Memory> Log<M> {
         let interval = self.config.index_interval_bytes.try_into().unwrap_or(u32::MAX);
         // Indexes hold 32-bit distances from their segment's base.
         let mut left = gap.start..gap.end.min(gap.start.saturating_add(i32::MAX.into()));
-        let (mut size, mut open, mut ended) = (0, aborted.to_vec(), Vec::new());
+        let mut size = 0;
+        let mut open = aborted.to_vec();
+        let mut ended = Vec::new();
         while let Ok((batch, _)) = Batch::parse(&copy[size..])
             && damage(copy, size, left.clone()).is_none()
         {
-            let (header, last_offset) = (batch.header(), batch.header().last_offset());
+            let header = batch.header();
+            let last_offset = batch.header().last_offset();
             // A full index only makes lookups scan further.
             let _ = indexes.batch(size as u32, last_offset, header.max_timestamp, interval);
             let is_own =
@@ -163,7 +166,8 @@ impl<M: Memory> Log<M> {
                     last_stable_offset: 0,
                 });
             }
-            (size, left.start) = (size + header.size(), header.next_offset());
+            size = size + header.size();
+            left.start = header.next_offset();
         }
         indexes.close();
         (size > 0).then(|| Refill {
@@ -180,7 +184,8 @@ impl<M: Memory> Log<M> {
 
     /// Adds a segment that has been written. Call it right after [`Log::end_patch`].
     pub fn finish_refill(&mut self, refill: &Refill) {
-        let (index, size) = (self.segment_for(refill.base_offset), refill.batches.len() as u64);
+        let index = self.segment_for(refill.base_offset);
+        let size = refill.batches.len() as u64;
         let segment = Segment {
             size,
             indexes: Indexes::OnDisk,

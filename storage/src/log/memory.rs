@@ -18,7 +18,8 @@ impl<M: Memory> Log<M> {
     pub fn evict(&mut self, bytes: u64) -> u64 {
         let mut freed = 0;
         for segment in &mut self.segments {
-            let (clean, may_grow) = (segment.clean_position(), segment.writer.is_some());
+            let clean = segment.clean_position();
+            let may_grow = segment.writer.is_some();
             while freed < bytes
                 && let Some(chunk) = segment.tail.evict(clean, may_grow)
             {

@@ -477,7 +477,9 @@ impl<M: Memory> Log<M> {
             self.segments.push_back(Segment::empty(file, self.end, index_bytes));
         }
         let end = self.end;
-        (self.written, self.flushed, self.checkpoints.recovery_point) = (end, end, end);
+        self.written = end;
+        self.flushed = end;
+        self.checkpoints.recovery_point = end;
         // An empty segment behind others was found in the directory, and need not be created.
         let has_entry = self.segments.len() > 1 && self.active().size == 0;
         let active = self.active_mut();
@@ -656,7 +658,8 @@ pub(super) fn list_or_create(
     let find = |list: &[(i64, u64)], base: i64| {
         list.binary_search_by_key(&base, |&(offset, _)| offset).ok().map(|at| list[at].1)
     };
-    let (indexes, timeindexes) = (names("index"), names("timeindex"));
+    let indexes = names("index");
+    let timeindexes = names("timeindex");
     let txnindexes = names("txnindex");
     let logs = names("log");
     let modified =

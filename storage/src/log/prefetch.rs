@@ -24,7 +24,8 @@ impl<M: Memory> Log<M> {
     /// Takes one step. It changes nothing.
     #[inline(always)]
     pub fn prefetch(&self, step: Prefetch) {
-        let (segment, tail) = (self.active(), &self.active().tail);
+        let segment = self.active();
+        let tail = &self.active().tail;
         match step {
             Prefetch::Segment => {
                 M::Chunk::prefetch(segment);

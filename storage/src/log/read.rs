@@ -258,7 +258,9 @@ impl<M: Memory> Log<M> {
             let end = position + header.size() as u64;
             Err(ReadError::BadBatch { base_offset, position, end, what })
         };
-        let (mut at, mut lowest, mut skipped) = (plan.skip, plan.lowest_offset, None);
+        let mut at = plan.skip;
+        let mut lowest = plan.lowest_offset;
+        let mut skipped = None;
         let first = loop {
             if plan.at + at as u64 >= plan.end_position {
                 let behind = plan.end_offset > from;
@@ -268,7 +270,8 @@ impl<M: Memory> Log<M> {
             match look(raw, at) {
                 Found::Batch(header) | Found::Part(header) if header.last_offset() < from => {
                     skipped = Some((at, header, lowest));
-                    (at, lowest) = (at + header.size(), header.next_offset());
+                    at = at + header.size();
+                    lowest = header.next_offset();
                 }
                 Found::Batch(header) | Found::Part(header) => break Ok(header),
                 Found::Short(need) => return Err(plan.more(at, need, base_offset)),
@@ -293,7 +296,8 @@ impl<M: Memory> Log<M> {
         if at + first.size() > raw.len() {
             return Err(plan.more(at, first.size(), base_offset));
         }
-        let (mut end, mut next_offset) = (at + first.size(), first.next_offset());
+        let mut end = at + first.size();
+        let mut next_offset = first.next_offset();
         while let Found::Batch(header) = look(raw, end)
             && header.last_offset() < upto
             && end + header.size() - at <= bytes_max
@@ -315,7 +319,8 @@ impl<M: Memory> Log<M> {
         if segment.loaded().is_some() {
             return;
         }
-        let (base, size) = (segment.base_offset, segment.size);
+        let base = segment.base_offset;
+        let size = segment.size;
         let indexes = decode_indexes(base, (index, timeindex), bytes_max, end_offset, size);
         let indexes = indexes.unwrap_or_else(|_| SegmentIndexes::new(base, bytes_max as usize));
         segment.indexes = Indexes::Loaded(Box::new(indexes));

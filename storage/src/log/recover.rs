@@ -109,7 +109,8 @@ impl<'a> Attempt<'a> {
         listing: &Listing,
     ) -> Result<Outcome<C>, OpenError> {
         let last_base = listing.segments.last().map_or(0, |last| last.base_offset);
-        let (mut clean, mut trusted) = (hint.clean, hint.recovery_point.max(0));
+        let mut clean = hint.clean;
+        let mut trusted = hint.recovery_point.max(0);
         if clean {
             trusted = i64::MAX;
         }
@@ -133,7 +134,9 @@ impl<'a> Attempt<'a> {
             }
             if let Some(base) = outcome.distrusted {
                 // Rebuilding the transaction index needs the producer state before that segment.
-                (clean, trusted, anchor) = (false, trusted.min(base), None);
+                clean = false;
+                trusted = trusted.min(base);
+                anchor = None;
                 continue;
             }
             let snapshot_is_ahead = outcome.report.snapshot > Some(outcome.end);
@@ -144,7 +147,8 @@ impl<'a> Attempt<'a> {
                 continue;
             }
             if snapshot_is_ahead {
-                (trusted, anchor) = (outcome.end, None);
+                trusted = outcome.end;
+                anchor = None;
                 continue;
             }
             let mut outcome = outcome;
@@ -199,8 +203,8 @@ impl<'a> Attempt<'a> {
         attempt.look_back()?;
         let Attempt { epochs, producers, mut report, scanned, files, scanner, .. } = attempt;
         let Attempt { base_snapshots, aborted_changed, distrusted, .. } = attempt;
-        (report.scanned_bytes, report.scanned_batches) =
-            (scanner.scanned_bytes, scanner.scanned_batches);
+        report.scanned_bytes = scanner.scanned_bytes;
+        report.scanned_batches = scanner.scanned_batches;
         let epochs_changed = epochs_found.as_ref() != Some(&epochs);
         let unsnapped = report.snapshot != Some(end) && end > first_base;
         let rebuilt = !report.rebuilt_indexes.is_empty();
@@ -291,7 +295,8 @@ impl<'a> Attempt<'a> {
                     let from = &listing.segments[index..];
                     self.report.removed_segments = from.iter().map(|s| s.base_offset).collect();
                     if let (None, Some(last)) = (self.report.cut, kept.back()) {
-                        let (base_offset, position) = (last.base_offset, last.size);
+                        let base_offset = last.base_offset;
+                        let position = last.size;
                         let cut = Cut { offset: end, base_offset, position, bytes: 0, reason };
                         self.report.cut = Some(cut);
                     }
@@ -361,7 +366,8 @@ impl<'a> Attempt<'a> {
         let next = ended.next.unwrap_or(base_offset);
         segment.tail = Tail::closed(segment.size);
         if let Some(reason) = ended.cut {
-            let (position, bytes) = (segment.size, files.size - segment.size);
+            let position = segment.size;
+            let bytes = files.size - segment.size;
             let cut = Cut { offset: next, base_offset, position, bytes, reason };
             self.report.cut = Some(cut);
         }

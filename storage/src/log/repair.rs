@@ -103,7 +103,8 @@ impl SegmentCheck {
             && at + header.size() <= usable
             && damage(&bytes, at, self.offset()..self.offsets.end).is_none()
         {
-            (at, self.next_offset) = (at + header.size(), Some(header.next_offset()));
+            at = at + header.size();
+            self.next_offset = Some(header.next_offset());
         }
         self.position += at as u64;
         if self.position == self.size {
@@ -112,7 +113,8 @@ impl SegmentCheck {
         }
         if at == 0 && self.next_offset.is_none() {
             // The damaged batch's own offset cannot be trusted, so it needs its predecessor.
-            (self.position, self.next_offset) = (0, Some(self.offsets.start));
+            self.position = 0;
+            self.next_offset = Some(self.offsets.start);
             return Ok(Checked::More);
         }
         Ok(if at == 0 { Checked::Damaged } else { Checked::More })
@@ -157,13 +159,15 @@ impl SegmentCheck {
             Found::Batch(header) | Found::Part(header) => Some(header.base_offset),
             Found::Short(_) | Found::Corrupt => None,
         };
-        let (mut end, mut next_offset) = (0, self.offset());
+        let mut end = 0;
+        let mut next_offset = self.offset();
         loop {
             let Found::Batch(header) = look(copy, end) else { return None };
             if damage(copy, end, next_offset..self.offsets.end).is_some() {
                 return None;
             }
-            (end, next_offset) = (end + header.size(), header.next_offset());
+            end = end + header.size();
+            next_offset = header.next_offset();
             let successor = base_offset_at(copy, end).unwrap_or(next_offset);
             let position = self.position + end as u64;
             if position >= self.size {
@@ -187,7 +191,8 @@ impl<M: Memory> Log<M> {
     pub fn check_from(&self, offset: i64) -> Option<SegmentCheck> {
         let offset = offset.max(self.local_start);
         (self.segment_for(offset)..self.segments.len()).find_map(|index| {
-            let (segment, written) = (&self.segments[index], self.disk_plan(index, 0, 0));
+            let segment = &self.segments[index];
+            let written = self.disk_plan(index, 0, 0);
             let position = segment.loaded().map_or(0, |indexes| {
                 let entry = indexes.offset.lookup(offset).position;
                 u64::from(indexes.offset.lookup_position(entry.saturating_sub(1)).position)
@@ -249,7 +254,8 @@ impl<M: Memory> Log<M> {
         let segment = &mut self.segments[index];
         segment.file = check.file;
         if segment.size < check.size {
-            (segment.size, segment.tail) = (check.size, Tail::closed(check.size));
+            segment.size = check.size;
+            segment.tail = Tail::closed(check.size);
         }
         self.cleaning.is_running = false;
     }

@@ -60,7 +60,8 @@ impl<M: Memory> Log<M> {
     pub fn free_local(&mut self, now_ms: i64, uploaded: i64) -> bool {
         let Some(start) = self.local_excess(now_ms, uploaded) else { return false };
         self.roll_if_at_end(start);
-        (self.local_start, self.as_closed) = (start, false);
+        self.local_start = start;
+        self.as_closed = false;
         true
     }
 

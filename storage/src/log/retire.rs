@@ -106,7 +106,8 @@ impl<M: Memory> Log<M> {
     pub(super) fn trim_epochs(&mut self) {
         let first = self.first_with_epochs();
         if self.epochs.truncate_from_start(self.segments[first].base_offset.min(self.log_start)) {
-            (self.checkpoints.epochs_dirty, self.checkpoints.epochs_trimmed) = (true, true);
+            self.checkpoints.epochs_dirty = true;
+            self.checkpoints.epochs_trimmed = true;
         }
     }
 

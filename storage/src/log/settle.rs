@@ -43,11 +43,13 @@ impl<M: Memory> Log<M> {
         match purpose {
             Purpose::Create => {
                 let writer = self.writer_mut(index);
-                (writer.state, writer.is_created) = (FileState::Open, true);
+                writer.state = FileState::Open;
+                writer.is_created = true;
             }
             Purpose::Allocate { to } => {
                 let writer = self.writer_mut(index);
-                (writer.allocating, writer.allocated) = (false, to);
+                writer.allocating = false;
+                writer.allocated = to;
             }
             Purpose::Write => self.writer_mut(index).landed(id),
             Purpose::Sync { mark } => {
@@ -102,7 +104,8 @@ impl<M: Memory> Log<M> {
         let left = checkpoint.files.as_mut().expect("files were on their way");
         *left -= 1;
         if *left == 0 && checkpoint.is_given_up {
-            (writer.checkpoint, writer.checkpointed) = (None, 0);
+            writer.checkpoint = None;
+            writer.checkpointed = 0;
         } else if *left == 0 && checkpoint.snapshot.is_none() {
             let offset = checkpoint.at.offset;
             writer.checkpoint = None;
@@ -126,7 +129,8 @@ impl<M: Memory> Log<M> {
             // A tiered log must not retire deleted segments before their epochs have left the file.
             Purpose::Epochs if self.first_with_epochs() > 0 => false,
             Purpose::Epochs if writers.all(|writer| writer.seal.is_none()) => {
-                (self.checkpoints.epochs_dirty, self.checkpoints.epochs_in_flight) = (true, false);
+                self.checkpoints.epochs_dirty = true;
+                self.checkpoints.epochs_in_flight = false;
                 let writer = self.active_mut().writer.as_mut();
                 let writer = writer.expect("the active segment has a writer");
                 // A checkpoint that is writing its files already has its epochs on disk.
@@ -152,7 +156,8 @@ impl<M: Memory> Log<M> {
         assert!(flushed >= self.flushed, "the flushed offset does not go back");
         assert!(flushed <= written, "only what is written is flushed");
         assert!(written <= self.end, "only what is appended is written");
-        (self.written, self.flushed) = (written, flushed);
+        self.written = written;
+        self.flushed = flushed;
     }
 
     pub(super) fn contiguous(&self, reached: impl Fn(&Writer) -> i64) -> i64 {

@@ -74,7 +74,8 @@ fn producer(producer_id: i64, producer_epoch: i16, base_sequence: i32) -> BatchO
 
 impl Bench {
     fn new(config: LogConfig) -> Bench {
-        let (disk, memory) = (SimDisk::new(1), SimMemory::new(64 << 20));
+        let disk = SimDisk::new(1);
+        let memory = SimMemory::new(64 << 20);
         let report = RecoveryReport::default();
         let mut bench = Bench { disk, memory, log: None, report, now_ms: 1000 };
         bench.open(config, CRASHED).expect("a new log opens");
@@ -84,7 +85,8 @@ impl Bench {
     fn open(&mut self, config: LogConfig, hint: RecoveryHint) -> Result<(), OpenError> {
         self.disk.attach(Path::new(DIR));
         let (log, report) = Log::open(&mut self.disk, DIR, config, hint, TOPIC_ID)?;
-        (self.log, self.report) = (Some(log), report);
+        self.log = Some(log);
+        self.report = report;
         Ok(())
     }
 
@@ -177,7 +179,8 @@ impl Bench {
     /// Reads all bytes from offset `from` to the end, using as many reads as needed.
     fn read_all(&mut self, from: i64, bytes_max: usize) -> Vec<u8> {
         let upto = self.log().end_offset();
-        let (mut from, mut out) = (from, Vec::new());
+        let mut from = from;
+        let mut out = Vec::new();
         while from < upto {
             let bytes = self.read(from, upto, bytes_max, true).expect("readable");
             assert!(!bytes.is_empty(), "a read brings something at {from}");

@@ -157,7 +157,8 @@ impl<M: Memory> Log<M> {
         let Some(index) = self.segment_index(plan.file) else { return Err(ReadError::Stale) };
         let base_offset = self.segments[index].base_offset;
         let raw = plan.usable(raw);
-        let (mut at, mut next) = (plan.skip, None);
+        let mut at = plan.skip;
+        let mut next = None;
         loop {
             let position = plan.at + at as u64;
             if position >= plan.end_position {

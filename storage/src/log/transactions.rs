@@ -104,7 +104,8 @@ impl<M: Memory> Log<M> {
         if !committed {
             self.active_mut().aborted_mut().push(txn);
         }
-        let (first_offset, marker_offset) = (txn.first_offset, txn.last_offset);
+        let first_offset = txn.first_offset;
+        let marker_offset = txn.last_offset;
         self.decided.push_back(Decided { first_offset, marker_offset });
     }
 

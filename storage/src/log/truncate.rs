@@ -172,7 +172,9 @@ impl<M: Memory> Log<M> {
             cleaner_offset: self.cleaning.offset.min(end),
             ..RecoveryHint::default()
         };
-        let (dir, config, look_back) = (self.dir.clone(), self.config.clone(), LookBack::default());
+        let dir = self.dir.clone();
+        let config = self.config.clone();
+        let look_back = LookBack::default();
         let (mut log, report) = Log::open_for(
             OpenReason::Truncation,
             disk,
@@ -219,7 +221,8 @@ impl<M: Memory> Log<M> {
             are_gaps_flushed: false,
         };
         let path = self.dir.join(segment.log_name());
-        let (mut end, mut cut) = (segment.base_offset, None);
+        let mut end = segment.base_offset;
+        let mut cut = None;
         let scanned = Scanner::new(disk).scan(&path, from, |header, at, _| {
             match header.last_offset() < offset {
                 true => end = header.next_offset(),

@@ -101,7 +101,8 @@ impl<M: Memory> Log<M> {
     /// until that segment is sealed and lies below `stable`, the last stable offset.
     pub fn plan_upload(&self, from: i64, stable: i64) -> Option<Upload> {
         let index = self.uploadable(from, stable)?;
-        let (segment, offsets) = (&self.segments[index], from..self.segment_end(index));
+        let segment = &self.segments[index];
+        let offsets = from..self.segment_end(index);
         let aborted = self.segments.range(index..).filter_map(|later| {
             let Some(loaded) = later.aborted() else {
                 return Some((later.base_offset, Aborted::OnDisk));
@@ -227,7 +228,8 @@ impl Upload {
         };
         // Nobody needs the pages that the upload has read. Keeping them is only a waste.
         let _ = disk.forget(&self.dir.join(file_name(self.segment, "log")));
-        let (offsets, chunks) = (self.offsets.clone(), std::mem::take(&mut self.chunks));
+        let offsets = self.offsets.clone();
+        let chunks = std::mem::take(&mut self.chunks);
         let index = RemoteIndex { offsets, chunks, aborted: search.found() };
         Ok(UploadEnd { index, producers, age_timestamp: self.age_timestamp })
     }

@@ -86,7 +86,8 @@ impl<M: Memory> Log<M> {
         {
             return;
         }
-        (self.checkpoints.epochs_dirty, self.checkpoints.epochs_in_flight) = (false, true);
+        self.checkpoints.epochs_dirty = false;
+        self.checkpoints.epochs_in_flight = true;
         self.checkpoints.epochs_trimmed = false;
         let bytes = self.epochs.render().into_bytes();
         let kind = DiskKind::Replace { path: PathBuf::from(EPOCHS_NAME), bytes };
@@ -108,7 +109,8 @@ impl<M: Memory> Log<M> {
         if segment.size == 0 && follows_sealed && !writer.has_entry {
             // The log has rolled without a batch. Once the earlier segments are deleted, only the
             // name of this file says where the log ends.
-            (writer.state, writer.has_entry) = (FileState::Opening, true);
+            writer.state = FileState::Opening;
+            writer.has_entry = true;
             let kind = DiskKind::Create { path: segment.log_name(), size: 0, durable: true };
             return self.hand_out(index, Purpose::Create, kind, out);
         }
@@ -177,7 +179,8 @@ impl<M: Memory> Log<M> {
         if writer.syncing || cutting || writing || !wanted {
             return;
         }
-        let (mark, entry) = (writer.written_mark, !writer.has_entry);
+        let mark = writer.written_mark;
+        let entry = !writer.has_entry;
         self.writer_mut(index).syncing = true;
         self.hand_out(index, Purpose::Sync { mark }, DiskKind::Sync { entry }, out);
     }
@@ -318,7 +321,8 @@ impl<M: Memory> Log<M> {
         }
         let snapshot = Some(self.producers.begin_snapshot(self.config.snapshot_slice));
         let writer = self.writer_mut(index);
-        (writer.checkpointed, writer.due.write) = (at.position, at.position);
+        writer.checkpointed = at.position;
+        writer.due.write = at.position;
         writer.checkpoint = Some(Checkpoint { at, snapshot, files: None, is_given_up: false });
     }
 
@@ -383,7 +387,8 @@ fn is_wanted<C: Chunk>(config: &LogConfig, segment: &Segment<C>) -> bool {
 /// The position up to which a segment is to be written now. Nothing is to be written if the result
 /// is at most `writer.submitted`.
 fn write_end<C: Chunk>(config: &LogConfig, segment: &Segment<C>, writer: &Writer) -> u64 {
-    let (is_busy, blocks_end) = (!writer.flights.is_empty(), block_floor(segment.size));
+    let is_busy = !writer.flights.is_empty();
+    let blocks_end = block_floor(segment.size);
     let if_larger = |end, bytes| if end >= block_ceil(writer.submitted) + bytes { end } else { 0 };
     match (writer.is_behind, is_busy) {
         (false, false) => segment.size,

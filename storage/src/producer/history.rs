@@ -114,7 +114,8 @@ pub fn encode(histories: &[(Uuid, i32, ProducerHistory)]) -> Vec<u8> {
 /// damaged or has another version.
 pub fn decode(bytes: &[u8]) -> HashMap<(Uuid, i32), ProducerHistory> {
     let mut reader = Fields { bytes };
-    let (version, crc) = (reader.take().map(i16::from_be_bytes), reader.take());
+    let version = reader.take().map(i16::from_be_bytes);
+    let crc = reader.take();
     if version != Some(VERSION) || crc != Some(crc32c::crc32c(reader.bytes).to_be_bytes()) {
         return HashMap::new();
     }

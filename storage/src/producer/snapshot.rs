@@ -198,7 +198,8 @@ impl ProducerTable {
         let size = Err(SnapshotError::Size { bytes: bytes.len() });
         let mut reader = Fields { bytes };
         let (Some(version), Some(stated)) = (reader.take(), reader.take()) else { return size };
-        let (version, stated) = (i16::from_be_bytes(version), u32::from_be_bytes(stated));
+        let version = i16::from_be_bytes(version);
+        let stated = u32::from_be_bytes(stated);
         if version != VERSION {
             return Err(SnapshotError::Version(version));
         }

@@ -195,7 +195,8 @@ fn rule_26_version_2_begins_what_nobody_knows_at_zero() {
         Err(ProducerError::OutOfOrderSequence { expected, .. }) => format!("want {expected}"),
         other => panic!("{other:?}"),
     };
-    let (first, second) = (Origin::Client, Origin::ClientOfVersion2);
+    let first = Origin::Client;
+    let second = Origin::ClientOfVersion2;
     assert_eq!(verdict(&table, transactional(1, 0, 5), first), "append");
     assert_eq!(verdict(&table, transactional(1, 0, 5), second), "want 0");
     assert_eq!(verdict(&table, transactional(1, 0, 0), second), "append");
@@ -342,7 +343,8 @@ fn of_a_snapshot_with_too_many_producers_the_last_heard_of_are_kept() {
 fn a_snapshot_that_is_taken_in_slices_says_what_was_when_it_began() {
     for changed in 0..20 {
         let mut table = sample();
-        let (expected, ticket) = (table.encode_snapshot(), table.begin_snapshot(2));
+        let expected = table.encode_snapshot();
+        let ticket = table.begin_snapshot(2);
         assert!(table.is_encoding() && table.take_snapshot(&ticket).is_none());
         for step in 0..30i64 {
             // Update, add and evict producers, both before and after the snapshot encodes them.
@@ -368,7 +370,8 @@ fn a_clean_stop_remembers_all_batches() {
     let table = sample();
     let snapshot = table.encode_snapshot();
     let history = table.history(70).unwrap();
-    let (topic, other) = (ringlog_wire::Uuid([7; 16]), ringlog_wire::Uuid([8; 16]));
+    let topic = ringlog_wire::Uuid([7; 16]);
+    let other = ringlog_wire::Uuid([8; 16]);
     let file = history::encode(&[(topic, 3, history.clone()), (other, 0, history.clone())]);
     let read = history::decode(&file);
     assert_eq!((read.len(), &read[&(topic, 3)]), (2, &history));

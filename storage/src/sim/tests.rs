@@ -77,9 +77,11 @@ fn a_fault_at_every_step() {
 #[test]
 fn a_directory_that_an_interrupted_opening_left_is_made_durable() {
     for seed in 0..20 {
-        let (mut disk, dir) = (SimDisk::new(seed), std::path::Path::new("t-0"));
+        let mut disk = SimDisk::new(seed);
+        let dir = std::path::Path::new("t-0");
         disk.create_dir(dir).unwrap();
-        let (config, id) = (LogConfig::default(), ringlog_wire::Uuid([7; 16]));
+        let config = LogConfig::default();
+        let id = ringlog_wire::Uuid([7; 16]);
         Log::<SimMemory>::open(&mut disk, "t-0", config, RecoveryHint::default(), id).unwrap();
         disk.crash(Crash::Power);
         assert!(disk.list(dir).is_ok());

@@ -43,7 +43,8 @@ fn markers_are_kafkas() {
 
 #[test]
 fn what_is_no_marker_is_none() {
-    let (abort, epoch) = ([0, 0, 0, 0], [0, 0, 0, 0, 0, 9]);
+    let abort = [0, 0, 0, 0];
+    let epoch = [0, 0, 0, 0, 0, 9];
     let cases: [(&str, Vec<u8>, Option<Marker>); 9] = [
         ("an abort", control(&abort, &epoch), Some(marker(false))),
         ("a later version", control(&[0, 1, 0, 0, 5], &[0, 1, 0, 0, 0, 9, 7]), Some(marker(false))),

@@ -54,7 +54,8 @@ pub fn link(bytes: &[u8]) {
         push.encode(&mut out);
         assert_eq!(PushDecoder::default().next(&mut &out[..]), Ok(Some(push)));
     }
-    let (mut decoder, mut rest) = (PushDecoder::default(), bytes);
+    let mut decoder = PushDecoder::default();
+    let mut rest = bytes;
     while let Ok(Some(_)) = decoder.next(&mut rest) {}
 }
 
@@ -106,7 +107,8 @@ pub fn response(bytes: &[u8]) {
 /// The API, the version and the body of a response.
 pub fn response_parts(bytes: &[u8]) -> Option<(&'static Api, i16, &[u8])> {
     let mut input = Reader::new(bytes);
-    let (key, version) = (input.i16().ok()?, input.i16().ok()?);
+    let key = input.i16().ok()?;
+    let version = input.i16().ok()?;
     let api = api::find(key).filter(|api| api.serves(version))?;
     let (_, body) = header::parse_response(api, version, input.rest()).ok()?;
     Some((api, version, body))
@@ -163,7 +165,8 @@ fn coordinator_record<R: PartialEq + std::fmt::Debug>(
     let Some((&length, rest)) = bytes.split_first() else { return };
     let Some((key, value)) = rest.split_at_checked(length.into()) else { return };
     let Ok(record) = decode(key, Some(value).filter(|value| !value.is_empty())) else { return };
-    let (mut key, mut value) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut value = Vec::new();
     let there = encode(&record, &mut key, &mut value);
     again(decode(&key, there.then_some(&value[..])), record);
 }

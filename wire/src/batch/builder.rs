@@ -138,7 +138,8 @@ impl BatchBuilder {
         headers: &[(&str, Option<&[u8]>)],
     ) {
         if self.count == 0 {
-            (self.base_timestamp, self.max_timestamp) = (timestamp, timestamp);
+            self.base_timestamp = timestamp;
+            self.max_timestamp = timestamp;
         }
         self.max_timestamp = self.max_timestamp.max(timestamp);
         let delta = timestamp.wrapping_sub(self.base_timestamp);

@@ -48,7 +48,8 @@ impl BatchHeader {
         let bytes_max = i32::MAX as usize - HEADER_BYTES;
         let mut encoder = Encoder::new(&mut codecs.deflate, codec, default_level, bytes_max)?;
         let mut header = BatchHeader { records_count: 0, max_timestamp: -1, ..*self };
-        let (mut base_timestamp, mut piece) = (delete_horizon, Vec::new());
+        let mut base_timestamp = delete_horizon;
+        let mut piece = Vec::new();
         for record in records {
             let timestamp = self.timestamp_of(&record);
             let timestamp_delta = timestamp.wrapping_sub(*base_timestamp.get_or_insert(timestamp));

@@ -141,7 +141,8 @@ impl Codecs {
             Compression::Zstd => Source::Zstd(Zstd::new(body, &mut self.inflate_zstd)?),
         };
         let left = INFLATED_BYTES_MAX.min(self.left);
-        let (window, budget) = (&mut self.window, &mut self.left);
+        let window = &mut self.window;
+        let budget = &mut self.left;
         let stream =
             Stream { source, window, start: 0, end: 0, left, given: 0, counted: 0, budget };
         Ok((stream, &mut self.deflate))
@@ -198,7 +199,8 @@ impl Stream<'_> {
     fn refill(&mut self, bytes: usize, tee: &mut Tee<'_>) -> Result<bool, BatchError> {
         assert!(bytes <= self.window.len(), "the window holds it");
         self.window.copy_within(self.start..self.end, 0);
-        (self.start, self.end) = (0, self.end - self.start);
+        self.end -= self.start;
+        self.start = 0;
         while self.end < bytes {
             let got = self.source.read(&mut self.window[self.end..], self.left);
             self.given += got.as_ref().map_or(0, |got| *got as u64);
@@ -313,7 +315,8 @@ impl<'a> Opened<'a> {
 
     /// The same for a block in [`Opened::room`], which is read next.
     fn filled(&mut self, bytes: usize, end: Result<usize, BatchError>) -> Result<(), BatchError> {
-        (self.at, self.end) = (0, self.counted(bytes, end)?);
+        self.end = self.counted(bytes, end)?;
+        self.at = 0;
         Ok(())
     }
 

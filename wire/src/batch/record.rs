@@ -149,7 +149,8 @@ pub(super) fn walk_records(header: &BatchHeader, body: &[u8]) -> Result<WalkSumm
                 return Err(BatchError::OffsetDelta(index));
             }
             walk.tally.add(index, &facts);
-            (walk.rest, walk.index) = (cursor.rest, index + 1);
+            walk.rest = cursor.rest;
+            walk.index = index + 1;
         }
     }
     if !walk.rest.is_empty() {
@@ -242,7 +243,8 @@ impl<'a> Walk<'a> {
                 key_is_null: form.key_is_null,
             };
             tally.add(index, &facts);
-            (rest, index) = (after, index + 1);
+            rest = after;
+            index = index + 1;
         }
         Walk { rest, index, count, tally }
     }
@@ -275,7 +277,8 @@ impl Form {
         let timestamp_at = LENGTH + 1;
         let offset_at = timestamp_at + TIMESTAMP;
         let key_at = offset_at + OFFSET;
-        let (mut width_mask, mut widths) = (0x80 << (8 * key_at), 0);
+        let mut width_mask = 0x80 << (8 * key_at);
+        let mut widths = 0;
         for (at, bytes) in [(0, LENGTH), (timestamp_at, TIMESTAMP), (offset_at, OFFSET)] {
             width_mask |= if bytes == 2 { 0x8080 } else { 0x80 } << (8 * at);
             widths |= if bytes == 2 { 0x80 } else { 0 } << (8 * at);
@@ -339,7 +342,8 @@ impl Tally {
         self.null_keys += u32::from(facts.key_is_null);
         self.delta_min = self.delta_min.min(facts.timestamp_delta);
         if facts.timestamp_delta > self.delta_max {
-            (self.delta_max, self.delta_max_index) = (facts.timestamp_delta, index);
+            self.delta_max = facts.timestamp_delta;
+            self.delta_max_index = index;
         }
     }
 
@@ -459,7 +463,8 @@ impl<'a> RecordIter<'a> {
         record.take(1)?;
         let timestamp_delta = record.varlong()?;
         let offset_delta = record.varint()?;
-        let (key, value) = (record.bytes()?, record.bytes()?);
+        let key = record.bytes()?;
+        let value = record.bytes()?;
         let headers_count = u32::try_from(record.varint()?).ok()?;
         let headers = record.rest;
         record = walk_headers(record, headers_count as i32)?;
@@ -503,7 +508,8 @@ mod tests {
 
     /// The reference implementation: parses every record independently.
     fn one_by_one(header: &BatchHeader, body: &[u8]) -> Result<WalkSummary, BatchError> {
-        let (mut body, mut tally) = (Cursor::new(body), Tally::default());
+        let mut body = Cursor::new(body);
+        let mut tally = Tally::default();
         let count = header.records_count as u32;
         for index in 0..count {
             let facts = any_record(&mut body).ok_or(BatchError::Record(index))?;
@@ -522,14 +528,16 @@ mod tests {
     /// varints grow.
     fn records(rng: &mut Rng) -> Vec<u8> {
         let mut builder = BatchBuilder::new(BatchOptions::default());
-        let (mut key, mut value) = (None, None);
+        let mut key = None;
+        let mut value = None;
         for _ in 0..1 + rng.usize(..100) {
             let bytes = |rng: &mut Rng| {
                 let sizes = [0, 1, 1, 54, 55, 62, 63, 63, 64, 65, 200, 300, 9000];
                 (rng.usize(..4) > 0).then(|| vec![rng.u8(..); sizes[rng.usize(..sizes.len())]])
             };
             if rng.usize(..5) == 0 {
-                (key, value) = (bytes(rng), bytes(rng));
+                key = bytes(rng);
+                value = bytes(rng);
             }
             let headers: &[(&str, Option<&[u8]>)] =
                 if rng.usize(..20) == 0 { &[("a", None), ("b", Some(b"c"))] } else { &[] };
@@ -542,7 +550,8 @@ mod tests {
     #[test]
     fn records_like_the_one_before_are_walked_as_all_others() {
         let mut rng = Rng::with_seed(7);
-        let (mut sound, mut damaged) = (0, 0);
+        let mut sound = 0;
+        let mut damaged = 0;
         for _ in 0..3000 {
             let bytes = records(&mut rng);
             let (batch, _) = Batch::parse(&bytes).expect("a good batch");

@@ -32,7 +32,9 @@ impl Run {
     /// Summarizes the batches in `slices`, which may be any bytes. Returns `None` if they are too
     /// short for a batch.
     pub fn of<'a>(slices: impl Iterator<Item = &'a [u8]>) -> Option<Run> {
-        let (mut bytes, mut headers_crc, mut end_offset) = (0, 0, None);
+        let mut bytes = 0;
+        let mut headers_crc = 0;
+        let mut end_offset = None;
         for head in heads::<LOOKED_AT_BYTES>(slices.inspect(|slice| bytes += slice.len())) {
             headers_crc = crc32c::crc32c_append(headers_crc, &head);
             end_offset = Some(offsets(&head).end);
@@ -88,18 +90,22 @@ fn offsets(head: &[u8]) -> Range<i64> {
 fn heads<'a, const N: usize>(
     mut slices: impl Iterator<Item = &'a [u8]>,
 ) -> impl Iterator<Item = [u8; N]> {
-    let (mut rest, mut skip): (&[u8], usize) = (&[], 0);
+    let mut rest: &[u8] = &[];
+    let mut skip: usize = 0;
     std::iter::from_fn(move || {
-        let (mut head, mut have) = ([0; N], 0);
+        let mut head = [0; N];
+        let mut have = 0;
         while have < N {
             if rest.is_empty() {
                 rest = slices.next()?;
             }
             let skipped = skip.min(rest.len());
-            (rest, skip) = (&rest[skipped..], skip - skipped);
+            rest = &rest[skipped..];
+            skip = skip - skipped;
             let taken = (N - have).min(rest.len());
             head[have..have + taken].copy_from_slice(&rest[..taken]);
-            (rest, have) = (&rest[taken..], have + taken);
+            rest = &rest[taken..];
+            have = have + taken;
         }
         skip = size(&head).saturating_sub(N);
         Some(head)

@@ -44,7 +44,8 @@ impl ControlKey {
     /// Reads a key. An unknown type gives an error that contains the type's number.
     pub fn decode(key: &[u8]) -> Result<ControlKey> {
         let mut input = Reader::new(key);
-        let (version, kind) = (input.i16()?, input.i16()?);
+        let version = input.i16()?;
+        let kind = input.i16()?;
         if version < KEY_VERSION {
             return Err(DecodeError::Unknown { key: kind as u32, version });
         }

@@ -60,7 +60,8 @@ impl LoginModule {
 pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, String> {
     use Token::{Close, End, Open, Word};
     let tokens = tokens(text).ok_or(UNENDED)?;
-    let (mut sections, mut rest) = (BTreeMap::new(), &tokens[..]);
+    let mut sections = BTreeMap::new();
+    let mut rest = &tokens[..];
     while !rest.is_empty() {
         let end = rest.iter().position(|token| *token == Close).unwrap_or_default();
         let ([Word(name), Open, body @ ..], [Close, End, after @ ..]) = rest.split_at(end) else {
@@ -74,7 +75,8 @@ pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, Stri
 }
 
 fn tokens(text: &str) -> Option<Vec<Token>> {
-    let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
+    let mut tokens = Vec::new();
+    let mut rest = text.trim_start();
     while let Some(first) = rest.chars().next() {
         let (token, after) = match first {
             '=' => (Some(Token::Equals), &rest[1..]),
@@ -98,7 +100,8 @@ fn tokens(text: &str) -> Option<Vec<Token>> {
 
 /// Reads up to the closing `quote`, and returns the word and the text after it.
 fn quoted(text: &str, quote: char) -> Option<(Token, &str)> {
-    let (mut word, mut chars) = (String::new(), text.chars());
+    let mut word = String::new();
+    let mut chars = text.chars();
     loop {
         match chars.next()? {
             '\\' => word.push(match chars.next()? {

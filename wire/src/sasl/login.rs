@@ -134,7 +134,8 @@ impl Login {
     /// Begins a login, and returns its first step.
     pub fn begin(credentials: &Arc<Credentials>, nonce: Nonce) -> (Login, Step) {
         let request = SaslHandshakeRequest { mechanism: credentials.mechanism.name().into() };
-        let (credentials, nonce) = (Arc::clone(credentials), URL_SAFE_NO_PAD.encode(nonce));
+        let credentials = Arc::clone(credentials);
+        let nonce = URL_SAFE_NO_PAD.encode(nonce);
         let login = Login { credentials, nonce, awaited: Awaited::Handshake };
         (login, call(&sasl_handshake::API, &request))
     }

@@ -112,13 +112,15 @@ mod tests {
 
     #[test]
     fn the_example_of_rfc_7677_is_reproduced() {
-        let (hash, salt) = (Hash::Sha256, "W22ZaJ0SNY7soEsUEjb6gQ==");
+        let hash = Hash::Sha256;
+        let salt = "W22ZaJ0SNY7soEsUEjb6gQ==";
         let nonce = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
         let transcript =
             format!("n=user,r=rOprNGfwEbeRWgbNEkqO,r={nonce},s={salt},i=4096,c=biws,r={nonce}");
         let transcript = transcript.as_bytes();
         let salted = hash.salt_password(b"pencil", &STANDARD.decode(salt).unwrap(), 4096);
-        let (keys, proof) = (hash.keys(&salted), hash.proof(&salted, transcript));
+        let keys = hash.keys(&salted);
+        let proof = hash.proof(&salted, transcript);
         assert_eq!(STANDARD.encode(&proof), "dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=");
         assert_eq!(
             STANDARD.encode(hash.hmac(&keys.server_key, transcript)),

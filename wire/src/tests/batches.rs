@@ -147,7 +147,8 @@ fn broken_headers_are_told_apart() {
     check(8, 0x80, BatchError::Length(i32::MIN | (good.len() as i32 - 12)));
     check(8, 1, BatchError::Truncated { need: (1 << 24) + good.len(), have: good.len() });
     check(11, 48, BatchError::Length(48));
-    let (need, have) = (HEADER_BYTES, 60);
+    let need = HEADER_BYTES;
+    let have = 60;
     assert_eq!(Batch::parse(&good[..60]).map(|_| ()), Err(BatchError::Truncated { need, have }));
 
     let mut bytes = good.clone();

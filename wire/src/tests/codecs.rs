@@ -222,7 +222,8 @@ fn lz4_frames_that_java_does_not_read_are_refused() {
     for (flags, good) in cases {
         let read = (0..=255).filter(|checksum| {
             let mut body = small[HEADER_BYTES..].to_vec();
-            (body[4], body[6]) = (flags, *checksum);
+            body[4] = flags;
+            body[6] = *checksum;
             walk(&rebuilt(&plain, Compression::Lz4, &body), &mut codecs).is_ok()
         });
         assert_eq!(read.count(), good, "flags {flags:#x}");

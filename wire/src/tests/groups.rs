@@ -27,7 +27,8 @@ fn samples(name: &str) -> Vec<Sample> {
     let lines = include_str!("data/kafka-4.3.1-groups.txt").lines();
     let sample = |line: &'static str| {
         let words: Vec<_> = line.strip_prefix(name)?.strip_prefix(' ')?.splitn(4, ' ').collect();
-        let (number, version) = (words[0].parse().unwrap(), words[1].parse().unwrap());
+        let number = words[0].parse().unwrap();
+        let version = words[1].parse().unwrap();
         Some(Sample { number, version, bytes: hex(words[2]), fields: words[3] })
     };
     let found: Vec<_> = lines.filter_map(sample).collect();
@@ -138,7 +139,9 @@ fn the_writer_of_share_fetch_responses_agrees_with_the_message() {
             ..arbitrary::message(version, &mut rng)
         };
         let ShareFetchResponse { throttle_time_ms, responses: topics, .. } = &response;
-        let (lock_ms, mut out, mut holes) = (response.acquisition_lock_timeout_ms, vec![], vec![]);
+        let lock_ms = response.acquisition_lock_timeout_ms;
+        let mut out = vec![];
+        let mut holes = vec![];
         let mut writer =
             ResponseWriter::new(version, *throttle_time_ms, lock_ms, topics.len(), &mut out);
         for topic in topics {

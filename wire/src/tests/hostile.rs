@@ -259,7 +259,8 @@ fn metadata_log() {
 #[test]
 fn coordinators_topics() {
     let mut rng = Rng::with_seed(4);
-    let (mut key, mut value) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut value = Vec::new();
     let mut accepted = 0;
     for round in 0..rounds() {
         if round % 4 == 0 {

@@ -150,7 +150,8 @@ fn write_txn_markers_version_2() {
 fn check_group(record: GroupRecord, key: &str, value: &str) {
     let read = GroupRecord::decode(&hex(key), (value != "-").then(|| hex(value)).as_deref());
     assert_eq!(read, Ok(record.clone()));
-    let (mut key_bytes, mut value_bytes) = (Vec::new(), Vec::new());
+    let mut key_bytes = Vec::new();
+    let mut value_bytes = Vec::new();
     let there = record.encode(&mut key_bytes, &mut value_bytes);
     assert_eq!(key_bytes, hex(key), "{record:?}");
     assert_eq!(there, value != "-");
@@ -346,8 +347,8 @@ fn consumer_group_members() {
         ..ConsumerGroupMemberMetadataValue::default()
     };
     // Kafka's coordinator writes the null classic metadata; earlier versions of Ringlog did not.
-    let (key, fields) =
-        ("000500016700016d", "00000002720263032f68030274027500000493e008756e69666f726d");
+    let key = "000500016700016d";
+    let fields = "00000002720263032f68030274027500000493e008756e69666f726d";
     check_group(record(member.clone()), key, &format!("{fields}01000100"));
     let without_tag = hex(&format!("{fields}00"));
     assert_eq!(GroupRecord::decode(&hex(key), Some(&without_tag)), Ok(record(member)));
@@ -371,7 +372,8 @@ fn consumer_group_members() {
 
 #[test]
 fn consumer_group_assignments() {
-    let (group_id, member_id) = (text("g"), text("m"));
+    let group_id = text("g");
+    let member_id = text("m");
     let topic = TopicPartition { topic_id: ID, partitions: vec![0, 258] };
     let target = GroupRecord::ConsumerGroupTargetAssignmentMember {
         key: ConsumerGroupTargetAssignmentMemberKey {
@@ -453,7 +455,8 @@ fn transactional_ids() {
     for (value, bytes) in written {
         let read = TransactionRecord::decode(&key_bytes, Some(&hex(bytes)));
         assert_eq!(read, Ok(record(value.clone())));
-        let (mut key_out, mut value_out) = (Vec::new(), Vec::new());
+        let mut key_out = Vec::new();
+        let mut value_out = Vec::new();
         assert!(record(value).encode(&mut key_out, &mut value_out));
         assert_eq!((key_out, value_out), (key_bytes.clone(), hex(bytes)));
     }
@@ -593,7 +596,8 @@ fn round<V: Message + arbitrary::Arbitrary>(
     arbitrary::message::<V>(version, rng).write(version, &mut value);
     let record = GroupRecord::decode(&key_bytes, Some(&value)).expect("what we wrote");
     assert!(!matches!(record, GroupRecord::Unknown { .. }));
-    let (mut key_again, mut value_again) = (Vec::new(), Vec::new());
+    let mut key_again = Vec::new();
+    let mut value_again = Vec::new();
     assert!(record.encode(&mut key_again, &mut value_again));
     assert_eq!(key_again, key_bytes);
     assert_eq!(GroupRecord::decode(&key_again, Some(&value_again)), Ok(record));
@@ -658,7 +662,8 @@ fn records_of_other_kinds_are_kept() {
         let record = GroupRecord::decode(key, value).expect("kept");
         let kept = GroupRecord::Unknown { key: key.to_vec(), value: value.map(<[u8]>::to_vec) };
         assert_eq!(record, kept);
-        let (mut key_again, mut value_again) = (Vec::new(), Vec::new());
+        let mut key_again = Vec::new();
+        let mut value_again = Vec::new();
         assert_eq!(record.encode(&mut key_again, &mut value_again), value.is_some());
         assert_eq!((key_again.as_slice(), value_again.as_slice()), (key, value.unwrap_or(&[])));
     }

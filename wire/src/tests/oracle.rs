@@ -62,7 +62,8 @@ where
         let mut rest = bytes.as_slice();
         let read = Theirs::decode(&mut rest, version).expect("the oracle reads what we write");
         assert!(rest.is_empty(), "the oracle reads all of it");
-        let (mut their_tree, mut our_tree) = (tree(&read), tree(&ours));
+        let mut their_tree = tree(&read);
+        let mut our_tree = tree(&ours);
         our_tree.leave_out(&NEWER, &their_tree);
         our_tree.leave_out(OWN, &their_tree);
         if std::any::type_name::<Ours>().contains("FetchSnapshot") {

@@ -69,7 +69,8 @@ fn produce_requests_by_their_beginning() {
             "v{version} seed {seed}"
         );
         assert_eq!((opening.index, opening.records_bytes), (index, records.len()));
-        let (length, start) = (opening.length.clone(), opening.length.end);
+        let length = opening.length.clone();
+        let start = opening.length.end;
         assert!(bytes[start..].starts_with(&records));
         for end in 0..start {
             assert!(Opening::parse(version, &bytes[..end]).is_err(), "too little");
@@ -265,7 +266,8 @@ fn write_fetch(version: i16, owned: &fetch::FetchResponse, at_once: bool) -> Vec
     let mut out = Vec::new();
     let start = crate::header::begin_response(&API, version, 1, &mut out);
     let body_at = out.len();
-    let (throttle, topics) = (owned.throttle_time_ms, owned.responses.len());
+    let throttle = owned.throttle_time_ms;
+    let topics = owned.responses.len();
     let mut writer = ResponseWriter::new(
         version,
         throttle,
@@ -281,7 +283,8 @@ fn write_fetch(version: i16, owned: &fetch::FetchResponse, at_once: bool) -> Vec
             let aborted: Option<Vec<_>> = partition.aborted_transactions.as_ref().map(|list| {
                 list.iter().map(|aborted| (aborted.producer_id, aborted.first_offset)).collect()
             });
-            let (diverging, snapshot) = (&partition.diverging_epoch, &partition.snapshot_id);
+            let diverging = &partition.diverging_epoch;
+            let snapshot = &partition.snapshot_id;
             let leader = &partition.current_leader;
             let result = PartitionResult {
                 index: partition.partition_index,

@@ -66,7 +66,9 @@ pub(super) fn resolve(
         problem(report, &url.origin, "expected an address that begins with https:, http: or file:");
     }
     let at = known.iter().position(|it| it.url == url.value).unwrap_or_else(|| {
-        let (url, origin, keys) = (url.value, url.origin.place, Arc::default());
+        let origin = url.origin.place;
+        let url = url.value;
+        let keys = Arc::default();
         known.push(KeySource { url, origin, refresh, backoff, backoff_max, keys });
         known.len() - 1
     });

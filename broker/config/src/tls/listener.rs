@@ -161,7 +161,8 @@ impl ListenerTls {
         if fingerprint == last {
             return;
         }
-        let (listener, loaded) = (&self.name, self.load_successor(&dynamic));
+        let listener = &self.name;
+        let loaded = self.load_successor(&dynamic);
         match &loaded {
             Ok(Loaded { material, .. }) => {
                 let serial = material.chain.first().map(|own| &own.serial);
@@ -170,7 +171,8 @@ impl ListenerTls {
             Err(why) => tracing::error!(listener, why, "the new TLS stores are refused"),
         }
         let mut state = self.lock();
-        (state.fingerprint, state.refusal) = (fingerprint, loaded.as_ref().err().cloned());
+        state.fingerprint = fingerprint;
+        state.refusal = loaded.as_ref().err().cloned();
         if let Ok(Loaded { material, server, client }) = loaded {
             self.server.iter().zip(&server).for_each(|(old, new)| old.replace(new));
             self.client.iter().zip(&client).for_each(|(old, new)| old.replace(new));
@@ -181,7 +183,8 @@ impl ListenerTls {
     /// Reads stores, and checks that they can follow the present ones.
     fn load_successor(&self, dynamic: &Values) -> Result<Loaded, String> {
         let used = Use { accepts: self.server.is_some(), connects: self.client.is_some() };
-        let (loaded, old) = (Loaded::new(&self.settings, dynamic, used)?, self.state().material);
+        let loaded = Loaded::new(&self.settings, dynamic, used)?;
+        let old = self.state().material;
         let new = &loaded.material;
         match (old.chain.first(), new.chain.first()) {
             (Some(_), None) => return Err("the key store cannot be removed".into()),

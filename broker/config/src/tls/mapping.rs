@@ -15,7 +15,8 @@ enum Rule {
 impl Rules {
     /// An empty text stands for `DEFAULT`.
     pub fn parse(text: &str) -> Result<Rules, String> {
-        let (mut rules, mut rest) = (Vec::new(), if text.is_empty() { "DEFAULT" } else { text });
+        let mut rules = Vec::new();
+        let mut rest = if text.is_empty() { "DEFAULT" } else { text };
         loop {
             rest = rest.trim_start_matches(|it: char| it == ',' || it.is_whitespace());
             if rest.is_empty() {
@@ -65,7 +66,8 @@ impl Rule {
                 format!("the pattern {pattern:?} is not supported ({why})")
             })
         };
-        let (whole, pattern) = (compile(&format!("^(?:{pattern})$"))?, compile(pattern)?);
+        let whole = compile(&format!("^(?:{pattern})$"))?;
+        let pattern = compile(pattern)?;
         Ok((Rule::Replace { whole, pattern, replacement: replacement.into(), case }, rest))
     }
 }
@@ -83,7 +85,8 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
 /// Fills in a replacement as Java does. `$1` and `${name}` stand for groups, and a backslash
 /// escapes the next character. As in Kafka, a reference to a group that does not exist is text.
 fn expand(replacement: &str, groups: &Captures<'_>) -> String {
-    let (mut out, mut rest) = (String::new(), replacement.chars());
+    let mut out = String::new();
+    let mut rest = replacement.chars();
     while let Some(next) = rest.next() {
         match (next, reference(rest.as_str(), groups)) {
             ('\\', _) => out.extend(rest.next()),

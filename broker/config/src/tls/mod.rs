@@ -158,7 +158,8 @@ fn tls_part(name: &str) -> Option<&'static str> {
 /// Says why the node cannot start with a setting. Kafka ignores a misspelled name, but a misspelled
 /// `ssl.client.auth` would leave a port open.
 fn check(sources: &Sources, setting: &Setting) -> Result<(), String> {
-    let (name, value) = (setting.name.as_str(), setting.given.value.as_str());
+    let name = setting.name.as_str();
+    let value = setting.given.value.as_str();
     if name == "security.providers" {
         return value.is_empty().then_some(()).ok_or("Ringlog cannot run Java's providers".into());
     }

@@ -127,7 +127,8 @@ impl RefreshLimiter {
     }
 
     pub fn try_begin(&self) -> Option<RefreshPermit> {
-        let (begun, mut next) = ((self.clocks.now)(), lock(&self.next));
+        let begun = (self.clocks.now)();
+        let mut next = lock(&self.next);
         (*next <= begun).then(|| {
             // A refresh that waits for a silent broker holds the others up for no longer than this.
             *next = begun + REST_MAX;

@@ -42,7 +42,8 @@ pub(super) struct Sampler(Option<(Instant, Vec<Totals>)>);
 impl Sampler {
     /// There is no sample at the first call, or if a shard does not answer within a second.
     pub async fn sample(&mut self, remote: &Remote<Message>, clocks: Clocks) -> Option<Sample> {
-        let ((to, answers), now) = (channel(), (clocks.now)());
+        let (to, answers) = channel();
+        let now = (clocks.now)();
         for shard in 0..remote.shards() {
             remote.post(ShardId(shard as u16), Message::Totals(to.clone()));
         }
@@ -158,7 +159,8 @@ mod tests {
         let mut new = old.clone();
         new.traffic.messages_in += 50;
         (0..100).for_each(|_| new.latencies[0].record(Duration::from_micros(1000)));
-        let (mut history, [old, new]) = (History::default(), [old, new].map(|it| vec![it; 2]));
+        let mut history = History::default();
+        let [old, new] = [old, new].map(|it| vec![it; 2]);
         for at_ms in 0..2 * SAMPLES_MAX as i64 {
             history.push(Sample::between(&old, &new, Duration::from_secs(5), at_ms));
         }

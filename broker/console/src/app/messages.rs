@@ -193,7 +193,8 @@ impl<'a> Scan<'a> {
             if open.is_empty() || (!std::mem::take(&mut is_first) && self.is_exhausted()) {
                 return Ok(open.is_empty());
             }
-            let (partitions, start) = (open.keys().copied().collect(), Start::Offsets(open));
+            let partitions = open.keys().copied().collect();
+            let start = Start::Offsets(open);
             let options =
                 ReadOptions { partitions, start, bytes_max, ..ReadOptions::new(&self.topic) };
             let mut consumer = Consumer::open(admin, &options)?;
@@ -216,7 +217,8 @@ impl<'a> Scan<'a> {
         ends: &Offsets,
     ) -> Result<bool, Error> {
         let floor_of = |partition: &i32| floors.get(partition).map_or(0, |floor| (*floor).max(0));
-        let (mut ends, mut piece) = (ends.clone(), FIRST_PIECE);
+        let mut ends = ends.clone();
+        let mut piece = FIRST_PIECE;
         loop {
             ends.retain(|it, end| *end > floor_of(it) && !self.left_over.contains_key(it));
             if ends.is_empty() || (piece > FIRST_PIECE && self.is_exhausted()) {
@@ -227,7 +229,8 @@ impl<'a> Scan<'a> {
             if !self.forwards(admin, &mut starts.clone(), &ends)? {
                 return Ok(false);
             }
-            (ends, piece) = (starts, piece.saturating_mul(PIECE_GROWTH));
+            ends = starts;
+            piece = piece.saturating_mul(PIECE_GROWTH);
         }
     }
 }
@@ -295,7 +298,8 @@ pub(super) fn one(
     partition: i32,
     offset: i64,
 ) -> Result<Message, Error> {
-    let (partitions, start) = (vec![partition], Start::Offset(offset));
+    let partitions = vec![partition];
+    let start = Start::Offset(offset);
     let options =
         ReadOptions { partitions, start, bytes_max: SHOWN_BYTES, ..ReadOptions::new(topic) };
     let mut first = None;

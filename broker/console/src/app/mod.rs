@@ -183,7 +183,8 @@ impl Console {
         peer: IpAddr,
     ) -> Result<Reply, Problem> {
         guard::check_site(request.headers())?;
-        let (is_post, name) = (request.method() == Method::POST, &request.uri().path()[5..]);
+        let is_post = request.method() == Method::POST;
+        let name = &request.uri().path()[5..];
         let access = self.access(request.headers());
         let user = self.user(access, request.headers());
         match (name, is_post) {
@@ -286,7 +287,8 @@ impl Console {
         let user = Arc::new(form.into_user(&self.mechanisms)?);
         let permit = self.logins.clone().try_acquire_owned().map_err(|_| Problem::busy())?;
         self.change_sessions(|sessions, now| sessions.count_attempt(peer, now))?;
-        let (console, candidate) = (self.clone(), user.clone());
+        let console = self.clone();
+        let candidate = user.clone();
         let checked = spawn_blocking(move || {
             let _permit = permit;
             console.clients()?.with(&candidate, |_| Ok(()))
@@ -332,7 +334,8 @@ impl Console {
         let answer = spawn_blocking(move || {
             // These last as long as the work, also if the browser has gone.
             let _held = (refresh, permit);
-            let (node, name) = (&console.node, user.name.as_str());
+            let node = &console.node;
+            let name = user.name.as_str();
             let call = Call { query: &query, body: &body, health, node, user: name, peer };
             let answer = console.clients()?.with(&user, |admin| (operation.run)(admin, &call));
             let has_failed = |kind| answer.as_ref().is_err_and(|problem| problem.is(kind));

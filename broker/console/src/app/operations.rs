@@ -143,7 +143,8 @@ impl Call<'_> {
 
     /// Logs a change that the cluster has accepted. The broker sees only its own address.
     fn done(&self, action: &str, name: &str, result: impl Serialize) -> Answer {
-        let (user, peer) = (self.user, self.peer);
+        let user = self.user;
+        let peer = self.peer;
         tracing::info!(?user, %peer, action, ?name, "a change was made in the console");
         json(result)
     }
@@ -158,7 +159,8 @@ fn overview(admin: &mut Admin, call: &Call<'_>) -> Answer {
         let why = "The overview needs the right Describe on the cluster.";
         return Err(Error::new(ErrorKind::NotAuthorized, why).into());
     }
-    let (node, minutes) = (call.node, call.parameter::<u8>("minutes")?);
+    let node = call.node;
+    let minutes = call.parameter::<u8>("minutes")?;
     let now_ms = (node.clocks.wall_ms)();
     let disk = |path: &PathBuf| {
         let volume = rustix::fs::statvfs(path).ok()?;
@@ -293,7 +295,8 @@ fn produce(admin: &mut Admin, call: &Call<'_>) -> Answer {
     }
     let Typed { topic, partition, key, value, headers } = parse(call.body)?;
     let headers = headers.into_iter().map(|(name, value)| (name, Some(value.into()))).collect();
-    let (key, value) = (key.map(String::into_bytes), value.map(String::into_bytes));
+    let key = key.map(String::into_bytes);
+    let value = value.map(String::into_bytes);
     let message = NewMessage { partition, key, value, headers, timestamp: None };
     call.done("produce a message", &topic, admin.produce(&topic, message)?)
 }

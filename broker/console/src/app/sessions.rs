@@ -205,7 +205,8 @@ mod tests {
 
     #[test]
     fn a_flood_of_sessions_ends_only_those_of_the_same_user() {
-        let (mut sessions, now) = (Sessions::default(), Instant::now());
+        let mut sessions = Sessions::default();
+        let now = Instant::now();
         sessions.begin(user("alice", "a"), PEER, now);
         for count in 1..500 {
             sessions.begin(user("eve", &count.to_string()), PEER, now + Duration::from_secs(count));
@@ -217,7 +218,8 @@ mod tests {
 
     #[test]
     fn a_session_ends_when_it_is_idle_or_old() {
-        let (mut sessions, begun) = (Sessions::default(), Instant::now());
+        let mut sessions = Sessions::default();
+        let begun = Instant::now();
         sessions.begin(user("idle", "i"), PEER, begun);
         sessions.begin(user("busy", "b"), PEER, begun);
         for minutes in (10..=720).step_by(10) {
@@ -230,7 +232,8 @@ mod tests {
 
     #[test]
     fn a_network_may_fail_again_after_a_minute() {
-        let (mut sessions, now) = (Sessions::default(), Instant::now());
+        let mut sessions = Sessions::default();
+        let now = Instant::now();
         let from = |host| Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, host).into();
         let allowed = (0..99).filter(|host| sessions.count_attempt(from(*host), now).is_ok());
         assert_eq!(allowed.count(), ATTEMPTS_MAX as usize);

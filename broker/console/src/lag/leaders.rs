@@ -31,7 +31,8 @@ pub(super) struct Leaders {
 
 impl Leaders {
     pub(super) fn new(config: &ClusterConfig, clocks: Clocks) -> Leaders {
-        let (tls, login) = (config.broker_tls.clone(), config.broker_login.clone());
+        let tls = config.broker_tls.clone();
+        let login = config.broker_login.clone();
         let access = Bootstrap::new("").with_tls(tls).with_credentials(login);
         Leaders {
             listener: config.listener.clone(),

@@ -69,7 +69,8 @@ impl GroupMetrics {
             ends: EndOffsets::new(),
             shares: Shares::default(),
         };
-        let ((requests, asked), (answer, results)) = (channel(), channel());
+        let (requests, asked) = channel();
+        let (answer, results) = channel();
         let run = move || {
             for remote in asked {
                 // If the handle is gone, the loop ends next.
@@ -80,7 +81,8 @@ impl GroupMetrics {
             tracing::warn!(%error, "a thread cannot be started, so /metrics will show no groups");
             return None;
         }
-        let (begun, latest) = (None, None);
+        let begun = None;
+        let latest = None;
         Some(GroupMetrics { clocks, requests, results, begun, is_collecting: false, latest })
     }
 
@@ -96,7 +98,8 @@ impl GroupMetrics {
         self.latest.take_if(|(_, begun)| *begun + AGE_MAX < now);
         let Some((page, begun)) = &self.latest else { return String::new() };
         let mut text = Text::default();
-        let (help, age) = ("How long ago the metrics of groups were collected.", now - *begun);
+        let help = "How long ago the metrics of groups were collected.";
+        let age = now - *begun;
         text.gauge("ringlog_group_metrics_age_seconds", help, age.as_secs_f64());
         text.finish() + page
     }
@@ -124,13 +127,15 @@ impl Collector {
     /// Renders the metrics. Returns `None` if a shard does not answer.
     fn collect(&mut self, remote: &Remote<Message>) -> Option<String> {
         // A group can appear twice if its coordinator is reloaded between two pages.
-        let (mut by_id, mut metadata) = (BTreeMap::new(), None);
+        let mut by_id = BTreeMap::new();
+        let mut metadata = None;
         for shard in 0..remote.shards() {
             let mut after = None;
             loop {
                 let page = ask(remote, shard, |to| GroupQuery::Groups(after.take(), to))?;
                 by_id.extend(page.groups.into_iter().map(|group| (group.id.clone(), group)));
-                (after, metadata) = (page.next, Some((page.image, page.placement)));
+                after = page.next;
+                metadata = Some((page.image, page.placement));
                 if after.is_none() {
                     break;
                 }

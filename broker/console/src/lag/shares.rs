@@ -47,7 +47,8 @@ impl Shares {
         for group in groups {
             let keys: Vec<_> = keys_of(group).collect();
             group.topics.extend(keys.chunk_by(|a, b| a.topic == b.topic).filter_map(|same| {
-                let (id, name) = (same[0].topic, image.topic(same[0].topic)?.name.clone());
+                let id = same[0].topic;
+                let name = image.topic(same[0].topic)?.name.clone();
                 let offset = |key: &ShareKey| Some((key.partition, (*self.known.get(key)?)?));
                 let offsets: Vec<_> = same.iter().filter_map(offset).collect();
                 (!offsets.is_empty()).then_some(TopicOffsets { name, id, offsets })

@@ -39,7 +39,8 @@ impl Controller {
         ids: &mut dyn FnMut() -> Uuid,
         out: &mut Batches,
     ) -> CreateAclsResponse {
-        let (mut planned, mut records) = (Acls::clone(&self.image().acls), Vec::new());
+        let mut planned = Acls::clone(&self.image().acls);
+        let mut records = Vec::new();
         let version = self.image().written_version();
         let mut plan = |creation| {
             let mut acl = checked(creation)?;

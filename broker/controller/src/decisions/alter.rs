@@ -222,13 +222,15 @@ impl Controller {
             ("log.local.retention.bytes", "log.retention.bytes"),
         ] {
             // -1 means no limit, and -2 means the same as the total limit (KIP-405).
-            let (kept, limit) = (number(local), number(total));
+            let kept = number(local);
+            let limit = number(total);
             if limit >= 0 && (kept == -1 || kept > limit) {
                 return Err(format!("{local} ({kept}) must not exceed {total} ({limit})."));
             }
         }
         // No client could connect to undo this change.
-        let (limit, overrides) = ("max.connections.per.ip", "max.connections.per.ip.overrides");
+        let limit = "max.connections.per.ip";
+        let overrides = "max.connections.per.ip.overrides";
         if value(limit).parse() == Ok(0) && value(overrides).is_empty() {
             return Err(format!("{limit} can be 0 only while {overrides} is set."));
         }

@@ -49,7 +49,8 @@ impl Controller {
         };
         let unfenced = self.image().brokers.values().filter(|broker| !broker.fenced);
         self.sessions.by_broker = unfenced.map(session).collect();
-        (self.sessions.checked_ms, self.sessions.rebalanced_ms) = (now_ms, now_ms);
+        self.sessions.checked_ms = now_ms;
+        self.sessions.rebalanced_ms = now_ms;
     }
 
     fn configured_session_ms(&self) -> Option<i64> {
@@ -95,8 +96,8 @@ impl Controller {
     pub(crate) fn check_sessions(&mut self, now_ms: i64, out: &mut Batches) {
         // Heartbeats that arrived while this process was not running have not been read yet.
         let gap_ms = now_ms - std::mem::replace(&mut self.sessions.checked_ms, now_ms);
-        let (paused_ms, committed) =
-            (if gap_ms > GRACE_MS { gap_ms } else { 0 }, self.committed_end);
+        let paused_ms = if gap_ms > GRACE_MS { gap_ms } else { 0 };
+        let committed = self.committed_end;
         for session in self.sessions.by_broker.values_mut() {
             let is_waiting = session.waits_below > committed;
             session.heard_ms =
@@ -174,7 +175,8 @@ impl Controller {
         request: BrokerRegistrationRequest,
         out: &mut Batches,
     ) -> Result<i64, ErrorCode> {
-        let (image, id) = (self.image(), request.broker_id);
+        let image = self.image();
+        let id = request.broker_id;
         if *image.cluster_id != request.cluster_id {
             return Err(ErrorCode::InconsistentClusterId);
         }
@@ -229,13 +231,16 @@ impl Controller {
         request: &BrokerHeartbeatRequest,
         out: &mut Batches,
     ) -> Result<(BrokerHeartbeatResponse, bool), ErrorCode> {
-        let (id, before) = (request.broker_id, self.next_offset());
+        let id = request.broker_id;
+        let before = self.next_offset();
         let broker = self.registration(id, request.broker_epoch)?;
-        let (is_fenced, is_leaving) = (broker.fenced, broker.in_controlled_shutdown);
+        let is_fenced = broker.fenced;
+        let is_leaving = broker.in_controlled_shutdown;
         // The broker epoch is the offset of the registration's batch.
         let is_caught_up = request.current_metadata_offset >= broker.epoch;
         let session = self.sessions.by_broker.entry(id).or_insert(Session::new(now_ms));
-        (session.heard_ms, session.metadata_offset) = (now_ms, request.current_metadata_offset);
+        session.heard_ms = now_ms;
+        session.metadata_offset = request.current_metadata_offset;
         session.is_excused = false;
         self.sessions.scram_users.entry(id).or_default().clone_from(&request.scram_user);
         self.update_directories(now_ms, request, out);
@@ -257,7 +262,8 @@ impl Controller {
         };
         self.compare_logs(now_ms, request, out);
         self.note_usage(now_ms, id, &request.usage, out);
-        let (end, is_fenced) = (self.next_offset(), self.image().brokers[&id].fenced);
+        let end = self.next_offset();
+        let is_fenced = self.image().brokers[&id].fenced;
         let waits = end > before || should_shut_down;
         if should_shut_down {
             // The broker's next process need not wait for this session to expire.
@@ -298,8 +304,8 @@ impl Controller {
 
     /// Records the log directories that a heartbeat reports as failed or cordoned (KIP-858).
     fn update_directories(&mut self, now_ms: i64, it: &BrokerHeartbeatRequest, out: &mut Batches) {
-        let (broker, mut change) =
-            (&self.image().brokers[&it.broker_id], self.change_of(it.broker_id));
+        let broker = &self.image().brokers[&it.broker_id];
+        let mut change = self.change_of(it.broker_id);
         let own = |wanted: &dyn Fn(&Uuid) -> bool| -> Vec<Uuid> {
             broker.directories.iter().copied().filter(|id| wanted(id)).collect()
         };

@@ -50,7 +50,8 @@ impl Controller {
             return refuse_all(request, &refusal);
         }
         let mut records = Vec::new();
-        let (mut topics, mut planned_count) = (Vec::new(), 0);
+        let mut topics = Vec::new();
+        let mut planned_count = 0;
         for (topic, once) in distinct_topics(request) {
             let planned = once.and_then(|()| self.plan(topic, planned_count, ids));
             topics.push(match planned {

@@ -106,7 +106,8 @@ impl<'a> PartitionChange<'a> {
         index: i32,
     ) -> PartitionChange<'a> {
         let old = &topic.partitions[&index];
-        let (new, election) = (old.clone(), Election::IfNeeded);
+        let new = old.clone();
+        let election = Election::IfNeeded;
         PartitionChange { sources, topic, index, old, new, election, leaving: None, best_log: None }
     }
 
@@ -167,7 +168,8 @@ impl<'a> PartitionChange<'a> {
         let have_arrived = adding.iter().all(|id| isr.contains(id) || removing.contains(id));
         if have_arrived && in_sync >= self.min_isr(target.len()) {
             self.set_replicas(target);
-            (self.new.adding, self.new.removing) = (Vec::new(), Vec::new());
+            self.new.adding = Vec::new();
+            self.new.removing = Vec::new();
         }
     }
 
@@ -178,7 +180,8 @@ impl<'a> PartitionChange<'a> {
         if is_kept && self.new.isr.len() < self.min_isr(self.new.replicas.len()) {
             elr.extend(self.old.elr.iter().chain(&self.old.isr));
             let has_lost = |id: i32| self.leaving.is_some_and(|it| it.is_unclean && it.id == id);
-            let (replicas, isr) = (&self.new.replicas, &self.new.isr);
+            let replicas = &self.new.replicas;
+            let isr = &self.new.isr;
             elr.retain(|id| replicas.contains(id) && !isr.contains(id) && !has_lost(*id));
         }
         self.new.elr = elr;
@@ -215,7 +218,8 @@ impl<'a> PartitionChange<'a> {
             .copied()
             .unwrap_or(NO_LEADER);
         if self.new.leader != NO_LEADER {
-            (self.new.isr, self.new.elr) = (vec![self.new.leader], Vec::new());
+            self.new.isr = vec![self.new.leader];
+            self.new.elr = Vec::new();
             // The only replica of a partition cannot disagree with another one.
             if self.new.replicas.len() > 1 {
                 self.new.leader_recovery_state = RECOVERING;
@@ -248,7 +252,8 @@ impl<'a> PartitionChange<'a> {
             let PartitionImage { elr, replicas, .. } = &mut self.new;
             elr.retain(|id| replicas.contains(id));
         }
-        let (old, has_elr) = (self.old, self.has_elr());
+        let old = self.old;
+        let has_elr = self.has_elr();
         if self.new.leader != NO_LEADER {
             self.new.last_known_elr.clear();
         } else if has_elr && old.leader != NO_LEADER {
@@ -295,7 +300,8 @@ pub(super) fn settle(
     sources: ConfigSources<'_>,
     leaving: Option<Leaving<'_>>,
 ) -> Vec<MetadataRecord> {
-    let (image, mut records) = (sources.image, Vec::new());
+    let image = sources.image;
+    let mut records = Vec::new();
     let is_leaving = |id: &i32| leaving.is_some_and(|it| it.id == *id);
     for topic in image.topics.values() {
         for (index, partition) in &topic.partitions {

@@ -120,7 +120,8 @@ type Reason = (ErrorCode, Option<String>);
 
 /// How many partitions are to be added to the `present` ones.
 fn check_count(topic: &CreatePartitionsTopic, present: i32) -> Result<usize, Reason> {
-    let (name, count) = (&topic.name, topic.count);
+    let name = &topic.name;
+    let count = topic.count;
     let refuse = |text| Err((ErrorCode::InvalidPartitions, Some(text)));
     if count == present {
         return refuse(format!("Topic already has {present} partition(s)."));
@@ -142,7 +143,8 @@ fn distinct_topics(
     for topic in &request.topics {
         *seen.entry(&topic.name).or_default() += 1;
     }
-    let (mut once, mut refused) = (Vec::new(), Vec::new());
+    let mut once = Vec::new();
+    let mut refused = Vec::new();
     for topic in &request.topics {
         match seen.remove(topic.name.as_str()) {
             None => {}

@@ -60,7 +60,8 @@ impl Controller {
         if let Err(error_code) = self.registration(request.broker_id, request.broker_epoch) {
             return AlterPartitionResponse { error_code, ..Default::default() };
         }
-        let (mut batch, mut checked) = (Batch::default(), Vec::new());
+        let mut batch = Batch::default();
+        let mut checked = Vec::new();
         for topic in &request.topics {
             let check = |it| self.plan_isr(request.broker_id, topic.topic_id, it, &mut batch);
             checked.push(topic.partitions.iter().map(check).collect::<Vec<_>>());
@@ -151,7 +152,8 @@ impl Controller {
             return Err(ErrorCode::IneligibleReplica);
         }
         let mut change = PartitionChange::new(self.config_sources(), topic, index);
-        (change.new.isr, change.new.leader_recovery_state) = (isr, proposal.leader_recovery_state);
+        change.new.isr = isr;
+        change.new.leader_recovery_state = proposal.leader_recovery_state;
         batch.records.extend(change.finish());
         Ok(())
     }
@@ -264,7 +266,8 @@ impl Controller {
         index: i32,
         batch: &mut Batch,
     ) -> Result<(), MetadataError> {
-        let (unknown, shown) = (ErrorCode::UnknownTopicOrPartition, names::shown(name));
+        let unknown = ErrorCode::UnknownTopicOrPartition;
+        let shown = names::shown(name);
         let topic = self.image().topic_named(name);
         let topic = topic.ok_or_else(|| (unknown, format!("No such topic as {shown}")))?;
         let old = topic.partitions.get(&index);

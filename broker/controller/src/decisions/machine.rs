@@ -162,7 +162,8 @@ impl Controller {
         leader_epoch: i32,
         out: &mut Batches,
     ) {
-        let (leader, known) = (self.node.id, self.image().partition(topic, index));
+        let leader = self.node.id;
+        let known = self.image().partition(topic, index);
         if known.is_some_and(|it| (it.leader, it.leader_epoch) == (leader, leader_epoch)) {
             let change = PartitionChangeRecord {
                 topic_id: topic,

@@ -124,8 +124,8 @@ impl ControllerNode {
         if let Some(image) = self.quorum.take_installed() {
             self.committed = Fold::new(image);
         }
-        let (next, end) =
-            (self.committed.staged().applied.offset + 1, self.quorum.high_watermark());
+        let next = self.committed.staged().applied.offset + 1;
+        let end = self.quorum.high_watermark();
         for entry in self.quorum.log().entries_from(next).take_while(|it| it.last.offset < end) {
             self.committed.apply_batches(&entry.bytes).map_err(|error| error.to_string())?;
         }
@@ -169,8 +169,9 @@ impl ControllerNode {
     }
 
     fn activate(&mut self, now_ms: i64) -> Result<(), String> {
-        let (node, settings, epoch) =
-            (self.node.clone(), self.settings.clone(), self.quorum.epoch());
+        let node = self.node.clone();
+        let settings = self.settings.clone();
+        let epoch = self.quorum.epoch();
         self.active = Some(Controller::new(node, settings, self.committed.clone(), epoch));
         // If the election was late, the voters could not reach each other either. The silence of
         // the last leader then says nothing about its machine.
@@ -291,20 +292,23 @@ impl ControllerNode {
     /// What this node has to tell the active controller, if anything. Unless this node is
     /// the active controller itself, the caller sends the request until the log shows its effect.
     pub fn own_request(&self) -> Option<OwnRequest> {
-        let (quorum, own) = (&self.quorum, self.node.as_voter());
+        let quorum = &self.quorum;
+        let own = self.node.as_voter();
         let image = self.active().map_or(self.image(), Controller::image);
         if !quorum.has_live_leader() || image.metadata_version().is_none() {
             return None;
         }
-        let (cluster_id, listeners) =
-            (Some(image.cluster_id.to_string()), vec![quorum.own_listener()]);
-        let (voter_id, voter_directory_id) = (own.id, own.directory);
+        let cluster_id = Some(image.cluster_id.to_string());
+        let listeners = vec![quorum.own_listener()];
+        let voter_id = own.id;
+        let voter_directory_id = own.directory;
         let listed = quorum.voters().iter().find(|it| it.is(own.key()));
         // A node whose id belongs to a running broker is about to exit, and would be a dead voter.
         let is_id_taken = (image.brokers.get(&own.id))
             .is_some_and(|it| !it.fenced && it.incarnation != self.node.incarnation);
         if quorum.is_dynamic() && self.joins_voters && !quorum.is_or_was_voter() && !is_id_taken {
-            let (timeout_ms, ack_when_committed) = (quorum.config().fetch_timeout_ms as i32, true);
+            let timeout_ms = quorum.config().fetch_timeout_ms as i32;
+            let ack_when_committed = true;
             return Some(OwnRequest::Join(AddRaftVoterRequest {
                 cluster_id,
                 timeout_ms,

@@ -129,7 +129,8 @@ impl Controller {
         request: &BrokerHeartbeatRequest,
         out: &mut Batches,
     ) {
-        let (id, broker_epoch) = (request.broker_id, request.broker_epoch);
+        let id = request.broker_id;
+        let broker_epoch = request.broker_epoch;
         let before =
             self.sessions.log_ends.remove(&id).filter(|it| it.broker_epoch == broker_epoch);
         if request.log_ends.is_empty() {
@@ -141,7 +142,8 @@ impl Controller {
         let has_warned = now_ms - since_ms >= 2 * WAIT_MS;
         self.sessions.log_ends.insert(id, Report { broker_epoch, since_ms, has_warned, ends });
 
-        let (mut records, mut replaced) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut replaced = 0;
         for &of in self.sessions.log_ends[&id].ends.keys() {
             let Some((chosen, is_last_leader)) = self.choose(now_ms, of) else { continue };
             let topic = self.image().topic(of.topic).expect("a choice needs a partition");
@@ -194,7 +196,8 @@ impl Controller {
             return None;
         }
         let logs = partition.replicas.iter().filter_map(|id| Some((*id, end_of(*id)?))).collect();
-        let (topic, replicas) = (image.topic(of.topic)?, partition.replicas.len());
+        let topic = image.topic(of.topic)?;
+        let replicas = partition.replicas.len();
         let min_isr =
             PartitionChange::new(self.config_sources(), topic, of.index).min_isr(replicas);
         let chosen = Comparison { logs, last_leader: last, partner, replicas, min_isr }.best()?;

@@ -28,7 +28,8 @@ impl Controller {
         let entities: Vec<Entity> = request.entries.iter().map(entity_of).collect();
         let mut times = BTreeMap::<&Entity, usize>::new();
         entities.iter().for_each(|entity| *times.entry(entity).or_default() += 1);
-        let (mut records, mut results) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut results = Vec::new();
         for (entry, entity) in request.entries.iter().zip(&entities) {
             let changes = match times.remove(entity) {
                 None => continue,
@@ -85,7 +86,8 @@ fn changes(
     entry: &EntryData,
 ) -> Result<Vec<MetadataRecord>, String> {
     entity.check()?;
-    let (mut seen, mut records) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut records = Vec::new();
     for op in &entry.ops {
         if !seen.insert(&op.key) {
             return Err(format!("The request names the quota {} more than once.", op.key));

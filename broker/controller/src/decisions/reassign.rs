@@ -33,7 +33,8 @@ fn check_move(
 ) -> Result<(), MetadataError> {
     create::check_assignment(image, replicas, None)
         .map_err(|text| (ErrorCode::InvalidReplicaAssignment, text))?;
-    let (old, new) = (partition.replicas.len() - partition.removing.len(), replicas.len());
+    let old = partition.replicas.len() - partition.removing.len();
+    let new = replicas.len();
     if !factor_may_change && old != new {
         let text = format!("The replication factor is changed from {old} to {new}");
         return Err((ErrorCode::InvalidReplicationFactor, text));
@@ -53,15 +54,16 @@ impl Controller {
         request: &AlterPartitionReassignmentsRequest,
         out: &mut Batches,
     ) -> AlterPartitionReassignmentsResponse {
-        let (mut batch, mut responses) = (Batch::default(), Vec::new());
+        let mut batch = Batch::default();
+        let mut responses = Vec::new();
         let allow_replication_factor_change = request.allow_replication_factor_change;
         for topic in &request.topics {
             let result = |asked: &ReassignablePartition| {
                 let planned =
                     self.plan_move(&topic.name, asked, allow_replication_factor_change, &mut batch);
                 let (error_code, error_message) = planned.err().unzip();
-                let (partition_index, error_code) =
-                    (asked.partition_index, error_code.unwrap_or_default());
+                let partition_index = asked.partition_index;
+                let error_code = error_code.unwrap_or_default();
                 ReassignablePartitionResponse { partition_index, error_code, error_message }
             };
             let partitions = topic.partitions.iter().map(result).collect();
@@ -83,8 +85,9 @@ impl Controller {
         factor_may_change: bool,
         batch: &mut Batch,
     ) -> Result<(), MetadataError> {
-        let (index, unknown, shown) =
-            (asked.partition_index, ErrorCode::UnknownTopicOrPartition, names::shown(name));
+        let index = asked.partition_index;
+        let unknown = ErrorCode::UnknownTopicOrPartition;
+        let shown = names::shown(name);
         let topic = self.image().topic_named(name);
         let topic =
             topic.ok_or_else(|| (unknown, format!("Unable to find a topic named {shown}.")))?;
@@ -127,7 +130,8 @@ impl Controller {
                 return Err((ErrorCode::InvalidReplicaAssignment, text));
             }
             change.set_replicas(original);
-            (change.new.adding, change.new.removing) = (Vec::new(), Vec::new());
+            change.new.adding = Vec::new();
+            change.new.removing = Vec::new();
         }
         let record = change.finish().filter(|_| batch.is_first(topic, index));
         batch.records.extend(record);

@@ -106,7 +106,8 @@ impl Quorum {
 
     fn ask_for_votes(&mut self, now_ms: i64, is_pre_vote: bool) {
         if !is_pre_vote {
-            let (epoch, voted) = (self.election.epoch + 1, Some(self.config.me));
+            let epoch = self.election.epoch + 1;
+            let voted = Some(self.config.me);
             self.store(Election { epoch, leader: None, voted });
             self.following.lose_contact();
         }
@@ -135,11 +136,15 @@ impl Quorum {
     /// free.
     pub fn peer_request(&mut self, now_ms: i64, voter_id: i32) -> Option<PeerRequest> {
         let voter = self.voters().iter().find(|it| it.id == voter_id && self.is_due(now_ms, it.id));
-        let (voter_directory_id, me) = (voter?.directory, self.config.me);
-        let (cluster_id, topic_name) =
-            (Some(self.config.cluster_id.clone()), METADATA_TOPIC.into());
-        let (leader_id, leader_epoch, partition_index) = (me.id, self.election.epoch, 0);
-        let (leader_endpoints, shared_commit) = (vec![self.own_listener()], self.shared_commit());
+        let voter_directory_id = voter?.directory;
+        let me = self.config.me;
+        let cluster_id = Some(self.config.cluster_id.clone());
+        let topic_name = METADATA_TOPIC.into();
+        let leader_id = me.id;
+        let leader_epoch = self.election.epoch;
+        let partition_index = 0;
+        let leader_endpoints = vec![self.own_listener()];
+        let shared_commit = self.shared_commit();
         let pause_ms = if self.is_leader() { self.config.fetch_timeout_ms / 2 } else { RETRY_MS };
         self.due_ms.insert(voter_id, now_ms + pause_ms);
         Some(match &self.role {
@@ -271,7 +276,8 @@ impl Quorum {
     }
 
     fn decide_vote(&mut self, now_ms: i64, voter: i32, ballot: &Ballot) -> Result<bool, ErrorCode> {
-        let (epoch, last_epoch) = (ballot.replica_epoch, ballot.last_offset_epoch);
+        let epoch = ballot.replica_epoch;
+        let last_epoch = ballot.last_offset_epoch;
         let is_too_new = last_epoch > epoch || last_epoch == epoch && !ballot.pre_vote;
         if ballot.last_offset < 0 || last_epoch < 0 || ballot.replica_id < 0 || is_too_new {
             return Err(ErrorCode::InvalidRequest);
@@ -366,7 +372,8 @@ impl Quorum {
     }
 
     fn epoch_response(&self, error_code: ErrorCode) -> EpochResponse {
-        let (leader_id, leader_epoch) = (self.leader().unwrap_or(-1), self.election.epoch);
+        let leader_id = self.leader().unwrap_or(-1);
+        let leader_epoch = self.election.epoch;
         let result = EpochResult { partition_index: 0, error_code, leader_id, leader_epoch };
         let topics =
             vec![EpochTopic { topic_name: METADATA_TOPIC.into(), partitions: vec![result] }];

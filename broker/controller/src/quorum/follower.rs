@@ -61,7 +61,8 @@ impl Following {
     }
 
     pub fn lose_contact(&mut self) {
-        (self.has_contact, self.download) = (false, None);
+        self.has_contact = false;
+        self.download = None;
     }
 
     /// Sends the next fetch to `address`, unless the leader answers at another address already.
@@ -73,7 +74,8 @@ impl Following {
 
     fn try_another(&mut self, now_ms: i64) {
         self.lose_contact();
-        (self.target, self.not_before_ms) = (None, now_ms + RETRY_MS);
+        self.target = None;
+        self.not_before_ms = now_ms + RETRY_MS;
         self.tried += 1;
     }
 }
@@ -121,9 +123,12 @@ impl Quorum {
 
     /// The next request to [`Quorum::fetch_target`]. `version` is the version of Fetch to use.
     pub fn log_request(&mut self, now_ms: i64, version: i16) -> LogRequest {
-        let (cluster_id, me) = (self.config.cluster_id.clone(), self.config.me);
-        let (epoch, durable) = (self.election.epoch, self.disk.durable);
-        (self.following.in_flight, self.following.sent_ms) = (Some((epoch, durable)), now_ms);
+        let cluster_id = self.config.cluster_id.clone();
+        let me = self.config.me;
+        let epoch = self.election.epoch;
+        let durable = self.disk.durable;
+        self.following.in_flight = Some((epoch, durable));
+        self.following.sent_ms = now_ms;
         if let Some(download) = &self.following.download {
             return LogRequest::Snapshot(download.request(cluster_id, me.id, epoch));
         }
@@ -226,7 +231,8 @@ impl Quorum {
         }
         // The last batch may be cut off, and the next fetch gets it again.
         let mut bytes = data.records.as_deref().unwrap_or_default();
-        let (before, has_records) = (self.log.last(), !bytes.is_empty());
+        let before = self.log.last();
+        let has_records = !bytes.is_empty();
         while let Ok(entry) = Entry::parse(bytes)
             && entry.follows(self.log.last())
             && entry.last.epoch <= self.election.epoch

@@ -26,7 +26,8 @@ pub fn sole_voter(
     start: Image,
     survivor: Voter,
 ) -> Result<DiskWork, String> {
-    let (mut fold, last) = (Fold::new(start), stored.log.last());
+    let mut fold = Fold::new(start);
+    let last = stored.log.last();
     for entry in stored.log.entries_from(0) {
         fold.apply_batches(&entry.bytes).map_err(|error| error.to_string())?;
     }
@@ -52,8 +53,8 @@ pub fn sole_voter(
     let batches = changes.chain([control_batch(stamp(records.len()), &voters)]);
     let entries: Vec<_> =
         batches.map(|it| Entry::parse(&it).expect("the batch was just encoded")).collect();
-    let (flushed, election) =
-        (entries[entries.len() - 1].last, Election { epoch, ..Election::default() });
+    let flushed = entries[entries.len() - 1].last;
+    let election = Election { epoch, ..Election::default() };
     let entries = entries.into_iter();
     let ops = [DiskOp::Store(election)].into_iter().chain(entries.map(DiskOp::Append)).collect();
     Ok(DiskWork { ops, flushed, commits: Commits::default() })

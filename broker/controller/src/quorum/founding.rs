@@ -66,7 +66,8 @@ pub fn decide(
             }
         }
     }
-    let (mut founders, mut cluster_id) = (Vec::new(), own.cluster_id.clone());
+    let mut founders = Vec::new();
+    let mut cluster_id = own.cluster_id.clone();
     for (&id, address @ (host, port)) in voters {
         let answer = match peers.get(address) {
             _ if id == own.node_id => own,
@@ -105,7 +106,8 @@ fn difference(
     if other.node_id != id {
         Some(format!("node id {}, but the list of voters gives it id {id}", other.node_id))
     } else if other.voters != own.voters {
-        let (theirs, ours) = (&other.voters, &own.voters);
+        let theirs = &other.voters;
+        let ours = &own.voters;
         Some(format!("the voters {theirs}, but this node has {ours}. Give all nodes the same list"))
     } else {
         let theirs = other.cluster_id.as_ref().filter(|id| Some(*id) != cluster_id.as_ref())?;

@@ -73,7 +73,8 @@ pub enum VoterChange {
 
 impl Quorum {
     pub(super) fn become_leader(&mut self, now_ms: i64, granted: &BTreeSet<i32>) {
-        let (me, epoch_start) = (self.config.me.id, self.log.end_offset());
+        let me = self.config.me.id;
+        let epoch_start = self.log.end_offset();
         self.store(Election { leader: Some(me), ..self.election });
         let leader = Leader { epoch_start, began_ms: now_ms, replicas: BTreeMap::new() };
         self.set_role(now_ms, Role::Leader(leader));
@@ -192,8 +193,8 @@ impl Quorum {
     /// node would take itself for the voter as soon as it had a record, so it gets none.
     fn is_duplicate(&self, now_ms: i64, request: &FetchRequest, asked: &FetchPartition) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let (id, since_ms) =
-            (fetcher_of(request), now_ms - TIMEOUTS_UNTIL_REPLACED * self.config.fetch_timeout_ms);
+        let id = fetcher_of(request);
+        let since_ms = now_ms - TIMEOUTS_UNTIL_REPLACED * self.config.fetch_timeout_ms;
         let is_rival = |(key, it): (&ReplicaKey, &Progress)| {
             key.id == id && key.directory != asked.replica_directory_id && it.fetched_ms >= since_ms
         };
@@ -234,14 +235,16 @@ impl Quorum {
             Ok(asked) => asked,
             Err(error_code) => return Some(FetchResponse { error_code, ..Default::default() }),
         };
-        let (leader_id, leader_epoch) = (self.leader().unwrap_or(-1), self.election.epoch);
+        let leader_id = self.leader().unwrap_or(-1);
+        let leader_epoch = self.election.epoch;
         let mut data = PartitionData {
             high_watermark: self.reported_high_watermark(),
             log_start_offset: self.log.start().offset + 1,
             current_leader: LeaderIdAndEpoch { leader_id, leader_epoch },
             ..PartitionData::default()
         };
-        let (last, start) = (last_fetched(asked), self.log.start());
+        let last = last_fetched(asked);
+        let start = self.log.start();
         let is_before_start = last.offset < start.offset || last.epoch < start.epoch;
         if let Err(code) = self.check_epoch(asked.current_leader_epoch) {
             data.error_code = code;
@@ -265,7 +268,9 @@ impl Quorum {
             port: it.port.into(),
             rack: None,
         });
-        let (topic, topic_id, partitions) = (METADATA_TOPIC.into(), METADATA_TOPIC_ID, vec![data]);
+        let topic = METADATA_TOPIC.into();
+        let topic_id = METADATA_TOPIC_ID;
+        let partitions = vec![data];
         let responses = vec![FetchableTopicResponse { topic, topic_id, partitions }];
         Some(FetchResponse { responses, node_endpoints: endpoints.collect(), ..Default::default() })
     }
@@ -311,7 +316,8 @@ impl Quorum {
         }
         let error_code = found.as_ref().err().copied().unwrap_or_default();
         let (size, unaligned_records) = found.unwrap_or_default();
-        let (leader_id, leader_epoch) = (self.leader().unwrap_or(-1), self.election.epoch);
+        let leader_id = self.leader().unwrap_or(-1);
+        let leader_epoch = self.election.epoch;
         let partitions = vec![PartitionResponse {
             index: 0,
             error_code,
@@ -387,7 +393,8 @@ impl Quorum {
         if !self.is_established() || self.voters.being_replaced(self.high_watermark).is_some() {
             return refuse(ErrorCode::RequestTimedOut, "An earlier change is not committed yet.");
         }
-        let (mut voters, timeout_ms) = (self.voters().to_vec(), self.config.fetch_timeout_ms);
+        let mut voters = self.voters().to_vec();
+        let timeout_ms = self.config.fetch_timeout_ms;
         let key = match &change {
             VoterChange::Add(it) | VoterChange::Replace(it) | VoterChange::Update(it) => it.key(),
             VoterChange::Remove(key) => *key,

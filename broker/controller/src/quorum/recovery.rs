@@ -83,14 +83,16 @@ impl Scan {
     /// is not all of them, later segments must not be read.
     pub fn segment(&mut self, base_offset: i64, bytes: &[u8]) -> usize {
         let mut previous = self.previous.unwrap_or(Position { offset: base_offset - 1, epoch: 0 });
-        let (start, mut intact) = (self.log.start(), 0);
+        let start = self.log.start();
+        let mut intact = 0;
         // The CRC covers neither a batch's offset nor its epoch, so both are checked here.
         while let Ok(entry) = Entry::parse(&bytes[intact..])
             && entry.follows(previous)
             && entry.last.epoch <= self.epoch_max
             && (entry.last.offset > self.flushed.offset || entry.last.epoch <= self.flushed.epoch)
         {
-            let (size, last) = (entry.bytes.len(), entry.last);
+            let size = entry.bytes.len();
+            let last = entry.last;
             if entry.follows(self.log.last())
                 && self.previous.is_none_or(|it| it == self.log.last())
             {
@@ -98,7 +100,9 @@ impl Scan {
             } else if last.offset > start.offset || last.offset == start.offset && last != start {
                 break;
             }
-            (intact, previous, self.previous) = (intact + size, last, Some(last));
+            intact = intact + size;
+            previous = last;
+            self.previous = Some(last);
         }
         intact
     }

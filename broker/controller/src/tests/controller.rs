@@ -8,7 +8,8 @@ use super::*;
 
 /// A controller with the topic `t` of 2 partitions, and its log.
 fn with_topic() -> (Controller, Vec<u8>) {
-    let ((mut controller, log), mut out) = (serving(), Batches::new());
+    let (mut controller, log) = serving();
+    let mut out = Batches::new();
     let topic = CreatableTopic {
         name: "t".into(),
         num_partitions: 2,
@@ -72,7 +73,8 @@ fn after_a_crash_the_own_broker_registers_at_once_and_leads_in_new_epochs() {
 
 #[test]
 fn the_own_brokers_session_never_expires_and_no_other_process_takes_its_id() {
-    let ((mut controller, _), mut out) = (serving(), Batches::new());
+    let (mut controller, _) = serving();
+    let mut out = Batches::new();
     (1..1000).for_each(|tick| controller.check_sessions(NOW_MS + 100 * tick, &mut out));
     assert!(out.is_empty());
     let other = BrokerRegistrationRequest {
@@ -100,7 +102,8 @@ fn no_block_of_producer_ids_is_given_out_twice() {
         let epoch = controller.image().brokers[&1].epoch;
         controller.producer_ids(NOW_MS, 1, epoch, out).unwrap()
     };
-    let ((mut controller, log), mut out) = (serving(), Batches::new());
+    let (mut controller, log) = serving();
+    let mut out = Batches::new();
     assert_eq!([(); 2].map(|()| block(&mut controller, &mut out)), [0..1000, 1000..2000]);
     let (mut controller, _) = start(&[log, out.concat()].concat(), 2);
     assert_eq!(block(&mut controller, &mut out), 2000..3000);

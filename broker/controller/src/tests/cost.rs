@@ -49,7 +49,8 @@ fn create(cluster: &mut Cluster, number: u128, num_partitions: i32) -> Delta {
 }
 
 fn cluster(topics: u128, partitions_each: i32) -> Cluster {
-    let ((controller, log), mut broker) = (serving(), Fold::new(Image::new("cluster")));
+    let (controller, log) = serving();
+    let mut broker = Fold::new(Image::new("cluster"));
     broker.apply_batches(&log).expect("the log folds");
     let mut cluster = Cluster { controller, broker: broker.with_deltas() };
     (1..=topics).for_each(|number| drop(create(&mut cluster, number, partitions_each)));
@@ -79,7 +80,8 @@ fn time_one_more_topic(cluster: &mut Cluster) -> Duration {
 
 fn assert_at_most_twice_the_cost(mut large: Cluster) {
     let mut small = cluster(10, 1);
-    let (mut with_few, mut with_many) = (Duration::MAX, Duration::MAX);
+    let mut with_few = Duration::MAX;
+    let mut with_many = Duration::MAX;
     for _ in 0..RUNS {
         with_few = with_few.min(time_one_more_topic(&mut small));
         with_many = with_many.min(time_one_more_topic(&mut large));

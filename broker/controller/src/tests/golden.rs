@@ -71,7 +71,8 @@ fn records_are_written_as_kafka_writes_them() {
 fn a_controller_starts_on_kafkas_log() {
     let mut fold = Fold::new(Image::new("cluster"));
     fold.apply_batches(LOG).expect("the log folds");
-    let (mut controller, mut out) = (Controller::new(node(), settings(), fold, 4), Batches::new());
+    let mut controller = Controller::new(node(), settings(), fold, 4);
+    let mut out = Batches::new();
     controller.prepare_log(NOW_MS, bootstrap::feature_levels().collect(), &mut out);
     assert_eq!(controller.producer_ids(NOW_MS, 1, 99, &mut out), Ok(1000..2000));
     assert_eq!(dump(&out.concat()), ["127 v0 ProducerIds 2000", "| epoch 4"]);

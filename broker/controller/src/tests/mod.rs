@@ -46,7 +46,8 @@ pub fn ids(first: u128) -> impl FnMut() -> Uuid {
 }
 
 pub fn node() -> Node {
-    let (name, host) = ("CONTROLLER".into(), "127.0.0.1".into());
+    let name = "CONTROLLER".into();
+    let host = "127.0.0.1".into();
     Node {
         id: 1,
         directory: DIRECTORY,
@@ -69,7 +70,8 @@ pub fn settings() -> Settings {
 /// Starts a controller on `log`, and registers and unfences the broker of its process, which did
 /// not stop cleanly. Also returns the batches that this has appended.
 pub fn start(log: &[u8], epoch: i32) -> (Controller, Vec<u8>) {
-    let (mut fold, mut out) = (Fold::new(Image::new("cluster")), Batches::new());
+    let mut fold = Fold::new(Image::new("cluster"));
+    let mut out = Batches::new();
     fold.apply_batches(log).expect("the log folds");
     let incarnation = Uuid([0xb0 + epoch as u8; 16]);
     let mut controller = Controller::new(Node { incarnation, ..node() }, settings(), fold, epoch);

@@ -55,7 +55,8 @@ fn only_valid_changes_of_quotas_are_written() {
 fn mutations_over_the_quota_are_refused_or_throttled() {
     let controller = &mut serving().0;
     alter(controller, &[entry("user", "a", &[(RATE, Some(1.0))])]);
-    let (ids, out) = (&mut ids(1), &mut Batches::new());
+    let ids = &mut ids(1);
+    let out = &mut Batches::new();
     let mut create = |controller: &mut Controller, user, is_strict, names: &[&str]| {
         let topic = |name: &&str| CreatableTopic {
             name: name.to_string(),
@@ -82,8 +83,8 @@ fn mutations_over_the_quota_are_refused_or_throttled() {
     });
     assert_eq!(grown, (refused.clone(), 29_000));
     let topic_names = vec!["t".into(), "u".into()];
-    let (delete, later) =
-        (DeleteTopicsRequest { topic_names, ..Default::default() }, NOW_MS + 29_000);
+    let delete = DeleteTopicsRequest { topic_names, ..Default::default() };
+    let later = NOW_MS + 29_000;
     let deleted = controller.with_mutation_quota(later, ("a", "c"), true, |it| {
         it.delete_topics(later, &delete, out).errors()
     });

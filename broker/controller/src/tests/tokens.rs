@@ -29,14 +29,16 @@ fn caller(principal: &Principal) -> TokenCaller<'_> {
 
 #[test]
 fn one_requester_cannot_take_all_tokens() {
-    let (mut controller, mut next_id) = (controller_after(&serving().1), ids(1));
+    let mut controller = controller_after(&serving().1);
+    let mut next_id = ids(1);
     let mut create = |requester: &str, owner: String| {
         let request = CreateDelegationTokenRequest {
             owner_principal_type: Some("User".into()),
             owner_principal_name: Some(owner),
             ..Default::default()
         };
-        let (requester, out) = (Principal::user(requester), &mut Batches::new());
+        let requester = Principal::user(requester);
+        let out = &mut Batches::new();
         controller.create_token(caller(&requester), &request, next_id(), out).map(drop)
     };
     (0..1000).for_each(|number| assert_eq!(create("eve", format!("user-{number}")), Ok(())));
@@ -46,7 +48,9 @@ fn one_requester_cannot_take_all_tokens() {
 
 #[test]
 fn a_new_controller_finds_tokens_by_their_secrets_until_they_are_removed() {
-    let (alice, log, mut out) = (Principal::user("alice"), serving().1, Batches::new());
+    let alice = Principal::user("alice");
+    let log = serving().1;
+    let mut out = Batches::new();
     let mut first = controller_after(&log);
     let [removed, lapsed] = [1, 2].map(|number| {
         let request = CreateDelegationTokenRequest::default();

@@ -112,7 +112,8 @@ impl Groups {
         let mut asked = request.topics;
         // Kafka reports unknown topics first.
         asked.sort_by_key(|topic| topics.named(&topic.name).is_some());
-        let (mut told, mut tombstones) = (Vec::new(), Vec::new());
+        let mut told = Vec::new();
+        let mut tombstones = Vec::new();
         let room = self.config.batch_bytes_max.saturating_sub(records::BATCH_OVERHEAD);
         let mut bytes = 0;
         for topic in asked {

@@ -24,7 +24,8 @@ impl Groups {
         offsets_max: usize,
         view: &dyn TopicsView,
     ) -> (Vec<CommittedOffsets>, Option<OffsetsCursor>) {
-        let (mut page, mut visited) = (Vec::new(), 0);
+        let mut page = Vec::new();
+        let mut visited = 0;
         for (group, topics) in self.offsets.groups_from(after.map_or("", |(group, _)| &**group)) {
             let after = after.filter(|(it, _)| it == group);
             let start = after.map_or(Bound::Unbounded, |(_, topic)| Bound::Excluded(&**topic));

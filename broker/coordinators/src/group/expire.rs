@@ -125,7 +125,8 @@ impl Groups {
         let Some(group) = self.groups.get(id) else { return Vec::new() };
         let group = group.any();
         let retention = group.retention();
-        let (mut tombstones, mut left) = (Vec::new(), 0);
+        let mut tombstones = Vec::new();
+        let mut left = 0;
         for (topic, partitions) in self.offsets.of_group(id).into_iter().flatten() {
             let reads = group.reads(topic);
             for (at, committed) in partitions {

@@ -91,7 +91,8 @@ impl Groups {
         topics: &dyn TopicsView,
         asked: Vec<OffsetFetchRequestTopics>,
     ) -> Option<Vec<OffsetFetchResponseTopics>> {
-        let (mut told, mut unknown) = (Vec::with_capacity(asked.len()), Vec::new());
+        let mut told = Vec::with_capacity(asked.len());
+        let mut unknown = Vec::new();
         let mut room = ANSWER_BYTES_MAX;
         let mut metadata_room = self.offsets.bytes_of(group) + REPEATED_BYTES_MAX;
         for OffsetFetchRequestTopics { mut name, mut topic_id, partition_indexes } in asked {

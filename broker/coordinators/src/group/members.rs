@@ -33,7 +33,8 @@ impl Groups {
         ids: &mut dyn FnMut() -> Uuid,
         out: &mut Output,
     ) {
-        let (group_id, id) = (joining.request.group_id.clone(), joining.request.member_id.clone());
+        let group_id = joining.request.group_id.clone();
+        let id = joining.request.member_id.clone();
         let refuse = |error_code| {
             let member_id = id.clone();
             Response::Join(JoinGroupResponse { member_id, error_code, ..Default::default() })

@@ -184,8 +184,8 @@ impl<P: Protocol> Membership<P> {
         if received == epoch || (is_previous && lists_only_own(member)) {
             return Ok(Some(member));
         }
-        let (kind, compared) =
-            (P::KIND.name(), if received > epoch { "greater" } else { "smaller" });
+        let kind = P::KIND.name();
+        let compared = if received > epoch { "greater" } else { "smaller" };
         let message = format!(
             "The {kind} group member has a {compared} member epoch ({received}) than the one known \
              by the group coordinator ({epoch}). The member must abandon all its partitions and \
@@ -255,7 +255,8 @@ impl<P: Protocol> Membership<P> {
     /// tombstones fill half a batch. The others stay due for the next call.
     pub fn expired(&mut self, now_ms: i64, batch_bytes_max: usize) -> BTreeMap<String, TimerKind> {
         let tombstone_bytes = |name: &str| TOMBSTONE_BYTES + self.id.len() + name.len();
-        let (mut due, mut bytes) = (BTreeMap::new(), 0);
+        let mut due = BTreeMap::new();
+        let mut bytes = 0;
         while bytes < batch_bytes_max / 2
             && let Some((id, kind)) = self.deadlines.pop(now_ms)
         {

@@ -229,7 +229,8 @@ impl Groups {
     /// Handles a bounded number of expired timers.
     pub fn timer(&mut self, now_ms: i64, topics: &dyn TopicsView) -> Output {
         let mut out = Output::default();
-        let (mut bytes, mut counted) = (0, 0);
+        let mut bytes = 0;
+        let mut counted = 0;
         for _ in 0..TIMERS_PER_TURN {
             // Half a batch is left for what one timer may write.
             bytes += out.records[counted..].iter().map(records::bytes).sum::<usize>();
@@ -493,7 +494,8 @@ impl Groups {
     ) {
         let Groups { config, groups, timers, .. } = self;
         let Some(Group::Classic(group)) = groups.get_mut(id) else { return };
-        let (bytes, records) = (group.bytes(), out.records.len());
+        let bytes = group.bytes();
+        let records = out.records.len();
         what(group, &mut Turn { now_ms, config, timers, out });
         group.shrink();
         self.meter.resize(id, bytes, group.bytes());

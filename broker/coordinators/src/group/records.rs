@@ -44,7 +44,8 @@ pub(crate) fn read_partitions(topics: &[TopicPartition]) -> Partitions {
 
 /// An upper bound on the bytes that a record takes in a batch.
 pub(crate) fn bytes(record: &GroupRecord) -> usize {
-    let (mut key, mut value) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut value = Vec::new();
     record.encode(&mut key, &mut value);
     key.len() + value.len() + RECORD_OVERHEAD
 }

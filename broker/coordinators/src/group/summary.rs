@@ -78,7 +78,8 @@ impl Groups {
             Group::Share(group) => group.partitions(view),
             _ => Vec::new(),
         };
-        let (mut topics, mut is_active) = (Vec::new(), members > 0 || !share_partitions.is_empty());
+        let mut topics = Vec::new();
+        let mut is_active = members > 0 || !share_partitions.is_empty();
         for (name, partitions) in self.offsets.of_group(id).into_iter().flatten() {
             let Some((topic_id, _)) = view.named(name) else { continue };
             let mut offsets = Vec::with_capacity(partitions.len());
@@ -92,7 +93,8 @@ impl Groups {
                 topics.push(TopicOffsets { name: name.clone(), id: topic_id, offsets });
             }
         }
-        let (kind, state) = (group.any().kind(), group.any().state_name());
+        let kind = group.any().kind();
+        let state = group.any().state_name();
         GroupSummary {
             id: id.clone(),
             kind,

@@ -51,7 +51,8 @@ impl Letters {
     /// decompress up to 100 MiB at a time, so it must not run on a shard.
     pub fn batch(&self, mut originals: &[u8]) -> (Vec<u8>, Vec<i64>) {
         let mut batch = BatchBuilder::new(BatchOptions::default());
-        let (mut codecs, mut waiting) = (Codecs::new(), self.all.iter().peekable());
+        let mut codecs = Codecs::new();
+        let mut waiting = self.all.iter().peekable();
         let mut has_room = true;
         while has_room && let Ok((stored, rest)) = Batch::parse(originals) {
             originals = rest;

@@ -194,7 +194,8 @@ impl Run {
     /// them is probably at fault. The number halves with each attempt, and the last attempt is made
     /// alone, so that a bad record does not use up its neighbours' attempts.
     fn suspects_at_once(&self, delivery_limit: i16) -> Option<i64> {
-        let (count, from) = (self.delivery_count, (delivery_limit - delivery_limit / 2).max(2));
+        let count = self.delivery_count;
+        let from = (delivery_limit - delivery_limit / 2).max(2);
         match count - from {
             ..0 => None,
             _ if count >= delivery_limit - 1 => Some(1),
@@ -364,7 +365,8 @@ impl SharePartition {
                 };
                 if let Some(at_once) = at_once.filter(|_| acquired.is_empty()) {
                     suspects = Some(count);
-                    (demand.records, demand.is_exact) = (demand.records.min(at_once), true);
+                    demand.records = demand.records.min(at_once);
+                    demand.is_exact = true;
                 }
                 if at_once.map(|_| count) != suspects || (demand.is_exact && demand.records <= 0) {
                     demand.records = 0;
@@ -509,7 +511,8 @@ impl SharePartition {
         if log_start > self.start {
             self.split_at(log_start);
             self.runs = self.runs.split_off(&log_start);
-            (self.start, self.end) = (log_start, self.end.max(log_start));
+            self.start = log_start;
+            self.end = self.end.max(log_start);
             self.writes.change();
             self.advance_start();
         }
@@ -521,7 +524,8 @@ impl SharePartition {
         if self.writes.is_open || self.is_stored(self.writes.needed) {
             return None;
         }
-        (self.writes.is_open, self.writes.begun) = (true, self.writes.begun + 1);
+        self.writes.is_open = true;
+        self.writes.begun = self.writes.begun + 1;
         let changed = self.runs.iter().filter(|(_, run)| !self.is_stored(run.write));
         let batches = changed.map(|(first, run)| StateBatch {
             first_offset: *first,
@@ -605,7 +609,8 @@ impl SharePartition {
     /// Locks offsets that are new, or that lie within one available run. Returns their delivery
     /// count.
     fn lock(&mut self, turn: &mut Turn<'_>, holder: &Holder, offsets: Range<i64>) -> i16 {
-        let (until_ms, count) = (turn.lock_end_ms(), offsets.end - offsets.start);
+        let until_ms = turn.lock_end_ms();
+        let count = offsets.end - offsets.start;
         let status = Status::Acquired { holder: holder.clone(), until_ms };
         self.expiry_ms = Some(self.expiry_ms.map_or(until_ms, |at| at.min(until_ms)));
         turn.tally.acquired += count as u64;
@@ -615,8 +620,9 @@ impl SharePartition {
                     && last.status == status
                     && last.delivery_count == 1 =>
             {
-                (last.end, last.first_size, self.end) =
-                    (offsets.end, last.first_size + count, offsets.end);
+                last.end = offsets.end;
+                last.first_size = last.first_size + count;
+                self.end = offsets.end;
                 1
             }
             _ => {
@@ -624,7 +630,8 @@ impl SharePartition {
                 self.split_at(offsets.start);
                 self.split_at(offsets.end);
                 let run = self.runs.get_mut(&offsets.start).expect("it was just split off");
-                (run.status, run.delivery_count) = (status, run.delivery_count.saturating_add(1));
+                run.status = status;
+                run.delivery_count = run.delivery_count.saturating_add(1);
                 run.delivery_count
             }
         }
@@ -640,7 +647,8 @@ impl SharePartition {
         self.split_at(offsets.end);
         for (_, run) in self.runs.range_mut(offsets.clone()) {
             if run.status == Status::Available {
-                (run.status, run.write) = (Status::Archived, self.writes.change());
+                run.status = Status::Archived;
+                run.write = self.writes.change();
             }
         }
         self.merge_done(offsets);
@@ -653,7 +661,8 @@ impl SharePartition {
         self.split_at(offsets.end);
         for (_, run) in self.runs.range_mut(offsets.clone()) {
             if let Status::Archiving(_) = run.status {
-                (run.status, run.write) = (Status::Archived, self.writes.change());
+                run.status = Status::Archived;
+                run.write = self.writes.change();
             }
         }
         self.merge_done(offsets);

@@ -156,7 +156,8 @@ impl Sessions {
         client: Arc<str>,
         memory: Box<dyn Memory>,
     ) -> Result<Arc<Session>, ErrorCode> {
-        let (mut table, key) = (lock(&self.0), (Arc::from(group), Arc::from(member)));
+        let mut table = lock(&self.0);
+        let key = (Arc::from(group), Arc::from(member));
         if let Some(earlier) = table.by_member.remove(&key) {
             *lock(&earlier.state) = None;
         }
@@ -225,7 +226,8 @@ mod tests {
     fn a_session_takes_its_requests_in_order() {
         let session = open(&Sessions::default(), "m").unwrap();
         let update = |named, forgotten| Some(Update { named, forgotten, partitions_max: 3 });
-        let (first, second) = ([of(1), of(0)], [of(1), of(2)]);
+        let first = [of(1), of(0)];
+        let second = [of(1), of(2)];
         assert_eq!(session.advance(0, update(&first, &[])).unwrap().all, [of(0), of(1)]);
         assert_eq!(session.advance(0, None), Err(ErrorCode::InvalidShareSessionEpoch));
         let updated = session.advance(1, update(&second, &first[1..])).unwrap();

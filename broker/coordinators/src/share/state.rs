@@ -35,7 +35,8 @@ impl FromStr for ShareKey {
     fn from_str(text: &str) -> Result<ShareKey, ErrorCode> {
         let mut parts = text.rsplitn(3, ':');
         let mut parse = || {
-            let (partition, topic) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+            let partition = parts.next()?.parse().ok()?;
+            let topic = parts.next()?.parse().ok()?;
             let group = parts.next().filter(|it| !it.trim().is_empty())?;
             Some(ShareKey { group: group.into(), topic, partition })
         };

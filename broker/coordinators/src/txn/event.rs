@@ -143,7 +143,8 @@ pub fn states_named(names: Vec<String>) -> (Option<HashSet<State>>, Vec<String>)
     if names.is_empty() {
         return (None, Vec::new());
     }
-    let (mut states, mut unknown) = (HashSet::new(), BTreeSet::new());
+    let mut states = HashSet::new();
+    let mut unknown = BTreeSet::new();
     for name in names {
         match State::from_name(&name) {
             Some(state) => drop(states.insert(state)),

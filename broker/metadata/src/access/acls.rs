@@ -167,7 +167,8 @@ impl Patterns {
     }
 
     fn remove(&mut self, acl: &Acl) {
-        let (table, principal) = (self.table_of(acl), principal_of(acl).1);
+        let table = self.table_of(acl);
+        let principal = principal_of(acl).1;
         let pattern = entry(table, &acl.resource_name);
         let rules = entry(pattern, principal);
         rules.retain(|rule| rule.acl.id != acl.id);
@@ -257,7 +258,8 @@ impl Acls {
     /// version lets a host be a range of addresses, such as `10.0.0.0/8`.
     pub fn add(&mut self, acl: Acl, has_ranges: bool) {
         self.remove(&acl.id);
-        let (hosts, acl) = (Hosts::parse(&acl.host, has_ranges), Arc::new(acl));
+        let hosts = Hosts::parse(&acl.host, has_ranges);
+        let acl = Arc::new(acl);
         self.by_id.insert(acl.id, Arc::clone(&acl));
         self.with_hosts += usize::from(acl.host != WILDCARD);
         if let Some(at) = position_of(&acl) {
@@ -284,7 +286,8 @@ impl Acls {
 
     /// Like [`Acls::find`], for the ACLs that cover all names which begin with `prefix`.
     fn find_for_prefix(&self, prefix: Resource<'_>, who: &Principal, host: IpAddr) -> Found {
-        let (patterns, mut found) = (&self.index[position(prefix.kind)], Found::default());
+        let patterns = &self.index[position(prefix.kind)];
+        let mut found = Found::default();
         found.add(patterns.literal.get(WILDCARD), who, host);
         let lengths = patterns.prefix_lengths.iter().map(|(length, _)| *length);
         for length in lengths.take_while(|length| *length <= prefix.name.len()) {

@@ -102,7 +102,8 @@ fn the_index_decides_as_the_model_does_while_acls_come_and_go() {
         let random = &mut fastrand::Rng::with_seed(seed);
         let super_users = vec![Principal::user("root")];
         let authorizer = &Authorizer { super_users, allows_unprotected: random.bool() };
-        let (mut acls, mut list) = (Acls::default(), Vec::<Acl>::new());
+        let mut acls = Acls::default();
+        let mut list = Vec::<Acl>::new();
         for step in 0..60 {
             let acl = random_acl(random);
             let is_equal = |it: &Acl| *it == Acl { id: it.id, ..acl.clone() };
@@ -121,8 +122,8 @@ fn the_index_decides_as_the_model_does_while_acls_come_and_go() {
             assert_eq!(rights.allows_some_write(), model.allows_some_write(), "seed {seed}");
             for name in NAMES.into_iter().chain(["", "abcd"]) {
                 let kind = pick(random, &[ResourceKind::Topic, ResourceKind::Group]);
-                let (operation, resource) =
-                    (pick(random, kind.operations()), Resource { kind, name });
+                let operation = pick(random, kind.operations());
+                let resource = Resource { kind, name };
                 let expected = model.allows(operation, resource);
                 let found = rights.allows(operation, resource);
                 assert_eq!(found, expected, "seed {seed}: {operation:?} on {resource}");
@@ -158,7 +159,8 @@ fn a_host_is_a_range_only_from_the_metadata_version_that_has_ranges() {
     ] {
         let mut acls = Acls::default();
         acls.add(reader_of("t", LITERAL, range), has_ranges);
-        let (authorizer, principal) = (&Authorizer::default(), &Principal::ANONYMOUS);
+        let authorizer = &Authorizer::default();
+        let principal = &Principal::ANONYMOUS;
         let rights = Rights { authorizer, acls: &acls, principal, host: host.parse().unwrap() };
         assert_eq!(
             rights.allows(Operation::Read, Resource::topic("t")),

@@ -109,7 +109,8 @@ fn no_common_listener(image: &Image, applicant: &Applicant) -> Option<String> {
 /// The quorum would lack a vote that it counts on. Static voters, which the log does not name,
 /// cannot be removed.
 fn remaining_voter(image: &Image, applicant: &Applicant) -> Option<String> {
-    let (id, voters) = (applicant.node_id, &image.quorum.voters);
+    let id = applicant.node_id;
+    let voters = &image.quorum.voters;
     let is_voter = voters.is_empty() || voters.iter().any(|voter| voter.id == id);
     (applicant.was_controller && is_voter).then(|| {
         format!(

@@ -213,7 +213,9 @@ impl Directories {
         dir_of: impl Fn(TopicPartition) -> Option<usize>,
     ) -> Vec<Directory> {
         let image = sources.image;
-        let (mut here, mut again, mut lost) = (Vec::new(), Vec::new(), Vec::new());
+        let mut here = Vec::new();
+        let mut again = Vec::new();
+        let mut lost = Vec::new();
         self.watched.retain(|&of, watch| {
             let Some(topic) = image.topic(of.topic) else { return false };
             let Some(partition) = topic.partitions.get(&of.index) else { return false };

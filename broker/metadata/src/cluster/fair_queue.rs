@@ -137,7 +137,8 @@ mod tests {
 
     #[test]
     fn one_principal_leaves_room_for_others() {
-        let (eve, admin) = (Principal::user("eve"), Principal::user("admin"));
+        let eve = Principal::user("eve");
+        let admin = Principal::user("admin");
         for (bytes, admitted) in [(1, 4096), (15 << 20, 3)] {
             let mut queue = FairQueue::default();
             while queue.has_room(&eve) {

@@ -206,7 +206,8 @@ impl Membership {
     /// Makes the request that is due. One is in flight at a time.
     pub fn request(&mut self, now_ms: i64, image: &Image, applied: i64) -> Request {
         // A request that gets no response is retried after the same pause as a refused request.
-        (self.sent_ms, self.was_refused) = (now_ms, true);
+        self.sent_ms = now_ms;
+        self.was_refused = true;
         let epoch = self.epoch.filter(|_| self.registered_at_version == image.metadata_version());
         let Some(broker_epoch) = epoch else {
             let cluster_id = image.cluster_id.to_string();
@@ -282,7 +283,8 @@ impl Membership {
             ErrorCode::None => {
                 self.epoch = Some(response.broker_epoch);
                 self.registered_at_version = image.metadata_version();
-                (self.was_refused, self.duplicate_since_ms) = (false, None);
+                self.was_refused = false;
+                self.duplicate_since_ms = None;
                 return Ok(());
             }
             ErrorCode::DuplicateBrokerRegistration => return self.duplicate(now_ms, image),
@@ -318,7 +320,8 @@ impl Membership {
         match response.error_code {
             _ if self.epoch.is_none() => {}
             ErrorCode::None => {
-                (self.last_heartbeat, self.was_refused) = (response, false);
+                self.last_heartbeat = response;
+                self.was_refused = false;
                 self.shutdown_heartbeats += u32::from(self.reported_phase == Phase::ShuttingDown);
             }
             ErrorCode::StaleBrokerEpoch | ErrorCode::BrokerIdNotRegistered => {

@@ -176,7 +176,8 @@ impl Observer {
             high_watermark: self.high_watermark.min(last.offset + 1),
             ..FetchPartition::default()
         };
-        let (topic, partitions) = (METADATA_TOPIC.into(), vec![partition]);
+        let topic = METADATA_TOPIC.into();
+        let partitions = vec![partition];
         let image = self.fold.staged();
         FetchRequest {
             shared_commit: image.applied.as_shared_commit(&image.quorum.voters),
@@ -232,7 +233,8 @@ impl Observer {
             return self.diverged();
         }
         if data.snapshot_id.end_offset >= 0 {
-            let (end_offset, epoch) = (data.snapshot_id.end_offset, data.snapshot_id.epoch);
+            let end_offset = data.snapshot_id.end_offset;
+            let epoch = data.snapshot_id.epoch;
             if end_offset <= self.fold.staged().applied.offset + 1 {
                 return self.diverged();
             }

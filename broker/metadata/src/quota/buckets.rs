@@ -79,7 +79,8 @@ impl Buckets {
 
     /// The bucket of `limit`.
     pub fn get(&mut self, limit: Limit) -> Arc<Bucket> {
-        let (quota, value) = (limit.group.quota, limit.value());
+        let quota = limit.group.quota;
+        let value = limit.value();
         let group = self.groups.entry(limit.group).or_default();
         let has_room = group.len() < MEMBERS_PER_GROUP_MAX && self.count < MEMBERS_MAX;
         let member = limit.member.filter(|_| has_room || group.contains_key(&limit.member));

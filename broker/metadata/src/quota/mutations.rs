@@ -41,7 +41,8 @@ impl Mutations {
             self.swept_ms = now_ms;
             self.buckets.sweep(now_ms);
         }
-        let (bucket, has_refused) = (self.buckets.get(limit), AtomicBool::new(false));
+        let bucket = self.buckets.get(limit);
+        let has_refused = AtomicBool::new(false);
         self.current = Some(Current { bucket: bucket.clone(), now_ms, may_refuse, has_refused });
         bucket
     }

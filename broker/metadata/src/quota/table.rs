@@ -90,7 +90,8 @@ impl Quotas {
 
     /// The limit on new connections from `address`, if it has one.
     pub fn of_address(&self, address: IpAddr) -> Option<Limit> {
-        let (quota, address) = (Quota::Connections, address.to_canonical());
+        let quota = Quota::Connections;
+        let address = address.to_canonical();
         let from_here = self.addresses.range((address, Entity::default())..).map(|(key, ())| key);
         let mut own = from_here.take_while(|(found, _)| *found == address);
         own.find_map(|(_, entity)| self.limit(quota, entity.clone())).or_else(|| {

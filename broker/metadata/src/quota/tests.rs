@@ -149,7 +149,8 @@ fn request_time_throttles_briefly_and_is_forgotten() {
 
 #[test]
 fn consumers_that_share_a_quota_get_its_rate_and_none_starves() {
-    let (quotas, mut buckets) = (quotas(Quota::Fetch, &[("user", 1e6)]), Buckets::new(WINDOW));
+    let quotas = quotas(Quota::Fetch, &[("user", 1e6)]);
+    let mut buckets = Buckets::new(WINDOW);
     let mut consumers = ["a", "b", "c"].map(|id| (meter(&quotas, &mut buckets, ("u", id)), NOW, 0));
     for now in NOW..NOW + 315_000 {
         for (meter, next, got) in consumers.iter_mut().filter(|it| it.1 <= now) {
@@ -191,7 +192,8 @@ fn many_users_with_many_client_ids_are_bounded_too() {
     let default = Limit::new(Quota::Produce, entity("user,client-id"), 1.0);
     let mut buckets = Buckets::new(WINDOW);
     for number in 0..2 * MEMBERS_MAX {
-        let (user, id) = ((number % 50).to_string(), number.to_string());
+        let user = (number % 50).to_string();
+        let id = number.to_string();
         buckets.get(default.clone().for_each(Some(&user), Some(&id)));
     }
     assert_eq!(buckets.count(), MEMBERS_MAX + 50);

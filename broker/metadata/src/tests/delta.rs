@@ -27,7 +27,9 @@ fn remove(topic_id: Uuid) -> MetadataRecord {
 }
 
 fn config(resource_type: i8, resource: &str, name: &str, value: Option<&str>) -> MetadataRecord {
-    let (resource_name, name, value) = (resource.into(), name.into(), value.map(Into::into));
+    let resource_name = resource.into();
+    let name = name.into();
+    let value = value.map(Into::into);
     MetadataRecord::Config(ConfigRecord { resource_type, resource_name, name, value })
 }
 

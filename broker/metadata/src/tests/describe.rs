@@ -91,7 +91,8 @@ fn rule_63_sources_and_synonyms() {
 #[test]
 fn all_brokers_at_once_have_only_what_was_set() {
     let configs = [(4, "", "log.retention.ms", "6000"), (4, "", "nope", "1")];
-    let (image, statics) = (image(&configs), BTreeMap::new());
+    let image = image(&configs);
+    let statics = BTreeMap::new();
     let around = ConfigSources { image: &image, statics: &statics, node_id: 1 };
     let entries = around.describe_brokers(&Wanted::new(None));
     let lines: Vec<_> = entries.iter().map(line).collect();

@@ -194,7 +194,8 @@ fn images_share_what_did_not_change() {
     apply(&mut fold, vec![topic("u", 2)]).expect("it folds");
     let before = fold.published().clone();
     apply(&mut fold, vec![RemoveTopicRecord { topic_id: id(2) }.into()]).expect("it folds");
-    let (left, right) = (before.topic(id(1)), fold.published().topic(id(1)));
+    let left = before.topic(id(1));
+    let right = fold.published().topic(id(1));
     assert!(std::sync::Arc::ptr_eq(left.expect("there"), right.expect("there")));
     assert!(before.topic(id(2)).is_some() && fold.published().topic(id(2)).is_none());
 }

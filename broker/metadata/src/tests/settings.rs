@@ -8,7 +8,8 @@ use crate::topic_config::{ConfigSources, SETTINGS, find};
 use crate::{tiering, topic_config};
 
 fn check(configs: &BTreeMap<&str, &str>) -> Result<(), String> {
-    let (image, statics) = (Image::new("cluster"), BTreeMap::new());
+    let image = Image::new("cluster");
+    let statics = BTreeMap::new();
     topic_config::check(ConfigSources { image: &image, statics: &statics, node_id: 1 }, configs)
 }
 

@@ -11,7 +11,8 @@ use super::{Outcome, Request, View};
 
 /// Answers an AddOffsetsToTxn request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: AddOffsetsToTxnRequest) -> Outcome {
-    let (id, version) = (body.transactional_id.clone(), request.version);
+    let id = body.transactional_id.clone();
+    let version = request.version;
     let refused = |error_code| AddOffsetsToTxnResponse { error_code, throttle_time_ms: 0 };
     let allowed = view.guard.check(Write, Resource::transactional_id(&id));
     let offsets_partition =

@@ -44,7 +44,8 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: AddPartitionsToTxnRe
     }
     let unheard = transactions.clone();
     let subrequests = transactions.into_iter().map(|transaction| {
-        let (id, refused) = (transaction.transactional_id.clone(), refusals(view, &transaction));
+        let id = transaction.transactional_id.clone();
+        let refused = refusals(view, &transaction);
         let event = move |to| Event::AddPartitions { to, version, transaction, refused };
         (id, CoordinatorRequest::Transaction(Box::new(event)))
     });

@@ -175,7 +175,8 @@ pub fn change(world: &World, request: &Request<'_>) -> Outcome {
         let changes = resource.configs.iter();
         let changes = changes
             .map(|it| (it.name.clone(), Op::from_code(it.config_operation), it.value.clone()));
-        let (kind, name) = (resource.resource_type, &resource.resource_name);
+        let kind = resource.resource_type;
+        let name = &resource.resource_name;
         let changes: Vec<_> = changes.collect();
         let name = match name.parse::<i32>() {
             // A broker that has died during a move cannot remove its own throttle.

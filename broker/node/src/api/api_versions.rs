@@ -22,7 +22,8 @@ pub fn handle(
     request: &Request<'_>,
     served: impl Iterator<Item = &'static Api>,
 ) -> Outcome {
-    let (node_id, supported) = (world.config.node_id, features::supported());
+    let node_id = world.config.node_id;
+    let supported = features::supported();
     request.answer(|view| respond(&world.image, node_id, supported, (request, view), served))
 }
 

@@ -35,7 +35,8 @@ pub fn handle(
         return Outcome::Reply(request.reply_to().answer(&refusal));
     }
     let id = body.group_id.clone();
-    let (client, version) = (request.client(view), request.version);
+    let client = request.client(view);
+    let version = request.version;
     let event = move |to| Event::ConsumerHeartbeat { to, client, version, request: body };
     request.call_group(view, Read, &id, event, |answer| match answer {
         Ok(Response::ConsumerHeartbeat(response)) => response,

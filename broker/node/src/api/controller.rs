@@ -130,7 +130,8 @@ impl<'a> Call<'a> {
         decision: impl FnOnce(&mut Controller, i64, &Q, &mut Batches) -> R,
     ) -> Handled {
         let client = (&*request.principal.name, request.client_id.unwrap_or_default());
-        let (may_refuse, mut throttle_ms) = (request.version >= refuses_from, 0);
+        let may_refuse = request.version >= refuses_from;
+        let mut throttle_ms = 0;
         let mut answer = self.administer(request, |it, now_ms, asked, out| {
             let decide = |it: &mut Controller| decision(it, now_ms, asked, out);
             let (response, ms) = it.with_mutation_quota(now_ms, client, may_refuse, decide);
@@ -268,7 +269,8 @@ pub(super) fn update_voter(call: &mut Call<'_>, request: &Request<'_>) -> Handle
 
 pub(super) fn describe_cluster(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
     let asked: DescribeClusterRequest = read(request)?;
-    let (quorum, endpoint_type) = (&call.node.quorum, ENDPOINTS_CONTROLLERS);
+    let quorum = &call.node.quorum;
+    let endpoint_type = ENDPOINTS_CONTROLLERS;
     let mut response = DescribeClusterResponse { endpoint_type, ..Default::default() };
     if asked.include_cluster_authorized_operations {
         response.cluster_authorized_operations = call.policy.guard(request).cluster_operations();
@@ -300,7 +302,8 @@ pub(super) fn register_broker(call: &mut Call<'_>, request: &Request<'_>) -> Han
     let id = asked.broker_id;
     let epoch = call.try_decide(|it, now_ms, out| it.register_broker(now_ms, asked, out));
     call.suspect = (epoch == Err(ErrorCode::DuplicateBrokerRegistration)).then_some(id);
-    let (error_code, broker_epoch) = (code_of(&epoch), epoch.unwrap_or(-1));
+    let error_code = code_of(&epoch);
+    let broker_epoch = epoch.unwrap_or(-1);
     call.decided(
         request,
         &BrokerRegistrationResponse { throttle_time_ms: 0, error_code, broker_epoch },
@@ -418,7 +421,8 @@ pub(super) fn replace_configs(call: &mut Call<'_>, request: &Request<'_>) -> Han
         let changes = it.configs.into_iter().map(|it| (it.name, Op::Set, it.value)).collect();
         ResourceChange { kind: it.resource_type, name: Ok(it.resource_name), changes }
     });
-    let (resources, validate_only) = (resources.collect(), asked.validate_only);
+    let resources = resources.collect();
+    let validate_only = asked.validate_only;
     alter_configs(call, request, ConfigChanges { resources, replace: true, validate_only })
 }
 
@@ -433,7 +437,8 @@ pub(super) fn change_configs(call: &mut Call<'_>, request: &Request<'_>) -> Hand
             changes: changes.collect(),
         }
     });
-    let (resources, validate_only) = (resources.collect(), asked.validate_only);
+    let resources = resources.collect();
+    let validate_only = asked.validate_only;
     alter_configs(call, request, ConfigChanges { resources, replace: false, validate_only })
 }
 

@@ -150,7 +150,8 @@ impl Request<'_> {
 
     /// Who sent the request, as groups remember it; the host is written as Java writes it.
     pub fn client(&self, view: &View<'_>) -> Client {
-        let (id, host) = (self.client_id.unwrap_or_default().into(), format!("/{}", self.peer));
+        let id = self.client_id.unwrap_or_default().into();
+        let host = format!("/{}", self.peer);
         Client { id, host, rights: view.guard.kept() }
     }
 

@@ -132,7 +132,9 @@ pub fn expire(request: &Request<'_>) -> Outcome {
 }
 
 pub(super) fn create_on_controller(call: &mut Call<'_>, request: &Request<'_>) -> Handled {
-    let (guard, wall_ms, id) = (call.policy.guard(request), call.wall_ms, (call.new_uuid)());
+    let guard = call.policy.guard(request);
+    let wall_ms = call.wall_ms;
+    let id = (call.new_uuid)();
     call.administer(request, |controller, now_ms, body, out| {
         let caller = TokenCaller { principal: request.principal, now_ms, wall_ms };
         let checked = check_creation(&guard, request, body);
@@ -188,7 +190,8 @@ pub fn describe(view: &View<'_>, request: &Request<'_>) -> Outcome {
 }
 
 fn described(token: &DelegationTokenRecord, key: &Secret) -> DescribedDelegationToken {
-    let (owner, requester) = (tokens::principal(&token.owner), tokens::principal(&token.requester));
+    let owner = tokens::principal(&token.owner);
+    let requester = tokens::principal(&token.requester);
     let renewer = |it: Principal| DescribedDelegationTokenRenewer {
         principal_type: it.kind.into(),
         principal_name: it.name.into(),

@@ -60,7 +60,8 @@ pub fn handle(world: &World, request: &Request<'_>, body: DescribeLogDirsRequest
         world.placed(&name.name, *index).map(|(of, place)| (of, place, PartitionRequest::Size))
     });
     let subrequests: Vec<_> = subrequests.collect();
-    let (dirs, fitness) = (Arc::clone(&world.dirs), world.offline.fitness() as i8);
+    let dirs = Arc::clone(&world.dirs);
+    let fitness = world.offline.fitness() as i8;
     let has_failed = fitness == Fitness::Failed as i8;
     let sources = world.config_sources();
     let cordons: Vec<_> = dirs.open.iter().map(|dir| is_cordoned(sources, &dir.path)).collect();
@@ -91,12 +92,14 @@ fn signed(bytes: u64) -> i64 {
 }
 
 fn topics_by_dir(dirs: &LogDirs, asked: Vec<NamedPartition>, answers: Answers) -> Vec<Topics> {
-    let (mut by_dir, homes) = (vec![Topics::new(); dirs.open.len()], dirs.homes());
+    let mut by_dir = vec![Topics::new(); dirs.open.len()];
+    let homes = dirs.homes();
     for ((name, partition_index), answer) in asked.into_iter().zip(answers) {
         let home = homes.get(TopicPartition { topic: name.id, index: partition_index });
         let (Ok(Answer::Size(extent)), Some(home)) = (answer, home) else { continue };
         let mut add = |dir: usize, bytes, offset_lag| {
-            let (partition_size, is_future_key) = (signed(bytes), dir != home.dir);
+            let partition_size = signed(bytes);
+            let is_future_key = dir != home.dir;
             let partition = DescribeLogDirsPartition {
                 partition_index,
                 partition_size,
@@ -137,6 +140,7 @@ fn online(dir: &LogDir, topics: Topics, is_cordoned: bool) -> DescribeLogDirsRes
 }
 
 fn offline(path: &str) -> DescribeLogDirsResult {
-    let (error_code, log_dir) = (ErrorCode::KafkaStorageError, path.into());
+    let error_code = ErrorCode::KafkaStorageError;
+    let log_dir = path.into();
     DescribeLogDirsResult { error_code, log_dir, ..Default::default() }
 }

@@ -72,7 +72,8 @@ pub fn handle(
     let mut seen = HashSet::new();
     body.groups.retain(|it| seen.insert(it.group_id.clone()));
 
-    let (mut groups, mut responses) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut responses = Vec::new();
     for asked in body.groups {
         let mut response = Group { group_id: asked.group_id.clone(), ..Group::default() };
         groups.push((asked.group_id.as_str().into(), wanted(view, asked, &mut response.topics)));
@@ -98,7 +99,8 @@ fn wanted(
         return view.coordinator_of(Describe, Kind::Groups, &asked.group_id).map(Wanted::All);
     };
     view.guard.check(Describe, Resource::group(&asked.group_id))?;
-    let (mut partitions, mut forbidden) = (Vec::new(), Vec::new());
+    let mut partitions = Vec::new();
+    let mut forbidden = Vec::new();
     for topic in topics {
         let indexes = topic.partitions.into_iter();
         let (list, error) = match view.topic(&topic.topic_name) {
@@ -111,7 +113,8 @@ fn wanted(
         };
         let partitions =
             indexes.map(|it| Partition { start_offset: NO_START_OFFSET, ..failed(it, error) });
-        let (topic_name, partitions) = (topic.topic_name, partitions.collect());
+        let topic_name = topic.topic_name;
+        let partitions = partitions.collect();
         list.push(Topic { topic_name, topic_id: Uuid::ZERO, partitions });
     }
     answered.append(&mut forbidden);

@@ -66,7 +66,8 @@ fn page(
     // When listing all topics, visit only those of this page.
     let all = body.topics.is_empty().then(|| view.topics_from(begin));
     let all = all.into_iter().flatten().map(|(world, topic)| (&*topic.name, Some((world, topic))));
-    let (mut allowed, mut forbidden) = (Vec::new(), Vec::new());
+    let mut allowed = Vec::new();
+    let mut forbidden = Vec::new();
     for &name in asked.range(begin..) {
         match view.topic(name) {
             Ok(found) => allowed.push((name, found)),

@@ -11,7 +11,8 @@ use super::{Outcome, Request, View};
 
 /// Answers an EndTxn request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: EndTxnRequest) -> Outcome {
-    let (id, version) = (body.transactional_id.clone(), request.version);
+    let id = body.transactional_id.clone();
+    let version = request.version;
     let event = move |to| Event::EndTxn { to, version, request: body };
     request.call_transaction(view, &id, event, |answer| match answer {
         Ok(Response::EndTxn(response)) => response,

@@ -116,7 +116,8 @@ impl Claimant {
 
     /// The right that lets the client read a topic.
     fn needs<'a>(&self, guard: &Guard<'_>, topic: &'a str) -> (Operation, Resource<'a>) {
-        let (operation, cluster) = (Operation::ClusterAction, Resource::CLUSTER);
+        let operation = Operation::ClusterAction;
+        let cluster = Resource::CLUSTER;
         match self.is_follower || (self.is_repair && guard.allows(operation, cluster)) {
             true => (operation, cluster),
             false => (Operation::Read, Resource::topic(topic)),

@@ -43,7 +43,8 @@ pub fn handle(request: &Request<'_>) -> Outcome {
         Ok(forwardable) => forwardable,
         Err(why) => return Outcome::Close(why),
     };
-    let (to, timeout_ms) = (request.reply_to(), timeout_ms.and_then(|ms| u64::try_from(ms).ok()));
+    let to = request.reply_to();
+    let timeout_ms = timeout_ms.and_then(|ms| u64::try_from(ms).ok());
     let wait =
         timeout_ms.map_or(WAIT_MAX, |ms| Duration::from_millis(ms).clamp(WAIT_MIN, WAIT_MAX));
     let after = move |_: &World, envelope: &EnvelopeRequest, result: Result<Vec<u8>, Failure>| {
@@ -105,7 +106,8 @@ pub fn create_on_first_use<R: Message>(
     topics: Vec<CreatableTopic>,
     respond: impl FnOnce(&World, Vec<CreatableTopicResult>) -> R + 'static,
 ) -> Outcome {
-    let (to, create) = (request.reply_to(), CreateTopicsRequest { topics, ..Default::default() });
+    let to = request.reply_to();
+    let create = CreateTopicsRequest { topics, ..Default::default() };
     let api = (&create_topics::API, CREATE_TOPICS_VERSION);
     let mut outcome = call(request, api, &create, move |world, result| {
         let created = result.map(|it: CreateTopicsResponse| it.topics).unwrap_or_default();
@@ -121,7 +123,9 @@ pub fn create_on_first_use<R: Message>(
 /// The request that creates a streams group's internal topics as if its member had sent it.
 pub fn for_streams_group(creation: TopicCreation) -> Wrapped {
     let TopicCreation { subject, client_id, topics, .. } = creation;
-    let (api, version, mut body) = (&create_topics::API, CREATE_TOPICS_VERSION, Vec::new());
+    let api = &create_topics::API;
+    let version = CREATE_TOPICS_VERSION;
+    let mut body = Vec::new();
     CreateTopicsRequest { topics, ..Default::default() }.write(version, &mut body);
     let client_id = Some(client_id.as_str());
     let header = RequestHeader { key: api.key, version, correlation_id: 0, client_id };

@@ -96,7 +96,8 @@ pub struct Guard<'a> {
 impl<'a> Guard<'a> {
     #[inline]
     fn rights(&self) -> Option<Rights<'a>> {
-        let (authorizer, acls) = (self.policy.authorizer?, self.policy.acls);
+        let authorizer = self.policy.authorizer?;
+        let acls = self.policy.acls;
         Some(Rights { authorizer, acls, principal: self.principal, host: self.host.to_canonical() })
     }
 
@@ -184,7 +185,8 @@ impl<'a> Guard<'a> {
 
     /// The client's present rights, for another shard. `None` if nothing can be refused.
     pub fn kept(&self) -> Option<Arc<KeptRights>> {
-        let (authorizer, acls) = (self.policy.authorizer?.clone(), self.policy.acls.clone());
+        let authorizer = self.policy.authorizer?.clone();
+        let acls = self.policy.acls.clone();
         Some(Arc::new(KeptRights { authorizer, acls, subject: self.subject()? }))
     }
 }

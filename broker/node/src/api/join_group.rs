@@ -15,8 +15,10 @@ use super::{Outcome, Request, View};
 
 /// Answers a JoinGroup request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: JoinGroupRequest) -> Outcome {
-    let (id, member_id) = (body.group_id.clone(), body.member_id.clone());
-    let (client, version) = (request.client(view), request.version);
+    let id = body.group_id.clone();
+    let member_id = body.member_id.clone();
+    let client = request.client(view);
+    let version = request.version;
     let event = move |to| Event::Join { to, client, version, request: body };
     request.call_group(view, Read, &id, event, move |answer| match answer {
         Ok(Response::Join(response)) => response,

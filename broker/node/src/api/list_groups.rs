@@ -25,7 +25,8 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ListGroupsRequest) -
         CoordinatorRequest::Group(Box::new(move |to| Event::List { to, filters }))
     };
     let respond = move |view: &View<'_>, answers: Vec<_>| {
-        let (mut response, view) = (together(answers), view.lifted_by(Describe).unwrap_or(*view));
+        let mut response = together(answers);
+        let view = view.lifted_by(Describe).unwrap_or(*view);
         response.groups.retain(|it| view.guard.allows(Describe, Resource::group(&it.group_id)));
         response
     };

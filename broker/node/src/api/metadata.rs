@@ -101,7 +101,8 @@ fn to_create(
         return Default::default();
     }
     let by_name = body.topics.iter().flatten().filter(|topic| topic.topic_id.is_zero());
-    let (mut missing, mut refused) = (BTreeSet::new(), HashMap::new());
+    let mut missing = BTreeSet::new();
+    let mut refused = HashMap::new();
     for name in by_name.filter_map(|topic| topic.name.as_deref()) {
         if refused.contains_key(name) || !view.is_missing(name) {
             continue;

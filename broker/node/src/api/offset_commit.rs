@@ -19,7 +19,8 @@ use super::{Outcome, Request, View};
 
 /// Answers an OffsetCommit request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: OffsetCommitRequest) -> Outcome {
-    let (to, version) = (request.reply_to(), request.version);
+    let to = request.reply_to();
+    let version = request.version;
     if let Err(code) = view.guard.check(Read, Resource::group(&body.group_id)) {
         return Outcome::Reply(to.answer(&refused(with_code(body.topics, code))));
     }
@@ -30,7 +31,8 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: OffsetCommitRequ
     if body.topics.is_empty() && !forbidden.is_empty() {
         return Outcome::Reply(to.answer(&refused(forbidden)));
     }
-    let (id, unheard) = (body.group_id.clone(), body.topics.clone());
+    let id = body.group_id.clone();
+    let unheard = body.topics.clone();
     let event = move |to| Event::Commit { to, version, request: body };
     request.commit_offsets(view, &id, event, move |answer| {
         let mut response = match answer {

@@ -21,7 +21,8 @@ use super::{Outcome, PARTITIONS_MAX, Request, View};
 
 /// Answers an OffsetFetch request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: OffsetFetchRequest) -> Outcome {
-    let (version, require_stable) = (request.version, body.require_stable);
+    let version = request.version;
+    let require_stable = body.require_stable;
     let mut groups = match version {
         ..8 => vec![only_group(body)],
         _ => body.groups,

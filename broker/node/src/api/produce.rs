@@ -142,7 +142,9 @@ fn producers_of<'a>(
 ) -> (bool, Option<(i64, i16)>, bool) {
     const ATTRIBUTES_AT: usize = 22;
     const TRANSACTIONAL: u8 = 0x10;
-    let (mut is_transactional, mut first, mut several) = (false, None, false);
+    let mut is_transactional = false;
+    let mut first = None;
+    let mut several = false;
     for records in records.flatten() {
         if records.get(ATTRIBUTES_AT).is_none_or(|low| low & TRANSACTIONAL == 0) {
             continue;
@@ -227,8 +229,11 @@ mod tests {
         let check = |batches: &[&[u8]], expected| {
             assert_eq!(producers_of(batches.iter().map(|bytes| Some(*bytes))), expected);
         };
-        let (a, b, c) = (batch(1, 0, true), batch(2, 0, true), batch(1, 1, true));
-        let (plain, nobody) = (batch(1, 0, false), batch(-1, -1, true));
+        let a = batch(1, 0, true);
+        let b = batch(2, 0, true);
+        let c = batch(1, 1, true);
+        let plain = batch(1, 0, false);
+        let nobody = batch(-1, -1, true);
         check(&[], (false, None, false));
         check(&[&plain, &[], &[0; 30]], (false, None, false));
         check(&[&a, &plain, &a], (true, Some((1, 0)), false));

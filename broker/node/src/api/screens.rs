@@ -41,7 +41,8 @@ pub(super) fn screened<R: Message>(
     allowed: &impl Message,
     complete: impl FnOnce(&mut R) + 'static,
 ) -> Screening {
-    let (to, mut body) = (request.reply_to(), Vec::new());
+    let to = request.reply_to();
+    let mut body = Vec::new();
     allowed.write(to.version, &mut body);
     let complete = move |reply: Vec<u8>| {
         let response = reply.get(frame::SIZE_BYTES..).and_then(|bytes| {
@@ -78,8 +79,10 @@ pub fn create_topics(guard: &Guard<'_>, _: &Image, request: &Request<'_>) -> Scr
     screened(request, &body, move |response: &mut CreateTopicsResponse| {
         let created = response.topics.iter_mut().filter(|it| it.error_code.is_none());
         for topic in created.filter(|it| hidden.contains(&it.name)) {
-            (topic.num_partitions, topic.replication_factor) = (-1, -1);
-            (topic.configs, topic.topic_config_error_code) = (Some(Vec::new()), REFUSED);
+            topic.num_partitions = -1;
+            topic.replication_factor = -1;
+            topic.configs = Some(Vec::new());
+            topic.topic_config_error_code = REFUSED;
         }
         response.topics.extend(refused.into_iter().map(|name| CreatableTopicResult {
             name,

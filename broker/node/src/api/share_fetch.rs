@@ -118,7 +118,8 @@ pub struct ShareResult {
 /// # Errors
 /// The reply, or the end of the connection for a request that is malformed or too large.
 pub fn parse(world: &World, request: &Request<'_>) -> Result<ShareRequest, Outcome> {
-    let (is_fetch, version) = (*request.api == share_fetch::API, request.version);
+    let is_fetch = *request.api == share_fetch::API;
+    let version = request.version;
     let body = match is_fetch {
         true => ShareFetchRequest::read(version, request.body),
         false => ShareAcknowledgeRequest::read(version, request.body).map(as_fetch),
@@ -230,10 +231,12 @@ fn acknowledgements(
     may_renew: bool,
 ) -> Result<Vec<Acknowledgement>, Refusal> {
     let invalid = |why| Err((ErrorCode::InvalidRequest, why));
-    let (mut all, mut previous_last) = (Vec::new(), -1);
+    let mut all = Vec::new();
+    let mut previous_last = -1;
     for batch in batches {
-        let (mut first, last, types) =
-            (batch.first_offset, batch.last_offset, &batch.acknowledge_types);
+        let mut first = batch.first_offset;
+        let last = batch.last_offset;
+        let types = &batch.acknowledge_types;
         if first < previous_last || first > last || last == i64::MAX {
             return invalid("The offsets of the acknowledgements are not in ascending order.");
         } else if types.len() != 1 && types.len() as i64 - 1 != last - first {
@@ -306,7 +309,9 @@ pub fn reply(to: ReplyTo, world: &World, lock_ms: i32, results: &[ShareResult]) 
     if *to.api != share_fetch::API {
         return to.answer(&acknowledged(world, lock_ms, &topics, endpoints));
     }
-    let (mut out, mut splices, mut errors) = (Vec::with_capacity(256), Vec::new(), Vec::new());
+    let mut out = Vec::with_capacity(256);
+    let mut splices = Vec::new();
+    let mut errors = Vec::new();
     let start = header::begin_response(to.api, to.version, to.correlation_id, &mut out);
     let mut writer = ResponseWriter::new(to.version, 0, lock_ms, topics.len(), &mut out);
     for topic in topics {

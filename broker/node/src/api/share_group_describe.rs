@@ -16,7 +16,8 @@ use super::{Outcome, Request, View};
 
 /// Answers a ShareGroupDescribe request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, body: ShareGroupDescribeRequest) -> Outcome {
-    let (ids, with_operations) = (each_once(body.group_ids), body.include_authorized_operations);
+    let ids = each_once(body.group_ids);
+    let with_operations = body.include_authorized_operations;
     if !view.has_share_groups() {
         let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();
         let refusal = ShareGroupDescribeResponse { throttle_time_ms: 0, groups };

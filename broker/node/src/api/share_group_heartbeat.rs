@@ -19,7 +19,8 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, body: ShareGroupHeartbeatR
     if let Err(code) = check(view, &body) {
         return Outcome::Reply(request.reply_to().answer(&refused(code)));
     }
-    let (id, client) = (body.group_id.clone(), request.client(view));
+    let id = body.group_id.clone();
+    let client = request.client(view);
     let event = move |to| Event::Share(share::Event::Heartbeat { to, client, request: body });
     request.call_group(view, Read, &id, event, move |answer| match answer {
         Ok(Response::Share(share::Response::Heartbeat(response))) => response,

@@ -86,7 +86,8 @@ pub fn alter(
     if let Err(error) = check_group(view, Read, &group_id) {
         return Outcome::Reply(request.reply_to().answer(&refused(error)));
     }
-    let (mut offsets, mut responses) = (BTreeMap::new(), Vec::new());
+    let mut offsets = BTreeMap::new();
+    let mut responses = Vec::new();
     for topic in topics {
         let known = readable(view, &topic.topic_name);
         let partitions = topic.partitions.iter().map(|asked| {
@@ -97,7 +98,8 @@ pub fn alter(
             let partition_index = asked.partition_index;
             AlterShareGroupOffsetsResponsePartition { partition_index, error_code, error_message }
         });
-        let (topic_id, partitions) = (known.map_or(Uuid::ZERO, |it| it.0), partitions.collect());
+        let topic_id = known.map_or(Uuid::ZERO, |it| it.0);
+        let partitions = partitions.collect();
         let topic_name = topic.topic_name;
         responses.push(AlterShareGroupOffsetsResponseTopic { topic_name, topic_id, partitions });
     }
@@ -161,7 +163,8 @@ pub fn delete(
     }
     let names = each_once(topics.into_iter().map(|it| it.topic_name).collect());
     let ids: Vec<_> = names.iter().map(|name| readable(view, name).map(|it| it.0)).collect();
-    let (id, topics) = (group_id.clone(), ids.iter().flatten().copied().collect());
+    let id = group_id.clone();
+    let topics = ids.iter().flatten().copied().collect();
     let event = move |to| Event::Share(share::Event::DeleteOffsets { to, group_id, topics });
     request.call_group(view, Delete, &id, event, move |answer| {
         let topics = names.into_iter().zip(ids);

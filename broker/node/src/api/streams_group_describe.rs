@@ -20,7 +20,8 @@ pub fn handle(
     request: &Request<'_>,
     body: StreamsGroupDescribeRequest,
 ) -> Outcome {
-    let (ids, with_operations) = (each_once(body.group_ids), body.include_authorized_operations);
+    let ids = each_once(body.group_ids);
+    let with_operations = body.include_authorized_operations;
     if !view.has_streams_groups() {
         let groups = ids.into_iter().map(|id| refused(id, ErrorCode::UnsupportedVersion)).collect();
         let refusal = StreamsGroupDescribeResponse { throttle_time_ms: 0, groups };

@@ -21,7 +21,8 @@ use super::{Outcome, Request, View};
 
 /// Answers a TxnOffsetCommit request.
 pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: TxnOffsetCommitRequest) -> Outcome {
-    let (to, version) = (request.reply_to(), request.version);
+    let to = request.reply_to();
+    let version = request.version;
     let allowed = view.guard.check(Write, Resource::transactional_id(&body.transactional_id));
     if let Err(code) =
         allowed.and_then(|()| view.guard.check(Read, Resource::group(&body.group_id)))
@@ -35,7 +36,8 @@ pub fn handle(view: &View<'_>, request: &Request<'_>, mut body: TxnOffsetCommitR
     if body.topics.is_empty() && !forbidden.is_empty() {
         return Outcome::Reply(to.answer(&refused(forbidden)));
     }
-    let (id, unheard) = (body.group_id.clone(), body.topics.clone());
+    let id = body.group_id.clone();
+    let unheard = body.topics.clone();
     let event = move |to| Event::TxnCommit { to, version, request: body };
     request.commit_offsets(view, &id, event, move |answer| {
         let mut response = match answer {

@@ -95,7 +95,8 @@ impl<'a> View<'a> {
 
     /// The delegation tokens that the client, whose principal is `who`, may see with their secrets.
     pub fn tokens(&self, who: &Principal) -> impl Iterator<Item = &'a DelegationTokenRecord> {
-        let (guard, who) = (self.guard, who.to_string());
+        let guard = self.guard;
+        let who = who.to_string();
         self.world.image.security.tokens().filter(move |token| {
             let id = Resource { kind: ResourceKind::DelegationToken, name: &token.token_id };
             let owner = Resource { kind: ResourceKind::User, name: &token.owner };
@@ -147,7 +148,8 @@ impl<'a> View<'a> {
 
     /// The topics that the client may describe, ascending by name from `first`.
     pub fn topics_from(self, first: &'a str) -> impl Iterator<Item = Visible<'a>> {
-        let (world, from) = (self.world, (Bound::Included(first), Bound::Unbounded));
+        let world = self.world;
+        let from = (Bound::Included(first), Bound::Unbounded);
         let ids = world.image.topic_ids.range::<str, _>(from);
         let visible = ids.filter(move |(name, _)| self.may_describe(name));
         visible.filter_map(move |(_, id)| Some((world, world.image.topic(*id)?)))

@@ -105,7 +105,8 @@ impl World {
 
     /// The sources from which topic and broker settings are resolved.
     pub fn config_sources(&self) -> ConfigSources<'_> {
-        let (image, node_id) = (&*self.image, self.config.node_id);
+        let image = &*self.image;
+        let node_id = self.config.node_id;
         ConfigSources { image, statics: &self.config.statics, node_id }
     }
 
@@ -137,7 +138,8 @@ impl World {
     /// A broker as the clients of `listener` reach it, if it has a listener of that name.
     pub fn endpoint_of(&self, broker: &BrokerImage, listener: ListenerId) -> Option<NodeEndpoint> {
         let endpoint = broker.endpoint(&self.config.listener(listener).name)?;
-        let (host, port) = (endpoint.host.clone(), endpoint.port.into());
+        let host = endpoint.host.clone();
+        let port = endpoint.port.into();
         Some(NodeEndpoint { node_id: broker.id, host, port, rack: broker.rack.clone() })
     }
 

@@ -47,7 +47,8 @@ impl Census {
     ) -> ConnectionFigures {
         let counts = self.0.iter().copied().chain(std::iter::repeat(Default::default()));
         let by_listener = config.listeners.iter().map(|it| it.name.clone()).zip(counts).collect();
-        let (total, mut named) = (open.len(), BTreeMap::<&Software, usize>::new());
+        let total = open.len();
+        let mut named = BTreeMap::<&Software, usize>::new();
         for software in open.flatten() {
             *named.entry(software).or_default() += 1;
         }

@@ -55,7 +55,8 @@ impl Share {
     /// used.
     pub fn renew(&mut self) -> (u32, usize) {
         let had = (self.frames, self.bytes);
-        (self.frames, self.bytes) = (0, 0);
+        self.frames = 0;
+        self.bytes = 0;
         had
     }
 }
@@ -82,7 +83,8 @@ impl<C: Copy> Rotation<C> {
 
     /// Resets the budget for a new turn.
     pub fn begin(&mut self) {
-        (self.frames, self.bytes) = (0, 0);
+        self.frames = 0;
+        self.bytes = 0;
     }
 
     /// The connection that gets the next share, if the turn's budget allows one.

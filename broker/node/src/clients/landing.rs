@@ -61,7 +61,8 @@ impl Clients {
         frame::end(&mut head, 0, plan.after_bytes);
         session.keep(&head);
         session.copied += plan.begun.len();
-        let (is_body, bytes) = (plan.slot.is_none(), plan.part_bytes);
+        let is_body = plan.slot.is_none();
+        let bytes = plan.part_bytes;
         session.landed = Some(LandedPart { is_body, bytes, landing: None });
         self.input.landings += 1;
         cx.core.land(conn, landing);
@@ -98,7 +99,8 @@ impl Clients {
         }
         let body_at = bytes.len() - body.len();
         let (Place::Leader(slot), true) = (topic.place(index)?, is_only) else {
-            let (head, part_bytes) = (&bytes[..body_at], size - body_at);
+            let head = &bytes[..body_at];
+            let part_bytes = size - body_at;
             return Some(Plan {
                 head,
                 stub: &[],

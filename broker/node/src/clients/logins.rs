@@ -159,7 +159,8 @@ impl Clients {
         while self.logins.deadline().is_some_and(|due| due <= cx.core.now())
             && let Some(mut delayed) = self.logins.delayed.pop_front()
         {
-            let (conn, reply) = (delayed.conn, std::mem::take(&mut delayed.reply));
+            let conn = delayed.conn;
+            let reply = std::mem::take(&mut delayed.reply);
             let is_next = self.sessions.get(&conn).is_some_and(|it| it.inflight() == 1);
             if is_next && !reply.is_empty() {
                 cx.core.send(conn, &reply);

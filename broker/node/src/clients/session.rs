@@ -292,7 +292,8 @@ impl<S: Deref<Target = [u8]>> Session<S> {
             buffer.shrink_to(INPUT_KEPT_MAX.max(4 * buffer.len()));
             handled = 0;
         }
-        (self.input, self.handled) = (buffer, handled);
+        self.input = buffer;
+        self.handled = handled;
     }
 
     /// Copies as much of `bytes` as the incomplete frame still needs. Returns the number of bytes
@@ -428,7 +429,9 @@ mod tests {
     #[test]
     fn replies_leave_in_request_order() {
         let mut s = session();
-        let (a, b, c) = (s.begin(started()), s.begin(started()), s.begin(started()));
+        let a = s.begin(started());
+        let b = s.begin(started());
+        let c = s.begin(started());
         s.answer(c, reply(3));
         assert!(s.next_reply().is_none());
         assert_eq!(s.ready_bytes(), 10, "it waits for an earlier one");

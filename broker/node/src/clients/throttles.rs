@@ -58,7 +58,8 @@ impl Metered {
         if Arc::ptr_eq(&self.quotas, quotas) && (&*self.client.0, &*self.client.1) == client {
             return false;
         }
-        (self.quotas, self.client) = (Arc::clone(quotas), (client.0.into(), client.1.into()));
+        self.quotas = Arc::clone(quotas);
+        self.client = (client.0.into(), client.1.into());
         let meter = Meter::new(quotas, client, |limit| cx.shared.buckets().get(limit));
         let has_changed = !meter.has_same_quotas(&self.meter);
         if has_changed {
@@ -159,7 +160,8 @@ impl Throttles {
             is_logged: false,
         });
         metered.update(cx, quotas, client);
-        let (meter, now_ms) = (&mut metered.meter, cx.core.steady_ms());
+        let meter = &mut metered.meter;
+        let now_ms = cx.core.steady_ms();
         let is_limited = !meter.is_unlimited() || is_forwarded(request.api);
         if !is_limited || is_exempt(cx.world, request) {
             return None;
@@ -223,8 +225,10 @@ impl Throttles {
         cx.counters.throttled(throttle);
         if !std::mem::replace(&mut metered.is_logged, true) && cx.lines.allow() {
             let cut = |name: &str| name.chars().take(200).collect::<String>();
-            let (user, client_id) = (cut(&metered.client.0), cut(&metered.client.1));
-            let (quota, throttle_ms) = (throttle.quota.name(), throttle.ms);
+            let user = cut(&metered.client.0);
+            let client_id = cut(&metered.client.1);
+            let quota = throttle.quota.name();
+            let throttle_ms = throttle.ms;
             tracing::info!(user, client_id, quota, throttle_ms, "a client is over its quota");
         }
         self.hold(cx, conn, throttle);
@@ -309,8 +313,8 @@ fn is_forwarded(api: &Api) -> bool {
 
 /// Whether a request is a Produce with acks = 0, whose time Kafka does not count.
 fn is_unacknowledged(request: &Request<'_>) -> bool {
-    let (mut body, is_flexible) =
-        (Reader::new(request.body), request.api.is_flexible(request.version));
+    let mut body = Reader::new(request.body);
+    let is_flexible = request.api.is_flexible(request.version);
     *request.api == api::produce::API
         && body.any_string_or_null(is_flexible).is_ok()
         && body.i16().is_ok_and(|acks| acks == 0)

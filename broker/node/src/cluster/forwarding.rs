@@ -94,7 +94,8 @@ impl Forwarding {
         if !self.queue.has_room(&request.wrapped.principal) {
             return answer(shards, request, Err(Failure::Backlog));
         }
-        let (principal, bytes) = (request.wrapped.principal.clone(), request.wrapped.bytes);
+        let principal = request.wrapped.principal.clone();
+        let bytes = request.wrapped.bytes;
         let is_brief = is_remote && request.wrapped.is_optional;
         let deadline = now + if is_brief { OPTIONAL_WAIT } else { request.wrapped.wait };
         self.search_at = Some(self.search_at.map_or(deadline, |at| at.min(deadline)));

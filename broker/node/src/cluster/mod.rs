@@ -170,7 +170,8 @@ impl MembershipThread {
     pub fn new(start: MembershipStart, membership: Membership) -> MembershipThread {
         let MembershipStart { node_id, directory, has_bucket, .. } = start;
         let controllers = start.cluster.settings.controllers.clone();
-        let (cluster_id, status) = (start.cluster_id.as_deref(), Arc::clone(&start.status));
+        let cluster_id = start.cluster_id.as_deref();
+        let status = Arc::clone(&start.status);
         let identity = (node_id, directory);
         let mut quorum =
             Quorum::new(controllers, cluster_id, identity, start.is_controller, status);
@@ -285,7 +286,8 @@ impl MembershipThread {
 
     /// Sends the registration or heartbeat that is due. Returns when the next one is.
     fn poll_membership(&mut self, core: &mut MembershipCore) -> Instant {
-        let (now_ms, applied) = (core.steady_ms(), self.applied_offset());
+        let now_ms = core.steady_ms();
+        let applied = self.applied_offset();
         let wait_ms = (self.membership.due_ms(&self.image, applied) - now_ms).max(0);
         // Registering needs current metadata, so wait until the metadata log is caught up.
         let is_informed = self.membership.epoch().is_some() || self.quorum.is_caught_up();
@@ -298,7 +300,8 @@ impl MembershipThread {
         {
             return core.now() + OWN_CONTROLLER_POLL;
         }
-        let (link, timeout) = (&mut self.heartbeats, self.membership.timeout(&self.image));
+        let link = &mut self.heartbeats;
+        let timeout = self.membership.timeout(&self.image);
         if link.poll(core, &self.start.cluster.resolver, wait_ms == 0 && is_informed) {
             match self.membership.request(now_ms, &self.image, applied) {
                 Request::Register(it) => {
@@ -313,7 +316,9 @@ impl MembershipThread {
     /// Finds the replicas that this broker has to give up or may take back.
     fn poll_replicas(&mut self, core: &mut MembershipCore, is_tick: bool) {
         let Some(shards) = &self.shards else { return };
-        let (image, start, watchdog) = (&self.image, &self.start, &mut self.watchdog);
+        let image = &self.image;
+        let start = &self.start;
+        let watchdog = &mut self.watchdog;
         if !std::mem::take(&mut watchdog.has_news) && !is_tick {
             return;
         }
@@ -340,7 +345,8 @@ impl MembershipThread {
                 || !partitions.any(|it| it.isr.contains(&start.node_id)));
         self.directories.set_fitness(core.steady_ms(), image, watchdog.of_dirs(), fit_brokers);
         offline.keys().for_each(|of| self.directories.watch(*of));
-        let (is_offline, dir_of) = (|of| offline.contains_key(&of), |of| shards.dirs.dir_of(of));
+        let is_offline = |of| offline.contains_key(&of);
+        let dir_of = |of| shards.dirs.dir_of(of);
         self.requests.directories =
             self.directories.missing(core.steady_ms(), sources, is_offline, dir_of);
     }
@@ -356,7 +362,8 @@ impl MembershipThread {
 
     /// The part of a turn that needs the shards.
     fn poll_serving(&mut self, core: &mut MembershipCore, is_tick: bool) {
-        let (applied_offset, outage) = (self.applied_offset(), self.outage());
+        let applied_offset = self.applied_offset();
+        let outage = self.outage();
         let (Some(shards), cluster) = (&mut self.shards, &self.start.cluster) else { return };
         cluster.set_broker_epoch(self.membership.epoch());
         if is_tick && !balance::is_active(&self.image) {
@@ -490,7 +497,8 @@ impl Service for MembershipThread {
             ) => {
                 // Nobody may hand partitions to this broker before it has been judged.
                 offline.set_fitness(Fitness::Doubtful);
-                let (on_ready, unfenced_offset) = (Some(on_ready), None);
+                let on_ready = Some(on_ready);
+                let unfenced_offset = None;
                 let shards = Shards {
                     remote,
                     offline,
@@ -500,7 +508,8 @@ impl Service for MembershipThread {
                     are_stopping: false,
                     usage: Collector::default(),
                 };
-                (self.shards, self.next_tick) = (Some(shards), None);
+                self.shards = Some(shards);
+                self.next_tick = None;
                 if self.membership.loaded(is_intact) {
                     tracing::warn!(
                         "records are missing from this broker's logs: its replicas have to catch \

@@ -160,7 +160,8 @@ impl Quorum {
 
     /// Abandons the current controller and tries `next`, or else the next controller in the list.
     fn miss(&mut self, core: &mut MembershipCore, why: &str, next: Option<Address>) {
-        let (now, rounds) = (core.now(), self.misses / self.controllers.len());
+        let now = core.now();
+        let rounds = self.misses / self.controllers.len();
         if *self.next_warning.get_or_insert(now + FIRST_WARNING_AFTER) <= now {
             self.next_warning = Some(now + WARNING_INTERVAL);
             let last_tried = self.link.address().map(Address::to_string).unwrap_or_default();
@@ -189,7 +190,8 @@ impl Quorum {
                     self.observer.as_ref().and_then(|it| self.link.reached(&it.cluster_id()));
                 let address = self.link.address();
                 if self.next_warning.take().is_some() || self.active.as_ref() != address {
-                    (self.active, self.misses) = (address.cloned(), 0);
+                    self.active = address.cloned();
+                    self.misses = 0;
                     self.status.lock().controller_outage = None;
                     self.controllers
                         .extend(address.filter(|it| !self.controllers.contains(it)).cloned());

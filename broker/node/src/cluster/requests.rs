@@ -119,7 +119,8 @@ impl Requests {
             }
             allocate_producer_ids::API => {
                 let block: AllocateProducerIdsResponse = self.link.decode(core, response)?;
-                let (first, count) = (block.producer_id_start, i64::from(block.producer_id_len));
+                let first = block.producer_id_start;
+                let count = i64::from(block.producer_id_len);
                 let end = first
                     .checked_add(count)
                     .filter(|_| block.error_code.is_none() && first >= 0)?;

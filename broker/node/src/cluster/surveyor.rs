@@ -104,7 +104,8 @@ impl Surveyor {
         let Some(response) = self.link.received(core, bytes) else { return };
         let answer = self.turn.zip(self.link.decode(core, &response));
         if answer.is_some_and(|(turn, it)| self.survey.answered(turn.broker, turn.epoch, &it)) {
-            (self.turn, self.has_news) = (None, true);
+            self.turn = None;
+            self.has_news = true;
         } else {
             self.link.pause(core.now() + TICK);
         }
@@ -115,8 +116,10 @@ impl Surveyor {
         if self.is_saving || self.saved.as_ref() == Some(answers) {
             return;
         }
-        (self.saved, self.is_saving) = (Some(answers.clone()), true);
-        let (data, text) = (self.data.clone(), answers.render());
+        self.saved = Some(answers.clone());
+        self.is_saving = true;
+        let data = self.data.clone();
+        let text = answers.render();
         core.blocking(Box::new(move || {
             MembershipMessage::SurveySaved(data.replace(SURVEY_FILE, text.as_bytes()))
         }));
@@ -127,7 +130,8 @@ impl Surveyor {
         if let (Err(error), false) = (&result, self.has_failed) {
             tracing::warn!(%error, "{SURVEY_FILE} cannot be written: retrying");
         }
-        (self.is_saving, self.has_failed) = (false, result.is_err());
+        self.is_saving = false;
+        self.has_failed = result.is_err();
         self.saved.take_if(|_| result.is_err());
     }
 }

@@ -109,7 +109,8 @@ impl Watchdog {
             log_dir.set_fit(disk.fitness == Fitness::Fit);
             // Without the probe, a disk that has nothing to write would look fit.
             if !std::mem::replace(&mut disk.is_probing, true) {
-                let (dirs, source) = (Arc::clone(dirs), self.probe);
+                let dirs = Arc::clone(dirs);
+                let source = self.probe;
                 let job = Box::new(move || match probe(&dirs.open[dir].data, writes) {
                     Err(error) if !is_shortage(&error) => {
                         MembershipMessage::ProbeFailed(dir, error)
@@ -130,7 +131,8 @@ impl Watchdog {
         }
         // If all directories are stalled, the cause may be a shard, and none is worse than another.
         for (own, log_dir) in self.of_dirs().zip(&dirs.open) {
-            let (is_down, dir) = (own.is_down() && !fitness.is_down(), &log_dir.path);
+            let is_down = own.is_down() && !fitness.is_down();
+            let dir = &log_dir.path;
             match (log_dir.set_down(is_down), is_down) {
                 (true, true) => tracing::error!(dir, "a log directory is offline: {DOWN}"),
                 (true, false) => tracing::info!(dir, "a log directory takes records again"),

@@ -62,7 +62,8 @@ impl Admission {
 
     /// Takes the dynamic limits and the ACLs. Returns whether the ACLs have changed.
     pub fn follow(&mut self, image: &Image) -> bool {
-        let (statics, node_id) = (&BTreeMap::new(), self.node_id);
+        let statics = &BTreeMap::new();
+        let node_id = self.node_id;
         self.connections.reconfigure(ConfigSources { image, statics, node_id });
         self.acls.replace(Arc::clone(&image.acls)).is_none_or(|old| !Arc::ptr_eq(&old, &image.acls))
     }

@@ -66,7 +66,8 @@ impl FoundingThread {
     ) -> FoundingThread {
         let listed: Vec<_> =
             controller.voters.iter().map(|(id, at)| format!("{id}@{at}")).collect();
-        let (node_id, cluster_id) = (config.node_id, config.cluster_id.clone());
+        let node_id = config.node_id;
+        let cluster_id = config.cluster_id.clone();
         let is_own = |it: &Address| {
             *it == controller.advertised || Some(it) == controller.voters.get(&node_id)
         };

@@ -284,7 +284,8 @@ impl Inbound {
     /// Marks the connections as busy whose next frame can be handled, and returns them with the
     /// frames' sizes. Closes the connections whose frame is not acceptable.
     fn find_frames<M: Send + 'static>(&mut self, core: &mut Core<M>) -> Vec<(ConnId, usize)> {
-        let (mut found, mut broken) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut broken = Vec::new();
         let mut in_the_way = Vec::new();
         for group in [&self.nodes, &self.clients] {
             for (&conn, it) in group.sessions.iter().filter(|(_, it)| it.input_bytes() > 0) {
@@ -331,7 +332,8 @@ impl Inbound {
                 return None;
             }
         }
-        let (principal, peer) = (Principal::clone(&session.principal), session.peer.ip());
+        let principal = Principal::clone(&session.principal);
+        let peer = session.peer.ip();
         if self.admission.is_on_trial(conn)
             && !header::parse_prefix(&bytes).is_ok_and(|it| it.key == api_versions::API.key)
             && !self.admission.may_be_node(&principal, peer)

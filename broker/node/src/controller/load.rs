@@ -124,7 +124,8 @@ impl Loaded {
                  backup. Nothing was touched"
             ));
         }
-        (repairs.flushed, repairs.last) = (stored.flushed, Some(stored.log.last()));
+        repairs.flushed = stored.flushed;
+        repairs.last = Some(stored.log.last());
         let unflushed = stored.log.entries_from(stored.flushed.map_or(0, |it| it.offset + 1));
         repairs.unflushed_bytes = unflushed.map(|entry| entry.bytes.len() as u64).sum();
         Ok(loaded)
@@ -180,7 +181,10 @@ impl Loaded {
                     self.stored.voters.clone_from(&image.quorum.voters);
                     match id.end_offset {
                         0 => self.take_initial(&image),
-                        _ => (self.image, self.stored.snapshot) = (image, Some((id, bytes.into()))),
+                        _ => {
+                            self.image = image;
+                            self.stored.snapshot = Some((id, bytes.into()));
+                        }
                     }
                     break;
                 }
@@ -237,7 +241,8 @@ impl Loaded {
         let can_continue = scan.reaches_snapshot()
             || segments.last() == Some(&Segment { base_offset: start.offset + 1, size: 0 });
         self.repairs.restart_at = (!can_continue).then_some(start.offset + 1);
-        (self.repairs.segments, self.stored.log) = (segments, scan.log);
+        self.repairs.segments = segments;
+        self.stored.log = scan.log;
         Ok(())
     }
 }
@@ -267,8 +272,8 @@ impl Repairs {
         self.remove_unusable(data)?;
         self.flush_segments(data)?;
         data.sync_dir(METADATA_DIR)?;
-        let (last, number) =
-            (self.last.unwrap_or(Position::START), |name| config.defaults.number(name));
+        let last = self.last.unwrap_or(Position::START);
+        let number = |name| config.defaults.number(name);
         let snapshot_settings = SnapshotSettings {
             bytes_between: number("metadata.log.max.record.bytes.between.snapshots") as u64,
             interval_ms: number("metadata.log.max.snapshot.interval.ms"),
@@ -342,7 +347,8 @@ impl Repairs {
     /// Cuts each segment after its last intact batch, and makes the end of the log durable.
     fn flush_segments(&self, data: &DataDir) -> io::Result<()> {
         for (at, &Segment { base_offset, size }) in self.segments.iter().enumerate() {
-            let (file, is_last) = (segment_path(base_offset), at + 1 == self.segments.len());
+            let file = segment_path(base_offset);
+            let is_last = at + 1 == self.segments.len();
             if !is_last && data.size(&file)? == size {
                 continue;
             }

@@ -95,7 +95,8 @@ impl Logins {
         let is_newer = image.applied.offset > self.position.offset
             || image.applied.epoch > self.position.epoch;
         if self.settings.is_some() && is_newer && image.metadata_version().is_some() {
-            (self.security, self.position) = (image.security.clone(), image.applied);
+            self.security = image.security.clone();
+            self.position = image.applied;
             self.cluster_id = Arc::clone(&image.cluster_id);
         }
     }

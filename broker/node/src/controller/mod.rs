@@ -173,7 +173,8 @@ impl ControllerThread {
                 "This node's controller has stopped: {why}. Repair the cause, and restart the node."
             );
             tracing::error!("{text}");
-            (self.failure, self.tick_ms) = (Some(text), 0);
+            self.failure = Some(text);
+            self.tick_ms = 0;
             self.node.quorum.stop(core.steady_ms());
             self.requests.close_all(core);
             if self.is_alone {
@@ -251,7 +252,9 @@ impl ControllerThread {
         if self.is_snapshotting || image.metadata_version().is_none() || image.applied.offset < 0 {
             return;
         }
-        let (store, image, now_ms) = (Arc::clone(&self.store), image.clone(), core.wall_ms());
+        let store = Arc::clone(&self.store);
+        let image = image.clone();
+        let now_ms = core.wall_ms();
         self.is_snapshotting = true;
         core.blocking(Box::new(move || {
             let mut store = store.lock().expect("jobs do not panic");
@@ -297,8 +300,10 @@ impl ControllerThread {
                 Notice::PlanCompleted(task) => tracing::info!(%task, "the plan is carried out"),
             }
         }
-        let (quorum, is_active) = (&self.node.quorum, self.node.active().is_some());
-        let (epoch, leader) = (quorum.epoch(), quorum.leader());
+        let quorum = &self.node.quorum;
+        let is_active = self.node.active().is_some();
+        let epoch = quorum.epoch();
+        let leader = quorum.leader();
         let voters = quorum.voters().iter().map(|it| it.id).collect();
         let now = LoggedQuorum { epoch, leader, voters };
         if now != self.logged && leader.is_some() {
@@ -352,7 +357,8 @@ impl ControllerThread {
 
     /// Counting the partitions without a leader visits all of them, so only a tick does it.
     fn publish_status(&mut self, now_ms: i64, is_tick: bool) {
-        let (quorum, image) = (&self.node.quorum, self.node.image());
+        let quorum = &self.node.quorum;
+        let image = self.node.image();
         self.published = image.applied;
         self.requests.watch_acls(image);
         // In a process with a broker, the broker does this for all listeners. Until the controller

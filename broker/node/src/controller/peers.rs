@@ -44,10 +44,8 @@ fn address(it: Option<HostPort>) -> Option<Address> {
 
 impl Peers {
     pub fn new(node_id: i32) -> Peers {
-        let (fetches, own) = (
-            Link::to_controller("quorum-fetch", node_id),
-            Link::to_controller("quorum-self", node_id),
-        );
+        let fetches = Link::to_controller("quorum-fetch", node_id);
+        let own = Link::to_controller("quorum-self", node_id);
         Peers {
             node_id,
             voters: BTreeMap::new(),
@@ -66,7 +64,8 @@ impl Peers {
 
     /// What has passed over these connections since the last call.
     pub fn take_traffic(&mut self) -> LinkTraffic {
-        let (mut sum, voters) = (LinkTraffic::default(), self.voters.values_mut());
+        let mut sum = LinkTraffic::default();
+        let voters = self.voters.values_mut();
         let links = voters.map(|(link, _)| link).chain([&mut self.fetches, &mut self.own]);
         links.for_each(|link| sum.add(std::mem::take(&mut link.traffic)));
         sum
@@ -87,8 +86,8 @@ impl Peers {
             return self.fetches.set_address(core, None);
         }
         self.poll_fetches(core, resolver, &mut node.quorum, timeout);
-        let (link, request) =
-            (&mut self.own, node.own_request().filter(|_| !node.quorum.is_leader()));
+        let link = &mut self.own;
+        let request = node.own_request().filter(|_| !node.quorum.is_leader());
         if request.is_none() && node.quorum.has_live_leader() {
             self.refusal = None;
         }
@@ -113,7 +112,8 @@ impl Peers {
         quorum: &mut Quorum,
         timeout: Duration,
     ) {
-        let (now_ms, node_id) = (core.steady_ms(), self.node_id);
+        let now_ms = core.steady_ms();
+        let node_id = self.node_id;
         for voter in quorum.voters().iter().filter(|voter| voter.id != node_id) {
             self.voters
                 .entry(voter.id)
@@ -154,7 +154,8 @@ impl Peers {
         quorum: &mut Quorum,
         timeout: Duration,
     ) {
-        let (link, now_ms) = (&mut self.fetches, core.steady_ms());
+        let link = &mut self.fetches;
+        let now_ms = core.steady_ms();
         link.set_address(core, address(quorum.fetch_target()));
         let failures = link.failures();
         if link.poll(core, resolver, quorum.fetch_due_ms().is_some_and(|at| at <= now_ms)) {
@@ -209,7 +210,8 @@ impl Peers {
         quorum: &mut Quorum,
         bytes: &[u8],
     ) -> Option<Result<(), String>> {
-        let (response, now_ms) = (self.fetches.received(core, bytes)?, core.steady_ms());
+        let response = self.fetches.received(core, bytes)?;
+        let now_ms = core.steady_ms();
         if *response.api == fetch_snapshot::API {
             return Some(quorum.snapshot_fetched(now_ms, &self.fetches.decode(core, &response)?));
         }

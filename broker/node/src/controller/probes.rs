@@ -83,7 +83,8 @@ impl Probes {
         };
         let addresses =
             broker.endpoints.iter().map(|it| Address { host: it.host.clone(), port: it.port });
-        let (broker_epoch, addresses) = (broker.epoch, addresses.collect());
+        let broker_epoch = broker.epoch;
+        let addresses = addresses.collect();
         let probe = Probe { broker_epoch, addresses, ..Probe::default() };
         let probe = self.by_broker.entry(broker.id).or_insert(probe);
         probe.has_other_cause |= why != Suspicion::Disconnected;

@@ -111,8 +111,8 @@ impl Requests {
                     Parsed::Request(request) => request,
                     Parsed::Answered(response) => return Ok(Waiting::Ready(response)),
                 };
-                let (authorizer, acls) =
-                    (self.authorizer.as_ref(), &Arc::clone(&node.image().acls));
+                let authorizer = self.authorizer.as_ref();
+                let acls = &Arc::clone(&node.image().acls);
                 let policy = Policy { authorizer, acls, audit: &self.audit };
                 let users = || self.inbound.logins.node_users(|conn| self.inbound.is_node(conn));
                 let mut call =

@@ -152,7 +152,8 @@ impl Store {
     }
 
     fn replace_mark(&mut self, flushed: Position) -> io::Result<()> {
-        (self.open_mark, self.marked_epoch) = (None, None);
+        self.open_mark = None;
+        self.marked_epoch = None;
         self.replace(FLUSHED_FILE, &render_flushed(flushed, self.commits))?;
         self.marked_epoch = Some(flushed.epoch);
         Ok(())
@@ -169,8 +170,10 @@ impl Store {
     /// Writes and flushes the appends at the front of `ops` that fit into one segment, and returns
     /// their number. That is 0 if a new segment had to be begun first.
     fn append(&mut self, ops: &[DiskOp]) -> io::Result<usize> {
-        let (Segment { base_offset, size }, mut end_offset) = (*self.last(), self.end_offset);
-        let (mut bytes, mut count) = (Vec::new(), 0);
+        let Segment { base_offset, size } = *self.last();
+        let mut end_offset = self.end_offset;
+        let mut bytes = Vec::new();
+        let mut count = 0;
         while let Some(DiskOp::Append(entry)) = ops.get(count) {
             let used = size + bytes.len() as u64;
             let is_full = used + entry.bytes.len() as u64 > self.rolling.bytes_max;
@@ -178,7 +181,9 @@ impl Store {
                 break;
             }
             bytes.extend_from_slice(&entry.bytes);
-            (count, end_offset, self.rolling.is_due) = (count + 1, entry.last.offset + 1, false);
+            count = count + 1;
+            end_offset = entry.last.offset + 1;
+            self.rolling.is_due = false;
         }
         if count == 0 {
             match (self.add_segment(end_offset), &ops[0]) {
@@ -189,7 +194,9 @@ impl Store {
                 {
                     // A crash must not bring back the file of an earlier attempt.
                     self.data.sync_dir(METADATA_DIR)?;
-                    (bytes, count, end_offset) = (entry.bytes.to_vec(), 1, entry.last.offset + 1);
+                    bytes = entry.bytes.to_vec();
+                    count = 1;
+                    end_offset = entry.last.offset + 1;
                 }
                 (added, _) => return added.map(|()| 0),
             }
@@ -197,14 +204,16 @@ impl Store {
         let file = open(&self.data, &mut self.open_segment, segment_path(base_offset))?;
         self.space.with_reserve(|| file.write_at(size, &bytes))?;
         file.sync_data().map_err(io::Error::other)?;
-        (self.last().size, self.end_offset) = (size + bytes.len() as u64, end_offset);
+        self.last().size = size + bytes.len() as u64;
+        self.end_offset = end_offset;
         self.snapshots.appended(bytes.len() as u64);
         Ok(count)
     }
 
     pub(super) fn add_segment(&mut self, base_offset: i64) -> io::Result<()> {
         // If this fails halfway, no batch may go behind `base_offset` in the previous segment.
-        (self.rolling.is_due, self.open_segment) = (true, None);
+        self.rolling.is_due = true;
+        self.open_segment = None;
         let create = || self.data.open_buffered(segment_path(base_offset), OpenMode::Create);
         // The reserve has no inodes to give, so it is used only if there is no other segment.
         let file =
@@ -215,7 +224,9 @@ impl Store {
         }
         self.segments.push(Segment { base_offset, size: 0 });
         self.open_segment = Some(file);
-        (self.end_offset, self.rolling.since_ms, self.rolling.is_due) = (base_offset, None, false);
+        self.end_offset = base_offset;
+        self.rolling.since_ms = None;
+        self.rolling.is_due = false;
         Ok(())
     }
 
@@ -238,7 +249,8 @@ impl Store {
     fn truncate(&mut self, end_offset: i64) -> io::Result<()> {
         self.remove_segments_above(end_offset)?;
         let file = segment_path(self.last().base_offset);
-        let (bytes, mut size) = (self.data.read_file(&file)?, 0);
+        let bytes = self.data.read_file(&file)?;
+        let mut size = 0;
         while size < bytes.len() {
             let (batch, _) = Batch::parse(&bytes[size..]).map_err(io::Error::other)?;
             if batch.header().base_offset >= end_offset {
@@ -247,7 +259,8 @@ impl Store {
             size += batch.header().size();
         }
         self.data.truncate(&file, size as u64)?;
-        (self.last().size, self.end_offset) = (size as u64, end_offset);
+        self.last().size = size as u64;
+        self.end_offset = end_offset;
         let flush_failed = |it| if is_out_of_descriptors(&it) { it } else { io::Error::other(it) };
         self.data.sync_file(&file).map_err(flush_failed)
     }

@@ -31,7 +31,8 @@ impl Coordinators {
         after: Option<&OffsetsCursor>,
     ) -> Option<(Vec<CommittedOffsets>, Option<OffsetsCursor>)> {
         let coordinator = self.by_log.get(&slot).filter(|it| it.incarnation == incarnation)?;
-        let (groups, topics) = (coordinator.machine.groups()?, self.topics(cx));
+        let groups = coordinator.machine.groups()?;
+        let topics = self.topics(cx);
         let page = contain(|| groups.page_of_offsets(after, PAGE_OFFSETS, &topics));
         page.inspect_err(|why| panics::report(cx, slot, why)).ok()
     }

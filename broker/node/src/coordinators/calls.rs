@@ -131,7 +131,8 @@ pub struct CoordinatorCalls {
 impl CoordinatorCalls {
     /// Starts sending a client's request to its coordinators.
     pub fn begin(&mut self, cx: &mut Context<'_>, to: ReplyTo, call: CoordinatorCall) {
-        let (all, slow) = (usize::MAX, SLOW_ENTRIES_PER_TURN);
+        let all = usize::MAX;
+        let slow = SLOW_ENTRIES_PER_TURN;
         let (at_once, per_turn, room, bytes) = match call.weight {
             Weight::Light => (all, ENTRIES_PER_TURN, all, 0),
             Weight::LargeAnswers => (LARGE_AT_ONCE, ENTRIES_PER_TURN, GATHERED_BYTES_MAX, 0),
@@ -250,7 +251,8 @@ mod tests {
     fn the_same_group_named_ten_thousand_times_is_asked_until_the_answers_are_full() {
         let mut gathering = gathering(10_000, 1 << 20);
         let mut asked = VecDeque::new();
-        let (mut most, mut told) = (0, 0);
+        let mut most = 0;
+        let mut told = 0;
         loop {
             while let Some((entry, _)) = gathering.next() {
                 asked.push_back(entry);

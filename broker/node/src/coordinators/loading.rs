@@ -54,8 +54,10 @@ impl Coordinators {
         if hosted.deleted || !hosted.partition.is_leader() || hosted.partition.log.is_failed() {
             return;
         }
-        let (of, next) = (hosted.of, hosted.partition.log.log_start_offset());
-        let (defaults, loaded_at) = (&cx.shared.config.defaults, super::clock(cx));
+        let of = hosted.of;
+        let next = hosted.partition.log.log_start_offset();
+        let defaults = &cx.shared.config.defaults;
+        let loaded_at = super::clock(cx);
         let machine = match contain(|| Machine::new(kind, defaults, loaded_at, &self.memory)) {
             Ok(machine) => machine,
             Err(why) => return self.panicked(cx, slot, None, &why),
@@ -99,7 +101,8 @@ impl Coordinators {
                 return;
             }
             let log = &hosted.partition.log;
-            let (from, end) = (reader.next.max(log.log_start_offset()), log.end_offset());
+            let from = reader.next.max(log.log_start_offset());
+            let end = log.end_offset();
             if from >= end {
                 return self.read_to_the_end(cx, slot);
             }
@@ -142,7 +145,8 @@ impl Coordinators {
         let coordinator = coordinator.filter(|it| it.incarnation == incarnation);
         let Some(coordinator) = coordinator else { return };
         let Some(reader) = &mut coordinator.reader else { return };
-        (reader.next, reader.reading) = (from, false);
+        reader.next = from;
+        reader.reading = false;
         let now_ms = cx.core.steady_ms();
         let since_ms = reader.failing_since_ms.take().unwrap_or(now_ms);
         match slices {
@@ -169,7 +173,8 @@ impl Coordinators {
         let bytes = slices.iter().map(|slice| &slice[..]).collect::<Vec<&[u8]>>().concat();
         self.replayed_bytes += bytes.len();
         self.codecs.allow(u64::MAX);
-        let (machine, codecs) = (&mut coordinator.machine, &mut self.codecs);
+        let machine = &mut coordinator.machine;
+        let codecs = &mut self.codecs;
         match contain(|| ringlog_coordinators::replay(machine, codecs, &bytes, from)) {
             Ok(Ok(replayed)) => {
                 reader.next = replayed.next;

@@ -377,7 +377,8 @@ impl Coordinators {
         self.memory.set_limit(cx.account.limit(Use::Coordinators));
         let batch_bytes = cx.logs.get(slot).map_or(0, |it| it.partition.rules.message_bytes_max);
         coordinator.machine.limit_batches(batch_bytes.min(BATCH_BYTES_MAX / 2));
-        let (sources, kind) = (cx.world.config_sources(), coordinator.machine.kind());
+        let sources = cx.world.config_sources();
+        let kind = coordinator.machine.kind();
         coordinator.machine.suspend_expiration(cx.world.holds.suspends_expiration(sources, kind));
         let machine = &mut coordinator.machine;
         let step = || (event(machine, context), machine.next_deadline_ms());

@@ -45,7 +45,8 @@ impl Coordinators {
         let group::Event::TxnCommit { request, version, .. } = &event else {
             unreachable!("only these are verified")
         };
-        let (version, producer) = (*version, (request.producer_id, request.producer_epoch));
+        let version = *version;
+        let producer = (request.producer_id, request.producer_epoch);
         let claim = cx.world.claim(&request.transactional_id);
         let begun = cx
             .logs

@@ -104,7 +104,9 @@ impl ShareStateCalls {
 
     fn send(&mut self, cx: &mut Context<'_>, call: Key) {
         let Some(Call { key, request, expires_at, .. }) = self.calls.get(call) else { return };
-        let (key, request, expires_at) = (key.clone(), request.clone(), *expires_at);
+        let key = key.clone();
+        let request = request.clone();
+        let expires_at = *expires_at;
         let of = cx.world.coordinator_of(Kind::Shares, &key);
         if of.is_err() {
             self.create_topic(cx);
@@ -141,7 +143,8 @@ impl ShareStateCalls {
             }
             cx.counters.share_state.unavailable += 1;
             if cx.lines.allow() {
-                let (share_partition, why) = (pending.key.to_string(), message.as_deref());
+                let share_partition = pending.key.to_string();
+                let why = message.as_deref();
                 tracing::warn!(share_partition, %code, why, "the share coordinator is unavailable");
             }
         }

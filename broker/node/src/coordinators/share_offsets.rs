@@ -180,7 +180,8 @@ impl ShareOffsetCalls {
                     let caller = StateCaller::Offsets(key, at, entry);
                     cx.emit(Event::AskShareState(caller, of, StateRequest::Summary));
                 }
-                let (start_offset, lag) = (NO_START_OFFSET, Ok(-1));
+                let start_offset = NO_START_OFFSET;
+                let lag = Ok(-1);
                 let unread =
                     |partition| ShareOffset { partition, start_offset, leader_epoch: 0, lag };
                 Ok(all.into_iter().map(unread).collect())
@@ -199,7 +200,8 @@ impl ShareOffsetCalls {
         let Some(call) = self.calls.get_mut(key) else { return };
         if let (Ok(offsets), Ok(state)) = (&mut call.offsets[at], result) {
             let offset = &mut offsets[entry];
-            (offset.start_offset, offset.leader_epoch) = (state.start_offset, state.leader_epoch);
+            offset.start_offset = state.start_offset;
+            offset.leader_epoch = state.leader_epoch;
             if state.start_offset != NO_START_OFFSET && state.delivery_complete_count >= 0 {
                 let done = state.start_offset.saturating_add(state.delivery_complete_count.into());
                 call.done.push(Progress { at, entry, done });
@@ -255,7 +257,8 @@ impl Call {
                 by_leader.entry(partition.leader).or_default().push(entry);
             }
         }
-        (self.ends, self.outstanding) = (Some(BTreeMap::new()), by_leader.len());
+        self.ends = Some(BTreeMap::new());
+        self.outstanding = by_leader.len();
         for (leader, partitions) in by_leader {
             cx.emit(Event::FindEnds(leader, EndLookup { call, partitions }));
         }

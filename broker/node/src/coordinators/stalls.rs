@@ -55,8 +55,8 @@ impl Coordinators {
         let Some((coordinator, hosted)) = self.by_log.get_mut(&slot).zip(cx.logs.get(slot)) else {
             return;
         };
-        let (committed, end) =
-            (hosted.partition.high_watermark(), hosted.partition.log.durable_offset());
+        let committed = hosted.partition.high_watermark();
+        let end = hosted.partition.log.durable_offset();
         coordinator.unreplicated.take_if(|it| it.end <= committed);
         if committed < end && coordinator.unreplicated.is_none() {
             let defaults = &cx.shared.config.defaults;
@@ -76,7 +76,8 @@ impl Coordinators {
         if cx.world.stopping || !self.is_stalled(cx, slot) {
             return;
         }
-        let (unreplicated, waiting) = (coordinator.unreplicated, self.waiting_for(slot));
+        let unreplicated = coordinator.unreplicated;
+        let waiting = self.waiting_for(slot);
         self.remove(slot);
         self.load(cx, slot);
         if let Some(coordinator) = self.by_log.get_mut(&slot) {
@@ -125,7 +126,8 @@ impl Coordinators {
         slot: Key,
         event: Event,
     ) -> Result<Answer, ErrorCode> {
-        let (is_stalled, topics) = (self.is_stalled(cx, slot), self.topics(cx));
+        let is_stalled = self.is_stalled(cx, slot);
+        let topics = self.topics(cx);
         let partition = &cx.logs.get(slot).ok_or(ErrorCode::NotCoordinator)?.partition;
         let coordinator = self.by_log.get_mut(&slot).ok_or(ErrorCode::NotCoordinator)?;
         let read =

@@ -42,7 +42,8 @@ impl Coordinators {
 
     /// The groups that follow `after`. A coordinator that is still loading is left out.
     pub fn page_of_groups(&self, cx: &mut Context<'_>, after: Option<&GroupCursor>) -> GroupPage {
-        let (image, placement) = (cx.world.image.clone(), cx.shared.cluster.placement.clone());
+        let image = cx.world.image.clone();
+        let placement = cx.shared.cluster.placement.clone();
         let mut page = GroupPage { groups: Vec::new(), next: None, image, placement };
         let mut entries = 0;
         let first = after.map_or(Bound::Unbounded, |(slot, _)| Bound::Included(*slot));
@@ -50,7 +51,8 @@ impl Coordinators {
             let groups = coordinator.machine.groups().filter(|_| coordinator.is_serving());
             let Some(groups) = groups else { continue };
             let after = after.filter(|(at, _)| at == slot).map(|(_, id)| &**id);
-            let (topics, now_ms) = (self.topics(cx), cx.core.steady_ms());
+            let topics = self.topics(cx);
+            let now_ms = cx.core.steady_ms();
             let copied = contain(|| {
                 for group in groups.summaries(now_ms, after, &topics) {
                     let offsets: usize = group.topics.iter().map(|topic| topic.offsets.len()).sum();

@@ -339,7 +339,8 @@ pub struct Fetches {
 impl Fetches {
     /// The metrics.
     pub fn figures(&self) -> FetchFigures {
-        let (sessions, evictions) = (self.sessions.count() as u64, self.sessions.evictions);
+        let sessions = self.sessions.count() as u64;
+        let evictions = self.sessions.evictions;
         FetchFigures { sessions, evictions, of_followers: self.of_followers }
     }
 
@@ -357,8 +358,8 @@ impl Fetches {
         view: &RequestView<'_>,
         grant: Grant,
     ) {
-        let (to, claimant) =
-            (request.reply_to(), Claimant::of(cx.world, request, view).map(Box::new));
+        let to = request.reply_to();
+        let claimant = Claimant::of(cx.world, request, view).map(Box::new);
         self.of_followers += u64::from(view.replica_id() >= 0);
         let client = Client { to, claimant, grant };
         match view.session_id() == 0 || self.sessions.contains(view.session_id()) {
@@ -379,7 +380,8 @@ impl Fetches {
             let session = if let Reader::Session(_) = reader { view.session_id() } else { 0 };
             return reply_empty(cx, to, ErrorCode::None, session);
         };
-        let (mut pending, now) = (plan(cx, to, view, reader, claimant), cx.core.now());
+        let mut pending = plan(cx, to, view, reader, claimant);
+        let now = cx.core.now();
         pending.bytes_max = pending.bytes_max.min(bytes_granted);
         pending.bytes_min = pending.bytes_min.min(bytes_granted);
         if pending.isolation == Isolation::Replica && self.is_new_leader_until > Some(now) {
@@ -500,7 +502,8 @@ impl Fetches {
             claimant.refuse_forbidden(cx.world, &pending.topics, &mut pending.fetches);
         }
         pending.pass = pending.pass.wrapping_add(1);
-        (pending.woken, pending.is_short) = (false, false);
+        pending.woken = false;
+        pending.is_short = false;
         let pass = pending.pass;
         let fetches = std::mem::take(&mut pending.fetches);
         if pending.isolation == Isolation::Replica {
@@ -561,7 +564,8 @@ impl Fetches {
     ) -> Pass {
         let mut left = share;
         let mut results = Vec::with_capacity(fetches.len());
-        let (mut colds, mut remote) = (Vec::new(), ByShard::default());
+        let mut colds = Vec::new();
+        let mut remote = ByShard::default();
         let mut found = false;
         for (at, (fetch, place)) in fetches.iter().enumerate() {
             let result = match *place {
@@ -603,7 +607,8 @@ impl Fetches {
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
             return;
         };
-        let ((_, place), result) = (pending.fetches[at], &pending.results[at]);
+        let (_, place) = pending.fetches[at];
+        let result = &pending.results[at];
         let Tiered::Local(from) = result.tiered else { unreachable!("it is read from the disk") };
         let upto = result.readable(pending.isolation);
         let Ok(Place::Leader(slot) | Place::Follower(slot)) = place else { return };
@@ -660,7 +665,8 @@ impl Fetches {
                 hosted.partition.read(from, isolation, bytes_max, min_one)
             }
             Ok(Read::Records(slices, aborted)) => {
-                (result.tiered, result.aborted) = (Tiered::Bucket, aborted);
+                result.tiered = Tiered::Bucket;
+                result.aborted = aborted;
                 Ok(ReadPlan::Memory { bytes: slices.iter().map(|it| it.len()).sum(), slices })
             }
             Err(Blocked::Loading | Blocked::Unavailable) => {
@@ -770,7 +776,8 @@ impl Fetches {
             return self.answer_fetch(cx, key);
         }
         self.deadlines.extend(bucket_wait.map(|until| (until, key)));
-        let (deadline, rests_until) = (pending.deadline, pending.rests_until);
+        let deadline = pending.deadline;
+        let rests_until = pending.rests_until;
         // Too little data is discarded and read again later, so that a waiting fetch holds no
         // memory.
         let moved = pending.woken
@@ -798,7 +805,8 @@ impl Fetches {
     /// What [`Fetched::marks`] would be now.
     fn marks(&self, cx: &Context<'_>, slot: Key) -> Option<(i64, i64, i64, i32, u32)> {
         let (it, epoch) = cx.logs.get(slot).map(|it| (&it.partition, it.partition_epoch))?;
-        let (log_start, durable) = (it.log.log_start_offset(), it.log.durable_offset());
+        let log_start = it.log.log_start_offset();
+        let durable = it.log.durable_offset();
         Some((it.high_watermark(), log_start, durable, epoch, it.bucket_wakes()))
     }
 

@@ -236,8 +236,8 @@ impl OffsetLookups {
         {
             return Err(ErrorCode::OffsetNotAvailable);
         }
-        let (start, local_start) =
-            (partition.earliest_offset(), partition.log.local_start_offset());
+        let start = partition.earliest_offset();
+        let local_start = partition.log.local_start_offset();
         let high = partition.readable_offset(lookup.isolation);
         Ok(match lookup.timestamp {
             LATEST if !leads => Ok(log_end(cx, slot)),
@@ -252,7 +252,8 @@ impl OffsetLookups {
     /// step decides that anew, because local segments may be deleted at any time.
     pub fn search(&mut self, cx: &mut Context<'_>, disk: &mut DiskReader, mut read: ColdRead) {
         let ReadFor::Offsets { request, at, target, from, .. } = &mut read.purpose else { return };
-        let (request, at) = (*request, *at);
+        let request = *request;
+        let at = *at;
         let found = match reads::search(cx, read.slot, *target, *from) {
             Ok(Step::Batch(timestamp, batch)) => {
                 *target = timestamp;

@@ -144,7 +144,8 @@ struct Terms {
 
 impl Terms {
     fn new(on_behalf: ProduceFor, version: i16, transactional_id: Option<Arc<str>>) -> Terms {
-        let (problems_left, unverified) = (RECORD_ERRORS_MAX, Vec::new());
+        let problems_left = RECORD_ERRORS_MAX;
+        let unverified = Vec::new();
         Terms {
             on_behalf,
             allowance: Allowance::WHOLE,
@@ -434,8 +435,10 @@ impl Produces {
     /// Appends dead letters to a partition that this broker leads, like a client's batch.
     pub fn write_letters(&mut self, cx: &mut Context<'_>, letters: DeadLetters) {
         let DeadLetters { sender, to, batch, .. } = letters;
-        let (key, acks) = (self.pending.next_key(), Acks::All);
-        let (topics, entries) = (SmallVec::new(), [Entry::waiting(to.index)].into());
+        let key = self.pending.next_key();
+        let acks = Acks::All;
+        let topics = SmallVec::new();
+        let entries = [Entry::waiting(to.index)].into();
         let pending = PendingProduce { to: Producer::Share(sender), acks, topics, entries };
         self.park(cx, pending, key, OWN_TIMEOUT);
         let owner = match cx.world.place(to) {
@@ -466,7 +469,8 @@ impl Produces {
 
     /// Renews the work that a turn may do, and lets waiting batches go on.
     pub fn renew_turn(&mut self, cx: &mut Context<'_>) {
-        (self.client_work, self.bus_work) = (0, 0);
+        self.client_work = 0;
+        self.bus_work = 0;
         self.resume_queues(cx);
     }
 
@@ -696,17 +700,21 @@ impl Produces {
             Stage::Checked | Stage::Verified(..) => validate::checked_earlier(records, context),
         };
         let header = *batch.header();
-        let (log_dir, state) = (&cx.shared.dirs.open[hosted.dir], &mut cx.disk.dirs[hosted.dir]);
+        let log_dir = &cx.shared.dirs.open[hosted.dir];
+        let state = &mut cx.disk.dirs[hosted.dir];
         let obstacle = disk_obstacle(log_dir, &mut state.space, header.size());
         if obstacle.is_some() && log_dir.space.is_full() {
             let whom = format_args!("the producers of {}", hosted.partition.topic.name);
             cx.counters.refusals.note(cx.core.steady_ms(), Lack::DiskSpace, Fault::Broker, &whom);
         }
-        let (early, steady_ms) = (&mut self.early, cx.core.steady_ms());
+        let early = &mut self.early;
+        let steady_ms = cx.core.steady_ms();
         admit_in_order(early, hosted, &header, terms.is_overtaking, obstacle, steady_ms)?;
-        let (partition, origin) = (&mut hosted.partition, origin_of(produce_version));
+        let partition = &mut hosted.partition;
+        let origin = origin_of(produce_version);
         let claim = cx.world.claim(terms.transactional_id.as_deref().unwrap_or_default());
-        let (memory, mut copied) = (&mut PoolMemory(cx.core.pool()), header.size());
+        let memory = &mut PoolMemory(cx.core.pool());
+        let mut copied = header.size();
         let appended = match stage {
             _ if acks == Acks::All && partition.is_under_min_isr() => {
                 Err(ErrorCode::NotEnoughReplicas)
@@ -852,7 +860,8 @@ impl Produces {
     /// overtaken.
     pub fn log_failed(&mut self, cx: &Context<'_>, slot: Key) {
         let Some(Hosted { of, partition, .. }) = cx.logs.get(slot) else { return };
-        let (producers, now_ms) = (partition.log.producers(), cx.core.steady_ms());
+        let producers = partition.log.producers();
+        let now_ms = cx.core.steady_ms();
         self.early.log_failed(*of, producers, partition.high_watermark(), now_ms);
     }
 

@@ -73,7 +73,8 @@ impl Run {
     /// The range of the batches from offset `from` on that lie below `upto` and fit `bytes_max`,
     /// and the offset after them. With `min_one`, the first batch may have any size.
     fn select(&self, from: i64, upto: i64, bytes_max: usize, min_one: bool) -> (Range<usize>, i64) {
-        let (mut range, mut next) = (0..0, from);
+        let mut range = 0..0;
+        let mut next = from;
         while range.end < self.batches.len() {
             let header = BatchHeader::parse(&self.batches[range.end..]).expect("it was verified");
             let fits = range.len() + header.size() <= bytes_max || (min_one && range.is_empty());
@@ -155,7 +156,8 @@ impl ReadCache {
         {
             self.take(key);
         }
-        let (served, is_reused) = (start.1, false);
+        let served = start.1;
+        let is_reused = false;
         self.put(start, Run { batches, end, memory_bytes, served, is_reused, used_at: now });
     }
 
@@ -168,7 +170,8 @@ impl ReadCache {
         bytes_max: usize,
         now: u64,
     ) -> Option<Hit> {
-        let (mut hit, mut left) = (Hit { slices: Vec::new(), ahead: from, next: from }, bytes_max);
+        let mut hit = Hit { slices: Vec::new(), ahead: from, next: from };
+        let mut left = bytes_max;
         while let Some(key) = self.find((segment, from)) {
             let is_first = hit.slices.is_empty();
             let (range, next) = self.runs[&key].select(from, upto, left, is_first);
@@ -178,9 +181,11 @@ impl ReadCache {
             let mut run = self.take(key);
             left = left.saturating_sub(range.len());
             hit.slices.push(run.batches.slice(range));
-            (hit.ahead, hit.next) = (run.end.offset, next);
+            hit.ahead = run.end.offset;
+            hit.next = next;
             run.is_reused |= from < run.served;
-            (run.served, run.used_at) = (run.served.max(next), now);
+            run.served = run.served.max(next);
+            run.used_at = now;
             self.put(key, run);
             if next < hit.ahead {
                 break;
@@ -193,7 +198,8 @@ impl ReadCache {
     /// Evicts a run from a pool of `budget` bytes. Returns false if there is no run, or if the
     /// written chunk with the serial number `rival` should be evicted instead.
     pub fn evict(&mut self, budget: usize, rival: Option<u64>) -> bool {
-        let (once, reused) = (self.used_once.by_age.first(), self.reused.by_age.first());
+        let once = self.used_once.by_age.first();
+        let reused = self.reused.by_age.first();
         let victim = if self.used_once.memory_bytes > budget / SCAN_SHARE {
             once
         } else {

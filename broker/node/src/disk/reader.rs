@@ -92,8 +92,9 @@ impl DiskReader {
         };
         let Some(file) = read_handle(cx, read.slot, plan.file) else {
             let path = hosted.partition.log.dir().join(&plan.path);
-            let (data, io, id) =
-                (cx.log_dir(read.slot).data.clone(), cx.shared.config.io, plan.file);
+            let data = cx.log_dir(read.slot).data.clone();
+            let io = cx.shared.config.io;
+            let id = plan.file;
             let job =
                 move || BlockingRead::File(id, open_segment(&data, &path, io, OpenMode::Read));
             return read_blocking(cx, read, job);

@@ -211,7 +211,8 @@ impl<T> Scheduler<T> {
 
     /// A request has ended after it has moved `bytes`.
     pub fn end(&mut self, now: Instant, volume: &VolumeLoad, ticket: Ticket, bytes: u64) {
-        let (class, took) = (ticket.class, now - ticket.begun_at);
+        let class = ticket.class;
+        let took = now - ticket.begun_at;
         let mut own = self.accounts[class as usize];
         own.in_flight -= ticket.units;
         own.ended_at = Some(now);

@@ -70,7 +70,8 @@ impl SpaceMonitor {
         if cx.world.stopping || std::mem::replace(&mut self.is_measuring, true) {
             return;
         }
-        let (dirs, dir) = (Arc::clone(&cx.shared.dirs), self.dir);
+        let dirs = Arc::clone(&cx.shared.dirs);
+        let dir = self.dir;
         cx.spawn(dir, Queue::Unordered, move || {
             let log_dir = &dirs.open[dir];
             // The reserve must not be created where a disk was unmounted.
@@ -84,7 +85,8 @@ impl SpaceMonitor {
 
     fn report(&mut self, cx: &Context<'_>, is_full: bool) {
         let LogDir { path: dir, space, .. } = &cx.shared.dirs.open[self.dir];
-        let (free_bytes, advice) = (space.figures().free_bytes, Cause::DiskFull.advice());
+        let free_bytes = space.figures().free_bytes;
+        let advice = Cause::DiskFull.advice();
         match (is_full, self.shortage_ticks) {
             (true, 0) => tracing::error!(free_bytes, dir, "producers are refused: {advice}"),
             (false, 1) => {

@@ -55,7 +55,8 @@ impl DiskWriter {
     /// Submits a log's pending disk operations, at once or through the scheduler's queue.
     pub fn commit(&mut self, cx: &mut Context<'_>, slot: Key) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
-        let (log, now) = (&hosted.partition.log, cx.core.now());
+        let log = &hosted.partition.log;
+        let now = cx.core.now();
         let class = if log.is_behind() { Class::Behind } else { Class::Commit };
         // Producers wait for a new segment's file, and for a busy log that has no journal.
         let is_urgent = || log.awaits_file() || (class == Class::Commit && log.ops_in_flight() > 0);
@@ -102,7 +103,8 @@ impl DiskWriter {
         mut op: DiskOp<LogWrite>,
         queue: Option<Class>,
     ) {
-        let (dir, growth) = (cx.logs.dir_of(slot), cx.log_dir(slot).growth);
+        let dir = cx.logs.dir_of(slot);
+        let growth = cx.log_dir(slot).growth;
         let preallocates = growth != Growth::ByWrites && may_preallocate(cx, slot, &op);
         if !preallocates && !skip_preallocation(&mut op.kind) {
             return self.log_done(cx, slot, op.id, Ok(0));
@@ -130,7 +132,8 @@ impl DiskWriter {
     /// Starts an operation on the ring or a helper thread; its completion carries the token.
     fn start_op(&mut self, cx: &mut Context<'_>, slot: Key, op: DiskOp<LogWrite>, token: u64) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
-        let (home, log_dir) = (hosted.dir, &cx.shared.dirs.open[hosted.dir]);
+        let home = hosted.dir;
+        let log_dir = &cx.shared.dirs.open[hosted.dir];
         match (op.kind, hosted.file(op.file)) {
             (DiskKind::Write { at, data }, Some(file)) => {
                 cx.core.write(file, at, data.0, token);
@@ -138,7 +141,8 @@ impl DiskWriter {
             }
             (DiskKind::Sync { entry: false }, Some(file)) => cx.core.sync(file, token),
             (DiskKind::Sync { entry: true }, Some(file)) => {
-                let (file, data) = (file.clone(), log_dir.data.clone());
+                let file = file.clone();
+                let data = log_dir.data.clone();
                 let dir = hosted.partition.log.dir().to_path_buf();
                 let flush = move || file.sync_data().and_then(|()| data.sync_dir(&dir));
                 spawn_job(cx, home, token, Box::new(move || flush().map(|()| None)));
@@ -333,7 +337,8 @@ pub fn note_end(
     ticket: Option<Ticket>,
     result: &io::Result<u32>,
 ) {
-    let (now, bytes) = (cx.core.now(), result.as_ref().ok().copied().map(u64::from));
+    let now = cx.core.now();
+    let bytes = result.as_ref().ok().copied().map(u64::from);
     cx.counters.disk_ended(begun, now, bytes);
     if let Some(ticket) = ticket {
         cx.end_ticket(ticket, bytes.unwrap_or(0));

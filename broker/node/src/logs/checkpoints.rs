@@ -72,11 +72,13 @@ impl Checkpoints {
 
     /// Tells shard 0 of recovery points and log starts that have moved since it was last told.
     pub fn report(cx: &mut Context<'_>, unopened: Vec<(TopicPartition, PartitionEnd)>) {
-        let (mut ends, mut unsaved) = (unopened, BTreeMap::<_, Vec<_>>::new());
+        let mut ends = unopened;
+        let mut unsaved = BTreeMap::<_, Vec<_>>::new();
         for slot in cx.logs.keys().collect::<Vec<Key>>() {
             let Some(hosted) = cx.logs.get_mut(slot) else { continue };
             let log = &hosted.partition.log;
-            let (flushed, log_start) = (log.recovery_point(), log.log_start_offset());
+            let flushed = log.recovery_point();
+            let log_start = log.log_start_offset();
             if hosted.partition.followed().is_some() && hosted.partition.saved_log_start < log_start
             {
                 unsaved.entry(hosted.dir).or_default().push((slot, log_start));
@@ -137,7 +139,10 @@ impl Checkpoints {
     /// Rewrites the files without the deleted topics. This must finish before their names are
     /// reused.
     pub fn forget_deleted(&mut self, cx: &mut Context<'_>) {
-        self.dirs.iter_mut().for_each(|files| (files.dirty, files.has_deletions) = (true, true));
+        self.dirs.iter_mut().for_each(|files| {
+            files.dirty = true;
+            files.has_deletions = true;
+        });
         self.write(cx);
     }
 
@@ -153,7 +158,8 @@ impl Checkpoints {
         match result {
             Err(error) => files.failed(cx, &error),
             Ok(()) => {
-                (files.writes_deletions, files.failing_since_ms) = (false, None);
+                files.writes_deletions = false;
+                files.failing_since_ms = None;
                 if files.has_deletions || !files.waiting.is_empty() {
                     files.write(cx, &mut self.ends);
                 }
@@ -173,7 +179,8 @@ impl Files {
         self.in_write = std::mem::take(&mut self.waiting);
         // A shard may have reported a topic before it learned of its deletion.
         ends.retain(|of, _| cx.world.role(*of) != Role::NoReplica);
-        let (dirs, dir) = (Arc::clone(&cx.shared.dirs), self.dir);
+        let dirs = Arc::clone(&cx.shared.dirs);
+        let dir = self.dir;
         let ends: Vec<_> = {
             let homes = dirs.homes();
             let here =
@@ -226,7 +233,8 @@ impl Files {
     }
 
     fn failed(&mut self, cx: &Context<'_>, error: &io::Error) {
-        let (now_ms, dir) = (cx.core.steady_ms(), &cx.shared.dirs.open[self.dir]);
+        let now_ms = cx.core.steady_ms();
+        let dir = &cx.shared.dirs.open[self.dir];
         if self.failing_since_ms.is_none() {
             let what = "the checkpoint files cannot be written: retrying";
             tracing::warn!(dir = dir.path, %error, "{what}");

@@ -129,7 +129,8 @@ impl LogCleaner {
         cx.counters.cleanup.dirty_percent = dirtiest.map_or(0, |(_, ratio)| (ratio * 100.0) as u64);
         let Some((slot, _)) = dirtiest.filter(|_| settings(cx).is_enabled) else { return };
         let hosted = cx.logs.get_mut(slot).expect("it was just found");
-        let (of, partition) = (hosted.of, &mut hosted.partition);
+        let of = hosted.of;
+        let partition = &mut hosted.partition;
         let plan = partition.log.begin_cleaning(now_ms, partition.high_watermark());
         let mut plan = plan.expect("a round is due");
         if !is_fully_replicated(cx, of) {
@@ -144,7 +145,8 @@ impl LogCleaner {
         limits.map_bytes = limits.map_bytes.min(cx.account.limit(Use::Background) / 2);
         let cleaner = Cleaner::new(plan, limits, &random_uuid().0);
         self.report_smaller_map(cx, limits.map_bytes);
-        let (now, paused) = (cx.core.now(), Some((Box::new(cleaner), None)));
+        let now = cx.core.now();
+        let paused = Some((Box::new(cleaner), None));
         let traffic = Traffic::default();
         let memory = cx.account.charge(Use::Background, 0);
         self.round = Some(Round { slot, began: now, traffic, paused, resumes_at: now, memory });
@@ -167,13 +169,16 @@ impl LogCleaner {
     /// Starts the round's next job, if it is due.
     pub fn resume(&mut self, cx: &mut Context<'_>) {
         let Some(round) = &mut self.round else { return };
-        let (now, is_cancelled) = (cx.core.now(), !is_compacted(cx, round.slot));
+        let now = cx.core.now();
+        let is_cancelled = !is_compacted(cx, round.slot);
         let is_due = is_cancelled || round.resumes_at <= now;
         let Some((cleaner, swap)) = round.paused.take_if(|_| is_due) else { return };
         round.resumes_at = now;
         round.memory.set(cleaner.map_bytes());
-        let (dir, log_dir) = (cx.logs.dir_of(round.slot), cx.log_dir(round.slot));
-        let (mut disk, space) = (log_dir.blocking(), Arc::clone(&log_dir.space));
+        let dir = cx.logs.dir_of(round.slot);
+        let log_dir = cx.log_dir(round.slot);
+        let mut disk = log_dir.blocking();
+        let space = Arc::clone(&log_dir.space);
         let may_wait = cx.disk.dirs[dir].deleted_files.hold_space();
         let step = move |cleaner, disk| Completion::Cleaner(step(cleaner, disk, &space, may_wait));
         let log = &mut cx.logs.get_mut(round.slot).expect("it stays for its round").partition.log;
@@ -189,7 +194,8 @@ impl LogCleaner {
                 Completion::Cleaner(CleanerJob::Swapped(cleaner, swap, deleted))
             }),
             Some(swap) => {
-                (round.paused, round.resumes_at) = (Some((cleaner, Some(swap))), now + FLUSH_POLL);
+                round.paused = Some((cleaner, Some(swap)));
+                round.resumes_at = now + FLUSH_POLL;
                 cx.logs.touch(round.slot);
             }
             None if cleaner.is_segment_complete() => {
@@ -253,7 +259,8 @@ impl LogCleaner {
             Ok(None) => {}
             Ok(Some(offset)) => {
                 cx.counters.cleanup.rounds += 1;
-                let (Traffic { read, written }, took) = (traffic, cx.core.now() - began);
+                let Traffic { read, written } = traffic;
+                let took = cx.core.now() - began;
                 tracing::debug!(%partition, offset, read, written, ?took, "compacted");
                 let offsets = hosted.report_offsets();
                 cx.post(0, Message::RecoveryPoints(vec![offsets]));
@@ -317,7 +324,8 @@ fn step(
     if may_wait && !space.has_room_for_cleaner() {
         return CleanerJob::NoRoom(cleaner);
     }
-    let (mut progress, traffic) = (cleaner.step(&mut disk), cleaner.take_traffic());
+    let mut progress = cleaner.step(&mut disk);
+    let traffic = cleaner.take_traffic();
     let will_grow = traffic.written > 0 && !cleaner.is_segment_complete();
     if will_grow && !may_wait && !space.has_room_for_cleaner() {
         progress = Err(DiskError::new(DiskErrorKind::NoSpace).into());

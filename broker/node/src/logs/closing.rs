@@ -30,7 +30,8 @@ impl ClosingDisk {
     /// Starts closing. Write-back errors since the volume was opened are reported at the end.
     pub fn new(data: DataDir, volume: Arc<Volume>) -> ClosingDisk {
         let disk = BlockingDisk(data);
-        let (replaced, removed) = (Vec::new(), Vec::new());
+        let replaced = Vec::new();
+        let removed = Vec::new();
         ClosingDisk { disk, volume, replaced, removed, is_untouched: true }
     }
 
@@ -131,7 +132,8 @@ pub fn close_logs(dir: &LogDir, logs: Vec<Hosted>) -> Vec<ClosedLog> {
     let mut closed = Vec::with_capacity(logs.len());
     for hosted in logs {
         let high_watermark = hosted.partition.high_watermark();
-        let (topic, log) = (hosted.partition.topic.name.to_string(), hosted.partition.log);
+        let topic = hosted.partition.topic.name.to_string();
+        let log = hosted.partition.log;
         let recovery_point = log.recovery_point();
         let end = PartitionEnd {
             topic,
@@ -142,7 +144,8 @@ pub fn close_logs(dir: &LogDir, logs: Vec<Hosted>) -> Vec<ClosedLog> {
             implied_start: log.implied_start_offset(),
             cleaner_offset: log.cleaner_offset(),
         };
-        let (history, needs_journal) = (log.producer_history(), log.needs_journal());
+        let history = log.producer_history();
+        let needs_journal = log.needs_journal();
         let outcome = ClosedLog { of: hosted.of, end, clean: true, needs_journal, history };
         closed.push((outcome, recovery_point, log.close(&mut disk)));
     }
@@ -153,8 +156,8 @@ pub fn close_logs(dir: &LogDir, logs: Vec<Hosted>) -> Vec<ClosedLog> {
         if let Err(error) = &closing {
             let dir = partition_dir(&end.topic, end.partition);
             tracing::error!(partition = dir, %error, "the log could not be closed cleanly");
-            (end.high_watermark, end.flushed) =
-                (end.high_watermark.min(recovery_point), recovery_point);
+            end.high_watermark = end.high_watermark.min(recovery_point);
+            end.flushed = recovery_point;
         }
         let needs_journal = outcome.needs_journal && closing.is_err();
         ClosedLog { clean: closing.is_ok(), needs_journal, ..outcome }

@@ -146,7 +146,8 @@ impl Lifecycle {
         partition.is_recovered = !report.clean && partition.log.end_offset() > 0;
         if let Some(leader) = self.closed[dir].leader(of) {
             cx.make_room_for_records(leader.unwritten_bytes());
-            let (now_ms, epoch) = (cx.core.wall_ms(), cx.world.leader_epoch(of.topic, of.index));
+            let now_ms = cx.core.wall_ms();
+            let epoch = cx.world.leader_epoch(of.topic, of.index);
             partition.restore_pushed(now_ms, &mut PoolMemory(cx.core.pool()), leader, epoch)?;
         }
         if let Some(leader) = self.closed[dir].forget(of) {
@@ -176,7 +177,8 @@ impl Lifecycle {
         let Some(topic) = cx.world.topics.with_id(of.topic) else {
             return drop(self.closed[dir].forget(of));
         };
-        let (name, now_ms) = (Arc::clone(&topic.name), cx.core.steady_ms());
+        let name = Arc::clone(&topic.name);
+        let now_ms = cx.core.steady_ms();
         let retry_ms = match opened {
             Ok((log, report)) => {
                 let partition = partition_dir(&name.name, of.index);
@@ -227,7 +229,8 @@ impl Lifecycle {
             };
             let fence =
                 fence(cx, dir, of, partition_dir(&name.name, of.index), hint.recovery_point);
-            let (dirs, moved) = (Arc::clone(&cx.shared.dirs), self.moves.decided(of));
+            let dirs = Arc::clone(&cx.shared.dirs);
+            let moved = self.moves.decided(of);
             cx.spawn(dir, Queue::Unordered, move || {
                 let log_dir = &dirs.open[dir];
                 let prepared = log_dir.check_mounted();
@@ -286,7 +289,8 @@ impl Lifecycle {
             cx.emit(Event::Resigned(slot));
         }
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
-        let (log, dir) = (&hosted.partition.log, hosted.dir);
+        let log = &hosted.partition.log;
+        let dir = hosted.dir;
         match hosted.partition.requested_truncation() {
             _ if !hosted.partition.is_quiet() || hosted.is_being_rescued => {}
             _ if hosted.deleted && !self.closed[dir].is_withheld(hosted.of) => {
@@ -308,9 +312,12 @@ impl Lifecycle {
     /// Takes a follower's log out of service to truncate it, and saves its lowered checkpoints.
     fn truncate(&mut self, cx: &mut Context<'_>, slot: Key, truncation: Truncation) {
         let Some(mut hosted) = take_out(cx, slot, ErrorCode::NotLeaderOrFollower) else { return };
-        let (offset, dir) = (truncation.offset(), hosted.dir);
-        let ((of, mut end), log) = (hosted.report_offsets(), hosted.partition.log);
-        let (partition, log_end) = (log.dir().display(), log.end_offset());
+        let offset = truncation.offset();
+        let dir = hosted.dir;
+        let (of, mut end) = hosted.report_offsets();
+        let log = hosted.partition.log;
+        let partition = log.dir().display();
+        let log_end = log.end_offset();
         match offset < end.high_watermark && log.size_bytes() > 0 {
             _ if matches!(truncation, Truncation::Resume(_)) => {
                 cx.counters.tier.resumes += 1;
@@ -348,7 +355,8 @@ impl Lifecycle {
     /// epoch. Only a single node has that durability, so its own controller is the active one.
     fn must_lead_again(&mut self, cx: &mut Context<'_>, slot: Key) -> bool {
         let Some(hosted) = cx.logs.get(slot) else { return false };
-        let (partition, of) = (&hosted.partition, hosted.of);
+        let partition = &hosted.partition;
+        let of = hosted.of;
         let has_lost = partition.has_exposed_unwritten();
         if !has_lost || cx.world.leader_epoch(of.topic, of.index) > hosted.failed_epoch {
             return false;
@@ -387,7 +395,8 @@ impl Lifecycle {
                 self.reopen(cx, slot);
             } else if !cx.world.stopping {
                 hosted.is_being_rescued = true;
-                let (rescue, dir) = (hosted.partition.log.rescue(), hosted.dir);
+                let rescue = hosted.partition.log.rescue();
+                let dir = hosted.dir;
                 let mut disk = cx.shared.dirs.open[dir].blocking();
                 let job = move || Completion::Rescued(slot, rescue.run(&mut disk));
                 cx.spawn(dir, Queue::Unordered, job);
@@ -436,8 +445,8 @@ impl Lifecycle {
             cx.counters.gone.add(&counts);
         }
         for (index, place) in (0..).zip(&topic.places) {
-            let (of, code) =
-                (TopicPartition { topic: id, index }, ErrorCode::UnknownTopicOrPartition);
+            let of = TopicPartition { topic: id, index };
+            let code = ErrorCode::UnknownTopicOrPartition;
             if !matches!(place, Place::OtherShard(_) | Place::NoReplica)
                 && let Some(dir) = self.give_up_home(cx, of)
             {
@@ -551,7 +560,8 @@ fn remove_dir(cx: &mut Context<'_>, dir: usize, topic: &TopicName, of: TopicPart
     let name = partition_dir(&topic.name, of.index);
     let marked = datadir::delete_dir(&topic.name, of.index, random_uuid());
     let log_dir = &cx.shared.dirs.open[dir];
-    let (deleted, mut disk) = (Arc::clone(&log_dir.deleted), log_dir.blocking());
+    let deleted = Arc::clone(&log_dir.deleted);
+    let mut disk = log_dir.blocking();
     // The replica may return to another directory, whose log does not need these entries.
     let fence = cx.disk.dirs[dir].fences.for_removal(of).filter(|_| cx.shared.dirs.are_several());
     cx.spawn(dir, Queue::Ordered, move || {
@@ -575,7 +585,8 @@ fn opening(
     let is_checked = !cx.shared.config.is_single_node();
     let partition = cx.world.image.partition(of.topic, of.index);
     let has_copies = partition.is_some_and(|it| it.replicas.len() > 1);
-    let (name, (_, config)) = (Arc::clone(name), cx.world.settings_of(&name.name));
+    let name = Arc::clone(name);
+    let (_, config) = cx.world.settings_of(&name.name);
     move |log_dir| {
         // A new replica has promised nothing, and has no files to check.
         if has_copies && expected > 0 {
@@ -599,8 +610,10 @@ fn fence(
     name: String,
     recovery_point: i64,
 ) -> impl FnOnce() -> Result<(), OpenError> + use<> {
-    let (fences, mut disk) = (&mut cx.disk.dirs[dir].fences, cx.shared.dirs.open[dir].blocking());
-    let (fence, stranded) = (fences.next(of), fences.stranded.get(&of).cloned());
+    let fences = &mut cx.disk.dirs[dir].fences;
+    let mut disk = cx.shared.dirs.open[dir].blocking();
+    let fence = fences.next(of);
+    let stranded = fences.stranded.get(&of).cloned();
     move || {
         if let Some(leftover) = stranded {
             let restored =
@@ -630,13 +643,16 @@ fn take_out(cx: &mut Context<'_>, slot: Key, code: ErrorCode) -> Option<Hosted> 
 /// for one leader epoch: another leader may have written to its log between two of them.
 fn lead_or_follow(cx: &mut Context<'_>, slot: Key) {
     let Some(hosted) = cx.logs.get_mut(slot) else { return };
-    let (of, partition) = (hosted.of, &mut hosted.partition);
+    let of = hosted.of;
+    let partition = &mut hosted.partition;
     let Some(metadata) = cx.world.image.partition(of.topic, of.index) else { return };
     hosted.partition_epoch = metadata.partition_epoch;
-    let (led, mut advanced) = (partition.is_leader(), Advanced::default());
+    let led = partition.is_leader();
+    let mut advanced = Advanced::default();
     let in_sync_before = 1 + partition.followers().iter().filter(|it| it.is_in_sync).count();
     let has_changed = partition.apply_metadata(cx.shared.config.node_id, metadata, &mut advanced);
-    let (leads, followed) = (partition.is_leader(), partition.followed());
+    let leads = partition.is_leader();
+    let followed = partition.followed();
     if leads && !has_changed {
         cx.counters.replication.isr_shrinks += u64::from(metadata.isr.len() < in_sync_before);
         cx.counters.replication.isr_expands += u64::from(metadata.isr.len() > in_sync_before);
@@ -722,7 +738,8 @@ fn open_or_replace(
     config: LogConfig,
     hint: RecoveryHint,
 ) -> Opened {
-    let (dir, mut disk) = (partition_dir(&topic.name, index), log_dir.blocking());
+    let dir = partition_dir(&topic.name, index);
+    let mut disk = log_dir.blocking();
     let freed = log_dir.deleted.free_name(&dir);
     freed
         .map_err(|error| OpenError::Disk { path: dir.clone().into(), error: disk_error(&error) })?;
@@ -747,7 +764,9 @@ fn open_or_replace(
 /// truncated tail is expected.
 fn log_recovery(dir: &str, report: &RecoveryReport, is_offline: bool) {
     if let Some(cut) = report.cut.filter(|_| !is_offline) {
-        let (offset, bytes, reason) = (cut.offset, cut.bytes, cut.reason);
+        let offset = cut.offset;
+        let bytes = cut.bytes;
+        let reason = cut.reason;
         match report.is_loss() {
             true => tracing::warn!(
                 partition = dir,

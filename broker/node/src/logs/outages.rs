@@ -85,7 +85,8 @@ impl Outages {
         if let Some((took, kind)) = cx.counters.slowest_disk_operation.take()
             && took > SLOW_OPERATION
         {
-            let (operation, took_ms) = (kind.name(), took.as_millis() as u64);
+            let operation = kind.name();
+            let took_ms = took.as_millis() as u64;
             tracing::warn!(operation, took_ms, "slow disk: check its load, or run `ringlog check`");
         }
         if self.partitions.is_empty() {

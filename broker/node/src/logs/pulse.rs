@@ -46,7 +46,8 @@ fn resign_where_replaced(cx: &mut Context<'_>) {
     let Some(image) = cx.shared.cluster.stalled_image().clone() else { return };
     for slot in cx.logs.keys().collect::<Vec<_>>() {
         let Some(hosted) = cx.logs.get_mut(slot) else { continue };
-        let (of, partition) = (hosted.of, &mut hosted.partition);
+        let of = hosted.of;
+        let partition = &mut hosted.partition;
         let is_replaced = image.partition(of.topic, of.index).is_some_and(|it| {
             it.leader_epoch > partition.leader_epoch && it.leader != cx.shared.config.node_id
         });

@@ -159,7 +159,8 @@ fn check_log(cx: &mut Context<'_>, slot: Key) -> u64 {
     let expired = hosted.partition.apply_retention(cx.core.wall_ms(), &mut advanced);
     let Some(Expired { by_size, by_time, bytes }) = expired else { return 0 };
     let log = &hosted.partition.log;
-    let (partition, log_start) = (log.dir().display(), log.log_start_offset());
+    let partition = log.dir().display();
+    let log_start = log.log_start_offset();
     tracing::info!(%partition, by_size, by_time, bytes, log_start, "segments have expired");
     let total = &mut cx.counters.cleanup.expired;
     total.by_size += by_size;

@@ -133,7 +133,8 @@ impl Hosted {
             implied_start: log.implied_start_offset(),
             cleaner_offset: log.cleaner_offset(),
         };
-        (self.reported.recovery_point, self.reported.log_start) = (end.flushed, end.log_start);
+        self.reported.recovery_point = end.flushed;
+        self.reported.log_start = end.log_start;
         self.reported.high_watermark = end.high_watermark;
         (self.of, end)
     }
@@ -254,8 +255,10 @@ impl Logs {
             let recount = |sum: &mut u64, part: &mut u64, now| {
                 *sum = *sum + now - std::mem::replace(part, now)
             };
-            let (log, sums) = (&hosted.partition.log, &mut self.by_dir[hosted.dir]);
-            let (held, [of_all, of_dir]) = (log.held_bytes(), &mut hosted.held_bytes);
+            let log = &hosted.partition.log;
+            let sums = &mut self.by_dir[hosted.dir];
+            let held = log.held_bytes();
+            let [of_all, of_dir] = &mut hosted.held_bytes;
             recount(&mut self.held_bytes, of_all, held);
             recount(&mut sums.held_bytes, of_dir, if log.is_failed() { 0 } else { held });
             for (kind, usage) in Kind::ALL.into_iter().zip(&mut hosted.journals) {

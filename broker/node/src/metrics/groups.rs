@@ -119,7 +119,8 @@ fn choose<'a>(
     ends: &EndOffsets,
     series_max: usize,
 ) -> (Listed<'a>, usize, usize) {
-    let (mut candidates, mut series_all) = (Vec::new(), 0);
+    let mut candidates = Vec::new();
+    let mut series_all = 0;
     for group in groups {
         let topics: Vec<_> = group.topics.iter().map(|topic| Progress::of(topic, ends)).collect();
         series_all += SERIES_PER_GROUP + topics.iter().map(Progress::series).sum::<usize>();
@@ -131,7 +132,8 @@ fn choose<'a>(
     candidates.sort_by_key(|(group, progress)| {
         Reverse((group.is_active, progress.as_ref().and_then(|it| it.lag), group.members))
     });
-    let (mut listed, mut series_listed) = (Listed::new(), 0);
+    let mut listed = Listed::new();
+    let mut series_listed = 0;
     for (group, progress) in candidates {
         let of_group = if listed.contains_key(&*group.id) { 0 } else { SERIES_PER_GROUP };
         let series = of_group + progress.as_ref().map_or(0, Progress::series);

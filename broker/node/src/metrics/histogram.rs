@@ -94,7 +94,8 @@ impl Histogram {
             if count > 0.0 && rank <= count {
                 return lower + (upper - lower) * rank / count;
             }
-            (rank, lower) = (rank - count, upper);
+            rank = rank - count;
+            lower = upper;
         }
         0.0
     }

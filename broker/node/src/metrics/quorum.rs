@@ -73,11 +73,14 @@ impl Meter {
 
     /// Looks at the quorum. Call it in every turn.
     pub fn observe(&mut self, now_ms: i64, quorum: &Quorum) {
-        let (it, end) = (&mut self.figures, quorum.log().end_offset());
-        (it.state, it.voted) = (quorum.state_name(), quorum.voted());
+        let it = &mut self.figures;
+        let end = quorum.log().end_offset();
+        it.state = quorum.state_name();
+        it.voted = quorum.voted();
         let added = u64::try_from(end - self.end_offset.replace(end).unwrap_or(end)).unwrap_or(0);
         if !quorum.is_leader() {
-            (it.fetched, self.timed) = (it.fetched + added, None);
+            it.fetched = it.fetched + added;
+            self.timed = None;
             return;
         }
         it.appended += added;

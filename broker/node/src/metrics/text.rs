@@ -109,7 +109,8 @@ impl Text {
         let Some(start) = self.out.find(&format!("# TYPE {original} ")) else { return };
         let family = self.out[start..].split("# HELP ").next().unwrap_or_default();
         let samples = family.lines().skip(1).map(|line| line.replacen(original, name, 1) + "\n");
-        let (copy, help) = (String::from_iter(samples), format!("The same as `{original}`."));
+        let copy = String::from_iter(samples);
+        let help = format!("The same as `{original}`.");
         self.line(format_args!("# HELP {name} {help}\n# TYPE {name} untyped\n{copy}"));
     }
 

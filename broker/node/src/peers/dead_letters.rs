@@ -27,7 +27,9 @@ impl Call for DeadLetters {
     fn request(calls: &[&DeadLetters]) -> ProduceRequest {
         let mut topics = BTreeMap::new();
         for DeadLetters { topic, to, batch, .. } in calls {
-            let (name, topic_id, partition_data) = (topic.clone(), to.topic, Vec::new());
+            let name = topic.clone();
+            let topic_id = to.topic;
+            let partition_data = Vec::new();
             let new = TopicProduceData { name, topic_id, partition_data };
             let partition = PartitionProduceData { index: to.index, records: Some(batch.clone()) };
             topics.entry(topic_id).or_insert(new).partition_data.push(partition);

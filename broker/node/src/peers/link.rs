@@ -196,7 +196,8 @@ impl Link {
 
     /// The destination with which other links reach the very node that has answered on this one.
     pub fn reached(&self, cluster_id: &str) -> Option<Destination> {
-        let (socket, cluster_id) = (self.socket, Some(cluster_id.into()));
+        let socket = self.socket;
+        let cluster_id = Some(cluster_id.into());
         Some(Destination { socket, cluster_id, ..self.destination.clone()? })
     }
 
@@ -214,7 +215,9 @@ impl Link {
         to: Option<Destination>,
     ) {
         if self.destination != to {
-            (self.destination, self.paused_until, self.resolving_since) = (to, None, None);
+            self.destination = to;
+            self.paused_until = None;
+            self.resolving_since = None;
             self.abort(core, None);
         }
     }
@@ -326,7 +329,9 @@ impl Link {
             }
             Dialed::Failed => return self.back_off(core.now()),
         };
-        (self.conn, self.socket, self.is_identified) = (Some(conn), socket, false);
+        self.conn = Some(conn);
+        self.socket = socket;
+        self.is_identified = false;
         self.check_at = Some(core.now() + CHECK_INTERVAL);
         let Protection { tls, credentials } = resolver.protection(self.target, address);
         if let Some(tls) = tls {
@@ -335,8 +340,8 @@ impl Link {
         self.session = credentials.clone().map_or(Session::Open, Session::Due);
         // Every peer answers version 0. Every node of a KRaft cluster answers version 3, which has
         // tagged fields.
-        let (api_key, max_version) =
-            (api_versions::API.key, if cluster_id.is_some() { 3 } else { 0 });
+        let api_key = api_versions::API.key;
+        let max_version = if cluster_id.is_some() { 3 } else { 0 };
         self.versions = vec![ApiVersion { api_key, min_version: 0, max_version }];
         let request = ApiVersionsRequest {
             client_software_name: "ringlog".into(),
@@ -350,7 +355,8 @@ impl Link {
     fn greeted<M: Send + 'static>(&mut self, core: &mut Core<M>, response: ApiVersionsResponse) {
         let ApiVersionsResponse { error_code, api_keys, node_id, .. } = response;
         let expected = self.destination.as_ref().and_then(|it| it.node_id);
-        (self.versions, self.is_identified) = (api_keys, node_id >= 0);
+        self.versions = api_keys;
+        self.is_identified = node_id >= 0;
         if error_code == ErrorCode::InconsistentClusterId {
             self.abort(core, Some("a node of another cluster answers at its address".into()));
         } else if self.is_identified && expected.is_some_and(|id| id != node_id) {
@@ -384,7 +390,8 @@ impl Link {
     ) {
         self.session = match step {
             Step::Call(api, body) => {
-                let (version, timeout) = (login::VERSION, CONNECT_TIMEOUT);
+                let version = login::VERSION;
+                let timeout = CONNECT_TIMEOUT;
                 self.post_as(core, api, version, |out| out.extend(body));
                 self.state =
                     State::Waiting { api, version, timeout, deadline: core.now() + timeout };
@@ -563,7 +570,8 @@ impl Link {
 
     /// Its connection has ended. Returns what went wrong, if anything did.
     pub fn closed(&mut self, now: Instant, why: CloseReason) -> Option<String> {
-        (self.conn, self.input) = (None, Vec::new());
+        self.conn = None;
+        self.input = Vec::new();
         let fault = match std::mem::replace(&mut self.state, State::Down) {
             State::Closing(fault) => fault?,
             _ => why.error().map_or("it closed the connection".into(), |error| error.to_string()),

@@ -148,7 +148,8 @@ impl Resolver {
         let mut cache = lock(&self.cache);
         let entry = cache.entry(address.clone()).or_default();
         if !entry.is_running && !is_recent(entry, since) {
-            (entry.began, entry.is_running) = (Some(now), self.look_up(address.clone()).is_ok());
+            entry.began = Some(now);
+            entry.is_running = self.look_up(address.clone()).is_ok();
         }
         (entry.found.clone(), entry.is_running && is_recent(entry, now))
     }

@@ -52,7 +52,8 @@ pub struct StateSender {
 }
 
 fn answer(cx: &mut Context<'_>, call: Key, result: Result<StateResult, ErrorCode>) {
-    let (caller, answer) = (CoordinatorCaller::ShareState(call), result.map(Answer::Share));
+    let caller = CoordinatorCaller::ShareState(call);
+    let answer = result.map(Answer::Share);
     cx.post(cx.world.shard, Message::Coordinated { caller, answer });
 }
 
@@ -148,10 +149,14 @@ impl Channel {
     /// The first call has not expired.
     fn send_next(&mut self, cx: &mut Context<'_>, queued: &mut VecDeque<RemoteStateCall>) {
         let Some(first) = queued.front() else { return };
-        let (group, api) = (first.key.group.clone(), discriminant(&first.request));
-        let (mut entries, mut others, mut ranges) = (Vec::new(), Vec::new(), 0);
+        let group = first.key.group.clone();
+        let api = discriminant(&first.request);
+        let mut entries = Vec::new();
+        let mut others = Vec::new();
+        let mut ranges = 0;
         for next in queued.drain(..queued.len().min(CALLS_MAX)) {
-            let (topic, index) = (next.key.topic, next.key.partition);
+            let topic = next.key.topic;
+            let index = next.key.partition;
             let belongs = next.key.group == group && discriminant(&next.request) == api;
             if belongs
                 && ranges < RANGES_MAX

@@ -97,7 +97,8 @@ impl<C: Call> Sender<C> {
 
     pub fn poll(&mut self, cx: &mut Context<'_>, resolver: &Resolver) {
         if self.link.poll(cx.core, resolver, !self.queued.is_empty()) {
-            let (mut keys, now) = (BTreeSet::new(), cx.core.now());
+            let mut keys = BTreeSet::new();
+            let now = cx.core.now();
             let due =
                 self.queued.extract_if(.., |it| keys.insert(it.call.key()) && it.due_at <= now);
             self.sent = due.take(CALLS_MAX).collect();

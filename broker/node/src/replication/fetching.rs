@@ -83,7 +83,8 @@ impl Fetching {
     ) {
         let due = followed.schedule.take_due().into_iter();
         let changes = due.map(|of| (of, followed.position(cx, of))).collect();
-        let (settings, now) = (&cx.shared.cluster.settings, cx.core.now());
+        let settings = &cx.shared.cluster.settings;
+        let now = cx.core.now();
         let resumes_in = followed.schedule.resume_at().map_or(Duration::MAX, |at| at - now);
         let version = link.version(&fetch::API).unwrap_or_default();
         let request = FetchRequest {
@@ -186,7 +187,8 @@ impl Fetching {
         followed.schedule.revisit(of);
         let diverging = data.diverging_epoch.filter(|(epoch, end)| *epoch >= 0 && *end >= 0);
         if data.error_code.is_none() && diverging.is_none() {
-            let (high_watermark, log_start) = (data.high_watermark, data.log_start_offset);
+            let high_watermark = data.high_watermark;
+            let log_start = data.log_start_offset;
             followed.update(cx, of, |it| it.leader_answered(position, high_watermark, log_start));
         }
         if !followed.is_at(cx, of, position) {

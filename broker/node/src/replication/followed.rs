@@ -68,7 +68,8 @@ pub fn partition_bytes_max(cx: &Context<'_>) -> i32 {
 
 /// The bytes per second at which this replica may catch up, if it is throttled.
 pub fn throttled_rate(cx: &Context<'_>, of: TopicPartition) -> Option<i64> {
-    let (image, node_id) = (&cx.world.image, cx.shared.config.node_id);
+    let image = &cx.world.image;
+    let node_id = cx.shared.config.node_id;
     let topic = image.topic(of.topic)?;
     topic.partitions.get(&of.index).filter(|partition| !partition.isr.contains(&node_id))?;
     throttle::rate(image, (Side::Follower, node_id), (&topic.name, of.index), node_id)
@@ -130,7 +131,8 @@ impl Followed {
     pub fn fail(&mut self, cx: &mut Context<'_>, of: TopicPartition, why: &dyn Display) {
         let failures = self.schedule.count_failure(of);
         if failures == FAILURES_LOGGED && cx.lines.allow() {
-            let (topic, leader) = (cx.world.image.topic(of.topic).map(|it| &*it.name), self.leader);
+            let topic = cx.world.image.topic(of.topic).map(|it| &*it.name);
+            let leader = self.leader;
             tracing::warn!(
                 topic,
                 partition = of.index,
@@ -199,7 +201,8 @@ impl Followed {
         let (slot, partition) = self.replica(cx, of)?;
         // As on a leader, the coordinators write until the disk is really full.
         let is_internal = names::is_internal(&partition.topic.name);
-        let (log_dir, account) = (cx.log_dir(slot), &mut cx.disk.dirs[cx.logs.dir_of(slot)].space);
+        let log_dir = cx.log_dir(slot);
+        let account = &mut cx.disk.dirs[cx.logs.dir_of(slot)].space;
         if log_dir.is_down() {
             self.fail(cx, of, &"the disk hangs or fails");
             return None;
@@ -250,11 +253,13 @@ fn append(
     position: FetchPosition,
     records: Records<'_>,
 ) -> Result<FetchPosition, FollowerError> {
-    let (bytes, now_ms) = (records.bytes().len(), cx.core.wall_ms());
+    let bytes = records.bytes().len();
+    let now_ms = cx.core.wall_ms();
     cx.make_room_for_records(bytes);
     cx.logs.touch(slot);
     let hosted = cx.logs.get_mut(slot).ok_or(FollowerError::Stale)?;
-    let (of, partition) = (hosted.of, &mut hosted.partition);
+    let of = hosted.of;
+    let partition = &mut hosted.partition;
     let adoptable = match &records {
         Records::Landed(landing) => partition.adoptable(now_ms, position, landing, landing.start()),
         Records::Received(_) => None,

@@ -72,7 +72,8 @@ impl Follower {
         let has_work = (has_work || self.receiving.is_some()) && broker_epoch.is_some();
         let is_ready = self.link.poll(cx.core, &cluster.resolver, has_work);
         let Some(broker_epoch) = broker_epoch.filter(|_| is_ready) else { return };
-        let (link, followed) = (&mut self.link, &mut self.followed);
+        let link = &mut self.link;
+        let followed = &mut self.followed;
         if self.receiving.is_none() && cluster.settings.pushes && link.version(&link::API).is_some()
         {
             link.begin_streaming(cx.core.now(), cluster.settings.socket_timeout);
@@ -87,7 +88,8 @@ impl Follower {
 
     /// Takes bytes from the leader.
     pub fn received(&mut self, cx: &mut Context<'_>, conn: ConnId, bytes: &[u8]) {
-        let (link, followed) = (&mut self.link, &mut self.followed);
+        let link = &mut self.link;
+        let followed = &mut self.followed;
         let Some(receiving) = &mut self.receiving else {
             return self.fetching.received(cx, link, followed, bytes);
         };

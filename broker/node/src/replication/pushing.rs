@@ -174,8 +174,8 @@ impl Pushing {
                     Step::Wait => continue,
                 };
             let partition = partition.expect("only an open log is read");
-            let (throttle, now_ms) =
-                (leader_throttle(cx, partition, follower), cx.core.steady_ms());
+            let throttle = leader_throttle(cx, partition, follower);
+            let now_ms = cx.core.steady_ms();
             let (from, plan) = match throttle {
                 Some((it, rate)) if it.is_exceeded(now_ms, rate) => (from, Ok(ReadPlan::Empty)),
                 _ => plan_read(cx, slot, from..upto, bytes_max),

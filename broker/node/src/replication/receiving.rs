@@ -57,7 +57,8 @@ impl Receiving {
         followed: &mut Followed,
         broker_epoch: i64,
     ) {
-        let (now, leader) = (cx.core.now(), followed.leader);
+        let now = cx.core.now();
+        let leader = followed.leader;
         let is_keepalive = self.keepalive_at.is_none_or(|at| at <= now);
         if is_keepalive {
             let interval = cx.shared.cluster.settings.fetch_wait;
@@ -181,7 +182,8 @@ impl Receiving {
         followed: &mut Followed,
         stream: StreamId,
     ) -> Option<FetchPosition> {
-        let (of, position) = (stream.into(), self.receiver.position(stream)?);
+        let of = stream.into();
+        let position = self.receiver.position(stream)?;
         if followed.is_at(cx, of, position) {
             return Some(position);
         }

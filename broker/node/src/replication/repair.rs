@@ -137,7 +137,8 @@ impl Repairs {
         }
         if !self.damaged.contains_key(&slot) {
             let damage = self.note(cx, slot, offset);
-            (damage.retry_ms, damage.must_warn) = (None, true);
+            damage.retry_ms = None;
+            damage.must_warn = true;
             self.begin(cx, slot, Some(offset), true);
             self.verify(cx, slot);
         }
@@ -156,7 +157,8 @@ impl Repairs {
             must_warn: false,
         };
         let damage = self.damaged.entry(slot).or_insert(new);
-        (damage.offset, damage.is_confirmed) = (offset, true);
+        damage.offset = offset;
+        damage.is_confirmed = true;
         damage
     }
 
@@ -206,7 +208,8 @@ impl Repairs {
 
     /// Retries failed repairs, and forgets damage that is gone. Call it once a second.
     pub fn tick(&mut self, cx: &Context<'_>) {
-        let (now_ms, mut due) = (cx.core.steady_ms(), Vec::new());
+        let now_ms = cx.core.steady_ms();
+        let mut due = Vec::new();
         self.damaged.retain(|slot, damage| {
             if damage.retry_ms.take_if(|at_ms| *at_ms <= now_ms).is_none() {
                 return true;
@@ -298,7 +301,8 @@ impl Repairs {
             }];
             let topics = vec![FetchTopic { topic: String::new(), topic_id, partitions }];
             // The wait lets the replica read from its disk, if it is short of memory for a moment.
-            let (max_wait_ms, min_bytes) = (500, 1);
+            let max_wait_ms = 500;
+            let min_bytes = 1;
             // The cluster's id exempts the request from the quotas of consumers.
             let cluster_id = Some(cx.world.image.cluster_id.to_string());
             // Only read_committed lists the aborted transactions, which a new segment needs.
@@ -346,8 +350,8 @@ impl Repairs {
 
     /// Starts to write the best of `copies` into the task's gap, if the log allows that now.
     fn refill(&mut self, cx: &mut Context<'_>, task: Task, copies: Vec<Fetched>) {
-        let (gap, others) =
-            (task.check.offset()..task.check.end_offset(), other_replicas(cx, task.slot));
+        let gap = task.check.offset()..task.check.end_offset();
+        let others = other_replicas(cx, task.slot);
         let partition = &mut cx.logs.get_mut(task.slot).expect("it is repairable").partition;
         let start = gap.start.max(partition.log.log_start_offset());
         let kept_from = partition.followers().iter().map(|it| it.log_start).min().unwrap_or(0);
@@ -382,7 +386,8 @@ impl Repairs {
             give_up(cx, task.slot, absent);
         }
         let Some(refill) = best else { return self.continue_in_gap(cx, task, gap.end) };
-        let (check, mut disk) = (task.check.clone(), cx.log_dir(task.slot).blocking());
+        let check = task.check.clone();
+        let mut disk = cx.log_dir(task.slot).blocking();
         cx.spawn(cx.logs.dir_of(task.slot), Queue::Ordered, move || {
             let written = refill.write(&mut disk).map(|()| Box::new(refill));
             Completion::Repair(check, RepairJob::Refilled(written))
@@ -393,10 +398,11 @@ impl Repairs {
     /// Continues a task that has made progress with its gap. The readers' wait begins anew.
     fn continue_in_gap(&mut self, cx: &Context<'_>, task: Task, offset: i64) {
         if let Some(damage) = self.damaged.get_mut(&task.slot) {
-            (damage.has_failed, damage.since_ms) = (false, cx.core.steady_ms());
+            damage.has_failed = false;
+            damage.since_ms = cx.core.steady_ms();
         }
-        let (wanted, patched) =
-            (task.wanted.map(|_| task.check.end_offset() - 1), Some(task.check.offset()));
+        let wanted = task.wanted.map(|_| task.check.end_offset() - 1);
+        let patched = Some(task.check.offset());
         self.continue_at(cx, Task { wanted, warns_others: false, patched, ..task }, offset);
     }
 
@@ -405,7 +411,8 @@ impl Repairs {
             &mut cx.logs.get_mut(task.slot).expect("a log stays during its patch").partition.log;
         log.finish_refill(refill);
         cx.counters.replication.repairs += 1;
-        let (partition, offset) = (log.dir().display(), task.check.offset());
+        let partition = log.dir().display();
+        let offset = task.check.offset();
         if cx.lines.allow() {
             let what = "fetched missing records from another replica: check this disk";
             tracing::warn!(%partition, offset, "{what}");
@@ -432,7 +439,8 @@ impl Repairs {
             cx.logs.touch(task.slot);
         }
         let task = Task { check, ..task };
-        let (offset, end_offset) = (task.check.offset(), task.check.end_offset());
+        let offset = task.check.offset();
+        let end_offset = task.check.end_offset();
         let is_at_gap = task.check.gap().is_some()
             && repairable(cx, task.slot).is_some_and(|log| log.is_gap_suspect(end_offset));
         match job {
@@ -466,8 +474,8 @@ impl Repairs {
     }
 
     fn repaired(&mut self, cx: &mut Context<'_>, task: Task) {
-        let (file, position) =
-            (cx.log_dir(task.slot).data.path(task.check.path()), task.check.position());
+        let file = cx.log_dir(task.slot).data.path(task.check.path());
+        let position = task.check.position();
         tracing::warn!(
             file = %file.display(),
             position,
@@ -487,8 +495,8 @@ impl Repairs {
         cx.counters.replication.repairs_failed += 1;
         let damage = self.note(cx, task.slot, task.wanted.unwrap_or(task.check.offset()));
         if !std::mem::replace(&mut damage.has_failed, true) {
-            let (file, position) =
-                (cx.log_dir(task.slot).data.path(task.check.path()), task.check.position());
+            let file = cx.log_dir(task.slot).data.path(task.check.path());
+            let position = task.check.position();
             let file = file.display();
             tracing::error!(%file, position, %why, "cannot repair a damaged segment: retrying");
         }
@@ -507,7 +515,8 @@ fn other_replicas(cx: &Context<'_>, slot: Key) -> Vec<i32> {
 
 /// Starts one step of a check. It has a low priority unless a reader waits for it.
 fn check(cx: &mut Context<'_>, task: &Task) -> Stage {
-    let (mut check, mut disk) = (task.check.clone(), cx.log_dir(task.slot).blocking());
+    let mut check = task.check.clone();
+    let mut disk = cx.log_dir(task.slot).blocking();
     let job = move || {
         let job = RepairJob::Checked(check.step(&mut disk));
         Completion::Repair(check, job)
@@ -527,7 +536,8 @@ fn patch(cx: &mut Context<'_>, task: &Task, copies: Vec<Fetched>) -> Stage {
     if !log.is_some_and(|log| log.begin_patch(&task.check)) {
         return Stage::Sealing { copies };
     }
-    let (mut check, mut disk) = (task.check.clone(), cx.log_dir(task.slot).blocking());
+    let mut check = task.check.clone();
+    let mut disk = cx.log_dir(task.slot).blocking();
     cx.spawn(cx.logs.dir_of(task.slot), Queue::Ordered, move || {
         let mut results = copies.iter().map(|copy| check.patch(&mut disk, &copy.batches));
         let result: Option<Result<bool, DiskError>> = results.find(|it| *it != Ok(false));

@@ -39,7 +39,8 @@ pub fn check_divergence(cx: &mut Context<'_>, slot: Key, replica_id: i32, last_e
         && last_epoch == partition.leader_epoch
         && cx.lines.allow()
     {
-        let (dir, end) = (partition.log.dir().display(), partition.log.end_offset());
+        let dir = partition.log.dir().display();
+        let end = partition.log.end_offset();
         tracing::error!(
             %dir,
             replica_id,

@@ -83,7 +83,8 @@ impl Post {
     ) -> Result<Mail, String> {
         let due = hosted.letters(cx, LETTERS_MAX);
         let Some(mut all) = due.filter(|all| !all.is_empty()) else { return Ok(Mail::Idle) };
-        let (group, partition) = (hosted.name.group.to_string(), hosted.name.partition);
+        let group = hosted.name.group.to_string();
+        let partition = hosted.name.partition;
         let mailbox = match dead_letters::route(cx.world.config_sources(), &group, partition) {
             Route::To(mailbox) => mailbox,
             Route::Blocked(why) => return Err(why),
@@ -152,7 +153,8 @@ impl Post {
     pub fn built(&mut self, cx: &mut Context<'_>, sender: Key, batch: Vec<u8>, offsets: Vec<i64>) {
         let Some(parcel) = self.parcels.get_mut(&sender) else { return };
         parcel.offsets = offsets;
-        let (topic, to) = (parcel.mailbox.name.clone(), parcel.mailbox.of);
+        let topic = parcel.mailbox.name.clone();
+        let to = parcel.mailbox.of;
         cx.emit(Event::WriteDeadLetters(DeadLetters { sender, topic, to, batch }));
     }
 

@@ -365,7 +365,8 @@ impl Hosted {
             }
             return Some(fetched);
         }
-        let (place, isolation) = ((self.of(), self.slot), self.settings.isolation_level);
+        let place = (self.of(), self.slot);
+        let isolation = self.settings.isolation_level;
         let waiter = (may_wait && !matches!(self.disk_read, DiskRead::Open)).then_some(self.key);
         let fetched = fetches.read_for_share(cx, waiter, place, (from, bytes_max), isolation);
         if fetched.is_none() && waiter.is_some() {
@@ -456,7 +457,8 @@ fn take_batches(slices: &[Slice], from: i64, portion: &mut Portion) -> usize {
     for range in &taken {
         let mut at = 0;
         for slice in slices {
-            let (start, end) = (range.start.max(at), range.end.min(at + slice.len()));
+            let start = range.start.max(at);
+            let end = range.end.min(at + slice.len());
             if start < end {
                 portion.slices.push(slice.slice(start - at..end - at));
             }

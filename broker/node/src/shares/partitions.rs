@@ -198,7 +198,8 @@ impl SharePartitions {
         match result {
             Ok(offsets) => {
                 hosted.call(cx, |machine, _| machine.letters_done(&offsets));
-                (hosted.mail, hosted.mail_trouble) = (Mail::Idle, None);
+                hosted.mail = Mail::Idle;
+                hosted.mail_trouble = None;
                 self.settle(cx, key);
             }
             Err(why) => hosted.mail = Mail::Paused(why),
@@ -268,7 +269,8 @@ impl SharePartitions {
         mut visit: Visit,
     ) {
         let Visit { request, session, budget, portions } = &mut visit;
-        let (mut visited, mut changed) = (Vec::new(), Vec::new());
+        let mut visited = Vec::new();
+        let mut changed = Vec::new();
         for (at, portion) in portions.iter_mut().enumerate() {
             if budget.is_full() {
                 break;
@@ -279,23 +281,28 @@ impl SharePartitions {
             match self.find_or_load(cx, session, settings, portion.of) {
                 Ok(key) => {
                     let hosted = self.all.get_mut(key).expect("it was just found");
-                    (hosted.settings, hosted.visited_ms) = (settings, cx.core.steady_ms());
+                    hosted.settings = settings;
+                    hosted.visited_ms = cx.core.steady_ms();
                     if hosted.stage.error().is_none()
                         && hosted.queue.front().is_none_or(|first| *first == entry_id)
                     {
                         hosted.is_woken = false;
-                        let (parts, who) = ((&mut *fetches, &mut self.tally), &session.holder);
+                        let parts = (&mut *fetches, &mut self.tally);
+                        let who = &session.holder;
                         changed.extend(
                             hosted.deliver(cx, parts, (who, budget), portion).then_some(key),
                         );
                     }
                     let is_loading = matches!(hosted.stage, Stage::Loading) && !hosted.is_stalled;
                     if is_loading && portion.is_first && budget.is_slow {
-                        (budget.awaits_disk, hosted.is_backlog_awaited) = (true, true);
+                        budget.awaits_disk = true;
+                        hosted.is_backlog_awaited = true;
                     }
                     if let Some(code) = hosted.stage.error() {
                         // After a panic, nobody holds the records that this visit has acquired.
-                        (portion.error, portion.acquired, portion.slices) = (code, vec![], vec![]);
+                        portion.error = code;
+                        portion.acquired = vec![];
+                        portion.slices = vec![];
                     }
                     visited.push((at, key, entry_id));
                 }
@@ -531,7 +538,8 @@ fn log_failure(cx: &mut Context<'_>, hosted: &Hosted, StateError { code, message
         let topic = cx.world.topics.with_id(hosted.name.topic).map_or("", |it| &it.name.name);
         let group: String = hosted.name.group.chars().take(200).collect();
         let action = if let Stage::Ready(_) = hosted.stage { "write" } else { "read" };
-        let (partition, why) = (hosted.name.partition, message.as_deref().unwrap_or_default());
+        let partition = hosted.name.partition;
+        let why = message.as_deref().unwrap_or_default();
         let line = format!("cannot {action} a share partition's state");
         tracing::warn!(group, topic, partition, %code, why, "{line}");
     }

@@ -223,7 +223,8 @@ impl ShareRequests {
             let is_woken = |entry: &u32| pending.entries[*entry as usize].queue.is_some();
             fetch.budget.awaits_disk &= !fetch.to_visit.front().is_some_and(is_woken);
             if fetch.budget.is_slow && (is_late || fetch.slow_wait_end <= cx.core.now()) {
-                (fetch.budget.is_slow, fetch.budget.awaits_disk) = (false, false);
+                fetch.budget.is_slow = false;
+                fetch.budget.awaits_disk = false;
             } else if fetch.budget.is_slow && fetch.budget.awaits_disk {
                 // An entry that outlives its request is harmless.
                 self.deadlines.insert((fetch.slow_wait_end, key));
@@ -286,10 +287,12 @@ impl ShareRequests {
         let Some(Pending { entries, fetch: Some(fetch), .. }) = self.pending.get_mut(key) else {
             return leave_queues(cx, key, portions.iter().map(|it| (from, it.queue)));
         };
-        (fetch.budget, fetch.is_visiting) = (budget, false);
+        fetch.budget = budget;
+        fetch.is_visiting = false;
         for mut portion in portions {
             let entry = &mut entries[portion.entry as usize];
-            (entry.sent_to, entry.queue) = (portion.sent_to, portion.queue);
+            entry.sent_to = portion.sent_to;
+            entry.queue = portion.queue;
             entry.awaits_backlog = portion.awaits_backlog;
             if budget.stops_for_disk() && portion.queue.is_none() {
                 fetch.to_visit.push_back(portion.entry);
@@ -381,10 +384,13 @@ impl Plan<'_> {
             fetched.iter().map(|of| (*of, None)).collect();
         all.extend(parsed.named.into_iter().map(|(of, named)| (of, Some(named))));
         let guard = cx.world.policy().guard(request);
-        let (mut changes, mut to_visit) = (ByShard::default(), VecDeque::new());
+        let mut changes = ByShard::default();
+        let mut to_visit = VecDeque::new();
         for (entry, (of, named)) in (0..).zip(all) {
             let shard = share_fetch::shard_of(cx.world, &guard, of);
-            let (error, slices, acquired) = (ErrorCode::None, Vec::new(), Vec::new());
+            let error = ErrorCode::None;
+            let slices = Vec::new();
+            let acquired = Vec::new();
             let mut result = ShareResult { of, error, refusal: None, slices, acquired };
             let is_added = self.updated.added.binary_search(&of).is_ok();
             let is_listed = is_added || (named.is_some() && has_acknowledgements);
@@ -432,7 +438,8 @@ impl Fetch {
         mut budget: FetchBudget,
         mut to_visit: VecDeque<u32>,
     ) -> Fetch {
-        let (now_ms, slow_wait_end) = (cx.core.steady_ms(), cx.core.now() + PASS_WAIT_MIN);
+        let now_ms = cx.core.steady_ms();
+        let slow_wait_end = cx.core.now() + PASS_WAIT_MIN;
         let earlier = session.note_fetch(now_ms);
         budget.is_slow = earlier.last_ms.is_none_or(|at| at + EXPECTED_MS <= now_ms);
         // Each session and each fetch begins with another partition, so that a full one starves no
@@ -457,8 +464,12 @@ impl Fetch {
         self.to_visit.retain(|&entry| {
             let Entry { result, shard: owner, sent_to, queue, .. } = &entries[entry as usize];
             if *owner == shard && (queue.is_none() || seen.insert(entry)) {
-                let (of, sent_to, queue) = (result.of, *sent_to, *queue);
-                let (error, slices, acquired) = (ErrorCode::None, Vec::new(), Vec::new());
+                let of = result.of;
+                let sent_to = *sent_to;
+                let queue = *queue;
+                let error = ErrorCode::None;
+                let slices = Vec::new();
+                let acquired = Vec::new();
                 portions.push(Portion {
                     entry,
                     of,
@@ -474,7 +485,8 @@ impl Fetch {
             *owner != shard
         });
         self.is_visiting = true;
-        let (session, budget) = (Arc::clone(&self.session), self.budget);
+        let session = Arc::clone(&self.session);
+        let budget = self.budget;
         cx.post(shard, ShareMessage::Visit(Visit { request, session, budget, portions }).into());
     }
 }

@@ -46,7 +46,8 @@ impl Backups {
         if !cx.shared.config.has_bucket() {
             return;
         }
-        let (now_ms, mut before) = (cx.core.steady_ms(), std::mem::take(&mut self.writers));
+        let now_ms = cx.core.steady_ms();
+        let mut before = std::mem::take(&mut self.writers);
         let metadata =
             (cx.world.shard == 0).then(|| (Subject::Metadata, backup::METADATA_KEY.into()));
         let offsets = coordinators.serving_groups().map(|(slot, incarnation, of)| {
@@ -147,7 +148,8 @@ impl Backups {
         let seal = |draft: Draft, body| BackupJob::Sealed(Box::new(draft.seal(body)));
         let Subject::Offsets(slot, incarnation) = subject else {
             let ConfigSources { statics, node_id, .. } = cx.world.config_sources();
-            let (statics, holds) = (statics.clone(), Arc::clone(&cx.world.holds));
+            let statics = statics.clone();
+            let holds = Arc::clone(&cx.world.holds);
             return cx.spawn_unordered(move || {
                 let own = ConfigSources { image: &image, statics: &statics, node_id };
                 let image = backup::settings::image_to_back_up(own, &holds);
@@ -178,7 +180,8 @@ fn head_of(
     subject: Subject,
     generation: u32,
 ) -> Option<Head> {
-    let (image, wall_ms) = (&cx.world.image, cx.core.wall_ms());
+    let image = &cx.world.image;
+    let wall_ms = cx.core.wall_ms();
     let Subject::Offsets(slot, incarnation) = subject else {
         return Some(Head::of_metadata(image, generation, wall_ms));
     };

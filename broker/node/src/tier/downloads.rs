@@ -32,7 +32,8 @@ pub fn start(cx: &mut Context<'_>) {
         return;
     }
     let rate = TierSettings::of(cx.world.config_sources()).download_rate;
-    let (throttle, now_ms) = (&cx.shared.tier.download_throttle, cx.core.steady_ms());
+    let throttle = &cx.shared.tier.download_throttle;
+    let now_ms = cx.core.steady_ms();
     while rate.is_none_or(|rate| !throttle.is_exceeded(now_ms, rate))
         && let Some(bytes) = cx.downloads.make_room(now_ms)
     {
@@ -117,7 +118,8 @@ pub fn tick(cx: &mut Context<'_>) {
     for of in cx.downloads.expire(cx.core.steady_ms()) {
         wake(cx, of);
     }
-    let (world, logs) = (&*cx.world, &*cx.logs);
+    let world = &*cx.world;
+    let logs = &*cx.logs;
     cx.downloads.forget_damage_below(|of| match world.place(of) {
         Some(Place::Leader(slot) | Place::Follower(slot)) => {
             logs.get(slot).map_or(i64::MAX, |hosted| hosted.partition.earliest_offset())

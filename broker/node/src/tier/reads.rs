@@ -49,9 +49,11 @@ fn with_source<T>(
     read: impl FnOnce(&mut Cache<Slice>, &Source<'_>) -> Result<T, Miss>,
 ) -> Result<T, Blocked> {
     let hosted = cx.logs.get_mut(slot).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
-    let (of, local_start) = (hosted.of, hosted.partition.log.local_start_offset());
+    let of = hosted.of;
+    let local_start = hosted.partition.log.local_start_offset();
     let tier = hosted.partition.tier.as_deref_mut().ok_or(Blocked::Unavailable)?;
-    let (keys, now_ms) = (tier.keys(), cx.core.steady_ms());
+    let keys = tier.keys();
+    let now_ms = cx.core.steady_ms();
     let source = tier.manifest().map(|manifest| Source { of, keys, manifest, local_start, now_ms });
     let result = source.ok_or(Miss::Outdated).and_then(|source| read(cx.downloads, &source));
     result.map_err(|miss| match miss {
@@ -104,7 +106,8 @@ pub fn read(
 /// Something is not in the cache.
 pub fn search(cx: &mut Context<'_>, slot: Key, target: i64, from: i64) -> Result<Step, Blocked> {
     let hosted = cx.logs.get(slot).ok_or(Blocked::Refused(ErrorCode::NotLeaderOrFollower))?;
-    let (partition, log) = (&hosted.partition, &hosted.partition.log);
+    let partition = &hosted.partition;
+    let log = &hosted.partition.log;
     let from = from.max(partition.earliest_offset());
     let is_remote = partition.is_only_in_bucket(from);
     let target = match target {

@@ -143,11 +143,13 @@ impl TieredReplicas {
     }
 
     fn log_stalls(&mut self, cx: &Context<'_>) {
-        let (mut stalled, now_ms) = (stalled_tiers(cx), cx.core.steady_ms());
+        let mut stalled = stalled_tiers(cx);
+        let now_ms = cx.core.steady_ms();
         match stalled.next() {
             Some(_) if self.warned_ms.is_some_and(|at_ms| now_ms - at_ms < REMINDER_MS) => {}
             Some((problem, dir)) => {
-                let (partition, others) = (dir.display(), stalled.count());
+                let partition = dir.display();
+                let others = stalled.count();
                 tracing::warn!(%partition, others, "tiered storage is stalled. {problem}");
                 self.warned_ms = Some(now_ms);
             }
@@ -199,12 +201,14 @@ impl TieredReplicas {
         answer: Option<(Ticket, Answer)>,
     ) {
         let Some(tier) = tier_in(cx, slot) else { return };
-        let (was_uploading, was_whole) = (tier.is_uploading(), tier.missing().is_empty());
+        let was_uploading = tier.is_uploading();
+        let was_whole = tier.missing().is_empty();
         let Some(partition) = cx.logs.get_mut(slot).map(|it| &mut it.partition) else { return };
         let marks = |log: &ringlog_storage::Log<_>| {
             (log.log_start_offset(), log.local_start_offset(), log.segments_count())
         };
-        let (before, has_answer) = (marks(&partition.log), answer.is_some());
+        let before = marks(&partition.log);
+        let has_answer = answer.is_some();
         let mut advanced = Advanced::default();
         let requests = partition.run_tier(context, answer, &mut advanced);
         if has_answer || marks(&partition.log) != before {
@@ -288,7 +292,8 @@ impl TieredReplicas {
                 continue;
             }
             let rate = TierSettings::of(cx.world.config_sources()).upload_rate;
-            let (throttle, now_ms) = (&cx.shared.tier.upload_throttle, cx.core.steady_ms());
+            let throttle = &cx.shared.tier.upload_throttle;
+            let now_ms = cx.core.steady_ms();
             if rate.is_some_and(|rate| throttle.is_exceeded(now_ms, rate)) {
                 return;
             }

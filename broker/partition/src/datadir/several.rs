@@ -57,7 +57,8 @@ impl Listed {
 
 /// The step that formats an empty directory which only holds logs.
 pub fn further_format_step(node_id: i32, identity: Identity) -> Step {
-    let (cluster_id, directory_id) = (identity.cluster_id, Some(identity.directory.to_string()));
+    let cluster_id = identity.cluster_id;
+    let directory_id = Some(identity.directory.to_string());
     let meta = MetaProperties { cluster_id, node_id, directory_id, others: BTreeMap::new() };
     Step::Replace(META_PROPERTIES.into(), meta.render().into_bytes())
 }
@@ -103,7 +104,8 @@ impl MoveNames {
     /// The names that belong to the directory `future`.
     pub fn of_future(future: &str) -> Option<MoveNames> {
         let stem = future.strip_suffix(FUTURE_SUFFIX)?;
-        let (live, discarded) = (stem.rsplit_once('.')?.0.into(), format!("{stem}{DELETE_SUFFIX}"));
+        let live = stem.rsplit_once('.')?.0.into();
+        let discarded = format!("{stem}{DELETE_SUFFIX}");
         Some(MoveNames { live, future: future.into(), discarded })
     }
 }

@@ -288,7 +288,8 @@ fn directories_find_their_partitions_and_the_rest_is_set_aside() {
         };
         assert_eq!(placed.steps, strays.iter().map(stray).collect::<Vec<_>>());
     };
-    let (own, other) = (Some(id(7)), Some(id(8)));
+    let own = Some(id(7));
+    let other = Some(id(8));
     check(&[], [false, false], &[]);
     check(&[("t-0", own), ("t-1", own)], [true, true], &[]);
     check(&[("t-0", other), ("t-1", None)], [false, false], &["t-0", "t-1"]);

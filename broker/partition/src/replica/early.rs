@@ -42,7 +42,8 @@ impl EarlyProducers {
     /// Notes that the log of partition `of` refused the batch with this header.
     pub fn refused(&mut self, of: TopicPartition, header: &BatchHeader, now_ms: i64) {
         if header.producer_id >= 0 {
-            let (epoch, sequence) = (header.producer_epoch, header.base_sequence);
+            let epoch = header.producer_epoch;
+            let sequence = header.base_sequence;
             self.remember((of, header.producer_id), Refused { epoch, sequence, at_ms: now_ms });
         }
     }
@@ -59,7 +60,8 @@ impl EarlyProducers {
         for (id, producer) in producers.iter() {
             let mut batches = producer.batches().iter();
             if let Some(batch) = batches.find(|batch| batch.last_offset >= high_watermark) {
-                let (epoch, sequence) = (producer.epoch, batch.first_sequence());
+                let epoch = producer.epoch;
+                let sequence = batch.first_sequence();
                 self.remember((of, id), Refused { epoch, sequence, at_ms: now_ms });
             }
         }
@@ -178,8 +180,10 @@ mod tests {
 
     #[test]
     fn a_refusal_for_an_unknown_topic_is_found_by_its_name_and_its_client() {
-        let (bob, eve) = (Principal::user("bob"), Principal::user("eve"));
-        let (mut unknown, topic) = (UnknownPartitions::default(), ("new", Uuid::ZERO, &bob));
+        let bob = Principal::user("bob");
+        let eve = Principal::user("eve");
+        let mut unknown = UnknownPartitions::default();
+        let topic = ("new", Uuid::ZERO, &bob);
         unknown.refused(topic, 0, &batch(7, 0, 0), 0);
         assert!(unknown.is_overtaking(topic, 0, &batch(7, 0, 1)));
         assert!(!unknown.is_overtaking(("other", Uuid::ZERO, &bob), 0, &batch(7, 0, 1)));
@@ -190,9 +194,12 @@ mod tests {
 
     #[test]
     fn one_client_cannot_fill_the_table_of_unknown_partitions() {
-        let (bob, eve) = (Principal::user("bob"), Principal::user("eve"));
-        let (of_bob, of_eve) = (("new", Uuid::ZERO, &bob), ("new", Uuid::ZERO, &eve));
-        let (mut unknown, first) = (UnknownPartitions::default(), batch(7, 0, 0));
+        let bob = Principal::user("bob");
+        let eve = Principal::user("eve");
+        let of_bob = ("new", Uuid::ZERO, &bob);
+        let of_eve = ("new", Uuid::ZERO, &eve);
+        let mut unknown = UnknownPartitions::default();
+        let first = batch(7, 0, 0);
         (0..PRODUCERS_MAX as i32).for_each(|index| unknown.refused(of_eve, index, &first, 0));
         assert_eq!(unknown.count, PRODUCERS_MAX / 2);
         unknown.refused(of_bob, 0, &first, 1);

@@ -113,14 +113,16 @@ impl<M: Memory> Partition<M> {
 
     /// The position of the log's end, including records that are not durable yet.
     pub fn position(&self) -> FetchPosition {
-        let (offset, log_start) = (self.log.end_offset(), self.saved_log_start);
+        let offset = self.log.end_offset();
+        let log_start = self.saved_log_start;
         let last_epoch = self.log.epochs().latest().map_or(-1, |latest| latest.epoch);
         FetchPosition { leader_epoch: self.leader_epoch, offset, last_epoch, log_start }
     }
 
     /// Describes the log to a controller that has to choose a leader among crashed replicas.
     pub fn log_end(&self, is_damaged: bool) -> LogEnd {
-        let (epochs, end_offset) = (self.log.epochs(), self.log.end_offset());
+        let epochs = self.log.epochs();
+        let end_offset = self.log.end_offset();
         // A log that retention has emptied still knows the epoch of its last record.
         let emptied = epochs.latest().filter(|_| end_offset > 0).map(|it| it.epoch);
         let committed_epoch = epochs.epoch_for_offset(self.high_watermark - 1).unwrap_or(-1);
@@ -168,8 +170,8 @@ impl<M: Memory> Partition<M> {
         if let State::Follower(follower) = &mut self.state
             && position.leader_epoch == self.leader_epoch
         {
-            (follower.leader_high_watermark, follower.leader_log_start) =
-                (high_watermark, log_start);
+            follower.leader_high_watermark = high_watermark;
+            follower.leader_log_start = log_start;
             self.is_recovered &= self.log.end_offset() < high_watermark;
         }
     }

@@ -87,13 +87,15 @@ impl Replica {
             return;
         }
         if offset >= leader_end {
-            (self.caught_up_ms, self.goal) = (Some(now_ms), None);
+            self.caught_up_ms = Some(now_ms);
+            self.goal = None;
         } else if self.goal.is_none_or(|goal| offset >= goal.offset) {
             let reached = self.goal.replace(Goal { set_ms: now_ms, offset: leader_end });
             self.caught_up_ms = self.caught_up_ms.max(reached.map(|goal| goal.set_ms));
         }
         self.is_joining = self.may_join(fetch) && self.keeps_up(now_ms);
-        (self.durable_offset, self.log_start) = (offset, log_start);
+        self.durable_offset = offset;
+        self.log_start = log_start;
         self.broker_epoch = fetch.broker_epoch;
     }
 
@@ -206,7 +208,8 @@ impl Leader {
         self.followers = followers.map(replica).collect();
         if metadata.partition_epoch != self.partition_epoch {
             // The controller has accepted the proposal, or will refuse it for its stale epoch.
-            (self.partition_epoch, self.proposed) = (metadata.partition_epoch, None);
+            self.partition_epoch = metadata.partition_epoch;
+            self.proposed = None;
         }
     }
 
@@ -385,7 +388,8 @@ impl<M: Memory> Partition<M> {
                 follower.caught_up_ms = Some(now_ms);
             }
             if follower.is_joining && !follower.keeps_up(now_ms) {
-                (follower.is_joining, has_changed) = (false, true);
+                follower.is_joining = false;
+                has_changed = true;
             }
         }
         // Followers of a failed log are not the ones at fault.
@@ -399,7 +403,8 @@ impl<M: Memory> Partition<M> {
     pub fn take_isr_change(&mut self) -> Option<IsrChange> {
         let State::Leader(leader) = &mut self.state else { return None };
         let followers = leader.proposed.as_ref().filter(|_| !leader.is_sent)?.clone();
-        (leader.is_sent, leader.attempts) = (true, leader.attempts + 1);
+        leader.is_sent = true;
+        leader.attempts = leader.attempts + 1;
         let Leader { epoch: leader_epoch, partition_epoch, attempts: attempt, .. } = *leader;
         Some(IsrChange { leader_epoch, partition_epoch, followers, attempt })
     }

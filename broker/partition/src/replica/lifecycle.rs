@@ -80,8 +80,8 @@ impl<M: Memory> ClosedLog<M> {
             log_start: partition.log.log_start_offset(),
             high_watermark: partition.high_watermark(),
         };
-        let (promised_offset, (log, leader)) =
-            (partition.promised_offset(), partition.into_parts());
+        let promised_offset = partition.promised_offset();
+        let (log, leader) = partition.into_parts();
         (ClosedLog { promised_offset, leader, ..ClosedLog::new(State::Opening, hint) }, log)
     }
 }
@@ -194,7 +194,8 @@ impl<M: Memory> ClosedLogs<M> {
     /// of its new directory.
     pub fn switched(&mut self, of: TopicPartition, target: Option<&mut ClosedLogs<M>>) {
         if let Some(mut log) = self.logs.remove(&of) {
-            (log.hint.clean, log.was_switched) = (true, true);
+            log.hint.clean = true;
+            log.was_switched = true;
             target.unwrap_or(self).queue_attempt(of, log);
         }
     }
@@ -282,7 +283,8 @@ impl<M: Memory> ClosedLogs<M> {
         self.logs.retain(|of, log| log.state == State::Opening || exists(*of));
         for (of, log) in &mut self.logs {
             if matches!(log.state, State::Failed { retry_ms: Some(at_ms) } if at_ms <= now_ms) {
-                (log.state, log.is_reported) = (State::Opening, false);
+                log.state = State::Opening;
+                log.is_reported = false;
                 self.queue.push_back(*of);
             }
         }

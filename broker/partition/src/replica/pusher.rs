@@ -375,7 +375,8 @@ impl Pusher {
         if has_new_high_watermark || !stream.is_in_sync {
             link.quiet_news.insert(key.0);
         }
-        let (from, upto) = (stream.next, partition.pushable_offset());
+        let from = stream.next;
+        let upto = partition.pushable_offset();
         if from < upto && stream.unconfirmed_bytes * 2 < link.terms.window_bytes as usize {
             let bytes_max = link.terms.push_bytes_max as usize;
             link.reserve(stream, i64::MAX, bytes_max);

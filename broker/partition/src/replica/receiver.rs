@@ -66,8 +66,9 @@ impl Receiver {
         let FetchPosition { leader_epoch, offset, last_epoch, log_start } = position;
         let action = Action::Start { leader_epoch, offset, last_epoch, log_start, is_single };
         self.entries.push(Entry { stream: id, action });
-        let (confirmed, wants_confirmation, is_over) =
-            (Confirmed { offset, log_start }, false, false);
+        let confirmed = Confirmed { offset, log_start };
+        let wants_confirmation = false;
+        let is_over = false;
         let stream = Stream { id, position, confirmed, wants_confirmation, is_single, is_over };
         self.streams.insert(of, stream);
         self.writing.remove(&of);
@@ -98,7 +99,8 @@ impl Receiver {
         is_throttled: bool,
     ) {
         let Some(stream) = self.streams.get_mut(&of) else { return };
-        (stream.position, stream.is_over) = (position, stream.is_single || is_throttled);
+        stream.position = position;
+        stream.is_over = stream.is_single || is_throttled;
         self.writing.entry(of).or_insert(now);
     }
 
@@ -155,8 +157,8 @@ impl Receiver {
                 } else if offset > stream.confirmed.offset {
                     self.writing.entry(of).and_modify(|since| *since = now);
                 }
-                (stream.confirmed, stream.wants_confirmation) =
-                    (Confirmed { offset, log_start }, false);
+                stream.confirmed = Confirmed { offset, log_start };
+                stream.wants_confirmation = false;
                 let action = Action::Confirm { offset, log_start };
                 self.entries.push(Entry { stream: stream.id, action });
             }

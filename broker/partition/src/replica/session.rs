@@ -41,7 +41,8 @@ impl FollowerSession {
         changes: Vec<(TopicPartition, Option<FetchPosition>)>,
         partition_max_bytes: i32,
     ) -> FetchRequest {
-        let (mut named, mut forgotten) = (Vec::new(), Vec::new());
+        let mut named = Vec::new();
+        let mut forgotten = Vec::new();
         for (of, position) in changes {
             match position {
                 Some(new) if self.positions.insert(of, new) != position => named.push((of, new)),

@@ -111,9 +111,11 @@ fn transactional(sequence: i32) -> Vec<u8> {
 #[test]
 fn rule_33_a_transaction_begins_when_its_coordinator_knows_of_it() {
     let mut bench = Bench::new(Durability::Written);
-    let (first, second) = (transactional(0), transactional(1));
+    let first = transactional(0);
+    let second = transactional(1);
     let parse = |bytes| Batch::parse(bytes).expect("a good batch").0;
-    let (first, second) = (parse(&first), parse(&second));
+    let first = parse(&first);
+    let second = parse(&second);
     let Bench { memory, partition, .. } = &mut bench;
     let refused = partition.append(1, memory, &first);
     assert_eq!(refused, Err(ErrorCode::InvalidTxnState));

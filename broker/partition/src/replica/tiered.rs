@@ -93,7 +93,8 @@ impl<M: Memory> Partition<M> {
     ) -> Vec<(Ticket, Request)> {
         let Some(tier) = &mut self.tier else { return Vec::new() };
         let seen = |tier: &Tier| tier.manifest().map(|manifest| manifest.counter);
-        let (before, mut commands) = ((seen(tier), self.log.log_start_offset()), Vec::new());
+        let before = (seen(tier), self.log.log_start_offset());
+        let mut commands = Vec::new();
         if let Some(answer) = answer {
             tier.answered(context, (&mut self.log, self.high_watermark), answer, &mut commands);
         }

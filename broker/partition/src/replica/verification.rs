@@ -91,7 +91,9 @@ impl Verifications {
         let claim = self.hash_key.hash_one(claim);
         if let Some(known) = self.by_producer.get_mut(&(id, claim)) {
             if epoch > known.epoch {
-                (known.epoch, known.sequence_min, known.in_flight) = (epoch, sequence, None);
+                known.epoch = epoch;
+                known.sequence_min = sequence;
+                known.in_flight = None;
             } else if epoch == known.epoch {
                 known.sequence_min = known.sequence_min.min(sequence);
             }
@@ -260,7 +262,8 @@ mod tests {
 
     #[test]
     fn a_request_under_another_id_does_not_disturb_a_verification() {
-        let (mut table, key) = (Verifications::default(), Some(Key::from_u64(3)));
+        let mut table = Verifications::default();
+        let key = Some(Key::from_u64(3));
         let guard = table.begin(&header(1, 0, 7), OWN).expect("room");
         table.set_in_flight((1, 0), guard, key);
         for epoch in [0, 9] {

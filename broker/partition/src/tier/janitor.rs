@@ -128,7 +128,8 @@ impl Janitor {
             *kind == RESOURCE_TOPIC && tiering::is_given_up(&delta.new, name)
         };
         if delta.deleted_topics().next().is_some() || delta.changed_configs().iter().any(gives_up) {
-            (self.due_ms, self.rounds) = (self.due_ms.min(now_ms), 0);
+            self.due_ms = self.due_ms.min(now_ms);
+            self.rounds = 0;
         }
     }
 
@@ -162,7 +163,8 @@ impl Janitor {
         if view.now_ms - self.due_ms < rank as i64 * view.interval_ms {
             return None;
         }
-        (self.round, self.due_ms) = (Some(Round::default()), i64::MAX);
+        self.round = Some(Round::default());
+        self.due_ms = i64::MAX;
         self.rounds = self.rounds.saturating_add(1);
         Some((Step::ListRoot, Request::List { prefix: String::new() }))
     }

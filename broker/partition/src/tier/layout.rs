@@ -88,6 +88,7 @@ pub fn parse_folder(entry: &str) -> Option<(&str, i32)> {
     let name = entry.strip_suffix('/')?;
     let (base_offset, rest) = name.split_once('-')?;
     let (epoch, random) = rest.split_once('-')?;
-    let (epoch, random) = (epoch.parse().ok()?, u64::from_str_radix(random, 16).ok()?);
+    let epoch = epoch.parse().ok()?;
+    let random = u64::from_str_radix(random, 16).ok()?;
     (new_name(base_offset.parse().ok()?, epoch, random) == name).then_some((name, epoch))
 }

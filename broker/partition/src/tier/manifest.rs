@@ -165,7 +165,8 @@ impl Manifest {
                 self.epochs.push(entry);
             }
         }
-        (self.end_offset, self.last_uploaded) = (offsets.end, Some(offsets.end - 1));
+        self.end_offset = offsets.end;
+        self.last_uploaded = Some(offsets.end - 1);
         self.recent.push(segment);
     }
 

@@ -332,7 +332,8 @@ impl Ownership {
         let (step, pause_ms) = match self.next_step(view.image, answer) {
             Ok(Some(step)) => (step, Some(0)),
             Ok(None) => {
-                (self.problem, self.failures) = (None, 0);
+                self.problem = None;
+                self.failures = 0;
                 (Step::ReadOwner, Some(CHECK_INTERVALS * view.interval_ms))
             }
             Err(problem) => {
@@ -340,11 +341,13 @@ impl Ownership {
                     matches!(problem, OwnerProblem::Foreign(_) | OwnerProblem::Refounded)
                         && self.generation.take().is_some();
                 let pause_ms = (PAUSE_MS_MIN << self.failures.min(30)).min(PAUSE_MS_MAX);
-                (self.problem, self.failures) = (Some(problem), self.failures.saturating_add(1));
+                self.problem = Some(problem);
+                self.failures = self.failures.saturating_add(1);
                 (Step::ReadOwner, (!is_taken).then_some(pause_ms.min(view.interval_ms)))
             }
         };
-        (self.step, self.due_ms) = (step, pause_ms.map(|pause_ms| view.now_ms + pause_ms));
+        self.step = step;
+        self.due_ms = pause_ms.map(|pause_ms| view.now_ms + pause_ms);
     }
 
     /// Returns `None` when the check is complete and the bucket is this cluster's.

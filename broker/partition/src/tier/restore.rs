@@ -210,7 +210,8 @@ pub fn cut_offsets(
 pub fn offsets_segment(entries: &[CommittedOffsets], leader_epoch: i32, wall_ms: i64) -> Vec<u8> {
     let records = entries.iter().flat_map(|entry| {
         entry.partitions.iter().map(move |(partition, offset, metadata)| {
-            let (group, topic) = (entry.group.clone(), entry.topic.clone());
+            let group = entry.group.clone();
+            let topic = entry.topic.clone();
             let value = OffsetCommitValue {
                 offset: *offset,
                 leader_epoch: -1,
@@ -223,7 +224,8 @@ pub fn offsets_segment(entries: &[CommittedOffsets], leader_epoch: i32, wall_ms:
             GroupRecord::OffsetCommit { key, value: Some(value) }
         })
     });
-    let (mut records, mut segment) = ((0..).zip(records).peekable(), Vec::new());
+    let mut records = (0..).zip(records).peekable();
+    let mut segment = Vec::new();
     while let Some(&(base_offset, _)) = records.peek() {
         let options = BatchOptions {
             base_offset,
@@ -232,7 +234,8 @@ pub fn offsets_segment(entries: &[CommittedOffsets], leader_epoch: i32, wall_ms:
         };
         let mut batch = BatchBuilder::new(options);
         while let Some((_, record)) = records.next_if(|_| batch.size() < BATCH_BYTES) {
-            let (mut key, mut value) = (Vec::new(), Vec::new());
+            let mut key = Vec::new();
+            let mut value = Vec::new();
             record.encode(&mut key, &mut value);
             batch.push(wall_ms, Some(&key), Some(&value), &[]);
         }

@@ -93,7 +93,8 @@ fn an_empty_bucket_is_taken_whichever_request_fails() {
 
 #[test]
 fn an_outage_is_reported_and_keeps_the_generation() {
-    let (image, mut bucket) = (cluster("a", 10), MemoryBucket::default());
+    let image = cluster("a", 10);
+    let mut bucket = MemoryBucket::default();
     let mut ownership = start(&image, &mut bucket);
     bucket.is_down = true;
     (1..4).for_each(|at| check(&mut ownership, &view(&image, at), &mut bucket));
@@ -107,7 +108,8 @@ fn an_outage_is_reported_and_keeps_the_generation() {
 #[test]
 fn a_store_that_ignores_one_kind_of_condition_is_not_used() {
     for header in ["If-None-Match", "If-Match"] {
-        let (image, mut bucket) = (cluster("a", 10), MemoryBucket::default());
+        let image = cluster("a", 10);
+        let mut bucket = MemoryBucket::default();
         let mut ownership = Ownership::new(1, 0);
         while let Some(mut request) = ownership.poll(&view(&image, 0)) {
             if let Request::Put { condition, .. } = &mut request
@@ -141,7 +143,8 @@ fn the_bucket_of_another_cluster_is_only_read() {
 
 #[test]
 fn a_broker_whose_metadata_lags_keeps_the_bucket() {
-    let (stale, mut bucket) = (cluster("a", 10), MemoryBucket::default());
+    let stale = cluster("a", 10);
+    let mut bucket = MemoryBucket::default();
     let mut ownership = start(&stale, &mut bucket);
     for (offset, mut image) in
         [(1, with_topic(cluster("a", 10), TIERED)), (2, with_topic(cluster("a", 20), TIERED))]
@@ -158,7 +161,8 @@ fn a_broker_whose_metadata_lags_keeps_the_bucket() {
 
 #[test]
 fn a_restore_stops_the_old_cluster_for_good() {
-    let (old, mut bucket) = (cluster("a", 10), MemoryBucket::default());
+    let old = cluster("a", 10);
+    let mut bucket = MemoryBucket::default();
     let mut ownership = start(&old, &mut bucket);
     let owner = Owner { cluster_id: "b".into(), generation: 2 };
     bucket.objects.insert(OWNER_KEY.into(), manifest::encode(&owner));
@@ -218,7 +222,8 @@ fn swept(image: &Image, mut bucket: MemoryBucket) -> MemoryBucket {
 
 #[test]
 fn obsolete_objects_go_whichever_request_fails() {
-    let (deleted, given_up) = (cluster("a", 10), with_topic(cluster("a", 10), GIVEN_UP));
+    let deleted = cluster("a", 10);
+    let given_up = with_topic(cluster("a", 10), GIVEN_UP);
     for failure in (1..9).flat_map(|number| [(number, false), (number, true)]) {
         let bucket = MemoryBucket { failure: Some(failure), ..sample(|_| {}) };
         assert_eq!(swept(&deleted, bucket.clone()).objects.len(), 0, "{failure:?}");
@@ -244,7 +249,8 @@ fn obsolete_objects_go_whichever_request_fails() {
 
 #[test]
 fn what_may_be_needed_or_is_not_understood_stays() {
-    let (deleted, given_up) = (cluster("a", 10), with_topic(cluster("a", 10), GIVEN_UP));
+    let deleted = cluster("a", 10);
+    let given_up = with_topic(cluster("a", 10), GIVEN_UP);
     for (case, image, bucket) in [
         ("tiered", &with_topic(cluster("a", 10), TIERED), sample(|_| {})),
         ("not given up", &with_topic(cluster("a", 10), &[]), sample(|_| {})),
@@ -268,8 +274,10 @@ fn what_may_be_needed_or_is_not_understood_stays() {
 
 #[test]
 fn giving_up_needs_no_readable_manifest() {
-    let (deleted, given_up) = (cluster("a", 10), with_topic(cluster("a", 10), GIVEN_UP));
-    let (mut missing, mut damaged) = (sample(|_| {}), sample(|_| {}));
+    let deleted = cluster("a", 10);
+    let given_up = with_topic(cluster("a", 10), GIVEN_UP);
+    let mut missing = sample(|_| {});
+    let mut damaged = sample(|_| {});
     missing.objects.remove(&keys().manifest());
     damaged.objects.get_mut(&keys().manifest()).unwrap().pop();
     for bucket in [&missing, &damaged] {
@@ -288,7 +296,9 @@ fn giving_up_needs_no_readable_manifest() {
 fn a_leader_that_claims_during_a_stale_round_loses_nothing() {
     let image = with_topic(cluster("a", 10), GIVEN_UP);
     for claim_before in 0..7 {
-        let (mut bucket, mut janitor, mut needed) = (sample(|_| {}), Janitor::new(0), Vec::new());
+        let mut bucket = sample(|_| {});
+        let mut janitor = Janitor::new(0);
+        let mut needed = Vec::new();
         while let Some(request) = janitor.poll(&view(&image, 0)) {
             if bucket.requests == claim_before {
                 let claimed = Manifest { metadata_offset: 110, ..manifest_in(&bucket) };
@@ -307,8 +317,10 @@ fn a_leader_that_claims_during_a_stale_round_loses_nothing() {
 
 #[test]
 fn rounds_follow_the_start_and_each_deletion_and_are_staggered() {
-    let (before, mut after) = (with_topic(cluster("a", 10), TIERED), cluster("a", 10));
-    let (mut janitor, mut bucket) = (Janitor::new(0), MemoryBucket::default());
+    let before = with_topic(cluster("a", 10), TIERED);
+    let mut after = cluster("a", 10);
+    let mut janitor = Janitor::new(0);
+    let mut bucket = MemoryBucket::default();
     let mut rounds =
         |janitor: &mut Janitor, image: &Image, node_id, seconds: std::ops::Range<i64>| {
             let runs = |at: &i64| {

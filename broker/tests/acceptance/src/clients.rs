@@ -116,7 +116,8 @@ struct Combination<'a> {
 
 /// Runs all clients against all configurations. Returns an error if anything failed.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
-    let (suite, only) = (arguments.suite(), program::named(&arguments.check)?);
+    let suite = arguments.suite();
+    let only = program::named(&arguments.check)?;
     if let Some(check) = only.iter().find(|check| Suite::of(check) != suite) {
         return Err(format!("--secure runs all checks of security and no others: {check}").into());
     }
@@ -216,7 +217,8 @@ impl Combination<'_> {
 
     /// Like [`Combination::run`], for the checks of [`secure`].
     fn run_secure(&self) -> Result<Shown, Failure> {
-        let (place, folder) = (self.clients.place, self.folder()?);
+        let place = self.clients.place;
+        let folder = self.folder()?;
         let setup = Setup::new(place, *self.kind, folder.path());
         let site = secure::Site::new(place, self.kind, setup.port)?;
         let settings = site.settings();
@@ -234,7 +236,8 @@ impl Combination<'_> {
     /// Runs all checks against one broker. Returns an error only if the broker fails to start or
     /// dies. Failed checks are part of the result.
     fn run(&self) -> Result<Shown, Failure> {
-        let (folder, settings) = (self.folder()?, settings());
+        let folder = self.folder()?;
+        let settings = settings();
         let setup = Setup::new(self.clients.place, *self.kind, folder.path());
         let setup = Setup { settings: &settings, ..setup };
         let mut server = setup.start()?;
@@ -291,7 +294,8 @@ impl Combination<'_> {
         let line = match result {
             Ok(detail) => {
                 self.print(&format!("pass  {name}: {detail}"));
-                let (check, answer) = (check.clone(), "well".to_string());
+                let check = check.clone();
+                let answer = "well".to_string();
                 Line { check, result: Outcome::Pass, detail, answer }
             }
             Err(failure) => {
@@ -334,7 +338,8 @@ impl Combination<'_> {
         let began = Instant::now();
         let reported = play(program);
         let count = |outcome| reported.values().filter(|line| line.result == outcome).count();
-        let (passed, absent) = (count(Outcome::Pass), count(Outcome::Absent));
+        let passed = count(Outcome::Pass);
+        let absent = count(Outcome::Absent);
         let mut text = format!("{}: {passed} pass, {absent} absent", program.name);
         text += &format!(" ({:.1} s)", began.elapsed().as_secs_f64());
         for line in reported.values().filter(|line| is_failed(line)) {

@@ -28,7 +28,8 @@ const GROUPS: &str = "consumer.group.ConsumerGroupCommand";
 
 /// Runs the experiment. Returns an error if a fact differs.
 pub fn run(place: &Place) -> Result<(), Failure> {
-    let (machine, kafka) = (Machine::read(place)?, Kafka::fetch(place)?);
+    let machine = Machine::read(place)?;
+    let kafka = Kafka::fetch(place)?;
     let kinds = [Kind::Ringlog { shards: 2 }, Kind::Kafka];
     let mut promises = Promises::default();
     for (kind, name) in kinds.into_iter().zip(["on Ringlog", "on Apache Kafka"]) {
@@ -40,7 +41,8 @@ pub fn run(place: &Place) -> Result<(), Failure> {
         let setup = Setup::new(place, kind, folder);
         let setup = Setup { settings: &SETTINGS, arguments, is_measured: false, ..setup };
         let server = setup.start()?;
-        let (ringlog, address) = (place.binaries().join("ringlog"), setup.address().to_string());
+        let ringlog = place.binaries().join("ringlog");
+        let address = setup.address().to_string();
         let mut suite = Suite { kafka: &kafka, ringlog, address, folder, promises: &mut promises };
         let time = suite.messages()?;
         suite.topics(time)?;

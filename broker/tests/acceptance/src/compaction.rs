@@ -68,7 +68,8 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     let machine = Machine::read(place)?;
     process::pin_to(LOAD_CPU)?;
     let _fair = WithoutAutogroups::begin();
-    let (started, mut pairs) = (Instant::now(), Vec::<Pair>::new());
+    let started = Instant::now();
+    let mut pairs = Vec::<Pair>::new();
     for number in 1..=arguments.pairs {
         let alone_first = pairs.last().filter(|_| number.is_multiple_of(2)).map(|last| last.time);
         let pair = measure_pair(place, arguments, number.into(), alone_first)?;
@@ -138,7 +139,8 @@ fn measure_pair(
     let producer = Producer { loadgen, server: &server, data: &data, rate: arguments.rate };
     let alone = alone_first.map(|time| producer.run_alone(time)).transpose()?;
     producer.warm_up()?;
-    let (bytes_read, dirty_inode) = (server.task().bytes_read()?, inode());
+    let bytes_read = server.task().bytes_read()?;
+    let dirty_inode = inode();
     connection.alter(&[(TOPIC, "cleanup.policy=compact".into())])?;
     wait_until("the cleaner reads", || {
         Ok(server.task().bytes_read()? > bytes_read + STARTED_BYTES)
@@ -164,7 +166,8 @@ impl Producer<'_> {
     /// Lets the disk finish earlier work, so that both measurements begin alike.
     fn warm_up(&self) -> Result<(), Failure> {
         let flush = || process::run("sync", ["-f".as_ref(), self.data.0.as_os_str()]);
-        let (second, started) = (Duration::from_secs(1), Instant::now());
+        let second = Duration::from_secs(1);
+        let started = Instant::now();
         self.run_until(|| started.elapsed() > second)?;
         wait_until("replaced segments are removed", || {
             Ok(!self.data.files(TOPIC)?.iter().any(|(_, kind)| kind.ends_with("deleted")))

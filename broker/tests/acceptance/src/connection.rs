@@ -211,7 +211,8 @@ impl Connection {
 
     fn offset(&mut self, topic: &str, at: i64, isolation: Isolation) -> Result<i64, Failure> {
         let mut request = requests::list_offsets(topic, [(0, at)]);
-        (request.isolation_level, request.timeout_ms) = (isolation.code(), LOOKUP_TIMEOUT_MS);
+        request.isolation_level = isolation.code();
+        request.timeout_ms = LOOKUP_TIMEOUT_MS;
         let is_timeout = |it: &Failure| it.to_string().ends_with(ErrorCode::RequestTimedOut.name());
         let response: list_offsets::ListOffsetsResponse =
             match self.call(&list_offsets::API, &request, topic) {
@@ -252,12 +253,14 @@ impl Connection {
         bytes_max: i32,
         mut visit: impl FnMut(&[Batch<'_>], Vec<fetch::AbortedTransaction>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let (mut next, end) = (self.start_offset(topic)?, self.end_offset(topic, isolation)?);
+        let mut next = self.start_offset(topic)?;
+        let end = self.end_offset(topic, isolation)?;
         while next < end {
             let data = self.fetch(topic, next, isolation, bytes_max, TIMEOUT_MS / 4)?;
             let what = || format!("fetch offset {next} of {topic} from {}", self.client.address());
             check(data.error_code, what)?;
-            let (mut bytes, mut batches) = (data.records.as_deref().unwrap_or_default(), vec![]);
+            let mut bytes = data.records.as_deref().unwrap_or_default();
+            let mut batches = vec![];
             // Kafka may cut the last batch short.
             while let Ok((batch, rest)) = Batch::parse(bytes) {
                 batch.verify_crc()?;

@@ -97,7 +97,8 @@ impl Terminal {
     fn open(folder: &Path, name: &str) -> Result<Terminal, Failure> {
         let output = folder.join(name);
         let file = File::create(&output)?;
-        let (bin, path) = (folder.join("bin"), std::env::var("PATH")?);
+        let bin = folder.join("bin");
+        let path = std::env::var("PATH")?;
         // The getting-started page says to repeat its `export` in each terminal.
         let release = folder.join("clone/target/release");
         let mut command = Command::new("bash");
@@ -110,7 +111,8 @@ impl Terminal {
     /// Types `commands`, and waits until they have ended, or for a server, until it has printed the
     /// `expected` lines.
     fn run(&mut self, commands: &str, expected: &[String]) -> Result<(), Failure> {
-        let (began, from) = (Instant::now(), fs::metadata(&self.output)?.len() as usize);
+        let began = Instant::now();
+        let from = fs::metadata(&self.output)?.len() as usize;
         let is_server = is_server(commands);
         let input = self.shell.stdin.as_mut().ok_or("the terminal is closed")?;
         match is_server {
@@ -179,7 +181,8 @@ pub fn run(place: &Place) -> Result<(), Failure> {
     let folder = folder.path();
     prepare(place, folder)?;
     for page in PAGES {
-        let (mut shell, mut server) = (Terminal::open(folder, "shell.log")?, None);
+        let mut shell = Terminal::open(folder, "shell.log")?;
+        let mut server = None;
         let steps = steps_of(&fs::read_to_string(place.root().join(page))?);
         for step in steps.into_iter().chain([Step::NewTerminal]) {
             match step {

@@ -111,7 +111,8 @@ pub fn check(kafka: &Kafka, data: &Path, name: &str, counted: &[&str]) -> Result
 
 /// Runs the tool over all files, as many at a time as a command line holds.
 fn dumped(kafka: &Kafka, check: &Check, files: &[PathBuf]) -> Result<(bool, String), Failure> {
-    let (mut is_success, mut text) = (true, String::new());
+    let mut is_success = true;
+    let mut text = String::new();
     for files in files.chunks(FILES_AT_ONCE) {
         let list: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
         let mut command = kafka.tool(TOOL);
@@ -126,7 +127,8 @@ fn dumped(kafka: &Kafka, check: &Check, files: &[PathBuf]) -> Result<(bool, Stri
 /// The number of records that the tool printed for folders whose names begin with one of `counted`.
 fn records_of(text: &str, data: &Path, counted: &[&str]) -> u64 {
     let start = format!("Dumping {}/", data.display());
-    let (mut records, mut is_counted) = (0, false);
+    let mut records = 0;
+    let mut is_counted = false;
     for line in text.lines() {
         if let Some(file) = line.strip_prefix(&start) {
             is_counted = counted.iter().any(|name| file.starts_with(name));

@@ -229,7 +229,8 @@ impl Equality {
 
     /// Compares both brokers' logs and segment boundaries; returns the log if they are equal.
     fn compare(&mut self, topic: &str) -> Result<Option<View>, Failure> {
-        let (mut views, mut segments) = (Vec::new(), Vec::new());
+        let mut views = Vec::new();
+        let mut segments = Vec::new();
         self.on_both(|side| {
             views.push(View::read(&mut side.connection, topic)?);
             segments.push(side.data.segments(topic)?);
@@ -276,7 +277,8 @@ impl Equality {
 
     fn round(&mut self) -> Result<(), Failure> {
         let mut topics = std::mem::take(&mut self.topics);
-        let (mut ends, mut dirty) = (Vec::new(), Vec::new());
+        let mut ends = Vec::new();
+        let mut dirty = Vec::new();
         for topic in &mut topics {
             ends.push(self.write_round(topic)?);
         }
@@ -360,7 +362,8 @@ impl Equality {
         }
         for topic in topics {
             let Topic { name, stage, recovered, .. } = &topic;
-            let (expected, mut differences) = (recovered.as_ref().ok_or("no round")?, Vec::new());
+            let expected = recovered.as_ref().ok_or("no round")?;
+            let mut differences = Vec::new();
             self.on_both(|side| {
                 eventually(|| side.connection.start_offset(name))?;
                 differences.push(View::read(&mut side.connection, name)?.difference(expected));

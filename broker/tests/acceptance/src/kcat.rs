@@ -71,7 +71,8 @@ fn compare(sent: &str, read: &str) -> Result<(), Failure> {
         if offset != *offset_next || index_last.is_some_and(|last| last >= index) {
             return Err(format!("kcat read out of order: {line}").into());
         }
-        (*offset_next, *index_last) = (offset + 1, Some(index));
+        *offset_next = offset + 1;
+        *index_last = Some(index);
         is_seen[index] = true;
     }
     let missing = is_seen.iter().filter(|seen| !**seen).count();

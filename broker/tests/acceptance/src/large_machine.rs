@@ -56,7 +56,8 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     if arguments.parts.iter().any(|part| *part != Part::Crossing) {
         sandbox::enter(Vec::new())?;
     }
-    let (machine, mut promises) = (Machine::read(place)?, Promises::default());
+    let machine = Machine::read(place)?;
+    let mut promises = Promises::default();
     for part in &arguments.parts {
         let outcome = match part {
             Part::Crossing => crossing::count(place, &arguments.shards, &mut promises),

@@ -114,7 +114,9 @@ fn sizes<T>(
     page: SocketAddr,
     load: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<([f64; 2], T), Failure> {
-    let (before, result, after) = (Page::scrape(page)?, load()?, Page::scrape(page)?);
+    let before = Page::scrape(page)?;
+    let result = load()?;
+    let after = Page::scrape(page)?;
     let grown = |count: &dyn Fn(&Page) -> f64| count(&after) - count(&before);
     let requests = "kafka_network_requestmetrics_requests_total";
     let requests = grown(&|page| page.sum(requests, &[("request", "Produce")]));
@@ -132,7 +134,8 @@ fn beside_java(
     promises: &mut Promises,
 ) -> Result<(), Failure> {
     promises.part = workload;
-    let (folder, page) = (TemporaryFolder::new(place.work(), "java")?, free_ports(1));
+    let folder = TemporaryFolder::new(place.work(), "java")?;
+    let page = free_ports(1);
     let setup = Setup::new(place, broker::Kind::Ringlog { shards: 1 }, folder.path());
     let arguments = &["--http-listen", &page.to_string()];
     let server = Setup { cpus: SERVER_CPU, arguments, ..setup }.start()?;
@@ -155,8 +158,8 @@ fn beside_java(
     );
     let (ours, report) = sizes(page, || process::output_of(&mut loadgen(place, &line)))?;
     for (unit, ours, theirs) in [("request", ours[0], theirs[0]), ("batch", ours[1], theirs[1])] {
-        let (found, is_near) =
-            (format!("{ours:.2}, and Java {theirs:.2}"), (ours / theirs - 1.0).abs() <= 0.25);
+        let found = format!("{ours:.2}, and Java {theirs:.2}");
+        let is_near = (ours / theirs - 1.0).abs() <= 0.25;
         promises.row(&format!("messages per {unit}"), found, "within 25 %".into(), is_near);
     }
     let latencies = text.lines().chain(report.lines()).filter_map(|it| it.split_once(" latency: "));

@@ -75,7 +75,8 @@ impl Arguments {
 
 /// Runs the parts. Returns an error if a check failed.
 pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
-    let (machine, mut promises) = (Machine::read(place)?, Promises::default());
+    let machine = Machine::read(place)?;
+    let mut promises = Promises::default();
     promises.ignores_speed = arguments.quick;
     for part in &arguments.parts {
         let (name, run): (_, Run) = match part {

@@ -63,7 +63,8 @@ pub fn run(arguments: &Arguments) -> Result<(), Failure> {
         let asked = InFlight::default();
         let pairs = [(client.try_clone()?, broker.try_clone()?), (broker, client)];
         for (is_answer, (from, to)) in pairs.into_iter().enumerate() {
-            let (recorder, asked) = (recorder.clone(), asked.clone());
+            let recorder = recorder.clone();
+            let asked = asked.clone();
             thread::spawn(move || {
                 // An error is normal here: either side may close the connection at any time.
                 let _ = recorder.pass_on(from, &to, &asked, is_answer == 1);

@@ -62,7 +62,8 @@ impl S3 {
     /// Starts a server with an empty bucket. A `host` other than loopback need not exist yet,
     /// because the server then listens on all addresses. Use that only in a sandbox.
     pub fn start(place: &Place, host: Ipv4Addr) -> Result<Self, Failure> {
-        let (program, folder) = (install(place)?, TemporaryFolder::new(place.work(), "s3")?);
+        let program = install(place)?;
+        let folder = TemporaryFolder::new(place.work(), "s3")?;
         let endpoint = (host, free_ports(1).port()).into();
         let mut s3 = Self { server: None, folder, program, endpoint };
         fs::create_dir_all(s3.files())?;
@@ -72,7 +73,8 @@ impl S3 {
 
     /// Starts the server on its files, and waits until it serves.
     pub fn restart(&mut self) -> Result<(), Failure> {
-        let (folder, port) = (self.folder.path(), self.endpoint.port());
+        let folder = self.folder.path();
+        let port = self.endpoint.port();
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let is_local = self.endpoint.ip() == IpAddr::from(Ipv4Addr::LOCALHOST);
         let command = vec![

@@ -181,7 +181,8 @@ impl Soak {
     /// Runs the load until the time is up, and prints a line for each interval.
     fn intervals(&mut self, scale: &Scale, rate: f64, promises: &mut Promises) -> Vec<Interval> {
         promises.part = "interval";
-        let (started, mut intervals) = (Instant::now(), Vec::new());
+        let started = Instant::now();
+        let mut intervals = Vec::new();
         while started.elapsed().as_secs() < scale.seconds {
             let outcome = self.interval(scale.interval_seconds, Some(rate));
             let when = format!("{} s", started.elapsed().as_secs());
@@ -217,15 +218,17 @@ impl Soak {
              --commit-ms 0 \
              --partition-max-bytes 4194304 --timeout 120 --warmup 0.2 --duration {seconds} {rate}"
         );
-        let (loadgen, address) = (self.loadgen.clone(), self.server.address);
+        let loadgen = self.loadgen.clone();
+        let address = self.server.address;
         let load = || {
             let words: Vec<&str> = words.split_whitespace().collect();
             loadgen
                 .run_checked("end-to-end", address, &words)
                 .map_err(|failure| failure.to_string())
         };
-        let (mut resident, mut descriptors, mut disk_bytes) =
-            (Vec::new(), self.server.task().descriptors()?, 0);
+        let mut resident = Vec::new();
+        let mut descriptors = self.server.task().descriptors()?;
+        let mut disk_bytes = 0;
         let (is_clean, report) = thread::scope(|scope| -> Result<(bool, Report), Failure> {
             let load = scope.spawn(load);
             for turn in (0u64..).take_while(|_| !load.is_finished()) {
@@ -320,7 +323,8 @@ fn judge_drift(
     let mut medians = |what: &str, figure: fn(&Interval) -> f64| -> Result<_, Failure> {
         let spread =
             |part: &[Interval]| Spread::of(part.iter().map(figure)).ok_or("too few intervals");
-        let (early, late) = (spread(&warm[..third])?, spread(&warm[warm.len() - third..])?);
+        let early = spread(&warm[..third])?;
+        let late = spread(&warm[warm.len() - third..])?;
         promises.note(what, format!("early {}, late {}", early.text(), late.text()));
         Ok((early.median, late.median))
     };

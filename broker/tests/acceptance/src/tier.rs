@@ -87,7 +87,8 @@ pub fn run(place: &Place, arguments: &Arguments) -> Result<(), Failure> {
     if is_large || has(Part::Chaos) {
         sandbox::enter(Vec::new())?;
     }
-    let (machine, mut promises) = (Machine::read(place)?, Promises::default());
+    let machine = Machine::read(place)?;
+    let mut promises = Promises::default();
     promises.ignores_speed = arguments.quick;
     let outcome = run_parts(place, arguments, is_large, &mut promises);
     outcome.map_err(|failure| format!("{}: {failure}", promises.part))?;

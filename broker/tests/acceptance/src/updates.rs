@@ -68,7 +68,8 @@ impl Updates {
         connection: &mut Connection,
         cleaned_offset: i64,
     ) -> Result<Checked, Failure> {
-        let (mut found, mut superseded) = (vec![None; self.latest.len()], 0);
+        let mut found = vec![None; self.latest.len()];
+        let mut superseded = 0;
         connection.read(TOPIC, Isolation::ReadUncommitted, 1 << 20, |batches, _| {
             for batch in batches {
                 for record in batch.records() {

@@ -206,7 +206,8 @@ fn heap_mib() -> Result<u64, Failure> {
 }
 
 fn settings_text(data: &Path, id: usize, ports: &[u16], extra: &[&str]) -> String {
-    let (port, controller) = (ports[id - 1], ports[id - 1] + 1);
+    let port = ports[id - 1];
+    let controller = ports[id - 1] + 1;
     let voters = ports.iter().zip(1..).map(|(port, id)| format!("{id}@127.0.0.1:{}", port + 1));
     let quorum = match ports {
         [_] => format!("bootstrap.servers=127.0.0.1:{controller}"),

@@ -172,7 +172,8 @@ impl Running {
             return Ok(None);
         }
         if !has_succeeded(status) {
-            let (text, reported) = (process::tail(&text), process::tail(&reported));
+            let text = process::tail(&text);
+            let reported = process::tail(&reported);
             return Err(format!("a producer ended with {status}:\n{text}{reported}").into());
         }
         Report::parse(&text).map(Some)

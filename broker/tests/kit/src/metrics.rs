@@ -38,7 +38,8 @@ impl Page {
     pub fn read(text: &str) -> Page {
         assert!(text.ends_with('\n'), "the last line ends too");
         let mut page = Page::default();
-        let (mut helped, mut family) = (HashSet::new(), String::new());
+        let mut helped = HashSet::new();
+        let mut family = String::new();
         for line in text.lines() {
             if let Some(rest) = line.strip_prefix("# HELP ") {
                 let (name, help) = rest.split_once(' ').expect("a name and a help");

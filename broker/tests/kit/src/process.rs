@@ -362,7 +362,8 @@ mod tests {
     #[test]
     fn a_server_that_ends_is_reported_with_its_last_words() {
         let folder = crate::TemporaryFolder::empty();
-        let (mut command, log) = (Command::new("sh"), folder.path().join("log"));
+        let mut command = Command::new("sh");
+        let log = folder.path().join("log");
         command.args(["-c", "echo goodbye; exit 3"]);
         let mut talker = Subprocess::spawn("talker", &mut command, &log, &log).unwrap();
         let result = talker.wait_for::<()>(POLL_INTERVAL, || Err("it does not listen".into()));

@@ -15,9 +15,11 @@ const GDB_SECONDS_MAX: &str = "60";
 pub fn describe(id: u32) -> String {
     let mut text = String::from("threads:\n");
     for thread in Task::of(id).threads().unwrap_or_default() {
-        let (name, status) = (thread.read("comm"), thread.read("status"));
+        let name = thread.read("comm");
+        let status = thread.read("status");
         let state = status.lines().find_map(|line| line.strip_prefix("State:")).unwrap_or("ended");
-        let (place, time) = (thread.read("wchan"), thread.thread_time().unwrap_or_default());
+        let place = thread.read("wchan");
+        let time = thread.thread_time().unwrap_or_default();
         let _ =
             writeln!(text, "  {}: {}, wchan {place}, CPU {time:.1?}", name.trim(), state.trim());
     }

@@ -86,7 +86,8 @@ impl Connection {
         request: &(impl Message + Debug),
     ) -> Outcome<R> {
         self.send(api, version, request);
-        let (sent, response) = (sim::elapsed(), self.receive(api, version).await);
+        let sent = sim::elapsed();
+        let response = self.receive(api, version).await;
         tracing::debug!(?sent, version, ?request, ?response);
         response
     }

@@ -77,11 +77,14 @@ impl Consumer {
             ..Default::default()
         };
         client.send(port, &fetch::API, VERSION, &request);
-        let (sent, mut outcome, mut out_of_range) = (sim::elapsed(), Ok(()), Vec::new());
+        let sent = sim::elapsed();
+        let mut outcome = Ok(());
+        let mut out_of_range = Vec::new();
         let response: FetchResponse = client.receive(port, &fetch::API, VERSION).await?;
         Failure::of(response.error_code)?;
         if response.session_id != 0 {
-            (session.id, session.epoch) = (response.session_id, session.epoch + 1);
+            session.id = response.session_id;
+            session.epoch = session.epoch + 1;
             self.sessions.insert(port, session);
         }
         for topic in &response.responses {
@@ -98,7 +101,8 @@ impl Consumer {
             }
         }
         for &partition in &out_of_range {
-            let (span, fetch_offset) = (sent..sim::elapsed(), self.positions[&partition]);
+            let span = sent..sim::elapsed();
+            let fetch_offset = self.positions[&partition];
             client.history().tiering.refusals.push(Refusal { partition, port, span, fetch_offset });
         }
         for partition in out_of_range {
@@ -145,7 +149,8 @@ impl Consumer {
             batches: parse_batches(data),
         };
         let next = read.batches.last().map_or(read.fetch_offset, |it| it.header.next_offset());
-        let (offsets, aborted) = (read.fetch_offset..next, &data.aborted_transactions);
+        let offsets = read.fetch_offset..next;
+        let aborted = &data.aborted_transactions;
         let marks = [read.log_start, read.last_stable, read.high_watermark];
         tracing::debug!(?sent, ?of, self.read_committed, ?offsets, ?marks, ?aborted, "fetch");
         self.positions.insert(of, next);
@@ -157,7 +162,8 @@ impl Consumer {
 /// to its producer's next marker.
 fn parse_batches(data: &PartitionData) -> Vec<ReadBatch> {
     let mut aborted: Vec<_> = data.aborted_transactions.iter().flatten().collect();
-    let (mut bytes, mut batches) = (data.records.as_deref().unwrap_or_default(), Vec::new());
+    let mut bytes = data.records.as_deref().unwrap_or_default();
+    let mut batches = Vec::new();
     while let Ok((batch, rest)) = Batch::parse(bytes) {
         batch.verify_crc().expect("a fetched batch has the right checksum");
         let header = *batch.header();

@@ -120,8 +120,9 @@ impl Member {
 /// until their sessions have expired.
 pub fn spawn_all(target: &Rc<impl Target + 'static>) {
     for _ in 0..MEMBERS {
-        let (mut member, target, mut random) =
-            (Member::new(target.clone()), target.clone(), sim::random());
+        let mut member = Member::new(target.clone());
+        let target = target.clone();
+        let mut random = sim::random();
         target.history().borrow_mut().running_clients += 1;
         sim::spawn(async move {
             while sim::elapsed() < target.workload().0 {

@@ -30,7 +30,8 @@ pub fn record_commit(
     partition: Partition,
     transaction: Option<usize>,
 ) -> usize {
-    let (commits, sent) = (&mut client.history().commits, sim::elapsed());
+    let commits = &mut client.history().commits;
+    let sent = sim::elapsed();
     commits.push(OffsetCommit { group, partition, transaction, sent, acknowledged: None });
     commits.len() - 1
 }
@@ -75,7 +76,8 @@ pub async fn fetch(client: &mut Client, group: &'static str, version: i16) -> Ou
             topic.flat_map(|it| &it.partitions).find(|it| it.partition_index == partition.index);
         let found = found.expect("every partition is answered");
         if found.error_code.is_none() {
-            let (span, commit) = (sent..sim::elapsed(), found.committed_offset.try_into().ok());
+            let span = sent..sim::elapsed();
+            let commit = found.committed_offset.try_into().ok();
             let may_be_stale = client.target.may_be_deposed(port, sent);
             let fetched = FetchedOffset { group, partition, span, commit, may_be_stale };
             client.history().fetched_offsets.push(fetched);

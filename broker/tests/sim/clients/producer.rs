@@ -103,7 +103,8 @@ impl Producer {
             let value = vec![id as u8 | 1; client.random.index(bytes_max)];
             builder.push(sim::wall_ms(), Some(&id.to_be_bytes()), Some(&value), &[]);
         }
-        let (bytes, first_sent) = (builder.finish(), sim::elapsed());
+        let bytes = builder.finish();
+        let first_sent = sim::elapsed();
         let header = BatchHeader::parse(&bytes).expect("it was just built");
         let sent = SentBatch { partition, header, transaction, first_sent, acknowledged: None };
         client.history().batches.push(sent);
@@ -137,7 +138,8 @@ impl Producer {
             };
             client.send(*port, &produce::API, version, &request);
         }
-        let (sent, mut outcome) = (sim::elapsed(), Ok(()));
+        let sent = sim::elapsed();
+        let mut outcome = Ok(());
         for (port, batches) in requests {
             let response: ProduceResponse = client.receive(port, &produce::API, version).await?;
             for Pending { id, partition, .. } in batches {
@@ -145,7 +147,8 @@ impl Producer {
                 let topic = topics
                     .find(|it| it.topic_id == partition.topic_id || it.name == partition.topic);
                 let result = &topic.expect("every topic is answered").partition_responses[0];
-                let (code, offset) = (result.error_code, result.base_offset);
+                let code = result.error_code;
+                let offset = result.base_offset;
                 tracing::debug!(?sent, id, ?partition, ?self.identity, %code, offset, "produce");
                 if code.is_none() {
                     client.history().batches[id].acknowledged =

@@ -46,7 +46,8 @@ async fn leader(client: &mut Client) -> Outcome<u16> {
 }
 
 async fn update(client: &mut Client, port: u16) -> Outcome {
-    let (key, sent) = (client.random.range(0..KEYS as u64) as u8, sim::elapsed());
+    let key = client.random.range(0..KEYS as u64) as u8;
+    let sent = sim::elapsed();
     let id = client.history().table.updates.len();
     client.history().table.updates.push(Update { key, sent, offset: None });
     let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -60,8 +61,10 @@ async fn update(client: &mut Client, port: u16) -> Outcome {
 }
 
 async fn scan(client: &mut Client, port: u16) -> Outcome<usize> {
-    let (began, mut records) = (sim::elapsed(), BTreeMap::new());
-    let (mut fetch_offset, mut high_watermark) = (0, i64::MAX);
+    let began = sim::elapsed();
+    let mut records = BTreeMap::new();
+    let mut fetch_offset = 0;
+    let mut high_watermark = i64::MAX;
     while fetch_offset < high_watermark {
         let partition_max_bytes = client.random.pick(&[200, 10_000]);
         let request = requests::fetch(TOPIC, [(0, fetch_offset)], partition_max_bytes);
@@ -82,7 +85,8 @@ async fn scan(client: &mut Client, port: u16) -> Outcome<usize> {
                 let id = usize::from_be_bytes(value.try_into().expect("the id of an update"));
                 records.insert(batch.header().base_offset, id);
             }
-            (fetch_offset, rest) = (batch.header().next_offset(), after);
+            fetch_offset = batch.header().next_offset();
+            rest = after;
         }
     }
     let count = records.len();

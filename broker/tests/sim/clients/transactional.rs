@@ -141,7 +141,8 @@ impl Transactional {
             Step::Init => self.init(client, port).await,
             Step::AddPartition(_) | Step::AddOffsets if self.is_version_2 => Ok(()),
             Step::AddPartition(partition) => {
-                let (name, partitions) = (partition.topic.into(), vec![partition.index]);
+                let name = partition.topic.into();
+                let partitions = vec![partition.index];
                 let topic = AddPartitionsToTxnTopic { name, partitions };
                 let request = AddPartitionsToTxnRequest {
                     v3_and_below_transactional_id: self.id.into(),

@@ -126,8 +126,8 @@ impl Worker {
 
     /// The assigned partitions that have a leader, by its port.
     pub async fn assignment(&self, client: &mut Client) -> Outcome<BTreeMap<u16, Vec<Partition>>> {
-        let (mut all, is_replicated) =
-            (BTreeMap::<_, Vec<_>>::new(), client.history().is_replicated);
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        let is_replicated = client.history().is_replicated;
         for (of, port) in client.leaders().await? {
             if self.assigned.contains(&(of.topic_id, of.index)) && !(is_replicated && *port == PORT)
             {
@@ -218,11 +218,15 @@ impl Worker {
             |(topic_id, index)| share_fetch::ForgottenTopic { topic_id, partitions: vec![index] };
         request.forgotten_topics_data = known.filter(is_lost).map(forget).collect();
         session.partitions.retain(|of| partitions.contains(of));
-        (request.group_id, request.member_id) = (Some(GROUP.into()), Some(self.id.clone()));
-        (request.share_session_epoch, request.topics) = (session.epoch, topics(&verdicts));
+        request.group_id = Some(GROUP.into());
+        request.member_id = Some(self.id.clone());
+        request.share_session_epoch = session.epoch;
+        request.topics = topics(&verdicts);
         tracing::debug!(port, ?request);
         client.send(port, &share_fetch::API, VERSION, &request);
-        let (sent, mut outcome, mut count) = (sim::elapsed(), Ok(()), 0);
+        let sent = sim::elapsed();
+        let mut outcome = Ok(());
+        let mut count = 0;
         let response: ShareFetchResponse = client.receive(port, &share_fetch::API, VERSION).await?;
         check_session(response.error_code)?;
         session.epoch += 1;
@@ -337,7 +341,8 @@ fn record(
     (port, sent): (u16, Duration),
     data: &PartitionData,
 ) -> Range<usize> {
-    let (mut bytes, mut batches) = (&data.records[..], Vec::new());
+    let mut bytes = &data.records[..];
+    let mut batches = Vec::new();
     while !bytes.is_empty() {
         let (batch, rest) = Batch::parse(bytes).expect("a share fetch returns whole batches");
         batch.verify_crc().expect("a fetched batch has the right checksum");
@@ -352,7 +357,8 @@ fn record(
             && ranges.is_sorted_by(|a, b| a.last_offset < b.first_offset),
         "queue: a response for {partition:?} is not in order: {ranges:?}"
     );
-    let (may_be_stale, mut history) = (client.target.may_be_deposed(port, sent), client.history());
+    let may_be_stale = client.target.may_be_deposed(port, sent);
+    let mut history = client.history();
     let deliveries = &mut history.queue().deliveries;
     let first = deliveries.len();
     for range in ranges {
@@ -386,7 +392,8 @@ pub fn spawn_all(target: &Rc<impl Target + 'static>) {
     let mut random = sim::random();
     let idle_beats = random.pick(&[0, 0, 0, 6]);
     for _ in 0..random.pick(&[0, 1, 2, 2, 3, 3]) {
-        let (mut worker, mut is_new) = (Worker::new(), true);
+        let mut worker = Worker::new();
+        let mut is_new = true;
         super::spawn(target, 1, async move |client| {
             if std::mem::take(&mut is_new) && idle_beats > 0 {
                 pause(&mut client.random, idle_beats).await;

@@ -62,7 +62,8 @@ pub fn add_queue(brokers: &[Broker], history: &mut History) {
 impl Broker {
     /// Creates a broker with random settings, without starting it.
     pub fn draw(id: i32, is_synced: bool, needs_cluster_id: bool) -> Broker {
-        let (broker, mut random) = (Broker::new(id), sim::random());
+        let broker = Broker::new(id);
+        let mut random = sim::random();
         let settings = [
             ("broker.heartbeat.interval.ms", 800),
             ("replica.lag.time.max.ms", random.pick(&[1500, 3000])),
@@ -210,7 +211,8 @@ impl Broker {
 
     /// Starts a process, which must be up or have ended before the time `deadline`.
     pub async fn start(&self, deadline: Duration) {
-        let (process, (config, clocks)) = (self.machine.crashes(), self.configure());
+        let process = self.machine.crashes();
+        let (config, clocks) = self.configure();
         self.server.take();
         self.exit_error.take();
         self.has_exited.set(false);

@@ -107,10 +107,13 @@ pub fn draw_from<F: Copy>(table: &[(F, u64)]) -> Vec<F> {
 /// Injects these kinds of faults until the time `until`. When this returns, all of them are over.
 pub async fn inject(cluster: &Rc<Cluster>, faults: &[Fault], until: Duration) {
     let mut random = sim::random();
-    let (percent, running) = (random.pick(&[20, 35, 60]), Rc::new(()));
+    let percent = random.pick(&[20, 35, 60]);
+    let running = Rc::new(());
     while sim::elapsed() < until && !faults.is_empty() {
         for _ in 0..2 {
-            let (cluster, running, fault) = (cluster.clone(), running.clone(), random.pick(faults));
+            let cluster = cluster.clone();
+            let running = running.clone();
+            let fault = random.pick(faults);
             if random.percent(percent) {
                 sim::spawn(async move {
                     strike(&cluster, fault, &mut sim::random()).await;
@@ -130,7 +133,8 @@ pub async fn inject(cluster: &Rc<Cluster>, faults: &[Fault], until: Duration) {
 async fn strike(cluster: &Cluster, fault: Fault, random: &mut Random) {
     pause(random, 1).await;
     let broker = &cluster.brokers[random.index(cluster.brokers.len())];
-    let (machine, span) = (broker.machine, Duration::from_millis(random.range(1..SPAN_MS_MAX)));
+    let machine = broker.machine;
+    let span = Duration::from_millis(random.range(1..SPAN_MS_MAX));
     let loses_cache =
         matches!(fault, Fault::Crash(Crash::PowerLoss) | Fault::Disk(DiskFault::Flush));
     let loses_data =
@@ -246,7 +250,8 @@ async fn fail_flushes(cluster: &Cluster, broker: &Broker, span: Duration, random
     };
     set_damaged(u64::MAX);
     broker.machine.fail_disk(DiskFault::Flush, random.pick(&[20, 100]), span);
-    let (until, is_hasty) = (sim::elapsed() + span, random.percent(50));
+    let until = sim::elapsed() + span;
+    let is_hasty = random.percent(50);
     while is_hasty && sim::elapsed() < until && !broker.had_disk_errors() {
         sim::sleep(NOTICE_SPAN).await;
     }

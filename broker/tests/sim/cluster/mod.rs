@@ -61,9 +61,11 @@ pub async fn exercise(has_queue: bool) {
 impl Cluster {
     /// Creates a cluster with random settings, without starting it.
     pub fn draw(has_queue: bool) -> Cluster {
-        let (controller, mut random) = (Controller::draw(), sim::random());
+        let controller = Controller::draw();
+        let mut random = sim::random();
         let needs_cluster_id = controller.metadata_version < VERSION_DESCRIBING;
-        let (count, synced_percent) = (random.pick(&[3, 3, 4]), random.pick(&[0, 0, 50, 100]));
+        let count = random.pick(&[3, 3, 4]);
+        let synced_percent = random.pick(&[0, 0, 50, 100]);
         let broker = |id| Broker::draw(id, random.percent(synced_percent), needs_cluster_id);
         let cluster = Cluster::new((1..=count).map(broker).collect(), controller);
         if has_queue && cluster.controller.borrow().is_modern {
@@ -75,8 +77,8 @@ impl Cluster {
     /// The model of the controllers changes no settings for clients, so the group has its own from
     /// the beginning.
     fn add_queue(&self) {
-        let (mut history, mut controller) =
-            (self.history.borrow_mut(), self.controller.borrow_mut());
+        let mut history = self.history.borrow_mut();
+        let mut controller = self.controller.borrow_mut();
         broker::add_queue(&self.brokers, &mut history);
         let queue = history.queue();
         queue.configured = self.brokers.iter().map(|it| it.address.port()).collect();
@@ -116,7 +118,8 @@ impl Cluster {
     /// Runs `decision` on the active controller and commits the resulting records.
     pub fn decide<R>(&self, decision: impl FnOnce(&mut Controller) -> R) -> R {
         let mut controller = self.controller.borrow_mut();
-        let (before, result) = (controller.quorum.end_offset(), decision(&mut controller));
+        let before = controller.quorum.end_offset();
+        let result = decision(&mut controller);
         controller.commit();
         if controller.quorum.end_offset() > before {
             drop(controller);
@@ -208,7 +211,8 @@ impl Cluster {
             sim::sleep(5 * POLL).await;
         }
         // Wait until all brokers have applied the metadata, as Kafka's controlled shutdown would.
-        let (end, began) = (self.controller.borrow().quorum.end_offset(), sim::elapsed());
+        let end = self.controller.borrow().quorum.end_offset();
+        let began = sim::elapsed();
         while self.controller.borrow().offset_known_to_all() < end - 1 {
             assert!(sim::elapsed() < began + SESSION_TIMEOUT, "liveness: heartbeats lag behind");
             sim::sleep(POLL).await;

@@ -45,7 +45,8 @@ fn journaled(name: &str) -> Option<Vec<(i64, usize, Vec<u8>)>> {
 /// They include those that a replay of the journals would add.
 pub fn read_log(broker: &Broker, name: &str, from: i64) -> BTreeMap<i64, (BatchHeader, Vec<u8>)> {
     broker.machine.inspect(|| {
-        let (root, dir) = (DataDir::create("/").expect("it exists"), format!("{DATA_DIR}/{name}"));
+        let root = DataDir::create("/").expect("it exists");
+        let dir = format!("{DATA_DIR}/{name}");
         let mut batches = BTreeMap::new();
         let journaled = journaled(name).unwrap_or_default();
         for entry in root.list(&dir).unwrap_or_default().iter().rev() {
@@ -100,7 +101,8 @@ pub fn rot(cluster: &Cluster, broker: &Broker) {
 /// Corrupts the first batch in the last segment of a replica such as `orders-0`.
 pub fn rot_log(broker: &Broker, name: &str) {
     broker.machine.inspect(|| {
-        let (root, dir) = (DataDir::create("/").expect("it exists"), format!("{DATA_DIR}/{name}"));
+        let root = DataDir::create("/").expect("it exists");
+        let dir = format!("{DATA_DIR}/{name}");
         let files = root.list(&dir).unwrap_or_default();
         if let Some(file) = files.iter().rfind(|it| it.name.ends_with(".log") && it.bytes > 0) {
             let path = format!("{dir}/{}", file.name);
@@ -124,7 +126,8 @@ pub fn first_segment(broker: &Broker, name: &str) -> Option<i64> {
 pub type Verified = BTreeMap<(Partition, i32), (i64, i32, u64)>;
 
 pub fn check_electable(cluster: &Cluster) {
-    let (history, controller) = (cluster.history.borrow(), cluster.controller.borrow());
+    let history = cluster.history.borrow();
+    let controller = cluster.controller.borrow();
     if history.may_have_lost(sim::elapsed()) {
         return;
     }
@@ -158,10 +161,13 @@ pub fn check_electable(cluster: &Cluster) {
 
 /// Describes a difference between two replicas of a partition, if there is one.
 pub fn difference(cluster: &Cluster) -> Option<String> {
-    let (history, controller) = (cluster.history.borrow(), cluster.controller.borrow());
+    let history = cluster.history.borrow();
+    let controller = cluster.controller.borrow();
     for partition in controller.partitions() {
-        let (topic, index) = (&controller.topics[&partition.topic_id].name, partition.partition_id);
-        let (name, from) = (format!("{topic}-{index}"), history.deleted_before(topic, index));
+        let topic = &controller.topics[&partition.topic_id].name;
+        let index = partition.partition_id;
+        let name = format!("{topic}-{index}");
+        let from = history.deleted_before(topic, index);
         // Each replica of the share coordinator's log deletes pruned segments at its own pace.
         let firsts = partition.replicas.iter().filter(|_| topic == SHARE_STATE_TOPIC);
         let from =

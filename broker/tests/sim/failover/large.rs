@@ -40,7 +40,10 @@ fn tell(setup: Setup, running: i32, story: impl AsyncFnOnce(Story) + 'static) {
             let mut flags = node.flags.borrow_mut();
             flags.set.push(format!("broker.rack={}", node.id % RACKS));
             match node.id {
-                ..=3 => (flags.join, flags.voters) = (None, Some(voters.join(","))),
+                ..=3 => {
+                    flags.join = None;
+                    flags.voters = Some(voters.join(","));
+                }
                 _ => flags.join = Some(addresses.join(",")),
             }
         }
@@ -82,7 +85,8 @@ impl Story {
     async fn create_partitions(&self, count: i32) -> Offsets {
         let mut offsets = Offsets::new();
         for first in (0..count).step_by(PARTITIONS_PER_TOPIC as usize) {
-            let (name, size) = (format!("from-{first}"), PARTITIONS_PER_TOPIC.min(count - first));
+            let name = format!("from-{first}");
+            let size = PARTITIONS_PER_TOPIC.min(count - first);
             self.create(&name, size, 3).await;
             offsets.extend((0..size).map(|index| ((name.clone(), index), -1)));
         }
@@ -92,7 +96,8 @@ impl Story {
     /// Writes a record to every partition with acks=all, at the leaders that node `via` names. Each
     /// must get a higher offset than the last one, or that record was lost.
     async fn write_to_all(&self, via: i32, offsets: &mut Offsets) {
-        let (deadline, mut left) = (sim::elapsed() + WAIT_MAX, offsets.clone());
+        let deadline = sim::elapsed() + WAIT_MAX;
+        let mut left = offsets.clone();
         while !left.is_empty() {
             assert!(sim::elapsed() < deadline, "{} partitions take no writes", left.len());
             let mut requests = BTreeMap::<_, Vec<i32>>::new();
@@ -156,7 +161,8 @@ fn a_cluster_survives_the_loss_of_the_rack_with_its_active_controller() {
         let (lost, others): (Vec<_>, Vec<_>) =
             story.cluster.nodes.iter().partition(|it| it.id % RACKS == active % RACKS);
         // No connection is reset, so the others have to notice the silence.
-        let (outage, began) = (seconds(15), sim::elapsed());
+        let outage = seconds(15);
+        let began = sim::elapsed();
         for node in &lost {
             others.iter().for_each(|it| sim::partition(node.machine.ip(), it.machine.ip(), outage));
             node.crash(Crash::PowerLoss);

@@ -74,7 +74,8 @@ fn a_voter_from_before_the_growth_is_refused_and_disturbs_nobody() {
     for runs_alone in [1, 0, 3] {
         tell(Duration::ZERO, async move |story| {
             story.grow_and_restore().await;
-            let (controller, ends) = (story.controller(2).await, story.offsets(LATEST).await);
+            let controller = story.controller(2).await;
+            let ends = story.offsets(LATEST).await;
             for _ in 0..runs_alone {
                 story.run_alone(None).await;
             }
@@ -157,8 +158,8 @@ fn a_broker_that_a_restored_controller_has_never_known_keeps_its_replicas() {
         story.restore(3, &files);
         {
             let mut flags = story.node(3).flags.borrow_mut();
-            (flags.voters, flags.join) =
-                (None, Some(format!("{}:9093", story.node(1).machine.ip())));
+            flags.voters = None;
+            flags.join = Some(format!("{}:9093", story.node(1).machine.ip()));
             flags.set.push("log.retention.ms=-1".into());
         }
         story.start_and_wait(1).await;

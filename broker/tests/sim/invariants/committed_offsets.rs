@@ -10,7 +10,9 @@ pub fn check(history: &History) {
         commit.acknowledged.or_else(|| committed.get(&commit.transaction?).copied())
     };
     for fetched in &history.fetched_offsets {
-        let (group, partition, at) = (fetched.group, fetched.partition, &fetched.span);
+        let group = fetched.group;
+        let partition = fetched.partition;
+        let at = &fetched.span;
         let is_own = |commit: &OffsetCommit| (commit.group, commit.partition) == (group, partition);
         if let Some(offset) = fetched.commit {
             let was_requested = |id: usize| {
@@ -39,7 +41,8 @@ pub fn check(history: &History) {
                 // may then join the forgotten transaction, which never gets a marker.
                 && !(commit.transaction.is_some() && history.may_have_lost(commit.sent))
         };
-        let (found, latest) = (fetched.commit, history.commits.iter().rposition(is_binding));
+        let found = fetched.commit;
+        let latest = history.commits.iter().rposition(is_binding);
         assert!(
             found >= latest || fetched.may_be_stale,
             "committed_offsets: {group} has {found:?} for {partition:?} at {at:?}, not {latest:?}"

@@ -6,7 +6,8 @@ use crate::history::History;
 pub fn check(history: &History) {
     for (partition, read) in history.all_reads().filter(|(_, read)| read.read_committed) {
         for batch in &read.batches {
-            let (offset, at) = (batch.header.base_offset, read.span.end);
+            let offset = batch.header.base_offset;
+            let at = read.span.end;
             assert!(
                 offset < read.last_stable,
                 "isolation: the unstable offset {offset} of {partition:?} is read at {at:?}"

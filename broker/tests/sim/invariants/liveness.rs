@@ -116,7 +116,8 @@ pub async fn produce_everywhere(client: &mut Client) -> Outcome {
 /// Checks that a fetch waiting at the log end returns when a record arrives, before its timeout.
 async fn long_poll(client: &mut Client) -> Outcome {
     let partition = client.pick_partition(&[STABLE_TOPIC]).await?;
-    let (mut consumer, end) = (Consumer::new(false), list_offset(client, partition, LATEST).await?);
+    let mut consumer = Consumer::new(false);
+    let end = list_offset(client, partition, LATEST).await?;
     consumer.positions.insert(partition, end);
     consumer.fetch(client, &[partition], 0).await?;
     let mut other = Client::new(client.target.clone());
@@ -124,7 +125,8 @@ async fn long_poll(client: &mut Client) -> Outcome {
         sim::sleep(RETRY_PAUSE).await;
         eventually(&mut other, "producing", produce_everywhere).await;
     });
-    let (sent, wait) = (sim::elapsed(), SPAN_MAX / 2);
+    let sent = sim::elapsed();
+    let wait = SPAN_MAX / 2;
     consumer.fetch(client, &[partition], wait.as_millis() as i32).await?;
     assert!(sim::elapsed() < sent + wait, "liveness: a record does not wake a waiting fetch");
     sim::sleep(3 * RETRY_PAUSE).await;

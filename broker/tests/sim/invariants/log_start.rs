@@ -17,7 +17,8 @@ const MARKERS_UNCOMMITTED: i64 = 2;
 
 pub fn check(history: &History) {
     for (partition, read) in history.all_reads() {
-        let (start, at) = (read.log_start, &read.span);
+        let start = read.log_start;
+        let at = &read.span;
         assert!(
             may_begin_at(history, partition, start, at),
             "log_start: {partition:?} begins at {start} at {at:?}"
@@ -34,7 +35,9 @@ pub fn check(history: &History) {
         }
     }
     for refusal in &history.tiering.refusals {
-        let (partition, offset, at) = (&refusal.partition, refusal.fetch_offset, &refusal.span);
+        let partition = &refusal.partition;
+        let offset = refusal.fetch_offset;
+        let at = &refusal.span;
         // A deposed leader may refuse an offset beyond its own log's end.
         let had_offset = history.reads.get(partition).into_iter().flatten().any(|read| {
             (read.port == refusal.port && read.high_watermark > offset)
@@ -72,7 +75,8 @@ fn has_overflowed(history: &History, partition: &Partition, start: i64, at: &Spa
     let reads = history.reads.get(partition).into_iter().flatten();
     let end = reads.map(|read| read.high_watermark).max().unwrap_or(start);
     // Each offset without an acknowledged batch may hold a marker.
-    let (mut bytes, mut markers) = (0, end - start + MARKERS_UNCOMMITTED);
+    let mut bytes = 0;
+    let mut markers = end - start + MARKERS_UNCOMMITTED;
     for batch in history.batches.iter().filter(|batch| batch.partition == *partition) {
         let offset = batch.acknowledged.as_ref().map(|(offset, _)| *offset);
         if offset.is_some_and(|offset| (start..end).contains(&offset)) {

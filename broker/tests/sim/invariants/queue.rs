@@ -29,7 +29,8 @@ pub fn check(history: &History) {
     let Some(queue) = &history.queue else { return };
     let mut by_record = BTreeMap::<_, Vec<&Delivery>>::new();
     for delivery in &queue.deliveries {
-        let (sent, at) = (&history.batches[delivery.batch], delivery.span.end);
+        let sent = &history.batches[delivery.batch];
+        let at = delivery.span.end;
         assert!(
             (sent.partition, sent.header.crc) == (delivery.partition, delivery.crc),
             "queue: nobody sent {delivery:?}"
@@ -66,7 +67,8 @@ fn check_repeat(history: &History, queue: &Queue, earlier: &Delivery, later: &De
 /// verdict. A record that was delivered often may have reached the limit in responses that were
 /// lost.
 fn unfinished(history: &History) -> BTreeSet<(Partition, i64)> {
-    let (queue, mut all) = (history.queue.as_ref().expect("there is a queue"), BTreeSet::new());
+    let queue = history.queue.as_ref().expect("there is a queue");
+    let mut all = BTreeSet::new();
     let reads = history.all_reads().filter(|(_, it)| it.span.start >= history.final_reads_from);
     for (partition, read) in reads.filter(|(of, _)| !history.topics[&of.topic_id].delete_requested)
     {
@@ -91,7 +93,8 @@ pub async fn drain(client: &mut Client) {
         return;
     }
     client.timeout = Duration::from_secs(30);
-    let (worker, mut left) = (&mut Worker::new(), None);
+    let worker = &mut Worker::new();
+    let mut left = None;
     let deadline = sim::elapsed() + client.timeout;
     while left != Some(None) {
         assert!(sim::elapsed() < deadline, "queue: {left:?} is never delivered");
@@ -143,8 +146,8 @@ async fn long_poll(client: &mut Client, worker: &mut Worker) -> Outcome {
     let assignment = worker.assignment(client).await?;
     let found = assignment.iter().find(|(_, partitions)| partitions.contains(&of));
     let (port, _) = found.ok_or(Failure::Code(ErrorCode::RebalanceInProgress))?;
-    let (first_batch, mut other) =
-        (client.history().batches.len(), Client::new(client.target.clone()));
+    let first_batch = client.history().batches.len();
+    let mut other = Client::new(client.target.clone());
     let pause = Duration::from_millis(client.random.range(200..1200));
     sim::spawn(async move {
         sim::sleep(pause).await;

@@ -11,7 +11,8 @@ pub fn check(history: &History) {
         for (index, read) in reads.iter().enumerate() {
             let at = &read.span;
             if let Some(earlier) = reads[..index].iter().rfind(|it| it.span.end <= at.start) {
-                let (from, to) = (earlier.high_watermark, read.high_watermark);
+                let from = earlier.high_watermark;
+                let to = read.high_watermark;
                 assert!(
                     from <= to
                         || history.may_be_stale(read)

@@ -101,7 +101,8 @@ impl Story {
     }
 
     fn orphan(&self) -> Option<String> {
-        let (bucket, live) = (self.bucket(), [(self.topic_id(TOPIC), 0)]);
+        let bucket = self.bucket();
+        let live = [(self.topic_id(TOPIC), 0)];
         bucket.audit.borrow().orphan(&bucket.objects.borrow(), &live)
     }
 
@@ -215,7 +216,8 @@ fn a_missing_manifest_is_not_taken_for_an_empty_one() {
         story.append(&["a", "b"]).await;
         story.wait_for_local_start(&[1, 2, 3], 2).await;
         story.stop(2).await;
-        let (bucket, keys) = (story.bucket(), Keys::new(story.topic_id(TOPIC), 0));
+        let bucket = story.bucket();
+        let keys = Keys::new(story.topic_id(TOPIC), 0);
         let manifest = bucket.objects.borrow_mut().remove(&keys.manifest()).expect("it is there");
         let before = bucket.keys(&keys.prefix());
         story.start(2).await;

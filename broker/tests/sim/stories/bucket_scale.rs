@@ -83,12 +83,14 @@ fn the_disk_is_freed_while_hundreds_of_deletions_wait() {
 #[ignore = "slow: .ci/run runs it"]
 fn after_a_crash_no_leader_skips_its_comparison_with_a_bucket_that_answers() {
     tell(ONE, async |story| {
-        let (indexes, batch) = (Vec::from_iter(0..400), record(None, Some("b")));
+        let indexes = Vec::from_iter(0..400);
+        let batch = record(None, Some("b"));
         create_wide(&story, indexes.len() as i32).await;
         story.kill(1);
         story.bucket().latency.set(DISTANT / 2);
         story.start(1).await;
-        let (topic, epoch) = (story.topic_id(WIDE), story.partitions(WIDE)[0].leader_epoch);
+        let topic = story.topic_id(WIDE);
+        let epoch = story.partitions(WIDE)[0].leader_epoch;
         let claim =
             |index| story.bucket().audit.borrow().partitions[&(topic, index)].manifest.leader_epoch;
         for _ in 0..10 {

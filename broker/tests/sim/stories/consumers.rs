@@ -52,7 +52,8 @@ fn a_slow_consumer_gets_records_from_the_bucket_beside_new_ones() {
         story.create_tiered(&[1], &[FREE_AT_ONCE]).await;
         story.append(&["first", "second"]).await;
         story.wait_until("a record leaves the disk", || story.local_start(1) > 0).await;
-        let (mut client, both) = (story.connect(1), request(&[LIVE, TOPIC], 0));
+        let mut client = story.connect(1);
+        let both = request(&[LIVE, TOPIC], 0);
         client.timeout = seconds(3);
         let mut fetch_after = async |pause| {
             sim::sleep(pause).await;

@@ -46,7 +46,9 @@ impl OwnController {
         let mut node = setup.broker(server::VOTERS[0]);
         node.address.set_port(CONTROLLER_PORT);
         let flags = node.flags.get_mut();
-        (flags.join, flags.listen, flags.roles) = (None, None, Some("controller".into()));
+        flags.join = None;
+        flags.listen = None;
+        flags.roles = Some("controller".into());
         flags.voters = Some(format!("{}@{}", node.id, node.address));
         flags.set.push(format!("min.insync.replicas={MIN_ISR}"));
         flags.set.extend(setup.controller_settings.iter().map(|it| it.to_string()));
@@ -130,7 +132,8 @@ impl Story {
     /// Adds a partition with replicas on these brokers.
     pub async fn add_partition(&self, topic: &str, broker_ids: Vec<i32>) {
         use api::create_partitions::*;
-        let (id, count) = (self.topic_id(topic), self.partitions(topic).len() as i32 + 1);
+        let id = self.topic_id(topic);
+        let count = self.partitions(topic).len() as i32 + 1;
         if let Controller::Model(model) = &self.controller {
             return model.decide(|controller| controller.add_partition(id, broker_ids));
         }

@@ -12,7 +12,8 @@ fn the_read_cache_does_not_bring_truncated_records_back() {
         story.produce("orders", "first").await;
         // Only broker 1 gets the second record. It then reopens its log, which empties the caches.
         for follower in [2, 3] {
-            let (one, other) = (story.broker(1).machine, story.broker(follower).machine);
+            let one = story.broker(1).machine;
+            let other = story.broker(follower).machine;
             sim::partition(one.ip(), other.ip(), seconds(8));
         }
         story.try_produce(1, ("orders", &[0]), 1, &record(None, Some("lost"))).await;

@@ -227,7 +227,8 @@ fn a_lost_first_segment_is_also_noticed_when_the_log_opens_late() {
         write_and_damage(&story, &[1, 2, 3], &[], remove_first_segment).await;
         story.stop(2).await;
         // The log cannot be opened while a directory has the name of this file.
-        let (file, aside) = (EPOCHS, "orders-0/aside");
+        let file = EPOCHS;
+        let aside = "orders-0/aside";
         story.broker(2).in_data_dir(|data| {
             remove_first_segment(data);
             data.rename(file, aside).and_then(|()| data.create_dir(file)).expect("a sound disk");

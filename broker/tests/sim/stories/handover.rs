@@ -156,7 +156,8 @@ fn a_shard_beside_a_stuck_one_stops_leading_although_it_gets_no_metadata() {
         // Only the requests whose connection and partition are on the working shard get an answer.
         let (answers, codes) = std::sync::mpsc::channel();
         for attempt in 0..40 {
-            let (story, answers) = (story.clone(), answers.clone());
+            let story = story.clone();
+            let answers = answers.clone();
             sim::spawn(async move {
                 let batch = record(None, Some("lost"));
                 let codes = story.try_produce(1, ("orders", &[attempt % 4]), 1, &batch).await;

@@ -35,7 +35,8 @@ impl Log {
 
 /// Like [`tell`], but the story can read what the brokers log.
 pub fn tell_with_log(setup: Setup, story: impl AsyncFnOnce(Story, Log) + Clone + 'static) {
-    let (log, filter) = (Log::default(), "ringlog_broker=info,ringlog_node=info");
+    let log = Log::default();
+    let filter = "ringlog_broker=info,ringlog_node=info";
     let writer = log.clone();
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_ansi(false);
     // With only one dispatcher, `tracing` would let other tests' threads disable the lines.
@@ -64,7 +65,8 @@ pub async fn survey(story: &Story, id: i32) -> Survey {
 /// Asserts that a broker is ready, and that `/health` has one reason with each of these texts.
 pub async fn assert_problems(story: &Story, id: i32, texts: &[&str]) {
     let survey = survey(story, id).await;
-    let (health, ready) = (health::health(&survey), health::ready(&survey));
+    let health = health::health(&survey);
+    let ready = health::ready(&survey);
     assert!(ready.is_good, "{ready:?}");
     assert_eq!(health.is_good, texts.is_empty(), "{health:?}");
     let reasons = health.body["reasons"].as_array().cloned().unwrap_or_default();
@@ -179,7 +181,8 @@ fn a_broker_with_the_id_of_any_controller_exits_and_says_why() {
         for (id, _) in story.voters() {
             let broker = story.broker(3);
             let mut flags = broker.flags.take();
-            (flags.node_id, flags.data_dir) = (Some(id), Some(format!("/{id}").into()));
+            flags.node_id = Some(id);
+            flags.data_dir = Some(format!("/{id}").into());
             broker.flags.replace(flags);
             broker.exit_error.take();
             story.launch(3);

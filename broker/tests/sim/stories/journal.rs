@@ -79,7 +79,8 @@ fn a_damaged_or_missing_journal_is_reported() {
     tell_with_log(ALONE, async |story, log| {
         write_behind(&story, "written").await;
         story.kill(1);
-        let (broker, mut files) = (story.broker(1), story.broker(1).copy_files());
+        let broker = story.broker(1);
+        let mut files = story.broker(1).copy_files();
         broker.in_data_dir(|data| data.remove_dir_all(DIR)).expect("it is there");
         broker.run().await;
         assert!(broker.exit_error.borrow().as_ref().is_some_and(|why| why.contains(LIST)));
@@ -113,7 +114,8 @@ fn a_failed_write_of_acknowledged_records_is_made_up_for() {
 fn a_log_that_has_failed_for_good_keeps_its_records_and_lets_others_use_the_journal() {
     tell(ALONE, async |story| {
         write_behind(&story, "written").await;
-        let (broker, before) = (story.broker(1), story.broker(1).copy_files());
+        let broker = story.broker(1);
+        let before = story.broker(1).copy_files();
         // The segment's write fails, and then the flush of its rescue.
         for (fault, span_ms) in [(DiskFault::Write, 1500), (DiskFault::Flush, 2500)] {
             broker.machine.fail_disk(fault, 100, Duration::from_millis(span_ms));

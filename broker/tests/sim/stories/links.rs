@@ -58,7 +58,8 @@ fn overlapping_writes_take_one_round_trip_each() {
         orders(&story, &[1, 2]).await;
         let longest = Rc::new(Cell::new(Duration::ZERO));
         for _ in 0..400 {
-            let (story, longest) = (story.clone(), longest.clone());
+            let story = story.clone();
+            let longest = longest.clone();
             sim::spawn(async move {
                 let took = story.produce("orders", "next").await;
                 longest.set(longest.get().max(took));
@@ -138,7 +139,8 @@ fn a_topic_that_is_deleted_with_a_full_window_does_not_block_its_link() {
         story.create_topic("doomed", 8, &[1, 2], &[]).await;
         story.produce("doomed", "first").await;
         story.broker(2).machine.pause(seconds(2));
-        let (all, batch) = (Vec::from_iter(0..8), record(None, Some(&"x".repeat(200_000))));
+        let all = Vec::from_iter(0..8);
+        let batch = record(None, Some(&"x".repeat(200_000)));
         story.try_produce(1, ("doomed", &all), 1, &batch).await;
         story.connect(1).delete_topic(story.topic_id("doomed")).await;
         sim::sleep(seconds(4)).await;
@@ -163,7 +165,8 @@ async fn next_request(stream: &Stream, input: &mut Vec<u8>) -> (i16, Vec<u8>) {
 async fn pose_as_leader(story: &Story, version: i16) -> (Stream, i16, Vec<u8>) {
     story.kill_unnoticed(1);
     let stream = Listener::bind(story.broker(1).address).accept(seconds(5)).await;
-    let (stream, mut input) = (stream.expect("the follower connects"), Vec::new());
+    let stream = stream.expect("the follower connects");
+    let mut input = Vec::new();
     let (_, request) = next_request(&stream, &mut input).await;
     let correlation_id = header::parse_prefix(&request).expect("a header").correlation_id;
     let range = |api: &Api, version| ApiVersion {
@@ -202,8 +205,10 @@ fn push(stream: StreamId, from: i64, epoch: i32) -> Vec<u8> {
         BatchOptions { base_offset: from, partition_leader_epoch: epoch, ..Default::default() };
     let mut builder = BatchBuilder::new(options);
     builder.push(sim::wall_ms(), None, Some(&[7; 100_000]), &[]);
-    let (batch, mut out) = (builder.finish(), Vec::new());
-    let (bytes, wants_confirmation) = (batch.len() as u32, false);
+    let batch = builder.finish();
+    let mut out = Vec::new();
+    let bytes = batch.len() as u32;
+    let wants_confirmation = false;
     let headers_crc = Run::of([&batch[..]].into_iter()).expect("a batch").headers_crc;
     Push::Records {
         stream,
@@ -310,10 +315,14 @@ fn a_stream_with_a_stale_epoch_is_refused() {
         for (leader_epoch, broker_epoch, code) in
             [(0, -1, ErrorCode::FencedLeaderEpoch), (1, 0, ErrorCode::NotLeaderOrFollower)]
         {
-            let (offset, last_epoch, log_start, is_single) = (0, -1, 0, false);
+            let offset = 0;
+            let last_epoch = -1;
+            let log_start = 0;
+            let is_single = false;
             let action = Action::Start { leader_epoch, offset, last_epoch, log_start, is_single };
             let terms = Terms { node_id: 1, broker_epoch, ..Terms::default() };
-            let (entries, mut body) = (vec![Entry { stream: id, action }], Vec::new());
+            let entries = vec![Entry { stream: id, action }];
+            let mut body = Vec::new();
             Report { terms, is_keepalive: false, entries }.encode(&mut body);
             let stream = Stream::connect(story.broker(2).address);
             stream.send(report_frame(link::API.max, &body));

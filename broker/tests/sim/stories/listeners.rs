@@ -32,7 +32,8 @@ async fn restart_with_listeners(story: &Story) {
         story.stop(id).await;
     }
     for id in 1..=3 {
-        let (address, (_, host, port)) = (story.broker(id).address, outside(id));
+        let address = story.broker(id).address;
+        let (_, host, port) = outside(id);
         let inside = format!("INSIDE://{}:9200", address.ip());
         let mut settings = vec![
             "listener.security.protocol.map=INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT".to_string(),

@@ -77,7 +77,8 @@ fn leaders_and_followers_move_while_records_arrive() {
         let mut written = vec!["first".to_string()];
         for (id, disk) in [(1, 1), (2, 2), (1, 2), (2, 1), (1, 0)] {
             let recorded = || story.partitions("orders")[0].directories[id as usize - 1];
-            let (before, stays) = (recorded(), story.is_only_on(id, "orders", disk));
+            let before = recorded();
+            let stays = story.is_only_on(id, "orders", disk);
             assert_eq!(story.ask_to_move(id, "orders", disk).await, ErrorCode::None);
             for _ in 0..100 {
                 written.push(written.len().to_string());
@@ -103,7 +104,8 @@ fn a_crash_at_any_step_of_a_move_leaves_one_complete_copy() {
     for (durability, crash) in [("written", Crash::Kill), ("synced", Crash::PowerLoss)] {
         tell(ALONE, async move |story| {
             story.create_topic("orders", 1, &[1], &[("ringlog.durability", durability)]).await;
-            let (machine, mut written) = (story.broker(1).machine, Vec::new());
+            let machine = story.broker(1).machine;
+            let mut written = Vec::new();
             for operations in 0.. {
                 written.push(operations.to_string());
                 story.produce("orders", written.last().unwrap()).await;
@@ -133,7 +135,8 @@ fn a_frozen_or_failing_disk_costs_only_its_own_leaderships() {
         tell_with_log(CLUSTER, async move |story, log| {
             story.create_on("unlucky", &[1, 2, 3], 1).await;
             story.create_on("lucky", &[1, 2, 3], 2).await;
-            let (disk, until) = (story.broker(1).machine.disk(1), sim::elapsed() + seconds(60));
+            let disk = story.broker(1).machine.disk(1);
+            let until = sim::elapsed() + seconds(60);
             match is_frozen {
                 true => disk.stall(seconds(60)),
                 false => disk.fail(DiskFault::Write, 100, seconds(60)),
@@ -208,7 +211,8 @@ fn the_metadata_chooses_between_two_logs_only_if_another_replica_is_in_sync() {
             story.produce("orders", "first").await;
             story.move_to(1, "orders", 0).await;
             story.stop(1).await;
-            let (broker, files) = (story.broker(1), story.broker(1).copy_files());
+            let broker = story.broker(1);
+            let files = story.broker(1).copy_files();
             broker.machine.inspect(|| {
                 let other = DataDir::create(log_dir(2)).unwrap();
                 other.create_dir("orders-0").unwrap();

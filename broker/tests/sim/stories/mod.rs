@@ -108,7 +108,8 @@ impl Setup {
 
     fn broker(&self, id: i32) -> Broker {
         let mut broker = Broker::new(id);
-        (broker.shards, broker.is_in_story) = (Some(self.shards), true);
+        broker.shards = Some(self.shards);
+        broker.is_in_story = true;
         broker.flags.get_mut().set = self.settings.iter().map(|it| it.to_string()).collect();
         broker.set_disks(self.disks);
         broker.machine.set_speed(Duration::from_micros(200), Duration::from_micros(20));

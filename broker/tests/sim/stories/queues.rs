@@ -139,7 +139,8 @@ fn a_group_on_latest_gets_the_first_jobs_of_an_added_partition() {
 #[test]
 fn full_partitions_take_turns_whatever_the_member_sends_between_its_fetches() {
     tell(SETUP, async |story| {
-        let (mut worker, mut counts) = (with_backlog(&story, 2, 8).await, [0; 2]);
+        let mut worker = with_backlog(&story, 2, 8).await;
+        let mut counts = [0; 2];
         for _ in 0..8 {
             counts[worker.fetch().await[0].partition as usize] += 1;
             worker.commit().await;
@@ -152,7 +153,8 @@ fn full_partitions_take_turns_whatever_the_member_sends_between_its_fetches() {
 fn the_batch_size_divides_the_acquired_records() {
     tell(SETUP, async |story| {
         let mut worker = with_backlog(&story, 1, 15).await;
-        (worker.next.max_records, worker.next.batch_size) = (5, 1);
+        worker.next.max_records = 5;
+        worker.next.batch_size = 1;
         assert_eq!(worker.ranges().await, [(0, 0), (1, 1), (2, 2), (3, 3), (4, 4)]);
         worker.next.batch_size = 2;
         assert_eq!(worker.ranges().await, [(5, 6), (7, 8), (9, 9)]);

@@ -103,7 +103,8 @@ fn a_crash_at_any_step_of_continuing_after_the_bucket_loses_no_record_and_no_pro
         story.create_tiered(&[1, 2], &[]).await;
         story.append(&["a", "b"]).await;
         story.stop(2).await;
-        let (behind, repeated) = (story.broker(2).copy_files(), of_producer(0, false, None, "c"));
+        let behind = story.broker(2).copy_files();
+        let repeated = of_producer(0, false, None, "c");
         story.produce_batch(TOPIC, &repeated).await;
         sim::sleep(POLL).await;
         story.append(&["lost"]).await;
@@ -114,8 +115,8 @@ fn a_crash_at_any_step_of_continuing_after_the_bucket_loses_no_record_and_no_pro
             story.stop(2).await;
             story.broker(2).restore_files(&behind);
             // The broker reads the producers just before it replaces its log.
-            let (process, how) =
-                (machine.crashes(), [Crash::Kill, Crash::PowerLoss][operations % 2]);
+            let process = machine.crashes();
+            let how = [Crash::Kill, Crash::PowerLoss][operations % 2];
             story.bucket().disturb(seconds(600), move |_, request| {
                 if matches!(request, Request::Get { key, .. } if key.ends_with("/producers")) {
                     machine.crash_after(operations as u64, how);

@@ -108,7 +108,8 @@ impl Story {
 
     /// Like [`Story::consume`], beginning with this request.
     pub async fn consume_with(&self, mut request: FetchRequest) -> Vec<String> {
-        let (began, mut found) = (sim::elapsed(), Vec::new());
+        let began = sim::elapsed();
+        let mut found = Vec::new();
         loop {
             let data = self.connect(self.leader(&request.topics[0].topic)).fetch(&request).await;
             let offset = &mut request.topics[0].partitions[0].fetch_offset;
@@ -124,7 +125,8 @@ impl Story {
                 } else if !(header.is_transactional() && has_begun) {
                     found.extend(texts(&batch));
                 }
-                (*offset, bytes) = (header.next_offset(), rest);
+                *offset = header.next_offset();
+                bytes = rest;
             }
             if data.error_code.is_none() && *offset >= data.high_watermark {
                 return found;

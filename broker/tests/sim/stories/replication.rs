@@ -16,7 +16,8 @@ const FOREVER: Duration = seconds(3600);
 
 /// Keeps writing to a topic with acks=all. The returned cell holds the highest latency so far.
 fn keep_producing(story: &Story, topic: &'static str) -> Rc<Cell<Duration>> {
-    let (story, longest) = (story.clone(), Rc::new(Cell::new(Duration::ZERO)));
+    let story = story.clone();
+    let longest = Rc::new(Cell::new(Duration::ZERO));
     let noted = longest.clone();
     sim::spawn(async move {
         loop {

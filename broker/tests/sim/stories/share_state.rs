@@ -44,7 +44,8 @@ async fn reset(story: &Story, group: &str, base: i64) -> Result<(), ErrorCode> {
             partition_index,
             start_offset: base + i64::from(partition_index),
         });
-    let (topic_name, partitions) = (JOBS.into(), partitions.collect());
+    let topic_name = JOBS.into();
+    let partitions = partitions.collect();
     let topics = vec![AlterShareGroupOffsetsRequestTopic { topic_name, partitions }];
     let request = AlterShareGroupOffsetsRequest { group_id: group.into(), topics };
     let response = story.call::<AlterShareGroupOffsetsResponse>(1, &API, 0, &request).await;
@@ -53,7 +54,8 @@ async fn reset(story: &Story, group: &str, base: i64) -> Result<(), ErrorCode> {
 
 async fn start_offsets(story: &Story, group: &str) -> Result<Vec<i64>, ErrorCode> {
     use describe_share_group_offsets::*;
-    let (topic_name, partitions) = (JOBS.into(), (0..PARTITIONS).collect());
+    let topic_name = JOBS.into();
+    let partitions = (0..PARTITIONS).collect();
     let topics = Some(vec![DescribeShareGroupOffsetsRequestTopic { topic_name, partitions }]);
     let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id: group.into(), topics }];
     let request = DescribeShareGroupOffsetsRequest { groups };
@@ -81,7 +83,8 @@ async fn work(story: &Story, group: &str) -> Vec<(i64, i16)> {
         let partitions = vec![FetchPartition { partition_index: 0, acknowledgement_batches }];
         vec![FetchTopic { topic_id, partitions }]
     };
-    let (group_id, member_id) = (Some(group.to_string()), Some("m".to_string()));
+    let group_id = Some(group.to_string());
+    let member_id = Some("m".to_string());
     let fetch = ShareFetchRequest {
         group_id: group_id.clone(),
         member_id: member_id.clone(),
@@ -132,7 +135,8 @@ fn the_calls_of_many_groups_follow_a_share_coordinator_that_moves() {
         prepare(&story, &[2, 3, 1]).await;
         let running = Rc::new(Cell::new(9));
         for number in 0..running.get() {
-            let (story, running) = (story.clone(), running.clone());
+            let story = story.clone();
+            let running = running.clone();
             sim::spawn(async move {
                 let group = format!("g{number}");
                 for base in (0..20).map(|round| 1000 * number + 10 * round) {

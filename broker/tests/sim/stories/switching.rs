@@ -153,7 +153,8 @@ async fn make_apache(story: &Story, id: i32) {
 /// files nor the broker's registration.
 async fn assert_refused(story: &Story, id: i32, words: &str) {
     let registration = || story.image().brokers[&id].clone();
-    let (files, registered) = (story.broker(id).copy_files(), registration());
+    let files = story.broker(id).copy_files();
+    let registered = registration();
     story.broker(id).exit_error.take();
     story.launch(id);
     story.wait_until("the start fails", || story.broker(id).exit_error.borrow().is_some()).await;

@@ -128,9 +128,10 @@ impl Audit {
         let Some((of, "manifest")) = split(key).filter(|(of, _)| !self.is_exempt(*of)) else {
             return;
         };
-        let (keys, may_give_up) = (Keys::new(of.0, of.1), self.may_give_up(of));
-        let (new, uploaded) =
-            (read_manifest(objects, &keys), self.partitions.entry(of).or_default());
+        let keys = Keys::new(of.0, of.1);
+        let may_give_up = self.may_give_up(of);
+        let new = read_manifest(objects, &keys);
+        let uploaded = self.partitions.entry(of).or_default();
         let mut old = std::mem::take(&mut uploaded.manifest);
         if may_give_up && new.was_given_up && new.end_offset == new.log_start {
             reach(Path::GivenUp);
@@ -160,7 +161,8 @@ impl Audit {
             reach(Path::Page);
         }
         uploaded.names.extend(new.names().map(String::from));
-        (uploaded.manifest, uploaded.writer) = (new, Some(machine));
+        uploaded.manifest = new;
+        uploaded.writer = Some(machine);
     }
 
     /// An object is gone.
@@ -211,7 +213,8 @@ impl Uploaded {
         manifest: &Manifest,
         segment: &RemoteSegment,
     ) {
-        let (name, offsets) = (&*segment.name, segment.base_offset..segment.end_offset);
+        let name = &*segment.name;
+        let offsets = segment.base_offset..segment.end_offset;
         let at = format!("{} at {:?}", keys.folder(name), sim::elapsed());
         let object =
             |key: String| objects.get(&key).unwrap_or_else(|| panic!("audit: no {key} in {at}"));
@@ -219,7 +222,9 @@ impl Uploaded {
         let index = index.unwrap_or_else(|| panic!("audit: the index is damaged in {at}"));
         segment.has_producers.then(|| object(keys.producers(name)));
         let uploaded_in = layout::parse_folder(&format!("{name}/")).expect("a valid name").1;
-        let (epochs, mut next, mut size) = (manifest.epoch_cache(), None, 0);
+        let epochs = manifest.epoch_cache();
+        let mut next = None;
+        let mut size = 0;
         for chunk in &index.chunks {
             let part = object(keys.part(name, chunk.part));
             let mut bytes = &part[chunk.position as usize..][..chunk.bytes as usize];
@@ -249,7 +254,9 @@ impl Uploaded {
                     self.open.push(OpenBatch { header, is_aborted, uploaded_in });
                 }
                 self.batches.insert(header.base_offset, header);
-                (bytes, next, size) = (rest, Some(header.next_offset()), size + header.size());
+                bytes = rest;
+                next = Some(header.next_offset());
+                size = size + header.size();
             }
         }
         assert_eq!((next, size as u64), (Some(offsets.end), segment.bytes), "audit: {at}");

@@ -83,7 +83,8 @@ pub fn is_present() -> bool {
 pub fn connect(machine: Machine, config: &mut TierConfig) {
     if let Some(bucket) = PRESENT.with_borrow(Weak::upgrade) {
         config.store = Some(Arc::new(Sender { machine, process: machine.crashes() }));
-        (config.part_bytes, config.page_segments) = (bucket.part_bytes, bucket.page_segments);
+        config.part_bytes = bucket.part_bytes;
+        config.page_segments = bucket.page_segments;
     }
 }
 
@@ -96,7 +97,8 @@ struct Sender {
 
 impl Store for Sender {
     fn send(&self, request: Request, done: Done) {
-        let (bucket, sender) = (PRESENT.with_borrow(Weak::upgrade).expect("it is there"), *self);
+        let bucket = PRESENT.with_borrow(Weak::upgrade).expect("it is there");
+        let sender = *self;
         sim::spawn(async move { bucket.serve(sender, request, done).await });
     }
 }

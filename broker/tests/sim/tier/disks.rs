@@ -50,7 +50,8 @@ fn replicas<'a>(cluster: &'a Tiered, history: &History) -> Vec<Replica<'a>> {
 
 /// Rule T3: no replica has deleted records that the manifest lacks, unless they have left the log.
 pub fn check_freed(cluster: &Tiered) {
-    let (history, audit) = (cluster.history().borrow(), cluster.bucket.audit.borrow());
+    let history = cluster.history().borrow();
+    let audit = cluster.bucket.audit.borrow();
     for replica in replicas(cluster, &history) {
         let Some(first) = first_segment(replica.broker, &replica.dir) else { continue };
         let uploaded = audit.partitions.get(&replica.id());

@@ -54,7 +54,8 @@ pub async fn inject(cluster: &Rc<Tiered>) {
 /// A few requests fail at any time, and many or all of them now and then.
 async fn disturb(cluster: &Tiered) {
     let mut random = sim::random();
-    let (percent, mut dice) = (random.pick(&[0, 3, 8, 20]), sim::random());
+    let percent = random.pick(&[0, 3, 8, 20]);
+    let mut dice = sim::random();
     cluster
         .bucket
         .disturb(FAULTY_SPAN, move |_, _| dice.percent(percent).then(|| dice.pick(Mishap::ALL)));
@@ -78,7 +79,8 @@ fn burst(cluster: &Tiered, random: &mut Random) {
     let brokers = cluster.brokers();
     let only = random.percent(50).then(|| brokers[random.index(brokers.len())].machine);
     let mishap = if random.percent(30) { Mishap::Refused } else { random.pick(Mishap::ALL) };
-    let (percent, mut dice) = (random.pick(&[40, 100]), sim::random());
+    let percent = random.pick(&[40, 100]);
+    let mut dice = sim::random();
     let span = Duration::from_millis(random.pick(&[500, 2000, 4000, 10_000]));
     tracing::info!(?only, ?mishap, percent, ?span, "fault of the bucket");
     cluster.bucket.disturb(span, move |machine, _| {

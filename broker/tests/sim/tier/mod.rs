@@ -165,7 +165,8 @@ impl Tiered {
         liveness::eventually(client, "creating topics", admin::create_missing).await;
         liveness::eventually(client, "producing", liveness::produce_everywhere).await;
         liveness::read_records(client).await;
-        let (copies, deadline) = (disks::Copies::take(self), sim::elapsed() + SETTLING_SPAN_MAX);
+        let copies = disks::Copies::take(self);
+        let deadline = sim::elapsed() + SETTLING_SPAN_MAX;
         while let Some(why) = self.drain(client).await {
             assert!(sim::elapsed() < deadline, "liveness: {why}");
             sim::sleep(POLL).await;

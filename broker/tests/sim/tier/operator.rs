@@ -60,7 +60,8 @@ fn uploading() -> Changes {
 
 /// Segments roll by time, and with a jitter the replicas roll at different offsets.
 pub fn of_new_topic(cluster: &Tiered) -> Changes {
-    let (settings, mut random) = (&cluster.settings, sim::random());
+    let settings = &cluster.settings;
+    let mut random = sim::random();
     let mut all = vec![
         ("retention.ms", settings.retention_ms.to_string()),
         ("retention.bytes", settings.retention_bytes.to_string()),

@@ -87,7 +87,8 @@ fn log_ends(
                 ..Default::default()
             }],
         });
-        let (replica_id, topics) = (DEBUGGING_REPLICA, topics.collect());
+        let replica_id = DEBUGGING_REPLICA;
+        let topics = topics.collect();
         let request = ListOffsetsRequest { replica_id, topics, ..Default::default() };
         let response: ListOffsetsResponse = Client::connect(&bootstrap.at(address_of(broker)))?
             .call(&list_offsets::API, &request)?;

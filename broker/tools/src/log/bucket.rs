@@ -36,7 +36,8 @@ const BEYOND: &str = "it is a segment beyond the end of its manifest: its upload
 
 /// Verifies all of a bucket. The paths in the output are the keys of objects.
 pub fn run(out: &mut Output, store: &dyn Store) -> io::Result<()> {
-    let (topics, mut check) = (contents::topics(store).map_err(failed)?, Check { out, store });
+    let topics = contents::topics(store).map_err(failed)?;
+    let mut check = Check { out, store };
     let owner = check.decoded(OWNER_KEY, manifest::decode::<Owner>);
     if let Some(Owner { cluster_id, generation }) = check.out.check(Path::new(OWNER_KEY), owner) {
         check
@@ -94,7 +95,8 @@ impl Check<'_> {
             Some((content(&backup)?, backup))
         });
         let (content, Backup { head, body }) = self.out.check(Path::new(key), decoded)?;
-        let (taken, bytes) = (time::format(head.taken_ms), body.len() as u64);
+        let taken = time::format(head.taken_ms);
+        let bytes = body.len() as u64;
         self.out.line("backup", &fields![path: key.to_string(), taken: taken, bytes: bytes]);
         Some(content)
     }
@@ -125,7 +127,8 @@ impl Check<'_> {
             Err(ManifestError::Bucket(error)) => return Err(failed(error)),
             Err(error) => return Err(invalid(error)),
         };
-        let (mut records, mut findings) = (0, Vec::new());
+        let mut records = 0;
+        let mut findings = Vec::new();
         for segment in manifest.segments() {
             match self.segment(&keys, &manifest, segment) {
                 Ok(count) => records += count,
@@ -177,7 +180,8 @@ impl Check<'_> {
         manifest: &Manifest,
         segment: &RemoteSegment,
     ) -> Result<u64, Finding> {
-        let (name, offsets) = (&segment.name, segment.base_offset..segment.end_offset);
+        let name = &segment.name;
+        let offsets = segment.base_offset..segment.end_offset;
         let index = self.decoded(&keys.index(name), |bytes| RemoteIndex::decode(offsets, bytes));
         let chunks = index.map_err(|error| (keys.index(name), error))?.chunks;
         if chunks.iter().map(|chunk| u64::from(chunk.bytes)).sum::<u64>() != segment.bytes {
@@ -190,7 +194,8 @@ impl Check<'_> {
             checked.map_err(|error| (key, error))?;
         }
         if segment.has_producers {
-            let (key, decode) = (keys.producers(name), ProducerTable::decode_snapshot);
+            let key = keys.producers(name);
+            let decode = ProducerTable::decode_snapshot;
             self.decoded(&key, |bytes| decode(bytes, 1).ok()).map_err(|error| (key, error))?;
         }
         Ok(log.records)

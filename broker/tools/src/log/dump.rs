@@ -48,7 +48,8 @@ pub fn run(
 }
 
 fn batches(out: &mut Output, path: &Path, decoder: Option<Decoder>) -> io::Result<()> {
-    let (mut batches, mut codecs) = (Batches::open(path)?, Codecs::new());
+    let mut batches = Batches::open(path)?;
+    let mut codecs = Codecs::new();
     while out.is_open() {
         let (position, next) = batches.read()?;
         let Next::Batch(batch) = next else {

@@ -89,7 +89,8 @@ impl Sparse {
             }
             // Before Kafka 4.1, an entry could have the offset of a later batch of the same append.
             if value != expected || offset < header.base_offset {
-                let (first, last) = (header.base_offset, header.last_offset());
+                let first = header.base_offset;
+                let last = header.last_offset();
                 return Err(invalid(format!(
                     "an entry has {name} {value} for offset {offset}, but the log has {expected} \
                      for offsets {first} to {last}"
@@ -108,7 +109,8 @@ impl Sparse {
             return Err(past_the_end(entry.offset));
         }
         // Retention uses the timestamp of the last entry.
-        let (last, max) = (self.last.map_or(0, |last| last.value), self.max_timestamp);
+        let last = self.last.map_or(0, |last| last.value);
+        let max = self.max_timestamp;
         if self.entries.kind == Kind::TimeIndex && last < max {
             return Err(invalid(format!("no entry has the largest timestamp, {max}")));
         }
@@ -178,7 +180,8 @@ fn check_aborted(
     batch: &Batch<'_>,
     first_offset: Option<i64>,
 ) -> io::Result<()> {
-    let (header, offset) = (batch.header(), batch.header().last_offset());
+    let header = batch.header();
+    let offset = batch.header().last_offset();
     let is_abort = Marker::decode(batch).is_some_and(|marker| !marker.committed);
     let Some(&entry) = entries.front().filter(|entry| entry.last_offset <= offset) else {
         return match is_abort && first_offset.is_some() {

@@ -30,7 +30,9 @@ pub fn verify(
     partitions: &[PathBuf],
     recovery_points: &OffsetCheckpoint,
 ) -> io::Result<()> {
-    let (dir, list, mut names) = (data.join(DIR), data.join(LIST), Vec::new());
+    let dir = data.join(DIR);
+    let list = data.join(LIST);
+    let mut names = Vec::new();
     if dir.exists() {
         for entry in fs::read_dir(&dir)? {
             names.push(entry?.file_name().to_string_lossy().into_owned());
@@ -69,7 +71,8 @@ fn check_segments(
     let partition = partition_of(dir)?;
     let metadata = parse(&dir.join(PARTITION_METADATA), PartitionMetadata::parse).ok()?;
     let mut entries = logs.get(&(metadata.topic_id.parse().ok()?, partition.1))?.clone();
-    let (files, flushed) = (files_in(dir).ok()?, recovery_points.offsets.get(&partition));
+    let files = files_in(dir).ok()?;
+    let flushed = recovery_points.offsets.get(&partition);
     let names = files.iter().map(|file| name_of(&file.path));
     for offset in journal::select(&mut entries, names, flushed.copied().unwrap_or(0)) {
         let what = format!("the journal has records for segment {offset}, which is missing");

@@ -43,7 +43,8 @@ impl Decoder {
 
     /// Decodes a record. A type or version that is newer than this build stays raw.
     pub fn decode(self, of: &BatchHeader, record: &Record<'_>) -> Result<Content, DecodeError> {
-        let (key, value) = (record.key.unwrap_or_default(), record.value.unwrap_or_default());
+        let key = record.key.unwrap_or_default();
+        let value = record.value.unwrap_or_default();
         let decoded = match self {
             _ if of.is_control() => ControlRecord::decode(key, value).map(Content::Control),
             Decoder::Raw => Ok(Content::Raw),

@@ -49,7 +49,8 @@ impl Batches {
 
     /// Reads the next item, and returns it with its byte position.
     pub fn read(&mut self) -> io::Result<(u64, Next<'_>)> {
-        let (position, have) = (self.position, (self.size - self.position) as usize);
+        let position = self.position;
+        let have = (self.size - self.position) as usize;
         let head = &mut [0; HEADER_BYTES][..have.min(HEADER_BYTES)];
         self.reader.read_exact(head)?;
         let next = match BatchHeader::parse(head) {

@@ -204,7 +204,8 @@ impl LogCheck {
     }
 
     fn segment(&mut self, out: &mut Output, file: &LogFile) -> io::Result<()> {
-        let (path, decoder) = (&file.path, Decoder::of(file));
+        let path = &file.path;
+        let decoder = Decoder::of(file);
         if file.offset < self.end {
             out.damage(
                 path,
@@ -217,7 +218,8 @@ impl LogCheck {
         let mut indexes = Some(Indexes::open(out, file));
         loop {
             let (position, next) = batches.read()?;
-            let (at, is_flushed) = (Some(position), self.is_flushed());
+            let at = Some(position);
+            let is_flushed = self.is_flushed();
             let may_be_torn = self.stop == Stop::Crash && !is_flushed;
             let torn = "a partly written batch: a start completes it from the journal, or cuts it";
             match next {
@@ -263,7 +265,9 @@ impl LogCheck {
         // Like the base offset, the leader epoch is outside the CRC.
         let epochs = self.epochs.as_ref().filter(|_| self.stop == Stop::Clean);
         let epoch = epochs.and_then(|it| it.epoch_for_offset(header.base_offset));
-        let (first, last, lowest) = (header.base_offset, header.last_offset(), self.end);
+        let first = header.base_offset;
+        let last = header.last_offset();
+        let lowest = self.end;
         // Continue from this batch's end, so that one wrong offset does not make all later batches
         // look out of order.
         self.end = header.next_offset().max(0);
@@ -309,7 +313,8 @@ impl LogCheck {
 
     /// A snapshot of the metadata log is complete if it has its header and footer (KIP-630).
     fn metadata_snapshot(mut self, path: &Path) -> io::Result<()> {
-        let (mut batches, mut last) = (Batches::open(path)?, None);
+        let mut batches = Batches::open(path)?;
+        let mut last = None;
         loop {
             let (position, next) = batches.read()?;
             let fault = |what: &dyn Display| invalid(format!("at byte {position}: {what}"));

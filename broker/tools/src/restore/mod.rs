@@ -203,7 +203,8 @@ fn read_owner(store: &dyn Store) -> Result<(Owner, Version), String> {
 /// Makes the new cluster the owner of the bucket, in place of the owner with this `version`.
 fn take_over(store: &dyn Store, new: &NewCluster, version: Version) -> Result<(), String> {
     let owner = Owner { cluster_id: new.cluster_id.clone(), generation: new.generation };
-    let (key, bytes) = (OWNER_KEY.to_string(), manifest::encode(&owner));
+    let key = OWNER_KEY.to_string();
+    let bytes = manifest::encode(&owner);
     let condition = Condition::Unchanged(version);
     match ringlog_bucket::ask(store, Request::Put { key, bytes, condition }) {
         Ok(_) => Ok(()),

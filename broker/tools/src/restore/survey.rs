@@ -220,7 +220,8 @@ impl Survey<'_> {
             format!("{why}. Otherwise delete it, which gives up the committed offsets in it")
         };
         let (entries, head) = bytes.map(|it| read(it).ok_or_else(damaged)).transpose()?.unzip();
-        let (mut entries, mut body) = (entries.unwrap_or_default(), Vec::new());
+        let mut entries = entries.unwrap_or_default();
+        let mut body = Vec::new();
         let taken_ms = head.as_ref().map(|head| head.taken_ms);
         let head = head.unwrap_or_else(|| metadata.clone());
         self.check_generation(head.stamp.generation)?;

@@ -48,7 +48,8 @@ impl Bench {
     }
 
     fn cleaner(&mut self, limits: Limits) -> Option<Cleaner> {
-        let (now_ms, end) = (self.now_ms, self.log().end_offset());
+        let now_ms = self.now_ms;
+        let end = self.log().end_offset();
         Some(Cleaner::new(self.log().begin_cleaning(now_ms, end)?, limits, &[0; 16]))
     }
 
@@ -89,7 +90,8 @@ impl Bench {
 fn a_tombstone_stays_until_its_delete_horizon_in_every_codec() {
     use Compression::{Gzip, Lz4, Snappy, Zstd};
     for codec in [Compression::None, Gzip, Snappy, Lz4, Zstd] {
-        let (mut bench, mut codecs) = (Bench::new(compacted(EAGER)), Codecs::new());
+        let mut bench = Bench::new(compacted(EAGER));
+        let mut codecs = Codecs::new();
         let plain = keyed(BatchOptions::default(), 7, "a=1 b=1 a");
         let (plain, _) = Batch::parse(&plain).unwrap();
         let (_, header) = plain.recompress(&mut codecs, codec, 1, usize::MAX).unwrap();
@@ -182,7 +184,8 @@ fn segments_are_not_merged_beyond_32_bit_offsets() {
     for base_offset in [1 << 30, 1 << 31] {
         let options = BatchOptions { base_offset, partition_leader_epoch: 0, ..Default::default() };
         let bytes = keyed(options, 1000, "a=1");
-        let (log, (batch, _)) = (bench.log.as_mut().unwrap(), Batch::parse(&bytes).unwrap());
+        let log = bench.log.as_mut().unwrap();
+        let (batch, _) = Batch::parse(&bytes).unwrap();
         log.append_as_follower(1000, &mut bench.memory, &batch).unwrap();
     }
     bench.put_segment("b=1");
@@ -193,7 +196,8 @@ fn segments_are_not_merged_beyond_32_bit_offsets() {
 
 #[test]
 fn a_follower_copies_gaps_empty_batches_and_delete_horizons() {
-    let (mut leader, mut follower) = (Bench::new(compacted(EAGER)), Bench::new(compacted(EAGER)));
+    let mut leader = Bench::new(compacted(EAGER));
+    let mut follower = Bench::new(compacted(EAGER));
     leader.put_segment("a=1");
     leader.put_as(producer(9, 0, 0), "a=2 a=3");
     leader.put_segment("a");
@@ -278,7 +282,8 @@ fn opening_decides_a_swap_that_kafka_left_after_any_rename() {
         let kinds = ["log", "index", "timeindex"];
         kinds.map(|kind| [from, to].map(|suffix: &str| path(&format!("{base}.{kind}{suffix}"))))
     };
-    let (commit, finish) = (all(0, ".cleaned", ".swap"), all(0, ".swap", ""));
+    let commit = all(0, ".cleaned", ".swap");
+    let finish = all(0, ".swap", "");
     let renames = [commit, all(0, "", ".deleted"), all(2, "", ".deleted"), finish].concat();
     for count in 0..=renames.len() {
         let mut bench = Bench::new(compacted(EAGER));

@@ -189,7 +189,8 @@ fn a_restarted_log_is_empty_at_its_new_start_after_a_crash() {
 
 #[test]
 fn a_wide_gap_behind_an_empty_segment_is_crossed_after_a_truncation() {
-    let (mut bench, found) = (Bench::new(config()), 5 * i64::from(i32::MAX));
+    let mut bench = Bench::new(config());
+    let found = 5 * i64::from(i32::MAX);
     replicate(&mut bench, 0, 1).expect("appended");
     bench.log().roll_now();
     bench.settle();

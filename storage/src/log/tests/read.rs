@@ -127,7 +127,8 @@ fn a_slice_outlives_the_chunk() {
 }
 
 fn find(bench: &mut Bench, target: i64) -> Option<TimeAnswer> {
-    let (mut from, upto) = (0, bench.log().end_offset());
+    let mut from = 0;
+    let upto = bench.log().end_offset();
     let mut plan = bench.log().offset_for_timestamp(target, from, upto);
     loop {
         match plan {
@@ -136,7 +137,8 @@ fn find(bench: &mut Bench, target: i64) -> Option<TimeAnswer> {
             TimePlan::Open(_) => panic!("nothing here is compressed"),
             TimePlan::Index(files, next) => {
                 from = next;
-                let (index, time) = (bench.file(&files.index), bench.file(&files.timeindex));
+                let index = bench.file(&files.index);
+                let time = bench.file(&files.timeindex);
                 bench.log().load_index(files.file, &index, &time);
                 plan = bench.log().offset_for_timestamp(target, from, upto);
             }

@@ -30,7 +30,8 @@ impl Bench {
     /// Returns the aborted transactions that overlap a range, and the number of index files read.
     /// Each is `[producer id, first offset, marker offset, last stable offset]`.
     fn aborted(&mut self, from: i64, upto: i64) -> (Vec<[i64; 4]>, usize) {
-        let (mut search, mut files) = (AbortedSearch::new(from, upto), 0);
+        let mut search = AbortedSearch::new(from, upto);
+        let mut files = 0;
         while let Some(plan) = self.log().find_aborted(&mut search).expect("it is there") {
             files += 1;
             let bytes = self.file(&plan.path);
@@ -91,7 +92,8 @@ fn rule_39_a_reader_is_told_of_what_it_meets() {
     bench.write(9, 0, 10);
     assert_eq!(bench.end(9, true), Ok(8));
     assert_eq!(bench.end(9, false), Ok(9), "with nothing open it aborts nothing");
-    let (eight, seven) = ([8, 1, 3, 0], [7, 0, 6, 7]);
+    let eight = [8, 1, 3, 0];
+    let seven = [7, 0, 6, 7];
     for (from, upto, wanted) in [
         (0, 10, vec![eight, seven]),
         (0, 1, vec![seven]),

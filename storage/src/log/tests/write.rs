@@ -102,7 +102,8 @@ fn a_large_file_has_less_than_half_as_much_spare_room_as_records() {
     for _ in 0..20 {
         bench.append(1, 500_000);
         bench.settle();
-        let (records, name) = (bench.log().active().size, bench.log().active().log_name());
+        let records = bench.log().active().size;
+        let name = bench.log().active().log_name();
         let file = bench.file(&name).len() as u64;
         assert!(records < file && file < records + records / 2, "{records} bytes take {file}");
     }

@@ -49,11 +49,13 @@ pub fn contents(batch: &Batch<'_>, codecs: &mut Codecs) -> Vec<(i64, Content)> {
 
 /// Fetches from the log's start to its end. The reads do not count as disk operations.
 pub fn consume(log: &mut Log<SimMemory>, disk: &SimDisk) -> Consumed {
-    let (mut consumed, mut codecs) = (Consumed::default(), Codecs::new());
+    let mut consumed = Consumed::default();
+    let mut codecs = Codecs::new();
     let mut from = log.log_start_offset();
     while from < log.end_offset() {
         let bytes = fetch(log, disk, from);
-        let (mut rest, mut batches) = (&bytes[..], Vec::new());
+        let mut rest = &bytes[..];
+        let mut batches = Vec::new();
         while !rest.is_empty() {
             let (batch, after) = Batch::parse(rest).expect("a fetch has whole batches");
             batch.verify_crc().expect("the CRC is right");
@@ -61,7 +63,8 @@ pub fn consume(log: &mut Log<SimMemory>, disk: &SimDisk) -> Consumed {
             rest = after;
         }
         let upto = batches.last().expect("a consumer reaches the end").header().next_offset();
-        let (mut aborted, mut aborting) = (aborted(log, disk, from, upto), BTreeSet::new());
+        let mut aborted = aborted(log, disk, from, upto);
+        let mut aborting = BTreeSet::new();
         for batch in batches {
             let header = *batch.header();
             assert!(header.last_offset() >= from, "offsets ascend");

@@ -45,7 +45,8 @@ impl Model {
 
     /// The records from `start` on, newest first.
     fn records(&self, start: i64) -> Vec<(i64, &Content, Outcome)> {
-        let (mut next_marker, mut records) = (BTreeMap::new(), Vec::new());
+        let mut next_marker = BTreeMap::new();
+        let mut records = Vec::new();
         for entry in self.entries.iter().rev() {
             next_marker.extend(entry.commits.map(|commits| (entry.header.producer_id, commits)));
             let outcome = match next_marker.get(&entry.header.producer_id) {
@@ -63,10 +64,12 @@ impl Model {
     pub fn check(&self, log: &Log<SimMemory>, consumed: &Consumed, now_ms: i64) {
         let config = log.config().compaction;
         // Maps each key to whether its latest committed record is still in the log.
-        let (mut has_latest, mut found) = (BTreeMap::new(), 0);
+        let mut has_latest = BTreeMap::new();
+        let mut found = 0;
         for (offset, content, outcome) in self.records(log.log_start_offset()) {
             let read = consumed.records.get(&offset);
-            let (age_ms, is_aborted) = (now_ms - content.timestamp, outcome == Outcome::Aborted);
+            let age_ms = now_ms - content.timestamp;
+            let is_aborted = outcome == Outcome::Aborted;
             if let Some(read) = read {
                 found += 1;
                 assert_eq!(read, content, "record {offset} has changed");

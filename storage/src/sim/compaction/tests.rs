@@ -10,7 +10,9 @@ use crate::sim::{Crash, Fault, FaultPoint};
 
 #[test]
 fn seeds() {
-    let (mut swaps, mut expirations, mut crashes) = (0, 0, 0);
+    let mut swaps = 0;
+    let mut expirations = 0;
+    let mut crashes = 0;
     seeds::run(seeds::chosen(50), |seed| {
         let mut world = World::new(seed);
         world.run(100 + seed % 300);
@@ -27,7 +29,8 @@ fn a_crash_and_a_full_disk_at_every_step() {
     const ACTIONS: u64 = 120;
     /// So many consecutive seeds run the same workload, and divide its steps among them.
     const SEEDS_PER_WORKLOAD: usize = 150;
-    let (mut swaps, mut runs) = (0, 0);
+    let mut swaps = 0;
+    let mut runs = 0;
     for seed in seeds::chosen(8) {
         let calm = || {
             let mut world = World::new(seed / SEEDS_PER_WORKLOAD as u64);

@@ -41,7 +41,8 @@ pub struct World {
 
 impl World {
     pub fn new(seed: u64) -> World {
-        let (mut random, mut disk) = (Random::new(seed), SimDisk::new(seed ^ 0xD15C));
+        let mut random = Random::new(seed);
+        let mut disk = SimDisk::new(seed ^ 0xD15C);
         let config = LogConfig {
             segment_bytes: 4096,
             snapshot_slice: 2,
@@ -96,7 +97,8 @@ impl World {
     }
 
     fn act(&mut self) {
-        let (flushed, count) = (self.log.flushed_offset(), self.random.below(24));
+        let flushed = self.log.flushed_offset();
+        let count = self.random.below(24);
         match self.random.below(100) {
             0..35 => self.produce(),
             35..47 => self.end_transaction(1 + count as i64 % (PRODUCERS - 1)),
@@ -232,7 +234,8 @@ impl World {
     /// Crashes and reopens the log. If `has_chaos` is set, reopening may crash too.
     fn restart(&mut self, mut crash: Crash) {
         let flushed = self.log.flushed_offset();
-        (self.round, self.hint.log_start) = (None, self.log.log_start_offset());
+        self.round = None;
+        self.hint.log_start = self.log.log_start_offset();
         self.log = loop {
             self.crashes += 1;
             self.disk.crash(crash);

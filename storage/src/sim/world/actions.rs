@@ -330,8 +330,10 @@ impl World {
     /// appended, or `None` if the log has failed, has no memory, or finds the batch too large.
     fn offer(&mut self, bytes: &[u8], origin: Origin) -> Outcome<Option<bool>> {
         let (batch, _) = Batch::parse(bytes).expect("built here");
-        let (header, epoch) = (*batch.header(), self.model.epoch);
-        let (id, first) = (header.producer_id, header.base_sequence);
+        let header = *batch.header();
+        let epoch = self.model.epoch;
+        let id = header.producer_id;
+        let first = header.base_sequence;
         let expected = match (id, origin) {
             (-1, _) => Expected::Append,
             (_, Origin::Coordinator) => self.model.expected_of_coordinator(&header),

@@ -90,7 +90,8 @@ impl World {
         let table = self.log.as_ref().expect("the log is open").producers();
         let known = &self.model.producers.known;
         if table.count() != known.len() {
-            let (found, wanted) = (table.count(), known.len());
+            let found = table.count();
+            let wanted = known.len();
             return Err(format!("producer_state: {found} producers, not {wanted}"));
         }
         for (id, known) in known {
@@ -123,7 +124,8 @@ impl World {
     /// Checks the last stable offset, with the written offset and the end offset as high watermark.
     pub(super) fn check_stable(&mut self) -> Outcome<()> {
         let Some(log) = self.log.as_mut() else { return Ok(()) };
-        let (written, end) = (log.written_offset(), log.end_offset());
+        let written = log.written_offset();
+        let end = log.end_offset();
         for high_watermark in [written, end] {
             let found = log.last_stable_offset(high_watermark);
             let wanted = self.model.last_stable(high_watermark);
@@ -138,7 +140,8 @@ impl World {
 
     /// Checks the aborted transactions that the log reports for a random range.
     pub(super) fn look_up_aborted(&mut self) -> Outcome<()> {
-        let (start, end) = (self.model.log_start, self.model.end());
+        let start = self.model.log_start;
+        let end = self.model.end();
         let from = start + self.random.below((end - start + 1) as u64) as i64;
         let upto = from + self.random.below((end - from + 1) as u64) as i64;
         self.check_aborted(from, upto)
@@ -184,7 +187,8 @@ impl World {
         if self.log().is_failed() {
             return Ok(()); // a flush that failed may have lost what was written
         }
-        let (start, end) = (self.model.log_start, self.model.end());
+        let start = self.model.log_start;
+        let end = self.model.end();
         let from = start + self.random.below((end - start + 1) as u64) as i64;
         let upto = from + self.random.below((end - from + 1) as u64) as i64;
         let bytes_max = self.random.pick(&[1, 100, 4096, 20_000, 1 << 20]);
@@ -279,7 +283,8 @@ impl World {
         let youngest = self.now_ms as u64 + 10;
         let oldest = youngest.saturating_sub(self.random.below(20_000));
         let target = self.random.range(oldest..youngest + 1) as i64;
-        let (start, upto) = (self.model.log_start, self.model.end());
+        let start = self.model.log_start;
+        let upto = self.model.end();
         let wanted = self.model.first_since(target, start);
         let found = self.find_time(target, start, upto)?;
         if found == wanted {
@@ -489,7 +494,8 @@ fn epochs_match(epochs: &EpochCache, batches: &[Kept], log_start: i64) -> Outcom
     for Kept { header, .. } in kept {
         let found = epochs.epoch_for_offset(header.base_offset.max(log_start));
         if found != Some(header.partition_leader_epoch) {
-            let (base, wanted) = (header.base_offset, header.partition_leader_epoch);
+            let base = header.base_offset;
+            let wanted = header.partition_leader_epoch;
             return Err(format!("epochs: {base} is of {wanted}, not {found:?}: {epochs:?}"));
         }
     }

@@ -33,7 +33,8 @@ impl World {
             return Ok(());
         }
         let at = self.random.index(self.model.batches.len() - 1);
-        let (shared, dropped) = (self.model.batches[at].header, self.model.batches[at + 1].header);
+        let shared = self.model.batches[at].header;
+        let dropped = self.model.batches[at + 1].header;
         if shared.base_offset < self.model.log_start {
             return Ok(());
         }

@@ -354,7 +354,8 @@ impl World {
             return Err(format!("broken_rule: {rule}"));
         }
         let Some(log) = self.log.as_ref() else { return Ok(()) };
-        let (written, flushed) = (log.written_offset(), log.flushed_offset());
+        let written = log.written_offset();
+        let flushed = log.flushed_offset();
         let end = self.model.end();
         let all = format!("start {} flushed {flushed} written {written}", log.log_start_offset());
         if log.end_offset() != end {

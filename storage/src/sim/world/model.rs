@@ -87,7 +87,8 @@ impl Model {
         let Some(known) = self.producers.known.get(&header.producer_id) else {
             return Expected::Append;
         };
-        let (epoch, first) = (header.producer_epoch, header.base_sequence);
+        let epoch = header.producer_epoch;
+        let first = header.base_sequence;
         let last = sequence_after(first, header.last_offset_delta);
         let same = |s: &Sent| s.epoch == epoch && s.first == first && s.last == last;
         let place = known.window.iter().rev().position(same);
@@ -245,7 +246,9 @@ impl Producers {
         };
         let known = self.known.entry(header.producer_id).or_insert(nothing);
         if known.epoch != header.producer_epoch {
-            (known.epoch, known.window, known.sure) = (header.producer_epoch, Vec::new(), 0);
+            known.epoch = header.producer_epoch;
+            known.window = Vec::new();
+            known.sure = 0;
         }
         if header.is_control() {
             return self.note_marker(kept);

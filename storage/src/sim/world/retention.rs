@@ -13,7 +13,8 @@ impl World {
         if self.has_damaged_snapshot() || self.log().is_failed() {
             return Ok(());
         }
-        let (now_ms, high_watermark) = (self.now_ms, self.log().written_offset());
+        let now_ms = self.now_ms;
+        let high_watermark = self.log().written_offset();
         let wanted = self.start_after_retention(high_watermark);
         let expired = self.log().apply_retention(now_ms, high_watermark);
         let start = self.log().log_start_offset();
@@ -40,10 +41,12 @@ impl World {
     /// The expected log start offset after retention by size and time.
     fn start_after_retention(&mut self, high_watermark: i64) -> i64 {
         let mut bounds: Vec<i64> = self.log().segment_offsets().collect();
-        let (model, limits) = (&self.model, self.config.retention);
+        let model = &self.model;
+        let limits = self.config.retention;
         bounds.push(model.end());
         let has_expired = |segment: &&[i64]| {
-            let (base, end) = (segment[0], segment[1]);
+            let base = segment[0];
+            let end = segment[1];
             let after: usize = model.between(end, i64::MAX).iter().map(|it| it.bytes.len()).sum();
             let mut times = model.between(base, end).iter().map(|it| it.header.max_timestamp);
             let is_old = limits.ms.is_some_and(|ms| times.all(|time| time + ms < self.now_ms));

@@ -90,10 +90,13 @@ impl ArrivingResponse {
                 }
                 let _preferred_replica = input.i32()?;
                 let length_at = arrived.len() - input.remaining();
-                let (bytes, start) = (count(input)?, arrived.len() - input.remaining());
-                (self.at, self.next) = (start + bytes, Next::PartitionTags);
+                let bytes = count(input)?;
+                let start = arrived.len() - input.remaining();
+                self.at = start + bytes;
+                self.next = Next::PartitionTags;
                 self.partitions_left -= 1;
-                let (topic_id, range) = (self.topic_id, start..self.at);
+                let topic_id = self.topic_id;
+                let range = start..self.at;
                 return Ok(Some(ArrivingRecords { topic_id, index, range, length_at }));
             }
             Next::PartitionTags => input.skip_tags().map(|()| Next::Partition)?,
@@ -143,9 +146,11 @@ mod tests {
         });
         let whole = FetchResponse { responses: responses.into(), ..FetchResponse::default() };
         for piece in 1..150 {
-            let (mut walk, mut arrived) = (ArrivingResponse::default(), Vec::new());
-            let (mut rest, mut expected, mut cuts) =
-                (frame_of(&whole).into_iter(), whole.clone(), 0);
+            let mut walk = ArrivingResponse::default();
+            let mut arrived = Vec::new();
+            let mut rest = frame_of(&whole).into_iter();
+            let mut expected = whole.clone();
+            let mut cuts = 0;
             while rest.len() > 0 {
                 arrived.extend(rest.by_ref().take(piece));
                 let Some(found) = walk.advance(&arrived) else { continue };

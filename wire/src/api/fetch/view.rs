@@ -39,7 +39,9 @@ impl<'a> RequestView<'a> {
         let flexible = API.is_flexible(version);
         let mut input = Reader::limited(body, REQUEST_ELEMENTS_MAX);
         let replica_id = if version <= 14 { input.i32()? } else { -1 };
-        let (max_wait_ms, min_bytes, max_bytes) = (input.i32()?, input.i32()?, input.i32()?);
+        let max_wait_ms = input.i32()?;
+        let min_bytes = input.i32()?;
+        let max_bytes = input.i32()?;
         let isolation_level = input.i8()?;
         let (session_id, session_epoch) =
             if version >= 7 { (input.i32()?, input.i32()?) } else { (0, -1) };
@@ -83,7 +85,8 @@ impl<'a> RequestView<'a> {
             }
             // Only controllers use `shared_commit`, but both forms must refuse the same bytes.
             10020 => {
-                let (_offset, _epoch) = (field.i64()?, field.i32()?);
+                let _offset = field.i64()?;
+                let _epoch = field.i32()?;
                 field.skip_tags()?;
                 Ok(true)
             }

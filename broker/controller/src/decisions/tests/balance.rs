@@ -75,7 +75,8 @@ impl Cluster {
                 ..Default::default()
             }];
             let topics = vec![TopicProposal { topic_id: id(900), partitions }];
-            let (broker_id, broker_epoch) = (it.leader, self.epoch(it.leader));
+            let broker_id = it.leader;
+            let broker_epoch = self.epoch(it.leader);
             let request = AlterPartitionRequest { broker_id, broker_epoch, topics };
             self.controller.alter_partitions(0, &request, &mut self.out);
         }
@@ -83,7 +84,8 @@ impl Cluster {
 
     /// Another controller takes over, which knows only the log.
     fn fail_over(&mut self) {
-        let (settings, fold) = (self.controller.settings.clone(), self.controller.staged.clone());
+        let settings = self.controller.settings.clone();
+        let fold = self.controller.staged.clone();
         self.controller = Controller::new(node(), settings, fold, 2);
         self.controller.inherit_sessions(self.now_ms, None);
     }
@@ -194,7 +196,8 @@ fn a_partition_that_would_refuse_writes_during_its_move_stays() {
 
 #[test]
 fn a_large_plan_is_carried_out_in_rounds() {
-    let (mut cluster, mut rounds) = (joined_with(8000, 3, RATE), 0);
+    let mut cluster = joined_with(8000, 3, RATE);
+    let mut rounds = 0;
     while rounds == 0 || !cluster.is_at_rest() {
         cluster.report(13, ALL);
         assert!(matches!(cluster.moving(), Some(1..=5000)));

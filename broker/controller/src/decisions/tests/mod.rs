@@ -99,8 +99,8 @@ impl Cluster {
     }
 
     fn heartbeat(&mut self, broker_id: i32, want_shut_down: bool) -> BrokerHeartbeatResponse {
-        let (broker_epoch, current_metadata_offset) =
-            (self.epoch(broker_id), self.controller.next_offset() - 1);
+        let broker_epoch = self.epoch(broker_id);
+        let current_metadata_offset = self.controller.next_offset() - 1;
         let request = BrokerHeartbeatRequest {
             broker_id,
             broker_epoch,
@@ -401,7 +401,8 @@ fn replicas_are_spread_over_racks_and_leaders_over_brokers() {
     let mut cluster = Cluster::with(30, &["a", "a", "b", "b", "c", "c", "c"]);
     cluster.kill(7);
     cluster.create(CreatableTopic { num_partitions: 60, ..Default::default() });
-    let (image, mut leaders) = (cluster.controller.image(), BTreeMap::<i32, usize>::new());
+    let image = cluster.controller.image();
+    let mut leaders = BTreeMap::<i32, usize>::new();
     for partition in image.topic_named("t").unwrap().partitions.values() {
         let racks: BTreeSet<_> =
             partition.replicas.iter().map(|id| &image.brokers[id].rack).collect();

@@ -13,7 +13,8 @@ type End = (i32, i64, bool);
 fn crashed() -> Cluster {
     let mut cluster = Cluster::new(30);
     for leader_epoch in 0..3 {
-        let (topic_id, leader) = (id(900), 1);
+        let topic_id = id(900);
+        let leader = 1;
         let change =
             PartitionChangeRecord { topic_id, partition_id: 0, leader, ..Default::default() };
         assert_eq!(cluster.latest().leader_epoch, leader_epoch);
@@ -106,7 +107,8 @@ fn a_last_leader_waits_for_the_replica_that_was_in_sync_with_it() {
 
 #[test]
 fn a_restored_last_leader_loses_to_a_log_of_a_newer_epoch() {
-    let (old, new) = (log((1, 20, false)), log((2, 91, false)));
+    let old = log((1, 20, false));
+    let new = log((2, 91, false));
     let after =
         |end_offset| LogEnd { epoch_ends: vec![EpochEnd { epoch: 1, end_offset }], ..new.clone() };
     let cases = [

@@ -72,7 +72,8 @@ impl World {
         let broker = &mut self.brokers[id as usize];
         match self.random.u32(..20) {
             0 if !broker.is_down => {
-                (broker.is_down, broker.is_unclean) = (true, self.random.bool());
+                broker.is_down = true;
+                broker.is_unclean = self.random.bool();
                 broker.records /= if broker.is_unclean { 2 } else { 1 };
             }
             1..=3 if broker.is_down => {
@@ -98,7 +99,8 @@ impl World {
 }
 
 fn simulate(seed: u64) {
-    let (cluster, random) = (Cluster::new(30), Rng::with_seed(seed));
+    let cluster = Cluster::new(30);
+    let random = Rng::with_seed(seed);
     let mut world = World {
         cluster,
         brokers: Default::default(),

@@ -69,8 +69,8 @@ impl Disk {
             true => self.stored.log.drop_before(id.end_offset),
             false => self.stored.log = MemoryLog::after(image.applied),
         }
-        (self.stored.snapshot, self.stored.voters) =
-            (Some((id, bytes)), image.quorum.voters.clone());
+        self.stored.snapshot = Some((id, bytes));
+        self.stored.voters = image.quorum.voters.clone();
         self.image = Some(image);
     }
 }
@@ -133,7 +133,8 @@ impl Node {
     /// Writes a snapshot of the committed records, unless the disk is busy.
     pub fn snapshot(&mut self) {
         let Some(process) = self.process.as_mut().filter(|it| it.work.is_none()) else { return };
-        let (image, known) = (process.fold.published(), self.disk.stored.snapshot.as_ref());
+        let image = process.fold.published();
+        let known = self.disk.stored.snapshot.as_ref();
         let id = SnapshotId::of(image);
         if id.end_offset > known.map_or(0, |(id, _)| id.end_offset) {
             let bytes: Arc<[u8]> = snapshot::encode(image, 0).into();
@@ -198,7 +199,8 @@ impl Process {
     }
 
     pub fn receive(&mut self, now_ms: i64, Message { from, to, call, body }: Message) {
-        let (quorum, reply) = (&mut self.quorum, |body| Message { from: to, to: from, call, body });
+        let quorum = &mut self.quorum;
+        let reply = |body| Message { from: to, to: from, call, body };
         let response = match body {
             Body::Peer(PeerRequest::Vote(it)) => Body::Voted(quorum.vote(now_ms, &it)),
             Body::Peer(PeerRequest::Begin(it)) => Body::Told(quorum.begin_epoch(now_ms, &it)),

@@ -218,7 +218,8 @@ fn a_voter_with_a_damaged_log_does_not_help_elect_a_shorter_one() {
 #[test]
 fn a_voter_remembers_across_a_restart_to_which_directory_it_gave_its_vote() {
     let (mut world, leader, others) = quorum_of(3);
-    let (voter, rival) = (world.node(others[0]).key, world.node(others[1]).key);
+    let voter = world.node(others[0]).key;
+    let rival = world.node(others[1]).key;
     let epoch = world.quorum(leader).epoch() + 1;
     (1..=3).for_each(|id| world.isolate(id, 60_000));
     assert!(ask(&mut world, voter, rival, epoch));
@@ -241,10 +242,9 @@ fn ask(world: &mut World, voter: ReplicaKey, candidate: ReplicaKey, epoch: i32) 
         ..Ballot::default()
     }];
     let topics = vec![BallotTopic { topic_name: METADATA_TOPIC.into(), partitions }];
-    let (request, now_ms) = (
-        VoteRequest { cluster_id: None, voter_id: voter.id, topics, ..Default::default() },
-        world.now_ms,
-    );
+    let request =
+        VoteRequest { cluster_id: None, voter_id: voter.id, topics, ..Default::default() };
+    let now_ms = world.now_ms;
     let response = world.node(voter.id).process.as_mut().unwrap().quorum.vote(now_ms, &request);
     response.topics[0].partitions[0].vote_granted
 }
@@ -252,7 +252,8 @@ fn ask(world: &mut World, voter: ReplicaKey, candidate: ReplicaKey, epoch: i32) 
 #[test]
 fn one_request_cannot_use_up_all_epochs() {
     let (mut world, leader, others) = quorum_of(3);
-    let (voter, rival) = (world.node(leader).key, world.node(others[0]).key);
+    let voter = world.node(leader).key;
+    let rival = world.node(others[0]).key;
     assert!(!ask(&mut world, voter, rival, i32::MAX));
     world.kill(leader);
     world.commit_one();

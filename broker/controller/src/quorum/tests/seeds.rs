@@ -22,8 +22,8 @@ fn is_whole(world: &World) -> bool {
 /// Does what an operator's tools, or a node with a new disk, would ask of the leader.
 fn change_voters(world: &mut World, id: i32, may_remove: bool) {
     let Some(leader) = world.leader() else { return };
-    let (target, is_removal) =
-        (if world.random.bool() { id } else { leader }, world.random.u8(..3) == 0);
+    let target = if world.random.bool() { id } else { leader };
+    let is_removal = world.random.u8(..3) == 0;
     let change = match may_remove && is_removal {
         true => VoterChange::Remove(world.node(target).key),
         false => VoterChange::Replace(world.node(id).as_voter()),
@@ -33,7 +33,8 @@ fn change_voters(world: &mut World, id: i32, may_remove: bool) {
 }
 
 fn strike(world: &mut World, is_damaged: &mut bool) {
-    let (count, now_ms) = (world.nodes.len() as i32, world.now_ms);
+    let count = world.nodes.len() as i32;
+    let now_ms = world.now_ms;
     let anyone = world.random.i32(1..=count);
     let leading = world.running().filter(|it| it.is_leader()).map(|it| it.config().me.id).last();
     let id = leading.filter(|_| world.random.bool()).unwrap_or(anyone);
@@ -72,12 +73,14 @@ fn simulate(seed: u64) {
     let mut random = fastrand::Rng::with_seed(!seed);
     let nodes = [1, 2, 3, 3, 3, 3, 4, 5, 5][random.usize(..9)];
     let voters = if random.u8(..4) == 0 { random.usize(1..=nodes) } else { nodes };
-    let (nodes, mut is_damaged) = (nodes as i32, false);
+    let nodes = nodes as i32;
+    let mut is_damaged = false;
     let mut world = World::new(seed, nodes, voters);
     world.delay_ms_max = [0, 10, 40, 150][random.usize(..4)];
     let [fault_ms, restart_ms, append_ms] =
         [[150, 400, 1500], [100, 500, 2000], [50, 300, 2000]].map(|it| it[random.usize(..3)]);
-    let (deposes_new_leaders, mut newest_epoch) = (random.u8(..3) == 0, 0);
+    let deposes_new_leaders = random.u8(..3) == 0;
+    let mut newest_epoch = 0;
     while world.now_ms < FAULTY_MS {
         // Leaders that nobody hears from leave logs that diverge in several epochs.
         let elected = world.running().find(|it| it.is_leader() && it.epoch() > newest_epoch);

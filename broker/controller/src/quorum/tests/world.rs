@@ -81,7 +81,9 @@ impl World {
 
     /// Starts a node's process, unless it runs.
     pub fn start(&mut self, id: i32) {
-        let (now_ms, count, seed) = (self.now_ms, self.nodes.len() as i32, self.random.u64(..));
+        let now_ms = self.now_ms;
+        let count = self.nodes.len() as i32;
+        let seed = self.random.u64(..);
         if self.node(id).process.is_none() {
             self.node(id).start(now_ms, count, seed);
             *self.starts.entry(id).or_default() += 1;
@@ -97,7 +99,8 @@ impl World {
     pub fn wipe(&mut self, number: i32) {
         self.kill(number);
         let directory = id(self.random.u64(100..).into());
-        (self.node(number).key.directory, self.node(number).disk) = (directory, Disk::default());
+        self.node(number).key.directory = directory;
+        self.node(number).disk = Disk::default();
     }
 
     /// Kills a node, and removes its log from `offset` on, as a damaged disk would.
@@ -174,7 +177,8 @@ impl World {
 
     pub fn step(&mut self) {
         self.now_ms += STEP_MS;
-        let (now_ms, mut sent) = (self.now_ms, Vec::new());
+        let now_ms = self.now_ms;
+        let mut sent = Vec::new();
         let is_awake = |id: i32| self.nodes[id as usize - 1].paused_until_ms <= now_ms;
         let due: Vec<_> =
             self.network.extract_if(.., |(at, it)| *at <= now_ms && is_awake(it.to)).collect();
@@ -233,11 +237,12 @@ impl World {
     fn check(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         let Some(process) = &mut node.process else { return };
-        let (quorum, epoch) = (&process.quorum, process.quorum.epoch());
+        let quorum = &process.quorum;
+        let epoch = process.quorum.epoch();
         assert!(!quorum.has_diverged(), "{:?} takes its log for an old copy", node.key);
         if quorum.is_leader() && quorum.may_send() {
-            let (leader, is_new) =
-                ((node.key, self.starts[&node.key.id]), !self.leaders.contains_key(&epoch));
+            let leader = (node.key, self.starts[&node.key.id]);
+            let is_new = !self.leaders.contains_key(&epoch);
             assert_eq!(
                 *self.leaders.entry(epoch).or_insert(leader),
                 leader,
@@ -254,7 +259,8 @@ impl World {
                 );
             }
         }
-        let (next, mut newly_committed) = (process.fold.staged().applied.offset + 1, None);
+        let next = process.fold.staged().applied.offset + 1;
+        let mut newly_committed = None;
         for entry in quorum.log().entries_from(next) {
             if entry.last.offset >= quorum.high_watermark() {
                 break;

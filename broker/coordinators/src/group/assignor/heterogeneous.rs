@@ -65,7 +65,8 @@ impl<'a> Builder<'a> {
     fn in_order(&self, topics: impl Iterator<Item = Uuid>) -> Vec<Uuid> {
         let mut topics: Vec<Uuid> = topics.collect();
         topics.sort_by(|a, b| {
-            let (a_members, b_members) = (self.subscribers[a].len(), self.subscribers[b].len());
+            let a_members = self.subscribers[a].len();
+            let b_members = self.subscribers[b].len();
             let a_ratio = f64::from(self.group.topics[a]) / a_members as f64;
             let b_ratio = f64::from(self.group.topics[b]) / b_members as f64;
             let by_ratio = b_ratio.partial_cmp(&a_ratio).unwrap_or(Ordering::Equal);

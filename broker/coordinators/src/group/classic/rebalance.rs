@@ -168,7 +168,8 @@ impl ClassicGroup {
             return Some(BTreeSet::new());
         }
         let protocol = self.protocol_name.as_deref()?;
-        let (mut all, mut room) = (BTreeSet::new(), SUBSCRIBED_BYTES_MAX);
+        let mut all = BTreeSet::new();
+        let mut room = SUBSCRIBED_BYTES_MAX;
         for member in self.members() {
             for topic in subscription::topics(member.metadata(protocol))? {
                 if all.insert(topic) {

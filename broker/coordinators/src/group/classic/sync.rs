@@ -86,7 +86,8 @@ impl ClassicGroup {
         for member in self.members.values_mut() {
             member.assignment = parts.remove(&*member.id).unwrap_or_default();
         }
-        let (before, before_ms) = (self.state, self.state_since_ms);
+        let before = self.state;
+        let before_ms = self.state_since_ms;
         self.enter(State::Stable, turn.now_ms);
         let record = records::group(&self.id, Some(self.written()));
         let fits = records::fit(std::slice::from_ref(&record), turn.config.batch_bytes_max);
@@ -95,7 +96,8 @@ impl ClassicGroup {
             return self.answer_syncs(turn, ErrorCode::None);
         }
         // As after a failed write in Kafka, all members get an error and rejoin.
-        (self.state, self.state_since_ms) = (before, before_ms);
+        self.state = before;
+        self.state_since_ms = before_ms;
         for member in self.members.values_mut() {
             member.assignment = Vec::new();
         }

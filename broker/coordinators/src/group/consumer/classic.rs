@@ -121,7 +121,8 @@ impl ConsumerGroup {
         update: MemberUpdate<'_>,
     ) -> Result<Answer<JoinGroupResponse>, GroupError> {
         let subscribed = self.subscribe(at, &update)?;
-        let (mut records, mut member) = (subscribed.records, update.after);
+        let mut records = subscribed.records;
+        let mut member = update.after;
         let rebalance = self.target_epoch < subscribed.epoch;
         if !rebalance {
             let target = self.target_of(&member);

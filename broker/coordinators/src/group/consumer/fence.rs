@@ -26,7 +26,8 @@ impl ConsumerGroup {
                 return Ok(Answer { records, response: (), downgrade: Some(downgrade) });
             }
         }
-        let (mut records, mut regexes) = (Vec::new(), Counts::default());
+        let mut records = Vec::new();
+        let mut regexes = Counts::default();
         let mut after = self.own.topics.clone();
         for id in ids {
             records.extend(records::remove_member(&self.id, id));

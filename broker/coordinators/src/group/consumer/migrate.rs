@@ -234,7 +234,8 @@ fn classic_member(member: &Member) -> Option<ClassicMember> {
 
 /// The most preferred protocol among those that all members support.
 fn select_protocol(members: &[ClassicMember]) -> Option<String> {
-    let (mut supporters, mut votes) = (Counts::default(), Counts::default());
+    let mut supporters = Counts::default();
+    let mut votes = Counts::default();
     for member in members {
         supporters.add(BTreeSet::from_iter(member.protocols.iter().map(|it| &it.name)));
     }

@@ -28,7 +28,8 @@ pub(super) fn partition_metadata_tombstone(group: &str) -> GroupRecord {
 }
 
 pub(super) fn member_metadata(group: &str, member: &str, value: Option<&Member>) -> GroupRecord {
-    let (group_id, member_id) = (group.to_string(), member.to_string());
+    let group_id = group.to_string();
+    let member_id = member.to_string();
     let key = ConsumerGroupMemberMetadataKey { group_id, member_id };
     let value = value.map(Member::metadata_value);
     GroupRecord::ConsumerGroupMemberMetadata { key, value }
@@ -43,7 +44,8 @@ pub(super) fn target_epoch(group: &str, value: Option<(i32, i64)>) -> GroupRecor
 }
 
 pub(super) fn target(group: &str, member: &str, value: Option<&Partitions>) -> GroupRecord {
-    let (group_id, member_id) = (group.to_string(), member.to_string());
+    let group_id = group.to_string();
+    let member_id = member.to_string();
     let key = ConsumerGroupTargetAssignmentMemberKey { group_id, member_id };
     let value = value.map(|it| ConsumerGroupTargetAssignmentMemberValue {
         topic_partitions: stored_partitions(it),
@@ -52,14 +54,16 @@ pub(super) fn target(group: &str, member: &str, value: Option<&Partitions>) -> G
 }
 
 pub(super) fn assignment(group: &str, member: &str, value: Option<&Member>) -> GroupRecord {
-    let (group_id, member_id) = (group.to_string(), member.to_string());
+    let group_id = group.to_string();
+    let member_id = member.to_string();
     let key = ConsumerGroupCurrentMemberAssignmentKey { group_id, member_id };
     let value = value.map(Member::assignment_value);
     GroupRecord::ConsumerGroupCurrentMemberAssignment { key, value }
 }
 
 pub(super) fn regex(group: &str, regex: &str, value: Option<&Resolved>) -> GroupRecord {
-    let (group_id, regular_expression) = (group.to_string(), regex.to_string());
+    let group_id = group.to_string();
+    let regular_expression = regex.to_string();
     let key = ConsumerGroupRegularExpressionKey { group_id, regular_expression };
     let value = value.map(|resolved| ConsumerGroupRegularExpressionValue {
         topics: resolved.topics.iter().cloned().collect(),

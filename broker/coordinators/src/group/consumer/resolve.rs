@@ -45,7 +45,8 @@ impl ConsumerGroup {
         change: Change<'_>,
         records: &mut Vec<GroupRecord>,
     ) -> Result<RegexChange, GroupError> {
-        let (old, new) = (change.before.regex(), change.after.regex());
+        let old = change.before.regex();
+        let new = change.after.regex();
         let mut result = RegexChange::default();
         let mut refresh = false;
         // As in Kafka, a change between null and the empty string counts as a change.
@@ -99,7 +100,9 @@ impl ConsumerGroup {
             || todo.len() != self.own.resolved.len()
             || last_version < at.topics.created_version()
             || !(last_ms..=due).contains(&at.now_ms);
-        let (since_ms, done, rights) = (at.now_ms, BTreeMap::new(), client.rights.clone());
+        let since_ms = at.now_ms;
+        let done = BTreeMap::new();
+        let rights = client.rights.clone();
         let resolving = Resolving { since_ms, rights, todo, current: None, done, begun: None };
         (refresh && !resolving.todo.is_empty()).then_some(resolving)
     }

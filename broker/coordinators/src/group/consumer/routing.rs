@@ -57,7 +57,8 @@ fn known_bytes(member: &Member) -> usize {
 
 /// The response to a heartbeat that is refused.
 pub(in crate::group) fn refused(error: GroupError) -> ConsumerGroupHeartbeatResponse {
-    let (error_code, error_message) = (error.code, Some(error.message));
+    let error_code = error.code;
+    let error_message = Some(error.message);
     ConsumerGroupHeartbeatResponse { error_code, error_message, ..Default::default() }
 }
 

@@ -46,7 +46,8 @@ pub(super) fn assign(topics: &Assignable<'_>, members: &[Subscriber<'_>]) -> Vec
         all.sort_unstable();
         pools = vec![(all, (0..members.len()).collect())];
     }
-    let (mut targets, mut loads) = (vec![Partitions::new(); members.len()], vec![0; members.len()]);
+    let mut targets = vec![Partitions::new(); members.len()];
+    let mut loads = vec![0; members.len()];
     for (pool, mut of) in pools {
         // Leftover partitions go to the members that have got the fewest from other pools.
         of.sort_by_key(|at| loads[*at]);
@@ -74,8 +75,10 @@ fn divide(count: usize, mut previous: Vec<VecDeque<usize>>) -> Vec<Vec<usize>> {
     let members = previous.len();
     let sharing = members.div_ceil(count);
     // If partitions are shared, the quota is 1.
-    let (quota, mut extras) = (sharing * count / members, sharing * count % members);
-    let (mut shares, mut vacancies) = (vec![Vec::new(); members], vec![sharing; count]);
+    let quota = sharing * count / members;
+    let mut extras = sharing * count % members;
+    let mut shares = vec![Vec::new(); members];
+    let mut vacancies = vec![sharing; count];
     let mut keep = |had: &mut VecDeque<usize>| {
         let kept = std::iter::from_fn(|| had.pop_front()).find(|it| vacancies[*it] > 0)?;
         vacancies[kept] -= 1;

@@ -66,7 +66,8 @@ impl ShareGroup {
         client: &Client,
         request: &ShareGroupHeartbeatRequest,
     ) -> Result<(Change, ShareGroupHeartbeatResponse), GroupError> {
-        let (id, new) = (request.member_id.as_str(), Member::default());
+        let id = request.member_id.as_str();
+        let new = Member::default();
         self.check_capacity(id, settings.max_size)?;
         let known = self.sender(id, request.member_epoch, |_| true)?;
         if known.is_none() {

@@ -107,7 +107,8 @@ impl ShareGroup {
         topics: BTreeSet<Uuid>,
     ) -> Result<Change, GroupError> {
         self.check_idle()?;
-        let (mut change, mut states) = (Change::default(), self.own.states.clone());
+        let mut change = Change::default();
+        let mut states = self.own.states.clone();
         for topic in topics {
             if let Some((_, count)) = view.with_id(topic)
                 && states.begin_deleting(topic)
@@ -128,7 +129,8 @@ impl ShareGroup {
         results: &StateResults,
     ) -> Option<(Purpose, Vec<GroupRecord>)> {
         let purpose = self.own.in_flight.take()?;
-        let (mut change, mut states) = (Change::default(), self.own.states.clone());
+        let mut change = Change::default();
+        let mut states = self.own.states.clone();
         let failed: BTreeSet<Uuid> =
             results.iter().filter(|(_, it)| it.is_err()).map(|((topic, _), _)| *topic).collect();
         for (partition, _) in results.iter().filter(|(_, result)| result.is_ok()) {
@@ -153,7 +155,8 @@ impl ShareGroup {
             self.own.retry_ms = Some(now.now_ms + pause_ms);
             self.own.failures = self.own.failures.saturating_add(1);
         } else {
-            (self.own.retry_ms, self.own.failures) = (None, 0);
+            self.own.retry_ms = None;
+            self.own.failures = 0;
         }
         change.set_states(self, &states);
         Some((purpose, change.records))

@@ -45,7 +45,8 @@ pub(super) fn target_epoch(group: &str, value: Option<(i32, i64)>) -> GroupRecor
 }
 
 pub(super) fn target(group: &str, member: &str, value: Option<&Partitions>) -> GroupRecord {
-    let (group_id, member_id) = (group.to_owned(), member.to_owned());
+    let group_id = group.to_owned();
+    let member_id = member.to_owned();
     let key = ShareGroupTargetAssignmentMemberKey { group_id, member_id };
     let value = value.map(|it| ShareGroupTargetAssignmentMemberValue {
         topic_partitions: stored_partitions(it),
@@ -54,7 +55,8 @@ pub(super) fn target(group: &str, member: &str, value: Option<&Partitions>) -> G
 }
 
 pub(super) fn current(group: &str, member: &str, value: Option<&Current>) -> GroupRecord {
-    let (group_id, member_id) = (group.to_owned(), member.to_owned());
+    let group_id = group.to_owned();
+    let member_id = member.to_owned();
     let key = ShareGroupCurrentMemberAssignmentKey { group_id, member_id };
     let value = value.map(|it| ShareGroupCurrentMemberAssignmentValue {
         member_epoch: it.epoch,

@@ -66,7 +66,8 @@ impl ShareGroup {
     pub fn replay(&mut self, record: GroupRecord) {
         match record {
             GroupRecord::ShareGroupMetadata { value: Some(value), .. } => {
-                (self.epoch, self.metadata_hash) = (value.epoch, value.metadata_hash);
+                self.epoch = value.epoch;
+                self.metadata_hash = value.metadata_hash;
             }
             GroupRecord::ShareGroupMemberMetadata { key, value: Some(value) } => {
                 let metadata = Metadata {

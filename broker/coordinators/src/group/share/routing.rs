@@ -78,11 +78,13 @@ impl Groups {
         out: &mut Output,
     ) -> Result<ShareGroupHeartbeatResponse, GroupError> {
         heartbeat::check(request)?;
-        let (id, member) = (request.group_id.as_str(), request.member_id.as_str());
+        let id = request.group_id.as_str();
+        let member = request.member_id.as_str();
         if request.member_epoch == EPOCH_LEAVE {
             self.share_group(id)?.member(member)?;
             self.remove_share_members(now, id, &[member], out);
-            let (member_id, member_epoch) = (Some(member.to_owned()), EPOCH_LEAVE);
+            let member_id = Some(member.to_owned());
+            let member_epoch = EPOCH_LEAVE;
             return Ok(ShareGroupHeartbeatResponse {
                 member_id,
                 member_epoch,
@@ -92,7 +94,8 @@ impl Groups {
         if request.member_epoch != EPOCH_JOIN && !self.groups.contains_key(id) {
             return Err(self.no_group_for_heartbeat(Kind::Share, id, request.member_epoch));
         }
-        let (new, settings) = (ShareGroup::new(id), now.topics.share_settings(id));
+        let new = ShareGroup::new(id);
+        let settings = now.topics.share_settings(id);
         let group = self.share_group_or(&new)?;
         let (change, response) = group.stay(now, &settings, client, request)?;
         self.change_share_group(id, Purpose::Subscription, change, out)?;

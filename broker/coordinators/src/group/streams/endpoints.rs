@@ -46,7 +46,8 @@ impl StreamsGroup {
     /// The input partitions of the active and standby tasks at each endpoint. The threads of one
     /// process share an entry, because a client keeps only the last entry of an endpoint.
     pub(super) fn endpoints(&self, view: &dyn TopicsView) -> Vec<EndpointToPartitions> {
-        let (mut all, mut places) = (Vec::new(), BTreeMap::new());
+        let mut all = Vec::new();
+        let mut places = BTreeMap::new();
         // Sorting the tasks first saves a look at each topic for each member.
         let mut by_subtopology: BTreeMap<&str, BTreeSet<_>> = BTreeMap::new();
         for member in self.members.values() {

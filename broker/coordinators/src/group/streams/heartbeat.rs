@@ -49,7 +49,8 @@ impl StreamsGroup {
         call: &Heartbeat,
         effects: &mut Effects,
     ) -> Result<StreamsGroupHeartbeatResponse, GroupError> {
-        let (request, id) = (&call.request, call.request.member_id.as_str());
+        let request = &call.request;
+        let id = call.request.member_id.as_str();
         if request.member_epoch == EPOCH_LEAVE {
             return self.leave(at, request, effects);
         }
@@ -129,10 +130,13 @@ impl StreamsGroup {
         call: &Heartbeat,
         records: Vec<GroupRecord>,
     ) -> Result<Decided, GroupError> {
-        let (request, member_id) = (&call.request, call.request.member_id.as_str());
-        let (known, new) = (self.admit(at, request)?, Member::default());
+        let request = &call.request;
+        let member_id = call.request.member_id.as_str();
+        let known = self.admit(at, request)?;
+        let new = Member::default();
         let before = known.unwrap_or(&new);
-        let (layout, owned) = (self.layout(at, request)?, Owned::of(request));
+        let layout = self.layout(at, request)?;
+        let owned = Owned::of(request);
         if let (Some(owned), Some(counts)) = (owned, layout.configured.tasks()) {
             check::tasks_exist(owned, &before.current, counts)?;
         }
@@ -149,7 +153,9 @@ impl StreamsGroup {
         self.check_limits(at, &step)?;
 
         step.delay = self.delay(at, group_epoch);
-        let (process_id, mut epoch, mut own) = (&*metadata.process_id, self.target_epoch, None);
+        let process_id = &*metadata.process_id;
+        let mut epoch = self.target_epoch;
+        let mut own = None;
         if step.delay.is_none() && epoch < group_epoch {
             let mut targets = self.changed_targets(at, &layout.configured, (member_id, process_id));
             for (id, target) in &targets {
@@ -158,7 +164,8 @@ impl StreamsGroup {
                 step.records.push(records::target(&self.id, id, Some(target)));
             }
             step.records.push(records::target_epoch(&self.id, Some((group_epoch, at.now_ms))));
-            (epoch, own) = (group_epoch, targets.remove(member_id));
+            epoch = group_epoch;
+            own = targets.remove(member_id);
         }
         let target = own.as_ref().unwrap_or_else(|| self.target_of(member_id));
         let has_moved = process_id != before.metadata.process_id;

@@ -58,8 +58,10 @@ pub(super) struct Current {
 
 impl Default for Current {
     fn default() -> Current {
-        let (assigned, revoking) = (Held::default(), Held::default());
-        let (epoch, previous_epoch) = (EPOCH_JOIN, EPOCH_JOIN);
+        let assigned = Held::default();
+        let revoking = Held::default();
+        let epoch = EPOCH_JOIN;
+        let previous_epoch = EPOCH_JOIN;
         Current { epoch, previous_epoch, state: MEMBER_STABLE, assigned, revoking }
     }
 }

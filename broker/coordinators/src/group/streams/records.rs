@@ -43,7 +43,8 @@ pub(super) fn target_epoch(group: &str, value: Option<(i32, i64)>) -> GroupRecor
 }
 
 pub(super) fn target(group: &str, member: &str, target: Option<&Target>) -> GroupRecord {
-    let (group_id, member_id) = (group.into(), member.into());
+    let group_id = group.into();
+    let member_id = member.into();
     let key = StreamsGroupTargetAssignmentMemberKey { group_id, member_id };
     let value = target.map(Target::lists).map(|[active_tasks, standby_tasks, warmup_tasks]| {
         StreamsGroupTargetAssignmentMemberValue { active_tasks, standby_tasks, warmup_tasks }
@@ -52,7 +53,8 @@ pub(super) fn target(group: &str, member: &str, target: Option<&Target>) -> Grou
 }
 
 pub(super) fn current(group: &str, member: &str, current: Option<&Current>) -> GroupRecord {
-    let (group_id, member_id) = (group.into(), member.into());
+    let group_id = group.into();
+    let member_id = member.into();
     let key = StreamsGroupCurrentMemberAssignmentKey { group_id, member_id };
     GroupRecord::StreamsGroupCurrentMemberAssignment { key, value: current.map(Current::record) }
 }

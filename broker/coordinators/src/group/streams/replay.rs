@@ -22,14 +22,16 @@ impl StreamsGroup {
     pub fn replay(&mut self, record: &GroupRecord) {
         match record {
             GroupRecord::StreamsGroupMetadata { value: Some(value), .. } => {
-                (self.epoch, self.metadata_hash) = (value.epoch, value.metadata_hash);
+                self.epoch = value.epoch;
+                self.metadata_hash = value.metadata_hash;
                 self.own.validated_topology_epoch =
                     Some(value.validated_topology_epoch).filter(|epoch| *epoch != -1);
                 self.own.assignment_configs.clone_from(&value.last_assignment_configs);
             }
             GroupRecord::StreamsGroupTopology { value, .. } => {
                 self.own.topology = value.clone().map(Topology::from_record);
-                (self.own.configured, self.compared_version) = (None, None);
+                self.own.configured = None;
+                self.compared_version = None;
             }
             GroupRecord::StreamsGroupMemberMetadata { key, value: Some(value) } => {
                 self.change_member(&key.member_id, |member| member.metadata = value.clone());

@@ -50,7 +50,8 @@ impl Groups {
         call: &Heartbeat,
         out: &mut Output,
     ) -> StreamsGroupHeartbeatResponse {
-        let (id, epoch) = (call.request.group_id.as_str(), call.request.member_epoch);
+        let id = call.request.group_id.as_str();
+        let epoch = call.request.member_epoch;
         let answer = check::request(&call.request).and_then(|()| match self.groups.get(id) {
             Some(Group::Streams(_)) => self
                 .on_streams(now, id, out, |group, at, effects| group.heartbeat(at, call, effects)),

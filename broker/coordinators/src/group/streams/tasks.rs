@@ -45,7 +45,8 @@ pub(super) struct Owned<'a>([&'a [TaskIds]; 3]);
 impl<'a> Owned<'a> {
     /// The tasks of a request, or `None` if it says that they have not changed.
     pub fn of(request: &'a StreamsGroupHeartbeatRequest) -> Option<Owned<'a>> {
-        let (active, standby) = (request.active_tasks.as_ref()?, request.standby_tasks.as_ref()?);
+        let active = request.active_tasks.as_ref()?;
+        let standby = request.standby_tasks.as_ref()?;
         Some(Owned([active, standby, request.warmup_tasks.as_ref()?]))
     }
 
@@ -219,7 +220,8 @@ impl Holders {
 
     /// The role and the member id of each holder of the task, in any role.
     pub fn of(&self, task: Task<'_>) -> impl Iterator<Item = (Role, &str)> {
-        let (holders, partition) = (self.0.get(task.subtopology).into_iter(), task.partition);
+        let holders = self.0.get(task.subtopology).into_iter();
+        let partition = task.partition;
         let first = move || Holder { partition, role: Role::Active, member: Arc::default() };
         let from = holders.flat_map(move |it| it.range(first()..));
         from.take_while(move |it| it.partition == partition).map(|it| (it.role, &*it.member))

@@ -31,7 +31,9 @@ fn the_pages_of_a_backup_have_each_restored_offset_once() {
     // The topic "ab" does not exist.
     entries.retain(|entry| entry.topic != "ab");
     for offsets_max in [1, 5, 6, usize::MAX] {
-        let (groups, mut found, mut after) = (machine.groups().unwrap(), Vec::new(), None);
+        let groups = machine.groups().unwrap();
+        let mut found = Vec::new();
+        let mut after = None;
         loop {
             let (page, next) = groups.page_of_offsets(after.as_ref(), offsets_max, &Topics::new());
             assert!(page.len() <= offsets_max);

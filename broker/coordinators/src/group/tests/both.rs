@@ -73,7 +73,8 @@ fn assign(told: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
 
 impl Actor {
     fn reset(&mut self) {
-        (self.epoch, self.phase) = (0, Phase::Out);
+        self.epoch = 0;
+        self.phase = Phase::Out;
         self.owned.clear();
         if self.classic {
             self.id.clear();
@@ -85,7 +86,8 @@ impl Sim {
     fn new(seed: u64) -> Sim {
         let mut bench = Bench::of_consumers();
         bench.groups.config.initial_rebalance_delay_ms = 0;
-        let (actors, seen) = (Vec::new(), Seen::default());
+        let actors = Vec::new();
+        let seen = Seen::default();
         Sim { bench, random: Random::new(seed), actors, names: 0, seen, last: None }
     }
 
@@ -185,13 +187,15 @@ impl Sim {
             epoch => alive(&actor.id, epoch),
         };
         if actor.epoch > 0 {
-            let (topic_id, partitions) = (uuid(1), actor.owned.clone());
+            let topic_id = uuid(1);
+            let partitions = actor.owned.clone();
             request.topic_partitions = Some(vec![TopicPartitions { topic_id, partitions }]);
         }
         let told = self.bench.beat(&request);
         match told.error_code {
             ErrorCode::None => {
-                (actor.epoch, actor.phase) = (told.member_epoch, Phase::In);
+                actor.epoch = told.member_epoch;
+                actor.phase = Phase::In;
                 if told.assignment.is_some() {
                     actor.owned = given(&told);
                 }
@@ -216,7 +220,8 @@ impl Sim {
                 let told = self.bench.joined(ticket);
                 match told.error_code {
                     ErrorCode::MemberIdRequired => {
-                        (actor.id, actor.phase) = (told.member_id, Phase::Out);
+                        actor.id = told.member_id;
+                        actor.phase = Phase::Out;
                     }
                     ErrorCode::None => {
                         actor.epoch = told.generation_id;
@@ -244,7 +249,8 @@ impl Sim {
             }
             Phase::Joins(_) | Phase::Syncs(_) => {}
             Phase::In => {
-                let (member_id, generation_id) = (actor.id.clone(), actor.epoch);
+                let member_id = actor.id.clone();
+                let generation_id = actor.epoch;
                 let who = JoinGroupResponse { member_id, generation_id, ..Default::default() };
                 let error = self.bench.heartbeat(&who);
                 if !error.is_none() {
@@ -267,7 +273,8 @@ impl Actor {
 
 #[test]
 fn seeds() {
-    let (chosen, mut total) = (seeds::fraction(SEEDS, 3), Seen::default());
+    let chosen = seeds::fraction(SEEDS, 3);
+    let mut total = Seen::default();
     seeds::run(chosen.clone(), |seed| {
         let seen = Sim::new(seed).run();
         total.upgrades += seen.upgrades;

@@ -102,7 +102,8 @@ pub fn sample(log: &[Entry], random: &mut Random) -> Vec<usize> {
 /// Compacts `log` in several random ways, and asserts that each loads as the whole log does.
 pub fn check(log: &[Entry]) {
     let mut random = Random::new(log.len() as u64);
-    let (expected, cleanable) = (load(log, (0..log.len()).collect()), cleanable(log));
+    let expected = load(log, (0..log.len()).collect());
+    let cleanable = cleanable(log);
     for _ in 0..SAMPLES {
         let cleaning = Cleaning::random(&mut random, cleanable.len());
         assert_eq!(load(log, cleaning.left(&cleanable, log.len())), expected, "{cleaning:?}");

@@ -77,7 +77,8 @@ impl Bench {
         &mut self,
         request: &ConsumerGroupHeartbeatRequest,
     ) -> ConsumerGroupHeartbeatResponse {
-        let (client, request) = (client(), request.clone());
+        let client = client();
+        let request = request.clone();
         ask!(self, ConsumerHeartbeat { client, version: 1, request })
     }
 
@@ -113,7 +114,8 @@ impl Bench {
 
     pub fn listed(&mut self, kinds: &[&str], states: &[&str]) -> Vec<(String, String)> {
         let texts = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-        let (types_filter, states_filter) = (texts(kinds), texts(states));
+        let types_filter = texts(kinds);
+        let states_filter = texts(states);
         let request = ListGroupsRequest { types_filter, states_filter };
         let told = ask!(self, List { filters: Arc::new(Filters::of(&request)) });
         told.groups.into_iter().map(|group| (group.group_id, group.group_state)).collect()

@@ -11,7 +11,8 @@ use crate::group::hash::{Topic, of_group};
 #[test]
 fn rule_76_the_hash_is_kafkas() {
     let id = Uuid([1, 2, 3, 4, 5, 6, 7, 8, 17, 18, 19, 20, 21, 22, 23, 24]);
-    let (plain, mut in_rack) = (Topics::default(), Topics::default());
+    let plain = Topics::default();
+    let mut in_rack = Topics::default();
     in_rack.racks = vec!["rack-a"];
     let orders = || Topic { id, name: "orders", partitions: 3, view: &plain };
     let payments =

@@ -100,7 +100,12 @@ fn rule_68_who_may_not_join_is_told_why() {
             InconsistentGroupProtocol,
         ),
         (
-            |asks| asks.with(|r| (r.group_id, r.member_id) = ("new".to_owned(), "m".to_owned())),
+            |asks| {
+                asks.with(|r| {
+                    r.group_id = "new".to_owned();
+                    r.member_id = "m".to_owned();
+                })
+            },
             UnknownMemberId,
         ),
     ];

@@ -159,7 +159,8 @@ fn a_group_that_cannot_be_converted_stays() {
         bench.groups.config.consumer.migration_policy = policy;
         let members = two(&mut bench);
         let waits = bench.newcomer();
-        let (log, told) = (bench.log.clone(), bench.beat(&first("new", &["a"])));
+        let log = bench.log.clone();
+        let told = bench.beat(&first("new", &["a"]));
         assert_eq!(told.error_code, ErrorCode::GroupIdNotFound);
         assert!(bench.waits(waits) && bench.log == log && bench.kind() == Some("classic"));
         assert_eq!(bench.heartbeat(&members[0]), ErrorCode::RebalanceInProgress);
@@ -277,7 +278,8 @@ fn who_is_not_of_a_consumer_group_is_told_so() {
     }
     let connect = asks("").with(|request| request.protocol_type = "connect".to_owned());
     assert_eq!(bench.join_error(connect), ErrorCode::InconsistentGroupProtocol);
-    let (group_id, member_id) = ("g".to_owned(), "who".to_owned());
+    let group_id = "g".to_owned();
+    let member_id = "who".to_owned();
     let request = LeaveGroupRequest { group_id, member_id, ..Default::default() };
     let told = ask!(bench, Leave { version: 2, request });
     assert_eq!(told.error_code, ErrorCode::UnknownMemberId);

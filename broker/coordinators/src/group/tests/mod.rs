@@ -260,7 +260,8 @@ impl Bench {
 
     /// Replaces the coordinator with a new one that replays the log.
     pub fn restart(&mut self) {
-        (self.groups, self.call) = (read(&self.groups.config, &self.log), None);
+        self.groups = read(&self.groups.config, &self.log);
+        self.call = None;
         let out = self.groups.loaded(self.now_ms, &self.topics);
         self.take(out);
     }
@@ -380,7 +381,8 @@ impl Bench {
         member_epoch: i32,
         require_stable: bool,
     ) -> OffsetFetchResponseGroup {
-        let (group_id, member_id) = ("g".into(), member_id.map(String::from));
+        let group_id = "g".into();
+        let member_id = member_id.map(String::from);
         let group = OffsetFetchRequestGroup { group_id, member_id, member_epoch, topics: None };
         ask!(self, Fetch { version: 9, require_stable, group })
     }

@@ -4,7 +4,8 @@ use super::*;
 
 /// Encodes a record as the log stores it, and decodes it again.
 fn through_bytes(record: &GroupRecord) -> GroupRecord {
-    let (mut key, mut value) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut value = Vec::new();
     let has_value = record.encode(&mut key, &mut value);
     GroupRecord::decode(&key, has_value.then_some(&value[..])).expect("what is written is read")
 }

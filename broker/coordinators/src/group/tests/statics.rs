@@ -104,7 +104,8 @@ fn a_static_member_that_comes_back_while_it_joins_is_answered_twice_once_fenced(
 fn a_rebalance_goes_on_without_static_members_but_keeps_them_until_their_sessions_end() {
     let (mut bench, members) = stable();
     let long = |request: &mut JoinGroupRequest| {
-        (request.session_timeout_ms, request.rebalance_timeout_ms) = (60_000, 6_000);
+        request.session_timeout_ms = 60_000;
+        request.rebalance_timeout_ms = 6_000;
     };
     // Both members return with a session timeout that is longer than the rebalance timeout.
     let tickets = ["i", "j"].map(|name| bench.join(asks("").instance(name).with(long)));
@@ -127,7 +128,8 @@ fn a_rebalance_goes_on_without_static_members_but_keeps_them_until_their_session
 fn a_rebalance_that_nobody_joins_waits_for_the_sessions_of_static_members() {
     let (mut bench, _) = stable();
     let long = |request: &mut JoinGroupRequest| {
-        (request.session_timeout_ms, request.rebalance_timeout_ms) = (60_000, 6_000);
+        request.session_timeout_ms = 60_000;
+        request.rebalance_timeout_ms = 6_000;
     };
     let tickets = ["i", "j"].map(|name| bench.join(asks("").instance(name).with(long)));
     for ticket in tickets {

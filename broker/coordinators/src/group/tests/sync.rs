@@ -27,7 +27,8 @@ fn of(who: &JoinGroupResponse) -> SyncGroupRequest {
 #[test]
 fn the_leaders_parts_are_everybodys() {
     let (mut bench, members) = completing();
-    let (leader, follower) = (members[0].member_id.clone(), members[1].member_id.clone());
+    let leader = members[0].member_id.clone();
+    let follower = members[1].member_id.clone();
     let waiting = bench.sync(&members[1], &[(&leader, "ignored")]);
     assert!(bench.waits(waiting));
     let records = bench.log.len();

@@ -176,7 +176,8 @@ impl Bench {
         partition: i32,
     ) -> ErrorCode {
         let mut request = request(0, &[(partition, 0)]);
-        (request.member_id, request.generation_id_or_member_epoch) = (id.to_owned(), epoch);
+        request.member_id = id.to_owned();
+        request.generation_id_or_member_epoch = epoch;
         request.topics[0].name = topic.to_owned();
         commit(self, version, request)[0]
     }

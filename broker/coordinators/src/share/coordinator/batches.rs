@@ -39,7 +39,8 @@ impl Batches {
     /// Merges `new` in. Only the ranges that lie within its span, or touch it, are visited.
     pub fn add(&mut self, new: &Batches) {
         if let Some((first, last)) = new.0.first().zip(new.0.last()) {
-            let (low, high) = (first.first_offset, last.last_offset);
+            let low = first.first_offset;
+            let high = last.last_offset;
             let from = self.0.partition_point(|it| it.last_offset.saturating_add(1) < low);
             let to = self.0.partition_point(|it| it.first_offset.saturating_sub(1) <= high);
             let middle = merged(&self.0[from..to], &new.0);
@@ -65,7 +66,8 @@ fn continues(batch: &StateBatch, next: &StateBatch) -> bool {
 /// Merges two lists that both keep the invariant of [`Batches`], in one pass.
 fn merged(old: &[StateBatch], new: &[StateBatch]) -> Vec<StateBatch> {
     let mut out: Vec<StateBatch> = Vec::with_capacity(old.len() + new.len() + 1);
-    let (mut old, mut new) = (old.iter().copied(), new.iter().copied());
+    let mut old = old.iter().copied();
+    let mut new = new.iter().copied();
     let mut heads = (old.next(), new.next());
     loop {
         let until = |batch: StateBatch, last: i64| StateBatch {

@@ -284,7 +284,8 @@ impl ShareStates {
         stored: &Stored,
         update: &mut Update,
     ) -> Result<(), StateError> {
-        let (held, new) = (stored.batches.len(), update.batches.len());
+        let held = stored.batches.len();
+        let new = update.batches.len();
         let size = weight(key, held);
         let growth = |count| weight(key, count).saturating_sub(size);
         let claim = Claim::Existing(size);
@@ -328,7 +329,8 @@ impl ShareStates {
     /// The first keys that `is_wanted` accepts and whose records fit into one batch. Also says
     /// whether these are all.
     fn page(&self, is_wanted: impl Fn(&ShareKey, &Stored) -> bool) -> (Vec<ShareKey>, bool) {
-        let (mut keys, mut bytes) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut bytes = 0;
         for (key, stored) in self.states.iter().filter(|(key, it)| is_wanted(key, it)) {
             bytes += weight(key, stored.batches.len());
             if bytes > UPKEEP_BYTES && !keys.is_empty() {

@@ -49,12 +49,14 @@ type Model = BTreeMap<ShareKey, Expected>;
 impl Expected {
     fn summary(&self) -> StoredState {
         let Expected { state_epoch, leader_epoch, start_offset, complete, .. } = *self;
-        let (delivery_complete_count, batches) = (complete, Vec::new());
+        let delivery_complete_count = complete;
+        let batches = Vec::new();
         StoredState { state_epoch, leader_epoch, start_offset, delivery_complete_count, batches }
     }
 
     fn batches(&self) -> Vec<StateBatch> {
-        let (mut batches, mut first) = (Vec::new(), 0);
+        let mut batches = Vec::new();
+        let mut first = 0;
         for run in self.offsets.chunk_by(|a, b| a == b) {
             let last = first + run.len() as i64 - 1;
             batches.extend(run[0].map(|(count, state)| batch(first, last, state, count)));
@@ -143,19 +145,21 @@ impl World {
     }
 
     fn draw_batch(&mut self, start: i64) -> StateBatch {
-        let (random, last) = (&mut self.random, OFFSETS as i64 - 1);
+        let random = &mut self.random;
+        let last = OFFSETS as i64 - 1;
         let first = (start + random.i64(-3..20)).clamp(0, last);
         let state = [AVAILABLE, ACKNOWLEDGED, ARCHIVED][random.usize(..3)];
         batch(first, (first + random.i64(-1..6)).min(last), state, random.i16(1..4))
     }
 
     fn draw_request(&mut self) -> (ShareKey, StateRequest) {
-        let (group, topic) = (["a", "b"][self.random.usize(..2)], TOPICS[self.random.usize(..2)]);
+        let group = ["a", "b"][self.random.usize(..2)];
+        let topic = TOPICS[self.random.usize(..2)];
         let key = ShareKey { group: group.into(), topic, partition: 0 };
         let known = self.model.get(&key).copied();
         let it = known.unwrap_or(NOTHING);
-        let (state_epoch, leader_epoch) =
-            (self.epoch_near(it.state_epoch), self.epoch_near(it.leader_epoch));
+        let state_epoch = self.epoch_near(it.state_epoch);
+        let leader_epoch = self.epoch_near(it.leader_epoch);
         let request = match self.random.u8(..if known.is_some() { 40 } else { 5 }) {
             0 | 1 => StateRequest::Initialize { state_epoch, start_offset: self.random.i64(-1..5) },
             2 => StateRequest::Delete,
@@ -224,7 +228,8 @@ impl World {
         self.decisions.truncate(self.random.usize(1..=self.decisions.len()));
         let (end, model) = self.decisions.back().expect("one is left").clone();
         self.bench.log.truncate(end as usize);
-        (self.model, self.prunings) = (model, Vec::new());
+        self.model = model;
+        self.prunings = Vec::new();
         let behind = if self.random.bool() { 0 } else { self.random.i64(0..=self.log_start) };
         self.bench.load(self.log_start - behind);
         self.check();

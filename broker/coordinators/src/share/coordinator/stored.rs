@@ -94,7 +94,8 @@ impl Stored {
     /// Makes the next snapshot, which the caller writes at `offset`.
     pub fn snapshot(&mut self, key: &ShareKey, offset: i64, wall_ms: i64) -> ShareRecord {
         self.snapshot_epoch = self.snapshot_epoch.checked_add(1).unwrap_or(0);
-        (self.snapshot_offset, self.updates) = (offset, 0);
+        self.snapshot_offset = offset;
+        self.updates = 0;
         let value = ShareSnapshotValue {
             snapshot_epoch: self.snapshot_epoch,
             state_epoch: self.state_epoch,

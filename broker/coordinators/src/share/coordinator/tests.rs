@@ -38,8 +38,8 @@ impl Bench {
             prune_interval_ms: INTERVAL_MS,
             cold_snapshot_interval_ms: INTERVAL_MS,
         };
-        let (machine, mut topics) =
-            (ShareStates::new(config, &Default::default()), Topics::default());
+        let machine = ShareStates::new(config, &Default::default());
+        let mut topics = Topics::default();
         TOPICS.iter().for_each(|id| topics.put(&id.to_string(), *id, 100));
         let mut bench = Bench { config, machine, log: Vec::new(), topics, now_ms: 0 };
         bench.load(0);
@@ -60,7 +60,8 @@ impl Bench {
     pub fn load(&mut self, from: i64) {
         self.machine = ShareStates::new(self.config, &Default::default());
         for (offset, record) in (from..).zip(&self.log[from as usize..]) {
-            let (mut key, mut value) = (Vec::new(), Vec::new());
+            let mut key = Vec::new();
+            let mut value = Vec::new();
             let has_value = record.encode(&mut key, &mut value);
             let read = ShareRecord::decode(&key, has_value.then_some(&value[..]));
             self.machine.replay(read.expect("it was just encoded"), offset);
@@ -116,7 +117,9 @@ fn init(state_epoch: i32, start_offset: i64) -> StateRequest {
 
 /// A write with the state epoch and the leader epoch.
 fn write((state_epoch, leader_epoch): (i32, i32), start: i64, new: &[StateBatch]) -> StateRequest {
-    let (start_offset, delivery_complete_count, batches) = (start, new.len() as i32, new.to_vec());
+    let start_offset = start;
+    let delivery_complete_count = new.len() as i32;
+    let batches = new.to_vec();
     Write(StoredState { state_epoch, leader_epoch, start_offset, delivery_complete_count, batches })
 }
 
@@ -277,7 +280,8 @@ fn the_largest_snapshot_fits_into_a_batch_of_an_apache_broker() {
     bench.code(&key, init(1, 0));
     assert_eq!(bench.code(&key, write((1, 0), 0, &scattered(2, BATCHES_MAX))), OK);
     assert_eq!(bench.code(&key, write((1, 0), 0, &scattered(0, 1))), UnknownServerError);
-    let (mut key_bytes, mut value) = (Vec::new(), Vec::new());
+    let mut key_bytes = Vec::new();
+    let mut value = Vec::new();
     bench.log[1].encode(&mut key_bytes, &mut value);
     assert!((1_000_000..(1 << 20) - 100).contains(&(key_bytes.len() + value.len())));
 }

@@ -22,18 +22,20 @@ struct Queue {
 
 impl Queue {
     fn new(batch_offsets: i64, log_end: i64) -> Queue {
-        let (machine, settings) =
-            (SharePartition::load(&StoredState::default()), Default::default());
+        let machine = SharePartition::load(&StoredState::default());
+        let settings = Default::default();
         Queue { machine, settings, tally: Tally::default(), batch_offsets, log_end }
     }
 
     /// Returns the offsets that the member gets, which must be consecutive.
     fn fetch(&mut self, records: i64, is_exact: bool) -> Option<Range<i64>> {
-        let (from, size) = (self.machine.next_offset(&self.settings)?, self.batch_offsets);
+        let from = self.machine.next_offset(&self.settings)?;
+        let size = self.batch_offsets;
         let batch = |at| LogBatch { offsets: at * size..(at + 1) * size, is_deliverable: true };
         let read = (from, (from / size..self.log_end / size).map(batch));
         let mut turn = Turn { now_ms: 0, settings: &self.settings, tally: &mut self.tally };
-        let (holder, mut acquired) = (Holder { member: "m".into(), session: 1 }, Vec::new());
+        let holder = Holder { member: "m".into(), session: 1 };
+        let mut acquired = Vec::new();
         let demand = &mut Demand { records, is_exact, range_records: i64::MAX };
         self.machine.acquire(&mut turn, (&holder, demand), read, &mut acquired);
         assert!(acquired.is_sorted_by(|a, b| a.offsets.end == b.offsets.start), "{acquired:?}");
@@ -55,7 +57,8 @@ impl Queue {
 #[test]
 fn a_record_that_fails_every_delivery_takes_no_other_record_with_it() {
     for (limit, poison) in [(3, 0), (5, 0), (5, 37), (5, 99), (10, 64)] {
-        let (mut queue, mut sizes) = (Queue::new(10, 100), Vec::new());
+        let mut queue = Queue::new(10, 100);
+        let mut sizes = Vec::new();
         queue.settings.delivery_count_limit = limit;
         while let Some(offsets) = queue.fetch(500, false) {
             let fails = offsets.contains(&poison);

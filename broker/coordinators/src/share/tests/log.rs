@@ -52,7 +52,8 @@ impl Log {
 
     /// Removes or empties some of the batches from `from` on. The last batch always stays.
     pub fn compact(&mut self, random: &mut Rng, from: i64) {
-        let (end, to) = (self.end, from + random.i64(0..200));
+        let end = self.end;
+        let to = from + random.i64(0..200);
         self.batches.retain_mut(|(offsets, content)| {
             if offsets.end <= from || offsets.start >= to || offsets.end == end {
                 return true;

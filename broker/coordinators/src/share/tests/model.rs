@@ -72,7 +72,9 @@ impl Model {
     pub fn load(&mut self, start: i64) {
         self.in_flight = start..start;
         for record in &mut self.records[start as usize..] {
-            (record.progress, record.lock, record.saving) = (record.stored, None, Saving::Finished);
+            record.progress = record.stored;
+            record.lock = None;
+            record.saving = Saving::Finished;
         }
     }
 
@@ -186,7 +188,8 @@ impl Model {
         let deliveries = record.progress.deliveries + 1;
         let is_exhausted = !is_settled && deliveries >= settings.delivery_count_limit;
         record.progress = Progress { deliveries, is_done: is_settled || is_exhausted };
-        (record.lock, record.saving) = (None, Saving::Due);
+        record.lock = None;
+        record.saving = Saving::Due;
         self.tally.exhausted += u64::from(is_exhausted);
     }
 

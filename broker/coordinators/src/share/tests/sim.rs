@@ -147,7 +147,8 @@ impl World {
         let anywhere = self.random.i64(0..=self.log.end);
         let start = self.pick(&[anywhere, NO_START_OFFSET]);
         self.store.initialize(start);
-        (self.model, self.tally) = (Model::new(start, self.log.end), Tally::default());
+        self.model = Model::new(start, self.log.end);
+        self.tally = Tally::default();
     }
 
     fn end_write(&mut self, succeeds: bool) {
@@ -185,7 +186,8 @@ impl World {
     /// The offset from which to read. Checks that nothing is held back without a reason.
     fn next_offset(&mut self) -> Option<i64> {
         let Leader { machine, has_start, .. } = self.leader.as_mut()?;
-        let (next, in_flight) = (machine.next_offset(&self.settings), machine.in_flight());
+        let next = machine.next_offset(&self.settings);
+        let in_flight = machine.in_flight();
         let has_room = in_flight.clone().count() < self.settings.partition_max_record_locks;
         if let Some(due) = self.model.first_due().or(has_room.then_some(in_flight.end)) {
             assert!(!*has_start || next.is_some_and(|it| it <= due), "{due} waits behind {next:?}");
@@ -207,9 +209,11 @@ impl World {
             is_exact: self.random.bool(),
             range_records: 10,
         };
-        let (holder, mut acquired) = (self.members[member].holder.clone(), Vec::new());
+        let holder = self.members[member].holder.clone();
+        let mut acquired = Vec::new();
         let flights = self.run(|machine, turn| {
-            let (before, read) = (machine.in_flight(), (from, batches.iter().cloned()));
+            let before = machine.in_flight();
+            let read = (from, batches.iter().cloned());
             machine.acquire(turn, (&holder, &mut { asked }), read, &mut acquired);
             (before.end, machine.in_flight())
         });
@@ -237,7 +241,8 @@ impl World {
 
     /// Cuts some of a member's records into pieces, and gives most of those one of the verdicts.
     fn judge(&mut self, member: usize, verdicts: &[Verdict]) -> Vec<Acknowledgement> {
-        let (mut all, piece_max) = (Vec::new(), self.pick(&[1, 3, 100]));
+        let mut all = Vec::new();
+        let piece_max = self.pick(&[1, 3, 100]);
         let kept_percent = self.pick(&[0, 0, 30, 80]);
         for mut offsets in std::mem::take(&mut self.members[member].records) {
             while !offsets.is_empty() {
@@ -382,7 +387,8 @@ fn check_amount(
     (new_from, full_at): (i64, i64),
 ) {
     assert!(acquired.is_sorted_by(|a, b| a.offsets.end <= b.offsets.start), "{acquired:?}");
-    let (mut previous_batch, offsets) = (None, acquired.iter().flat_map(|it| it.offsets.clone()));
+    let mut previous_batch = None;
+    let offsets = acquired.iter().flat_map(|it| it.offsets.clone());
     for (taken, offset) in (0..).zip(offsets) {
         let batch = &batches[batches.partition_point(|it| it.offsets.end <= offset)];
         assert!(batch.is_deliverable && batch.offsets.contains(&offset), "{offset} has no record");
@@ -400,7 +406,8 @@ fn simulate(seed: u64) {
     use Verdict::*;
     let mut world = World::new(seed);
     let kinds: Vec<u8> = (0..14).filter(|_| world.random.u8(..3) > 0).collect();
-    let (fault_percent, failing_percent) = (world.pick(&[2, 10, 25]), world.pick(&[0, 10, 50]));
+    let fault_percent = world.pick(&[2, 10, 25]);
+    let failing_percent = world.pick(&[0, 10, 50]);
     let verdicts = world.pick::<&[Verdict]>(&[
         &[Accept, Accept, Accept, Accept, Accept, Release, Reject, Renew, Gap],
         &[Accept, Release, Reject, Renew],

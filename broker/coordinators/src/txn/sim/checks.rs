@@ -42,7 +42,8 @@ impl World {
     fn replayed<'a>(&self, log: impl Iterator<Item = &'a TransactionRecord>) -> Transactions {
         let mut machine = Transactions::new(self.config.clone(), &Default::default());
         for record in log {
-            let (mut key, mut value) = (Vec::new(), Vec::new());
+            let mut key = Vec::new();
+            let mut value = Vec::new();
             let has_value = record.encode(&mut key, &mut value);
             let read = TransactionRecord::decode(&key, has_value.then_some(&value));
             machine.replay(read.expect("our own record")).expect("a state");

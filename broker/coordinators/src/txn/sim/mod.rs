@@ -31,7 +31,8 @@ fn run(seed: u64) -> Tally {
 
 #[test]
 fn seeds() {
-    let (chosen, mut total) = (seeds::chosen(15), Tally::default());
+    let chosen = seeds::chosen(15);
+    let mut total = Tally::default();
     seeds::run(chosen.clone(), |seed| total.add(&run(seed)));
     println!("{total:?}");
     if chosen.end - chosen.start >= SEEDS_FOR_COVERAGE {

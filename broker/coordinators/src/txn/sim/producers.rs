@@ -115,7 +115,8 @@ impl Producer {
     /// Builds the coordinator event for a request.
     pub(super) fn event(&self, to: Ticket, what: What) -> Event {
         let transactional_id = id_name(self.id);
-        let (producer_id, producer_epoch) = (self.producer_id, self.producer_epoch);
+        let producer_id = self.producer_id;
+        let producer_epoch = self.producer_epoch;
         match what {
             What::Init { recovers } => {
                 let none = (-1, -1);
@@ -185,11 +186,13 @@ impl Producer {
         match (code, what) {
             (ErrorCode::None, What::Init { .. }) => {
                 (self.producer_id, self.producer_epoch) = identity.expect("an id is given");
-                (self.has_identity, self.txn) = (true, None);
+                self.has_identity = true;
+                self.txn = None;
             }
             (ErrorCode::None, What::End { .. }) => {
                 if let Some((producer_id, producer_epoch)) = identity.filter(|_| self.second) {
-                    (self.producer_id, self.producer_epoch) = (producer_id, producer_epoch);
+                    self.producer_id = producer_id;
+                    self.producer_epoch = producer_epoch;
                 }
                 self.txn = None;
             }
@@ -212,12 +215,16 @@ impl Producer {
                 What::Add { .. } | What::Write(_),
             ) => {
                 if let Some(txn) = &mut self.txn {
-                    (txn.at, txn.committed) = (txn.steps.len(), false);
+                    txn.at = txn.steps.len();
+                    txn.committed = false;
                 }
             }
             // The producer seems to be fenced. It may try InitProducerId once to recover.
             (_, What::Init { .. }) => self.dead = true,
-            _ if rng.chance(1, 2) => (self.has_identity, self.recovers) = (false, true),
+            _ if rng.chance(1, 2) => {
+                self.has_identity = false;
+                self.recovers = true;
+            }
             _ => self.dead = true,
         }
     }

@@ -285,7 +285,8 @@ impl World {
         let asked = &mut self.asked[to.0 as usize];
         assert!(!asked.answered, "a ticket is answered twice: {:?}", asked.what);
         asked.answered = true;
-        let (who, what) = (asked.who, asked.what);
+        let who = asked.who;
+        let what = asked.what;
         let plain = matches!(what, What::Init { recovers: false });
         if asked.zombie && !plain {
             assert_ne!(code, ErrorCode::None, "a zombie is not fenced: {what:?}");

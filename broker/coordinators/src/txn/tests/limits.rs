@@ -110,7 +110,8 @@ fn records_are_kafkas_bytes() {
         next_producer_id: 200,
         ..ongoing
     };
-    let (mut key, mut value) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut value = Vec::new();
     assert!(record_of("t", &prepared).encode(&mut key, &mut value));
     assert_eq!(key, b"\0\0\0\x01t");
     let mut expected = b"\0\x01".to_vec();

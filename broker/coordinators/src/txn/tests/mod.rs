@@ -243,7 +243,9 @@ fn show_record(record: &TransactionRecord) -> String {
     let Some(value) = value else { return format!("{id}: gone") };
     let it = transaction_of(id, value).expect("a state");
     let partitions = show_partitions(&pairs(&it.partitions));
-    let (state, epoch, version) = (it.state.name(), it.producer_epoch, it.client_version);
+    let state = it.state.name();
+    let epoch = it.producer_epoch;
+    let version = it.client_version;
     let mut told = format!("{id}: {state} {}/{epoch} [{partitions}] v{version}", it.producer_id);
     if it.previous_producer_id != it.producer_id {
         told += &format!(" before {}", it.previous_producer_id);
@@ -285,7 +287,8 @@ fn show_response(response: &Response) -> String {
             let mut told = "AddPartitions".to_owned();
             for topic in &it.topic_results {
                 for result in &topic.results_by_partition {
-                    let (index, code) = (result.partition_index, result.partition_error_code);
+                    let index = result.partition_index;
+                    let code = result.partition_error_code;
                     told += &format!(" {}-{index}:{code}", topic.name);
                 }
             }

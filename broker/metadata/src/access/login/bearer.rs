@@ -22,7 +22,8 @@ pub(super) fn check(
         Err(why) => Ok(Progress::TokenRefused(why.into())),
         Ok((subject, expires_ms)) => {
             check_authorization_id(&requested, &subject)?;
-            let (principal, expires_ms) = (Principal::user(subject), Some(expires_ms));
+            let principal = Principal::user(subject);
+            let expires_ms = Some(expires_ms);
             Ok(Progress::Done(Identity { principal, expires_ms }, Vec::new()))
         }
     }

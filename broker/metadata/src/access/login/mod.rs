@@ -254,7 +254,8 @@ impl Login {
             let why = format!("the mechanism {requested} is not in sasl.enabled.mechanisms");
             return self.fail(reply(ErrorCode::UnsupportedSaslMechanism), why);
         };
-        let (are_bare, expected) = (prefix.version == 0, Expected::First);
+        let are_bare = prefix.version == 0;
+        let expected = Expected::First;
         self.state = State::Exchanging { mechanism, are_bare, expected };
         Step { reply: reply(ErrorCode::None), ..Step::default() }
     }
@@ -289,7 +290,8 @@ impl Login {
             (Mechanism::Plain, Expected::First) => plain::check(credentials, message),
             (Mechanism::Scram(hash), Expected::First) => {
                 scram::begin(credentials, context, hash, message).map(|(challenge, bytes)| {
-                    let (are_bare, expected) = (request.is_none(), Expected::ScramProof(challenge));
+                    let are_bare = request.is_none();
+                    let expected = Expected::ScramProof(challenge);
                     self.state = State::Exchanging { mechanism, are_bare, expected };
                     Progress::Challenge(bytes)
                 })
@@ -303,7 +305,8 @@ impl Login {
                 return Step { reply: reply(bytes, 0), ..Step::default() };
             }
             Ok(Progress::TokenRefused(why)) => {
-                let (are_bare, expected) = (request.is_none(), Expected::Confirmation);
+                let are_bare = request.is_none();
+                let expected = Expected::Confirmation;
                 self.state = State::Exchanging { mechanism, are_bare, expected };
                 let event = Some(self.failure(format!("{mechanism}: {why}")));
                 return Step { reply: reply(bearer::REFUSAL.into(), 0), closes: false, event };
@@ -344,7 +347,8 @@ impl Login {
         let halfway_ms = lifetime_ms.map_or(i64::MAX, |it| context.now_ms.saturating_add(it / 2));
         let renewable_from_ms = renewable_from_ms.min(halfway_ms);
         self.session = Some(Session { mechanism, principal, ends_ms, renewable_from_ms });
-        (self.state, self.waiting_since_ms) = (State::LoggedIn, None);
+        self.state = State::LoggedIn;
+        self.waiting_since_ms = None;
         Ok((event, lifetime_ms.unwrap_or(0)))
     }
 

@@ -116,7 +116,8 @@ fn another_cluster_and_an_unknown_metadata_version_are_fatal() {
 #[test]
 fn a_bad_part_ends_the_download_of_a_snapshot() {
     let download = |part: PartitionResponse| {
-        let (mut observer, snapshot_id) = (observer(), SnapshotId { end_offset: 50, epoch: EPOCH });
+        let mut observer = observer();
+        let snapshot_id = SnapshotId { end_offset: 50, epoch: EPOCH };
         observer
             .fetched(&response(EPOCH, PartitionData { snapshot_id, ..Default::default() }))
             .unwrap();

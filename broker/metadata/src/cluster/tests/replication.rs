@@ -130,7 +130,8 @@ fn a_throttle_applies_to_the_listed_replicas_and_side() {
 
 #[test]
 fn a_throttle_saves_up_one_second_and_never_blocks_for_long() {
-    let (throttle, bytes_per_second) = (Throttle::default(), 1000);
+    let throttle = Throttle::default();
+    let bytes_per_second = 1000;
     throttle.record(60_000, 3000, bytes_per_second);
     assert!(
         throttle.is_exceeded(61_999, bytes_per_second)

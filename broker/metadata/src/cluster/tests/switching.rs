@@ -28,7 +28,8 @@ const OTHER_DIRECTORY: Uuid = Uuid([0xd2; 16]);
 
 fn broker(broker_id: i32, log_dirs: &[Uuid]) -> RegisterBrokerRecord {
     let endpoint = BrokerEndpoint { name: "PLAINTEXT".into(), ..Default::default() };
-    let (end_points, log_dirs) = (vec![endpoint], log_dirs.to_vec());
+    let end_points = vec![endpoint];
+    let log_dirs = log_dirs.to_vec();
     RegisterBrokerRecord { broker_id, end_points, log_dirs, fenced: false, ..Default::default() }
 }
 
@@ -46,7 +47,9 @@ fn replica(broker: i32, directory: Uuid) -> [MetadataRecord; 2] {
 }
 
 fn config(resource_type: i8, resource: &str, name: &str, value: &str) -> MetadataRecord {
-    let (resource_name, name, value) = (resource.into(), name.into(), Some(value.into()));
+    let resource_name = resource.into();
+    let name = name.into();
+    let value = Some(value.into());
     ConfigRecord { resource_type, resource_name, name, value }.into()
 }
 
@@ -57,7 +60,8 @@ fn applicant() -> Applicant {
 
 #[test]
 fn a_missing_replica_is_refused_if_it_may_be_in_another_directory() {
-    let (one, two) = (&[DIRECTORY][..], &[DIRECTORY, OTHER_DIRECTORY][..]);
+    let one = &[DIRECTORY][..];
+    let two = &[DIRECTORY, OTHER_DIRECTORY][..];
     // Columns: case, registered directories, replica's directory, is first start, is refused.
     for (case, registered, recorded, is_takeover, is_refused) in [
         ("one of two log.dirs", two, OTHER_DIRECTORY, true, true),
@@ -69,7 +73,8 @@ fn a_missing_replica_is_refused_if_it_may_be_in_another_directory() {
         ("a restart of Ringlog in an old cluster", &[], DIRECTORY_MIGRATING, false, false),
     ] {
         let records = [&[broker(NODE, registered).into()][..], &replica(NODE, recorded)].concat();
-        let (image, applicant) = (image_of(&records), Applicant { is_takeover, ..applicant() });
+        let image = image_of(&records);
+        let applicant = Applicant { is_takeover, ..applicant() };
         assert_eq!(admission::check(&image, &applicant).is_err(), is_refused, "{case}");
         let complete = Applicant { partitions: [("t".into(), 0)].into(), ..applicant };
         assert_eq!(admission::check(&image, &complete), Ok(()), "{case}, with the replica");
@@ -145,7 +150,8 @@ fn running(holds: &Holds, sources: ConfigSources<'_>) -> [bool; 5] {
 
 #[test]
 fn each_default_that_keeps_less_is_held_until_it_is_set() {
-    let (image, none) = (image_of(&[]), BTreeMap::new());
+    let image = image_of(&[]);
+    let none = BTreeMap::new();
     let sources = ConfigSources { image: &image, statics: &none, node_id: NODE };
     // Columns: setting, a value that retains more data than the default, a value that does not, and
     // the index in `running` of the deletion that is suspended.
@@ -189,7 +195,8 @@ fn the_first_synonym_with_a_value_counts() {
 #[test]
 fn a_cluster_wide_value_is_not_remembered_but_a_static_one_behind_it_is() {
     use ringlog_wire::api::describe_configs::DescribeConfigsSynonym;
-    let (name, forever) = (|| "log.retention.ms".to_string(), || Some("-1".to_string()));
+    let name = || "log.retention.ms".to_string();
+    let forever = || Some("-1".to_string());
     let synonym = |source| DescribeConfigsSynonym { name: name(), value: forever(), source };
     for (synonyms, is_held) in [(vec![synonym(3)], false), (vec![synonym(3), synonym(4)], true)] {
         let mut survey = answered_with(vec![DescribeConfigsResourceResult {

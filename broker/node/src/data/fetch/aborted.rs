@@ -77,7 +77,8 @@ impl Fetches {
         let Some(pending) = self.pending.get_mut(request).filter(|p| p.pass == pass) else {
             return;
         };
-        let ((fetch, place), isolation) = (pending.fetches[at], pending.isolation);
+        let (fetch, place) = pending.fetches[at];
+        let isolation = pending.isolation;
         let mut fetched = pending.results[at].clone();
         let next = self.add_aborted(cx, &fetch, place, isolation, &mut fetched);
         if let Some(pending) = self.pending.get_mut(request) {

@@ -41,11 +41,13 @@ impl Fetches {
         view: &RequestView<'_>,
         body: &[u8],
     ) {
-        let (here, shards) = (cx.world.shard, cx.shared.config.shards);
+        let here = cx.world.shard;
+        let shards = cx.shared.config.shards;
         let waits = shards > 1
             && !matches!(view.session_epoch(), EPOCH_FIRST | EPOCH_LAST)
             && body.len() <= PARKED_BYTES_MAX;
-        let (request, id) = (waits.then(|| self.parked.next_key()), view.session_id());
+        let request = waits.then(|| self.parked.next_key());
+        let id = view.session_id();
         for shard in (0..shards).filter(|shard| *shard != here) {
             let subject = client.claimant.as_ref().map(|it| it.subject.clone());
             cx.post(shard, Message::Handover(Box::new(Handover::Ask { request, id, subject })));

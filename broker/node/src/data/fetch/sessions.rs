@@ -226,8 +226,8 @@ impl Fetches {
             let seen = seen(&fetched);
             let Some(session) = self.sessions.get_mut(key) else { continue };
             let Some(entry) = session.entry(ask.place) else { continue };
-            let (has_changed, may_become_idle) =
-                (entry.has_changed(&seen), entry.may_become_idle(&seen));
+            let has_changed = entry.has_changed(&seen);
+            let may_become_idle = entry.may_become_idle(&seen);
             let name = Arc::clone(&entry.topic);
             session.mark_sent(ask.place, &seen);
             if is_as_seen && may_become_idle {

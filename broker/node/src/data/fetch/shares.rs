@@ -35,11 +35,13 @@ impl Fetches {
             bytes_max: bytes_max.max(DISK_BYTES_MIN),
             place: 0,
         };
-        let (place, reading) = (Ok(Place::Leader(slot)), (Requester::OldConsumer, isolation));
+        let place = Ok(Place::Leader(slot));
+        let reading = (Requester::OldConsumer, isolation);
         if let (fetched, None) = self.fetch_partition(cx, &fetch, place, reading, bytes_max, true) {
             return Some(fetched);
         }
-        let (origin, fetches) = (Origin::Share(waiter?), vec![(fetch, place)]);
+        let origin = Origin::Share(waiter?);
+        let fetches = vec![(fetch, place)];
         let key =
             self.pending.insert(PendingFetch::part(cx, origin, reading, fetches, fetch.bytes_max));
         self.fetch_pass(cx, key);

@@ -51,12 +51,14 @@ impl Allowance {
             let least = (records.len() as u64 + SETUP_BYTES) * effort;
             let Some(work) = self.work.checked_sub(least) else { return Ok(None) };
             let bytes = (work / effort).min(self.inflatable.as_ref().map_or(work, |it| it.get()));
-            (self.work, self.granted) = (work, Some(Granted { effort, bytes }));
+            self.work = work;
+            self.granted = Some(Granted { effort, bytes });
             codecs.allow(bytes);
         }
         match validate::check(Some(records), context, codecs) {
             Err(refusal) if refusal.is_over_allowance() => {
-                (self.work, self.granted) = (0, None);
+                self.work = 0;
+                self.granted = None;
                 Ok(None)
             }
             checked => checked.map(Some),

@@ -91,7 +91,8 @@ impl Produces {
         let owner = Owner { on_behalf: terms.on_behalf, version: terms.version };
         let Some(transactional_id) = terms.transactional_id.clone() else { return };
         let key = Key::next_of(&mut self.verifications);
-        let (mut asked, mut waiting) = (BTreeSet::new(), Vec::new());
+        let mut asked = BTreeSet::new();
+        let mut waiting = Vec::new();
         let mut producer = None;
         for batch in terms.unverified.drain(..) {
             self.queues.backlog.add(batch.of.topic, batch.memory.bytes());

@@ -89,7 +89,9 @@ impl Room {
 
     /// Pins an extent that begins in the next frame.
     pub fn pin(&mut self, slot: Key, usage: &mut JournalUse, extent: &Extent) {
-        let (sequence, file, position) = (self.head, extent.file, extent.positions.end);
+        let sequence = self.head;
+        let file = extent.file;
+        let position = extent.positions.end;
         let last = usage.last_pin.filter(|number| *number >= self.demanded);
         match last.map(|number| &mut self.pins[(number - self.first) as usize]) {
             Some(pin) if pin.file == file && sequence < pin.sequence + self.size / PINS_PER_LAP => {
@@ -154,7 +156,8 @@ impl Room {
     /// So logs that began together take turns after the first lap. Their entries then span twice
     /// as many bytes as are not stored, because the average log is halfway to its next write.
     pub fn pace(&mut self, logs: &mut Logs, bytes: u64) {
-        let (unstored, quarter) = (self.unstored(logs), self.size / 4);
+        let unstored = self.unstored(logs);
+        let quarter = self.size / 4;
         if unstored > quarter {
             while self.lead < bytes
                 && let Some(demanded) = self.demand_next(logs, self.head.saturating_sub(quarter))

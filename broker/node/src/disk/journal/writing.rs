@@ -97,7 +97,8 @@ impl Journal {
     /// Frees room, and decides whether the journal may be written in this turn. A journal that is
     /// not `is_wanted` has all of its logs written.
     pub fn prepare(&mut self, cx: &mut Context<'_>, is_wanted: bool) {
-        let (room, now) = (&mut self.room, Some(cx.core.now()));
+        let room = &mut self.room;
+        let now = Some(cx.core.now());
         room.release(cx.logs);
         let half_a_lap_ago = room.head.saturating_sub(room.size / 2);
         room.demand(cx.logs, if is_wanted { half_a_lap_ago } else { u64::MAX }, usize::MAX);
@@ -166,7 +167,8 @@ impl Journal {
 
     /// Writes the next group, if there is one and its time has come. Returns whether it did.
     pub fn write(&mut self, cx: &mut Context<'_>) -> bool {
-        let (now, head) = (cx.core.now(), self.room.head);
+        let now = cx.core.now();
+        let head = self.room.head;
         if self.deadline(cx).is_none_or(|at| at > now) {
             return false;
         }
@@ -190,7 +192,8 @@ impl Journal {
     fn add_log(&mut self, cx: &mut Context<'_>, slot: Key) {
         let Some(hosted) = cx.logs.get_mut(slot) else { return };
         let kind = self.name.kind;
-        let (log, usage) = (&mut hosted.partition.log, &mut hosted.journals[kind as usize]);
+        let log = &mut hosted.partition.log;
+        let usage = &mut hosted.journals[kind as usize];
         usage.is_waiting = false;
         let may_add =
             || log.journal_backlog(kind).is_some_and(|it| self.is_open_for(it, log.config()));
@@ -227,8 +230,9 @@ impl Journal {
             let hosted = cx.logs.get(slot).expect("no log leaves while a group is built");
             let slice = hosted.partition.log.slice_at(file, left.start);
             let bytes = &slice[..slice.len().min(room).min((left.end - left.start) as usize)];
-            let (topic, partition, position) =
-                (hosted.of.topic, hosted.of.index, left.start as u32);
+            let topic = hosted.of.topic;
+            let partition = hosted.of.index;
+            let position = left.start as u32;
             self.frame.push(&Entry { topic, partition, base_offset, end_offset, position, bytes });
             left.start += bytes.len() as u64;
         }
@@ -244,7 +248,8 @@ impl Journal {
     /// Writes the frame, or submits its write. The last frame of a lap reaches past the journal's
     /// size, and the next lap leaves as many bytes unused at the start of the file.
     fn write_frame(&mut self, cx: &mut Context<'_>) -> Result<(), Setback> {
-        let (Name { salt, kind, .. }, size) = (self.name, self.frame.size());
+        let Name { salt, kind, .. } = self.name;
+        let size = self.frame.size();
         let at = self.room.head % self.room.size;
         let mut end = at + size as u64;
         // Only the last frame of a group is not full. Zeros behind it overlap no write in flight.
@@ -265,7 +270,8 @@ impl Journal {
             }
             self.file_bytes = end;
         }
-        let (sequence, needed_from) = (self.room.head, self.room.tail());
+        let sequence = self.room.head;
+        let needed_from = self.room.tail();
         let header =
             FrameHeader { sequence, needed_from, era: cx.disk.dirs[self.room.dir].fences.era };
         let bytes = self.frame.finish(salt, header, (end - at) as usize - size);
@@ -317,7 +323,8 @@ impl Journal {
     /// Tells the group's logs that the journal has their records. After a setback the journal
     /// closes, so that the logs write these records themselves.
     fn end_group(&mut self, cx: &mut Context<'_>) {
-        let (kind, setback) = (self.name.kind, self.group.setback.take());
+        let kind = self.name.kind;
+        let setback = self.group.setback.take();
         for (slot, extent) in self.group.extents.drain(..) {
             if let (None, Some(hosted)) = (&setback, cx.logs.get_mut(slot)) {
                 hosted.partition.log.journaled(kind, &extent);
@@ -337,12 +344,14 @@ impl Journal {
                 if !std::mem::replace(&mut self.has_failed, true) {
                     let what =
                         "a journal cannot be written, so producers are slower: check the disk";
-                    let (dir, shard) = (&cx.shared.dirs.open[self.room.dir].path, self.name.shard);
+                    let dir = &cx.shared.dirs.open[self.room.dir].path;
+                    let shard = self.name.shard;
                     tracing::error!(dir, shard, kind = kind.name(), %error, "{what}");
                 }
                 ERROR_PAUSE
             }
         };
-        (self.is_usable, self.closed_until) = (false, Some(cx.core.now() + pause));
+        self.is_usable = false;
+        self.closed_until = Some(cx.core.now() + pause);
     }
 }

@@ -136,7 +136,8 @@ fn may_read_ahead(cx: &mut Context<'_>) -> bool {
 
 /// Ends `read` if the cache has its records. Returns the offset from which to read ahead.
 fn serve_from_cache(cx: &mut Context<'_>, read: &ColdRead) -> Option<i64> {
-    let (start, (_, upto, bytes_max)) = (read.start()?, read.purpose.range()?);
+    let start = read.start()?;
+    let (_, upto, bytes_max) = read.purpose.range()?;
     // A read may have waited since its plan was made.
     if cx.logs.is_retired(start.0) {
         return None;
@@ -163,7 +164,8 @@ fn keep(
     let log = &cx.logs.get(slot).ok_or(ReadError::Stale)?.partition.log;
     let found = log.finish_read(plan, from, i64::MAX, usize::MAX, true, &buffer)?;
     let end = RunEnd { offset: found.next_offset, position: plan.at + found.range.end as u64 };
-    let (memory_bytes, batches) = (buffer.capacity(), buffer.freeze().slice(found.range));
+    let memory_bytes = buffer.capacity();
+    let batches = buffer.freeze().slice(found.range);
     cx.disk.read_cache.insert(start, (batches, end), memory_bytes, cx.core.pool().clock());
     Ok(())
 }

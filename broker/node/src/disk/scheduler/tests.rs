@@ -37,7 +37,8 @@ impl Bench {
 
     /// Moves 1 MiB for `class` while `other` moves `bytes`; both take as long.
     fn run_beside(&mut self, class: Class, other: Class, bytes: usize, took: Duration) {
-        let (ours, theirs) = (self.begin(class), self.begin(other));
+        let ours = self.begin(class);
+        let theirs = self.begin(other);
         self.now += took;
         self.end(theirs, bytes);
         self.end(ours, MIB);

@@ -191,14 +191,17 @@ impl Moves {
             .homes()
             .set_future(of, Some(Future { dir: route.target, ..Future::default() }));
         start_step(cx, &route, copy.clone(), None, 0);
-        let (stage, visit, may_reopen) = (Stage::Copying, None, false);
+        let stage = Stage::Copying;
+        let visit = None;
+        let may_reopen = false;
         self.running.insert(of, Move { route, slot, copy, stage, visit, may_reopen });
         true
     }
 
     /// Takes the next step of an idle move. Returns whether it has.
     fn advance(&mut self, cx: &mut Context<'_>, of: TopicPartition) -> bool {
-        let (dirs, now_ms) = (&cx.shared.dirs, cx.core.steady_ms());
+        let dirs = &cx.shared.dirs;
+        let now_ms = cx.core.steady_ms();
         let is_ready = |it: &&mut Move| it.stage == Stage::Idle && it.route.is_up(dirs);
         let Some(it) = self.running.get_mut(&of).filter(is_ready) else { return false };
         let rate = move_rate(cx.world.config_sources());
@@ -245,7 +248,8 @@ impl Moves {
         let Some(it) = self.running.get_mut(&route.of).filter(|it| it.route == *route) else {
             return discard(cx, route.clone());
         };
-        (it.stage, it.visit) = (Stage::Idle, None);
+        it.stage = Stage::Idle;
+        it.visit = None;
         // Without its log, the next poll gives the move up.
         let Some(log) = cx.logs.get(it.slot).map(|hosted| &hosted.partition.log) else { return };
         let segments = log.stored_segments();
@@ -256,14 +260,16 @@ impl Moves {
             Err(_) if segment.is_some_and(|it| log.is_retired(it.file) || log.is_cleaning()) => {}
             Err(error) => return self.cancel(cx, route, &error),
         }
-        let (bytes, end_offset) = (it.copy.bytes(&segments), it.copy.end_offset);
+        let bytes = it.copy.bytes(&segments);
+        let end_offset = it.copy.end_offset;
         let future = Future { dir: route.target, bytes, end_offset };
         cx.shared.dirs.homes().set_future(route.of, Some(future));
     }
 
     /// Gives up a move that has failed, and its request.
     fn cancel(&mut self, cx: &mut Context<'_>, route: &Route, why: &dyn Display) {
-        let (partition, to) = (&route.names.live, &cx.shared.dirs.open[route.target].path);
+        let partition = &route.names.live;
+        let to = &cx.shared.dirs.open[route.target].path;
         tracing::error!(partition, to, %why, "the replica cannot be moved, and stays where it is");
         cx.counters.faults.moves_failed += 1;
         self.abandon(cx, route.of);
@@ -298,14 +304,16 @@ impl Moves {
         let it = self.running.get_mut(&of).expect("a log that is dropped leaves the queue");
         let is_saved =
             std::mem::replace(&mut it.stage, Stage::Switching) == Stage::Saving(Some(true));
-        let (route, mut copy, dirs) =
-            (it.route.clone(), it.copy.clone(), Arc::clone(&cx.shared.dirs));
+        let route = it.route.clone();
+        let mut copy = it.copy.clone();
+        let dirs = Arc::clone(&cx.shared.dirs);
         let may_reopen = it.may_reopen;
         let fences =
             [route.target, route.source].map(|dir| fence(cx, dir, of, route.names.live.clone(), 0));
         cx.spawn(route.source, Queue::Unordered, move || {
             let source = &dirs.open[route.source];
-            let (segments, mut disk) = (log.segments_when_closed(), source.blocking());
+            let segments = log.segments_when_closed();
+            let mut disk = source.blocking();
             source.space.release_if_short();
             let closed = log.try_close(&mut disk);
             // A failed flush is never repeated.
@@ -371,8 +379,8 @@ impl Lifecycle {
         let Some(mut hosted) = take_out(cx, slot, ErrorCode::NotLeaderOrFollower) else { return };
         let (of, end) = hosted.report_offsets();
         let it = self.moves.running.get_mut(&of).expect("only a move drains a log");
-        (it.stage, it.may_reopen) =
-            (Stage::Saving(None), !hosted.partition.has_exposed_unwritten());
+        it.stage = Stage::Saving(None);
+        it.may_reopen = !hosted.partition.has_exposed_unwritten();
         self.closed[hosted.dir].switch(of, hosted.partition);
         cx.post(0, Message::RecoveryPoints(vec![(of, end)]));
         cx.post(0, Message::SaveCheckpoints(it.route.target, AfterCheckpoint::Move(slot)));
@@ -439,7 +447,8 @@ impl Lifecycle {
             self.closed[source].forget(of);
             return discard(cx, route);
         };
-        (it.stage, it.visit) = (Stage::Idle, None);
+        it.stage = Stage::Idle;
+        it.visit = None;
         match result {
             Ok(Ok(())) => {
                 it.stage = Stage::Decided;
@@ -481,7 +490,8 @@ fn start_step(
     segment: Option<Stored>,
     bytes: u64,
 ) {
-    let (route, dirs) = (route.clone(), Arc::clone(&cx.shared.dirs));
+    let route = route.clone();
+    let dirs = Arc::clone(&cx.shared.dirs);
     cx.spawn(route.target, Queue::Unordered, move || {
         let [mut source, mut target] =
             [route.source, route.target].map(|it| dirs.open[it].blocking());
@@ -498,7 +508,8 @@ fn start_step(
 fn discard(cx: &mut Context<'_>, route: Route) {
     let dirs = Arc::clone(&cx.shared.dirs);
     cx.spawn(route.target, Queue::Ordered, move || {
-        let (names, target) = (&route.names, &dirs.open[route.target]);
+        let names = &route.names;
+        let target = &dirs.open[route.target];
         target.deleted.remove(&names.future, names.given_up(random_uuid()));
         target.deleted.sweep(names.discarded.clone());
         dirs.open[route.source].deleted.sweep(names.discarded.clone());
@@ -523,7 +534,8 @@ impl Route {
 
     /// The end of step 2, and step 3.
     fn decide(&self, dirs: &LogDirs) -> io::Result<()> {
-        let (source, target) = (&dirs.open[self.source], &dirs.open[self.target]);
+        let source = &dirs.open[self.source];
+        let target = &dirs.open[self.target];
         let MoveNames { live, future, discarded } = &self.names;
         target.deleted.free_name(live)?;
         if target.data.exists(live)? {
@@ -536,7 +548,8 @@ impl Route {
 
     /// Step 4. It may be repeated.
     pub(super) fn promote(&self, dirs: &LogDirs) -> io::Result<()> {
-        let (target, MoveNames { live, future, .. }) = (&dirs.open[self.target].data, &self.names);
+        let target = &dirs.open[self.target].data;
+        let MoveNames { live, future, .. } = &self.names;
         if target.exists(future)? {
             // Otherwise a power loss could leave two logs.
             dirs.open[self.source].data.sync_dir("")?;

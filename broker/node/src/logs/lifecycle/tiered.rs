@@ -78,7 +78,9 @@ impl Lifecycle {
 
     /// Closes the log of a withheld replica as a clean stop does. Nothing of it is in flight.
     pub(super) fn close_withheld(cx: &mut Context<'_>, hosted: Hosted) {
-        let (dir, of, log) = (hosted.dir, hosted.of, hosted.partition.log);
+        let dir = hosted.dir;
+        let of = hosted.of;
+        let log = hosted.partition.log;
         let mut disk = cx.shared.dirs.open[dir].blocking();
         cx.spawn(dir, Queue::Ordered, move || Completion::LogClosed(dir, of, log.close(&mut disk)));
     }

@@ -174,7 +174,8 @@ fn answer(error_code: ErrorCode) -> AlterPartitionResponse {
 
 #[test]
 fn a_proposal_is_repeated_until_it_is_decided() {
-    let (change, mut changes) = (Leading::new(&[1]).fetch(2, 10).unwrap(), IsrChanges::default());
+    let change = Leading::new(&[1]).fetch(2, 10).unwrap();
+    let mut changes = IsrChanges::default();
     changes.propose(OF, change.clone());
     assert_eq!(changes.answered(&answer(ErrorCode::IneligibleReplica)), [], "of an earlier one");
     assert_eq!(changes.request(2, 1, 7).topics[0].partitions[0].new_isr, [1, 2]);

@@ -29,7 +29,8 @@ impl Leading {
     /// Starts a stream for each entry of `is_in_sync`.
     fn new(is_in_sync: &[bool]) -> Leading {
         let mut leading = Leading { benches: Vec::new(), pusher: Pusher::default() };
-        let (window_bytes, push_bytes_max) = (WINDOW_BYTES, PUSH_BYTES as u32);
+        let window_bytes = WINDOW_BYTES;
+        let push_bytes_max = PUSH_BYTES as u32;
         let terms = Terms { node_id: 2, broker_epoch: -1, window_bytes, push_bytes_max };
         leading.pusher.open(LINK, terms);
         for (index, &is_in_sync) in (0..).zip(is_in_sync) {
@@ -40,7 +41,11 @@ impl Leading {
             bench.partition.apply_metadata(1, &metadata, &mut Advanced::default());
             (0..100).for_each(|sequence| _ = bench.append(sequence, 1).expect("appended"));
             leading.benches.push(bench);
-            let (leader_epoch, offset, last_epoch, log_start, is_single) = (3, 0, -1, 0, false);
+            let leader_epoch = 3;
+            let offset = 0;
+            let last_epoch = -1;
+            let log_start = 0;
+            let is_single = false;
             let start = Action::Start { leader_epoch, offset, last_epoch, log_start, is_single };
             assert_eq!(leading.report(index, start), None);
         }
@@ -136,13 +141,10 @@ fn a_reopened_leader_appends_what_it_had_pushed_and_nothing_else() {
 #[test]
 #[allow(clippy::disallowed_methods, reason = "any time will do")]
 fn a_stream_whose_write_stalls_is_stopped_and_starts_again_when_it_is_durable() {
-    let (mut receiver, mut schedule) = (Receiver::default(), Schedule::default());
-    let (began, at) = (Instant::now(), |offset| FetchPosition {
-        leader_epoch: 3,
-        offset,
-        last_epoch: 3,
-        log_start: 0,
-    });
+    let mut receiver = Receiver::default();
+    let mut schedule = Schedule::default();
+    let began = Instant::now();
+    let at = |offset| FetchPosition { leader_epoch: 3, offset, last_epoch: 3, log_start: 0 };
     receiver.start(of(0), at(0), false);
     let stream = receiver.take_entries()[0].stream;
     receiver.appended(began, of(0), at(10), false);

@@ -306,7 +306,8 @@ fn bad_answers_append_nothing() {
 fn acknowledged_records_survive_random_elections_and_crashes() {
     let mut acknowledged = 0;
     for seed in 0..100 {
-        let (mut cluster, mut random) = (Cluster::new(), Random::new(seed));
+        let mut cluster = Cluster::new();
+        let mut random = Random::new(seed);
         for _ in 0..200 {
             let node = random.index(3);
             match random.below(40) {

@@ -99,7 +99,8 @@ impl Tiered {
     fn append_with(&mut self, options: BatchOptions) {
         let mut builder = BatchBuilder::new(options);
         builder.push(1000, None, Some(&[7; 1000]), &[]);
-        let (bytes, Bench { partition, memory, .. }) = (builder.finish(), &mut self.bench);
+        let bytes = builder.finish();
+        let Bench { partition, memory, .. } = &mut self.bench;
         let batch = Batch::parse(&bytes).unwrap().0;
         partition.append_from(Origin::Client, 1000, memory, &batch).unwrap();
         self.bench.settle();
@@ -189,7 +190,8 @@ fn unclean(leader_epoch: i32) -> PartitionImage {
 #[test]
 fn any_one_failed_request_leaves_neither_a_gap_nor_an_orphan() {
     let story = |failure| {
-        let (mut leader, mut bucket) = (Tiered::leader(4), Bucket { failure, ..Bucket::default() });
+        let mut leader = Tiered::leader(4);
+        let mut bucket = Bucket { failure, ..Bucket::default() };
         leader.append(22);
         leader.run(&mut bucket);
         assert_eq!(leader.offsets(), [0, 20, 22], "{failure:?}");
@@ -209,8 +211,8 @@ fn any_one_failed_request_leaves_neither_a_gap_nor_an_orphan() {
 
 #[test]
 fn nothing_leaves_the_disk_while_the_bucket_is_away() {
-    let (mut leader, mut bucket) =
-        (Tiered::leader(4), Bucket { is_down: true, ..Bucket::default() });
+    let mut leader = Tiered::leader(4);
+    let mut bucket = Bucket { is_down: true, ..Bucket::default() };
     leader.bench.partition.reconfigure(TopicRules::default(), config(4, Some(1)));
     leader.append(10);
     leader.run(&mut bucket);
@@ -221,7 +223,9 @@ fn nothing_leaves_the_disk_while_the_bucket_is_away() {
 
 #[test]
 fn a_new_leader_continues_inside_its_segment_and_fences_the_old_one() {
-    let (mut old, mut new, mut bucket) = (Tiered::leader(4), Tiered::leader(7), Bucket::default());
+    let mut old = Tiered::leader(4);
+    let mut new = Tiered::leader(7);
+    let mut bucket = Bucket::default();
     old.append(9);
     old.run(&mut bucket);
     new.append(15);
@@ -239,7 +243,9 @@ fn a_new_leader_continues_inside_its_segment_and_fences_the_old_one() {
 
 #[test]
 fn a_local_segment_stays_until_the_bucket_has_all_of_its_records_at_once() {
-    let (mut old, mut new, mut bucket) = (Tiered::leader(4), Tiered::leader(8), Bucket::default());
+    let mut old = Tiered::leader(4);
+    let mut new = Tiered::leader(8);
+    let mut bucket = Bucket::default();
     old.append(9);
     old.run(&mut bucket);
     new.append(9);
@@ -257,7 +263,8 @@ fn a_local_segment_stays_until_the_bucket_has_all_of_its_records_at_once() {
 
 #[test]
 fn an_unclean_leader_continues_after_the_bucket_and_ends_its_open_transactions() {
-    let (mut old, mut bucket) = (Tiered::leader(4), Bucket::default());
+    let mut old = Tiered::leader(4);
+    let mut bucket = Bucket::default();
     old.append(2);
     old.begin_transaction(5);
     old.begin_transaction(6);
@@ -286,7 +293,9 @@ fn an_unclean_leader_continues_after_the_bucket_and_ends_its_open_transactions()
 
 #[test]
 fn a_serving_leader_with_other_records_stops_tiering_and_keeps_them() {
-    let (mut old, mut new, mut bucket) = (Tiered::leader(4), Tiered::leader(4), Bucket::default());
+    let mut old = Tiered::leader(4);
+    let mut new = Tiered::leader(4);
+    let mut bucket = Bucket::default();
     old.append(9);
     old.run(&mut bucket);
     new.append(1);
@@ -304,12 +313,14 @@ fn a_serving_leader_with_other_records_stops_tiering_and_keeps_them() {
 
 #[test]
 fn a_topic_that_a_restore_has_left_out_never_gets_the_lost_records() {
-    let (mut lost, mut bucket) = (Tiered::leader(4), Bucket::default());
+    let mut lost = Tiered::leader(4);
+    let mut bucket = Bucket::default();
     lost.append(9);
     lost.run(&mut bucket);
     let parked = manifest::encode(&restore::fence_manifest(bucket.manifest(), 1, false));
     bucket.apply(Request::put(keys().manifest(), parked)).unwrap();
-    let (mut new, before) = (Tiered::new(4, PartitionImage::single(1, 1)), bucket.objects.clone());
+    let mut new = Tiered::new(4, PartitionImage::single(1, 1));
+    let before = bucket.objects.clone();
     new.run(&mut bucket);
     new.append(5);
     new.run(&mut bucket);
@@ -323,7 +334,8 @@ fn a_topic_that_a_restore_has_left_out_never_gets_the_lost_records() {
 
 #[test]
 fn a_lost_manifest_is_not_taken_for_an_empty_one() {
-    let (mut leader, mut bucket) = (Tiered::leader(4), Bucket::default());
+    let mut leader = Tiered::leader(4);
+    let mut bucket = Bucket::default();
     leader.append(9);
     leader.run(&mut bucket);
     bucket.objects.remove(&keys().manifest());
@@ -340,7 +352,8 @@ fn a_lost_manifest_is_not_taken_for_an_empty_one() {
 
 #[test]
 fn a_new_follower_skips_ahead_once_its_leader_has_claimed() {
-    let (mut leader, mut bucket) = (Tiered::leader(4), Bucket::default());
+    let mut leader = Tiered::leader(4);
+    let mut bucket = Bucket::default();
     leader.append(9);
     leader.run(&mut bucket);
     let metadata = PartitionImage { replicas: vec![2, 1], ..PartitionImage::single(2, 1) };
@@ -356,7 +369,8 @@ fn a_new_follower_skips_ahead_once_its_leader_has_claimed() {
 
 #[test]
 fn deleted_records_beyond_the_bucket_do_not_stall_the_uploads() {
-    let (mut leader, mut bucket) = (Tiered::leader(4), Bucket::default());
+    let mut leader = Tiered::leader(4);
+    let mut bucket = Bucket::default();
     leader.append(11);
     leader.run(&mut bucket);
     leader.bench.partition.delete_records(10, &mut Advanced::default()).unwrap();

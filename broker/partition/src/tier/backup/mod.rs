@@ -87,7 +87,8 @@ impl Head {
     /// The head of a backup of committed offsets, without a checksum yet. `topic` is the id of
     /// `__consumer_offsets`.
     pub fn of_offsets(cluster_id: &str, topic: Uuid, stamp: Stamp, wall_ms: i64) -> Head {
-        let (cluster_id, origin) = (cluster_id.to_string(), vec![topic.to_string()]);
+        let cluster_id = cluster_id.to_string();
+        let origin = vec![topic.to_string()];
         Head { stamp, cluster_id, origin, taken_ms: wall_ms, checksum: 0 }
     }
 

@@ -110,12 +110,13 @@ pub fn omitted(old: &Image) -> impl Iterator<Item = &str> {
 /// # Errors
 /// The operator has to give a setting, because the backup lacks it or it cannot be dynamic.
 pub fn defaults_to_restore(old: &Image, statics: &Settings) -> Result<Settings, String> {
-    let (mut image, none) = (old.clone(), Settings::new());
+    let mut image = old.clone();
+    let none = Settings::new();
     let notes = old.configs_of(RESOURCE_BROKER, NOTES).map_or(&none, |it| &**it);
     image.configs.remove(&(RESOURCE_BROKER, NOTES.to_string()));
     let given = ConfigSources { image: &image, statics, node_id: -1 };
-    let (noted, bare) =
-        (ConfigSources { statics: notes, ..given }, ConfigSources { statics: &none, ..given });
+    let noted = ConfigSources { statics: notes, ..given };
+    let bare = ConfigSources { statics: &none, ..given };
     let inherits = |topic: &str| {
         tiering::is_enabled(old, topic) && old.topic_config(topic, "retention.ms").is_none()
     };
@@ -191,7 +192,8 @@ mod tests {
 
     /// The backup that broker 2 takes.
     fn backup(dynamic: &str, statics: &str, holds: &Holds) -> Image {
-        let (image, statics) = (&cluster(dynamic), &parse(statics));
+        let image = &cluster(dynamic);
+        let statics = &parse(statics);
         image_to_back_up(ConfigSources { image, statics, node_id: 2 }, holds)
     }
 

@@ -22,7 +22,8 @@ impl Bucket {
                 if condition != holds.unwrap_or(Condition::Absent) {
                     return Err(BucketError::ConditionFailed);
                 }
-                (self.object, self.puts) = (Some(bytes), self.puts + 1);
+                self.object = Some(bytes);
+                self.puts = self.puts + 1;
                 Ok(Response::Stored(Version(self.puts.to_string())))
             }
             other => panic!("a writer never sends {other:?}"),
@@ -63,7 +64,8 @@ fn an_older_writer_never_replaces_a_newer_backup() {
         (head(1, 9, 900), Some("Another cluster was restored")),
         (recreated, Some("an earlier cluster with the same id")),
     ] {
-        let (mut bucket, mut older) = (Bucket::default(), writer());
+        let mut bucket = Bucket::default();
+        let mut older = writer();
         bucket.round(&mut writer(), head(2, 5, 100), "newer");
         assert_eq!(bucket.round(&mut older, own.clone(), "older"), "newer", "{own:?}");
         assert_eq!(older.report(0).map(|it| it.contains(report.unwrap())), report.map(|_| true));
@@ -72,7 +74,8 @@ fn an_older_writer_never_replaces_a_newer_backup() {
 
 #[test]
 fn a_late_put_has_no_effect_even_if_the_successor_has_the_same_state() {
-    let (mut bucket, mut deposed) = (Bucket::default(), writer());
+    let mut bucket = Bucket::default();
+    let mut deposed = writer();
     bucket.round(&mut deposed, head(1, 0, 1), "committed");
     let late = bucket.prepare(&mut deposed, head(1, 0, 2), "never replicated").unwrap();
     bucket.round(&mut writer(), head(1, 1, 1), "committed");
@@ -81,7 +84,8 @@ fn a_late_put_has_no_effect_even_if_the_successor_has_the_same_state() {
 
 #[test]
 fn only_a_change_or_a_missing_object_costs_a_put() {
-    let (mut bucket, mut writer) = (Bucket::default(), writer());
+    let mut bucket = Bucket::default();
+    let mut writer = writer();
     for (offset, body, puts) in [(1, "a", 1), (1, "a", 1), (2, "a", 1), (3, "b", 2)] {
         assert_eq!(bucket.round(&mut writer, head(1, 0, offset), body), body);
         assert_eq!(bucket.puts, puts);
@@ -92,7 +96,9 @@ fn only_a_change_or_a_missing_object_costs_a_put() {
 
 #[test]
 fn one_broker_writes_until_it_dies() {
-    let (mut bucket, mut first, mut second) = (Bucket::default(), writer(), writer());
+    let mut bucket = Bucket::default();
+    let mut first = writer();
+    let mut second = writer();
     bucket.round(&mut first, head(1, 0, 1), "1");
     bucket.round(&mut second, head(1, 0, 1), "1");
     assert_eq!(bucket.round(&mut first, head(1, 0, 2), "2"), "2");
@@ -116,7 +122,8 @@ fn failed_requests_are_repeated_soon_and_reported_when_they_last() {
 
 #[test]
 fn a_backup_that_is_too_large_is_reported_until_one_fits() {
-    let (mut bucket, mut writer) = (Bucket::default(), writer());
+    let mut bucket = Bucket::default();
+    let mut writer = writer();
     let Next::Ask(get) = writer.begin(0, INTERVAL_MS, head(1, 0, 1)) else { panic!("it reads") };
     assert!(matches!(writer.answered(0, bucket.answer(get)), Next::Encode(_)));
     assert!(matches!(writer.too_large(0), Next::Done));

@@ -167,7 +167,8 @@ impl Writer {
 
     /// Begins a round for the state that `own` describes. `interval_ms` is the task interval.
     pub fn begin(&mut self, now_ms: i64, interval_ms: i64, own: Head) -> Next {
-        (self.begun_ms, self.pause_ms) = (now_ms, ROUND_INTERVALS * interval_ms);
+        self.begun_ms = now_ms;
+        self.pause_ms = ROUND_INTERVALS * interval_ms;
         self.phase = Phase::Reading(own);
         Next::Ask(Request::Get { key: self.key.clone(), range: Some(0..HEAD_BYTES_MAX) })
     }
@@ -226,21 +227,25 @@ impl Writer {
     }
 
     fn succeed(&mut self) -> Next {
-        (self.phase, self.confirmed_ms, self.problem) = (Phase::Idle, self.begun_ms, None);
+        self.phase = Phase::Idle;
+        self.confirmed_ms = self.begun_ms;
+        self.problem = None;
         Next::Done
     }
 
     fn fail(&mut self, now_ms: i64, problem: Problem) -> Next {
         let mut from_ms = now_ms;
         if matches!(problem, Problem::Bucket(_)) {
-            (self.begun_ms, self.pause_ms) = (now_ms, self.pause_ms.min(RETRY_MS_MAX));
+            self.begun_ms = now_ms;
+            self.pause_ms = self.pause_ms.min(RETRY_MS_MAX);
             from_ms = if self.problem.is_some() {
                 self.report_from_ms
             } else {
                 now_ms + REPORTED_AFTER_MS
             };
         }
-        (self.problem, self.report_from_ms) = (Some(problem), from_ms);
+        self.problem = Some(problem);
+        self.report_from_ms = from_ms;
         Next::Done
     }
 }

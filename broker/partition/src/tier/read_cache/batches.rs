@@ -20,7 +20,8 @@ impl<S: AsRef<[u8]>> Batches<S> {
         self.pieces.iter().filter_map(move |piece| {
             let start = end;
             end += piece.as_ref().len();
-            let (from, upto) = (bytes.start.max(start), bytes.end.min(end));
+            let from = bytes.start.max(start);
+            let upto = bytes.end.min(end);
             (from < upto).then(|| (piece, from - start..upto - start))
         })
     }
@@ -29,7 +30,8 @@ impl<S: AsRef<[u8]>> Batches<S> {
     pub(super) fn headers(&self) -> impl Iterator<Item = (Range<usize>, BatchHeader)> {
         let mut at = 0;
         std::iter::from_fn(move || {
-            let (mut head, mut filled) = ([0; HEADER_BYTES], 0);
+            let mut head = [0; HEADER_BYTES];
+            let mut filled = 0;
             for (piece, part) in self.parts(at..at + HEADER_BYTES) {
                 head[filled..][..part.len()].copy_from_slice(&piece.as_ref()[part.clone()]);
                 filled += part.len();

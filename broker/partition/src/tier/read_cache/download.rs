@@ -70,7 +70,8 @@ pub struct Download {
 
 impl Download {
     pub(super) fn of_index(id: ItemId, keys: &Keys, segment: &RemoteSegment) -> Download {
-        let (key, offsets) = (keys.index(&segment.name), segment.base_offset..segment.end_offset);
+        let key = keys.index(&segment.name);
+        let offsets = segment.base_offset..segment.end_offset;
         Download { id, key, offsets, keys: keys.clone(), chunk: None }
     }
 

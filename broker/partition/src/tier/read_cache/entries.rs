@@ -251,13 +251,14 @@ impl<S> Entries<S> {
         };
         entry.weight = (self.limits.weight)(bytes);
         self.chunks.bytes += entry.weight;
-        (self.requests, self.in_flight_bytes) = (self.requests + 1, self.in_flight_bytes + bytes);
+        self.requests = self.requests + 1;
+        self.in_flight_bytes = self.in_flight_bytes + bytes;
         download
     }
 
     pub fn ended(&mut self, now_ms: i64, of: &Download, result: Result<Content<S>, Fault>) -> bool {
-        (self.requests, self.in_flight_bytes) =
-            (self.requests - 1, self.in_flight_bytes - of.bytes());
+        self.requests = self.requests - 1;
+        self.in_flight_bytes = self.in_flight_bytes - of.bytes();
         let mut entry = self.all.remove(&of.id).expect("an entry stays during its download");
         let is_awaited = entry.is_awaited;
         self.chunks.bytes -= entry.weight;
@@ -266,7 +267,8 @@ impl<S> Entries<S> {
             Err(Fault::Unavailable(_)) => UNAVAILABLE_MS,
             Err(Fault::Expired | Fault::Damaged) => DAMAGED_MS,
         };
-        (entry.used_ms, entry.kept_until_ms) = (now_ms, now_ms + kept_ms);
+        entry.used_ms = now_ms;
+        entry.kept_until_ms = now_ms + kept_ms;
         (entry.weight, entry.state) = match result {
             Ok(Content::Chunk(batches)) => (entry.weight, State::Chunk(batches)),
             Ok(Content::Index(index)) => {

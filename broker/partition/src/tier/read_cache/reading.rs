@@ -83,7 +83,8 @@ pub struct Cache<S> {
 impl<S: AsRef<[u8]> + Clone> Cache<S> {
     /// An empty cache.
     pub fn new(limits: Limits) -> Cache<S> {
-        let (entries, readers) = (Entries::new(limits), Readers::default());
+        let entries = Entries::new(limits);
+        let readers = Readers::default();
         Cache { entries, readers, damaged: BTreeMap::new(), next_report_ms: i64::MIN }
     }
 
@@ -164,7 +165,8 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
         source: &Source<'_>,
         segment: &RemoteSegment,
     ) -> Result<Arc<RemoteIndex>, Miss> {
-        let (id, now_ms) = (ItemId::index(source.of, segment), source.now_ms);
+        let id = ItemId::index(source.of, segment);
+        let now_ms = source.now_ms;
         self.entries.expect(now_ms, id, || Download::of_index(id, source.keys, segment));
         let State::Index(index) = &self.entries.demand(now_ms, id)?.state else {
             unreachable!("the id is that of an index")
@@ -207,7 +209,9 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
         bytes_max: usize,
         min_one: bool,
     ) -> Result<Records<S>, Miss> {
-        let (parts, aborted, from) = (Vec::new(), Vec::new(), offsets.start);
+        let parts = Vec::new();
+        let aborted = Vec::new();
+        let from = offsets.start;
         let mut records = Records { parts, bytes: 0, aborted, next_offset: from };
         let filled = self.fill(source, &mut records, offsets.end, bytes_max, min_one);
         if matches!(filled, Ok(()) | Err(Miss::Loading)) {
@@ -232,8 +236,8 @@ impl<S: AsRef<[u8]> + Clone> Cache<S> {
         min_one: bool,
     ) -> Result<(), Miss> {
         while records.next_offset < upto.min(source.local_start) {
-            let (from, segment) =
-                (records.next_offset, source.segments(records.next_offset).next());
+            let from = records.next_offset;
+            let segment = source.segments(records.next_offset).next();
             let known =
                 segment.and_then(|it| self.entries.chunk_for(ItemId::index(source.of, it), from));
             let entry = known.and_then(|id| self.entries.get(id));
@@ -360,12 +364,14 @@ impl<S: AsRef<[u8]> + Clone> Records<S> {
     fn take(&mut self, batches: &Batches<S>, upto: i64, bytes_max: usize, min_one: bool) -> bool {
         let from = self.next_offset;
         let mut rest = batches.headers().skip_while(|(_, it)| it.last_offset() < from).peekable();
-        let (start, before) = (rest.peek().map_or(0, |(bytes, _)| bytes.start), self.bytes);
+        let start = rest.peek().map_or(0, |(bytes, _)| bytes.start);
+        let before = self.bytes;
         let is_exhausted = rest.all(|(bytes, header)| {
             let fits = self.bytes + bytes.len() <= bytes_max || (min_one && self.bytes == 0);
             let is_taken = fits && header.last_offset() < upto;
             if is_taken {
-                (self.bytes, self.next_offset) = (self.bytes + bytes.len(), header.next_offset());
+                self.bytes = self.bytes + bytes.len();
+                self.next_offset = header.next_offset();
             }
             is_taken
         });

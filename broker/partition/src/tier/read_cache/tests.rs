@@ -66,8 +66,11 @@ impl World {
 
     /// Adds a segment with these offsets and timestamps, in chunks of 4 batches.
     fn upload(&mut self, end_offset: i64, records: &[(i64, i64)], aborted: Vec<AbortedTxn>) {
-        let (base_offset, name) = (self.local_start, format!("s{}", self.local_start));
-        let (mut part, mut chunks, mut next) = (Vec::new(), Vec::new(), base_offset);
+        let base_offset = self.local_start;
+        let name = format!("s{}", self.local_start);
+        let mut part = Vec::new();
+        let mut chunks = Vec::new();
+        let mut next = base_offset;
         for records in records.chunks(4) {
             let bytes: Vec<u8> = records.iter().flat_map(|it| batch(it.0, it.1)).collect();
             chunks.push(RemoteChunk {
@@ -82,7 +85,8 @@ impl World {
         }
         let index = RemoteIndex { offsets: base_offset..end_offset, chunks, aborted };
         self.objects.insert(self.keys.index(&name), index.encode());
-        let (bytes, max_timestamp) = (part.len() as u64, records.iter().map(|it| it.1).max());
+        let bytes = part.len() as u64;
+        let max_timestamp = records.iter().map(|it| it.1).max();
         self.objects.insert(self.keys.part(&name, 0), part);
         self.manifest.recent.push(RemoteSegment {
             name,
@@ -93,7 +97,8 @@ impl World {
             age_timestamp: 0,
             has_producers: false,
         });
-        (self.manifest.end_offset, self.local_start) = (end_offset, end_offset);
+        self.manifest.end_offset = end_offset;
+        self.local_start = end_offset;
         self.objects.insert(self.keys.manifest(), manifest::encode(&self.manifest));
     }
 
@@ -129,7 +134,8 @@ impl World {
 
     fn ask<T>(&mut self, index: i32, ask: impl Fn(&mut Cache<Vec<u8>>, &Source<'_>) -> T) -> T {
         let World { keys, manifest, local_start, now_ms, cache, .. } = self;
-        let (of, local_start) = (TopicPartition { topic: Uuid::ZERO, index }, *local_start);
+        let of = TopicPartition { topic: Uuid::ZERO, index };
+        let local_start = *local_start;
         ask(cache, &Source { of, keys, manifest, local_start, now_ms: *now_ms })
     }
 
@@ -165,7 +171,8 @@ fn offsets(records: Records<Vec<u8>>) -> Vec<i64> {
     let bytes: Vec<u8> =
         records.parts.iter().flat_map(|(piece, part)| &piece[part.clone()]).copied().collect();
     assert_eq!(bytes.len(), records.bytes);
-    let (mut rest, mut offsets) = (&bytes[..], Vec::new());
+    let mut rest = &bytes[..];
+    let mut offsets = Vec::new();
     while !rest.is_empty() {
         let (batch, after) = Batch::parse(rest).unwrap();
         batch.verify_crc().unwrap();
@@ -177,7 +184,8 @@ fn offsets(records: Records<Vec<u8>>) -> Vec<i64> {
 
 #[test]
 fn a_read_returns_whole_batches_within_its_limits() {
-    let (mut world, size) = (World::dense(8, 2), batch(0, 0).len());
+    let mut world = World::dense(8, 2);
+    let size = batch(0, 0).len();
     assert_eq!(world.read(37..99, usize::MAX), Ok(vec![37, 38, 39]), "only the first chunk waits");
     assert_eq!(world.read(40..41, usize::MAX), Ok(vec![40]));
     assert_eq!(world.read(38..43, usize::MAX), Ok(vec![38, 39, 40, 41, 42]));
@@ -200,7 +208,8 @@ fn readers_share_a_download_and_a_sample_reads_nothing_ahead() {
 
 /// Lets a reader of each partition read up to offset `end`. Returns how many round trips each took.
 fn race(world: &mut World, readers: usize, end: i64) -> Vec<usize> {
-    let (mut next, mut trips) = (vec![0; readers], vec![0; readers]);
+    let mut next = vec![0; readers];
+    let mut trips = vec![0; readers];
     while next.iter().any(|next| *next < end) {
         for (index, next) in next.iter_mut().enumerate().filter(|(_, next)| **next < end) {
             while *next < end
@@ -232,7 +241,8 @@ fn readers_share_the_memory_fairly_even_if_they_outnumber_its_chunks() {
     for (chunks, readers, trips_max) in [(40, 4, 40), (3, 10, 400)] {
         let mut world = World::dense(chunks, 10);
         let trips = race(&mut world, readers, 400);
-        let (least, most) = (*trips.iter().min().unwrap(), *trips.iter().max().unwrap());
+        let least = *trips.iter().min().unwrap();
+        let most = *trips.iter().max().unwrap();
         assert!(most - least <= (most / 5).max(5) && most < trips_max, "{trips:?}");
         assert_eq!(world.downloaded.len(), readers * 100, "no chunk is evicted before its use");
     }
@@ -292,7 +302,8 @@ fn a_read_lists_each_overlapping_aborted_transaction_once() {
         last_offset,
         last_stable_offset: 0,
     };
-    let (mut world, all) = (World::new(8), [txn(1, 0, 1), txn(2, 2, 5), txn(3, 7, 90)]);
+    let mut world = World::new(8);
+    let all = [txn(1, 0, 1), txn(2, 2, 5), txn(3, 7, 90)];
     world.upload(8, &Vec::from_iter((0..8).map(|offset| (offset, 0))), all.to_vec());
     let mut aborted = |range: Range<i64>| {
         world.wait(|cache, it| cache.read(it, range.clone(), usize::MAX, true)).unwrap().aborted
@@ -315,7 +326,8 @@ fn a_failed_download_is_repeated_after_a_pause() {
 
 #[test]
 fn only_the_latest_manifest_tells_damage_from_expiry() {
-    let (mut world, damaged) = (World::dense(8, 3), Err(Miss::Failed(Fault::Damaged)));
+    let mut world = World::dense(8, 3);
+    let damaged = Err(Miss::Failed(Fault::Damaged));
     let [first, second, third] = ["s0", "s40", "s80"].map(|name| world.keys.part(name, 0));
     let mut latest = world.manifest.clone();
     latest.advance_log_start(40);

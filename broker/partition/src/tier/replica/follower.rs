@@ -52,7 +52,8 @@ impl<M: Memory> Replica<'_, M> {
 
     fn follow(&mut self, manifest: &Arc<Manifest>) {
         let before = self.tier.manifest.replace(Arc::clone(manifest));
-        (self.tier.wants_manifest, self.tier.problem) = (false, None);
+        self.tier.wants_manifest = false;
+        self.tier.problem = None;
         self.free_as_follower();
         if before.is_none_or(|before| before.counter != manifest.counter) {
             self.tier.note_progress();

@@ -18,7 +18,8 @@ impl<M: Memory> Replica<'_, M> {
     /// Deletes the local segments that have passed their local retention and are checked, and
     /// begins the next check. `manifest` must agree with the log. Returns whether any were deleted.
     pub(super) fn free_local(&mut self, manifest: &Manifest) -> bool {
-        let (context, committed) = (self.context, self.high_watermark);
+        let context = self.context;
+        let committed = self.high_watermark;
         let uploaded = manifest.end_offset;
         let Some(excess) = self.log.local_excess(context.wall_ms, uploaded.min(committed)) else {
             self.tier.checks.forget();
@@ -51,18 +52,20 @@ impl<M: Memory> Replica<'_, M> {
         if let Some(check) = self.tier.checks.in_flight.take_if(|it| it.ticket == ticket)
             && let Err(problem) = self.continue_check(check, answer)
         {
-            let (checks, now_ms) = (&mut self.tier.checks, self.context.now_ms);
+            let checks = &mut self.tier.checks;
+            let now_ms = self.context.now_ms;
             let since_ms = checks.problem.take().map_or(now_ms, |it| it.since_ms);
             let pause_ms = (now_ms - since_ms).max(PAUSE_MS_MIN).min(self.context.interval_ms);
-            (checks.problem, checks.resumes_ms) =
-                (Some(Failure { problem, since_ms }), now_ms + pause_ms);
+            checks.problem = Some(Failure { problem, since_ms });
+            checks.resumes_ms = now_ms + pause_ms;
             // The failure may last for days, and the earlier results would be outdated by then.
             checks.passed_below = 0;
         }
     }
 
     fn continue_check(&mut self, check: Check, answer: Answer) -> Result<(), Problem> {
-        let (keys, name) = (&self.tier.keys, &check.segment.name);
+        let keys = &self.tier.keys;
+        let name = &check.segment.name;
         let prefix = keys.folder(name);
         let Some(parts) = check.parts else {
             let index = self.index_in(&check.segment, answer)?;

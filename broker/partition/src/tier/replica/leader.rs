@@ -46,7 +46,8 @@ impl<M: Memory> Replica<'_, M> {
 
     /// Begins the most urgent task of a leader that has claimed `manifest`.
     fn begin_task(&mut self, manifest: &Manifest, version: Version) {
-        let (context, epoch) = (self.context, self.tier.role.leader_epoch);
+        let context = self.context;
+        let epoch = self.tier.role.leader_epoch;
         let log_start = self.log.log_start_offset().max(self.expired_below(manifest));
         let stable = self.log.last_stable_offset(self.high_watermark);
         let is_paused = self.log.config().tiering.is_none_or(|tiering| tiering.is_paused);
@@ -147,7 +148,8 @@ impl<M: Memory> Replica<'_, M> {
             }
             (Task::ReadProducers, answer) => {
                 // A partition without its producers is better than one that stays offline.
-                let (producers, manifest) = (producers_in(answer)?, self.tier.manifest.clone());
+                let producers = producers_in(answer)?;
+                let manifest = self.tier.manifest.clone();
                 if let Some(manifest) = manifest.filter(|_| self.is_reconciling()) {
                     self.resume_after(&manifest, producers);
                 } else {
@@ -189,8 +191,8 @@ impl<M: Memory> Replica<'_, M> {
             self.write(manifest, Vec::new(), condition);
             return Ok(());
         }
-        let (mut log_start, local_start) =
-            (self.log.log_start_offset(), self.log.local_start_offset());
+        let mut log_start = self.log.log_start_offset();
+        let local_start = self.log.local_start_offset();
         if manifest.end_offset.max(log_start) < local_start {
             // Either the records in between are lost, or they were deleted while the topic was not
             // tiered.
@@ -267,7 +269,8 @@ impl<M: Memory> Replica<'_, M> {
     /// the listed objects any more.
     fn sweep(&mut self, entries: &[String], listed_ms: i64) {
         let Some(manifest) = &self.tier.manifest else { return };
-        let (named, epoch) = (BTreeSet::from_iter(manifest.names()), self.tier.role.leader_epoch);
+        let named = BTreeSet::from_iter(manifest.names());
+        let epoch = self.tier.role.leader_epoch;
         let folders = entries.iter().filter_map(|entry| layout::parse_folder(entry));
         let orphans = folders.filter(|(name, of)| *of <= epoch && !named.contains(name));
         // Without this report, a loss would show only when somebody needs the records. By then the

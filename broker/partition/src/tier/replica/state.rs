@@ -167,7 +167,8 @@ pub(super) struct Checks {
 impl Checks {
     /// Nothing is left to delete. The results would be outdated by the time of the next deletion.
     pub fn forget(&mut self) {
-        (self.passed_below, self.problem) = (0, None);
+        self.passed_below = 0;
+        self.problem = None;
     }
 }
 
@@ -282,8 +283,11 @@ impl Tier {
         if (before.leader_epoch, before.leads) != (role.leader_epoch, role.leads) {
             self.abandon();
             self.reconciliation = if role.leads { needed() } else { Reconciliation::Done };
-            (self.resumes_ms, self.pauses, self.problem) = (i64::MIN, 0, None);
-            (self.uploaded, self.deletions.problem) = (None, None);
+            self.resumes_ms = i64::MIN;
+            self.pauses = 0;
+            self.problem = None;
+            self.uploaded = None;
+            self.deletions.problem = None;
             self.deletions.names.clear();
             self.missing.clear();
             self.is_new = true;
@@ -296,7 +300,8 @@ impl Tier {
     }
 
     fn abandon(&mut self) {
-        (self.task, self.claim) = (Task::None, None);
+        self.task = Task::None;
+        self.claim = None;
         self.serial += 1;
         self.checks.passed_below = 0;
     }
@@ -312,11 +317,13 @@ impl Tier {
             RECONCILING_PAUSE_MS_MAX
         };
         let pause_ms = (PAUSE_MS_MIN << self.pauses.min(30)).min(context.interval_ms).min(longest);
-        (self.resumes_ms, self.pauses) = (context.now_ms + pause_ms, self.pauses.saturating_add(1));
+        self.resumes_ms = context.now_ms + pause_ms;
+        self.pauses = self.pauses.saturating_add(1);
     }
 
     pub(super) fn note_progress(&mut self) {
-        (self.pauses, self.problem) = (0, None);
+        self.pauses = 0;
+        self.problem = None;
     }
 
     pub(super) fn fail(&mut self, context: &TierContext, problem: Problem) {
@@ -383,7 +390,8 @@ impl Tier {
             return Vec::new();
         };
         let mut puts = Vec::new();
-        let (keys, name) = (&self.keys, &uploading.name);
+        let keys = &self.keys;
+        let name = &uploading.name;
         let mut put = |key, bytes| {
             uploading.puts_in_flight += 1;
             puts.push(Request::put(key, bytes));
@@ -515,7 +523,8 @@ impl<M: Memory> Replica<'_, M> {
         manifest.leader_epoch = self.tier.role.leader_epoch;
         manifest.counter = manifest.counter.wrapping_add(1);
         manifest.metadata_offset = self.context.metadata_offset;
-        let (key, bytes) = (self.tier.keys.manifest(), manifest::encode(&manifest));
+        let key = self.tier.keys.manifest();
+        let bytes = manifest::encode(&manifest);
         self.ask(
             Task::WriteManifest(manifest.into(), gone),
             Request::Put { key, bytes, condition },

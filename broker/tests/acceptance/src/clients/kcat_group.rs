@@ -87,7 +87,8 @@ impl<'a> Flow<'a> {
         let fresh = self.member("fresh")?;
         self.send()?;
         until("end of what is new", || Ok(fresh.taken()?.len() >= PARTITIONS))?;
-        let (found, new) = (fresh.leave()?, everything(self.sent - 1..self.sent));
+        let found = fresh.leave()?;
+        let new = everything(self.sent - 1..self.sent);
         if found != new {
             return Err(format!("a fresh member read {found:?}, new is {new:?}").into());
         }
@@ -131,7 +132,8 @@ impl<'a> Flow<'a> {
 
     fn member(&self, name: &str) -> Result<Member, Failure> {
         let path = |end: &str| self.folder.join(format!("{}-{name}.{end}", self.topic));
-        let (printed, told) = (path("out"), path("err"));
+        let printed = path("out");
+        let told = path("err");
         let mut command = kcat(self.address);
         command.args(["-u", "-f", "%p %o\\n"]);
         command.args(SETTINGS.iter().flat_map(|setting| ["-X", setting]));

@@ -138,7 +138,8 @@ pub fn is_known(check: &str) -> bool {
 
 /// Expands a list of check names and family names into check names.
 pub fn named(asked: &[String]) -> Result<Vec<String>, Failure> {
-    let (known, mut names) = ([Suite::Open, Suite::Secure].map(Suite::checks).concat(), Vec::new());
+    let known = [Suite::Open, Suite::Secure].map(Suite::checks).concat();
+    let mut names = Vec::new();
     for name in asked {
         let is_meant = |check: &&&str| *check == name || family_of(check) == name;
         let meant: Vec<_> = known.iter().filter(is_meant).collect();
@@ -232,7 +233,8 @@ pub fn run(program: &Program, visit: &Visit<'_>) -> CheckResults {
 
 /// Creates the report of a failed check.
 pub fn failed(check: &str, detail: &str) -> Line {
-    let (check, detail) = (check.to_string(), detail.to_string());
+    let check = check.to_string();
+    let detail = detail.to_string();
     Line { check, result: Outcome::Fail, detail, answer: String::new() }
 }
 
@@ -284,7 +286,9 @@ mod tests {
     fn results_of(name: &'static str, script: &str) -> CheckResults {
         let folder = TemporaryFolder::empty();
         let command = ["sh", "-c", script, "sh"].map(String::from).to_vec();
-        let (version, has_scenario, is_alone) = (String::new(), true, false);
+        let version = String::new();
+        let has_scenario = true;
+        let is_alone = false;
         let program = Program { name, version, command, has_scenario, is_alone };
         let only = ["nulls".to_string(), "sizes".to_string()];
         let address = ([127, 0, 0, 1], 1).into();

@@ -65,7 +65,8 @@ impl Results {
                     *kept = found;
                 }
             }
-            let (name, version) = (program.name.to_string(), program.version.clone());
+            let name = program.name.to_string();
+            let version = program.version.clone();
             clients.push(ClientResults { name, version, checks });
         }
         Self { suite, combinations, clients }
@@ -228,7 +229,9 @@ mod tests {
             answer: String::new(),
         };
         let reported = outcomes.iter().map(line).map(|line| (line.check.clone(), line)).collect();
-        let (command, has_scenario, is_alone) = (Vec::new(), true, false);
+        let command = Vec::new();
+        let has_scenario = true;
+        let is_alone = false;
         let program =
             Program { name: "kcat", version: "1".into(), command, has_scenario, is_alone };
         let run = BTreeMap::from([("kcat".to_string(), reported)]);

@@ -84,7 +84,8 @@ impl Case {
             true => outcomes.iter().all(|it| it != "written" && !it.starts_with("read ")),
             false => outcomes == successes,
         };
-        let (check, answer) = (self.0.to_string(), outcomes.join(", "));
+        let check = self.0.to_string();
+        let answer = outcomes.join(", ");
         match is_kept {
             true => Line { check, result: Outcome::Pass, detail: String::new(), answer },
             false => program::failed(&check, &answer),
@@ -94,9 +95,11 @@ impl Case {
 
 /// Runs the wanted checks with one client.
 pub fn run(place: &Place, site: &Site, program: &Program, visit: &Visit<'_>) -> CheckResults {
-    let (mut lines, mut cases) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut cases = Vec::new();
     for case in CASES.iter().filter(|case| visit.wants(case.0)) {
-        let (check, answer) = (case.0.to_string(), String::new());
+        let check = case.0.to_string();
+        let answer = String::new();
         match case.absence(program.name, &site.kind) {
             Some(why) => {
                 lines.push(Line { check, result: Outcome::Absent, detail: why.into(), answer });
@@ -118,10 +121,12 @@ fn attempt(
     visit: &Visit<'_>,
     cases: &[&Case],
 ) -> Result<Vec<Line>, Failure> {
-    let (mut admin, mut attempts) = (Connection::open(visit.address)?, String::new());
+    let mut admin = Connection::open(visit.address)?;
+    let mut attempts = String::new();
     let is_java = ["java", KAFKA_CLI].contains(&program.name);
     for case in cases {
-        let (name, Case(_, login, rights, actions)) = (case.own_name(program.name), case);
+        let name = case.own_name(program.name);
+        let Case(_, login, rights, actions) = case;
         let (topic, group) = rights.topic_and_group(&name);
         admin.create(&topic, 1, "")?;
         if case.is_refusal() {
@@ -156,7 +161,8 @@ mod tests {
 
     #[test]
     fn a_login_must_carry_the_record_and_a_refusal_must_not() {
-        let (login, refusal) = (&CASES[0], &CASES[10]);
+        let login = &CASES[0];
+        let refusal = &CASES[10];
         for (case, outcomes, result) in [
             (login, ["written", "read v"], Outcome::Pass),
             (login, ["written", "read other"], Outcome::Fail),

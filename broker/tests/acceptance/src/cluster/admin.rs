@@ -69,7 +69,8 @@ fn throttled_reassignment(
     produce(cluster, "throttled", RECORDS)?;
     targets.iter_mut().for_each(|it| it.replicas.push(it.replicas[0] % 3 + 1));
     cluster.reassignment(&format!("--execute --throttle {THROTTLE}"), &targets)?;
-    let (began, mut times) = (Instant::now(), BTreeMap::new());
+    let began = Instant::now();
+    let mut times = BTreeMap::new();
     cluster.wait_until("the new replicas are in sync", |cluster| {
         for it in cluster.partitions_at(1)? {
             if it.topic == "throttled" && it.isr.len() == 2 {
@@ -80,7 +81,8 @@ fn throttled_reassignment(
     })?;
     for (replicas, time) in times {
         let share = (RECORDS * RECORD_BYTES) as f64 / time.as_secs_f64() / THROTTLE as f64;
-        let (from, to) = (cluster.kind(replicas[0]), cluster.kind(replicas[1]));
+        let from = cluster.kind(replicas[0]);
+        let to = cluster.kind(replicas[1]);
         let what = format!("rate from {from:?} to {to:?}, over the throttle");
         // A slow machine may stay far below the throttle, but none may exceed it.
         promises.at_most(&what, share, 1.5, "×");

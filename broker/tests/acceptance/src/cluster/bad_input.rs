@@ -199,7 +199,8 @@ fn unreachable_controller(
 ) -> Result<(), Failure> {
     cluster.server(FIRST_CONTROLLER).signal(Signal::STOP)?;
     let mut server = cluster.spawn(NEWCOMER, cluster.ringlog_command(NEWCOMER))?;
-    let (address, mut warning) = (cluster.controller_addresses(), String::new());
+    let address = cluster.controller_addresses();
+    let mut warning = String::new();
     cluster.wait_until("a broker warns of its controller", |_| {
         let log = server.log_text();
         let line = log.lines().find(|line| line.contains("WARN") && line.contains(&address));

@@ -172,7 +172,8 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     sandbox::enter(if arguments.secure { secured::environment(place)? } else { Vec::new() })?;
     let secrets = arguments.secure.then(|| Secrets::new(place)).transpose()?.map(Rc::new);
 
-    let (mut began, length) = (None, Duration::from_secs(60 * arguments.minutes));
+    let mut began = None;
+    let length = Duration::from_secs(60 * arguments.minutes);
     let steps = schedule(arguments)
         .take_while(|_| began.get_or_insert_with(Instant::now).elapsed() < length);
     let s3 = arguments.tiered.then(|| S3::start(place, host(sandbox::CLIENTS))).transpose()?;
@@ -345,7 +346,8 @@ fn inject(
             cluster.controller_address(victim).port()
         )]),
         Fault::ControllerCut => {
-            let (first, last) = (host(FIRST_CONTROLLER), host(FIRST_CONTROLLER + 9));
+            let first = host(FIRST_CONTROLLER);
+            let last = host(FIRST_CONTROLLER + 9);
             drop_packets(&[format!("{from} ip daddr {first}-{last}")])
         }
         Fault::Loss => drop_packets(&[from, to].map(|it| it + " numgen random mod 100 < 20")),

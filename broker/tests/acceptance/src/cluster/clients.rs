@@ -92,8 +92,8 @@ fn matrix(
         with(Outcome::Fail).for_each(|line| {
             promises.note(&format!("FAIL {name} {}", line.check), line.detail.clone())
         });
-        let (passed, failed) =
-            (with(Outcome::Pass).count() as u64, with(Outcome::Fail).count() as u64);
+        let passed = with(Outcome::Pass).count() as u64;
+        let failed = with(Outcome::Fail).count() as u64;
         promises.exactly(&format!("checks passed by {name}"), passed, passed + failed);
     }
     Ok(())

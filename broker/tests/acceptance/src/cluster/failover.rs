@@ -160,7 +160,8 @@ pub fn scale(
 ) -> Result<(), Failure> {
     promises.part = "scale";
     let mut cluster = start(place, arguments.nodes, true)?;
-    let (began, count) = (Instant::now(), arguments.partitions);
+    let began = Instant::now();
+    let count = arguments.partitions;
     // One request of Apache Kafka's controller may write at most 10,000 records.
     let tool = super::tools::TOPICS;
     cluster.tool(tool, &format!("--create --topic {TOPIC} --partitions {}", (count / 2).max(1)))?;
@@ -174,7 +175,8 @@ pub fn scale(
     );
 
     cluster.elect_preferred()?;
-    let (all, before) = (cluster.await_full_isrs()?, cluster.await_quorum()?);
+    let all = cluster.await_full_isrs()?;
+    let before = cluster.await_quorum()?;
     sleep(IDLE_SPAN);
     let cpu_time = |cluster: &Cluster<'_>| {
         (1..=3).map(|id| cluster.server(id).task().cpu_time()).sum::<Result<Duration, _>>()

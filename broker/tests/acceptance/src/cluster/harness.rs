@@ -407,7 +407,8 @@ impl<'a> Cluster<'a> {
     /// command.
     fn apache_command(&mut self, id: u8) -> Result<Vec<String>, Failure> {
         let is_broker = id < FIRST_CONTROLLER;
-        let (mut roles, mut listeners) = (Vec::new(), Vec::new());
+        let mut roles = Vec::new();
+        let mut listeners = Vec::new();
         if is_broker {
             roles.push("broker");
             let name = if self.options.secrets.is_some() { secured::LISTENER } else { "PLAINTEXT" };

@@ -43,7 +43,8 @@ const STEPS: [Step; 14] = [
         call(it, FEATURES, "upgrade --feature transaction.version=2")
     }),
     ("a producer gets an id", |it| {
-        let (file, address) = (it.folder().join("record"), it.address(1).to_string());
+        let file = it.folder().join("record");
+        let address = it.address(1).to_string();
         process::write_file(&file, b"one\n")?;
         let options = ["-P", "-t", "a", "-p", "0", "-X", "enable.idempotence=true", "-b", &address];
         process::output_of(std::process::Command::new("kcat").args(options).arg("-l").arg(file))
@@ -94,7 +95,8 @@ fn await_metadata(
 /// Runs the experiment.
 pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "image";
-    let (theirs, ours) = (play(place, Quorum::Apache)?, play(place, Quorum::Ringlog)?);
+    let theirs = play(place, Quorum::Apache)?;
+    let ours = play(place, Quorum::Ringlog)?;
     for (((step, _), theirs), ours) in STEPS.iter().zip(theirs).zip(ours) {
         theirs.difference(&ours).for_each(|record| println!("  {step}, only Apache:  {record}"));
         ours.difference(&theirs).for_each(|record| println!("  {step}, only Ringlog: {record}"));

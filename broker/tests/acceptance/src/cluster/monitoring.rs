@@ -127,7 +127,8 @@ fn compare_lags(
     prometheus: &Prometheus,
     promises: &mut Promises,
 ) -> Result<(), Failure> {
-    let (mut expected, mut coordinators) = (BTreeMap::new(), BTreeSet::new());
+    let mut expected = BTreeMap::new();
+    let mut coordinators = BTreeSet::new();
     // Ids that differ only in their last digit go to each of the 3 coordinators in turn.
     let groups = (1..=6).map(|team| format!("team-{team}")).chain([HOSTILE_GROUP.into()]);
     for (at, group) in groups.enumerate() {
@@ -176,7 +177,8 @@ fn query_panels(
     prometheus: &Prometheus,
     promises: &mut Promises,
 ) -> Result<(), Failure> {
-    let (mut queries, mut empty) = (0, Vec::new());
+    let mut queries = 0;
+    let mut empty = Vec::new();
     for target in items(&dashboard["panels"]).flat_map(|panel| items(&panel["targets"])) {
         let written = target["expr"].as_str().ok_or("a panel has no query")?;
         let variables = [("$job", JOB), ("$instance", ".*"), ("$__rate_interval", "10s")];

@@ -32,7 +32,8 @@ pub fn run(place: &Place, topology: &Topology, promises: &mut Promises) -> Resul
         let file =
             OpenOptions::new().read(true).write(true).open(cluster.data(id).join(SEGMENT))?;
         // The place lies inside a batch's records, because all batches have the same size.
-        let (mut length, mut byte) = ([0; 4], [0]);
+        let mut length = [0; 4];
+        let mut byte = [0];
         file.read_exact_at(&mut length, 8)?;
         let at = (12 + u64::from(u32::from_be_bytes(length))) * 200 * u64::from(id) + 1000;
         file.read_exact_at(&mut byte, at)?;

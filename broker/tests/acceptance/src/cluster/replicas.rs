@@ -49,8 +49,10 @@ pub fn compare(
         prober.finish(promises)?;
     }
     let partitions = cluster.await_full_isrs()?;
-    let (starts, ends) = (cluster.offsets(".*", "earliest")?, cluster.offsets(".*", "latest")?);
-    let (mut replicas, mut bytes) = (0, 0);
+    let starts = cluster.offsets(".*", "earliest")?;
+    let ends = cluster.offsets(".*", "latest")?;
+    let mut replicas = 0;
+    let mut bytes = 0;
     for partition in &partitions {
         let name = format!("{}-{}", partition.topic, partition.index);
         let key = (partition.topic.clone(), partition.index);
@@ -81,12 +83,14 @@ fn compare_folders(
     until: Until,
 ) -> Result<u64, Failure> {
     let mut logs = folders.iter().map(|it| Batches::open(it)).collect::<Result<Vec<_>, _>>()?;
-    let (mut offset, mut bytes) = (committed.start, 0);
+    let mut offset = committed.start;
+    let mut bytes = 0;
     while until == Until::LogEnd || offset < committed.end {
         let batch = logs[0].next_from(committed.start)?;
         for (log, folder) in logs.iter_mut().zip(folders).skip(1) {
             if log.next_from(committed.start)? != batch {
-                let (one, other) = (folders[0].display(), folder.display());
+                let one = folders[0].display();
+                let other = folder.display();
                 return Err(format!("{one} and {other} differ at offset {offset}").into());
             }
         }

@@ -71,9 +71,11 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     let (_, epoch) = cluster.await_quorum()?;
     let mut produce = cluster.loadgen.command("produce", cluster.bootstrap(), &words(LOAD));
     let load = Running::start(&mut produce)?;
-    let (is_over, before) = (AtomicBool::new(false), cpu_ticks()?);
+    let is_over = AtomicBool::new(false);
+    let before = cpu_ticks()?;
     let is_running = || !is_over.load(Ordering::Relaxed);
-    let (began, length) = (Instant::now(), Duration::from_secs(60 * arguments.minutes));
+    let began = Instant::now();
+    let length = Duration::from_secs(60 * arguments.minutes);
     let target = format!("of={}", cluster.folder().join("ballast").display());
     let loops = arguments.busy_loops.unwrap_or(available_parallelism()?.get());
     let busy_loops = BusyLoops::start(loops);

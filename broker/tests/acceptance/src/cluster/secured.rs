@@ -147,7 +147,8 @@ pub fn check_stranger(
 ) -> Result<(), Failure> {
     let mut seen = 0;
     for id in cluster.ids() {
-        let (address, file) = (cluster.address(id), secrets.client("stranger"));
+        let address = cluster.address(id);
+        let file = secrets.client("stranger");
         let arguments = format!("--bootstrap-server {address} --command-config {file} --list");
         seen += cluster.plain_tool(tools::TOPICS, &arguments)?.split_whitespace().count();
     }

@@ -62,8 +62,8 @@ fn write_everywhere(
     topic: &str,
     partitions: &[i32],
 ) -> Result<Duration, Failure> {
-    let (mut connection, mut left) =
-        (Connection::open(cluster.address(leader))?, partitions.to_vec());
+    let mut connection = Connection::open(cluster.address(leader))?;
+    let mut left = partitions.to_vec();
     cluster.wait_until("acks=all works everywhere", |_| {
         left = connection.write_to_each(topic, &left, -1)?;
         require(left.is_empty(), format!("{} partitions fail", left.len()))

@@ -28,7 +28,8 @@ impl WordCount {
         let programs = Programs::install(cluster.place, Python::CURRENT)?;
         cluster.create_topic("words-in", "--partitions 3")?;
         cluster.create_topic("words-out", "--partitions 3")?;
-        let (folder, address) = (&cluster.folder().join("streams"), cluster.any_address());
+        let folder = &cluster.folder().join("streams");
+        let address = cluster.any_address();
         std::fs::create_dir_all(folder)?;
         let input = lines(&mut Rng::with_seed(1), LINES_PER_SECOND * 3600);
         let file = folder.join("lines.txt");

@@ -75,9 +75,11 @@ impl Workload {
         for (topic, arguments) in TOPICS {
             cluster.create_topic(topic, arguments)?;
         }
-        let (folder, address) = (cluster.folder(), cluster.any_address());
+        let folder = cluster.folder();
+        let address = cluster.any_address();
         let bootstrap = comma_separated((1..=BOOTSTRAP_ID_MAX).map(|id| cluster.address(id)));
-        let (until, names) = (folder.join("stop").display().to_string(), protocols.join(","));
+        let until = folder.join("stop").display().to_string();
+        let names = protocols.join(",");
         let arguments = ["--topic", "sequences", "--until", &until, "--protocols", &names];
         let command = programs.ours(HEAP_MIB, folder, "sequences", &bootstrap, &arguments);
         let mut clients = vec![Subprocess::start("sequences", &command, folder)?];
@@ -172,7 +174,8 @@ impl Workload {
         self.movements.await_lines(2 * sent, || cluster.check_alive())?;
         let followed = self.movements.finish()?;
         drop(self.clients);
-        let (folder, address) = (cluster.folder(), cluster.any_address());
+        let folder = cluster.folder();
+        let address = cluster.any_address();
         let read = self.programs.read_again(address, folder, "movements", &followed, promises)?;
         let transfers: String = self.transfers.split_inclusive('\n').take(sent as usize).collect();
         let movements: Vec<&str> = values(&read)?.into_iter().map(|(_, value)| value).collect();

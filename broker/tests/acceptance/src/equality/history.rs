@@ -51,7 +51,8 @@ struct Producer {
 
 impl Producer {
     fn bump_epoch(&mut self) {
-        (self.epoch, self.sequence) = (self.epoch + 1, 0);
+        self.epoch = self.epoch + 1;
+        self.sequence = 0;
     }
 }
 
@@ -112,7 +113,11 @@ impl History {
             _ if producer.is_open => {}
             0 => producer.bump_epoch(),
             // Switch to a new producer id. Compaction must keep the old producer's last batch.
-            1 | 2 => (producer.id, producer.epoch, producer.sequence) = (producer.id + 1, 0, 0),
+            1 | 2 => {
+                producer.id = producer.id + 1;
+                producer.epoch = 0;
+                producer.sequence = 0;
+            }
             _ => {}
         }
         let options = BatchOptions {

@@ -83,7 +83,8 @@ impl ReadBatch {
         };
         let mut records = Vec::new();
         for record in plain.records() {
-            let (record, mut hasher) = (record?, DefaultHasher::new());
+            let record = record?;
+            let mut hasher = DefaultHasher::new();
             (record.key, record.value, record.headers_count, record.headers).hash(&mut hasher);
             let timestamp = header.base_timestamp + record.timestamp_delta;
             records.push(Record {
@@ -94,7 +95,9 @@ impl ReadBatch {
                 content: hasher.finish(),
             });
         }
-        (header.batch_length, header.crc, header.partition_leader_epoch) = (0, 0, 0);
+        header.batch_length = 0;
+        header.crc = 0;
+        header.partition_leader_epoch = 0;
         if header.is_control() || header.has_delete_horizon() {
             header.base_timestamp = 0;
         }
@@ -108,6 +111,7 @@ impl ReadBatch {
 /// Describes the first position at which two lists differ.
 pub fn difference<T: Debug + PartialEq>(what: &str, found: &[T], expected: &[T]) -> Option<String> {
     let at = (0..found.len().max(expected.len())).find(|&at| found.get(at) != expected.get(at))?;
-    let (found, expected) = (found.get(at), expected.get(at));
+    let found = found.get(at);
+    let expected = expected.get(at);
     Some(format!("{what} differ\n    expected {expected:?}\n    found    {found:?}"))
 }

@@ -33,7 +33,8 @@ const SINK_INTERVAL: Duration = Duration::from_millis(500);
 pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     let folder = harness.folder()?;
     let folder = folder.path();
-    let (source, sink) = (folder.join("source.txt"), folder.join("sink.txt"));
+    let source = folder.join("source.txt");
+    let sink = folder.join("sink.txt");
     process::write_file(&source, b"")?;
     let mut broker = Broker::start(harness, harness.kind, folder)?;
     let address = broker.setup.address();
@@ -190,7 +191,8 @@ mod tests {
 
     #[test]
     fn every_mistake_is_seen() {
-        let (first, second) = ("<line 0 of the file>", "<line 1 of the file>");
+        let first = "<line 0 of the file>";
+        let second = "<line 1 of the file>";
         for (found, missing, repeated, strange) in [
             (vec![first, second], 0, 0, 0),
             (vec![second], 1, 0, 0),

@@ -120,7 +120,8 @@ pub fn create(worker: &mut Worker, topic: &str, source: &Path, sink: &Path) -> R
 
 /// Creates a connector. Retries while the Connect cluster is starting or rebalancing.
 fn put(worker: &mut Worker, name: &str, settings: &Value) -> Result<(), Failure> {
-    let (address, path) = (worker.server.address, format!("/connectors/{name}/config"));
+    let address = worker.server.address;
+    let path = format!("/connectors/{name}/config");
     worker.server.wait_for(ASK_INTERVAL, || {
         match http::put(address, &path, &settings.to_string())? {
             (200 | 201, _) => Ok(()),

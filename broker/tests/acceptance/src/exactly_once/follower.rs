@@ -55,13 +55,15 @@ impl Follower {
         lines: u64,
         mut meanwhile: impl FnMut() -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let (mut last, mut since) = (self.lines()?, Instant::now());
+        let mut last = self.lines()?;
+        let mut since = Instant::now();
         while last < lines {
             meanwhile()?;
             sleep(POLL_INTERVAL);
             let now = self.lines()?;
             if now > last {
-                (last, since) = (now, Instant::now());
+                last = now;
+                since = Instant::now();
             }
             if since.elapsed() > PROGRESS_WAIT_MAX {
                 let wait = PROGRESS_WAIT_MAX.as_secs();

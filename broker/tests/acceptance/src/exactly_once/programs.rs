@@ -103,7 +103,8 @@ impl Programs {
         file: &Path,
         lines_per_second: u64,
     ) -> Result<Subprocess, Failure> {
-        let (file, rate) = (file.display().to_string(), lines_per_second.to_string());
+        let file = file.display().to_string();
+        let rate = lines_per_second.to_string();
         let arguments = ["--topic", topic, "--file", &file, "--rate", &rate];
         Subprocess::start("produce", &self.python("produce", bootstrap, &arguments), folder)
     }

@@ -50,7 +50,8 @@ fn run_on(harness: &mut Harness<'_>, kind: &Kind) -> Result<(), Failure> {
     let folder = folder.path();
     let mut broker = Broker::start(harness, *kind, folder)?;
     let address = broker.setup.address();
-    let (members, partitions) = (harness.pace.members, harness.pace.partitions);
+    let members = harness.pace.members;
+    let partitions = harness.pace.partitions;
     let name = if *kind == Kind::Kafka { kind.to_string() } else { "Ringlog".to_string() };
     harness.promises.note(
         &format!("{name}: group"),

@@ -65,7 +65,8 @@ impl P99s {
 
 impl fmt::Display for P99s {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (least, most) = (self.least(), self.0[self.0.len() - 1]);
+        let least = self.least();
+        let most = self.0[self.0.len() - 1];
         write!(out, "{:.0} µs ({least:.0} to {most:.0})", self.median())
     }
 }
@@ -125,7 +126,8 @@ impl<'a> Harness<'a> {
     /// without the attack, or at most [`NOISE_US`].
     pub fn compare_p99(&mut self, what: &str, alone: &P99s, beside: &P99s) {
         let limit = (2.0 * alone.median()).max(NOISE_US);
-        let (promise, is_kept) = (format!("≤ {limit:.0} µs"), beside.median() <= limit);
+        let promise = format!("≤ {limit:.0} µs");
+        let is_kept = beside.median() <= limit;
         self.promises.of_speed(|it| it.row(what, beside.to_string(), promise, is_kept));
         self.promises.note(&format!("{what}, alone"), alone.to_string());
     }

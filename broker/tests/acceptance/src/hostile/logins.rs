@@ -48,14 +48,19 @@ pub fn run(harness: &mut Harness<'_>) -> Result<(), Failure> {
     for round in 0..WARM_UP_ROUNDS {
         fail_round(setup.address(), round)?;
     }
-    let (memory, descriptors) = (settled_resident(&server)?, server.task().descriptors()?);
-    let (lines_before, begun, mut refused) = (lines()?, Instant::now(), 0);
+    let memory = settled_resident(&server)?;
+    let descriptors = server.task().descriptors()?;
+    let lines_before = lines()?;
+    let begun = Instant::now();
+    let mut refused = 0;
     let rounds = harness.pace.failed_logins.div_ceil(AT_ONCE);
     for round in 0..rounds {
         refused += fail_round(setup.address(), WARM_UP_ROUNDS + round)?;
     }
-    let (after, lines_after) = (settled_resident(&server)?, lines()?);
-    let (seconds, promises) = (begun.elapsed().as_secs_f64(), &mut harness.promises);
+    let after = settled_resident(&server)?;
+    let lines_after = lines()?;
+    let seconds = begun.elapsed().as_secs_f64();
+    let promises = &mut harness.promises;
     promises.exactly("logins that got SASL_AUTHENTICATION_FAILED", refused, rounds * AT_ONCE);
     promises.note("time", format!("{seconds:.0} s"));
     promises
@@ -78,13 +83,13 @@ fn fail_round(address: SocketAddr, round: u64) -> Result<u64, Failure> {
             0 => ("PLAIN", vec![format!("\0user-{number}\0wrong")]),
             _ => ("SCRAM-SHA-512", vec![format!("n,,n=user-{number},r=a"), "c=biws,r=a,p=".into()]),
         };
-        let (request, answers) =
-            (SaslHandshakeRequest { mechanism: mechanism.into() }, messages.len());
+        let request = SaslHandshakeRequest { mechanism: mechanism.into() };
+        let answers = messages.len();
         let mut frames =
             encode_request(&sasl_handshake::API, 1, 0, None, |it| request.write(1, it));
         for message in messages {
-            let (api, request) =
-                (&sasl_authenticate::API, SaslAuthenticateRequest { auth_bytes: message.into() });
+            let api = &sasl_authenticate::API;
+            let request = SaslAuthenticateRequest { auth_bytes: message.into() };
             frames.extend(encode_request(api, 1, 0, None, |out| request.write(1, out)));
         }
         let mut stream = socket::connect(address)?;

@@ -101,7 +101,8 @@ fn attack(
     thread::scope(|scope| {
         let attackers: Vec<_> = (0..ATTACKERS)
             .map(|index| {
-                let (is_over, random) = (&is_over, Rng::with_seed(seed.wrapping_add(index)));
+                let is_over = &is_over;
+                let random = Rng::with_seed(seed.wrapping_add(index));
                 scope.spawn(move || {
                     process::yield_to_others().map_err(|failure| failure.to_string())?;
                     let mut attacker = Attacker { address, stream: None, outcomes, random };

@@ -110,7 +110,8 @@ mod tests {
     #[test]
     fn whole_frames_are_as_long_as_they_say() {
         let mut random = Rng::with_seed(7);
-        let (mut whole, mut same) = (0, 0);
+        let mut whole = 0;
+        let mut same = 0;
         for _ in 0..10_000 {
             let seed = [0, 3, 0, 1, 0, 0, 0, 9, 0, 1, b'c', 0, 0, 0, 1, 0, 2, b't', b'o'];
             let bad = mutate(&seed, &mut random);

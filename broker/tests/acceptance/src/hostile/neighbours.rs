@@ -36,7 +36,9 @@ fn compare(
     beside: impl Fn(&Harness<'_>) -> Result<(f64, f64), Failure>,
 ) -> Result<f64, Failure> {
     harness.create_probe_topic(setup)?;
-    let (mut alone, mut disturbed, mut rates) = (Vec::new(), Vec::new(), Vec::new());
+    let mut alone = Vec::new();
+    let mut disturbed = Vec::new();
+    let mut rates = Vec::new();
     for _ in 0..harness.pace.good_runs {
         alone.push(harness.good_run(setup)?);
         let (p99, rate) = beside(harness)?;
@@ -44,7 +46,8 @@ fn compare(
         rates.push(rate);
     }
     let ratios: Vec<f64> = disturbed.iter().zip(&alone).map(|(it, alone)| it / alone).collect();
-    let (ratio, promises) = (median(&ratios).ok_or("no run")?, &mut harness.promises);
+    let ratio = median(&ratios).ok_or("no run")?;
+    let promises = &mut harness.promises;
     promises.note(&format!("{what}: p99 alone"), P99s::new(alone)?.to_string());
     promises.note(&format!("{what}: p99 beside it"), P99s::new(disturbed)?.to_string());
     promises.of_speed(|it| it.at_most(&format!("{what}: ratio"), ratio, RATIO_MAX, "times"));
@@ -64,7 +67,8 @@ pub fn throttled(harness: &mut Harness<'_>) -> Result<(), Failure> {
     process::output_of(quota.arg(format!("producer_byte_rate={}", QUOTA_MB * 1e6)))?;
     let rate = compare(harness, &setup, "a throttled producer", |harness| {
         // The producer uses up its burst during the warm-up, which is 15 s in a full run.
-        let (warm_up, span) = (harness.pace.seconds * 0.6, harness.good_span().as_secs_f64());
+        let warm_up = harness.pace.seconds * 0.6;
+        let span = harness.good_span().as_secs_f64();
         let arguments = format!("--topic throttled --warmup {warm_up} --duration {span}");
         let arguments: Vec<&str> = arguments.split(' ').collect();
         let command = harness.loadgen.command("produce", setup.address(), &arguments);
@@ -83,7 +87,8 @@ pub fn throttled(harness: &mut Harness<'_>) -> Result<(), Failure> {
 
 /// Strangers make handshakes on a second listener. The broker's helper shares the shard's core.
 pub fn handshakes(harness: &mut Harness<'_>) -> Result<(), Failure> {
-    let (folder, authority) = (harness.folder()?, Authority::new(harness.place.work(), "secrets")?);
+    let folder = harness.folder()?;
+    let authority = Authority::new(harness.place.work(), "secrets")?;
     authority.issue("node", "IP:127.0.0.1")?;
     let setup = harness.setup(&folder, &BROKER, &[]);
     let secured = SocketAddr::new(setup.address().ip(), setup.port + 1);
@@ -124,7 +129,8 @@ fn flooded(
     attack: &Attack<'_>,
     measure: impl FnOnce() -> Result<f64, Failure>,
 ) -> Result<(f64, f64), Failure> {
-    let (is_over, begun) = (AtomicBool::new(false), Instant::now());
+    let is_over = AtomicBool::new(false);
+    let begun = Instant::now();
     let flood = || -> Result<u64, Failure> {
         process::yield_to_others()?;
         let mut count = 0;

@@ -93,8 +93,8 @@ type Span = (Instant, Instant);
 fn storm(harness: &mut Harness<'_>, setup: &Setup<'_>, capacity: f64) -> Result<Span, Failure> {
     thread::sleep(QUIET_PERIOD);
     let began = Instant::now();
-    let (rate, seconds) =
-        ((TIMES * capacity).to_string(), harness.pace.overload_seconds.to_string());
+    let rate = (TIMES * capacity).to_string();
+    let seconds = harness.pace.overload_seconds.to_string();
     let mut producers = Vec::new();
     for (topic, connections, inflight, sizes) in
         [("small", "256", "64", SMALL), ("large", "32", "8", LARGE)]
@@ -114,7 +114,8 @@ fn storm(harness: &mut Harness<'_>, setup: &Setup<'_>, capacity: f64) -> Result<
         &["--topic", "capacity", "--consumers", "4", "--repeat", "--duration", &seconds],
     );
     let readers = Running::start(&mut command)?;
-    let (mut served, mut lost) = (0.0, 0);
+    let mut served = 0.0;
+    let mut lost = 0;
     for producer in producers {
         let report = producer.finish()?.ok_or("a producer failed")?;
         served += report.messages_per_second;

@@ -114,10 +114,12 @@ fn with_connection_churn(
     address: SocketAddr,
     meanwhile: impl FnOnce() -> Result<P99s, Failure>,
 ) -> Result<(P99s, u64), Failure> {
-    let (is_over, connects) = (AtomicBool::new(false), AtomicU64::new(0));
+    let is_over = AtomicBool::new(false);
+    let connects = AtomicU64::new(0);
     let report = thread::scope(|scope| {
         for index in 0..CHURN_THREADS {
-            let (is_over, connects) = (&is_over, &connects);
+            let is_over = &is_over;
+            let connects = &connects;
             scope.spawn(move || {
                 process::yield_to_others().map_err(|failure| failure.to_string())?;
                 while !is_over.load(Ordering::Relaxed) {

@@ -53,7 +53,8 @@ impl WithDisks {
 pub fn throttle(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "throttled-disks";
     let limit = DISK_RATE as f64 / 1e6;
-    let (one, two) = (megabytes_per_second(place, 1)?, megabytes_per_second(place, 2)?);
+    let one = megabytes_per_second(place, 1)?;
+    let two = megabytes_per_second(place, 2)?;
     promises.note("the limit of each disk", format!("{limit} MB/s"));
     promises.at_most("acknowledged with one disk", one, limit * THROTTLED_MAX, "MB/s");
     promises.at_most("acknowledged with two disks", two, 2.0 * limit * THROTTLED_MAX, "MB/s");
@@ -77,7 +78,8 @@ fn megabytes_per_second(place: &Place, disks: u8) -> Result<f64, Failure> {
 pub fn freeze(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
     promises.part = "frozen-disk";
     let WithDisks { broker, disks, log_dirs, _folder } = WithDisks::start(place, 3)?;
-    let (address, mut producers) = (broker.server.address, Vec::new());
+    let address = broker.server.address;
+    let mut producers = Vec::new();
     let topics = ["a", "b", "c"];
     topics.iter().try_for_each(|topic| Connection::open(address)?.create(topic, 1, ""))?;
     let prober = Prober::start(&[address], vec![broker.http], None)?;

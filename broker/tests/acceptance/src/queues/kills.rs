@@ -28,7 +28,8 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
     let mut cluster = Cluster::start(place, &topology, Options { settings, ..Options::default() })?;
     cluster.probe()?;
     let mut workers = Workers::start(&cluster, WORK_MS)?;
-    let (mut random, began) = (Rng::with_seed(arguments.seed), Instant::now());
+    let mut random = Rng::with_seed(arguments.seed);
+    let began = Instant::now();
     for kill in 1..=kills {
         let share = (jobs - workers.ledger.written()) / (kills + 1 - kill);
         workers.fill(&cluster, share)?;
@@ -37,7 +38,8 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
             workers.replace_one(&cluster)?;
             "a worker".into()
         } else {
-            let (id, killed) = (random.u8(1..=3), now_ms());
+            let id = random.u8(1..=3);
+            let killed = now_ms();
             cluster.kill_broker(id)?;
             cluster.start_broker(id, Kind::Ringlog)?;
             // Without this, one broker would soon lead everything, and most kills would miss it.
@@ -45,7 +47,8 @@ pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Res
             workers.outage_since(killed);
             format!("broker {id}")
         };
-        let (done, seconds) = (workers.ledger.done, began.elapsed().as_secs());
+        let done = workers.ledger.done;
+        let seconds = began.elapsed().as_secs();
         println!("  kill {kill} hit {victim}, at {done} jobs; {seconds} s have passed");
     }
     promises.note("kills", format!("{} of brokers, {} of workers", kills / 2, kills.div_ceil(2)));

@@ -112,7 +112,8 @@ impl Ledger {
             all.sort_by_key(|it| (matches!(it.outcome, Outcome::Confirmed(_)), it.received));
             verdict.missing += u64::from(all.is_empty());
             for (first, next) in all.iter().zip(all.iter().skip(1)) {
-                let (from, to) = (first.asked, next.received.max(first.received));
+                let from = first.asked;
+                let to = next.received.max(first.received);
                 *match first.outcome {
                     Outcome::Unknown => &mut verdict.after_kill,
                     _ if outages.iter().any(|it| *it.start() <= to && from <= *it.end()) => {
@@ -144,7 +145,8 @@ mod tests {
     #[test]
     fn every_loss_and_repeat_is_seen() {
         let none = Verdict::default;
-        let (good, bad) = (["did 0 1 2 0", "confirmed 0 3"], ["did 0 1 2 0", "refused 0 3"]);
+        let good = ["did 0 1 2 0", "confirmed 0 3"];
+        let bad = ["did 0 1 2 0", "refused 0 3"];
         let soon = ["did 0 2 9 0", "confirmed 0 10"];
         assert_eq!(verdict_on(&good, &[]), none());
         assert_eq!(verdict_on(&[], &[]), Verdict { missing: 1, ..none() });

@@ -78,7 +78,8 @@ struct Consumers<'a> {
 pub fn run(place: &Place, arguments: &Arguments, promises: &mut Promises) -> Result<(), Failure> {
     let mut sides =
         [Side::start(place, Kind::Ringlog { shards: 1 })?, Side::start(place, Kind::Kafka)?];
-    let (records, pairs) = (arguments.records, arguments.pairs.unwrap_or(arguments.size(1, 5)));
+    let records = arguments.records;
+    let pairs = arguments.pairs.unwrap_or(arguments.size(1, 5));
     let shape = format!("{PARTITIONS} partitions, jobs of 100 bytes in batches of 100");
     promises.note("the queue", format!("{shape}, {records} jobs per fetch, {pairs} pairs"));
     for count in &arguments.consumers {
@@ -112,7 +113,8 @@ fn report(count: u32, sides: &[Side; 2], rounds: &[Vec<Round>; 2], promises: &mu
     let (rate_name, rate) = ratio_of("jobs per second", |it| it.jobs_per_second);
     let (cpu_name, cpu) = ratio_of("µs of broker CPU per job", |it| it.cpu_micros_per_job);
     promises.of_speed(|promises| {
-        let (least, most) = (significant(RATE_RATIO_MIN), significant(CPU_RATIO_MAX));
+        let least = significant(RATE_RATIO_MIN);
+        let most = significant(CPU_RATIO_MAX);
         promises.row(&rate_name, rate.text(), format!("≥ {least}"), rate.median >= RATE_RATIO_MIN);
         promises.row(&cpu_name, cpu.text(), format!("≤ {most}"), cpu.median <= CPU_RATIO_MAX);
     });
@@ -156,7 +158,9 @@ impl<'a> Consumers<'a> {
         while self.round()?.busy < count {
             require(began.elapsed() < JOIN_WAIT_MAX, "some consumers get no jobs")?;
         }
-        let (began, least, mut state) = (Instant::now(), self.side.warm_up_min, WarmUp::default());
+        let began = Instant::now();
+        let least = self.side.warm_up_min;
+        let mut state = WarmUp::default();
         let mut is_warm = is_quick;
         while !is_warm {
             let is_steady = state.is_there(1.0 / self.round()?.cpu_micros_per_job);
@@ -171,7 +175,8 @@ impl<'a> Consumers<'a> {
         let Side { name, server, loadgen, .. } = self.side;
         let fill = format!("{FILL} {}", self.round_jobs);
         let jobs = loadgen.run("produce", server.address, &words(&fill))?.messages_total;
-        let (before, mut line) = (server.task().cpu_time()?, String::new());
+        let before = server.task().cpu_time()?;
+        let mut line = String::new();
         writeln!(self.child.stdin.as_ref().expect("it is piped"), "{jobs}")?;
         self.results.read_line(&mut line)?;
         let cpu = server.task().cpu_time()? - before;

@@ -151,7 +151,8 @@ impl Workers {
         loop {
             cluster.check_alive()?;
             self.read_all()?;
-            let (done, written) = (self.ledger.done, self.ledger.written());
+            let done = self.ledger.done;
+            let written = self.ledger.written();
             if written - done <= left {
                 return Ok(());
             }

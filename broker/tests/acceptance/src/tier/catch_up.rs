@@ -86,7 +86,8 @@ pub fn run(large: &mut Large<'_>, plan: Plan, promises: &mut Promises) -> Result
         pairs.push(Pair { plain, consumer, alone, beside, control: other_beside / other_alone });
     }
     let spread = |figure: fn(&Pair) -> f64| Spread::of(pairs.iter().map(figure)).ok_or("no pair");
-    let (plain, consumer) = (spread(|it| it.plain)?, spread(|it| it.consumer)?);
+    let plain = spread(|it| it.plain)?;
+    let consumer = spread(|it| it.consumer)?;
     promises.note("added to each request", format!("{} ms", plan.delay_ms));
     promises.note(&format!("a plain client with {PLAIN_REQUESTS} requests, MB/s"), plain.text());
     promises.note("the producer's p99 alone, µs", spread(|it| it.alone)?.text());
@@ -103,7 +104,8 @@ pub fn run(large: &mut Large<'_>, plan: Plan, promises: &mut Promises) -> Result
 
 /// Returns the address at which the S3 server answers late.
 fn start_relay(s3: &S3, plan: Plan, is_judged: bool) -> Result<SocketAddr, Failure> {
-    let (from, to) = (SocketAddr::new(s3.endpoint.ip(), free_ports(1).port()), s3.endpoint);
+    let from = SocketAddr::new(s3.endpoint.ip(), free_ports(1).port());
+    let to = s3.endpoint;
     if is_judged {
         process::run(
             "chrt",

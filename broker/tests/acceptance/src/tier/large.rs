@@ -66,7 +66,8 @@ impl<'a> Large<'a> {
         }
         create_on(&mut cluster, 1, TOPIC, &settings)?;
         let mut large = Self { cluster, s3, stream: Stream::new(TOPIC, BATCH_RECORDS), sizes };
-        let (mut connection, began) = (large.connect(1)?, Instant::now());
+        let mut connection = large.connect(1)?;
+        let began = Instant::now();
         for tenth in 1..=10 {
             while large.stream.bytes < sizes.partition_bytes * tenth / 10 {
                 large.stream.write(&mut connection, 1)?;
@@ -89,7 +90,8 @@ impl<'a> Large<'a> {
         promises: &mut Promises,
     ) -> Result<Self, Failure> {
         let mut large = Self::write(place, sizes, Some(S3::start(place, Ipv4Addr::LOCALHOST)?))?;
-        let (mut connection, data) = (large.connect(1)?, DataDir(large.cluster.data(1)));
+        let mut connection = large.connect(1)?;
+        let data = DataDir(large.cluster.data(1));
         large.cluster.wait_until("all closed segments are uploaded", |_| {
             let uploaded = connection.offset_at(TOPIC, LATEST_TIERED)?;
             let is_done = data.segments(TOPIC)?.last() == Some(&(uploaded + 1));
@@ -97,9 +99,11 @@ impl<'a> Large<'a> {
         })?;
         let volume = rustix::fs::statvfs(&data.0)?;
         let megabytes = |bytes: u64| bytes as f64 / 1e6;
-        let (size, limit) = (volume.f_blocks * volume.f_frsize, sizes.disk_bytes);
+        let size = volume.f_blocks * volume.f_frsize;
+        let limit = sizes.disk_bytes;
         promises.at_most("the broker's file system", megabytes(size), megabytes(limit), "MB");
-        let (written, wanted) = (megabytes(large.stream.bytes), megabytes(sizes.partition_bytes));
+        let written = megabytes(large.stream.bytes);
+        let wanted = megabytes(sizes.partition_bytes);
         promises.at_least("written", written, wanted, "MB");
         promises.note("batches refused by a full disk", large.stream.refusals.to_string());
         // The page on tiered storage derives this number: the parts, the index, the producers and
@@ -138,9 +142,11 @@ impl<'a> Large<'a> {
             ("batches verified from the beginning", Isolation::ReadUncommitted),
             ("batches verified with read_committed", Isolation::ReadCommitted),
         ] {
-            let (gets, began) = (self.requests("get")?, Instant::now());
+            let gets = self.requests("get")?;
+            let began = Instant::now();
             let count = self.stream.check(&mut connection, isolation)?;
-            let (time, gets) = (began.elapsed(), self.requests("get")? - gets);
+            let time = began.elapsed();
+            let gets = self.requests("get")? - gets;
             let found = format!("{count}, in {time:.1?} and with {gets} gets");
             promises.row(what, found, "all".into(), count > 0);
         }

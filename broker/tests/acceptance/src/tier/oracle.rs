@@ -60,7 +60,8 @@ pub fn run(place: &Place, promises: &mut Promises) -> Result<(), Failure> {
 
 fn ask_kafka(place: &Place) -> Result<Vec<(String, String)>, Failure> {
     let folder = TemporaryFolder::new(place.work(), "tier-kafka")?;
-    let (folder, plugin) = (folder.path(), Kafka::fetch_test_plugin(place)?);
+    let folder = folder.path();
+    let plugin = Kafka::fetch_test_plugin(place)?;
     let store = folder.join("store");
     let paths = [
         format!("remote.log.storage.manager.class.path={}", plugin.display()),

@@ -17,7 +17,8 @@ const RATIO_MIN: f64 = 10.0;
 
 /// Measures both. The tiered partition is deleted before the other one is written.
 pub fn run(mut tiered: Large<'_>, promises: &mut Promises) -> Result<(), Failure> {
-    let (place, sizes) = (tiered.cluster.place, tiered.sizes);
+    let place = tiered.cluster.place;
+    let sizes = tiered.sizes;
     let with = add_replica(&tiered, "with tiering", promises)?;
     tiered.connect(1)?.reassign(TOPIC, &[2])?;
     let mut connection = tiered.connect_to_leader(2)?;
@@ -36,7 +37,8 @@ fn add_replica(large: &Large<'_>, what: &str, promises: &mut Promises) -> Result
     let data = large.cluster.data(2);
     // The disk must not be busy with earlier writes.
     process::run("sync", ["-f".as_ref(), data.as_os_str()])?;
-    let (mut connection, began) = (large.connect(1)?, Instant::now());
+    let mut connection = large.connect(1)?;
+    let began = Instant::now();
     connection.reassign(TOPIC, &[1, 2])?;
     wait_until("the new replica is in sync", || Ok(connection.isr(TOPIC)?.contains(&2)))?;
     let seconds = began.elapsed().as_secs_f64();

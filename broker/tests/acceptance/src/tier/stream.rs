@@ -57,7 +57,8 @@ pub struct Stream {
 impl Stream {
     /// A stream of batches with `batch_records` records each. Each stream has the same values.
     pub fn new(topic: &'static str, batch_records: i32) -> Self {
-        let (mut random, mut noise) = (Rng::with_seed(1), vec![0; NOISE_BYTES]);
+        let mut random = Rng::with_seed(1);
+        let mut noise = vec![0; NOISE_BYTES];
         random.fill(&mut noise);
         let (producers, written) = Default::default();
         Self { topic, batch_records, noise, random, producers, written, bytes: 0, refusals: 0 }
@@ -104,7 +105,8 @@ impl Stream {
             producer.sequence += records;
             producer.open.push(self.written.len());
         }
-        let (offsets, crc) = (base..base + i64::from(records), BatchHeader::parse(&batch)?.crc);
+        let offsets = base..base + i64::from(records);
+        let crc = BatchHeader::parse(&batch)?.crc;
         self.written.push(Written { offsets, timestamp, crc, is_aborted: false });
         self.bytes += batch.len() as u64;
         Ok(())
@@ -137,8 +139,8 @@ impl Stream {
         let mut expected = self.written.iter().filter(visible).map(|it| (it.offsets.start, it.crc));
         let mut count = 0;
         let mut compare = |found: Option<&Batch<'_>>| -> Result<(), Failure> {
-            let (found, expected) =
-                (found.map(|it| (it.header().base_offset, it.header().crc)), expected.next());
+            let found = found.map(|it| (it.header().base_offset, it.header().crc));
+            let expected = expected.next();
             count += u64::from(found.is_some());
             match found == expected {
                 true => Ok(()),
@@ -155,7 +157,8 @@ impl Stream {
     /// Looks up the times of the first and the middle record of about `batches` batches, all over
     /// the log. Returns the number of look-ups, or fails at the first wrong answer.
     pub fn check_times(&self, connection: &mut Connection, batches: usize) -> Result<u64, Failure> {
-        let (start, mut count) = (connection.start_offset(self.topic)?, 0);
+        let start = connection.start_offset(self.topic)?;
+        let mut count = 0;
         let chosen = self.written.iter().rev().step_by(self.written.len().div_ceil(batches));
         for batch in chosen.filter(|it| it.offsets.start >= start) {
             for half in [0, 1] {

@@ -58,7 +58,8 @@ fn describe(broker: &Broker) -> Answer {
         if !brokers.contains(&leader) || partition.replicas() != [leader] {
             return Err(format!("leader {leader}, replicas {:?}", partition.replicas()).into());
         }
-        let (id, error) = (partition.id(), partition.error());
+        let id = partition.id();
+        let error = partition.error();
         lines.push(format!("{id}: error {error:?}, {} in sync", partition.isr().len()));
     }
     lines.sort();

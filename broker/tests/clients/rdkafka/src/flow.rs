@@ -145,8 +145,10 @@ impl Member {
     ) -> Self {
         let watcher = Watcher { name: name.to_string(), ledger: Arc::clone(ledger) };
         let is_leaving = Arc::new(AtomicBool::new(false));
-        let (leaving, topics) = (Arc::clone(&is_leaving), topics.to_vec());
-        let (ledger, label) = (Arc::clone(ledger), name.to_string());
+        let leaving = Arc::clone(&is_leaving);
+        let topics = topics.to_vec();
+        let ledger = Arc::clone(ledger);
+        let label = name.to_string();
         let thread = thread::spawn(move || {
             let result = take(watcher, &config, &topics, &leaving);
             ledger.lock().expect("no thread panicked").left(&label);
@@ -183,7 +185,8 @@ fn take(
     topics: &[String],
     is_leaving: &AtomicBool,
 ) -> Result<(), KafkaError> {
-    let (name, ledger) = (watcher.name.clone(), Arc::clone(&watcher.ledger));
+    let name = watcher.name.clone();
+    let ledger = Arc::clone(&watcher.ledger);
     let consumer: BaseConsumer<Watcher> = config.create_with_context(watcher)?;
     consumer.subscribe(&topics.iter().map(String::as_str).collect::<Vec<_>>())?;
     let mut taken = 0;
@@ -241,7 +244,8 @@ impl<'a> Flow<'a> {
         let topics = (0..topics).map(name).collect::<Result<Vec<String>, Failure>>()?;
         let (producer, _) = broker.producer(&[("linger.ms", "0")])?;
         let group = format!("{}-{check}", broker.prefix);
-        let (ledger, members) = (Arc::default(), Vec::new());
+        let ledger = Arc::default();
+        let members = Vec::new();
         Ok(Self { broker, group, topics, ledger, members, producer, sent: 0 })
     }
 
@@ -316,7 +320,8 @@ impl<'a> Flow<'a> {
             }
             let ledger = self.lock();
             if Instant::now() > deadline || !ledger.complaints.is_empty() {
-                let (shares, complaints) = (ledger.shares(), &ledger.complaints);
+                let shares = ledger.shares();
+                let complaints = &ledger.complaints;
                 return Err(format!("no {what}; shares {shares:?}, {complaints:?}").into());
             }
             drop(ledger);

@@ -87,7 +87,8 @@ fn pattern(broker: &Broker) -> Answer {
 fn described(broker: &Broker, group: &str) -> Answer {
     let list = broker.reader.fetch_group_list(Some(group), WAIT_MAX)?;
     let found = list.groups().first().ok_or("the response lists no group")?;
-    let (kind, protocol) = (found.protocol_type(), found.protocol());
+    let kind = found.protocol_type();
+    let protocol = found.protocol();
     Ok(format!("{} {kind:?} {protocol:?} {}", found.state(), found.members().len()))
 }
 

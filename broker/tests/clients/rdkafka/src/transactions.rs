@@ -151,14 +151,17 @@ fn transform(broker: &Broker, flow: &Flow<'_>, output: &str, count: usize) -> Re
     let consumer: BaseConsumer = flow.config(&[("isolation.level", COMMITTED)]).create()?;
     consumer.subscribe(&[&flow.topics[0]])?;
     let one = Transactional::new(broker, "transactions-offsets", &[])?;
-    let (mut done, mut rounds) = (0, 0);
+    let mut done = 0;
+    let mut rounds = 0;
     let deadline = Instant::now() + DEADLINE;
     while done < count {
         if Instant::now() > deadline {
             return Err(format!("{done} of {count} in {rounds} rounds").into());
         }
-        let (mut starts, mut ends) = (BTreeMap::new(), TopicPartitionList::new());
-        let (mut values, mut latest) = (Vec::new(), BTreeMap::new());
+        let mut starts = BTreeMap::new();
+        let mut ends = TopicPartitionList::new();
+        let mut values = Vec::new();
+        let mut latest = BTreeMap::new();
         while values.len() < BATCH {
             let Some(message) = consumer.poll(INTERVAL) else { break };
             let message = message?;

@@ -75,7 +75,8 @@ impl FileNode {
 
     /// Reads from position `at`, and returns the number of bytes read.
     pub fn read(&self, at: usize, into: &mut [u8]) -> usize {
-        let (wanted, mut done) = (into.len().min(self.size().saturating_sub(at)), 0);
+        let wanted = into.len().min(self.size().saturating_sub(at));
+        let mut done = 0;
         while done < wanted {
             let from = &self.visible.block((at + done) / BLOCK_BYTES)[(at + done) % BLOCK_BYTES..];
             let count = from.len().min(wanted - done);
@@ -97,11 +98,13 @@ impl FileNode {
     /// Writes at position `at`. Each block is a change of its own.
     pub fn write(&mut self, mut at: usize, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let (index, within) = (at / BLOCK_BYTES, at % BLOCK_BYTES);
+            let index = at / BLOCK_BYTES;
+            let within = at % BLOCK_BYTES;
             let count = bytes.len().min(BLOCK_BYTES - within);
             let mut block = Rc::new(*self.visible.block(index));
             Rc::make_mut(&mut block)[within..within + count].copy_from_slice(&bytes[..count]);
-            (at, bytes) = (at + count, &bytes[count..]);
+            at = at + count;
+            bytes = &bytes[count..];
             let end = self.size().clamp(at, (index + 1) * BLOCK_BYTES);
             self.change(Change::Write { index, block, end });
         }

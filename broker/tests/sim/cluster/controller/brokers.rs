@@ -118,7 +118,8 @@ impl Controller {
         &mut self,
         request: BrokerHeartbeatRequest,
     ) -> Result<BrokerHeartbeatResponse, ErrorCode> {
-        let (id, offset) = (request.broker_id, request.current_metadata_offset);
+        let id = request.broker_id;
+        let offset = request.current_metadata_offset;
         self.check_epoch(id, request.broker_epoch)?;
         assert!(
             offset < self.next_offset(),
@@ -128,7 +129,8 @@ impl Controller {
         let known_to_all = self.offset_known_to_all();
         let session_end = sim::elapsed() + self.session_timeout;
         let broker = self.broker(id);
-        (broker.session_end, broker.reported_offset) = (session_end, offset);
+        broker.session_end = session_end;
+        broker.reported_offset = offset;
         if offset >= broker.deposed_offset {
             broker.informed.get_or_insert(sim::elapsed());
         }
@@ -144,7 +146,8 @@ impl Controller {
                 self.set_fenced(id, true);
             }
         } else if request.want_shut_down && leads && !request.want_fence {
-            (broker.record.in_controlled_shutdown, should_shut_down) = (true, false);
+            broker.record.in_controlled_shutdown = true;
+            should_shut_down = false;
             self.write(BrokerRegistrationChangeRecord {
                 broker_id: id,
                 broker_epoch: request.broker_epoch,
@@ -168,8 +171,10 @@ impl Controller {
     fn set_fenced(&mut self, broker_id: i32, is_fenced: bool) {
         tracing::info!(broker_id, is_fenced);
         let broker = self.broker(broker_id);
-        (broker.record.fenced, broker.shutdown_offset) = (is_fenced, None);
-        let (broker_epoch, fenced) = (broker.record.broker_epoch, if is_fenced { 1 } else { -1 });
+        broker.record.fenced = is_fenced;
+        broker.shutdown_offset = None;
+        let broker_epoch = broker.record.broker_epoch;
+        let fenced = if is_fenced { 1 } else { -1 };
         let record = BrokerRegistrationChangeRecord {
             broker_id,
             broker_epoch,
@@ -205,7 +210,8 @@ impl Controller {
         for broker in self.brokers.values_mut() {
             let session = if broker.record.fenced { Duration::ZERO } else { self.session_timeout };
             broker.session_end = sim::elapsed() + session;
-            (broker.reported_offset, broker.shutdown_offset) = (-1, None);
+            broker.reported_offset = -1;
+            broker.shutdown_offset = None;
         }
     }
 
@@ -215,7 +221,8 @@ impl Controller {
     ) -> Result<AllocateProducerIdsResponse, ErrorCode> {
         let AllocateProducerIdsRequest { broker_id, broker_epoch } = request;
         self.check_epoch(broker_id, broker_epoch)?;
-        let (producer_id_start, producer_id_len) = (self.next_producer_id, 1000);
+        let producer_id_start = self.next_producer_id;
+        let producer_id_len = 1000;
         self.next_producer_id += i64::from(producer_id_len);
         self.write(ProducerIdsRecord {
             broker_id,

@@ -128,7 +128,8 @@ impl Controller {
             records.extend(topic.partitions.iter().map(|it| it.clone().into()));
             records.extend(topic.configs.iter().map(|it| it.clone().into()));
         }
-        let (name, value) = ("min.insync.replicas".into(), Some(MIN_ISR.to_string()));
+        let name = "min.insync.replicas".into();
+        let value = Some(MIN_ISR.to_string());
         records.push(
             ConfigRecord { resource_type: 4, resource_name: String::new(), name, value }.into(),
         );

@@ -333,7 +333,8 @@ impl Controller {
         directory: Uuid,
     ) -> Result<(), ErrorCode> {
         let at = partition.replicas.iter().position(|it| *it == id);
-        let (at, old) = (at.ok_or(ErrorCode::NotLeaderOrFollower)?, partition.clone());
+        let at = at.ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let old = partition.clone();
         partition.directories[at] = directory;
         if old.leader == NO_LEADER && old.directories[at] != directory {
             // No leader is elected: Kafka's election in this request still sees the old directory.

@@ -55,7 +55,8 @@ fn builder(base_offset: i64, partition_leader_epoch: i32, control: bool) -> Batc
 }
 
 fn control_batch(offset: i64, epoch: i32, record: ControlRecord) -> Vec<u8> {
-    let (mut batch, mut value) = (builder(offset, epoch, true), Vec::new());
+    let mut batch = builder(offset, epoch, true);
+    let mut value = Vec::new();
     record.encode_value(&mut value);
     batch.push(sim::wall_ms(), Some(&record.key().encode()), Some(&value), &[]);
     batch.finish()
@@ -128,7 +129,8 @@ impl Quorum {
     fn elect(&mut self) {
         let log = &mut self.log;
         let others: Vec<_> = VOTERS.into_iter().filter(|id| *id != log.leader).collect();
-        (log.leader, log.epoch) = (sim::random().pick(&others), log.epoch + 1);
+        log.leader = sim::random().pick(&others);
+        log.epoch = log.epoch + 1;
         let change = LeaderChangeMessage { leader_id: log.leader, ..Default::default() };
         let batch =
             control_batch(log.high_watermark, log.epoch, ControlRecord::LeaderChange(change));
@@ -153,7 +155,8 @@ impl Quorum {
 
     /// Replaces the snapshot. In half of the cases, also deletes the log up to the snapshot.
     pub(super) fn take_snapshot(&mut self, records: &[MetadataRecord], version: i16) {
-        let (epoch, end_offset) = (self.log.epoch, self.end_offset());
+        let epoch = self.log.epoch;
+        let end_offset = self.end_offset();
         let parts = [
             control_batch(0, epoch, ControlRecord::SnapshotHeader(Default::default())),
             data_batch(1, epoch, records, version),
@@ -181,7 +184,8 @@ impl Quorum {
 
     /// Returns the response to a fetch, and whether to send it without waiting for new records.
     pub(super) fn fetch(&self, voter: i32, asked: &FetchPartition) -> (PartitionData, bool) {
-        let (log, offset) = (self.log_of(voter), asked.fetch_offset);
+        let log = self.log_of(voter);
+        let offset = asked.fetch_offset;
         let is_valid =
             offset >= 0 && (0..=asked.current_leader_epoch).contains(&asked.last_fetched_epoch);
         assert!(is_valid, "protocol: an invalid fetch of metadata: {asked:?}");
@@ -227,7 +231,8 @@ impl Quorum {
     }
 
     pub(super) fn fetch_snapshot(&self, voter: i32, asked: &PartitionRequest) -> PartitionResponse {
-        let (log, id) = (self.log_of(voter), &asked.snapshot_id);
+        let log = self.log_of(voter);
+        let id = &asked.snapshot_id;
         let error_code = log.check_leader(voter, asked.current_leader_epoch);
         let mut part =
             PartitionResponse { error_code, snapshot_id: id.clone(), ..Default::default() };
@@ -237,7 +242,8 @@ impl Quorum {
                 let rest = &it.bytes[asked.position as usize..];
                 part.unaligned_records =
                     rest[..rest.len().min(1 + sim::random().index(3000))].to_vec();
-                (part.size, part.position) = (it.bytes.len() as i64, asked.position);
+                part.size = it.bytes.len() as i64;
+                part.position = asked.position;
             }
             _ => part.error_code = ErrorCode::SnapshotNotFound,
         }

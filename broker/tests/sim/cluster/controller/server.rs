@@ -54,7 +54,8 @@ pub fn addresses() -> [SocketAddr; 3] {
 pub fn spawn(cluster: &Rc<Cluster>) {
     let is_old = cluster.controller.borrow().metadata_version == 7;
     for id in VOTERS {
-        let (cluster, listener) = (cluster.clone(), Listener::bind(address(id)));
+        let cluster = cluster.clone();
+        let listener = Listener::bind(address(id));
         sim::spawn(async move {
             while let Some(stream) = listener.accept(FOREVER).await {
                 sim::spawn(Voter { cluster: cluster.clone(), id, is_old }.serve(stream));
@@ -83,7 +84,8 @@ impl Request<'_> {
 
     /// Encodes the response frame for this request.
     fn reply(&self, response: impl Message) -> Vec<u8> {
-        let (RequestHeader { version, correlation_id, .. }, mut out) = (self.header, Vec::new());
+        let RequestHeader { version, correlation_id, .. } = self.header;
+        let mut out = Vec::new();
         let start = header::begin_response(&self.api, version, correlation_id, &mut out);
         response.write(version, &mut out);
         frame::end(&mut out, start, 0);
@@ -172,7 +174,8 @@ impl Voter {
     }
 
     async fn fetch(&self, request: FetchRequest, version: i16) -> FetchResponse {
-        let (controller, asked) = (&self.cluster.controller, &request.topics[0].partitions[0]);
+        let controller = &self.cluster.controller;
+        let asked = &request.topics[0].partitions[0];
         let (mut data, has_news) = controller.borrow().quorum.fetch(self.id, asked);
         if !has_news {
             let appended = controller.borrow().quorum.appended.clone();

@@ -249,11 +249,13 @@ impl Sim {
             self.fixture.log.extend(answer.records);
             if !lost {
                 actor.epoch = answer.response.generation_id;
-                (actor.rejoin, actor.sync) = (false, true);
+                actor.rejoin = false;
+                actor.sync = true;
             }
             return;
         }
-        let (group_id, member_id) = ("g".to_string(), actor.id.clone());
+        let group_id = "g".to_string();
+        let member_id = actor.id.clone();
         let generation_id = actor.epoch;
         let refused = if actor.sync {
             let request =

@@ -36,16 +36,19 @@ fn check_balance(topics: &Assignable<'_>, targets: &[Partitions]) {
     let sharing = targets.len().div_ceil(holders.len());
     assert!(holders.values().all(|count| *count == sharing), "{targets:?}");
     let sizes: BTreeSet<usize> = targets.iter().map(|it| pairs(it).len()).collect();
-    let (least, most) = (*sizes.first().expect("one"), *sizes.last().expect("one"));
+    let least = *sizes.first().expect("one");
+    let most = *sizes.last().expect("one");
     assert!(least >= 1 && most - least <= 1, "{sizes:?}");
 }
 
 #[test]
 fn every_size_is_balanced_whatever_came_before_and_then_stays() {
-    let (mut random, mut previous) = (Random::new(1), Vec::new());
+    let mut random = Random::new(1);
+    let mut previous = Vec::new();
     for _ in 0..1_000 {
         let counts = [1 + random.index(7) as i32, 1 + random.index(7) as i32];
-        let (topics, members) = (topics(&counts[..1 + random.index(2)]), 1 + random.index(30));
+        let topics = topics(&counts[..1 + random.index(2)]);
+        let members = 1 + random.index(30);
         previous = of_all(&topics, members, &previous);
         check_balance(&topics, &previous);
         assert_eq!(of_all(&topics, members, &previous), previous);
@@ -55,9 +58,10 @@ fn every_size_is_balanced_whatever_came_before_and_then_stays() {
 #[test]
 fn in_a_large_group_only_the_partitions_of_a_new_or_lost_member_move() {
     let topics = topics(&[3_000, 2_000, 7]);
-    let (before, moved) = (of_all(&topics, 300, &[]), |old: &[Partitions], new: &[Partitions]| {
+    let before = of_all(&topics, 300, &[]);
+    let moved = |old: &[Partitions], new: &[Partitions]| {
         old.iter().zip(new).map(|(old, new)| (&pairs(old) - &pairs(new)).len()).sum::<usize>()
-    });
+    };
     let grown = of_all(&topics, 301, &before);
     check_balance(&topics, &grown);
     assert_eq!(moved(&before, &grown), 5_007 / 301);

@@ -138,7 +138,8 @@ fn a_long_id_cannot_fill_the_share_coordinator() {
     let mut it = Fixture::new();
     for (partitions, code) in [(257, ErrorCode::InvalidRequest), (256, NONE)] {
         it.set_topic("a", partitions);
-        let (group_id, subscribed_topic_names) = ("g".repeat(16 << 10), Some(vec!["a".into()]));
+        let group_id = "g".repeat(16 << 10);
+        let subscribed_topic_names = Some(vec!["a".into()]);
         let request =
             ShareGroupHeartbeatRequest { group_id, subscribed_topic_names, ..heartbeat("m", 0) };
         assert_eq!(it.beat_with(request).error_code, code);
@@ -151,7 +152,8 @@ fn an_id_belongs_to_one_kind_of_group() {
     let mut it = Fixture::new();
     it.beat("m", 0, &["missing"]);
     it.beat("m", -1, &[]);
-    let (written, group_id) = (it.log.len(), || "g".to_owned());
+    let written = it.log.len();
+    let group_id = || "g".to_owned();
 
     let request =
         JoinGroupRequest { group_id: group_id(), session_timeout_ms: 9_000, ..Default::default() };

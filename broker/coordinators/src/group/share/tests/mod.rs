@@ -101,7 +101,8 @@ impl Fixture {
     }
 
     fn beat_with(&mut self, request: ShareGroupHeartbeatRequest) -> ShareGroupHeartbeatResponse {
-        let (client, written) = (client(), self.log.len());
+        let client = client();
+        let written = self.log.len();
         match self.ask(|to| group::Event::Share(Event::Heartbeat { to, client, request })) {
             group::Response::Share(Response::Heartbeat(response)) => {
                 let is_refused = !response.error_code.is_none();
@@ -113,12 +114,14 @@ impl Fixture {
     }
 
     fn alter(&mut self, offsets: &[(PartitionId, i64)]) -> Ticket {
-        let (group_id, offsets) = ("g".into(), offsets.iter().copied().collect());
+        let group_id = "g".into();
+        let offsets = offsets.iter().copied().collect();
         self.send(|to| group::Event::Share(Event::AlterOffsets { to, group_id, offsets }))
     }
 
     fn delete_offsets(&mut self, topics: &[Uuid]) -> Ticket {
-        let (group_id, topics) = ("g".into(), topics.to_vec());
+        let group_id = "g".into();
+        let topics = topics.to_vec();
         self.send(|to| group::Event::Share(Event::DeleteOffsets { to, group_id, topics }))
     }
 
@@ -206,7 +209,8 @@ impl Fixture {
 }
 
 fn heartbeat(member: &str, member_epoch: i32) -> ShareGroupHeartbeatRequest {
-    let (group_id, member_id) = ("g".into(), member.into());
+    let group_id = "g".into();
+    let member_id = member.into();
     ShareGroupHeartbeatRequest { group_id, member_id, member_epoch, ..Default::default() }
 }
 

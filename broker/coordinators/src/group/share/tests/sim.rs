@@ -128,7 +128,8 @@ impl Sim {
     fn beat(&mut self, at: usize) {
         let actor = &mut self.actors[at];
         let topics = if actor.is_full || actor.epoch == 0 { &actor.topics[..] } else { &[] };
-        let (written, had_call) = (self.it.log.len(), self.it.call.is_some());
+        let written = self.it.log.len();
+        let had_call = self.it.call.is_some();
         let response = self.it.beat(&actor.id, actor.epoch, topics);
         actor.is_full = true;
         if !self.is_quiet && self.random.chance(1, 10) {
@@ -142,7 +143,10 @@ impl Sim {
             return;
         }
         match response.error_code {
-            NONE => (actor.epoch, actor.is_full) = (response.member_epoch, false),
+            NONE => {
+                actor.epoch = response.member_epoch;
+                actor.is_full = false;
+            }
             ErrorCode::CoordinatorLoadInProgress => assert!(!self.waiting.is_empty()),
             ErrorCode::UnknownMemberId
             | ErrorCode::FencedMemberEpoch

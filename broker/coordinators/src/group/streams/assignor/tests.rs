@@ -69,7 +69,8 @@ impl Group {
     /// The fewest active tasks that must get a new member in a balanced assignment.
     fn moves_needed(&self) -> usize {
         let all: usize = self.subtopologies.values().map(|it| it.tasks as usize).sum();
-        let (each, spare) = (all / self.members.len(), all % self.members.len());
+        let each = all / self.members.len();
+        let spare = all % self.members.len();
         let exists = |(id, index): &(&str, i32)| {
             self.subtopologies.get(*id).is_some_and(|it| *index < it.tasks)
         };
@@ -102,7 +103,8 @@ impl Group {
             }
         }
         assert_eq!(holders.len(), expected);
-        let (actives, totals) = (self.actives(), self.totals());
+        let actives = self.actives();
+        let totals = self.totals();
         assert!(actives.iter().max().unwrap() - actives.iter().min().unwrap() <= 1);
         for ((process, target), total) in self.members.iter().zip(&totals) {
             let lighter = self.members.iter().zip(&totals).filter(|it| it.1 + 2 <= *total);

@@ -6,7 +6,9 @@ use super::*;
 
 #[test]
 fn a_task_moves_only_after_its_owner_has_released_it() {
-    let (mut bench, mut x, mut y) = (Fixture::new(), Thread::new("x"), Thread::new("y"));
+    let mut bench = Fixture::new();
+    let mut x = Thread::new("x");
+    let mut y = Thread::new("y");
     bench.beat(&mut x);
     assert_eq!((x.epoch, x.active()), (2, vec![0, 1, 2, 3]));
     bench.beat(&mut y);
@@ -48,7 +50,8 @@ fn standby_tasks_follow_the_setting_and_take_over() {
 
 #[test]
 fn a_member_that_rejoins_from_another_process_loses_what_that_process_has() {
-    let (mut bench, mut all) = (Fixture::new(), ["x", "y"].map(Thread::new));
+    let mut bench = Fixture::new();
+    let mut all = ["x", "y"].map(Thread::new);
     bench.topics.streams.num_standby_replicas = 1;
     bench.settle(&mut all);
     bench.topics.streams.assignment_interval_ms = 1_000;
@@ -59,7 +62,8 @@ fn a_member_that_rejoins_from_another_process_loses_what_that_process_has() {
 
 #[test]
 fn the_first_assignment_waits_for_more_members_and_later_ones_for_the_interval() {
-    let (mut bench, [mut x, mut y, mut z]) = (Fixture::new(), ["x", "y", "z"].map(Thread::new));
+    let mut bench = Fixture::new();
+    let [mut x, mut y, mut z] = ["x", "y", "z"].map(Thread::new);
     bench.topics.streams = StreamsSettings::default();
     assert_eq!(statuses(&bench.beat(&mut x)), [STATUS_ASSIGNMENT_DELAYED]);
     bench.pass(2_999);
@@ -75,7 +79,8 @@ fn the_first_assignment_waits_for_more_members_and_later_ones_for_the_interval()
 
 #[test]
 fn a_member_that_has_missed_a_response_gets_its_tasks_again() {
-    let (mut bench, mut all) = (Fixture::new(), ["x", "y"].map(Thread::new));
+    let mut bench = Fixture::new();
+    let mut all = ["x", "y"].map(Thread::new);
     bench.settle(&mut all);
     let [mut x, y] = all;
     bench.send(y.leave());
@@ -86,7 +91,8 @@ fn a_member_that_has_missed_a_response_gets_its_tasks_again() {
 
 #[test]
 fn members_are_fenced_when_they_are_silent_or_do_not_revoke() {
-    let (mut bench, [mut x, mut y]) = (Fixture::new(), ["x", "y"].map(Thread::new));
+    let mut bench = Fixture::new();
+    let [mut x, mut y] = ["x", "y"].map(Thread::new);
     bench.beat(&mut x);
     bench.beat(&mut y);
     bench.send(x.request());
@@ -114,7 +120,8 @@ fn many_members_that_time_out_together_leave_in_several_batches() {
 
 #[test]
 fn a_request_to_shut_down_holds_until_the_group_is_empty() {
-    let (mut bench, mut all) = (Fixture::new(), ["x", "y"].map(Thread::new));
+    let mut bench = Fixture::new();
+    let mut all = ["x", "y"].map(Thread::new);
     bench.settle(&mut all);
     let [x, mut y] = all;
     bench.send(Request { shutdown_application: true, ..x.leave() });
@@ -152,14 +159,16 @@ fn members_learn_each_change_of_the_endpoints_once() {
 
 #[test]
 fn warm_up_tasks_and_unknown_states_of_a_later_kafka_are_given_up() {
-    let (mut bench, mut x) = (Fixture::new(), Thread::new("x"));
+    let mut bench = Fixture::new();
+    let mut x = Thread::new("x");
     bench.beat(&mut x);
     let Some(Entry::Record(last, _)) = bench.log.last_mut() else { panic!("a record") };
     let GroupRecord::StreamsGroupCurrentMemberAssignment { value: Some(value), .. } = &mut **last
     else {
         panic!("the assignment comes last");
     };
-    (value.state, value.warmup_tasks) = (9, std::mem::take(&mut value.active_tasks));
+    value.state = 9;
+    value.warmup_tasks = std::mem::take(&mut value.active_tasks);
     bench.groups = read(&GroupConfig::default(), &bench.log);
     assert_eq!(bench.describe().members[0].assignment.warmup_tasks, x.active);
     assert_eq!(bench.refusal(x.request()).0, ErrorCode::FencedMemberEpoch);

@@ -16,7 +16,8 @@ fn number(random: &mut Random) -> i32 {
 }
 
 fn tasks(random: &mut Random) -> Vec<OwnedTaskIds> {
-    let (count, epochs) = (random.below(3), random.index(3));
+    let count = random.below(3);
+    let epochs = random.index(3);
     let ids = |_| OwnedTaskIds {
         subtopology_id: random.pick(&["0", "0", "9"]).into(),
         partitions: vec![number(random), number(random)],
@@ -26,7 +27,8 @@ fn tasks(random: &mut Random) -> Vec<OwnedTaskIds> {
 }
 
 fn record(random: &mut Random) -> GroupRecord {
-    let (id, has_value) = (random.pick(&["x", "y", ""]), random.chance(5, 6));
+    let id = random.pick(&["x", "y", ""]);
+    let has_value = random.chance(5, 6);
     let epoch = number(random);
     match random.below(7) {
         0 => {
@@ -79,11 +81,13 @@ fn record(random: &mut Random) -> GroupRecord {
 #[test]
 fn whatever_a_log_says_about_a_streams_group_nothing_breaks() {
     for seed in 0..SEEDS {
-        let (mut random, mut bench) = (Random::new(seed), Fixture::new());
+        let mut random = Random::new(seed);
+        let mut bench = Fixture::new();
         bench.log = (0..30).map(|_| Entry::record(record(&mut random), None)).collect();
         bench.0.restart();
         for member in bench.describe().members {
-            let (member_id, member_epoch) = (member.member_id, member.member_epoch);
+            let member_id = member.member_id;
+            let member_epoch = member.member_epoch;
             let known = Thread { epoch: 1, ..Thread::new("x") }.request();
             bench.send(Request { member_id, member_epoch, ..known });
         }

@@ -83,7 +83,8 @@ impl Fixture {
         member.epoch = answer.member_epoch;
         member.endpoints_epoch = answer.endpoint_information_epoch;
         if let (Some(active), Some(standby)) = (&answer.active_tasks, &answer.standby_tasks) {
-            (member.active, member.standby) = (active.clone(), standby.clone());
+            member.active = active.clone();
+            member.standby = standby.clone();
         }
         answer
     }

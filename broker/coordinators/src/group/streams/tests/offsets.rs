@@ -27,10 +27,12 @@ impl Fixture {
 
 #[test]
 fn a_member_commits_with_an_old_epoch_only_what_it_has_held_since() {
-    let (mut bench, mut all) = (Fixture::new(), ["x", "y"].map(Thread::new));
+    let mut bench = Fixture::new();
+    let mut all = ["x", "y"].map(Thread::new);
     bench.settle(&mut all);
     bench.restart();
-    let (kept, lost) = (all[0].active()[0], all[1].active()[0]);
+    let kept = all[0].active()[0];
+    let lost = all[1].active()[0];
     use ErrorCode::{IllegalGeneration, StaleMemberEpoch, UnknownMemberId};
     for (who, partition, plain, transactional) in [
         (("x", 3), lost, ErrorCode::None, ErrorCode::None),
@@ -54,10 +56,12 @@ fn a_member_commits_with_an_old_epoch_only_what_it_has_held_since() {
 
 #[test]
 fn offsets_of_source_topics_expire_only_with_the_empty_group() {
-    let (offsets_retention_ms, offsets_retention_check_ms) = (10_000, 1_000);
+    let offsets_retention_ms = 10_000;
+    let offsets_retention_check_ms = 1_000;
     let config =
         GroupConfig { offsets_retention_ms, offsets_retention_check_ms, ..Default::default() };
-    let (mut bench, mut x) = (Fixture::with(config), Thread::new("x"));
+    let mut bench = Fixture::with(config);
+    let mut x = Thread::new("x");
     bench.beat(&mut x);
     assert_eq!([0, -1].map(|at| bench.commit(9, ("x", 2), at)), [ErrorCode::None; 2]);
     bench.pass(11_000);
@@ -73,7 +77,9 @@ fn offsets_of_source_topics_expire_only_with_the_empty_group() {
 
 #[test]
 fn an_empty_group_can_be_deleted_and_begun_with_another_topology() {
-    let (mut bench, mut x, mut y) = (Fixture::new(), Thread::new("x"), Thread::new("y"));
+    let mut bench = Fixture::new();
+    let mut x = Thread::new("x");
+    let mut y = Thread::new("y");
     y.topology.subtopologies[0].state_changelog_topics.clear();
     bench.beat(&mut x);
     assert_eq!(bench.delete(), ErrorCode::NonEmptyGroup);
@@ -88,7 +94,8 @@ fn an_empty_group_can_be_deleted_and_begun_with_another_topology() {
 
 #[test]
 fn only_an_empty_group_changes_its_type_and_it_keeps_its_offsets() {
-    let (mut bench, mut x) = (Fixture::new(), Thread::new("x"));
+    let mut bench = Fixture::new();
+    let mut x = Thread::new("x");
     // A restore from the bucket also commits the offsets before any member has joined.
     assert_eq!(bench.commit(8, NOBODY, 0), ErrorCode::None);
     bench.beat(&mut x);
@@ -115,12 +122,14 @@ fn a_classic_group_with_members_is_not_taken_over() {
 
 #[test]
 fn lists_metrics_and_backups_include_the_group() {
-    let (mut bench, mut x) = (Fixture::new(), Thread::new("x"));
+    let mut bench = Fixture::new();
+    let mut x = Thread::new("x");
     bench.topics.delete("store");
     bench.beat(&mut x);
     bench.commit(9, ("x", x.epoch), 1);
     for state in ["NotReady", "not_ready"] {
-        let (states_filter, types_filter) = (vec![state.into()], vec!["Streams".into()]);
+        let states_filter = vec![state.into()];
+        let types_filter = vec!["Streams".into()];
         let filters = Filters::of(&ListGroupsRequest { states_filter, types_filter }).into();
         let told = ask!(bench, List { filters });
         assert_eq!(told.groups[0].protocol_type, "streams");

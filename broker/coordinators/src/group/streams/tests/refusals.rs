@@ -25,7 +25,13 @@ fn malformed_heartbeats_get_kafkas_messages() {
         (|it| it.topology = None, "Topology must be non-null"),
         (|it| it.member_epoch = -3, "MemberEpoch is -3"),
         (|it| it.member_epoch = 1, "Topology can only be provided"),
-        (|it| (it.member_epoch, it.active_tasks) = (1, None), "If one task-type"),
+        (
+            |it| {
+                it.member_epoch = 1;
+                it.active_tasks = None;
+            },
+            "If one task-type",
+        ),
     ];
     for (change, start) in changes {
         let mut request = Thread::new("x").request();
@@ -41,7 +47,8 @@ fn malformed_heartbeats_get_kafkas_messages() {
 
 #[test]
 fn unknown_members_stale_epochs_and_unknown_tasks_are_refused() {
-    let (mut bench, mut all) = (Fixture::new(), ["x", "y"].map(Thread::new));
+    let mut bench = Fixture::new();
+    let mut all = ["x", "y"].map(Thread::new);
     let unknown = Thread { epoch: 3, ..Thread::new("z") };
     assert_eq!(bench.refusal(unknown.request()).0, GroupIdNotFound);
     bench.settle(&mut all);

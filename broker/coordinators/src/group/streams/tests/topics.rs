@@ -14,7 +14,8 @@ fn end_creation(bench: &mut Fixture, failures: Vec<(String, String)>) {
 
 #[test]
 fn tasks_come_and_go_with_the_topics() {
-    let (mut bench, mut x) = (Fixture::new(), [Thread::new("x")]);
+    let mut bench = Fixture::new();
+    let mut x = [Thread::new("x")];
     bench.topics.by_name.clear();
     assert_eq!(statuses(&bench.beat(&mut x[0])), [STATUS_MISSING_SOURCE_TOPICS]);
     assert_eq!((bench.describe().group_state, bench.creations.len()), ("NotReady".into(), 0));
@@ -41,7 +42,8 @@ fn tasks_come_and_go_with_the_topics() {
 
 #[test]
 fn one_creation_is_in_flight_and_a_failed_one_is_reported_and_repeated_after_a_pause() {
-    let (mut bench, mut all) = (Fixture::new(), ["x", "y"].map(Thread::new));
+    let mut bench = Fixture::new();
+    let mut all = ["x", "y"].map(Thread::new);
     bench.topics.delete("store");
     for _ in 0..3 {
         all.iter_mut().for_each(|member| drop(bench.beat(member)));
@@ -63,7 +65,8 @@ fn one_creation_is_in_flight_and_a_failed_one_is_reported_and_repeated_after_a_p
 
 #[test]
 fn more_partitions_than_a_controller_creates_at_once_take_several_requests() {
-    let (mut bench, mut x) = (Fixture::new(), Thread::new("x"));
+    let mut bench = Fixture::new();
+    let mut x = Thread::new("x");
     let stores = (0..5).map(|it| TopicInfo { name: format!("s{it}"), ..Default::default() });
     x.topology.subtopologies[0].state_changelog_topics = stores.collect();
     bench.topics.create("a", 2_000);

@@ -116,7 +116,8 @@ pub fn check(topology: &RequestTopology) -> Result<(), GroupError> {
 /// byte of its input, and a request can stay within that limit by the size of its other fields.
 fn check_loadable(value: StreamsGroupTopologyValue) -> Result<(), GroupError> {
     let record = GroupRecord::StreamsGroupTopology { key: Default::default(), value: Some(value) };
-    let (mut key, mut value) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut value = Vec::new();
     record.encode(&mut key, &mut value);
     match GroupRecord::decode(&key, Some(&value)) {
         Ok(_) => Ok(()),

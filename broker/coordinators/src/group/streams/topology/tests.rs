@@ -119,7 +119,9 @@ fn a_writer_decides_with_the_inputs_that_kafka_knows_at_that_time() {
     assert_eq!(to_create(&["a <r >s", "b >r", "<s"]), "r:5 s:2");
     // Java's hash map puts "11" between "0" and "1".
     let mut twelve = ["c"; 12];
-    (twelve[1], twelve[2], twelve[11]) = ("a <r >s", "<s", "b >r");
+    twelve[1] = "a <r >s";
+    twelve[2] = "<s";
+    twelve[11] = "b >r";
     assert_eq!(to_create(&twelve), "r:5 s:5");
 }
 

@@ -30,7 +30,8 @@ impl World {
                 member.phase = Phase::Waits;
                 let id = format!("c{}", member.number);
                 let client = Client { id, host: "/127.0.0.1".to_owned(), rights: None };
-                let (version, request) = (member.version, member.join());
+                let version = member.version;
+                let request = member.join();
                 self.step(Event::Join { to, client, version, request });
             }
             Phase::Joined(assignments) => {
@@ -158,7 +159,8 @@ impl World {
 
     /// Writes a transaction marker. A commit counts as acknowledged once the whole log is durable.
     pub(super) fn end_transaction(&mut self) -> Result<(), String> {
-        let (producer_id, committed) = (self.random.below(4) as i64, self.random.chance(2, 3));
+        let producer_id = self.random.below(4) as i64;
+        let committed = self.random.chance(2, 3);
         self.step(Event::EndTransaction { producer_id, producer_epoch: 0, committed });
         let ended = self.open.extract_if(.., |open| open.producer_id == producer_id);
         let ended: Vec<Open> = ended.collect();
@@ -206,7 +208,8 @@ impl World {
             }
             1 => {
                 let mut request = member.sync(Vec::new());
-                (request.member_id, request.group_instance_id) = ("who".to_owned(), instance);
+                request.member_id = "who".to_owned();
+                request.group_instance_id = instance;
                 self.step(Event::Sync { to, request });
             }
             _ => {

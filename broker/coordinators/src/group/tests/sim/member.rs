@@ -86,7 +86,8 @@ impl Member {
             }
             return self.failed(told.error_code);
         }
-        (self.id, self.generation) = (told.member_id, told.generation_id);
+        self.id = told.member_id;
+        self.generation = told.generation_id;
         let assigns = told.leader == self.id && !told.skip_assignment;
         let ids = told.members.into_iter().map(|member| member.member_id);
         self.phase = Phase::Joined(if assigns { assign(ids.collect()) } else { Vec::new() });

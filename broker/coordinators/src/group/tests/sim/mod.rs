@@ -23,7 +23,8 @@ const SEEDS_DEFAULT: u64 = 20;
 
 #[test]
 fn seeds() {
-    let (chosen, mut total) = (seeds::chosen(SEEDS_DEFAULT), Tally::default());
+    let chosen = seeds::chosen(SEEDS_DEFAULT);
+    let mut total = Tally::default();
     seeds::run(chosen.clone(), |seed| total.add(&World::run(seed).unwrap()));
     println!("{total:?}");
     let is_short = chosen.end - chosen.start < SEEDS_DEFAULT;

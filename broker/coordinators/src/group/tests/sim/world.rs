@@ -172,7 +172,8 @@ impl World {
     }
 
     pub(super) fn decided(&mut self, out: Output) {
-        let (at, producer) = (self.log.len(), out.transactional);
+        let at = self.log.len();
+        let producer = out.transactional;
         self.log.extend(out.records.into_iter().map(|record| Entry::record(record, producer)));
         self.figures.deleted += self.model.appended(at, &self.log[at..]) as u64;
         self.flight.push_back((self.log.len(), out.commands));
@@ -209,7 +210,8 @@ impl World {
                 member.synced(&told);
                 if told.error_code.is_none() {
                     self.figures.parts += 1;
-                    let (log, owner) = (&self.log[..end], member.owner());
+                    let log = &self.log[..end];
+                    let owner = member.owner();
                     let Member { group, generation, partitions, .. } = member;
                     self.model.part(log, group, *generation, &owner, partitions)?;
                 }
@@ -328,7 +330,8 @@ impl World {
         if again.offsets.all() != self.groups.offsets.all() {
             return Err("replay: the log has other offsets".to_owned());
         }
-        let (here, there) = (written(&self.groups), written(&again));
+        let here = written(&self.groups);
+        let there = written(&again);
         if !here.keys().eq(there.keys()) {
             return Err(format!("replay: {:?} here, {:?} there", here.keys(), there.keys()));
         }

@@ -245,7 +245,8 @@ impl Sim {
 
     /// Checks that no task is active twice, and that no process holds a task twice.
     fn check_owners(&self) {
-        let (mut active, mut held) = (BTreeSet::new(), BTreeSet::new());
+        let mut active = BTreeSet::new();
+        let mut held = BTreeSet::new();
         for thread in self.threads.iter().filter(|thread| thread.stored.is_some()) {
             for &Task { role, subtopology, partition } in &thread.owned {
                 let task = (subtopology, partition);

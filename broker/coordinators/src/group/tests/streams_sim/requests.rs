@@ -76,7 +76,8 @@ impl Sim {
         let mut is_accepted = false;
         for command in &out.commands {
             if let Command::Reply { response: Response::StreamsHeartbeat(response), .. } = command {
-                let (code, message) = (response.error_code, &response.error_message);
+                let code = response.error_code;
+                let message = &response.error_message;
                 let is_right = self.may_answer(thread, epoch, code);
                 assert!(is_right, "{thread:?} sends epoch {epoch}, and gets {code}: {message:?}");
                 is_accepted = code == ErrorCode::None;
@@ -133,8 +134,8 @@ impl Sim {
             Some(Response::Commit(response)) => response.topics[0].partitions[0].error_code,
             other => panic!("a commit is answered at once, not {other:?}"),
         };
-        let (thread, task) =
-            (&self.threads[index], Task { role: Role::Active, subtopology, partition });
+        let thread = &self.threads[index];
+        let task = Task { role: Role::Active, subtopology, partition };
         let owner =
             self.threads.iter().position(|it| it.stored.is_some() && it.owned.contains(&task));
         let is_accepted = code == ErrorCode::None

@@ -95,7 +95,8 @@ impl Site {
         let modulus = URL_SAFE_NO_PAD.encode(bytes.collect::<Result<Vec<_>, _>>()?);
         let key = json!({"kty": "RSA", "kid": "one", "alg": "RS256", "n": modulus, "e": "AQAB"});
         files.write("keys.json", &json!({"keys": [key]}).to_string())?;
-        let (header, now) = (json!({"alg": "RS256", "kid": "one"}), now_ms() / 1000);
+        let header = json!({"alg": "RS256", "kid": "one"});
+        let now = now_ms() / 1000;
         for (file, audience) in [(VALID_TOKEN, "kafka"), (FOREIGN_TOKEN, "other")] {
             let claims = json!({
                 "sub": USER, "iss": "issuer", "aud": audience, "iat": now, "exp": now + 7200
@@ -122,7 +123,8 @@ impl Site {
         let listeners = listeners.collect::<Vec<_>>().join(",");
         let [node, ca, keys] =
             ["node.pem", "ca.pem", "keys.json"].map(|it| self.authority.file(it));
-        let (own, oauth) = ("listener.name.logins", format!("{PACKAGE}.oauthbearer.OAuthBearer"));
+        let own = "listener.name.logins";
+        let oauth = format!("{PACKAGE}.oauthbearer.OAuthBearer");
         let text = format!(
             "listeners={listeners}
              listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,\
@@ -158,13 +160,19 @@ impl Site {
         let mut errors = Vec::new();
         for hash in [Hash::Sha256, Hash::Sha512] {
             let user = users::ScramCredentialUpsertion::new(USER, hash, &PASSWORD.into(), b"salt");
-            let (deletions, upsertions) = (Vec::new(), vec![user]);
+            let deletions = Vec::new();
+            let upsertions = vec![user];
             let request = users::AlterUserScramCredentialsRequest { deletions, upsertions };
             let response: users::AlterUserScramCredentialsResponse =
                 admin.call(&users::API, &request)?;
             errors.extend(response.errors());
         }
-        let (topic, group, all, describe, prefixed, allow) = (2, 3, 2, 8, 4, 3);
+        let topic = 2;
+        let group = 3;
+        let all = 2;
+        let describe = 8;
+        let prefixed = 4;
+        let allow = 3;
         let acl = |(resource_type, prefix, operation): (i8, &str, i8)| acls::AclCreation {
             resource_type,
             resource_name: prefix.into(),

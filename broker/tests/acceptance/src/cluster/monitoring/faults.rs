@@ -114,7 +114,8 @@ impl Trial<'_, '_> {
             // The restart empties the broker's cache.
             cluster.stop_broker(1)?;
             let damaged = data.join("rot-0").join(FIRST_SEGMENT);
-            let (file, mut byte) = (OpenOptions::new().read(true).write(true).open(damaged)?, [0]);
+            let file = OpenOptions::new().read(true).write(true).open(damaged)?;
+            let mut byte = [0];
             file.read_exact_at(&mut byte, 1000)?;
             file.write_all_at(&[byte[0] ^ 1], 1000)?;
             cluster.start_broker(1, Kind::Ringlog)?;
@@ -213,7 +214,8 @@ impl Trial<'_, '_> {
     /// The S3 server dies while one client writes a tiered topic and another wants its old records.
     fn dead_bucket(&mut self, s3: &mut S3) -> Result<(), Failure> {
         self.cluster.create_topic("tiered", TIERED)?;
-        let (address, log) = (self.cluster.any_address(), self.cluster.folder().join("old.log"));
+        let address = self.cluster.any_address();
+        let log = self.cluster.folder().join("old.log");
         let load = words("--topic tiered --verify --batch-messages 50 --rate 500 --duration 600");
         let _producer =
             Running::start(&mut self.cluster.loadgen.command("produce", address, &load))?;

@@ -80,7 +80,8 @@ impl Prometheus {
 
     /// All alert rules, by name. Fails if one of them cannot be evaluated.
     pub fn rules(&self) -> Result<BTreeMap<String, Rule>, Failure> {
-        let (data, mut rules) = (self.call("rules", &[])?, BTreeMap::new());
+        let data = self.call("rules", &[])?;
+        let mut rules = BTreeMap::new();
         for rule in items(&data["groups"]).flat_map(|group| items(&group["rules"])) {
             if rule["health"] == "err" {
                 return Err(format!("{} fails: {}", rule["name"], rule["lastError"]).into());

@@ -84,7 +84,8 @@ impl Script {
         data: PathBuf,
         store: PathBuf,
     ) -> Result<Self, Failure> {
-        let (ringlog, connection) = (place.binaries().join("ringlog"), Connection::open(address)?);
+        let ringlog = place.binaries().join("ringlog");
+        let connection = Connection::open(address)?;
         Ok(Self { ringlog, address, connection, data: DataDir(data), store, answers: Vec::new() })
     }
 
@@ -297,8 +298,8 @@ impl Script {
         &mut self,
         break_store: impl FnOnce() -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let (mut peak, mut unread) =
-            (self.create("peak", SPARING)?, self.create("unread", SPARING)?);
+        let mut peak = self.create("peak", SPARING)?;
+        let mut unread = self.create("unread", SPARING)?;
         let mut latest = BatchBuilder::new(BatchOptions::default());
         latest.push(now_ms() + 600_000, None, Some(b"from the future"), &[]);
         self.connection.append(peak.topic, latest.finish())?;
